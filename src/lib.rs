@@ -41,6 +41,11 @@ struct Readme;
 #[doc = include_str!("../docs/SETTINGS.md")]
 struct Settings;
 
+/// Compiles the program of the page on keys.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/SECURITY.md")]
+struct SecurityPage;
+
 /// Compiles the programs of the page on jobs.
 #[cfg(all(doctest, feature = "periodic", feature = "postgres"))]
 #[doc = include_str!("../docs/JOBS.md")]
@@ -105,7 +110,7 @@ pub use meshwork_actors::store::postgres::{PostgresOptions, UrlError};
 #[cfg(feature = "sqlite")]
 pub use meshwork_actors::store::sqlite::{Durability, SqliteOptions};
 pub use meshwork_protocol::fair::TenantOptions;
-pub use meshwork_protocol::id::{Generation, HandlerName, JobId, NodeId, QueueName, Tenant};
+pub use meshwork_protocol::id::{Generation, HandlerName, JobId, KeyId, NodeId, QueueName, Tenant};
 pub use meshwork_protocol::job::{
     Due, JobSpec, JobState, Overrides, Prerequisite, Recorded, RetryPolicy, Terms,
 };
@@ -123,11 +128,14 @@ pub use meshwork_protocol::store::{
 };
 pub use meshwork_protocol::tags::{Tags, TagsError};
 pub use meshwork_protocol::trace::TraceContext;
+pub use meshwork_protocol::transport::keyring::{Encryption, Key, KeyError, Keyring, KeyringError};
+pub use meshwork_protocol::wire::datagram::Addressee;
 pub use node::builder::MeshBuilder;
 pub use node::config::ConfigError;
 pub use node::drain::ShutdownReport;
 pub use node::error::StartError;
 pub use node::handle::Mesh;
+pub use node::keys::read_key_file;
 #[cfg(feature = "periodic")]
 pub use node::periodic::{Schedule, ScheduleError};
 pub use node::queues::QueueError;

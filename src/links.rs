@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use actix::prelude::*;
-pub use meshwork_actors::membership::links::{Connecting, Connector, Stream, TcpConnector};
 pub use meshwork_actors::membership::messages::Transmit;
+pub use meshwork_actors::transport::links::{Connecting, Connector, Stream, TcpConnector};
 
 /// What stands between a node and its network.
 pub trait Links: Send + Sync {

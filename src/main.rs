@@ -37,12 +37,12 @@ fn main() -> ExitCode {
     code
 }
 
-/// What was wrong may be the URL of a database, with its password.
+/// What was wrong may be the URL of a database, with its password, or a key.
 fn without_secrets(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidValue, ContextKind::InvalidArg, ContextKind::InvalidSubcommand]
     {
         if let Some(ContextValue::String(text)) = error.get(kind)
-            && (text.contains('@') || text.contains("password="))
+            && (text.contains('@') || text.contains("password=") || text.ends_with('='))
         {
             error.insert(kind, ContextValue::String("***".into()));
         }
@@ -56,6 +56,8 @@ fn run(command: Command) -> ExitCode {
         Command::DemoNode(args) => demo::child::run(&args.setup),
         Command::Node(args) => cli::node::run(&args),
         Command::Status(args) => cli::status::run(&args),
+        Command::Keygen(args) => cli::keygen::run(&args),
+        Command::Reload(args) => cli::reload::run(&args),
         Command::Enqueue(args) => cli::jobs::enqueue::run(args),
         Command::Jobs(args) => cli::jobs::list::run(&args),
         Command::Dead(args) => cli::jobs::dead::run(&args),

@@ -239,6 +239,11 @@ mod tests {
         SocketAddr::from(([127, 0, 0, 1], port))
     }
 
+    fn transmit(to: SocketAddr, message: Vec<u8>) -> Transmit {
+        let (node, generation) = (crate::NodeId::new("a").unwrap(), crate::Generation(1));
+        Transmit { to, addressee: crate::Addressee { node, generation }, message }
+    }
+
     fn delayed(link: DuplexStream) -> DuplexStream {
         let table = LinkTable::default();
         table.set(addr(1), Link::far(ONE_WAY));
@@ -358,7 +363,7 @@ mod tests {
             let link = table.datagrams(kept.clone().recipient());
             let begun = Instant::now();
             for port in 1..=3 {
-                link.do_send(Transmit { to: addr(port), message: vec![port as u8] });
+                link.do_send(transmit(addr(port), vec![port as u8]));
             }
             sleep(2 * ONE_WAY).await;
             let kept = kept.send(Take).await.unwrap();
@@ -378,7 +383,7 @@ mod tests {
             let (mut far, _) = listener.accept().await.unwrap();
             table.set(to, Link::CUT);
             let kept = Kept::default().start();
-            table.datagrams(kept.clone().recipient()).do_send(Transmit { to, message: vec![1] });
+            table.datagrams(kept.clone().recipient()).do_send(transmit(to, vec![1]));
             stream.write_all(b"held up").await.unwrap();
             let second = Duration::from_secs(1);
             let early = actix_rt::time::timeout(second, read_text(&mut far, 7)).await;
@@ -398,7 +403,7 @@ mod tests {
             let kept = Kept::default().start();
             let link = table.datagrams(kept.clone().recipient());
             for _ in 0..DATAGRAMS_MAX + 10 {
-                link.do_send(Transmit { to: addr(1), message: vec![] });
+                link.do_send(transmit(addr(1), vec![]));
             }
             sleep(2 * ONE_WAY).await;
             assert_eq!(kept.send(Take).await.unwrap().len(), DATAGRAMS_MAX);

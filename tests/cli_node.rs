@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, UdpSocket};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
@@ -74,6 +74,12 @@ impl Node {
         };
         let (gossip, socket) = (after("gossip "), after("socket ").into());
         Self { process, stdout, gossip, socket }
+    }
+
+    /// Reads what the node prints, up to a line that begins so.
+    fn says(&mut self, start: &str) -> String {
+        let mut lines = (&mut self.stdout).lines().map_while(Result::ok);
+        lines.find(|line| line.starts_with(start)).expect("the node says it")
     }
 
     /// Sends a signal and returns the exit status and what the node said after it.
@@ -336,5 +342,114 @@ fn help_and_version_are_for_people() {
         assert!(output.status.success());
         assert!(text(&output.stdout).contains(says), "{args:?}: {}", text(&output.stdout));
         assert!(!text(&output.stdout).contains("demo-node"), "{args:?}");
+    }
+}
+
+fn write_with_mode(path: &Path, text: &str, mode: u32) {
+    fs::write(path, text).expect("a file");
+    fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("it is ours");
+}
+
+#[test]
+fn two_nodes_change_their_key_by_signal_and_by_command_and_never_show_it() {
+    let folder = temp();
+    let (temp, file) = (folder.path(), folder.path().join("mesh.key"));
+    let made = text(&run(temp, &["keygen", "--out", "mesh.key"]).stdout);
+    let old_id = made.split(' ').nth(1).unwrap();
+    assert_eq!(fs::metadata(&file).unwrap().mode() & 0o777, 0o600);
+    let (old, new) = (fs::read_to_string(&file).unwrap(), text(&run(temp, &["keygen"]).stdout));
+    assert!(old != new && new.len() == 45);
+    assert!(text(&run(temp, &["keygen", "--out", "mesh.key"]).stderr).contains("is there already"));
+
+    let configure = |keys: &[&String], more: &str| {
+        let keys: Vec<_> = keys.iter().map(|key| key.trim()).collect();
+        fs::write(&file, format!("\u{feff}# the mesh\r\n{}\r\n", keys.join(" # primary\r\n")))
+            .unwrap();
+        write_with_mode(&temp.join("b.toml"), &format!("keys = {keys:?}\n{more}"), 0o600);
+    };
+    let start = |args: &[&str]| {
+        let log = fs::File::options().create(true).append(true).open(temp.join("log")).unwrap();
+        let mut node = meshwork(temp, &["node", "--bind", "127.0.0.1:0"]);
+        Node::of(node.args(args).env("RUST_LOG", "trace").stderr(log))
+    };
+    configure(&[&old], "");
+    let mut a = start(&["--id", "a", "--key-file", "mesh.key"]);
+    let b = start(&["--id", "b", "--config", "b.toml", "--seed", &a.gossip]);
+    a.says("b joined");
+    let mut shown = String::new();
+    for (keys, sends_old) in [(&[&old, &new][..], true), (&[&new, &old], false), (&[&new], false)] {
+        configure(keys, "buffer = 7");
+        kill_process(Pid::from_child(&a.process), Signal::HUP).unwrap();
+        let reloaded = a.says("reloaded: ");
+        assert_eq!(reloaded.contains(&format!("sends with key {old_id}")), sends_old, "{reloaded}");
+        let of_b = text(&run(temp, &["reload", "b"]).stdout);
+        assert_eq!(of_b, format!("{reloaded}\nbuffer has changed: that needs a restart\n"));
+        shown += &text(&run(temp, &["status", "b"]).stdout);
+        shown += &text(
+            &run(temp, &["node", "--id", "b", "--config", "b.toml", "--print-config"]).stdout,
+        );
+    }
+    for (node, file) in [("a", "mesh.key"), ("b", "b.toml")] {
+        fs::write(temp.join(file), "").unwrap();
+        let refused = run(temp, &["reload", node]);
+        assert!(
+            !refused.status.success() && text(&refused.stderr).contains("nothing was reloaded")
+        );
+        let status: Value =
+            serde_json::from_slice(&run(temp, &["status", node, "--json"]).stdout).unwrap();
+        assert_eq!(status["keys"]["encryption"], "require");
+        shown += &status.to_string();
+    }
+    b.stop(Signal::TERM);
+    assert_eq!(a.says("b "), "b left");
+    a.stop(Signal::TERM);
+    shown += &fs::read_to_string(temp.join("log")).unwrap();
+    assert!(shown.contains(old_id) && !shown.contains(&old[..20]) && !shown.contains(&new[..20]));
+}
+
+#[test]
+fn a_key_that_is_given_wrongly_is_refused_with_what_to_do_and_is_not_shown() {
+    let folder = temp();
+    let (temp, key) = (folder.path(), "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0c2U=");
+    for (name, text, mode) in [
+        ("good", key, 0o400),
+        ("open", key, 0o640),
+        ("cut", &format!("# ours\n{}", &key[..40]), 0o600),
+        ("twice", &format!("{key}\n{key}"), 0o600),
+        ("empty", "", 0o600),
+        ("open.toml", &format!("keys = [{key:?}]"), 0o644),
+        ("bare.toml", &format!("keys = {key}"), 0o600),
+    ] {
+        write_with_mode(&temp.join(name), text, mode);
+    }
+    for (args, variable, said) in [
+        (
+            &["--key-file", "open"][..],
+            None,
+            "key_file: open: other users have access to it (mode 0640)",
+        ),
+        (&["--key-file", "cut"], None, "key_file: cut: line 2: these 40 characters are no key"),
+        (&["--key-file", "twice"], None, "is there twice"),
+        (&["--key-file", "empty"], None, "there is no key"),
+        (&["--key-file", "gone"], None, "there is no such file"),
+        (&["--key-file", "/dev/zero"], None, "no regular file"),
+        (&["--key-file", key], None, "that is a key itself"),
+        (&["--encryption", key], None, "that is a key itself"),
+        (&["--key", key], None, "all users of a machine can read a command line"),
+        (&[key], None, "unexpected argument"),
+        (&["--config", "open.toml"], None, "open.toml:1: other users have access"),
+        (&["--config", "bare.toml"], None, "bare.toml:1: "),
+        (&["--config", "good"], None, "good:1: "),
+        (&["--config", "/dev/zero"], None, "it has more than 1048576 bytes"),
+        (&[], Some(""), "MESHWORK_KEYS: keys: number 1: these 0 characters"),
+        (&[], Some(&key[..43]), "these 43 characters are no key"),
+        (&["--key-file", "good"], Some(key), "both key_file and keys are set"),
+    ] {
+        let mut node = meshwork(temp, &["node", "--id", "a", "--print-config"]);
+        let output =
+            node.args(args).envs(variable.map(|it| ("MESHWORK_KEYS", it))).output().unwrap();
+        let error = text(&output.stderr);
+        assert!(!output.status.success() && error.contains(said), "{args:?}: {error}");
+        assert!(!error.contains(&key[..16]), "{args:?}: {error}");
     }
 }

@@ -20,7 +20,7 @@ struct Network(Vec<String>);
 impl Network {
     /// One for each name, at `10.77.0.1` and on; none where this user may not.
     fn new(names: &[&str]) -> Option<Self> {
-        let prefix = format!("mw{}", std::process::id());
+        let prefix = format!("mw{}{}", std::process::id(), names[0]);
         let hub = format!("{prefix}-hub");
         let mut network = Self(Vec::new());
         network.add(&hub).then_some(())?;
@@ -77,30 +77,54 @@ fn ip(args: &[&str]) {
 /// A node that has started, in a folder of its own.
 struct Node {
     process: Child,
-    _folder: tempfile::TempDir,
+    folder: tempfile::TempDir,
 }
 
 impl Node {
     fn start(network: &Network, n: usize, port: u16) -> Self {
+        let store = format!("postgres://postgres@10.77.0.1:{port}/postgres");
+        Self::with(network, n, &store, "")
+    }
+
+    /// With the key of the mesh, and this file of settings.
+    fn with(network: &Network, n: usize, store: &str, settings: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("node.toml"), settings).unwrap();
+        let log = fs::File::create(folder.path().join("log")).unwrap();
         let mut node = Command::new("ip");
         node.args(["netns", "exec", network.host(n), env!("CARGO_BIN_EXE_meshwork"), "node"]);
-        node.args(["--id", &format!("n{n}"), "--bind", &format!("10.77.0.{n}:7946"), "--insecure"]);
+        node.args(["--id", &format!("n{n}"), "--bind", &format!("10.77.0.{n}:7946")]);
+        node.args(["--config", "node.toml"]);
         node.args(["--seed", "10.77.0.2:7946", "--drain", "0s"]);
-        node.args(["--db", &format!("postgres://postgres@10.77.0.1:{port}/postgres")]);
+        node.args(["--db", store]);
         // Those of tests are no settings of a node.
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("MESHWORK_") {
                 node.env_remove(name);
             }
         }
+        node.env("MESHWORK_KEYS", "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=")
+            .env_remove("RUST_LOG");
         node.current_dir(folder.path()).env("XDG_RUNTIME_DIR", folder.path());
         let mut node =
-            node.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+            node.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn().unwrap();
         let mut says = String::new();
         BufReader::new(node.stdout.as_mut().unwrap()).read_line(&mut says).unwrap();
         assert!(says.contains("generation 1"), "{says}");
-        Self { process: node, _folder: folder }
+        Self { process: node, folder }
+    }
+
+    /// What a command to this node prints, its errors included.
+    fn ask(&self, command: &str) -> String {
+        let mut meshwork = Command::new(env!("CARGO_BIN_EXE_meshwork"));
+        let output =
+            meshwork.arg(command).env("XDG_RUNTIME_DIR", self.folder.path()).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    }
+
+    fn reload(&self, settings: &str) -> String {
+        fs::write(self.folder.path().join("node.toml"), settings).unwrap();
+        self.ask("reload")
     }
 }
 
@@ -145,4 +169,29 @@ fn machines_that_share_only_a_network_do_all_jobs_through_a_cut_link() {
         format!("SELECT count(*) FROM meshwork.job WHERE result::json ->> 'bytes' = '{digest}'");
     assert_eq!(ask(&results), JOBS.to_string());
     drop(nodes);
+}
+
+#[test]
+fn a_node_that_other_machines_reach_is_open_only_if_it_was_started_so_and_then_warns() {
+    let Some(network) = Network::new(&["open", "closed"]) else {
+        eprintln!("skipped: this user cannot make network namespaces");
+        return;
+    };
+    let insecure = "insecure = true\nencryption = \"send\"";
+    let open = Node::with(&network, 1, "jobs.db", insecure);
+    assert!(open.ask("status").contains("warning: insecure"));
+    assert!(open.reload("").starts_with("reloaded: sends with key 9bed24fb, accepts 9bed24fb\n"));
+    assert!(!open.ask("status").contains("insecure"));
+
+    let closed = Node::with(&network, 2, "jobs.db", "");
+    assert!(
+        closed
+            .reload(insecure)
+            .contains("nothing was reloaded: bind: 10.77.0.2:7946 is not a loopback")
+    );
+    assert!(!closed.ask("status").contains("insecure"));
+    for (node, warns) in [(open, true), (closed, false)] {
+        let log = fs::read_to_string(node.folder.path().join("log")).unwrap();
+        assert_eq!(log.contains("insecure: any process that reaches this node"), warns, "{log}");
+    }
 }

@@ -1,4 +1,4 @@
-//! The scenarios of `protocol/src/sim/scenario.rs`, played by real nodes over real sockets on loopback. The simulator
+//! The scenarios of `protocol/src/sim/scenario.rs`, played by real, sealed nodes over real sockets on loopback. The simulator
 //! plays the same list, from many seeds.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -60,6 +60,7 @@ impl Cluster {
             let placement = placement.work(shared.clone()).tenant(shared.clone());
             let mesh = Mesh::builder(format!("n{number}"))
                 .store(Store::shared(store.clone()))
+                .keys([meshwork::Key::from_bytes(&[1; 32])])
                 .swim(scenario.swim())
                 .lease_term(Duration::from_secs(120))
                 .poll_interval(Duration::from_secs(60))

@@ -14,3 +14,4 @@ pub mod membership;
 pub mod passes;
 pub mod runtime;
 pub mod store;
+pub mod transport;

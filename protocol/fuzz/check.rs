@@ -1,9 +1,18 @@
 //! What must hold for any bytes that come from the network.
 #![allow(dead_code, reason = "each target has its own check")]
 
-use meshwork_protocol::limits::{DATAGRAM_BYTES_MAX, FRAME_BYTES_MAX};
+use meshwork_protocol::id::{Generation, NodeId, StoreId};
+use meshwork_protocol::limits::{
+    DATAGRAM_BODY_BYTES_MAX, DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES, FRAME_BYTES_MAX,
+};
+use meshwork_protocol::time::Instant;
+use meshwork_protocol::transport::datagrams::Datagrams;
+use meshwork_protocol::transport::handshake::{Initiator, Local, Port, Responder};
+use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring};
 use meshwork_protocol::wire::codec;
-use meshwork_protocol::wire::datagram::{MeshId, open, seal};
+use meshwork_protocol::wire::datagram::{
+    Addressee, MeshId, MeshIdentity, Sender, decode, from_clear, to_clear,
+};
 use meshwork_protocol::wire::stream::{
     FRAME_HEADER_BYTES, GossipFrame, Hello, RequestReader, ResponseReader, StealFrame,
     decode_frame, encode_frame, frame_len,
@@ -17,13 +26,70 @@ pub(crate) fn datagram(bytes: &[u8]) {
         // No socket reads more.
         return;
     }
-    let Ok(datagram) = open(MESH, bytes) else { return };
+    sealed_datagram(bytes);
+    let Ok(datagram) = from_clear(MESH, bytes) else { return };
     let message = codec::encode(&datagram);
     assert!(message.len() <= bytes.len(), "the shortest way to say it was longer");
-    assert_eq!(open(MESH, &seal(MESH, &message)).as_ref(), Ok(&datagram));
+    assert_eq!(from_clear(MESH, &to_clear(MESH, &message)).as_ref(), Ok(&datagram));
 }
 
-/// The same, frame by frame, as one after the other comes over a connection.
+fn local(encryption: Encryption) -> Local {
+    let keyring =
+        Keyring::new([Key::from_bytes(&[1; 32])]).expect("one key").with_encryption(encryption);
+    let me = Sender { node: NodeId::new("b").expect("a name"), generation: Generation(2) };
+    Local { port: Port::Gossip, mesh: MeshIdentity::new("mesh", StoreId(1), 150), me, keyring }
+}
+
+/// A node with a key takes none of them, whatever header they get. What a member has sealed it takes once, if it is a
+/// message.
+fn sealed_datagram(bytes: &[u8]) {
+    let Local { me, keyring, .. } = local(Encryption::Require);
+    let to = Addressee { node: me.node.clone(), generation: me.generation };
+    let mut node = Datagrams::new(MESH, me);
+    let rest = bytes.get(DATAGRAM_HEADER_BYTES..).unwrap_or_default();
+    let message = &rest[..rest.len().min(DATAGRAM_BODY_BYTES_MAX)];
+    let sealed = node.outgoing(&keyring, &to, message, || [7; 16]);
+    let mut take = |bytes: &[u8]| {
+        let taken =
+            node.incoming(Instant::ZERO, &keyring, ([127, 0, 0, 1], 1).into(), &mut bytes.to_vec());
+        taken.ok().map(|(datagram, _)| datagram)
+    };
+    assert_eq!(take(bytes), None);
+    assert_eq!(take(&[&sealed[..DATAGRAM_HEADER_BYTES], rest].concat()), None);
+    assert_eq!(take(&sealed), decode(message).ok());
+    assert_eq!(take(&sealed), None);
+}
+
+/// A handshake and a first frame, in which `change` may replace the payload of each step; whether all four passed.
+pub(crate) fn shake(encryption: Encryption, mut change: impl FnMut(u8, &[u8]) -> Vec<u8>) -> bool {
+    let local = local(encryption);
+    let mut carry = |step, frame: Vec<u8>| change(step, &frame[FRAME_HEADER_BYTES..]);
+    let mut steps = || {
+        let (initiator, opening) = Initiator::open(&local, &[3; 32].into());
+        let responder = Responder::read(&local, &[4; 32].into(), &carry(0, opening))?;
+        let (unconfirmed, reply) = responder.reply(&local);
+        let (of_responder, mut near, confirmation) = initiator.finish(&carry(1, reply))?;
+        let (of_initiator, mut far) = unconfirmed.confirm(&carry(2, confirmation))?;
+        local.accept(of_responder).and(local.accept(of_initiator))?;
+        far.open::<GossipFrame>(&carry(3, near.seal(&GossipFrame::Sync { digest: 1 })?))
+    };
+    steps().is_ok()
+}
+
+/// The first byte chooses a stage of encryption and a step, whose payload the others replace. A sealed stream passes only
+/// if that changes nothing.
+pub(crate) fn handshake(bytes: &[u8]) {
+    let Some((choice, payload)) = bytes.split_first() else { return };
+    let (encryption, mut is_unchanged) = (Encryption::ALL[usize::from(choice / 4 % 3)], true);
+    let passed = shake(encryption, |step, genuine| {
+        let sent = if step == choice % 4 { payload } else { genuine };
+        is_unchanged &= sent == genuine;
+        sent.to_vec()
+    });
+    assert!(passed == is_unchanged || encryption == Encryption::Accept && passed);
+}
+
+/// The same as [`datagram`], frame by frame, as one after the other comes over a connection.
 pub(crate) fn frames(mut bytes: &[u8]) {
     let (mut requests, mut responses) = (RequestReader::default(), ResponseReader::default());
     while let Some((header, rest)) = bytes.split_first_chunk::<FRAME_HEADER_BYTES>() {

@@ -286,6 +286,31 @@ impl<'de> Deserialize<'de> for JobId {
     }
 }
 
+/// Names a key of the mesh, in eight hexadecimal digits. It is derived from the key, so it is the same on every node
+/// that has it, and is no secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct KeyId(u32);
+
+impl KeyId {
+    /// The id of these derived bytes. Its first is never 0, which in a header stands for no key.
+    pub(crate) fn new(mut bytes: [u8; 4]) -> Self {
+        bytes[0] = bytes[0].max(1);
+        Self(u32::from_be_bytes(bytes))
+    }
+
+    /// What a header has of it: its first two digits.
+    pub(crate) fn byte(self) -> u8 {
+        self.0.to_be_bytes()[0]
+    }
+}
+
+impl fmt::Display for KeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}", self.0)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -33,4 +33,5 @@ pub mod store;
 pub mod tags;
 pub mod time;
 pub mod trace;
+pub mod transport;
 pub mod wire;

@@ -56,9 +56,9 @@ pub const DATAGRAM_BYTES_MAX: usize = 1_400;
 /// The clear header: magic 2, version 1, key id 1, mesh id 4.
 pub const DATAGRAM_HEADER_BYTES: usize = 8;
 
-/// What sealing adds: nonce 24, tag 16. Reserved even without a key, so that turning encryption on
-/// never makes a message too large.
-pub const SEAL_BYTES: usize = 24 + 16;
+/// What sealing adds: nonce 16, sequence 6, the receiver's generation 6, tag 16. Reserved even without a key, so that
+/// turning encryption on never makes a message too large.
+pub const SEAL_BYTES: usize = 16 + 6 + 6 + 16;
 
 /// What is left for the encoded message.
 pub const DATAGRAM_BODY_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - DATAGRAM_HEADER_BYTES - SEAL_BYTES;
@@ -181,7 +181,7 @@ pub const OFFER_INLINE_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 pub const HINT_AGAIN: Duration = Duration::from_secs(1);
 
 /// How long a thief waits for the answer to a request before it counts it as failed. The connection
-/// has time-outs of its own; this one holds when the answer was lost inside the node.
+/// has time-outs of its own; this one holds when the answer was lost inside the node, or a slow handshake came first.
 pub const ASK_TIMEOUT: Duration = Duration::from_millis(3_500);
 
 /// How long a thief waits for the store to answer a transfer, or a reading back, before it asks what
@@ -375,7 +375,7 @@ pub const ORPHANS_MAX: usize = 4_096;
 /// be asked for 256 tables of as many records, 3 MB where they are of 50 bytes.
 pub const ADMITTER_MEMBERS_MAX: usize = 256;
 
-/// Datagrams a second that a node takes from one address, and as many at once: a busy peer sends a tenth of it, in hints
+/// Datagrams a second that a node takes from one address, or of one name, and as many at once: a busy peer sends a tenth of it, in hints
 /// of jobs that have ended. What exceeds it is dropped before it is read.
 pub const SOURCE_RATE_MAX: u32 = 4_000;
 
@@ -384,6 +384,56 @@ pub const MACHINE_RATE_MAX: u32 = 16 * SOURCE_RATE_MAX;
 
 /// Addresses of which the rate is known at a time, some 300 KB; others share what one of them may send.
 pub const SOURCES_MAX: usize = 4_096;
+
+/// Most keys of a keyring. A rotation needs two.
+pub const KEYS_MAX: usize = 8;
+
+/// Largest file of keys or of settings that is read, in bytes.
+pub const SETTINGS_FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// A sealed datagram is dropped once this number of later ones of its sender have arrived before it.
+pub const REPLAY_WINDOW: usize = 32;
+
+/// Senders, each generation counted, that have to be heard before a silent one's window is forgotten: a whole member
+/// table. Twice as many are kept at most, some 15 MB; only holders of a key make any.
+pub const REPLAY_SENDERS_MAX: usize = MEMBERS_MAX;
+
+/// Largest payload of a frame of the handshake.
+pub const HANDSHAKE_BYTES_MAX: usize = 192;
+
+const _: () = assert!(
+    4 + 32 + (5 + 9 + 5 + 5) + (NAME_BYTES_MAX + 1 + 9) + 6 + 16 <= HANDSHAKE_BYTES_MAX,
+    "prefix, ephemeral key, mesh, sender, key id and tag fit"
+);
+
+/// Time for the whole handshake of a stream, however its bytes trickle.
+pub const HANDSHAKE_TIMEOUT: Duration = RESPONSE_TIMEOUT;
+
+/// Connections of a port at each of the two stages of the handshake. Without a key, both ports together can be made to
+/// hold four times as many descriptors: half of the 1,024 that a process has by default.
+pub const HANDSHAKES_MAX: usize = 128;
+
+/// Nodes that one machine may have before they feel the limits that go by address.
+pub const MACHINE_NODES_MAX: u32 = 64;
+
+/// Connections of one address at each stage of the handshake: all nodes of a machine may join at once.
+pub const HANDSHAKES_OF_SOURCE_MAX: usize = MACHINE_NODES_MAX as usize;
+
+/// Handshakes a second that a port answers of one address, and as many at once: under a tenth of a processor.
+pub const HANDSHAKE_RATE_MAX: u32 = 8 * MACHINE_NODES_MAX;
+
+/// Peers that the gossip port serves at once; each is done after one answer.
+pub const GOSSIP_STREAMS_MAX: usize = 256;
+
+/// Thieves that are connected to a node at once.
+pub const STEAL_STREAMS_MAX: usize = 1_024;
+
+/// What the system is asked to hold of datagrams that a node has not read yet: some 70 ms of 50,000 full ones a second.
+/// Linux grants no more than `net.core.rmem_max`.
+pub const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
+
+/// How often a port logs that it has refused somebody: strangers must not fill the log.
+pub const REFUSALS_WARN_EVERY: Duration = Duration::from_secs(30);
 
 /// How long no claim is sent after one failed; doubles with each further failure.
 pub const CLAIM_BACKOFF: Duration = Duration::from_millis(250);

@@ -11,7 +11,8 @@ use meshwork_protocol::id::{Generation, Incarnation, NodeId};
 use meshwork_protocol::load::Load;
 use meshwork_protocol::member::{Member, MemberState};
 use meshwork_protocol::tags::Tags;
-use meshwork_protocol::wire::datagram::{Body, MeshId, Sender, Writer, open, seal};
+use meshwork_protocol::transport::keyring::Encryption;
+use meshwork_protocol::wire::datagram::{Body, MeshId, Sender, Writer, from_clear, to_clear};
 use meshwork_protocol::wire::stream::{
     GossipFrame, Request, Response, StealFrame, encode_frame, request_frames, response_frames,
 };
@@ -41,6 +42,17 @@ fn member(name: &str, state: MemberState) -> Member {
 /// Each seed by its name.
 fn seeds(of: &str) -> Vec<(&'static str, Vec<u8>)> {
     let sender = || Sender { node: node("a"), generation: Generation(2) };
+    if of == "handshake" {
+        let clear = ["clear_opening", "clear_reply", "clear_confirmation", "clear_frame"];
+        let mut seeds = Vec::new();
+        for (stage, names) in [(0, clear), (2, ["opening", "reply", "confirmation", "frame"])] {
+            assert!(check::shake(Encryption::ALL[usize::from(stage)], |step, payload| {
+                seeds.push((names[usize::from(step)], [&[4 * stage + step], payload].concat()));
+                payload.to_vec()
+            }));
+        }
+        return seeds;
+    }
     if of == "datagram" {
         let bodies = [
             ("ping", Body::Ping { seq: 7, to: node("b") }),
@@ -58,7 +70,7 @@ fn seeds(of: &str) -> Vec<(&'static str, Vec<u8>)> {
                 let mut writer = Writer::new(sender(), body);
                 writer.update(&member("c", MemberState::Suspect));
                 writer.update(&member("d", MemberState::Left));
-                (name, seal(MeshId(1), &writer.finish()))
+                (name, to_clear(MeshId(1), &writer.finish()))
             })
             .into();
     }
@@ -90,7 +102,7 @@ fn folder(of: &str) -> PathBuf {
 
 #[test]
 fn each_seed_is_as_the_wire_has_it_now() {
-    for of in ["datagram", "frame"] {
+    for of in ["datagram", "frame", "handshake"] {
         for (name, bytes) in seeds(of) {
             let path = folder(of).join(name);
             if std::env::var_os("MESHWORK_BLESS").is_some() {
@@ -98,7 +110,7 @@ fn each_seed_is_as_the_wire_has_it_now() {
             }
             assert_eq!(fs::read(&path).ok().as_ref(), Some(&bytes), "{}: bless it", path.display());
             if of == "datagram" {
-                open(MeshId(1), &bytes).unwrap();
+                from_clear(MeshId(1), &bytes).unwrap();
             }
         }
         assert_eq!(fs::read_dir(folder(of)).unwrap().count(), seeds(of).len());
@@ -127,6 +139,11 @@ proptest! {
     #[test]
     fn a_damaged_datagram_is_refused_or_another_one(bytes in damaged("datagram")) {
         check::datagram(&bytes);
+    }
+
+    #[test]
+    fn a_damaged_handshake_fails_where_it_is_sealed(bytes in damaged("handshake")) {
+        check::handshake(&bytes);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::id::{
-    FencingToken, Generation, HandlerName, Incarnation, JobId, NodeId, StoreId, Tenant,
+    FencingToken, Generation, HandlerName, Incarnation, JobId, NodeId, Tenant,
 };
 use meshwork_protocol::job::{Claim, ClaimedJob, Due, JobSpec};
 use meshwork_protocol::limits::{
@@ -19,7 +19,7 @@ use meshwork_protocol::member::{Accusers, Member, MemberState};
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::wire::codec::{self, DecodeError};
 use meshwork_protocol::wire::datagram::{
-    Body, Datagram, DatagramError, MeshId, MeshIdentity, Sender, VERSION, Writer, open, seal,
+    Body, Datagram, DatagramError, MeshId, Sender, Writer, from_clear, to_clear,
 };
 use meshwork_protocol::wire::stream::{
     FRAME_HEADER_BYTES, GossipFrame, Hello, Offer, OfferedJob, RequestReader, ResponseReader,
@@ -303,11 +303,11 @@ proptest! {
     fn datagrams_are_read_as_they_were_sent(datagram in datagram(), bit: prop::sample::Index) {
         let message = codec::encode(&datagram);
         prop_assert_eq!(codec::encoded_len(&datagram), message.len());
-        let sealed = seal(MESH, &message);
-        prop_assert!(sealed.len() <= DATAGRAM_BYTES_MAX);
-        prop_assert_eq!(open(MESH, &sealed), Ok(datagram.clone()));
-        prop_assert_eq!(open(MeshId(8), &sealed), Err(DatagramError::OtherMesh));
-        damaged_is_refused(&datagram, &sealed, bit, |bytes| open(MESH, bytes).ok())?;
+        let whole = to_clear(MESH, &message);
+        prop_assert!(whole.len() <= DATAGRAM_BYTES_MAX);
+        prop_assert_eq!(from_clear(MESH, &whole), Ok(datagram.clone()));
+        prop_assert_eq!(from_clear(MeshId(8), &whole), Err(DatagramError::OtherMesh));
+        damaged_is_refused(&datagram, &whole, bit, |bytes| from_clear(MESH, bytes).ok())?;
     }
 
     #[test]
@@ -330,10 +330,10 @@ proptest! {
 
     #[test]
     fn random_bytes_do_no_harm(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        prop_assert!(open(MESH, &bytes).is_err());
+        prop_assert!(from_clear(MESH, &bytes).is_err());
         // Behind a good header they may be a message by chance, and then read back as one.
-        if let Ok(datagram) = open(MESH, &seal(MESH, &bytes)) {
-            prop_assert_eq!(open(MESH, &seal(MESH, &codec::encode(&datagram))), Ok(datagram));
+        if let Ok(datagram) = from_clear(MESH, &to_clear(MESH, &bytes)) {
+            prop_assert_eq!(from_clear(MESH, &to_clear(MESH, &codec::encode(&datagram))), Ok(datagram));
         }
         let _ = decode_frame::<Hello>(&bytes);
         let _ = decode_frame::<GossipFrame>(&bytes);
@@ -374,7 +374,7 @@ proptest! {
         let left = writer.left();
         let message = writer.finish();
         prop_assert_eq!(message.len(), DATAGRAM_BODY_BYTES_MAX - left);
-        prop_assert_eq!(open(MESH, &seal(MESH, &message)), Ok(Datagram { from, body, updates, loads }));
+        prop_assert_eq!(from_clear(MESH, &to_clear(MESH, &message)), Ok(Datagram { from, body, updates, loads }));
     }
 
     #[test]
@@ -474,7 +474,7 @@ fn the_widest_bodies_leave_room_for_the_senders_load() {
             let updates = (0..).take_while(|&i| writer.update(&plain_member(i))).count();
             assert!(updates >= 7, "{updates} updates beside {body:?}");
         }
-        assert!(seal(MESH, &writer.finish()).len() <= DATAGRAM_BYTES_MAX);
+        assert!(to_clear(MESH, &writer.finish()).len() <= DATAGRAM_BYTES_MAX);
     }
 }
 
@@ -499,61 +499,37 @@ fn counts_never_need_a_second_byte() {
 
 #[test]
 fn the_header_says_why_a_datagram_is_not_for_this_node() {
-    let good = seal(MESH, &codec::encode(&0_u8));
+    let good = to_clear(MESH, &codec::encode(&0_u8));
     let with = |at: usize, byte: u8| {
         let mut bytes = good.clone();
         bytes[at] = byte;
-        open(MESH, &bytes)
+        from_clear(MESH, &bytes)
     };
-    assert_eq!(open(MESH, &[]), Err(DatagramError::Foreign));
-    assert_eq!(open(MESH, &good[..7]), Err(DatagramError::Foreign));
+    assert_eq!(from_clear(MESH, &[]), Err(DatagramError::Foreign));
+    assert_eq!(from_clear(MESH, &good[..7]), Err(DatagramError::Foreign));
     assert_eq!(with(0, 0), Err(DatagramError::Foreign));
     assert_eq!(with(2, 9), Err(DatagramError::Version(9)));
     assert_eq!(with(3, 5), Err(DatagramError::Key(5)));
     assert_eq!(with(4, 1), Err(DatagramError::OtherMesh));
-    assert!(matches!(open(MESH, &good), Err(DatagramError::Decode(_))));
-}
-
-#[test]
-fn a_peer_of_another_kind_is_refused_at_the_greeting() {
-    let of = |name, store, points| MeshIdentity::new(name, StoreId(store), points);
-    let ours = of("mesh", 1, 150);
-    let hello = Hello::new(ours, widest_sender());
-    assert_eq!(hello.clone().accept(&ours), Ok(widest_sender()));
-    for (theirs, said) in [
-        (of("another", 1, 150), "another name"),
-        (of("mesh", 2, 150), "another store (0000000000000001; this node: 0000000000000002)"),
-        (of("mesh", 1, 7), "virtual_nodes 150, this node 7"),
-    ] {
-        let error = hello.clone().accept(&theirs).unwrap_err();
-        assert!(matches!(error, StreamError::OtherMesh(_)) && error.to_string().contains(said));
-        assert_ne!(ours.mark(), theirs.mark(), "its datagrams are dropped");
-    }
-    let with = |at: usize, byte: u8| {
-        let mut bytes = codec::encode(&hello);
-        bytes[at] = byte;
-        decode_frame::<Hello>(&bytes).unwrap().accept(&ours)
-    };
-    assert_eq!(with(1, 0), Err(StreamError::Foreign));
-    assert_eq!(with(3, VERSION + 1), Err(StreamError::Version(VERSION + 1)));
+    assert!(matches!(from_clear(MESH, &good), Err(DatagramError::Decode(_))));
 }
 
 /// Fails at the length, not after reading, or reserving, what it announces.
 #[test]
 fn an_announced_length_is_not_believed() {
     let long = [0xfd, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f];
-    let behind = |start: &[u8]| seal(MESH, &[start, &long].concat());
+    let behind = |start: &[u8]| to_clear(MESH, &[start, &long].concat());
     // Sender "a", generation 0, Leave; then the updates.
-    let updates = malformed(open(MESH, &behind(&[1, b'a', 0, 5])));
+    let updates = malformed(from_clear(MESH, &behind(&[1, b'a', 0, 5])));
     assert!(updates.contains("a list of at most 250"), "{updates}");
     // No updates; then the loads.
-    let loads = malformed(open(MESH, &behind(&[1, b'a', 0, 5, 0])));
+    let loads = malformed(from_clear(MESH, &behind(&[1, b'a', 0, 5, 0])));
     assert!(loads.contains("a list of at most 250"), "{loads}");
     // Finished; then the ids.
-    let ids = malformed(open(MESH, &behind(&[1, b'a', 0, 8])));
+    let ids = malformed(from_clear(MESH, &behind(&[1, b'a', 0, 8])));
     assert!(ids.contains("a list of at most 64"), "{ids}");
     // The sender's name.
-    assert_eq!(malformed(open(MESH, &behind(&[]))), "LimitExceeded");
+    assert_eq!(malformed(from_clear(MESH, &behind(&[]))), "LimitExceeded");
 
     let frame = |start: &[u8]| decode_frame::<GossipFrame>(&[start, &long].concat());
     let chunk = frame(&[2]).unwrap_err().to_string();

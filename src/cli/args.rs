@@ -67,6 +67,8 @@ pub(crate) enum Command {
     Demo(DemoArgs),
     Node(NodeArgs),
     Status(StatusArgs),
+    Keygen(KeygenArgs),
+    Reload(ReloadArgs),
     Enqueue(EnqueueArgs),
     Jobs(JobsArgs),
     Dead(DeadArgs),
@@ -194,8 +196,9 @@ fn parse_kill(text: &str) -> Result<Kill, String> {
 #[derive(Args, Clone, Debug)]
 #[command(
     about = "Run one node until it is interrupted",
-    long_about = "Runs one node until SIGINT, SIGTERM or SIGHUP; then it drains and leaves. A second \
-                  signal stops it at once. Under nohup, SIGHUP is ignored. It prints who joins the mesh, \
+    long_about = "Runs one node until SIGINT or SIGTERM; then it drains and leaves. A second \
+                  signal stops it at once. At SIGHUP a node with --config or --key-file reads its keys \
+                  again; any other leaves, unless it runs under nohup. It prints who joins the mesh, \
                   is suspected, dies and leaves.\n\n\
                   It runs jobs of the handler `digest`: {\"path\": FILE, \"wait_ms\": MS}. Nodes of \
                   one mesh share one database.\n\n\
@@ -205,6 +208,7 @@ fn parse_kill(text: &str) -> Result<Kill, String> {
     after_help = "Examples:\n  \
                   meshwork node --id a --db jobs.db --bind 127.0.0.1:7946\n  \
                   meshwork node --id b --db jobs.db --bind 127.0.0.1:7947 --seed 127.0.0.1:7946\n  \
+                  meshwork node --id c --db jobs.db --key-file mesh.key\n  \
                   meshwork node --config node.toml --print-config"
 )]
 pub(crate) struct NodeArgs {
@@ -235,13 +239,8 @@ pub(crate) struct NodeArgs {
                   meshwork status --watch            then what happens, one JSON object a line"
 )]
 pub(crate) struct StatusArgs {
-    /// The node's name [default: the one that runs here]
-    #[arg(conflicts_with = "socket")]
-    pub(crate) node: Option<NodeId>,
-
-    /// Its Unix socket, if that is not in the runtime folder
-    #[arg(long, value_name = "PATH")]
-    pub(crate) socket: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) node: WhichNode,
 
     /// Print one JSON object
     #[arg(long)]
@@ -250,6 +249,50 @@ pub(crate) struct StatusArgs {
     /// Print what happens on the node, one JSON object a line, until it stops
     #[arg(long, conflicts_with = "json")]
     pub(crate) watch: bool,
+}
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct WhichNode {
+    /// The node's name [default: the one that runs here]
+    #[arg(conflicts_with = "socket")]
+    pub(crate) node: Option<NodeId>,
+
+    /// Its Unix socket, if that is not in the runtime folder
+    #[arg(long, value_name = "PATH")]
+    pub(crate) socket: Option<PathBuf>,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(
+    about = "Make a key for a mesh",
+    long_about = "Makes a key for a mesh: 32 bytes of the operating system's randomness, in base64.\n\n\
+                  Nodes that have it encrypt and authenticate all that they send each other, and may bind \
+                  any address. docs/SECURITY.md says how a running mesh changes its key.",
+    after_help = "Examples:\n  \
+                  meshwork keygen --out mesh.key    a new file, for meshwork node --key-file\n  \
+                  meshwork keygen >> mesh.key       a second key, to begin a rotation"
+)]
+pub(crate) struct KeygenArgs {
+    /// Write it to this new file, of mode 0600, in place of stdout
+    #[arg(long, value_name = "FILE")]
+    pub(crate) out: Option<PathBuf>,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(
+    about = "Have a running node read its keys again",
+    long_about = "Has a node that runs on this machine read its file of settings and its key file again, \
+                  as SIGHUP does, and says what came of it.\n\n\
+                  The node takes key_file, keys and encryption; other settings that have changed are \
+                  named, and need a restart. Where anything is wrong the node runs on as it was, and the \
+                  exit status is 1.",
+    after_help = "Examples:\n  \
+                  meshwork reload      the one node that runs here\n  \
+                  meshwork reload a    that node"
+)]
+pub(crate) struct ReloadArgs {
+    #[command(flatten)]
+    pub(crate) node: WhichNode,
 }
 
 #[cfg(target_os = "linux")]

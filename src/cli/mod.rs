@@ -1,15 +1,18 @@
 //! What the binary does beside the demo, and what both share.
 
 pub(crate) mod args;
+pub(crate) mod client;
 pub(crate) mod database;
 pub(crate) mod digest;
 pub(crate) mod jobs;
+pub(crate) mod keygen;
 pub(crate) mod ndjson;
 pub(crate) mod node;
 pub(crate) mod output;
 #[cfg(target_os = "linux")]
 pub(crate) mod passes;
 pub(crate) mod protocol;
+pub(crate) mod reload;
 pub(crate) mod service;
 pub(crate) mod settings;
 pub(crate) mod signals;

@@ -1,16 +1,18 @@
 //! `meshwork node`: one node from its settings, until a signal.
 
-use std::path::Path;
 use std::process::ExitCode;
+use std::rc::Rc;
 
 use actix_rt::System;
+use actix_rt::signal::unix::Signal;
 use futures_util::StreamExt;
 use meshwork::{Change, Delivery, Mesh, MeshBuilder, NodeId};
 
 use crate::cli::args::NodeArgs;
 use crate::cli::digest;
 use crate::cli::output;
-use crate::cli::service::Service;
+use crate::cli::reload::Reloader;
+use crate::cli::service::{Reload, Service};
 use crate::cli::settings;
 use crate::cli::signals::{self, Signals};
 use crate::cli::socket;
@@ -30,7 +32,7 @@ pub(crate) fn run(args: &NodeArgs) -> ExitCode {
         let config = builder.to_toml().map_err(|e| e.to_string());
         config.and_then(|config| text::print(config.as_bytes())).map(|_| ExitCode::SUCCESS)
     } else {
-        System::new().block_on(live(builder, args.socket.as_deref()))
+        System::new().block_on(live(builder, args))
     };
     match done {
         Ok(code) => code,
@@ -41,11 +43,14 @@ pub(crate) fn run(args: &NodeArgs) -> ExitCode {
     }
 }
 
-async fn live(builder: MeshBuilder, socket: Option<&Path>) -> Result<ExitCode, String> {
+async fn live(builder: MeshBuilder, args: &NodeArgs) -> Result<ExitCode, String> {
     // From here on a signal ends the node in order, also while it starts.
     let mut signals = Signals::new().map_err(|e| format!("signals: {e}"))?;
+    let reloader = Rc::new(Reloader::new(args, &builder).map_err(|e| e.to_string())?);
+    let hangup = reloader.has_file().then(|| signals.take_hangup()).transpose();
+    let hangup = hangup.map_err(|e| format!("signals: {e}"))?;
     let id = NodeId::new(builder.node_id()).map_err(|e| format!("id: {e}"))?;
-    let path = socket.map_or_else(|| socket::default_path(&id), Path::to_owned);
+    let path = args.socket.clone().unwrap_or_else(|| socket::default_path(&id));
     let socket = socket::bind(&path).await.map_err(|e| e.to_string())?;
     let mut start = std::pin::pin!(builder.job(digest::handle).start());
     let mesh = tokio::select! {
@@ -68,8 +73,18 @@ async fn live(builder: MeshBuilder, socket: Option<&Path>) -> Result<ExitCode, S
         socket.path().display(),
     ));
     actix_rt::spawn(tell_members(mesh.clone()));
+    let reload: Reload = Rc::new({
+        let mesh = mesh.clone();
+        move || {
+            let (reloader, mesh) = (reloader.clone(), mesh.clone());
+            Box::pin(async move { reloader.reload(&mesh).await })
+        }
+    });
+    if let Some(hangup) = hangup {
+        actix_rt::spawn(reload_at(hangup, reload.clone()));
+    }
     // Removed with the future, before this returns.
-    let serve = socket::serve(socket, Service::new(mesh.clone()));
+    let serve = socket::serve(socket, Service::new(mesh.clone(), reload));
     let ended = async {
         tokio::select! {
             signal = signals.next() => Ok(signal),
@@ -82,6 +97,15 @@ async fn live(builder: MeshBuilder, socket: Option<&Path>) -> Result<ExitCode, S
             Err(reason) => Err(format!("the node has stopped: {reason}")),
             Ok(_) => Ok(leave(&mesh, &mut signals).await),
         },
+    }
+}
+
+async fn reload_at(mut hangup: Signal, reload: Reload) {
+    while hangup.recv().await.is_some() {
+        // The log has what went wrong.
+        if let Ok(reloaded) = reload().await {
+            output::out(&reloaded.to_string());
+        }
     }
 }
 

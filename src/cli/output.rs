@@ -7,6 +7,7 @@
 
 use std::io::{self, Write};
 use std::panic::PanicHookInfo;
+use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, LazyLock};
@@ -32,6 +33,12 @@ pub(crate) fn out(line: &str) {
 /// Writes a line to stderr.
 pub(crate) fn err(line: &str) {
     STDERR.send(format!("{line}\n").into_bytes());
+}
+
+/// The exit status of a command; its error is told.
+pub(crate) fn exit_code(done: Result<(), String>) -> ExitCode {
+    done.inspect_err(|error| err(&format!("error: {error}")))
+        .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 /// Waits, for a moment at most, until what was written has left the program.

@@ -4,10 +4,11 @@
 //! Each request is answered once, with its number; what a watcher is told has none. Times are
 //! microseconds since the machine started, which all its processes share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::net::SocketAddr;
 
-use meshwork::TenantMetrics;
+use meshwork::{Encryption, Keyring, TenantMetrics};
 use meshwork_protocol::id::{Generation, JobId, NodeId, Tenant};
 use meshwork_protocol::job::Recorded;
 use meshwork_protocol::load::Load;
@@ -36,6 +37,8 @@ pub(crate) enum Request {
     Status,
     /// Say what happens from now on.
     Watch,
+    /// Read the settings again, and take their keys.
+    Reload,
     /// Join the mesh; for a node of the demo, once.
     Start { peers: Vec<Peer>, seeds: Vec<String> },
 }
@@ -76,6 +79,8 @@ pub(crate) enum Response {
     Status { re: u64, status: Box<Status> },
     /// Answers `watch`.
     Watching { re: u64 },
+    /// Answers `reload`.
+    Reloaded { re: u64, reloaded: Reloaded },
     /// Answers what could not be done; nothing was.
     Error { re: u64, message: String, retryable: bool },
     /// To a watcher: who is present now, and what changed.
@@ -166,6 +171,11 @@ pub(crate) struct Status {
     pub(crate) round_trips_us: BTreeMap<NodeId, u64>,
     #[serde(default)]
     pub(crate) health: LocalHealth,
+    #[serde(default)]
+    pub(crate) keys: Keys,
+    /// Whether other machines can join without a key.
+    #[serde(default)]
+    pub(crate) insecure: bool,
     pub(crate) load: Load,
     pub(crate) counters: BTreeMap<String, u64>,
     /// The jobs of the store by state; none when the store does not answer.
@@ -178,13 +188,49 @@ pub(crate) struct Status {
     pub(crate) tenants: Vec<TenantMetrics>,
 }
 
+/// What may be told of a keyring.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Keys {
+    /// The primary first.
+    pub(crate) ids: Vec<String>,
+    /// None without keys.
+    pub(crate) encryption: Option<Encryption>,
+    /// Both in words.
+    pub(crate) summary: String,
+}
+
+impl Keys {
+    pub(crate) fn of(keyring: &Keyring) -> Self {
+        let ids = keyring.ids().map(|id| id.to_string()).collect();
+        Self { ids, encryption: keyring.encryption(), summary: keyring.to_string() }
+    }
+}
+
+/// What a reload has done.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reloaded {
+    /// The keyring from now on, in words.
+    pub(crate) keys: String,
+    /// Settings that have changed since the start, and were not taken.
+    pub(crate) need_restart: BTreeSet<String>,
+}
+
+impl fmt::Display for Reloaded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "reloaded: {}", self.keys)?;
+        self.need_restart
+            .iter()
+            .try_for_each(|key| write!(f, "\n{key} has changed: that needs a restart"))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn both_ways<T>(value: &T, line: &str)
     where
-        T: Serialize + serde::de::DeserializeOwned + PartialEq + std::fmt::Debug,
+        T: Serialize + serde::de::DeserializeOwned + PartialEq + fmt::Debug,
     {
         assert_eq!(serde_json::to_string(value).unwrap(), line);
         assert_eq!(&serde_json::from_str::<T>(line).unwrap(), value);

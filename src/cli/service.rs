@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use actix_rt::time::{Instant, timeout};
 use futures_util::StreamExt;
+use futures_util::future::LocalBoxFuture;
 use meshwork::{
     Batch, Delivery, EnqueueError, JobDelivery, JobEvent, JobId, JobState, Mesh, StoreError,
     UntypedEnqueue,
@@ -17,7 +18,9 @@ use meshwork_protocol::time::micros;
 use tokio::sync::mpsc;
 use tokio::time::timeout_at;
 
-use crate::cli::protocol::{Change, JobNews, JobRequest, Request, RequestLine, Response, Status};
+use crate::cli::protocol::{
+    Change, JobNews, JobRequest, Keys, Reloaded, Request, RequestLine, Response, Status,
+};
 
 /// Job events that wait for a watcher; those beyond are counted.
 const EVENTS_MAX: usize = 1 << 16;
@@ -36,22 +39,26 @@ pub(crate) type Outlet = mpsc::Sender<Response>;
 /// What a demo node does when it is told to start.
 pub(crate) type Start = Rc<dyn Fn(Vec<crate::cli::protocol::Peer>, Vec<String>)>;
 
+/// What a node of its own settings does when it is told to read them again.
+pub(crate) type Reload = Rc<dyn Fn() -> LocalBoxFuture<'static, Result<Reloaded, String>>>;
+
 /// A node, to be asked.
 #[derive(Clone)]
 pub(crate) struct Service {
     mesh: Mesh,
     start: Option<Start>,
+    reload: Option<Reload>,
 }
 
 impl Service {
     /// A node that has started.
-    pub(crate) fn new(mesh: Mesh) -> Self {
-        Self { mesh, start: None }
+    pub(crate) fn new(mesh: Mesh, reload: Reload) -> Self {
+        Self { mesh, start: None, reload: Some(reload) }
     }
 
     /// A node that joins its mesh when it is told to.
     pub(crate) fn with_start(mesh: Mesh, start: Start) -> Self {
-        Self { mesh, start: Some(start) }
+        Self { mesh, start: Some(start), reload: None }
     }
 
     /// Reads a request and answers it.
@@ -82,6 +89,16 @@ impl Service {
                 say(outlet, Response::Watching { re }).await;
                 self.watch(outlet);
                 return;
+            }
+            Request::Reload => {
+                let reloaded = match &self.reload {
+                    Some(reload) => reload().await,
+                    None => Err("a node of the demo has no settings to read".into()),
+                };
+                match reloaded {
+                    Ok(reloaded) => Response::Reloaded { re, reloaded },
+                    Err(message) => Response::Error { re, message, retryable: false },
+                }
             }
             Request::Start { peers, seeds } => match &self.start {
                 Some(start) => {
@@ -132,6 +149,8 @@ impl Service {
             members: mesh.members().members.to_vec(),
             round_trips_us: round_trips.map(|(id, took)| (id, micros(took))).collect(),
             health: mesh.health(),
+            keys: Keys::of(&mesh.keyring()),
+            insecure: mesh.is_insecure(),
             load: mesh.load(),
             counters: counters.collect(),
             store,

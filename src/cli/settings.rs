@@ -1,6 +1,6 @@
 //! The settings of `meshwork node`: a flag each, over the environment, over a file.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
 use meshwork::{Mesh, MeshBuilder, Setting};
@@ -32,6 +32,8 @@ impl Args for SettingFlags {
                     setting.range(),
                     setting.variable()
                 ))
+                // Known all the same, so that it is refused with the reason.
+                .hide(setting.is_secret())
                 .help_heading("Settings")
                 .allow_negative_numbers(true)
                 .value_name("VALUE")
@@ -74,18 +76,33 @@ fn first_sentence(text: &str) -> &str {
     text.split_once(". ").map_or(text, |(first, _)| first).trim_end_matches('.')
 }
 
+/// The file of settings: that of `--config`, or of the environment.
+pub(crate) fn file(config: Option<&Path>) -> Option<PathBuf> {
+    let variable = || std::env::var_os(FILE_VARIABLE).filter(|path| !path.is_empty());
+    config.map(Into::into).or_else(|| variable().map(Into::into))
+}
+
 /// A node with all that was set, each source over the one before; an error names the source.
-pub(crate) fn configure(file: Option<&Path>, flags: &SettingFlags) -> Result<MeshBuilder, String> {
+pub(crate) fn configure(
+    config: Option<&Path>,
+    flags: &SettingFlags,
+) -> Result<MeshBuilder, String> {
     let mut builder = Mesh::builder("");
     for (key, text) in OWN_DEFAULTS {
         builder = builder.setting(key, text).map_err(|e| e.to_string())?;
     }
-    let variable = std::env::var_os(FILE_VARIABLE).filter(|path| !path.is_empty());
-    if let Some(path) = file.or(variable.as_deref().map(Path::new)) {
+    if let Some(path) = file(config) {
         builder = builder.settings_file(path).map_err(|e| e.to_string())?;
     }
     builder = builder.settings_env().map_err(|e| e.to_string())?;
     for (setting, text) in &flags.0 {
+        if setting.is_secret() {
+            return Err(format!(
+                "--{}: all users of a machine can read a command line; use --key-file or {}, with a new key",
+                setting.flag(),
+                setting.variable()
+            ));
+        }
         let set = builder.setting(setting.key(), text);
         builder = set.map_err(|error| format!("--{}: {error}", setting.flag()))?;
     }

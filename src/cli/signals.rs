@@ -25,6 +25,11 @@ impl Signals {
         })
     }
 
+    /// SIGHUP ends the program no more: it is the caller's, under `nohup` too.
+    pub(crate) fn take_hangup(&mut self) -> io::Result<Signal> {
+        self.hangup.take().map_or_else(|| signal(SignalKind::hangup()), Ok)
+    }
+
     /// Waits for the next one and returns its number.
     pub(crate) async fn next(&mut self) -> i32 {
         let hangup = OptionFuture::from(self.hangup.as_mut().map(Signal::recv));

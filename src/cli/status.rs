@@ -1,125 +1,49 @@
 //! `meshwork status`: an operator's view of a running node.
 
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 
-use actix_rt::time::timeout;
 use comfy_table::{CellAlignment, Table};
 use meshwork::TenantMetrics;
-use tokio::io::{AsyncWriteExt, BufReader};
-use tokio::net::UnixStream;
 
 use crate::cli::args::StatusArgs;
-use crate::cli::ndjson::{read_line, to_line};
-use crate::cli::output;
-use crate::cli::protocol::{Request, RequestLine, Response, Status};
-use crate::cli::socket::{default_path, runtime_folder};
+use crate::cli::client::{self, Client};
+use crate::cli::ndjson::to_line;
+use crate::cli::protocol::{Request, Response, Status};
 use crate::cli::text::{new_table, print, push};
 
-/// Time for a node to accept the connection and to answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const INSECURE: &str = "warning: insecure: any process that reaches this node can join\n";
 
 /// Asks the node and prints the answer.
 pub(crate) fn run(args: &StatusArgs) -> ExitCode {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let answered = match runtime {
-        Ok(runtime) => runtime.block_on(ask(args)),
-        Err(e) => Err(e.to_string()),
-    };
-    match answered {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            output::err(&format!("error: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-async fn ask(args: &StatusArgs) -> Result<(), String> {
-    let path = match (&args.socket, &args.node) {
-        (Some(path), _) => path.clone(),
-        (None, Some(node)) => default_path(node),
-        (None, None) => only_socket(&runtime_folder())?,
-    };
-    let shown = path.display();
-    let nobody = |e: &dyn std::fmt::Display| format!("no node answers at {shown}: {e}");
-    let connected = timeout(ANSWER_LIMIT, UnixStream::connect(&path)).await;
-    let stream = connected.map_err(|e| nobody(&e))?.map_err(|e| nobody(&e))?;
-    let (reader, mut writer) = stream.into_split();
-    let request = if args.watch { Request::Watch } else { Request::Status };
-    let line = to_line(&RequestLine { id: 1, request });
-    writer.write_all(&line).await.map_err(|e| nobody(&e))?;
-    let mut reader = BufReader::new(reader);
-    let mut line = Vec::new();
-    if args.watch {
-        // That it watches is said at once; what there is to see comes when it happens.
-        let mut limit = Some(ANSWER_LIMIT);
-        loop {
-            let read = read_line(&mut reader, &mut line);
-            let read = match limit.take() {
-                Some(limit) => timeout(limit, read).await.map_err(|e| nobody(&e))?,
-                None => read.await,
-            };
-            if read.map_err(|e| nobody(&e))?.is_none() {
-                break;
+    client::run(async {
+        let request = if args.watch { Request::Watch } else { Request::Status };
+        match Client::ask(&args.node, request).await? {
+            (_, Response::Status { status, .. }) if args.json => print(&to_line(&status)).map(drop),
+            (_, Response::Status { status, .. }) => print(table(&status).as_bytes()).map(drop),
+            (mut client, watching @ Response::Watching { .. }) => {
+                let mut next = Some(to_line(&watching));
+                while let Some(line) = next
+                    && print(&line)?
+                {
+                    next = client.line().await?;
+                }
+                Ok(())
             }
-            line.push(b'\n');
-            if !print(&line)? {
-                break;
-            }
+            (client, other) => Err(client.unexpected(&other)),
         }
-        return Ok(());
-    }
-    let read = timeout(ANSWER_LIMIT, read_line(&mut reader, &mut line)).await;
-    let read = read.map_err(|e| nobody(&e))?.map_err(|e| nobody(&e))?;
-    read.ok_or_else(|| nobody(&"it closed the connection"))?;
-    let status = match serde_json::from_slice(&line).map_err(|e| nobody(&e))? {
-        Response::Status { status, .. } => status,
-        Response::Error { message, .. } => return Err(message),
-        other => return Err(nobody(&format!("it said {other:?}"))),
-    };
-    let text = if args.json {
-        serde_json::to_string(&status).map_err(|e| e.to_string())? + "\n"
-    } else {
-        table(&status)
-    };
-    print(text.as_bytes()).map(|_| ())
-}
-
-/// The one socket in the runtime folder.
-fn only_socket(folder: &Path) -> Result<PathBuf, String> {
-    let shown = folder.display();
-    let none = || format!("no node runs here: {shown} holds no socket; name one with --socket");
-    let entries = std::fs::read_dir(folder).map_err(|_| none())?;
-    let mut sockets: Vec<_> = entries
-        .filter_map(|entry| Some(entry.ok()?.path()))
-        .filter(|path| path.extension().is_some_and(|e| e == "sock"))
-        .collect();
-    if sockets.len() > 1 {
-        // A node that was killed leaves its socket.
-        sockets.retain(|path| std::os::unix::net::UnixStream::connect(path).is_ok());
-    }
-    sockets.sort();
-    match &sockets[..] {
-        [] => Err(none()),
-        [socket] => Ok(socket.clone()),
-        several => {
-            let names = several.iter().filter_map(|path| path.file_stem());
-            let names: Vec<_> = names.map(|name| name.to_string_lossy()).collect();
-            Err(format!("several nodes run here, name one: {}", names.join(", ")))
-        }
-    }
+    })
 }
 
 fn table(status: &Status) -> String {
     let mut text = format!(
-        "{}: generation {}, gossip {}, steal {}\n{}\n\n",
+        "{}: generation {}, gossip {}, steal {}\n{}\nkeys: {}\n{}\n",
         status.id,
         status.generation,
         status.gossip,
         status.steal,
-        health(status)
+        health(status),
+        status.keys.summary,
+        if status.insecure { INSECURE } else { "" },
     );
     let mut members = new_table();
     members.set_header([
@@ -236,7 +160,6 @@ fn tenants(tenants: &[TenantMetrics]) -> Table {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::os::unix::net::UnixListener;
 
     use meshwork::{Generation, Load, LocalHealth, Member, MemberState, NodeId};
 
@@ -269,6 +192,8 @@ mod tests {
             members: vec![member("a", MemberState::Alive), member("b", MemberState::Dead)],
             round_trips_us: BTreeMap::from([(NodeId::new("b").unwrap(), 2_340)]),
             health: LocalHealth::new(0, false),
+            keys: crate::cli::protocol::Keys::of(&Default::default()),
+            insecure: true,
             load,
             counters: BTreeMap::from([("local_pops".into(), 12)]),
             store: Some(BTreeMap::from([("queued".into(), 0), ("running".into(), 4)])),
@@ -280,6 +205,8 @@ mod tests {
             [
                 "a: generation 2, gossip 127.0.0.1:1, steal 127.0.0.1:2",
                 "healthy",
+                "keys: no key",
+                "warning: insecure: any process that reaches this node can join",
                 "",
                 " member  state  generation  incarnation  gossip       steal        round trip  tags",
                 " a       alive  2           0            127.0.0.1:1  127.0.0.1:2              zone=eu",
@@ -297,24 +224,5 @@ mod tests {
                 " local_pops  12",
             ]
         );
-    }
-
-    #[test]
-    fn the_only_socket_is_found() {
-        let dir = tempfile::tempdir().unwrap();
-        assert!(
-            only_socket(&dir.path().join("gone")).unwrap_err().starts_with("no node runs here")
-        );
-        assert!(only_socket(dir.path()).unwrap_err().starts_with("no node runs here"));
-        for name in ["a.sock", "b.txt"] {
-            std::fs::write(dir.path().join(name), "").unwrap();
-        }
-        assert_eq!(only_socket(dir.path()), Ok(dir.path().join("a.sock")));
-        let bind = |name| UnixListener::bind(dir.path().join(name)).unwrap();
-        let _c = bind("c.sock");
-        assert_eq!(only_socket(dir.path()), Ok(dir.path().join("c.sock")), "nobody answers at a");
-        let _d = bind("d.sock");
-        let several = only_socket(dir.path()).unwrap_err();
-        assert_eq!(several, "several nodes run here, name one: c, d");
     }
 }

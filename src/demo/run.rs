@@ -330,7 +330,7 @@ impl Run {
                 self.progress = Instant::now();
             }
             Response::Started { .. } => self.nodes[node].joining = true,
-            Response::Watching { .. } => {}
+            Response::Watching { .. } | Response::Reloaded { .. } => {}
             Response::Status { status, .. } => self.nodes[node].status = Some(status),
             Response::Enqueued { re, .. } => {
                 if self.unanswered.remove(&re).is_some() {

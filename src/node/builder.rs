@@ -296,6 +296,7 @@ impl MeshBuilder {
             self.config.buffer = 0;
         }
         let Ports { gossip, steal, advertised_gossip, advertised_steal } = Ports::bind(&checked)?;
+        checked.exposure.log(&checked.keyring);
 
         let arbiters = Arbiters::new(&self.placement).map_err(StartError::Arbiter)?;
         let (deaths, reports) = Deaths::new();
@@ -315,7 +316,7 @@ impl MeshBuilder {
             let mesh = start::identify(&store, &self.config).await?;
             let registered = start::register(
                 &store,
-                &checked.id,
+                &checked,
                 mesh,
                 (advertised_gossip, &gossip.tcp),
                 (here.clone(), slots),
@@ -364,6 +365,7 @@ impl MeshBuilder {
             #[cfg(target_os = "linux")]
             passes,
             identity: identity.clone(),
+            keyring: checked.keyring,
             metrics,
             store: store.clone(),
             own_store: own_store.as_ref().map(Running::name),
@@ -420,6 +422,7 @@ impl MeshBuilder {
             store,
             own_store,
             seeds,
+            exposure: checked.exposure,
             wired,
             arbiters,
             stall_limit: self.config.stall_limit,

@@ -7,8 +7,10 @@ use meshwork_protocol::id::{NodeId, Tenant};
 use meshwork_protocol::jobs::lease::LeaseConfig;
 use meshwork_protocol::limits::SEEDS_MAX;
 use meshwork_protocol::tags::Tags;
+use meshwork_protocol::transport::keyring::Keyring;
 
 use crate::node::config::{Config, ConfigError, address, check_seed, tags_of};
+use crate::node::keys::Exposure;
 use crate::node::settings::Setting;
 
 /// The parts of a configuration that were text.
@@ -18,6 +20,8 @@ pub(crate) struct Checked {
     pub(crate) bind: SocketAddr,
     pub(crate) steal_bind: SocketAddr,
     pub(crate) advertise: Option<SocketAddr>,
+    pub(crate) keyring: Keyring,
+    pub(crate) exposure: Exposure,
     pub(crate) lease: LeaseConfig,
     pub(crate) tenants: Tenants,
     pub(crate) tags: Tags,
@@ -34,11 +38,9 @@ impl Config {
         };
         let advertise =
             self.advertise.as_deref().map(|text| address("advertise", text)).transpose()?;
-        for (what, addr) in [("bind", bind), ("steal_bind", steal_bind)] {
-            if !addr.ip().is_loopback() && !self.insecure {
-                return Err(ConfigError::NotLoopback { what, addr });
-            }
-        }
+        let keyring = self.keyring()?;
+        let exposure = Exposure::new([("bind", bind), ("steal_bind", steal_bind)], self.insecure);
+        exposure.check(&keyring)?;
         if bind.ip().is_unspecified() && advertise.is_none() {
             return Err(ConfigError::NothingToAdvertise(bind));
         }
@@ -65,7 +67,7 @@ impl Config {
             .map_err(|e| ConfigError::Other(format!("lease_term: {e}")))?;
         self.swim.validate().map_err(|e| ConfigError::Other(e.to_string()))?;
         let (tenants, tags) = (self.check_tenants()?, tags_of(&self.tags)?);
-        Ok(Checked { id, bind, steal_bind, advertise, lease, tenants, tags })
+        Ok(Checked { id, bind, steal_bind, advertise, keyring, exposure, lease, tenants, tags })
     }
 
     fn check_tenants(&self) -> Result<Tenants, ConfigError> {

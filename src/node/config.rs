@@ -1,6 +1,7 @@
 //! What a node is built from, and what can be wrong with it.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use meshwork_protocol::fair::{OptionsError, TenantOptions};
@@ -11,6 +12,7 @@ use meshwork_protocol::limits::{PASS_NO_WORKER_AFTER, PASS_ORPHANS_AFTER};
 use meshwork_protocol::membership::config::SwimConfig;
 use meshwork_protocol::store::retention::Retention;
 use meshwork_protocol::tags::{Tags, TagsError};
+use meshwork_protocol::transport::keyring::{Encryption, Key, KeyringError};
 
 use crate::node::store::{Store, StoreSettings};
 
@@ -22,6 +24,9 @@ pub(crate) struct Config {
     pub(crate) bind: String,
     pub(crate) steal_bind: Option<String>,
     pub(crate) advertise: Option<String>,
+    pub(crate) key_file: Option<PathBuf>,
+    pub(crate) keys: Option<Vec<Key>>,
+    pub(crate) encryption: Encryption,
     pub(crate) insecure: bool,
     pub(crate) seeds: Vec<String>,
     pub(crate) tags: Vec<(String, String)>,
@@ -67,6 +72,9 @@ impl Config {
             bind: "127.0.0.1:0".into(),
             steal_bind: None,
             advertise: None,
+            key_file: None,
+            keys: None,
+            encryption: Encryption::default(),
             insecure: false,
             seeds: Vec::new(),
             tags: Vec::new(),
@@ -120,10 +128,30 @@ pub enum ConfigError {
     /// The node's tags.
     #[error(transparent)]
     Tags(#[from] TagsError),
-    /// An address that others can reach, without a key.
+    /// The keys that were given.
+    #[error("keys: {0}")]
+    Keys(#[from] KeyringError),
+    /// The file of keys.
+    #[error("key_file: {path}: {reason}")]
+    KeyFile {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it, without any of its text.
+        reason: String,
+    },
+    /// A key stands in the place of another setting. It is not kept.
     #[error(
-        "{what}: {addr} is not a loopback address, and the mesh has no key: any process that reaches it \
-         could join; call `.insecure()` (or pass --insecure) if the network is trusted"
+        "{what}: that is a key itself; it belongs into the file that key_file names, or into MESHWORK_KEYS"
+    )]
+    MisplacedKey {
+        /// The setting.
+        what: &'static str,
+    },
+    /// An address that others can reach, where no key is required.
+    #[error(
+        "{what}: {addr} is not a loopback address, and no key is required: any process that reaches it could \
+         join; set key_file (`meshwork keygen --out FILE` makes one) and leave encryption at `require`, or, if \
+         the network is trusted, call `.insecure()` (or pass --insecure)"
     )]
     NotLoopback {
         /// The setting.

@@ -16,7 +16,7 @@ use meshwork_actors::jobs::messages::{
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::membership::membership_store::MembershipStore;
 use meshwork_actors::membership::messages::{
-    JoinSeeds, MembershipDelivery, ReadRoundTrips, SetTags, SubscribeMembership,
+    JoinSeeds, MembershipDelivery, ReadRoundTrips, SetKeyring, SetTags, SubscribeMembership,
 };
 use meshwork_actors::membership::ring_keeper::RingKeeper;
 use meshwork_actors::runtime::clock::Clock;
@@ -33,12 +33,14 @@ use meshwork_protocol::store::retention::Retention;
 use meshwork_protocol::store::{CountJobs, Counts, JobRow, Lookup, StoreError, UnservedHandler};
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::time::Instant;
+use meshwork_protocol::transport::keyring::Keyring;
 use tokio::sync::watch;
 
 use crate::handler::enqueuer::Enqueuer;
 use crate::handler::progress::ProgressBoard;
 use crate::node::config::{ConfigError, check_seed};
 use crate::node::drain::{End, ShutdownReport, Stopped};
+use crate::node::keys::Exposure;
 use crate::node::{progress, retention};
 use crate::outcome::Outcome;
 use crate::wiring::node::Wired;
@@ -65,6 +67,7 @@ struct Inner {
     enqueuer: Enqueuer,
     seeds: usize,
     drain_limit: Duration,
+    exposure: Exposure,
     wired: Handles,
     /// Until when handlers may return, by the earliest that was asked for.
     shutdown: watch::Sender<Option<Instant>>,
@@ -75,6 +78,8 @@ struct Handles {
     record: WiringRecord,
     members: Addr<MembershipStore>,
     round_trips: Recipient<ReadRoundTrips>,
+    set_keyring: Recipient<SetKeyring>,
+    keyring: Arc<arc_swap::ArcSwap<Keyring>>,
     ring_keeper: Addr<RingKeeper>,
     deque: Addr<DequeOwner>,
     outcomes: Recipient<Await>,
@@ -104,6 +109,7 @@ pub(crate) struct Started {
     pub(crate) own_store: Option<Running>,
     /// How many seeds were configured.
     pub(crate) seeds: usize,
+    pub(crate) exposure: Exposure,
     pub(crate) wired: Wired,
     pub(crate) arbiters: Arbiters,
     /// How long an arbiter may be blocked.
@@ -156,6 +162,8 @@ impl Mesh {
             record: wired.record,
             members: wired.members,
             round_trips: wired.round_trips,
+            set_keyring: wired.set_keyring,
+            keyring: wired.keyring,
             ring_keeper: wired.ring_keeper,
             deque: wired.deque,
             outcomes: wired.collector.clone().recipient(),
@@ -179,6 +187,7 @@ impl Mesh {
             enqueuer,
             seeds,
             drain_limit,
+            exposure: started.exposure,
             wired,
             shutdown,
             stopped,
@@ -451,6 +460,30 @@ impl Mesh {
     /// stopped.
     pub fn set_tags(&self, tags: Tags) {
         self.0.wired.members.do_send(SetTags(tags));
+    }
+
+    /// The keys that the node sends with and accepts now.
+    pub fn keyring(&self) -> Arc<Keyring> {
+        self.0.wired.keyring.load_full()
+    }
+
+    /// Replaces the node's keys; they hold when this returns, for open streams too. [`Keyring`] has the stages by which a
+    /// mesh changes its key and loses no member. Nothing comes of it on a node that has stopped.
+    ///
+    /// # Errors
+    /// [`ConfigError::NotLoopback`] where other machines could join without a key, and the node was not started as
+    /// [`insecure`](crate::MeshBuilder::insecure). It keeps its keys then.
+    pub async fn set_keyring(&self, keyring: Keyring) -> Result<(), ConfigError> {
+        self.0.exposure.check(&keyring)?;
+        if self.0.wired.set_keyring.send(SetKeyring(keyring.clone())).await.is_ok() {
+            self.0.exposure.log(&keyring);
+        }
+        Ok(())
+    }
+
+    /// Whether other machines can join without a key, as [`insecure`](crate::MeshBuilder::insecure) allows.
+    pub fn is_insecure(&self) -> bool {
+        self.0.exposure.open_at(&self.keyring()).is_some()
     }
 
     /// How far the node has come with its seeds.

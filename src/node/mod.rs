@@ -7,6 +7,7 @@ pub(crate) mod drain;
 pub(crate) mod error;
 pub(crate) mod handle;
 mod jobs;
+pub(crate) mod keys;
 mod machines;
 #[cfg(feature = "periodic")]
 pub(crate) mod periodic;

@@ -1,6 +1,7 @@
 //! What can be set of a node from its builder. Each method here is a setting in
 //! [`settings`](super::settings), or sets several at once.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 #[cfg(feature = "sqlite")]
@@ -8,8 +9,10 @@ use meshwork_actors::store::sqlite::Durability;
 use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::membership::config::SwimConfig;
 use meshwork_protocol::store::retention::Retention;
+use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring};
 
 use crate::node::builder::MeshBuilder;
+use crate::node::config::ConfigError;
 use crate::node::store::Store;
 
 impl MeshBuilder {
@@ -41,6 +44,34 @@ impl MeshBuilder {
     pub fn advertise(mut self, addr: impl Into<String>) -> Self {
         self.config.advertise = Some(addr.into());
         self
+    }
+
+    /// The file of the mesh's keys, as [`read_key_file`](crate::read_key_file) has it; it is read at the start. With a
+    /// key, all that nodes send each other is encrypted and authenticated, and any address may be bound. Default: none.
+    pub fn key_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.config.key_file = Some(path.into());
+        self
+    }
+
+    /// The mesh's keys, 1 to 8, in place of a [file](Self::key_file). The node sends with the first, and accepts all.
+    pub fn keys(mut self, keys: impl IntoIterator<Item = Key>) -> Self {
+        self.config.keys = Some(keys.into_iter().collect());
+        self
+    }
+
+    /// The stage at which a running mesh is given its first key. Default: [`Encryption::Require`]. Without a key it has
+    /// no effect.
+    pub fn encryption(mut self, encryption: Encryption) -> Self {
+        self.config.encryption = encryption;
+        self
+    }
+
+    /// The keyring that these settings stand for now, for [`Mesh::set_keyring`](crate::Mesh::set_keyring).
+    ///
+    /// # Errors
+    /// [`ConfigError`] of the keys, or of their file.
+    pub fn keyring(&self) -> Result<Keyring, ConfigError> {
+        self.config.keyring()
     }
 
     /// Allows addresses that others can reach, without a key: any process that reaches them can join.

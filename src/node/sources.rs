@@ -2,7 +2,7 @@
 //! was set before, so the order of the calls is the order of precedence.
 
 use std::env;
-use std::fs;
+use std::fs::Metadata;
 use std::ops::Range;
 use std::path::Path;
 
@@ -10,10 +10,12 @@ use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::id::Tenant;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
+use zeroize::Zeroizing;
 
 use crate::node::builder::MeshBuilder;
 use crate::node::config::{Config, ConfigError};
-use crate::node::settings::Setting;
+use crate::node::keys::{check_private, read_text};
+use crate::node::settings::{NONE, Setting};
 
 const PREFIX: &str = "MESHWORK_";
 /// Names the file of `meshwork node`.
@@ -23,8 +25,8 @@ const TENANT: &str = "tenant";
 /// Where the options of all other tenants are.
 const TENANTS: &str = "tenants";
 
-/// A setting that cannot be taken: where it was given, and what is wrong with it. A database's password is
-/// in no such text.
+/// A setting that cannot be taken: where it was given, and what is wrong with it. Keys, and a database's password,
+/// are in no such text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{place}{reason}")]
 pub struct SettingError {
@@ -43,21 +45,21 @@ impl SettingError {
 struct Entry {
     key: String,
     /// `None` for a list, or a table, in the place of one value.
-    text: Option<String>,
+    text: Option<Zeroizing<String>>,
     at: Range<usize>,
 }
 
 impl MeshBuilder {
     /// Takes the settings of a file in TOML, whose keys are the names of the methods of this builder:
-    /// `slots = 8`. `docs/SETTINGS.md` lists them.
+    /// `slots = 8`. `docs/SETTINGS.md` lists them. It has 1 MiB at most, and mode 0600 where it has `keys`.
     ///
     /// # Errors
     /// [`SettingError`], which names the line.
     pub fn settings_file(mut self, path: impl AsRef<Path>) -> Result<Self, SettingError> {
         let path = path.as_ref();
-        let text = fs::read_to_string(path)
+        let (text, metadata) = read_text(path)
             .map_err(|error| SettingError::new(path.display(), error.to_string()))?;
-        read_file(&mut self.config, &text).map_err(|(at, reason)| {
+        read_file(&mut self.config, &text, &metadata).map_err(|(at, reason)| {
             let line = text.get(..at).unwrap_or(&text).matches('\n').count() + 1;
             SettingError::new(format_args!("{}:{line}", path.display()), reason)
         })?;
@@ -90,7 +92,7 @@ impl MeshBuilder {
                 };
                 return Err(SettingError::new(name, reason));
             };
-            let value = value.into_string();
+            let value = value.into_string().map(Zeroizing::new);
             let value = value.map_err(|_| SettingError::new(&name, "its value is no text"))?;
             let read = setting.read(&mut self.config, &value);
             read.map_err(|error| SettingError::new(name, error.to_string()))?;
@@ -109,12 +111,12 @@ impl MeshBuilder {
         Ok(self)
     }
 
-    /// All settings as a file has them, without the database's password.
+    /// All settings as a file has them, without keys and the database's password.
     ///
     /// # Errors
     /// [`ConfigError`] where no node would start with them.
     pub fn to_toml(&self) -> Result<String, ConfigError> {
-        self.config.check()?;
+        let keyring = self.config.check()?.keyring;
         let mut config = self.config.clone();
         let mut text = String::new();
         let mut table = "";
@@ -126,6 +128,9 @@ impl MeshBuilder {
             }
             match setting.show(&mut config) {
                 Some(value) => text.push_str(&format!("{key} = {value}\n")),
+                None if setting.is_secret() => {
+                    text.push_str(&format!("# {key}: not shown; the node {keyring}\n"));
+                }
                 None => text.push_str(&format!("# {key}: one that the program has started\n")),
             }
         }
@@ -212,7 +217,7 @@ fn nearest(given: &str, names: impl Iterator<Item = String>) -> Option<String> {
 }
 
 /// Takes what a file has, line by line; of an error says where it is.
-fn read_file(config: &mut Config, text: &str) -> Result<(), (usize, String)> {
+fn read_file(config: &mut Config, text: &str, file: &Metadata) -> Result<(), (usize, String)> {
     let table = DeTable::parse(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
         // The whole error shows the line, which may have a password.
@@ -223,6 +228,9 @@ fn read_file(config: &mut Config, text: &str) -> Result<(), (usize, String)> {
     entries.sort_by_key(|entry| entry.at.start);
     for Entry { key, text, at } in entries {
         let taken = match text {
+            Some(text) if is_secret(&key) && *text != NONE => {
+                check_private(file).and_then(|()| set(config, &key, &text))
+            }
             Some(text) => set(config, &key, &text),
             None => Err(match Setting::all().iter().find(|setting| setting.key() == key) {
                 Some(setting) if setting.is_list() => {
@@ -237,6 +245,10 @@ fn read_file(config: &mut Config, text: &str) -> Result<(), (usize, String)> {
     Ok(())
 }
 
+fn is_secret(key: &str) -> bool {
+    Setting::all().iter().any(|setting| setting.key() == key && setting.is_secret())
+}
+
 fn collect(table: &DeTable<'_>, of: &str, entries: &mut Vec<Entry>) {
     for (name, value) in table {
         let key = if of.is_empty() { name.get_ref().to_string() } else { format!("{of}.{name}") };
@@ -248,14 +260,15 @@ fn collect(table: &DeTable<'_>, of: &str, entries: &mut Vec<Entry>) {
             DeValue::Table(_) => None,
             DeValue::Array(parts) => {
                 let is_list = Setting::all().iter().any(|it| it.key() == key && it.is_list());
-                let parts: Option<Vec<String>> = parts.iter().map(scalar).collect();
+                let parts =
+                    parts.iter().map(scalar).collect::<Option<Vec<_>>>().map(Zeroizing::new);
                 // A comma would make two parts of one.
                 let is_whole = |parts: &Vec<String>| !parts.iter().any(|part| part.contains(','));
                 parts.filter(|parts| is_list && is_whole(parts)).map(|parts| parts.join(","))
             }
             _ => scalar(value),
         };
-        entries.push(Entry { key, text, at: name.span() });
+        entries.push(Entry { key, text: text.map(Zeroizing::new), at: name.span() });
     }
 }
 

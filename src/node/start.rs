@@ -2,13 +2,13 @@
 //! unless that answers, join.
 
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
+use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use meshwork_actors::membership::gossip_socket::{self, Bound};
-use meshwork_actors::membership::links::{
-    Connector, LinkError, connect, expect_frame, write_frame,
-};
 use meshwork_actors::runtime::clock::{Clock, unix_ms};
+use meshwork_actors::runtime::identity::{Identity, Lease};
 use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::runtime::process;
 use meshwork_actors::runtime::start::{Deaths, Running, Unstarted};
@@ -18,13 +18,17 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 #[cfg(feature = "postgres")]
 use meshwork_actors::store::postgres::PostgresOptions;
+use meshwork_actors::transport::channel::Endpoint;
+use meshwork_actors::transport::links::{Connector, LinkError, connect};
+use meshwork_actors::transport::listener::listen;
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, NodeId};
 use meshwork_protocol::limits::RESPONSE_TIMEOUT;
 use meshwork_protocol::store::{Identify, LeaseOf, LeaseRow, Register, Registered, StoreError};
 use meshwork_protocol::time::Instant;
-use meshwork_protocol::wire::datagram::{MeshIdentity, Sender};
-use meshwork_protocol::wire::stream::{Hello, Request, request_frames};
+use meshwork_protocol::transport::handshake::Port;
+use meshwork_protocol::wire::datagram::MeshIdentity;
+use meshwork_protocol::wire::stream::StreamError;
 
 use crate::node::check::Checked;
 use crate::node::config::Config;
@@ -160,7 +164,7 @@ pub(super) async fn identify(
 /// the request, from which the lease counts.
 pub(super) async fn register(
     store: &StoreHandle,
-    id: &NodeId,
+    Checked { id, keyring, .. }: &Checked,
     mesh: MeshIdentity,
     (gossip, listener): (SocketAddr, &TcpListener),
     (handlers, slots): (HandlerSet, u32),
@@ -180,14 +184,24 @@ pub(super) async fn register(
         && holder != gossip
     {
         // Another node may be starting that asks this one the same: each says who it is meanwhile.
-        let me = Sender { node: id.clone(), generation: Generation::default() };
-        // A process that lives may be slow; of one that nothing is known of the address may be another's.
-        let wait = if has_ended.is_some() { RESPONSE_TIMEOUT } else { HOLDER_WAIT };
+        let no_lease = Lease { generation: Generation::default(), deadline: Instant::ZERO };
+        let me = Endpoint {
+            identity: Arc::new(Identity::new(
+                mesh,
+                id.clone(),
+                Default::default(),
+                gossip,
+                no_lease,
+            )),
+            keyring: Arc::new(ArcSwap::from_pointee(keyring.clone())),
+            metrics: Arc::default(),
+        };
+        let listener = listener.try_clone().and_then(tokio::net::TcpListener::from_std);
+        let listener =
+            listener.map_err(|source| StartError::Bind { what: "bind", addr: gossip, source })?;
         let answers = tokio::select! {
-            answers = answers_to(mesh, &me, holder, connector, wait) => answers,
-            Err(error) = gossip_socket::greet(listener, mesh, &me) => {
-                return Err(StartError::Bind { what: "bind", addr: gossip, source: error });
-            }
+            answers = answers_to(&me, holder, connector, has_ended.is_some()) => answers,
+            never = listen(listener, me.clone(), Port::Gossip, async |_| Ok(())) => match never {},
         };
         if answers {
             return Err(StartError::IdInUse { id: id.clone(), holder });
@@ -232,26 +246,24 @@ fn process_of(lease: &LeaseRow) -> Option<bool> {
 /// Only a node that lives and is slow to answer is wrongly thought dead: then its store takes its jobs
 /// from it, and it stops.
 async fn answers_to(
-    mesh: MeshIdentity,
-    me: &Sender,
+    me: &Endpoint,
     holder: SocketAddr,
     connector: &dyn Connector,
-    wait: Duration,
+    process_lives: bool,
 ) -> bool {
+    // A process that lives may be slow; of one that nothing is known of the address may be another's.
+    let wait = if process_lives { RESPONSE_TIMEOUT } else { HOLDER_WAIT };
     let began = Clock.now();
-    let Ok(mut stream) = connect(connector, holder).await else { return false };
+    let Ok(stream) = connect(connector, holder).await else { return false };
     let round_trip = Clock.now().saturating_since(began);
-    let greeting = async {
-        write_frame(&mut stream, &Hello::new(mesh, me.clone())).await?;
-        for frame in request_frames(&Request::Ping) {
-            write_frame(&mut stream, &frame).await?;
+    match actix_rt::time::timeout(wait + 4 * round_trip, me.identify(stream)).await {
+        Ok(Ok(peer)) => peer.node == me.identity.node,
+        // Anybody can say that: it counts only where the kernel says that the holder lives.
+        Ok(Err(LinkError::Stream(StreamError::KeyRefused(_) | StreamError::KeyRequired))) => {
+            process_lives
         }
-        // The name is what counts: a node of another mesh greets too before it hangs up.
-        let hello: Hello = expect_frame(&mut stream).await?;
-        Ok::<_, LinkError>(hello.from.node == me.node)
-    };
-    let answer = actix_rt::time::timeout(wait + 4 * round_trip, greeting).await;
-    matches!(answer, Ok(Ok(true)))
+        _ => false,
+    }
 }
 
 /// Leaves out what is named twice, and the seeds that stand for this node at `me` and no other: nobody

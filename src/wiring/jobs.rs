@@ -23,6 +23,7 @@ use meshwork_actors::membership::messages::Transmit;
 use meshwork_actors::runtime::start::{Deaths, Running};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
+use meshwork_actors::transport::channel::Endpoint;
 use meshwork_protocol::fair::Tenants;
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::jobs::deque::Dispatcher;
@@ -259,8 +260,11 @@ impl Jobs {
         }));
         running.push(unstarted.stealer.start(work, deaths, {
             let setup = stealer::Setup {
-                identity: w.reads("Stealer", &shared.identity),
-                metrics: w.writes("Stealer", &shared.metrics),
+                endpoint: Endpoint {
+                    identity: w.reads("Stealer", &shared.identity),
+                    keyring: w.reads("Stealer", &shared.keyring),
+                    metrics: w.writes("Stealer", &shared.metrics),
+                },
                 load: w.reads("Stealer", &shared.load),
                 connector: shared.connector.clone(),
             };
@@ -275,14 +279,15 @@ impl Jobs {
             move |_| Prefetcher::new(machines.prefetcher, setup, recipients.prefetcher)
         }));
         running.push(unstarted.listener.start(work, deaths, {
-            let identity = w.reads("StealListener", &shared.identity);
-            let metrics = w.writes("StealListener", &shared.metrics);
+            let endpoint = Endpoint {
+                identity: w.reads("StealListener", &shared.identity),
+                keyring: w.reads("StealListener", &shared.keyring),
+                metrics: w.writes("StealListener", &shared.metrics),
+            };
             let table = w.reads("StealListener", &shared.table);
             let Setup { steal, stealing, .. } = setup;
             let (limit, recipients) = (machines.rate_limit, recipients.listener);
-            move |_| {
-                StealListener::new(identity, metrics, table, steal, limit, stealing, recipients)
-            }
+            move |_| StealListener::new(endpoint, table, steal, limit, stealing, recipients)
         }));
         let lease_keeper = unstarted.lease_keeper.start(control, deaths, {
             let setup = lease_keeper::Setup {

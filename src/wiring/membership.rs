@@ -8,6 +8,7 @@ use meshwork_actors::membership::messages::Transmit;
 use meshwork_actors::membership::ring_keeper::RingKeeper;
 use meshwork_actors::membership::swim_prober::{self, SwimProber};
 use meshwork_actors::runtime::start::{Deaths, Running};
+use meshwork_actors::transport::channel::Endpoint;
 use meshwork_protocol::membership::detector::Detector;
 use meshwork_protocol::membership::members::Members;
 
@@ -103,10 +104,13 @@ impl Membership {
             move |_| SwimProber::new(machines.detector, load, metrics, recipients.prober)
         }));
         running.push(unstarted.socket.start(control, deaths, {
-            let identity = w.reads("GossipSocket", &shared.identity);
-            let metrics = w.writes("GossipSocket", &shared.metrics);
+            let endpoint = Endpoint {
+                identity: w.reads("GossipSocket", &shared.identity),
+                keyring: w.writes("GossipSocket", &shared.keyring),
+                metrics: w.writes("GossipSocket", &shared.metrics),
+            };
             let connector = shared.connector.clone();
-            move |_| GossipSocket::new(identity, metrics, connector, bound, recipients.socket)
+            move |_| GossipSocket::new(endpoint, connector, bound, recipients.socket)
         }));
     }
 }

@@ -10,7 +10,7 @@ use meshwork_actors::jobs::result_collector::ResultCollector;
 use meshwork_actors::membership::gossip_socket::Bound;
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::membership::membership_store::MembershipStore;
-use meshwork_actors::membership::messages::{Leave, ReadRoundTrips};
+use meshwork_actors::membership::messages::{Leave, ReadRoundTrips, SetKeyring};
 use meshwork_actors::membership::ring_keeper::RingKeeper;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::load_cell::LoadCell;
@@ -20,6 +20,7 @@ use meshwork_actors::runtime::start::{Death, Deaths, Running};
 use meshwork_actors::store::messages::{Call, Close, StoreHandle};
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::{Foretell, NoteProgress, Prune, Release, Retire};
+use meshwork_protocol::transport::keyring::Keyring;
 use tokio::sync::{mpsc, watch};
 
 use crate::handler::enqueuer::Enqueuer;
@@ -41,6 +42,7 @@ pub(crate) struct Parts {
     #[cfg(target_os = "linux")]
     pub(crate) passes: Option<PassParts>,
     pub(crate) identity: Arc<Identity>,
+    pub(crate) keyring: Keyring,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) store: StoreHandle,
     /// The type of the store that was started for this node, if one was.
@@ -70,6 +72,8 @@ pub(crate) struct Wired {
     pub(crate) progress: ProgressRecipients,
     pub(crate) members: Addr<MembershipStore>,
     pub(crate) round_trips: Recipient<ReadRoundTrips>,
+    pub(crate) set_keyring: Recipient<SetKeyring>,
+    pub(crate) keyring: Arc<ArcSwap<Keyring>>,
     pub(crate) ring_keeper: Addr<RingKeeper>,
     pub(crate) deque: Addr<DequeOwner>,
     pub(crate) enqueuer: Enqueuer,
@@ -141,6 +145,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     let shared = Shared {
         identity,
         metrics,
+        keyring: Arc::new(ArcSwap::from_pointee(parts.keyring)),
         load: Arc::default(),
         table: Arc::default(),
         ring: Arc::new(ArcSwap::from_pointee(parts.ring)),
@@ -177,6 +182,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     let (members, ring_keeper) =
         (unstarted.membership.members.addr(), unstarted.membership.ring_keeper.addr());
     let round_trips = unstarted.membership.prober.addr().recipient();
+    let set_keyring = unstarted.membership.socket.addr().recipient();
     let (deque, collector) = (unstarted.jobs.deque.addr(), unstarted.jobs.collector.addr());
     let enqueuer = Enqueuer {
         deque: deque.clone(),
@@ -217,7 +223,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     };
     membership.start(w, &arbiters.control, &deaths, &shared, &mut running);
 
-    let Shared { metrics, load, table, ring, .. } = shared;
+    let Shared { keyring, metrics, load, table, ring, .. } = shared;
     Ok(Wired {
         record: wiring.into_record(),
         deaths,
@@ -228,6 +234,8 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         progress,
         members,
         round_trips,
+        set_keyring,
+        keyring,
         ring_keeper,
         deque,
         enqueuer,

@@ -12,7 +12,7 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/SETTINGS.md");
 const HEAD: &str = "|---|---|---|---|---|---|---|\n";
 
 /// Methods of the builder that set nothing which a text could say, or the same as another.
-const NO_SETTINGS: [(&str, &str); 19] = [
+const NO_SETTINGS: [(&str, &str); 20] = [
     ("data", "a value of the program"),
     ("hook", "code of the program"),
     ("job", "a handler"),
@@ -21,6 +21,7 @@ const NO_SETTINGS: [(&str, &str); 19] = [
     ("job_elsewhere", "a type"),
     ("job_in_workers", "a type"),
     ("job_with", "a handler"),
+    ("keyring", "reads"),
     ("links", "what stands between the node and its network"),
     ("node_id", "reads"),
     ("periodic", "jobs of the program"),
@@ -61,11 +62,15 @@ fn table() -> String {
         let is_value = !default.contains(' ') || default.starts_with('"');
         let default = if is_value { format!("`{default}`") } else { default };
         let alias = setting.alias().map(|alias| format!(", `--{alias}`")).unwrap_or_default();
+        let flag = if setting.is_secret() {
+            "none".into()
+        } else {
+            format!("`--{}`{alias}", setting.flag())
+        };
         format!(
-            "| `{method}` | `{}` | `{}` | `--{}`{alias} | {default} | {} | {} |\n",
+            "| `{method}` | `{}` | `{}` | {flag} | {default} | {} | {} |\n",
             setting.key(),
             setting.variable(),
-            setting.flag(),
             setting.range(),
             setting.about()
         )

@@ -2,12 +2,11 @@
 //!
 //! Owns the TCP listener, one session a connection, the rate limit. Receives connections. Sends
 //! [`Surrender`] and [`Settle`] to the deque's owner. Only present members of this mesh are served;
-//! a thief is who its greeting says, and must be the generation that the member table knows. Anyone
+//! a thief is who its handshake says, and must be the generation that the member table knows. Anyone
 //! else is answered with an empty offer that the deque's owner never hears of, and so is everyone on
 //! a node that is not stolen from. On death the node stops.
 
 use std::cell::RefCell;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,23 +14,20 @@ use crate::runtime::fair::FairContext;
 use actix::prelude::*;
 use actix_rt::time::timeout;
 use arc_swap::ArcSwap;
-use futures_util::stream;
+use futures_util::FutureExt as _;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::jobs::steal::RateLimit;
+use meshwork_protocol::transport::handshake::Port;
 use meshwork_protocol::wire::datagram::Sender;
-use meshwork_protocol::wire::stream::{Hello, Offer, StealFrame, StreamError};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use meshwork_protocol::wire::stream::{Offer, StealFrame, StreamError};
+use tokio::net::TcpListener;
 
 use crate::jobs::messages::{Settle, Surrender};
-use crate::membership::links::{LinkError, accept, expect_frame, read_frame, write_frame};
 use crate::membership::member_table::MemberTable;
 use crate::runtime::clock::Clock;
-use crate::runtime::identity::Identity;
-use crate::runtime::metrics::Metrics;
-
-/// Thieves that are served at once; more wait in the listener's backlog.
-const SESSIONS_MAX: usize = 1_024;
+use crate::transport::channel::Endpoint;
+use crate::transport::links::LinkError;
+use crate::transport::listener::{Admitted, listen};
 
 /// A thief that says nothing for so long is disconnected.
 const SESSION_IDLE: Duration = Duration::from_secs(60);
@@ -46,14 +42,8 @@ pub struct Recipients {
 
 /// The actor.
 pub struct StealListener {
-    identity: Arc<Identity>,
-    metrics: Arc<Metrics>,
-    table: Arc<ArcSwap<MemberTable>>,
-    listener: Option<TcpListener>,
-    limit: Rc<RefCell<RateLimit>>,
-    sessions: Arc<Semaphore>,
-    serves: bool,
-    recipients: Rc<Recipients>,
+    /// Until it has started.
+    port: Option<(TcpListener, Endpoint, Victim)>,
 }
 
 impl StealListener {
@@ -63,8 +53,7 @@ impl StealListener {
     /// # Panics
     /// When the listener cannot be registered with the runtime: the node cannot live then.
     pub fn new(
-        identity: Arc<Identity>,
-        metrics: Arc<Metrics>,
+        endpoint: Endpoint,
         table: Arc<ArcSwap<MemberTable>>,
         listener: std::net::TcpListener,
         limit: RateLimit,
@@ -73,78 +62,40 @@ impl StealListener {
     ) -> Self {
         let listener =
             TcpListener::from_std(listener).expect("the steal listener joins the runtime");
-        Self {
-            identity,
-            metrics,
-            table,
-            listener: Some(listener),
-            limit: Rc::new(RefCell::new(limit)),
-            sessions: Arc::new(Semaphore::new(SESSIONS_MAX)),
-            serves,
-            recipients: Rc::new(recipients),
-        }
+        let victim = Victim { table, limit: RefCell::new(limit), serves, recipients };
+        Self { port: Some((listener, endpoint, victim)) }
     }
-}
-
-struct Accepted {
-    stream: TcpStream,
-    permit: OwnedSemaphorePermit,
 }
 
 impl Actor for StealListener {
     type Context = FairContext<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        if let Some(listener) = self.listener.take() {
-            let sessions = self.sessions.clone();
-            ctx.add_stream(stream::unfold((listener, sessions), |(listener, sessions)| async {
-                let permit = sessions.clone().acquire_owned().await.ok()?;
-                let stream = accept(&listener).await;
-                Some((Accepted { stream, permit }, (listener, sessions)))
-            }));
+        if let Some((listener, endpoint, victim)) = self.port.take() {
+            let serve = async move |thief| victim.serve(thief).await;
+            ctx.spawn(listen(listener, endpoint, Port::Steal, serve).map(drop).into_actor(self));
         }
     }
 }
 
-impl StreamHandler<Accepted> for StealListener {
-    fn handle(&mut self, Accepted { stream, permit }: Accepted, _: &mut Self::Context) {
-        let session = Session {
-            identity: self.identity.clone(),
-            table: self.table.clone(),
-            limit: self.limit.clone(),
-            serves: self.serves,
-            recipients: self.recipients.clone(),
-        };
-        let metrics = self.metrics.clone();
-        actix_rt::spawn(async move {
-            if let Err(error) = session.serve(stream).await {
-                metrics.streams_refused.increment();
-                tracing::debug!(%error, "a thief was disconnected");
-            }
-            drop(permit);
-        });
-    }
-}
-
-struct Session {
-    identity: Arc<Identity>,
+/// What the sessions of all thieves share.
+struct Victim {
     table: Arc<ArcSwap<MemberTable>>,
-    limit: Rc<RefCell<RateLimit>>,
+    limit: RefCell<RateLimit>,
     serves: bool,
-    recipients: Rc<Recipients>,
+    recipients: Recipients,
 }
 
-impl Session {
-    async fn serve(&self, mut stream: TcpStream) -> Result<(), LinkError> {
-        stream.set_nodelay(true)?;
-        let hello: Hello = expect_frame(&mut stream).await?;
-        let thief = hello.accept(&self.identity.mesh)?;
-        while let Ok(frame) = timeout(SESSION_IDLE, read_frame(&mut stream)).await {
+impl Victim {
+    async fn serve(&self, admitted: Admitted) -> Result<(), LinkError> {
+        let Admitted { mut channel, peer: thief, source } = admitted;
+        while let Ok(frame) = timeout(SESSION_IDLE, channel.receive()).await {
             match frame? {
                 None => break,
                 Some(StealFrame::Request { seq, max, load }) => {
                     let offer = if self.serves && self.is_present(&thief) {
-                        let allowed = self.limit.borrow_mut().allow(Clock.now(), &thief.node);
+                        let allowed =
+                            self.limit.borrow_mut().allow_from(Clock.now(), &thief.node, source);
                         let max = if allowed { max as usize } else { 0 };
                         let surrender = Surrender { thief: owner(&thief), seq, max, load };
                         // A closed mailbox means that the node is stopping.
@@ -155,10 +106,14 @@ impl Session {
                     } else {
                         nothing(seq)
                     };
-                    write_frame(&mut stream, &StealFrame::Offer(offer)).await?;
+                    channel.send(&StealFrame::Offer(offer)).await?;
                 }
                 Some(StealFrame::Settle { offer, taken }) => {
-                    self.recipients.settle.do_send(Settle { thief: owner(&thief), offer, taken });
+                    // Awaited, so that no thief can fill the mailbox.
+                    let settle = Settle { thief: owner(&thief), offer, taken };
+                    if self.recipients.settle.send(settle).await.is_err() {
+                        break;
+                    }
                 }
                 Some(_) => return Err(StreamError::Unexpected("an offer from a thief").into()),
             }
@@ -184,25 +139,23 @@ fn owner(thief: &Sender) -> Owner {
 mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
 
-    use meshwork_protocol::id::StoreId;
     use meshwork_protocol::id::{Generation, Incarnation, NodeId};
     use meshwork_protocol::load::Load;
     use meshwork_protocol::member::{Member, MemberState};
-    use meshwork_protocol::time::Instant;
-    use meshwork_protocol::wire::datagram::MeshIdentity;
+    use tokio::net::TcpStream;
 
     use super::*;
     use crate::runtime::fair::StartFair;
-    use crate::runtime::identity::Lease;
+    use crate::transport::channel::tests::endpoint;
 
     /// Offers the number of jobs that it may surrender, as the number of an offer.
-    struct Victim;
+    struct Deque;
 
-    impl Actor for Victim {
+    impl Actor for Deque {
         type Context = FairContext<Self>;
     }
 
-    impl Handler<Surrender> for Victim {
+    impl Handler<Surrender> for Deque {
         type Result = MessageResult<Surrender>;
 
         fn handle(&mut self, surrender: Surrender, _: &mut Self::Context) -> Self::Result {
@@ -210,14 +163,10 @@ mod tests {
         }
     }
 
-    impl Handler<Settle> for Victim {
+    impl Handler<Settle> for Deque {
         type Result = ();
 
         fn handle(&mut self, _: Settle, _: &mut Self::Context) {}
-    }
-
-    fn mesh() -> MeshIdentity {
-        MeshIdentity::new("mesh", StoreId(1), 150)
     }
 
     fn node(name: &str) -> NodeId {
@@ -244,11 +193,9 @@ mod tests {
         listener.set_nonblocking(true).unwrap();
         let addr = listener.local_addr().unwrap();
         let table = MemberTable { epoch: 1, members: Arc::from([present("thief", 7)]) };
-        let victim = Victim.start_fair().into_addr();
-        let lease = Lease { generation: Generation(1), deadline: Instant::FAR_FUTURE };
+        let victim = Deque.start_fair().into_addr();
         StealListener::new(
-            Arc::new(Identity::new(mesh(), node("victim"), Default::default(), addr, lease)),
-            Arc::default(),
+            endpoint("victim", 1),
             Arc::new(ArcSwap::from_pointee(table)),
             listener,
             RateLimit::new(1),
@@ -261,14 +208,14 @@ mod tests {
 
     /// The answers to two requests for four jobs.
     async fn ask_twice(addr: SocketAddr, thief: &str, generation: u64) -> [Offer; 2] {
-        let mut stream = TcpStream::connect(addr).await.unwrap();
-        let from = Sender { node: node(thief), generation: Generation(generation) };
-        write_frame(&mut stream, &Hello::new(mesh(), from)).await.unwrap();
+        let stream = Box::new(TcpStream::connect(addr).await.unwrap());
+        let (mut channel, _) =
+            endpoint(thief, generation).initiate(Port::Steal, stream).await.unwrap();
         let mut offers = Vec::new();
         for seq in [5, 6] {
             let request = StealFrame::Request { seq, max: 4, load: Load::default() };
-            write_frame(&mut stream, &request).await.unwrap();
-            match expect_frame(&mut stream).await.unwrap() {
+            channel.send(&request).await.unwrap();
+            match channel.expect().await.unwrap() {
                 StealFrame::Offer(offer) => offers.push(offer),
                 other => panic!("{other:?}"),
             }

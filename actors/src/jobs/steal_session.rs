@@ -7,12 +7,13 @@ use actix::prelude::*;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::jobs::steal::AskError;
 use meshwork_protocol::member::Member;
-use meshwork_protocol::wire::stream::{Hello, Offer, StealFrame, StreamError};
+use meshwork_protocol::transport::handshake::Port;
+use meshwork_protocol::wire::stream::{Offer, StealFrame, StreamError};
 use tokio::sync::mpsc;
 
-use crate::membership::links::{Connector, LinkError, Stream, connect, expect_frame, write_frame};
-use crate::runtime::identity::Identity;
 use crate::runtime::load_cell::LoadCell;
+use crate::transport::channel::{Channel, Endpoint};
+use crate::transport::links::{Connector, LinkError, connect};
 
 /// A connection that nobody uses is closed after this time.
 const CONNECTION_IDLE: Duration = Duration::from_secs(30);
@@ -39,7 +40,7 @@ pub(super) enum Command {
 
 /// One connection to a victim: requests are answered in order, settlements are not answered.
 pub(super) struct Session {
-    pub(super) identity: Arc<Identity>,
+    pub(super) endpoint: Endpoint,
     pub(super) load: Arc<LoadCell>,
     pub(super) connector: Arc<dyn Connector>,
     pub(super) victim: Member,
@@ -49,14 +50,15 @@ pub(super) struct Session {
 impl Session {
     /// Sends what comes through `queue` until that is closed, or quiet for [`CONNECTION_IDLE`].
     pub(super) async fn run(self, mut queue: mpsc::Receiver<Command>) {
-        let mut stream: Option<Box<dyn Stream>> = None;
+        let mut channel: Option<Channel> = None;
         while let Ok(Some(command)) = actix_rt::time::timeout(CONNECTION_IDLE, queue.recv()).await {
             match command {
                 Command::Ask { seq, max } => {
-                    let asked = self.ask(&mut stream, seq, max).await;
+                    let asked = self.ask(&mut channel, seq, max).await;
                     if let Err(error) = &asked {
                         tracing::debug!(victim = %self.victim.id, %error, "a steal request failed");
-                        stream = None;
+                        self.endpoint.metrics.steals_failed.increment();
+                        channel = None;
                     }
                     let answer = asked.map_err(|error| match error {
                         LinkError::ConnectTimeout | LinkError::Io(_) => AskError::Unreachable,
@@ -67,8 +69,8 @@ impl Session {
                     self.stealer.do_send(OfferArrived { victim, seq, answer });
                 }
                 Command::Settle { offer, taken } => {
-                    if self.settle(&mut stream, offer, taken).await.is_err() {
-                        stream = None;
+                    if self.settle(&mut channel, offer, taken).await.is_err() {
+                        channel = None;
                     }
                 }
             }
@@ -77,28 +79,30 @@ impl Session {
 
     async fn open<'a>(
         &self,
-        stream: &'a mut Option<Box<dyn Stream>>,
-    ) -> Result<&'a mut Box<dyn Stream>, LinkError> {
-        if stream.is_none() {
-            let mut opened = connect(self.connector.as_ref(), self.victim.steal).await?;
-            let hello = Hello::new(self.identity.mesh, self.identity.sender());
-            write_frame(&mut opened, &hello).await?;
-            *stream = Some(opened);
+        channel: &'a mut Option<Channel>,
+    ) -> Result<&'a mut Channel, LinkError> {
+        if channel.as_ref().is_none_or(Channel::is_outdated) {
+            let opened = connect(self.connector.as_ref(), self.victim.steal).await?;
+            let (opened, peer) = self.endpoint.initiate(Port::Steal, opened).await?;
+            if (&peer.node, peer.generation) != (&self.victim.id, self.victim.generation) {
+                return Err(StreamError::Unexpected("the greeting of another node").into());
+            }
+            *channel = Some(opened);
         }
-        Ok(stream.as_mut().expect("it was opened"))
+        Ok(channel.as_mut().expect("it was opened"))
     }
 
     async fn ask(
         &self,
-        stream: &mut Option<Box<dyn Stream>>,
+        channel: &mut Option<Channel>,
         seq: u32,
         max: u32,
     ) -> Result<Offer, LinkError> {
-        let stream = self.open(stream).await?;
+        let channel = self.open(channel).await?;
         let load = self.load.load();
-        write_frame(stream, &StealFrame::Request { seq, max, load }).await?;
+        channel.send(&StealFrame::Request { seq, max, load }).await?;
         loop {
-            match expect_frame(stream).await? {
+            match channel.expect().await? {
                 // The answer to an earlier request, which was given up.
                 StealFrame::Offer(offer) if offer.seq != seq => {}
                 StealFrame::Offer(offer) => return Ok(offer),
@@ -111,11 +115,11 @@ impl Session {
 
     async fn settle(
         &self,
-        stream: &mut Option<Box<dyn Stream>>,
+        channel: &mut Option<Channel>,
         offer: u64,
         taken: Vec<JobId>,
     ) -> Result<(), LinkError> {
-        let stream = self.open(stream).await?;
-        write_frame(stream, &StealFrame::Settle { offer, taken }).await.map(drop)
+        let channel = self.open(channel).await?;
+        channel.send(&StealFrame::Settle { offer, taken }).await
     }
 }

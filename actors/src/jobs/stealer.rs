@@ -28,13 +28,12 @@ use crate::jobs::messages::{
     ReleasePermits,
 };
 use crate::jobs::steal_session::{Command, OfferArrived, Session};
-use crate::membership::links::Connector;
 use crate::membership::messages::{LoadChanged, MembershipChanged, SurplusHinted};
 use crate::runtime::driver::{Carrier, Driver};
-use crate::runtime::identity::Identity;
 use crate::runtime::load_cell::LoadCell;
-use crate::runtime::metrics::Metrics;
 use crate::store::messages::{AskStore, Call};
+use crate::transport::channel::Endpoint;
+use crate::transport::links::Connector;
 
 /// Requests and settlements that may wait for one connection.
 const CONNECTION_QUEUE: usize = 64;
@@ -74,10 +73,8 @@ pub struct StoreRecipients {
 
 /// What the stealer is built with.
 pub struct Setup {
-    /// Who this node is.
-    pub identity: Arc<Identity>,
-    /// Its counters.
-    pub metrics: Arc<Metrics>,
+    /// Who this node is, its keys and its counters.
+    pub endpoint: Endpoint,
     /// Its load.
     pub load: Arc<LoadCell>,
     /// How connections are opened.
@@ -112,7 +109,7 @@ impl Stealer {
 
     /// The connection to `victim`; a new one when there is none, or it is of another generation of either side.
     fn connection(&mut self, victim: &Member, ctx: &FairContext<Self>) -> &mpsc::Sender<Command> {
-        let generation = self.setup.identity.generation();
+        let generation = self.setup.endpoint.identity.generation();
         let stale = self.connections.get(&victim.id).is_none_or(|connection| {
             connection.commands.is_closed()
                 || connection.generation != generation
@@ -122,7 +119,7 @@ impl Stealer {
         if stale {
             let (commands, queue) = mpsc::channel(CONNECTION_QUEUE);
             let session = Session {
-                identity: self.setup.identity.clone(),
+                endpoint: self.setup.endpoint.clone(),
                 load: self.setup.load.clone(),
                 connector: self.setup.connector.clone(),
                 victim: victim.clone(),
@@ -157,7 +154,7 @@ impl Carrier for Stealer {
                 }
             }
             Effect::Transfer { victim, offer, claims, fetch } => {
-                let to = self.setup.identity.owner();
+                let to = self.setup.endpoint.identity.owner();
                 let transfer = Transfer { from: victim.clone(), to, claims, fetch };
                 let transfer = store.transfer.call(transfer);
                 actix_rt::spawn(async move {
@@ -166,7 +163,7 @@ impl Carrier for Stealer {
                 });
             }
             Effect::ReadBack { victim, offer, claims: _ } => {
-                let owner = self.setup.identity.owner();
+                let owner = self.setup.endpoint.identity.owner();
                 let held = store.claims_of.call(ClaimsOf { owner });
                 actix_rt::spawn(async move {
                     let answer = held.await;
@@ -200,7 +197,7 @@ impl Carrier for Stealer {
 
     fn publish(&mut self, _: &mut FairContext<Self>) {
         let now = self.driver.machine().counters();
-        let (metrics, before) = (&self.setup.metrics, &self.counted);
+        let (metrics, before) = (&self.setup.endpoint.metrics, &self.counted);
         let new = |now: u64, before: u64| usize::try_from(now - before).unwrap_or(0);
         metrics.steals_initiated.add(new(now.steals_initiated, before.steals_initiated));
         metrics.steals_succeeded.add(new(now.steals_succeeded, before.steals_succeeded));
@@ -318,22 +315,24 @@ impl Handler<ForgetSteals> for Stealer {
 mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
 
-    use meshwork_protocol::id::{Incarnation, StoreId};
+    use meshwork_protocol::id::Incarnation;
     use meshwork_protocol::jobs::steal::StealConfig;
     use meshwork_protocol::load::{Load, LoadReport};
     use meshwork_protocol::member::MemberState;
     use meshwork_protocol::membership::MembershipEvent;
     use meshwork_protocol::time::Instant;
-    use meshwork_protocol::wire::datagram::MeshIdentity;
-    use meshwork_protocol::wire::stream::{Hello, Offer, StealFrame};
+    use meshwork_protocol::transport::handshake::Port;
+    use meshwork_protocol::wire::stream::{Offer, StealFrame};
     use tokio::io::DuplexStream;
 
     use super::*;
-    use crate::membership::links::{Connecting, Stream, expect_frame, read_frame, write_frame};
     use crate::runtime::fair::StartFair;
-    use crate::runtime::identity::Lease;
+    use crate::runtime::identity::{Identity, Lease};
     use crate::store::memory::MemoryStore;
     use crate::store::messages::StoreHandle;
+    use crate::transport::channel::Channel;
+    use crate::transport::channel::tests::endpoint;
+    use crate::transport::links::{Connecting, Stream};
 
     /// Gives the victim's end of each stream to the test.
     struct Streams(mpsc::UnboundedSender<DuplexStream>);
@@ -409,18 +408,10 @@ mod tests {
 
     /// A thief in its first generation, which knows of a victim.
     fn thief(connector: Streams, deque: Deque) -> (Arc<Identity>, Addr<Stealer>) {
-        let (me, mesh) =
-            (NodeId::new("thief").unwrap(), MeshIdentity::new("mesh", StoreId(1), 150));
-        let gossip = SocketAddr::from((Ipv4Addr::LOCALHOST, 2));
-        let identity = Identity::new(mesh, me.clone(), Default::default(), gossip, lease(1));
-        let (identity, load) = (Arc::new(identity), Arc::<LoadCell>::default());
+        let endpoint = endpoint("thief", 1);
+        let (identity, load) = (endpoint.identity.clone(), Arc::<LoadCell>::default());
         load.set_executor(0, 4, 0);
-        let setup = Setup {
-            identity: identity.clone(),
-            metrics: Arc::default(),
-            load,
-            connector: Arc::new(connector),
-        };
+        let setup = Setup { endpoint, load, connector: Arc::new(connector) };
         let deque = deque.start_fair().into_addr();
         let store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
         let recipients = Recipients {
@@ -431,7 +422,7 @@ mod tests {
             low_water: deque.clone().recipient(),
             events: deque.recipient(),
         };
-        let machine = Thief::new(me, StealConfig::default(), 1);
+        let machine = Thief::new(identity.node.clone(), StealConfig::default(), 1);
         let stealer = Stealer::new(machine, setup, recipients).start_fair().into_addr();
         let joined = MembershipEvent { epoch: 1, change: Change::Joined, member: victim() };
         stealer.do_send(MembershipChanged(joined));
@@ -439,13 +430,27 @@ mod tests {
     }
 
     /// Reads a greeting and a request, and offers nothing; returns the thief's generation.
-    async fn refuse(stream: &mut DuplexStream) -> Generation {
-        let hello: Hello = expect_frame(stream).await.unwrap();
-        let request: StealFrame = expect_frame(stream).await.unwrap();
+    async fn refuse(stream: DuplexStream) -> (Generation, Channel) {
+        let victim = endpoint("victim", 1);
+        let (mut channel, thief) =
+            victim.respond(Port::Steal, Box::new(stream), || true).await.unwrap();
+        let request: StealFrame = channel.expect().await.unwrap();
         let StealFrame::Request { seq, .. } = request else { panic!("{request:?}") };
         let nothing = Offer { seq, offer: 0, expires_ms: 0, jobs: Vec::new(), load: None };
-        write_frame(stream, &StealFrame::Offer(nothing)).await.unwrap();
-        hello.from.generation
+        channel.send(&StealFrame::Offer(nothing)).await.unwrap();
+        (thief.generation, channel)
+    }
+
+    #[actix::test]
+    async fn another_node_at_the_address_of_the_victim_is_asked_nothing() {
+        for other in [endpoint("other", 1), endpoint("victim", 2)] {
+            let (connector, mut streams) = mpsc::unbounded_channel();
+            let (_, stealer) = thief(Streams(connector), Deque(mpsc::unbounded_channel().0));
+            stealer.do_send(FindWork { permits: 1 });
+            let stream = Box::new(streams.recv().await.unwrap());
+            let (mut channel, _) = other.respond(Port::Steal, stream, || true).await.unwrap();
+            assert_eq!(channel.receive::<StealFrame>().await.unwrap(), None);
+        }
     }
 
     #[actix::test]
@@ -454,20 +459,20 @@ mod tests {
         let (deque, mut released) = mpsc::unbounded_channel();
         let (identity, stealer) = thief(Streams(connector), Deque(deque));
         stealer.do_send(FindWork { permits: 1 });
-        assert_eq!(refuse(&mut streams.recv().await.unwrap()).await, Generation(1));
+        assert_eq!(refuse(streams.recv().await.unwrap()).await.0, Generation(1));
         assert_eq!(released.recv().await, Some(1));
         // It asks again before it has another lease.
         stealer.do_send(ForgetSteals);
-        let mut stream = streams.recv().await.unwrap();
-        assert_eq!(refuse(&mut stream).await, Generation(1));
+        let (generation, mut channel) = refuse(streams.recv().await.unwrap()).await;
+        assert_eq!(generation, Generation(1));
         assert_eq!(released.recv().await, Some(1));
         identity.set_lease(lease(2));
         // The victim stays busy, so the connection is never idle for long.
         let load = Load { version: 1, stealable: 9, queued: 9, slots: 1, ..Load::default() };
         let (node, generation) = (victim().id, victim().generation);
         stealer.do_send(LoadChanged(LoadReport { node, generation, load, age_ms: 0 }));
-        let request: Option<StealFrame> = read_frame(&mut stream).await.unwrap();
+        let request: Option<StealFrame> = channel.receive().await.unwrap();
         assert_eq!(request, None, "that connection is over");
-        assert_eq!(refuse(&mut streams.recv().await.unwrap()).await, Generation(2));
+        assert_eq!(refuse(streams.recv().await.unwrap()).await.0, Generation(2));
     }
 }

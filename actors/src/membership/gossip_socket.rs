@@ -1,12 +1,11 @@
 //! `GossipSocket`: the UDP socket and the TCP listener of the gossip port.
 //!
-//! Owns both sockets and the sealing of datagrams. Receives datagrams and streams from the network,
-//! [`Transmit`] from the prober, [`Dial`] from the prober and the membership store. Sends
+//! Owns both sockets, the keyring, and [`Datagrams`]. Receives datagrams and streams from the network,
+//! [`SetKeyring`] from the node, [`Transmit`] from the prober, [`Dial`] from the prober and the membership store. Sends
 //! [`Received`] to the prober, [`PeerRequest`] to the membership store, and each hint to the actor it is
 //! for. A full mailbox of theirs drops the datagram, and counts it: the network loses them too.
 //! On death the node stops.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,33 +15,28 @@ use crate::runtime::fair::FairContext;
 use actix::prelude::*;
 use actix_rt::time::{sleep, timeout};
 use futures_util::future::LocalBoxFuture;
-use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
-use meshwork_protocol::limits::{DATAGRAM_BYTES_MAX, FINISHED_IDS_MAX};
+use futures_util::{FutureExt as _, stream};
+use meshwork_protocol::jobs::nudge::Nudge;
+use meshwork_protocol::limits::{DATAGRAM_BYTES_MAX, FINISHED_IDS_MAX, RECEIVE_BUFFER_BYTES};
 use meshwork_protocol::membership::members::{DialError, Target};
-use meshwork_protocol::membership::source_rate::SourceRates;
-use meshwork_protocol::wire::datagram::{
-    self, Body, Datagram, DatagramError, MeshId, MeshIdentity, Sender,
-};
+use meshwork_protocol::transport::datagrams::Datagrams;
+use meshwork_protocol::transport::handshake::Port;
+use meshwork_protocol::wire::datagram::{Body, Datagram, DatagramError, Sender};
 use meshwork_protocol::wire::stream::{
-    GossipFrame, Hello, RequestReader, ResponseReader, StreamError, request_frames, response_frames,
+    Request, RequestReader, Response, ResponseReader, request_frames, response_frames,
 };
-use meshwork_protocol::wire::stream::{Request, Response};
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::net::{TcpListener, UdpSocket};
 
-use crate::membership::links::{
-    Connector, LinkError, Stream, accept, connect, expect_frame, write_frame,
-};
 use crate::membership::messages::{
-    Dial, EndedElsewhere, JobCancelled, Nudged, PeerRequest, Received, SurplusHinted, Transmit,
+    Dial, EndedElsewhere, JobCancelled, Nudged, PeerRequest, Received, SetKeyring, SurplusHinted,
+    Transmit,
 };
 use crate::runtime::clock::Clock;
-use crate::runtime::identity::Identity;
-use crate::runtime::metrics::Metrics;
-use meshwork_protocol::jobs::nudge::Nudge;
-
-/// Streams of peers that are served at once; more wait in the listener's backlog.
-const STREAMS_MAX: usize = 128;
+use crate::transport::channel::Endpoint;
+use crate::transport::entropy::random;
+use crate::transport::links::{Connector, LinkError, Stream, connect};
+use crate::transport::listener::{Admitted, listen};
+use crate::transport::refusals::Refusals;
 
 /// Time for a peer to send its whole request and take the whole response.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -94,6 +88,9 @@ pub fn bind(addr: SocketAddr) -> io::Result<Bound> {
         let addr = udp.local_addr()?;
         match std::net::TcpListener::bind(addr) {
             Ok(tcp) => {
+                // A system that grants less loses more in a flood, which probes by stream make up for.
+                let _ =
+                    rustix::net::sockopt::set_socket_recv_buffer_size(&udp, RECEIVE_BUFFER_BYTES);
                 udp.set_nonblocking(true)?;
                 tcp.set_nonblocking(true)?;
                 return Ok(Bound { udp, tcp, addr });
@@ -104,45 +101,15 @@ pub fn bind(addr: SocketAddr) -> io::Result<Bound> {
     }
 }
 
-/// Says who is here to each peer that connects, and no more: for a node that is starting, and does not
-/// serve yet. Never returns; the caller drops it.
-///
-/// # Errors
-/// The system's, when the listener cannot be registered with the runtime.
-pub async fn greet(
-    listener: &std::net::TcpListener,
-    mesh: MeshIdentity,
-    me: &Sender,
-) -> io::Result<Infallible> {
-    let listener = TcpListener::from_std(listener.try_clone()?)?;
-    let mut greeted = FuturesUnordered::new();
-    loop {
-        tokio::select! {
-            stream = accept(&listener), if greeted.len() < STREAMS_MAX => {
-                greeted.push(answer_greeting(stream, Hello::new(mesh, me.clone())));
-            }
-            Some(_) = greeted.next() => {}
-        }
-    }
-}
-
-async fn answer_greeting(mut stream: TcpStream, ours: Hello) -> Result<(), LinkError> {
-    let _: Hello = expect_frame(&mut stream).await?;
-    write_frame(&mut stream, &ours).await.map(drop)
-}
-
 /// The actor.
 pub struct GossipSocket {
-    identity: Arc<Identity>,
-    /// What marks datagrams of this mesh.
-    mark: MeshId,
-    metrics: Arc<Metrics>,
+    endpoint: Endpoint,
+    datagrams: Datagrams,
     connector: Arc<dyn Connector>,
     udp: Arc<UdpSocket>,
     tcp: Option<TcpListener>,
     recipients: Recipients,
-    serving: Arc<Semaphore>,
-    rates: SourceRates,
+    refusals: Refusals,
 }
 
 impl GossipSocket {
@@ -151,8 +118,7 @@ impl GossipSocket {
     /// # Panics
     /// When the sockets cannot be registered with the runtime: the node cannot live then.
     pub fn new(
-        identity: Arc<Identity>,
-        metrics: Arc<Metrics>,
+        endpoint: Endpoint,
         connector: Arc<dyn Connector>,
         bound: Bound,
         recipients: Recipients,
@@ -160,15 +126,13 @@ impl GossipSocket {
         let udp = UdpSocket::from_std(bound.udp).expect("the gossip socket joins the runtime");
         let tcp = TcpListener::from_std(bound.tcp).expect("the gossip listener joins the runtime");
         Self {
-            mark: identity.mesh.mark(),
-            identity,
-            metrics,
+            datagrams: Datagrams::new(endpoint.identity.mesh.mark(), endpoint.identity.sender()),
+            endpoint,
             connector,
             udp: Arc::new(udp),
             tcp: Some(tcp),
             recipients,
-            serving: Arc::new(Semaphore::new(STREAMS_MAX)),
-            rates: SourceRates::default(),
+            refusals: Refusals::default(),
         }
     }
 
@@ -190,7 +154,7 @@ impl GossipSocket {
             _ => self.recipients.prober.try_send(Received { from, datagram }).is_ok(),
         };
         if !sent {
-            self.metrics.datagrams_dropped.increment();
+            self.endpoint.metrics.datagrams_dropped.increment();
         }
     }
 }
@@ -205,11 +169,14 @@ impl Actor for GossipSocket {
             Some((receive(&udp, &mut buffer).await, (udp, buffer)))
         }));
         if let Some(tcp) = self.tcp.take() {
-            let serving = self.serving.clone();
-            ctx.add_stream(stream::unfold((tcp, serving), |(tcp, serving)| async {
-                let permit = serving.clone().acquire_owned().await.ok()?;
-                Some((Accepted { stream: accept(&tcp).await, permit }, (tcp, serving)))
-            }));
+            let members = self.recipients.members.clone();
+            let serve = async move |admitted| {
+                let served = timeout(SERVE_TIMEOUT, serve(admitted, &members)).await;
+                served.unwrap_or(Err(LinkError::ResponseTimeout))
+            };
+            ctx.spawn(
+                listen(tcp, self.endpoint.clone(), Port::Gossip, serve).map(drop).into_actor(self),
+            );
         }
     }
 }
@@ -241,22 +208,25 @@ fn is_of_a_send(error: &io::Error) -> bool {
 }
 
 impl StreamHandler<Arrived> for GossipSocket {
-    fn handle(&mut self, Arrived { from, bytes }: Arrived, _: &mut Self::Context) {
-        let message = datagram::message_of(self.mark, &bytes);
-        // Whose address stands on rubbish has not sent it.
-        if message.is_ok() && !self.rates.admit(Clock.now(), from) {
-            self.metrics.datagrams_over_rate.increment();
-            return;
-        }
-        match message.and_then(datagram::decode) {
-            Ok(datagram) => {
-                self.metrics.datagrams_received.increment();
+    fn handle(&mut self, Arrived { from, mut bytes }: Arrived, _: &mut Self::Context) {
+        let (keyring, metrics) = (self.endpoint.keyring.load(), &self.endpoint.metrics);
+        match self.datagrams.incoming(Clock.now(), &keyring, from, &mut bytes) {
+            Ok((datagram, key)) => {
+                metrics.datagrams_received.increment();
+                metrics.datagrams_other_stage.add(usize::from(key != keyring.sends_with()));
                 self.route(from, datagram);
+            }
+            Err(error @ (DatagramError::Key(_) | DatagramError::NotSealed)) => {
+                metrics.datagrams_wrong_key.increment();
+                self.refusals.warn("a datagram", from, &error);
             }
             Err(error) => {
                 match error {
-                    DatagramError::OtherMesh => self.metrics.datagrams_of_other_mesh.increment(),
-                    _ => self.metrics.datagrams_foreign.increment(),
+                    DatagramError::OtherMesh => metrics.datagrams_of_other_mesh.increment(),
+                    DatagramError::Unauthentic => metrics.datagrams_unauthentic.increment(),
+                    DatagramError::Replayed => metrics.datagrams_replayed.increment(),
+                    DatagramError::OverRate => metrics.datagrams_over_rate.increment(),
+                    _ => metrics.datagrams_foreign.increment(),
                 }
                 tracing::debug!(%from, %error, "datagram dropped");
             }
@@ -267,19 +237,28 @@ impl StreamHandler<Arrived> for GossipSocket {
 impl Handler<Transmit> for GossipSocket {
     type Result = ();
 
-    fn handle(&mut self, Transmit { to, message }: Transmit, _: &mut Self::Context) {
-        let bytes = datagram::seal(self.mark, &message);
+    fn handle(&mut self, Transmit { to, addressee, message }: Transmit, _: &mut Self::Context) {
+        let Endpoint { keyring, metrics, .. } = &self.endpoint;
+        let bytes = self.datagrams.outgoing(&keyring.load(), &addressee, &message, || *random());
         match self.udp.try_send_to(&bytes, to) {
             Ok(_) => {
-                self.metrics.datagrams_sent.increment();
-                self.metrics.datagram_bytes_max.raise(bytes.len());
-                self.metrics.gossip_bytes_sent.add(bytes.len());
+                metrics.datagrams_sent.increment();
+                metrics.datagram_bytes_max.raise(bytes.len());
+                metrics.gossip_bytes_sent.add(bytes.len());
             }
             Err(error) => {
-                self.metrics.datagrams_dropped.increment();
+                metrics.datagrams_dropped.increment();
                 tracing::debug!(%to, %error, "datagram not sent");
             }
         }
+    }
+}
+
+impl Handler<SetKeyring> for GossipSocket {
+    type Result = ();
+
+    fn handle(&mut self, SetKeyring(keyring): SetKeyring, _: &mut Self::Context) {
+        self.endpoint.keyring.store(Arc::new(keyring));
     }
 }
 
@@ -287,13 +266,12 @@ impl Handler<Dial> for GossipSocket {
     type Result = LocalBoxFuture<'static, Result<(Sender, Response), DialError>>;
 
     fn handle(&mut self, Dial { to, request }: Dial, _: &mut Self::Context) -> Self::Result {
-        let identity = self.identity.clone();
-        let (connector, metrics) = (self.connector.clone(), self.metrics.clone());
+        let (endpoint, connector) = (self.endpoint.clone(), self.connector.clone());
         Box::pin(async move {
-            let addrs = resolve(&to, identity.gossip()).await?;
+            let addrs = resolve(&to, endpoint.identity.gossip()).await?;
             let exchange = async {
-                let (addr, mut stream) = connect_any(connector.as_ref(), &addrs).await?;
-                let exchanged = exchange(&identity, &mut stream, &request, &metrics).await;
+                let (addr, stream) = connect_any(connector.as_ref(), &addrs).await?;
+                let exchanged = exchange(&endpoint, stream, &request).await;
                 exchanged.map_err(|error| dial_error(addr, error))
             };
             timeout(EXCHANGE_TIMEOUT, exchange).await.unwrap_or(Err(DialError::TimedOut))
@@ -344,94 +322,48 @@ fn dial_error(addr: SocketAddr, error: LinkError) -> DialError {
         LinkError::Io(e) => DialError::Unreachable(format!("{addr}: {e}")),
         LinkError::ConnectTimeout => DialError::Unreachable(format!("{addr}: {error}")),
         LinkError::ResponseTimeout | LinkError::WriteTimeout => DialError::TimedOut,
+        LinkError::OverRate | LinkError::KeyDropped => DialError::Closed,
         LinkError::Stream(error) => error.into(),
     }
 }
 
 async fn exchange(
-    identity: &Identity,
-    stream: &mut Box<dyn Stream>,
+    endpoint: &Endpoint,
+    stream: Box<dyn Stream>,
     request: &Request,
-    metrics: &Metrics,
 ) -> Result<(Sender, Response), LinkError> {
-    let sent = &metrics.gossip_bytes_sent;
-    sent.add(write_frame(stream, &Hello::new(identity.mesh, identity.sender())).await?);
+    let (mut channel, peer) = endpoint.initiate(Port::Gossip, stream).await?;
     for frame in request_frames(request) {
-        sent.add(write_frame(stream, &frame).await?);
+        channel.send(&frame).await?;
     }
-    let hello: Hello = expect_frame(stream).await?;
-    let from = hello.accept(&identity.mesh)?;
+    // The handshake has shown who is there, a round trip sooner than an answer could.
+    if *request == Request::Ping {
+        return Ok((peer, Response::Pong));
+    }
     let mut reader = ResponseReader::default();
     loop {
-        let frame: GossipFrame = expect_frame(stream).await?;
-        if let Some(response) = reader.frame(frame)? {
-            return Ok((from, response));
+        if let Some(response) = reader.frame(channel.expect().await?)? {
+            return Ok((peer, response));
         }
-    }
-}
-
-struct Accepted {
-    stream: TcpStream,
-    permit: OwnedSemaphorePermit,
-}
-
-impl StreamHandler<Accepted> for GossipSocket {
-    fn handle(&mut self, Accepted { stream, permit }: Accepted, _: &mut Self::Context) {
-        let identity = self.identity.clone();
-        let metrics = self.metrics.clone();
-        let members = self.recipients.members.clone();
-        actix_rt::spawn(async move {
-            let served = timeout(SERVE_TIMEOUT, serve(stream, &identity, &members, &metrics)).await;
-            let refusal = match served {
-                Ok(Ok(())) => None,
-                Ok(Err(error)) => Some(error.to_string()),
-                Err(_) => Some(format!("it was not served within {SERVE_TIMEOUT:?}")),
-            };
-            if let Some(error) = refusal {
-                metrics.streams_refused.increment();
-                tracing::debug!(%error, "a gossip stream was closed");
-            }
-            drop(permit);
-        });
     }
 }
 
 async fn serve(
-    mut stream: TcpStream,
-    identity: &Identity,
+    Admitted { mut channel, peer, .. }: Admitted,
     members: &Recipient<PeerRequest>,
-    metrics: &Metrics,
 ) -> Result<(), LinkError> {
-    stream.set_nodelay(true)?;
-    let hello: Hello = expect_frame(&mut stream).await?;
-    let peer = hello.from.node.clone();
-    let from = match hello.accept(&identity.mesh) {
-        Ok(from) => from,
-        Err(refused) => {
-            // A caller that speaks meshwork is told who is here, and so what it has otherwise.
-            if let StreamError::OtherMesh(difference) = &refused {
-                tracing::warn!(%peer, %difference, "a node of another mesh was refused");
-                write_frame(&mut stream, &Hello::new(identity.mesh, identity.sender())).await?;
-            }
-            return Err(refused.into());
-        }
-    };
     let mut reader = RequestReader::default();
     let request = loop {
-        if let Some(request) = reader.frame(expect_frame(&mut stream).await?)? {
-            break request;
+        match reader.frame(channel.expect().await?)? {
+            Some(Request::Ping) => return Ok(()),
+            Some(request) => break request,
+            None => {}
         }
     };
-    let response = match request {
-        Request::Ping => Some(Response::Pong),
-        // A closed mailbox means that the node is stopping: closing the stream says so.
-        request => members.send(PeerRequest { from, request }).await.unwrap_or(None),
-    };
-    let Some(response) = response else { return Ok(()) };
-    let sent = &metrics.gossip_bytes_sent;
-    sent.add(write_frame(&mut stream, &Hello::new(identity.mesh, identity.sender())).await?);
-    for frame in response_frames(&response) {
-        sent.add(write_frame(&mut stream, &frame).await?);
+    // A closed mailbox means that the node is stopping: closing the stream says so.
+    let response = members.send(PeerRequest { from: peer, request }).await.unwrap_or(None);
+    for frame in response.iter().flat_map(response_frames) {
+        channel.send(&frame).await?;
     }
     Ok(())
 }
@@ -439,7 +371,7 @@ async fn serve(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::links::TcpConnector;
+    use crate::transport::links::TcpConnector;
 
     #[actix::test]
     async fn of_several_addresses_the_first_that_takes_a_stream_is_used() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::wire::datagram::{Body, Writer};
+use meshwork_protocol::wire::datagram::{Addressee, Body, Writer};
 
 use crate::membership::member_table::MemberTable;
 use crate::membership::messages::Transmit;
@@ -38,7 +38,8 @@ impl Hints {
         let table = self.table.load();
         if let Some(member) = table.get(node).filter(|m| m.is_present()) {
             let message = Writer::new(self.identity.sender(), body).finish();
-            if self.transmit.try_send(Transmit { to: member.gossip, message }).is_err() {
+            let addressee = Addressee { node: node.clone(), generation: member.generation };
+            if self.transmit.try_send(Transmit { to: member.gossip, addressee, message }).is_err() {
                 self.metrics.datagrams_dropped.increment();
             }
         }

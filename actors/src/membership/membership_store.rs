@@ -134,7 +134,10 @@ impl Carrier for MembershipStore {
             Effect::Event(event) => {
                 let now = self.driver.now();
                 self.story.tell(now, self.driver.machine(), &event);
-                self.publish_table();
+                // The first event of an exchange publishes the table for all of them.
+                if self.table.load().epoch < event.epoch {
+                    self.publish_table();
+                }
                 for follower in &self.recipients.followers {
                     follower.do_send(MembershipChanged(event.clone()));
                 }

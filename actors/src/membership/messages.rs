@@ -11,7 +11,8 @@ use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::membership::members::{DialError, Target};
 use meshwork_protocol::membership::{Changed, Heard, MembershipEvent, MembershipSnapshot, Verdict};
 use meshwork_protocol::tags::Tags;
-use meshwork_protocol::wire::datagram::{Datagram, Sender};
+use meshwork_protocol::transport::keyring::Keyring;
+use meshwork_protocol::wire::datagram::{Addressee, Datagram, Sender};
 use meshwork_protocol::wire::stream::{Request, Response};
 
 use crate::runtime::subscribers::{Delivery, Subscribe};
@@ -29,9 +30,16 @@ pub type SubscribeMembership = Subscribe<MembershipEvent, MembershipSnapshot>;
 pub struct Transmit {
     /// The address to send it to.
     pub to: SocketAddr,
+    /// The node that it is sealed for.
+    pub addressee: Addressee,
     /// The encoded message.
     pub message: Vec<u8>,
 }
+
+/// The node has other keys from now on, for `GossipSocket`. Answered when they hold for datagrams and streams.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct SetKeyring(pub Keyring);
 
 /// A datagram of this mesh arrived, for `SwimProber`.
 #[derive(Message)]

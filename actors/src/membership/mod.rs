@@ -3,7 +3,6 @@
 
 pub mod gossip_socket;
 pub mod hints;
-pub mod links;
 pub mod member_table;
 pub mod membership_store;
 pub mod messages;

@@ -130,8 +130,8 @@ impl Carrier for SwimProber {
 
     fn carry(&mut self, effect: Effect, ctx: &mut FairContext<Self>) {
         match effect {
-            Effect::Transmit { to, message } => {
-                self.recipients.transmit.do_send(Transmit { to, message });
+            Effect::Transmit { to, addressee, message } => {
+                self.recipients.transmit.do_send(Transmit { to, addressee, message });
             }
             Effect::Heard(heard) => self.recipients.heard.do_send(MembersHeard(heard)),
             Effect::Verdict(verdict) => self.recipients.verdict.do_send(MemberVerdict(verdict)),
@@ -195,8 +195,12 @@ impl Handler<AnnounceLeave> for SwimProber {
         let mut announcements = Vec::new();
         while let Some(effect) = self.driver.machine_mut().poll_effect() {
             match effect {
-                Effect::Transmit { to, message } => {
-                    announcements.push(self.recipients.transmit.send(Transmit { to, message }));
+                Effect::Transmit { to, addressee, message } => {
+                    announcements.push(self.recipients.transmit.send(Transmit {
+                        to,
+                        addressee,
+                        message,
+                    }));
                 }
                 effect => self.carry(effect, ctx),
             }

@@ -60,6 +60,8 @@ counters! {
     steals_succeeded,
     /// Jobs that came with them.
     jobs_stolen_in,
+    /// Steal requests that got no answer: no connection, a failed handshake, a time-out.
+    steals_failed,
     /// Jobs that thieves transferred from here.
     jobs_stolen_out,
     /// Hash rings computed after a change of membership.
@@ -88,6 +90,15 @@ counters! {
     datagrams_foreign,
     /// Datagrams dropped because they were of another mesh.
     datagrams_of_other_mesh,
+    /// Datagrams dropped because they had a key that this node lacks, or none where one is required.
+    datagrams_wrong_key,
+    /// Datagrams dropped because their seal did not hold: forged, damaged, or for another node.
+    datagrams_unauthentic,
+    /// Sealed datagrams dropped because they had come before, or were for an earlier process of this node.
+    datagrams_replayed,
+    /// Datagrams received that were not sent as this node sends: with another of its keys, or in the clear. While it
+    /// grows, some node is at another stage of a rotation.
+    datagrams_other_stage,
     /// Datagrams dropped because their sender had sent too many.
     datagrams_over_rate,
     /// Datagrams dropped because this node, or the network under it, could not keep up.
@@ -98,6 +109,8 @@ counters! {
     gossip_bytes_sent,
     /// Streams closed because of what the peer sent, or did not send or take in time.
     streams_refused,
+    /// Streams closed to make room for newer ones.
+    streams_displaced,
     /// Probes that nobody answered.
     probes_failed,
     /// Those of them that accused a member.

@@ -153,7 +153,7 @@ impl Handler<NodeNotice> for Overseer {
                 if refused {
                     tracing::warn!(seed, reason, "a seed is of another mesh; it is tried again");
                 } else {
-                    tracing::warn!(seed, reason, "a seed does not answer; it is tried again");
+                    tracing::warn!(seed, reason, "a seed cannot be joined; it is tried again");
                 }
                 self.joining.send_modify(|joining| {
                     let Joining { unreachable, refused: others, .. } = joining;

@@ -22,7 +22,7 @@ use crate::membership::round_trip::RoundTrips;
 use crate::membership::suspicion::Suspicions;
 use crate::membership::{Changed, Heard, SwimConfig};
 use crate::time::Instant;
-use crate::wire::datagram::{Body, Datagram, Sender};
+use crate::wire::datagram::{Addressee, Body, Datagram, Sender};
 
 mod composer;
 mod effect;
@@ -587,6 +587,9 @@ impl Detector {
     ) {
         let outgoing = Outgoing { receiver, receiver_generation, body, news };
         let message = self.composer.compose(now, outgoing, self.send_limit(), &self.peers);
-        self.effects.push_back(Effect::Transmit { to, message });
+        let generation = receiver_generation.max(self.peers.get(receiver).map(|it| it.generation));
+        let addressee =
+            Addressee { node: receiver.clone(), generation: generation.unwrap_or_default() };
+        self.effects.push_back(Effect::Transmit { to, addressee, message });
     }
 }

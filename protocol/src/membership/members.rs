@@ -536,12 +536,14 @@ impl Members {
     fn forget(&mut self, id: NodeId) {
         self.redials.remove(&id);
         self.loads.remove(&id);
-        self.changed.members.retain(|member| member.id != id);
         self.changed.forgotten.push(id);
     }
 
     fn flush(&mut self) {
-        let changed = std::mem::take(&mut self.changed);
+        let mut changed = std::mem::take(&mut self.changed);
+        if !changed.forgotten.is_empty() {
+            changed.members.retain(|member| self.table.get(&member.id).is_some());
+        }
         if changed != Changed::default() {
             self.effects.push_back(Effect::Changed(changed));
         }

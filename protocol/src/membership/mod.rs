@@ -20,7 +20,6 @@ mod messages;
 pub mod parts;
 pub mod records;
 pub mod round_trip;
-pub mod source_rate;
 pub mod suspicion;
 mod sync;
 mod table;

@@ -19,7 +19,7 @@ pub(super) fn tell(now: Instant, host: &Host, input: &str, outputs: &[Output]) {
     eprintln!("{:>12.3} ms  {}  {input}", now.as_micros() as f64 / 1_000.0, host.id);
     for output in outputs {
         match output {
-            Output::Detector(detector::Effect::Transmit { to, message }) => {
+            Output::Detector(detector::Effect::Transmit { to, message, .. }) => {
                 let datagram = codec::decode::<Datagram, DATAGRAM_DECODE_BYTES_MAX>(message);
                 eprintln!("{:>18}  sends {to} {datagram:?}", "");
             }

@@ -50,13 +50,20 @@ pub fn encoded_len<T: Serialize>(message: &T) -> usize {
 /// # Errors
 /// [`DecodeError`] when `bytes` are anything but exactly one message.
 pub fn decode<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let config = bincode::config::standard().with_limit::<LIMIT>();
-    let (message, used) = bincode::serde::decode_from_slice(bytes, config)
-        .map_err(|e| DecodeError::Malformed(e.to_string()))?;
+    let (message, used) = decode_first::<T, LIMIT>(bytes)?;
     if used < bytes.len() {
         return Err(DecodeError::Trailing(bytes.len() - used));
     }
     Ok(message)
+}
+
+/// The value that `bytes` begin with, and how many of them it has.
+pub(crate) fn decode_first<T: DeserializeOwned, const LIMIT: usize>(
+    bytes: &[u8],
+) -> Result<(T, usize), DecodeError> {
+    let config = bincode::config::standard().with_limit::<LIMIT>();
+    bincode::serde::decode_from_slice(bytes, config)
+        .map_err(|e| DecodeError::Malformed(e.to_string()))
 }
 
 /// Reads a list of at most `MAX` elements, for `#[serde(deserialize_with)]`: one that announces more

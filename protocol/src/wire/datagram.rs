@@ -1,7 +1,7 @@
 //! Datagrams: the clear header, the message, and the writer that fills it up to its budget.
 //!
 //! `magic u16 | version u8 | key id u8 | mesh id u32 | message`, all big-endian. Key id 0 means that
-//! the message is not sealed. A node drops, and counts, whatever is not for it.
+//! the message is not sealed; [`seal`](crate::transport::seal) has the rest. A node drops, and counts, whatever is not for it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::id::{Generation, JobId, NodeId, StoreId};
+use crate::id::{Generation, JobId, KeyId, NodeId, StoreId};
 use crate::limits::{
     DATAGRAM_BODY_BYTES_MAX, DATAGRAM_BYTES_MAX, DATAGRAM_DECODE_BYTES_MAX, DATAGRAM_HEADER_BYTES,
     DATAGRAM_ITEMS_MAX, FINISHED_IDS_MAX,
@@ -21,7 +21,9 @@ use crate::wire::codec::{self, DecodeError};
 /// The first two bytes of everything that meshwork sends: "mw".
 pub const MAGIC: u16 = 0x6d77;
 /// The version of the wire.
-pub const VERSION: u8 = 4;
+pub const VERSION: u8 = 5;
+/// Stands in the place of a key's id where nothing is sealed.
+pub const CLEAR: u8 = 0;
 
 /// The mesh that a datagram belongs to: a hash of what its nodes have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -120,6 +122,15 @@ pub struct Sender {
     pub generation: Generation,
 }
 
+/// The node that a datagram is for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Addressee {
+    /// Its name.
+    pub node: NodeId,
+    /// Its generation, as far as the sender knows; 0 where it knows of none.
+    pub generation: Generation,
+}
+
 /// A datagram between nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Datagram {
@@ -208,9 +219,21 @@ pub enum DatagramError {
     /// It is of another version.
     #[error("wire version {0}, this node speaks {VERSION}")]
     Version(u8),
-    /// It is sealed, or sealed with a key that this node does not have.
-    #[error("key id {0} is unknown here")]
+    /// It is sealed with a key that this node does not have.
+    #[error("it is sealed with a key that this node does not have, whose id begins with {0:02x}")]
     Key(u8),
+    /// It is in the clear, and this node requires encryption.
+    #[error("it is not sealed, and this node requires encryption")]
+    NotSealed,
+    /// Its seal does not hold.
+    #[error("it is forged, damaged, or sealed for another node")]
+    Unauthentic,
+    /// It has arrived before, is too old to tell, or is for an earlier process of this node.
+    #[error("it is a repetition, or too old")]
+    Replayed,
+    /// Its sender has sent too many.
+    #[error("its sender is over its rate")]
+    OverRate,
     /// It belongs to another mesh.
     #[error("it belongs to another mesh")]
     OtherMesh,
@@ -219,30 +242,58 @@ pub enum DatagramError {
     Decode(#[from] DecodeError),
 }
 
-/// Puts the clear header before a message.
+/// How every datagram, and every greeting, begins.
+pub(crate) fn prefix(key: Option<KeyId>) -> [u8; 4] {
+    let [high, low] = MAGIC.to_be_bytes();
+    [high, low, VERSION, key.map_or(CLEAR, KeyId::byte)]
+}
+
+pub(crate) fn header(key: Option<KeyId>, mesh: MeshId) -> [u8; DATAGRAM_HEADER_BYTES] {
+    let mut header = [0; DATAGRAM_HEADER_BYTES];
+    header[..4].copy_from_slice(&prefix(key));
+    header[4..].copy_from_slice(&mesh.0.to_be_bytes());
+    header
+}
+
+/// The byte of the key, and what follows the header, if that is one of this mesh.
+pub(crate) fn split_header(mesh: MeshId, bytes: &[u8]) -> Result<(u8, &[u8]), DatagramError> {
+    let Some((header, rest)) = bytes.split_at_checked(DATAGRAM_HEADER_BYTES) else {
+        return Err(DatagramError::Foreign);
+    };
+    if header[..2] != MAGIC.to_be_bytes() || bytes.len() > DATAGRAM_BYTES_MAX {
+        return Err(DatagramError::Foreign);
+    }
+    if header[2] != VERSION {
+        return Err(DatagramError::Version(header[2]));
+    }
+    if header[4..] != mesh.0.to_be_bytes() {
+        return Err(DatagramError::OtherMesh);
+    }
+    Ok((header[3], rest))
+}
+
+/// The datagram of a message that is not sealed.
 ///
 /// # Panics
 /// When the whole would exceed [`DATAGRAM_BYTES_MAX`]: a [`Writer`] never makes such a message.
-pub fn seal(mesh: MeshId, message: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(DATAGRAM_HEADER_BYTES + message.len());
-    bytes.extend_from_slice(&MAGIC.to_be_bytes());
-    bytes.push(VERSION);
-    bytes.push(0);
-    bytes.extend_from_slice(&mesh.0.to_be_bytes());
-    bytes.extend_from_slice(message);
+pub fn to_clear(mesh: MeshId, message: &[u8]) -> Vec<u8> {
+    let bytes = [&header(None, mesh), message].concat();
     assert!(bytes.len() <= DATAGRAM_BYTES_MAX, "a datagram of {} bytes", bytes.len());
     bytes
 }
 
-/// Checks the clear header and decodes the message.
+/// Checks the header of a datagram that is not sealed, and decodes its message.
 ///
 /// # Errors
 /// [`DatagramError`]; the bytes are then to be dropped.
-pub fn open(mesh: MeshId, bytes: &[u8]) -> Result<Datagram, DatagramError> {
-    decode(message_of(mesh, bytes)?)
+pub fn from_clear(mesh: MeshId, bytes: &[u8]) -> Result<Datagram, DatagramError> {
+    match split_header(mesh, bytes)? {
+        (CLEAR, message) => decode(message),
+        (key, _) => Err(DatagramError::Key(key)),
+    }
 }
 
-/// Decodes what [`message_of`] found behind the header.
+/// Decodes what a [`Writer`] has made.
 ///
 /// # Errors
 /// [`DatagramError::Decode`].
@@ -250,27 +301,9 @@ pub fn decode(message: &[u8]) -> Result<Datagram, DatagramError> {
     Ok(codec::decode::<Datagram, DATAGRAM_DECODE_BYTES_MAX>(message)?)
 }
 
-/// The message behind the clear header, if that is one of this mesh.
-///
-/// # Errors
-/// [`DatagramError`], but for [`DatagramError::Decode`].
-pub fn message_of(mesh: MeshId, bytes: &[u8]) -> Result<&[u8], DatagramError> {
-    let Some((header, message)) = bytes.split_at_checked(DATAGRAM_HEADER_BYTES) else {
-        return Err(DatagramError::Foreign);
-    };
-    if header[..2] != MAGIC.to_be_bytes() {
-        return Err(DatagramError::Foreign);
-    }
-    if header[2] != VERSION {
-        return Err(DatagramError::Version(header[2]));
-    }
-    if header[3] != 0 {
-        return Err(DatagramError::Key(header[3]));
-    }
-    if header[4..8] != mesh.0.to_be_bytes() {
-        return Err(DatagramError::OtherMesh);
-    }
-    Ok(message)
+/// Decodes no more of a message than who sent it.
+pub(crate) fn sender_of(message: &[u8]) -> Result<Sender, DatagramError> {
+    Ok(codec::decode_first::<Sender, DATAGRAM_DECODE_BYTES_MAX>(message)?.0)
 }
 
 /// Fills a datagram up to its budget, measuring each part before it goes in.

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::codec::{decode, encode, encoded_len};
-use super::datagram::{Body, Datagram, MeshId, MeshIdentity, Sender, Writer, open, seal};
+use super::datagram::{Body, Datagram, MeshId, MeshIdentity, Sender, Writer, from_clear, to_clear};
 use super::stream::{GossipFrame, Hello, Offer, OfferedJob, StealFrame, encode_frame};
 use crate::handlers::HandlersDigest;
 use crate::id::{
@@ -220,17 +220,17 @@ fn whole_datagrams_and_their_header() {
     assert_eq!(message, encode(&datagram));
 
     assert_eq!(mesh().mark(), MeshId(0x48c7_4617));
-    let sealed = seal(MeshId(0x0a0b_0c0d), &message);
-    assert_eq!(hex(&sealed[..8]), "6d7704000a0b0c0d");
-    assert_eq!(sealed[8..], message);
-    assert_eq!(open(MeshId(0x0a0b_0c0d), &sealed), Ok(datagram));
+    let whole = to_clear(MeshId(0x0a0b_0c0d), &message);
+    assert_eq!(hex(&whole[..8]), "6d7705000a0b0c0d");
+    assert_eq!(whole[8..], message);
+    assert_eq!(from_clear(MeshId(0x0a0b_0c0d), &whole), Ok(datagram));
 }
 
 #[test]
 fn the_greeting_and_the_frame_around_it() {
-    let hello = Hello::new(mesh(), sender());
-    golden(hello.clone(), "fb776d 04 fca1bac8bb 09 96 fb983a 026162 03");
-    assert_eq!(hex(&encode_frame(&hello).unwrap()), "00000012fb776d04fca1bac8bb0996fb983a02616203");
+    let hello = Hello { mesh: mesh(), from: sender(), sends_with: None };
+    golden(hello.clone(), "fca1bac8bb 09 96 fb983a 026162 03 00");
+    assert_eq!(hex(&encode_frame(&hello).unwrap()), "0000000ffca1bac8bb0996fb983a0261620300");
 }
 
 #[test]

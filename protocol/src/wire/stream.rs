@@ -2,14 +2,14 @@
 //! the steal port.
 //!
 //! A frame is a 4-byte big-endian length and that many bytes, at most [`FRAME_BYTES_MAX`]. The first
-//! frame each way is a [`Hello`].
+//! frames are the [handshake](crate::transport::handshake), with a [`Hello`] each way.
 
 use std::net::SocketAddr;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::id::{Generation, JobId};
+use crate::id::{Generation, JobId, KeyId};
 use crate::job::{Claim, ClaimedJob};
 use crate::limits::{
     FRAME_BYTES_MAX, FRAME_DECODE_BYTES_MAX, MEMBERS_MAX, STATE_CHUNK_MEMBERS_MAX, STEAL_BATCH_MAX,
@@ -17,7 +17,7 @@ use crate::limits::{
 use crate::load::{Load, LoadReport};
 use crate::member::Member;
 use crate::wire::codec::{self, DecodeError};
-use crate::wire::datagram::{Difference, MAGIC, MeshIdentity, Sender, VERSION};
+use crate::wire::datagram::{Difference, MeshIdentity, Sender, VERSION};
 
 /// Bytes of the length before each frame.
 pub const FRAME_HEADER_BYTES: usize = 4;
@@ -79,6 +79,31 @@ pub enum StreamError {
     /// The other side is of another mesh.
     #[error(transparent)]
     OtherMesh(#[from] Difference),
+    /// The other side says that it does not have the key that this node sends with.
+    #[error(
+        "the peer does not have key {0}, which this node sends with: give both the same keys \
+         (`meshwork status` shows their ids)"
+    )]
+    KeyRefused(KeyId),
+    /// The other side says that it takes nothing in the clear.
+    #[error(
+        "the peer requires encryption, and this node sends in the clear: give it the mesh's key_file"
+    )]
+    KeyRequired,
+    /// The other side has a key of this node, and sends with another one.
+    #[error(
+        "the peer sends with key {0}, which this node does not have: give it the mesh's present keys"
+    )]
+    KeyMissing(KeyId),
+    /// No key of this node opens what the other side began with.
+    #[error("the peer sends with a key that this node does not have, whose id begins with {0:02x}")]
+    KeyUnknown(u8),
+    /// The other side sends in the clear.
+    #[error("the peer sends in the clear, and this node requires encryption")]
+    NotSealed,
+    /// The seal of a frame does not hold.
+    #[error("a frame is forged, damaged or replayed")]
+    Unauthentic,
     /// A frame does not decode.
     #[error(transparent)]
     Decode(#[from] DecodeError),
@@ -87,37 +112,15 @@ pub enum StreamError {
     Unexpected(&'static str),
 }
 
-/// The first frame each way.
+/// What each side says of itself in the handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    magic: u16,
-    version: u8,
-    mesh: MeshIdentity,
+    /// Its mesh.
+    pub mesh: MeshIdentity,
     /// Who speaks.
     pub from: Sender,
-}
-
-impl Hello {
-    /// This node's greeting.
-    pub fn new(mesh: MeshIdentity, from: Sender) -> Self {
-        Self { magic: MAGIC, version: VERSION, mesh, from }
-    }
-
-    /// Checks a peer's greeting.
-    ///
-    /// # Errors
-    /// [`StreamError`] when the peer is not of this mesh.
-    pub fn accept(self, mesh: &MeshIdentity) -> Result<Sender, StreamError> {
-        if self.magic != MAGIC {
-            Err(StreamError::Foreign)
-        } else if self.version != VERSION {
-            Err(StreamError::Version(self.version))
-        } else if let Some(difference) = mesh.difference(&self.mesh) {
-            Err(StreamError::OtherMesh(difference))
-        } else {
-            Ok(self.from)
-        }
-    }
+    /// The key of its datagrams; `None`: they are in the clear.
+    pub sends_with: Option<KeyId>,
 }
 
 /// A frame on the gossip port, after the greeting.
@@ -146,9 +149,9 @@ pub enum GossipFrame {
         /// Where that node answers.
         holder: SocketAddr,
     },
-    /// Are you there, by stream?
+    /// I only wanted to know who is there, and your greeting has said it. Nobody answers.
     Ping,
-    /// I am; the greeting said who.
+    /// There is nothing to tell.
     Pong,
     /// Is this the digest of your table?
     Sync {
@@ -223,14 +226,18 @@ impl OfferedJob {
 /// # Errors
 /// [`StreamError::TooLong`] when it would exceed [`FRAME_BYTES_MAX`]; nothing is to be sent then.
 pub fn encode_frame<T: Serialize>(message: &T) -> Result<Vec<u8>, StreamError> {
-    let payload = codec::encode(message);
+    frame(&codec::encode(message))
+}
+
+/// The frame of a payload.
+pub(crate) fn frame(payload: &[u8]) -> Result<Vec<u8>, StreamError> {
     if payload.len() > FRAME_BYTES_MAX {
         return Err(StreamError::TooLong(payload.len()));
     }
     let mut frame = Vec::with_capacity(FRAME_HEADER_BYTES + payload.len());
     let length = u32::try_from(payload.len()).expect("FRAME_BYTES_MAX fits 32 bits");
     frame.extend_from_slice(&length.to_be_bytes());
-    frame.extend_from_slice(&payload);
+    frame.extend_from_slice(payload);
     Ok(frame)
 }
 

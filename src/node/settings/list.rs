@@ -94,9 +94,27 @@ static SETTINGS: &[Setting] = &[
     )
     .by_default("the address in `bind`"),
     Setting::new(
+        "key_file",
+        Field::Path(|c| &mut c.key_file),
+        "The mesh's keys, one a line, in a file of mode 0600. The node sends with the first and accepts all; \
+         `meshwork keygen` makes one. Without a key only loopback addresses are bound.",
+    ),
+    Setting::new(
+        "keys",
+        Field::Keys(|c| &mut c.keys),
+        "The keys themselves, in place of `key_file`. A file of settings that has them needs mode 0600.",
+    )
+    .or("key"),
+    Setting::new(
+        "encryption",
+        Field::Encryption(|c| &mut c.encryption),
+        "How far a node with keys insists on them. A running mesh gets its first key by `accept` (sends in the clear), \
+         `send` (still accepts the clear) and `require`; only the last keeps anybody out.",
+    ),
+    Setting::new(
         "insecure",
         Field::Switch(|c| &mut c.insecure),
-        "Allows addresses other than loopback although nothing is encrypted: any process that reaches them \
+        "Allows addresses other than loopback although no key is required: any process that reaches them \
          can join.",
     ),
     Setting::new(

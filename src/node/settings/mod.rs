@@ -8,4 +8,6 @@ mod setting;
 
 #[cfg(feature = "settings")]
 pub use read::parse_duration;
+#[cfg(feature = "settings")]
+pub(super) use setting::NONE;
 pub use setting::Setting;

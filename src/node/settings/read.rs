@@ -8,9 +8,11 @@ use jiff::{Span, SpanRelativeTo};
 use meshwork_actors::store::sqlite::Durability;
 use meshwork_protocol::fair::{Limits, Rate};
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::transport::keyring::Encryption;
 
 use super::setting::{Field, NONE, Setting};
 use crate::node::config::{Config, ConfigError, address, check_seed, tags_of};
+use crate::node::keys::refuse_key_in;
 use crate::node::store::Store;
 
 /// A length of time: `500ms`, `90s`, `1h 30m`, `7d`. A day has 24 hours.
@@ -32,6 +34,9 @@ impl Setting {
     /// Takes the value that a text stands for. Of an error, the configuration may have the wrong value.
     pub(in crate::node) fn read(&self, config: &mut Config, text: &str) -> Result<(), ConfigError> {
         let is_set = text != NONE;
+        if !self.is_secret() {
+            refuse_key_in(self.key, text)?;
+        }
         match &self.field {
             Field::Name(at) => {
                 NodeId::new(text).map_err(ConfigError::Id)?;
@@ -47,6 +52,19 @@ impl Setting {
                     address(self.key, text)?;
                 }
                 *at(config) = is_set.then(|| text.into());
+            }
+            Field::Path(at) => *at(config) = is_set.then(|| text.into()),
+            Field::Keys(at) => {
+                let keys = (1..).zip(text.trim().split([',', '\n'])).map(|(number, key)| {
+                    key.parse()
+                        .map_err(|e| ConfigError::Other(format!("keys: number {number}: {e}")))
+                });
+                *at(config) = is_set.then(|| keys.collect()).transpose()?;
+            }
+            Field::Encryption(at) => {
+                let stage = Encryption::ALL.into_iter().find(|stage| stage.name() == text);
+                *at(config) =
+                    stage.ok_or_else(|| self.unreadable(text, "accept, send or require"))?;
             }
             Field::Seeds(at) => {
                 let seeds = text.split(',').map(str::trim).filter(|seed| !seed.is_empty());

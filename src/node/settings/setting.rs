@@ -1,18 +1,20 @@
 //! What is known of one setting: where it is kept, of what type it is, and in what range.
 
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::time::Duration;
 
 #[cfg(feature = "sqlite")]
 use meshwork_actors::store::sqlite::Durability;
 use meshwork_protocol::fair::Rate;
-use meshwork_protocol::limits::TAGS_BYTES_MAX;
+use meshwork_protocol::limits::{KEYS_MAX, TAGS_BYTES_MAX};
+use meshwork_protocol::transport::keyring::{Encryption, Key};
 
 use crate::node::config::{Config, ConfigError};
 use crate::node::store::Store;
 
 /// Stands for an optional value that is not set.
-pub(super) const NONE: &str = "none";
+pub(in crate::node) const NONE: &str = "none";
 
 /// One setting of a node. Its key is the name of the method of [`MeshBuilder`](crate::MeshBuilder) that
 /// sets it; where that takes several at once, `method.part`.
@@ -33,6 +35,9 @@ pub(super) enum Field {
     Text(fn(&mut Config) -> &mut String),
     Address(fn(&mut Config) -> &mut String),
     OtherAddress(fn(&mut Config) -> &mut Option<String>),
+    Path(fn(&mut Config) -> &mut Option<PathBuf>),
+    Keys(fn(&mut Config) -> &mut Option<Vec<Key>>),
+    Encryption(fn(&mut Config) -> &mut Encryption),
     Seeds(fn(&mut Config) -> &mut Vec<String>),
     Tags(fn(&mut Config) -> &mut Vec<(String, String)>),
     Store(fn(&mut Config) -> &mut Store),
@@ -85,6 +90,9 @@ impl Setting {
             Field::Name(_) => "1 to 64 bytes of visible text".into(),
             Field::Text(_) => "any text".into(),
             Field::Address(_) | Field::OtherAddress(_) => "an IP address with a port".into(),
+            Field::Path(_) => "a path".into(),
+            Field::Keys(_) => format!("up to {KEYS_MAX} keys, each 32 bytes in base64"),
+            Field::Encryption(_) => "accept, send or require".into(),
             Field::Seeds(_) => "hosts with ports".into(),
             Field::Tags(_) => {
                 format!("keys with values, such as zone=eu; {TAGS_BYTES_MAX} bytes in all")
@@ -107,10 +115,15 @@ impl Setting {
 
     /// Whether it has several parts.
     pub fn is_list(&self) -> bool {
-        matches!(self.field, Field::Seeds(_) | Field::Tags(_))
+        matches!(self.field, Field::Seeds(_) | Field::Tags(_) | Field::Keys(_))
     }
 
-    /// The value as it stands in a file; `None` for a store that the program has started itself.
+    /// Whether it is never shown, and never taken from a command line, which all users of a machine can read.
+    pub fn is_secret(&self) -> bool {
+        matches!(self.field, Field::Keys(_))
+    }
+
+    /// The value as it stands in a file; `None` for a secret, and for a store that the program has started itself.
     pub(in crate::node) fn show(&self, config: &mut Config) -> Option<String> {
         self.field.show(config)
     }
@@ -142,6 +155,11 @@ impl Field {
         Some(match self {
             Self::Name(at) | Self::Text(at) | Self::Address(at) => quoted(at(config)),
             Self::OtherAddress(at) => quoted(at(config).as_deref().unwrap_or(NONE)),
+            Self::Path(at) => {
+                quoted(&at(config).as_ref().map_or(NONE.into(), |path| path.to_string_lossy()))
+            }
+            Self::Keys(at) => at(config).is_none().then(|| quoted(NONE))?,
+            Self::Encryption(at) => quoted(at(config).name()),
             Self::Seeds(at) => {
                 let seeds: Vec<String> = at(config).iter().map(|seed| quoted(seed)).collect();
                 format!("[{}]", seeds.join(", "))

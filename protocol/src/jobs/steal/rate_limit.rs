@@ -1,11 +1,13 @@
 //! How often one peer may ask to steal.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::id::NodeId;
-use crate::limits::{RATE_LIMIT_PEERS_MAX, STEAL_RATE_MAX};
+use crate::limits::{MACHINE_NODES_MAX, RATE_LIMIT_PEERS_MAX, STEAL_RATE_MAX};
 use crate::time::Instant;
+use crate::transport::rates::Rates;
 
 const WINDOW: Duration = Duration::from_secs(1);
 
@@ -13,12 +15,14 @@ const WINDOW: Duration = Duration::from_secs(1);
 ///
 /// Only requests that were let through count, so a peer that does not listen still gets its share. A
 /// peer that was silent for a second is forgotten; beyond [`RATE_LIMIT_PEERS_MAX`] the one whose last
-/// request is oldest.
+/// request is oldest. New names gain nothing beyond the shares of [`MACHINE_NODES_MAX`] peers, which is what one
+/// address has.
 #[derive(Clone, Debug)]
 pub struct RateLimit {
     per_second: usize,
     windows: BTreeMap<NodeId, VecDeque<Instant>>,
     by_last: BTreeSet<(Instant, NodeId)>,
+    by_machine: Rates<IpAddr>,
 }
 
 impl RateLimit {
@@ -28,11 +32,17 @@ impl RateLimit {
             per_second: per_second.min(STEAL_RATE_MAX) as usize,
             windows: BTreeMap::new(),
             by_last: BTreeSet::new(),
+            by_machine: Rates::new(per_second.clamp(1, STEAL_RATE_MAX) * MACHINE_NODES_MAX),
         }
     }
 
-    /// Whether a request of `peer` may be served now.
-    pub fn allow(&mut self, now: Instant, peer: &NodeId) -> bool {
+    /// Whether a request of `peer`, which has connected from `source`, may be served now.
+    pub fn allow_from(&mut self, now: Instant, peer: &NodeId, source: IpAddr) -> bool {
+        self.per_second == 0 || self.allow(now, peer) && self.by_machine.admit(now, source)
+    }
+
+    /// The same by its name alone.
+    pub(crate) fn allow(&mut self, now: Instant, peer: &NodeId) -> bool {
         if self.per_second == 0 {
             return true;
         }
@@ -86,6 +96,16 @@ mod tests {
         let allowed = asked.map(|(ms, peer)| limit.allow(at_ms(ms), peer));
         assert_eq!(allowed, [true, true, false, true, false, true, false]);
         assert!(limit.allow(at_ms(1_600), &a), "refused requests do not count");
+    }
+
+    #[test]
+    fn new_names_do_not_pass_the_share_of_their_address() {
+        let mut limit = RateLimit::new(10);
+        let mut ask = |n: u32, source: u8| {
+            limit.allow_from(at_ms(0), &node(&format!("n{n}")), [10, 0, 0, source].into())
+        };
+        assert_eq!((0..10_000).filter(|n| ask(*n, 1)).count(), 10 * MACHINE_NODES_MAX as usize);
+        assert!(ask(0, 2));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use crate::id::NodeId;
 use crate::load::Load;
 use crate::membership::{Changed, Heard, Verdict};
-use crate::wire::datagram::{Datagram, Sender};
+use crate::wire::datagram::{Addressee, Datagram, Sender};
 
 /// What the detector is told.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,10 +39,12 @@ pub enum Input {
 /// What the detector asks of its surroundings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Send this message, with the clear header before it, as one datagram.
+    /// Send this message as one datagram.
     Transmit {
         /// The address to send it to.
         to: SocketAddr,
+        /// The node that it is for.
+        addressee: Addressee,
         /// As [`Writer::finish`](crate::wire::datagram::Writer::finish) made it.
         message: Vec<u8>,
     },

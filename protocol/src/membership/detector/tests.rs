@@ -88,7 +88,7 @@ fn datagrams(detector: &mut Detector) -> Vec<(SocketAddr, Datagram)> {
 fn all_datagrams(detector: &mut Detector) -> Vec<(SocketAddr, Datagram)> {
     std::iter::from_fn(|| detector.poll_effect())
         .filter_map(|effect| match effect {
-            Effect::Transmit { to, message } => Some((to, decode(&message))),
+            Effect::Transmit { to, message, .. } => Some((to, decode(&message))),
             _ => None,
         })
         .collect()
@@ -102,7 +102,7 @@ fn decode(message: &[u8]) -> Datagram {
 fn outs(detector: &mut Detector) -> Vec<Out> {
     std::iter::from_fn(|| detector.poll_effect())
         .map(|effect| match effect {
-            Effect::Transmit { to, message } => Out::Sent(to, decode(&message).body),
+            Effect::Transmit { to, message, .. } => Out::Sent(to, decode(&message).body),
             other => Out::Other(other),
         })
         .filter(|out| !matches!(out, Out::Sent(_, Body::Updates)))

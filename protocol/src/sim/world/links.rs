@@ -62,8 +62,9 @@ impl World {
         if !ways || self.hosts[victim].machines.is_none() {
             return false;
         }
-        let three_ways = (0..3).map(|_| self.network.stream(&mut self.rng)).sum::<Duration>();
-        let there = self.now() + three_ways;
+        // Two ways for the connection, two for the handshake, one for the first frame.
+        let five_ways = (0..5).map(|_| self.network.stream(&mut self.rng)).sum::<Duration>();
+        let there = self.now() + five_ways;
         let connection = Connection { greeting, there, back: there };
         self.with_jobs_mut().links.open.insert(link, connection);
         true

@@ -474,7 +474,7 @@ impl World {
     fn carry_detector(&mut self, host: HostIx, effect: detector::Effect) {
         use detector::Effect;
         match effect {
-            Effect::Transmit { to, message } => self.send(host, to, &message),
+            Effect::Transmit { to, message, .. } => self.send(host, to, &message),
             Effect::Heard(heard) => {
                 self.post(host, Input::Members(members::Input::Heard(heard)));
             }
@@ -547,7 +547,7 @@ impl World {
     }
 
     pub(super) fn send(&mut self, host: HostIx, to: SocketAddr, message: &[u8]) {
-        let bytes = datagram::seal(self.mesh, message);
+        let bytes = datagram::to_clear(self.mesh, message);
         assert!(bytes.len() <= DATAGRAM_BYTES_MAX, "a datagram of {} bytes", bytes.len());
         self.datagrams += 1;
         self.bytes += bytes.len() as u64;
@@ -555,7 +555,8 @@ impl World {
         let Some(receiver) = self.host_at(to) else { return };
         let from = self.hosts[host].addr;
         for delay in self.network.datagram(&mut self.rng, host, receiver) {
-            let mut datagram = datagram::open(self.mesh, &bytes).expect("what was sealed opens");
+            let mut datagram =
+                datagram::from_clear(self.mesh, &bytes).expect("what was written reads");
             self.share_names(&mut datagram.updates);
             let delay = delay + self.hosts[receiver].lag;
             self.schedule(delay, Event::Datagram { host: receiver, from, datagram });

@@ -24,6 +24,8 @@ impl World {
         };
         let receiver = addr.and_then(|addr| self.host_at(addr));
         let request = self.carry_request(request);
+        // Two for the connection, two for the handshake, one for the request; the handshake answers a ping.
+        let ways = if request == Request::Ping { 3 } else { 5 };
         let stream = Stream {
             from: host,
             from_process: self.hosts[host].process,
@@ -41,9 +43,9 @@ impl World {
             }
             (_, Some(to)) if self.network.is_open(host, to) && self.network.is_open(to, host) => {
                 if self.hosts[to].machines.is_some() {
-                    let three_ways =
-                        (0..3).map(|_| self.network.stream(&mut self.rng)).sum::<Duration>();
-                    (three_ways + self.hosts[to].lag, Event::Connect { stream: id })
+                    let takes =
+                        (0..ways).map(|_| self.network.stream(&mut self.rng)).sum::<Duration>();
+                    (takes + self.hosts[to].lag, Event::Connect { stream: id })
                 } else if self.rng.bool() {
                     let error = refused("connection refused");
                     let takes = 2 * self.network.stream(&mut self.rng);

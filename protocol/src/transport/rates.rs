@@ -1,4 +1,4 @@
-//! How many datagrams one address may send.
+//! How much one sender may ask for in a second, in tables that are bounded.
 //!
 //! A flood from one address costs a node the time to drop it, and not that to read it: what others send is still
 //! heard.
@@ -16,29 +16,29 @@ const BURST: Duration = Duration::from_secs(1);
 
 /// How many datagrams are taken from each address and port, and from each machine.
 #[derive(Debug)]
-pub struct SourceRates {
-    by_address: Shares<SocketAddr>,
-    by_machine: Shares<IpAddr>,
+pub(super) struct SourceRates {
+    by_address: Rates<SocketAddr>,
+    by_machine: Rates<IpAddr>,
 }
 
 impl Default for SourceRates {
     fn default() -> Self {
-        Self { by_address: Shares::new(SOURCE_RATE_MAX), by_machine: Shares::new(MACHINE_RATE_MAX) }
+        Self { by_address: Rates::new(SOURCE_RATE_MAX), by_machine: Rates::new(MACHINE_RATE_MAX) }
     }
 }
 
 impl SourceRates {
     /// Whether a datagram of `from` may be taken now.
-    pub fn admit(&mut self, now: Instant, from: SocketAddr) -> bool {
+    pub(super) fn admit(&mut self, now: Instant, from: SocketAddr) -> bool {
         self.by_address.admit(now, from) && self.by_machine.admit(now, from.ip())
     }
 }
 
 /// A share for each that sent something within the last second, by the generic cell rate algorithm; beyond
 /// [`SOURCES_MAX`] the others have one together.
-#[derive(Debug)]
-struct Shares<K> {
-    /// Time that one datagram uses of it.
+#[derive(Clone, Debug)]
+pub(crate) struct Rates<K> {
+    /// Time that one request uses of it.
     cost: Duration,
     /// Until when each has used its share.
     used_until: HashMap<K, Instant>,
@@ -47,13 +47,14 @@ struct Shares<K> {
     others: Instant,
 }
 
-impl<K: Copy + Eq + Hash> Shares<K> {
-    fn new(per_second: u32) -> Self {
+impl<K: Eq + Hash> Rates<K> {
+    /// `per_second` is at least 1.
+    pub(crate) fn new(per_second: u32) -> Self {
         let cost = BURST / per_second;
         Self { cost, used_until: HashMap::new(), swept: Instant::ZERO, others: Instant::ZERO }
     }
 
-    fn admit(&mut self, now: Instant, from: K) -> bool {
+    pub(crate) fn admit(&mut self, now: Instant, from: K) -> bool {
         // A flood from ever new addresses must not cost a look at all of them each time.
         if self.used_until.len() >= SOURCES_MAX && now.saturating_since(self.swept) >= BURST / 10 {
             self.used_until.retain(|_, until| *until > now);

@@ -1,0 +1,265 @@
+//! A stream after its handshake: messages each way, sealed where the mesh has a key.
+//!
+//! Invariant: there is no other way to a peer's messages, and a channel carries none once the key that it began with has
+//! left the keyring.
+
+use std::io;
+use std::sync::Arc;
+
+use actix_rt::time::timeout;
+use arc_swap::ArcSwap;
+use meshwork_protocol::limits::{HANDSHAKE_TIMEOUT, RESPONSE_TIMEOUT};
+use meshwork_protocol::transport::handshake::{
+    Cipher, Initiator, Local, Port, Responder, handshake_len, refusal,
+};
+use meshwork_protocol::transport::keyring::Keyring;
+use meshwork_protocol::wire::datagram::Sender;
+use meshwork_protocol::wire::stream::{FRAME_HEADER_BYTES, Hello, StreamError, frame_len};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+
+use crate::runtime::identity::Identity;
+use crate::runtime::metrics::Metrics;
+use crate::transport::entropy::random;
+use crate::transport::links::{LinkError, Stream};
+
+/// What is read of a stream in one call, unless a frame is longer: most frames come with their length.
+const READ_BYTES: usize = 2 << 10;
+
+/// This node, as one end of streams.
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    /// Who it is.
+    pub identity: Arc<Identity>,
+    /// Its keys, which may change at any time.
+    pub keyring: Arc<ArcSwap<Keyring>>,
+    /// Its counters.
+    pub metrics: Arc<Metrics>,
+}
+
+impl Endpoint {
+    /// Makes the handshake on a stream that this node has opened; returns who is there.
+    ///
+    /// # Errors
+    /// [`LinkError`], at the latest after [`HANDSHAKE_TIMEOUT`].
+    pub async fn initiate(
+        &self,
+        port: Port,
+        stream: Box<dyn Stream>,
+    ) -> Result<(Channel, Sender), LinkError> {
+        let (channel, hello) = self.greet(port, stream).await?;
+        Ok((channel, self.local(port).accept(hello)?))
+    }
+
+    /// Who is at the other end of a stream to a gossip port, of whichever mesh.
+    ///
+    /// # Errors
+    /// As [`Endpoint::initiate`].
+    pub async fn identify(&self, stream: Box<dyn Stream>) -> Result<Sender, LinkError> {
+        Ok(self.greet(Port::Gossip, stream).await?.1.from)
+    }
+
+    async fn greet(
+        &self,
+        port: Port,
+        stream: Box<dyn Stream>,
+    ) -> Result<(Channel, Hello), LinkError> {
+        let mut frames = self.frames(port, stream);
+        let handshake = async {
+            let (initiator, opening) = Initiator::open(&self.local(port), &random());
+            frames.write(&opening).await?;
+            let (hello, cipher, confirmation) =
+                initiator.finish(&frames.read_handshake().await?)?;
+            frames.write(&confirmation).await?;
+            Ok((Channel { frames, cipher, keyring: self.keyring.clone() }, hello))
+        };
+        timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or(Err(LinkError::ResponseTimeout))
+    }
+
+    /// Makes the handshake on a stream that a peer has opened; returns who that is. `may_reply` is asked once the
+    /// opening is found good, before the costly part.
+    ///
+    /// # Errors
+    /// As [`Endpoint::initiate`].
+    pub async fn respond(
+        &self,
+        port: Port,
+        stream: Box<dyn Stream>,
+        may_reply: impl FnOnce() -> bool,
+    ) -> Result<(Channel, Sender), LinkError> {
+        let mut frames = self.frames(port, stream);
+        let handshake = async {
+            let opening = frames.read_handshake().await?;
+            let local = self.local(port);
+            let responder = Responder::read(&local, &random(), &opening);
+            if let Some(refusal) = responder.as_ref().err().and_then(refusal) {
+                frames.write(&refusal).await?;
+            }
+            let responder = responder?;
+            if !may_reply() {
+                return Err(LinkError::OverRate);
+            }
+            let (unconfirmed, reply) = responder.reply(&local);
+            frames.write(&reply).await?;
+            let (hello, cipher) = unconfirmed.confirm(&frames.read_handshake().await?)?;
+            Ok((Channel { frames, cipher, keyring: self.keyring.clone() }, local.accept(hello)?))
+        };
+        timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or(Err(LinkError::ResponseTimeout))
+    }
+
+    fn local(&self, port: Port) -> Local {
+        let keyring = Keyring::clone(&self.keyring.load());
+        Local { port, mesh: self.identity.mesh, me: self.identity.sender(), keyring }
+    }
+
+    fn frames(&self, port: Port, stream: Box<dyn Stream>) -> Frames {
+        let gossip = (port == Port::Gossip).then(|| self.metrics.clone());
+        Frames { stream: BufReader::with_capacity(READ_BYTES, stream), gossip }
+    }
+}
+
+/// A stream to a peer that has passed the handshake. After any error it is of no more use.
+pub struct Channel {
+    frames: Frames,
+    cipher: Cipher,
+    keyring: Arc<ArcSwap<Keyring>>,
+}
+
+impl Channel {
+    /// Whether this node would begin a stream with another key by now. The side that has opened it opens a new one then,
+    /// a stage before its peer drops the key.
+    pub fn is_outdated(&self) -> bool {
+        self.cipher.key() != self.keyring.load().sends_with()
+    }
+
+    /// Writes one message, within [`RESPONSE_TIMEOUT`].
+    ///
+    /// # Errors
+    /// [`LinkError`].
+    pub async fn send<T: Serialize>(&mut self, message: &T) -> Result<(), LinkError> {
+        let frame = self.cipher()?.seal(message)?;
+        self.frames.write(&frame).await
+    }
+
+    /// Reads one message; `None` when the peer closed the stream between frames. The caller bounds the time.
+    ///
+    /// # Errors
+    /// [`LinkError`].
+    pub async fn receive<T: DeserializeOwned>(&mut self) -> Result<Option<T>, LinkError> {
+        let Some(payload) = self.frames.read_frame(frame_len).await? else { return Ok(None) };
+        Ok(Some(self.cipher()?.open(&payload)?))
+    }
+
+    /// Reads one message that must come, within [`RESPONSE_TIMEOUT`].
+    ///
+    /// # Errors
+    /// [`LinkError`].
+    pub async fn expect<T: DeserializeOwned>(&mut self) -> Result<T, LinkError> {
+        let received = timeout(RESPONSE_TIMEOUT, self.receive()).await;
+        received.map_err(|_| LinkError::ResponseTimeout)??.ok_or_else(closed)
+    }
+
+    fn cipher(&mut self) -> Result<&mut Cipher, LinkError> {
+        let is_accepted = self.keyring.load().accepts(self.cipher.key());
+        is_accepted.then_some(&mut self.cipher).ok_or(LinkError::KeyDropped)
+    }
+}
+
+/// A stream, cut into frames.
+struct Frames {
+    stream: BufReader<Box<dyn Stream>>,
+    /// Where its bytes count as gossip.
+    gossip: Option<Arc<Metrics>>,
+}
+
+impl Frames {
+    async fn write(&mut self, frame: &[u8]) -> Result<(), LinkError> {
+        let written = timeout(RESPONSE_TIMEOUT, self.stream.write_all(frame));
+        written.await.map_err(|_| LinkError::WriteTimeout)??;
+        if let Some(metrics) = &self.gossip {
+            metrics.gossip_bytes_sent.add(frame.len());
+        }
+        Ok(())
+    }
+
+    async fn read_handshake(&mut self) -> Result<Vec<u8>, LinkError> {
+        self.read_frame(handshake_len).await?.ok_or_else(closed)
+    }
+
+    /// The next payload, of the length that `bounded` allows.
+    async fn read_frame(
+        &mut self,
+        bounded: fn([u8; FRAME_HEADER_BYTES]) -> Result<usize, StreamError>,
+    ) -> Result<Option<Vec<u8>>, LinkError> {
+        if self.stream.fill_buf().await?.is_empty() {
+            return Ok(None);
+        }
+        let mut header = [0; FRAME_HEADER_BYTES];
+        self.stream.read_exact(&mut header).await?;
+        let len = bounded(header)?;
+        // Grows with what arrives: a peer that announces a megabyte and sends nothing costs nothing.
+        let mut payload = Vec::with_capacity(len.min(READ_BYTES));
+        (&mut self.stream).take(len as u64).read_to_end(&mut payload).await?;
+        if payload.len() < len { Err(closed()) } else { Ok(Some(payload)) }
+    }
+}
+
+fn closed() -> LinkError {
+    io::Error::from(io::ErrorKind::UnexpectedEof).into()
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use meshwork_protocol::id::{Generation, NodeId, StoreId};
+    use meshwork_protocol::time::Instant;
+    use meshwork_protocol::transport::keyring::Key;
+    use meshwork_protocol::wire::datagram::MeshIdentity;
+
+    use super::*;
+    use crate::runtime::identity::Lease;
+
+    fn keyring(keys: &[u8]) -> Arc<Keyring> {
+        Arc::new(Keyring::new(keys.iter().map(|&byte| Key::from_bytes(&[byte; 32]))).unwrap())
+    }
+
+    /// A node of a sealed mesh.
+    pub(crate) fn endpoint(name: &str, generation: u64) -> Endpoint {
+        let lease = Lease { generation: Generation(generation), deadline: Instant::FAR_FUTURE };
+        let (mesh, node) = (MeshIdentity::new("mesh", StoreId(1), 150), NodeId::new(name).unwrap());
+        let identity =
+            Identity::new(mesh, node, Default::default(), ([127, 0, 0, 1], 1).into(), lease);
+        let keyring = Arc::new(ArcSwap::new(keyring(&[1])));
+        Endpoint { identity: Arc::new(identity), keyring, metrics: Arc::default() }
+    }
+
+    async fn pair(a: &Endpoint, b: &Endpoint) -> (Channel, Channel) {
+        let (near, far) = tokio::io::duplex(256);
+        let near = a.initiate(Port::Steal, Box::new(near));
+        let (near, far) = tokio::join!(near, b.respond(Port::Steal, Box::new(far), || true));
+        (near.unwrap().0, far.unwrap().0)
+    }
+
+    #[actix::test]
+    async fn a_peer_that_stops_reading_is_given_up() {
+        tokio::time::pause();
+        let (mut near, _far) = pair(&endpoint("a", 1), &endpoint("b", 1)).await;
+        let error = near.send(&"x".repeat(1_000)).await.unwrap_err();
+        assert!(matches!(error, LinkError::WriteTimeout), "{error}");
+    }
+
+    #[actix::test]
+    async fn a_channel_is_outdated_by_a_new_primary_and_ends_with_its_key() {
+        let (a, b) = (endpoint("a", 1), endpoint("b", 1));
+        let (mut near, mut far) = pair(&a, &b).await;
+        for (keys, is_outdated) in [([1, 2], false), ([2, 1], true)] {
+            [&a, &b].iter().for_each(|end| end.keyring.store(keyring(&keys)));
+            assert_eq!(near.is_outdated(), is_outdated);
+            near.send(&7_u8).await.unwrap();
+            assert_eq!(far.expect::<u8>().await.unwrap(), 7);
+        }
+        b.keyring.store(keyring(&[2]));
+        near.send(&7_u8).await.unwrap();
+        assert!(matches!(far.expect::<u8>().await, Err(LinkError::KeyDropped)));
+    }
+}

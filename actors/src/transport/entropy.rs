@@ -1,0 +1,13 @@
+//! The operating system's randomness: the only source of keys and nonces.
+
+use zeroize::Zeroizing;
+
+/// `N` random bytes.
+///
+/// # Panics
+/// When the system has none to give. Nothing can be sealed then, and the node stops with that reason.
+pub fn random<const N: usize>() -> Zeroizing<[u8; N]> {
+    let mut bytes = Zeroizing::new([0; N]);
+    getrandom::fill(&mut *bytes).expect("the operating system gives random bytes");
+    bytes
+}

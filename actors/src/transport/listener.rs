@@ -1,0 +1,148 @@
+//! A port that serves peers which have passed the handshake: carries [`Connections`].
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix_rt::task::{JoinHandle, yield_now};
+use actix_rt::time::sleep;
+use meshwork_protocol::limits::{GOSSIP_STREAMS_MAX, STEAL_STREAMS_MAX};
+use meshwork_protocol::transport::connections::{Connection, Connections, Stage};
+use meshwork_protocol::transport::handshake::Port;
+use meshwork_protocol::wire::datagram::Sender;
+use meshwork_protocol::wire::stream::StreamError;
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::runtime::clock::Clock;
+use crate::transport::channel::{Channel, Endpoint};
+use crate::transport::links::LinkError;
+use crate::transport::refusals::Refusals;
+
+/// Pause after the system refused to accept a stream: what it lacks, it lacks at once again.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A peer that has passed the handshake.
+pub struct Admitted {
+    /// Its stream.
+    pub channel: Channel,
+    /// Who the handshake says that it is.
+    pub peer: Sender,
+    /// Where it connects from.
+    pub source: IpAddr,
+}
+
+/// Serves each peer in a task of its own, by `serve`. Never returns; when it is dropped, its connections are closed.
+pub async fn listen(
+    tcp: TcpListener,
+    endpoint: Endpoint,
+    port: Port,
+    serve: impl AsyncFn(Admitted) -> Result<(), LinkError> + 'static,
+) -> Infallible {
+    let connections = RefCell::new(Connections::new(match port {
+        Port::Gossip => GOSSIP_STREAMS_MAX,
+        Port::Steal => STEAL_STREAMS_MAX,
+    }));
+    let (tasks, refusals) = Default::default();
+    let listener = CloseOnDrop(Rc::new(Listener { endpoint, port, connections, tasks, refusals }));
+    let (CloseOnDrop(listener), serve) = (&listener, Rc::new(serve));
+    let mut number = 0;
+    loop {
+        let (stream, from) = accept(&tcp).await;
+        number += 1;
+        let connection = Connection { source: from.ip(), number };
+        listener.enter(connection, Stage::Accepted);
+        let task = actix_rt::spawn({
+            let (listener, serve) = (listener.clone(), serve.clone());
+            async move {
+                let served = async { serve(listener.admit(connection, stream).await?).await };
+                if let Err(error) = served.await {
+                    listener.report(from, &error);
+                }
+                listener.connections.borrow_mut().remove(connection);
+                listener.tasks.borrow_mut().remove(&connection);
+            }
+        });
+        listener.tasks.borrow_mut().insert(connection, task);
+        // Its opening is read before a flood can displace it, and timers have their turn.
+        yield_now().await;
+    }
+}
+
+struct Listener {
+    endpoint: Endpoint,
+    port: Port,
+    connections: RefCell<Connections>,
+    tasks: RefCell<HashMap<Connection, JoinHandle<()>>>,
+    refusals: Refusals,
+}
+
+impl Listener {
+    async fn admit(
+        &self,
+        connection: Connection,
+        stream: TcpStream,
+    ) -> Result<Admitted, LinkError> {
+        stream.set_nodelay(true)?;
+        let source = connection.source;
+        let may_reply = || {
+            let may = self.connections.borrow_mut().may_reply(Clock.now(), source);
+            if may {
+                self.enter(connection, Stage::Opened);
+            }
+            may
+        };
+        let (channel, peer) = self.endpoint.respond(self.port, Box::new(stream), may_reply).await?;
+        self.enter(connection, Stage::Confirmed);
+        Ok(Admitted { channel, peer, source })
+    }
+
+    fn enter(&self, connection: Connection, stage: Stage) {
+        let displaced = self.connections.borrow_mut().enter(connection, stage);
+        if let Some(task) = displaced.and_then(|it| self.tasks.borrow_mut().remove(&it)) {
+            self.endpoint.metrics.streams_displaced.increment();
+            task.abort();
+        }
+    }
+
+    fn report(&self, from: SocketAddr, error: &LinkError) {
+        use StreamError::{KeyUnknown, NotSealed, OtherMesh, Version};
+        self.endpoint.metrics.streams_refused.increment();
+        match error {
+            LinkError::Stream(OtherMesh(_)) => {
+                self.refusals.warn("a node of another mesh", from, error);
+            }
+            LinkError::Stream(KeyUnknown(_) | NotSealed | Version(_)) => {
+                self.refusals.warn("a stream", from, error);
+            }
+            _ => tracing::debug!(%from, %error, port = ?self.port, "a stream was closed"),
+        }
+    }
+}
+
+struct CloseOnDrop(Rc<Listener>);
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        self.0.tasks.take().values().for_each(JoinHandle::abort);
+    }
+}
+
+/// Accepts the next stream. While the system refuses to (no descriptor is free, for one), it tries
+/// again after a pause each, and warns.
+async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok(accepted) => return accepted,
+            // The peer gave up before its turn: the next one has no part in it.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(error) => {
+                tracing::warn!(%error, "no stream can be accepted");
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}

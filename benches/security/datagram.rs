@@ -1,0 +1,43 @@
+//! One full datagram.
+
+use std::hint::black_box;
+use std::time::Instant;
+
+use meshwork::{Addressee, Generation, Key, Keyring, NodeId};
+use meshwork_actors::transport::entropy::random;
+use meshwork_protocol::limits::DATAGRAM_BODY_BYTES_MAX;
+use meshwork_protocol::transport::seal::{open, seal};
+use meshwork_protocol::wire::datagram::{MeshId, to_clear};
+
+use crate::median::median;
+
+const MESSAGE: [u8; DATAGRAM_BODY_BYTES_MAX] = [0x5a; _];
+
+pub(crate) fn key() -> Key {
+    Key::from_bytes(&[1; 32])
+}
+
+fn addressee() -> Addressee {
+    Addressee { node: NodeId::new("us-east-1").expect("a name"), generation: Generation(1) }
+}
+
+/// A full datagram that no node of the benchmark opens, and that each has to read to its end to see it.
+pub(crate) fn forged(mesh: MeshId) -> Vec<u8> {
+    seal(&key(), mesh, &addressee(), 1, &random(), &MESSAGE)
+}
+
+/// Microseconds for both, the call for the nonce included; and the bytes that sealing adds.
+pub(crate) fn seal_and_open() -> (f64, usize) {
+    const BATCH: u32 = 2_000;
+    let (key, to, mesh) = (key(), addressee(), MeshId(1));
+    let keyring = Keyring::new([key.clone()]).expect("one key");
+    let batches = (0..101).map(|_| {
+        let began = Instant::now();
+        for sequence in 0..BATCH {
+            let mut bytes = seal(&key, mesh, &to, sequence.into(), &random(), black_box(&MESSAGE));
+            black_box(open(&keyring, mesh, &to.node, &mut bytes).expect("it opens"));
+        }
+        began.elapsed().as_secs_f64() * 1e6 / f64::from(BATCH)
+    });
+    (median(batches), forged(mesh).len() - to_clear(mesh, &MESSAGE).len())
+}

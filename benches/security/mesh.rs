@@ -1,0 +1,126 @@
+//! Whole meshes: what they take of the processors, and what a flood does to their probes.
+
+use std::net::UdpSocket;
+use std::time::{Duration, Instant};
+
+use actix::Arbiter;
+use actix::clock::{sleep, timeout};
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use meshwork::prelude::*;
+use meshwork::{Encryption, Keyring, MeshBuilder};
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::memory::MemoryStore;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::store::Identify;
+use meshwork_protocol::wire::datagram::MeshIdentity;
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::datagram::{forged, key};
+use crate::median::median;
+
+/// Sealed nodes that know each other, over a store on the caller's thread.
+pub(crate) struct Cluster {
+    pub(crate) nodes: Vec<Mesh>,
+    pub(crate) store: StoreHandle,
+    pub(crate) identity: MeshIdentity,
+}
+
+impl Cluster {
+    pub(crate) async fn start(
+        count: usize,
+        with: impl Fn(usize, MeshBuilder) -> MeshBuilder,
+    ) -> Self {
+        let store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
+        let id = store.call(Identify { mesh: "meshwork".into() }).await.expect("the store answers");
+        let mut nodes: Vec<Mesh> = Vec::new();
+        for n in 0..count {
+            let node = Mesh::builder(format!("node-{n}"))
+                .store(Store::shared(store.clone()))
+                .keys([key()])
+                .protocol_period(Duration::from_millis(100))
+                .seeds(nodes.first().map(|seed| seed.gossip_addr().to_string()));
+            nodes.push(with(n, node).start().await.expect("a node starts"));
+        }
+        for node in &nodes {
+            let mut events = node.events();
+            while node.members().present().count() < count {
+                timeout(Duration::from_secs(30), events.next()).await.expect("all see all");
+            }
+        }
+        Self { nodes, store, identity: MeshIdentity::new("meshwork", id, 150) }
+    }
+
+    pub(crate) async fn set(&self, encryption: Encryption) {
+        for node in &self.nodes {
+            node.set_keyring(keyring(encryption)).await.expect("on loopback any will do");
+        }
+    }
+
+    pub(crate) async fn end(self) {
+        join_all(self.nodes.iter().map(|node| node.shutdown(Duration::ZERO))).await;
+    }
+}
+
+/// The stages at which a node sends in the clear, and sealed: it can go from one to the other and lose nothing.
+pub(crate) const CLEAR_AND_SEALED: [Encryption; 2] = [Encryption::Accept, Encryption::Send];
+
+pub(crate) fn keyring(encryption: Encryption) -> Keyring {
+    Keyring::new([key()]).expect("one key").with_encryption(encryption)
+}
+
+/// The cores that 64 nodes take in the clear, and the same nodes sealed over that.
+pub(crate) async fn processor_time() -> (f64, f64) {
+    let (control, work) = (Arbiter::new().handle(), Arbiter::current());
+    let placement =
+        Placement::default().control(control).work(work.clone()).tenant(work.clone()).store(work);
+    let cluster = Cluster::start(64, |_, node| node.placement(placement.clone())).await;
+    cluster.set(Encryption::Send).await;
+    // Until the news of the joins has been told.
+    sleep(Duration::from_secs(5)).await;
+    let used = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).expect("a time");
+    let mut pairs = [[0.0; 2]; 15];
+    for pair in &mut pairs {
+        for (cores, encryption) in pair.iter_mut().zip(CLEAR_AND_SEALED) {
+            cluster.set(encryption).await;
+            let (began, before) = (Instant::now(), used());
+            sleep(Duration::from_secs(1)).await;
+            *cores = (used() - before).div_duration_f64(began.elapsed());
+        }
+    }
+    cluster.end().await;
+    (median(pairs.map(|[clear, _]| clear)), median(pairs.map(|[clear, sealed]| sealed / clear)))
+}
+
+pub(crate) struct Junk {
+    pub(crate) per_s: f64,
+    pub(crate) lost: u64,
+    pub(crate) missed_probes: u64,
+}
+
+/// Ten seconds of 60,000 forged datagrams a second.
+pub(crate) async fn junk() -> Junk {
+    const MILLISECONDS: u64 = 10_000;
+    const EACH: u64 = 60;
+    let cluster = Cluster::start(4, |_, node| node).await;
+    let (to, bytes) = (cluster.nodes[0].gossip_addr(), forged(cluster.identity.mark()));
+    let flood = tokio::task::spawn_blocking(move || {
+        let (socket, began) = (UdpSocket::bind("127.0.0.1:0").expect("a port"), Instant::now());
+        for ms in 1..=MILLISECONDS {
+            (0..EACH).for_each(|_| drop(socket.send_to(&bytes, to)));
+            std::thread::sleep(Duration::from_millis(ms).saturating_sub(began.elapsed()));
+        }
+        began.elapsed()
+    });
+    let took = flood.await.expect("the flood ends");
+    // For the probes in flight to end.
+    sleep(Duration::from_millis(500)).await;
+    let read = cluster.nodes[0].metrics().datagrams_unauthentic;
+    let missed_probes = cluster.nodes.iter().map(|node| node.metrics().probes_failed).sum();
+    cluster.end().await;
+    Junk {
+        per_s: read as f64 / took.as_secs_f64(),
+        lost: MILLISECONDS * EACH - read,
+        missed_probes,
+    }
+}

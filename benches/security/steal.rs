@@ -1,0 +1,100 @@
+//! Whole steals from a real node: request, offer, transfer in the store, settlement.
+//!
+//! The thief is driven from here, in the name of a second member, so that nothing but the steal is in the time. The store
+//! is in memory and the network is loopback: any other makes the share of the seal smaller.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use arc_swap::ArcSwap;
+use meshwork::prelude::*;
+use meshwork::{Encryption, Load};
+use meshwork_actors::runtime::identity::{Identity, Lease};
+use meshwork_actors::transport::channel::{Channel, Endpoint};
+use meshwork_actors::transport::links::{TcpConnector, connect};
+use meshwork_protocol::id::Owner;
+use meshwork_protocol::store::Transfer;
+use meshwork_protocol::transport::handshake::Port;
+use meshwork_protocol::wire::stream::{OfferedJob, StealFrame};
+use serde::{Deserialize, Serialize};
+
+use crate::median::median;
+use crate::mesh::{CLEAR_AND_SEALED, Cluster, keyring};
+
+const BATCH: usize = 16;
+const PAIRS: usize = 1_001;
+
+#[derive(Serialize, Deserialize)]
+struct Digest {
+    path: String,
+}
+
+impl Job for Digest {
+    const NAME: &'static str = "digest";
+    type Output = ();
+}
+
+async fn hold(_: Digest) -> Result<(), JobError> {
+    std::future::pending().await
+}
+
+/// Microseconds of a steal in the clear, and a sealed one over that.
+pub(crate) async fn compare() -> (f64, f64) {
+    let cluster = Cluster::start(2, |n, node| {
+        node.job(hold).slots(1).stealing(n == 0).buffer(8 * BATCH).steal_rate_limit(0)
+    });
+    let cluster = cluster.await;
+    cluster.set(Encryption::Send).await;
+    let [clear, sealed] = CLEAR_AND_SEALED.map(|encryption| open(&cluster, encryption));
+    let mut channels = [clear.await, sealed.await];
+    enqueue(&cluster, 4 * BATCH).await;
+    let mut pairs = [[0.0; 2]; PAIRS];
+    for pair in &mut pairs {
+        for (us, channel) in pair.iter_mut().zip(&mut channels) {
+            enqueue(&cluster, BATCH).await;
+            let began = Instant::now();
+            steal(&cluster, channel).await;
+            *us = began.elapsed().as_secs_f64() * 1e6;
+        }
+    }
+    cluster.end().await;
+    (median(pairs.map(|[clear, _]| clear)), median(pairs.map(|[clear, sealed]| sealed / clear)))
+}
+
+async fn enqueue(cluster: &Cluster, jobs: usize) {
+    let job = |n| Enqueue::new(&Digest { path: format!("/srv/files/incoming/{n:032}.bin") });
+    cluster.nodes[0].enqueue_all((0..jobs).map(job)).await.expect("jobs are accepted");
+}
+
+async fn open(cluster: &Cluster, encryption: Encryption) -> Channel {
+    let thief = &cluster.nodes[1];
+    let lease = Lease { generation: thief.generation(), deadline: Default::default() };
+    let identity = Identity::new(
+        cluster.identity,
+        thief.id().clone(),
+        Default::default(),
+        thief.gossip_addr(),
+        lease,
+    );
+    let keyring = Arc::new(ArcSwap::from_pointee(keyring(encryption)));
+    let endpoint = Endpoint { identity: Arc::new(identity), keyring, metrics: Arc::default() };
+    let stream = connect(&TcpConnector, cluster.nodes[0].steal_addr()).await.expect("a connection");
+    endpoint.initiate(Port::Steal, stream).await.expect("a handshake").0
+}
+
+async fn steal(cluster: &Cluster, channel: &mut Channel) {
+    let load = Load { slots: 64, ..Load::default() };
+    channel
+        .send(&StealFrame::Request { seq: 1, max: BATCH as u32, load })
+        .await
+        .expect("it is sent");
+    let Ok(StealFrame::Offer(offer)) = channel.expect().await else { panic!("there is no offer") };
+    let [from, to] = [0, 1]
+        .map(|n| &cluster.nodes[n])
+        .map(|it| Owner { node: it.id().clone(), generation: it.generation() });
+    let claims: Vec<_> = offer.jobs.iter().map(OfferedJob::claim).collect();
+    let taken = claims.iter().map(|claim| claim.job).collect();
+    let moved = cluster.store.call(Transfer { from, to, claims, fetch: Default::default() }).await;
+    assert_eq!(moved.expect("the store answers").len(), BATCH);
+    channel.send(&StealFrame::Settle { offer: offer.offer, taken }).await.expect("it is sent");
+}

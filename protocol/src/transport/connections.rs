@@ -1,0 +1,161 @@
+//! Which connections a listener keeps.
+//!
+//! A new connection is never refused for want of room, or silent ones could hold every place: the oldest of the address
+//! that has most is closed for it. Each stage has places of its own, so a connection displaces none that has proven more
+//! than it has.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use crate::limits::{HANDSHAKE_RATE_MAX, HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX};
+use crate::time::Instant;
+use crate::transport::rates::Rates;
+
+/// What the peer of a connection has proven.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// Nothing.
+    Accepted,
+    /// That it has a key, or a recording of somebody who has.
+    Opened,
+    /// That it has a key.
+    Confirmed,
+}
+
+/// One connection of a listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Connection {
+    /// Where it comes from.
+    pub source: IpAddr,
+    /// Greater for a later one.
+    pub number: u64,
+}
+
+/// The connections of one listener.
+#[derive(Debug)]
+pub struct Connections {
+    stages: [Places; 3],
+    replies: Rates<IpAddr>,
+}
+
+impl Connections {
+    /// For a listener that serves `confirmed_max` peers at once.
+    pub fn new(confirmed_max: usize) -> Self {
+        let handshakes = || Places::new(HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX);
+        let stages = [handshakes(), handshakes(), Places::new(confirmed_max, confirmed_max)];
+        Self { stages, replies: Rates::new(HANDSHAKE_RATE_MAX) }
+    }
+
+    /// A connection has reached a stage. Returns another one that is to be closed for it, and is forgotten.
+    pub fn enter(&mut self, connection: Connection, stage: Stage) -> Option<Connection> {
+        self.remove(connection);
+        self.stages[stage as usize].insert(connection)
+    }
+
+    /// A connection has ended.
+    pub fn remove(&mut self, connection: Connection) {
+        self.stages.iter_mut().for_each(|places| places.remove(connection));
+    }
+
+    /// Whether a good opening from `source` gets a reply now, which is what a handshake costs.
+    pub fn may_reply(&mut self, now: Instant, source: IpAddr) -> bool {
+        self.replies.admit(now, source)
+    }
+}
+
+#[derive(Debug)]
+struct Places {
+    free: usize,
+    of_source_max: usize,
+    /// No set is empty.
+    by_source: BTreeMap<IpAddr, BTreeSet<u64>>,
+}
+
+impl Places {
+    fn new(free: usize, of_source_max: usize) -> Self {
+        Self { free, of_source_max, by_source: BTreeMap::new() }
+    }
+
+    fn insert(&mut self, new: Connection) -> Option<Connection> {
+        let displaced = self.displaced_by(new.source);
+        displaced.into_iter().for_each(|connection| self.remove(connection));
+        self.by_source.entry(new.source).or_default().insert(new.number);
+        self.free -= 1;
+        displaced
+    }
+
+    fn displaced_by(&self, new: IpAddr) -> Option<Connection> {
+        let (source, numbers) = match self.by_source.get_key_value(&new) {
+            Some(own) if own.1.len() >= self.of_source_max => own,
+            _ if self.free > 0 => return None,
+            _ => self.by_source.iter().max_by_key(|(source, numbers)| {
+                (numbers.len() + usize::from(**source == new), Reverse(numbers.first()))
+            })?,
+        };
+        Some(Connection { source: *source, number: *numbers.first()? })
+    }
+
+    fn remove(&mut self, Connection { source, number }: Connection) {
+        let Some(numbers) = self.by_source.get_mut(&source) else { return };
+        self.free += usize::from(numbers.remove(&number));
+        if numbers.is_empty() {
+            self.by_source.remove(&source);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    fn from(source: usize, number: usize) -> Connection {
+        Connection { source: Ipv4Addr::from_bits(source as u32).into(), number: number as u64 }
+    }
+
+    #[test]
+    fn a_source_at_its_bound_displaces_its_own_oldest() {
+        let mut connections = Connections::new(4);
+        for n in 0..1_000_usize {
+            let oldest = n.checked_sub(HANDSHAKES_OF_SOURCE_MAX).map(|n| from(1, n));
+            assert_eq!(connections.enter(from(1, n), Stage::Accepted), oldest);
+        }
+    }
+
+    #[test]
+    fn several_sources_that_flood_displace_each_other_and_no_quiet_one() {
+        let mut connections = Connections::new(4);
+        connections.enter(from(0, 0), Stage::Accepted);
+        let displaced =
+            (1..10_000).filter_map(|n| connections.enter(from(1 + n % 100, n), Stage::Accepted));
+        let displaced: Vec<_> = displaced.collect();
+        assert_eq!(displaced.len(), 10_000 - HANDSHAKES_MAX);
+        assert!(!displaced.contains(&from(0, 0)));
+    }
+
+    #[test]
+    fn no_number_of_sources_displaces_a_connection_that_has_proven_more() {
+        for (proven, flood) in [(Stage::Opened, Stage::Accepted), (Stage::Confirmed, Stage::Opened)]
+        {
+            let mut connections = Connections::new(4);
+            connections.enter(from(0, 0), flood);
+            connections.enter(from(0, 0), proven);
+            for n in 1..10_000 {
+                assert_ne!(connections.enter(from(n, n), flood), Some(from(0, 0)));
+            }
+            assert_eq!(connections.stages[flood as usize].by_source.len(), HANDSHAKES_MAX);
+        }
+    }
+
+    #[test]
+    fn a_connection_that_has_ended_frees_its_place_once() {
+        let mut connections = Connections::new(1);
+        connections.enter(from(1, 1), Stage::Confirmed);
+        connections.remove(from(1, 1));
+        connections.remove(from(1, 1));
+        assert_eq!(connections.enter(from(2, 2), Stage::Confirmed), None);
+        assert_eq!(connections.enter(from(3, 3), Stage::Confirmed), Some(from(2, 2)));
+    }
+}

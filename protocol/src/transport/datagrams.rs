@@ -1,0 +1,105 @@
+//! The datagrams of one process: how they leave, and which of those that arrive reach its machines.
+//!
+//! Precedence alone does not make a replay harmless. An old record loses only while a newer one is remembered, and not
+//! at a node that has restarted; a ping is answered, and a nudge costs a query, each time. So a sealed datagram counts
+//! at one node (its name is in the seal), for one process of it (its generation), once (the window of its sender). No
+//! clock is compared.
+//!
+//! Invariant: what is not authentic, or not new, uses nobody's rate. Otherwise a forged source address could silence a
+//! member.
+
+use std::net::SocketAddr;
+
+use crate::id::{Generation, KeyId, NodeId};
+use crate::limits::SOURCE_RATE_MAX;
+use crate::time::Instant;
+use crate::transport::keyring::Keyring;
+use crate::transport::rates::{Rates, SourceRates};
+use crate::transport::replay::ReplayWindows;
+use crate::transport::seal::{self, Nonce};
+use crate::wire::datagram::{
+    self, Addressee, Body, CLEAR, Datagram, DatagramError, MeshId, Sender,
+};
+
+/// Both directions of a process's datagrams.
+#[derive(Debug)]
+pub struct Datagrams {
+    mesh: MeshId,
+    me: NodeId,
+    /// The generation that this process began with. Its windows hold for the later ones too.
+    first_generation: Generation,
+    sealed: u64,
+    windows: ReplayWindows,
+    by_source: SourceRates,
+    by_name: Rates<NodeId>,
+}
+
+impl Datagrams {
+    /// For the process that has registered as `me`.
+    pub fn new(mesh: MeshId, me: Sender) -> Self {
+        Self {
+            mesh,
+            me: me.node,
+            first_generation: me.generation,
+            sealed: 0,
+            windows: ReplayWindows::default(),
+            by_source: SourceRates::default(),
+            by_name: Rates::new(SOURCE_RATE_MAX),
+        }
+    }
+
+    /// The bytes that carry `message` to `to`. `nonce` is called where they are sealed.
+    pub fn outgoing(
+        &mut self,
+        keyring: &Keyring,
+        to: &Addressee,
+        message: &[u8],
+        nonce: impl FnOnce() -> Nonce,
+    ) -> Vec<u8> {
+        let Some(key) = keyring.sending_key() else {
+            return datagram::to_clear(self.mesh, message);
+        };
+        self.sealed += 1;
+        seal::seal(key, self.mesh, to, self.sealed, &nonce(), message)
+    }
+
+    /// The datagram in `bytes`, which may be overwritten, and the key that it was sealed with.
+    ///
+    /// # Errors
+    /// [`DatagramError`]: it is to be dropped without an answer.
+    pub fn incoming(
+        &mut self,
+        now: Instant,
+        keyring: &Keyring,
+        from: SocketAddr,
+        bytes: &mut [u8],
+    ) -> Result<(Datagram, Option<KeyId>), DatagramError> {
+        if let (CLEAR, message) = datagram::split_header(self.mesh, bytes)? {
+            if !keyring.accepts(None) {
+                return Err(DatagramError::NotSealed);
+            }
+            if !self.by_source.admit(now, from) {
+                return Err(DatagramError::OverRate);
+            }
+            return Ok((datagram::decode(message)?, None));
+        }
+        let opened = seal::open(keyring, self.mesh, &self.me, bytes)?;
+        let sender = datagram::sender_of(opened.message)?;
+        if !self.windows.admit(&sender, opened.sequence) {
+            return Err(DatagramError::Replayed);
+        }
+        if !self.by_source.admit(now, from) || !self.by_name.admit(now, sender.node) {
+            return Err(DatagramError::OverRate);
+        }
+        let mut datagram = datagram::decode(opened.message)?;
+        if opened.for_generation < self.first_generation {
+            // A recording, or its sender has not heard of the restart: the answer to its ping tells it.
+            if !matches!(datagram.body, Body::Ping { .. }) {
+                return Err(DatagramError::Replayed);
+            }
+            datagram.updates.clear();
+            datagram.loads.clear();
+        }
+        Ok((datagram, Some(opened.key)))
+    }
+}

@@ -1,0 +1,91 @@
+//! Which datagrams of each sender were seen.
+//!
+//! A sender numbers all its datagrams in one sequence, so a receiver sees gaps of any width, and a bitmap as in
+//! RFC 6479 would not do. A window is the greatest numbers that were seen; what is below all of a full one is too old.
+
+use std::collections::{HashMap, VecDeque};
+
+use crate::limits::{REPLAY_SENDERS_MAX, REPLAY_WINDOW};
+use crate::wire::datagram::Sender;
+
+/// A window for each generation of each sender. Only authentic datagrams make one.
+#[derive(Debug, Default)]
+pub(super) struct ReplayWindows {
+    /// Of those heard since the last turnover, at most [`REPLAY_SENDERS_MAX`].
+    recent: HashMap<Sender, Window>,
+    /// Of those heard before it, and not since; they are forgotten at the next.
+    earlier: HashMap<Sender, Window>,
+}
+
+impl ReplayWindows {
+    /// Notes a datagram; returns whether it is new.
+    pub(super) fn admit(&mut self, from: &Sender, sequence: u64) -> bool {
+        if let Some(window) = self.recent.get_mut(from) {
+            return window.admit(sequence);
+        }
+        let window = self.earlier.remove(from).unwrap_or_default();
+        if self.recent.len() == REPLAY_SENDERS_MAX {
+            self.earlier = std::mem::take(&mut self.recent);
+        }
+        self.recent.entry(from.clone()).or_insert(window).admit(sequence)
+    }
+}
+
+/// In ascending order.
+#[derive(Debug, Default)]
+struct Window(VecDeque<u64>);
+
+impl Window {
+    fn admit(&mut self, sequence: u64) -> bool {
+        match self.0.binary_search(&sequence) {
+            Err(at) if self.0.len() < REPLAY_WINDOW => self.0.insert(at, sequence),
+            Ok(_) | Err(0) => return false,
+            Err(at) => {
+                self.0.pop_front();
+                self.0.insert(at - 1, sequence);
+            }
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::id::{Generation, NodeId};
+
+    fn sender(generation: usize) -> Sender {
+        Sender { node: NodeId::new("a").unwrap(), generation: Generation(generation as u64) }
+    }
+
+    proptest! {
+        #[test]
+        fn a_number_passes_once_unless_a_whole_window_has_overtaken_it(
+            numbers in prop::collection::vec(0..200_u64, 0..400),
+        ) {
+            let (mut window, mut passed) = (Window::default(), BTreeSet::new());
+            for number in numbers.into_iter().map(|n| n * 1_000_003) {
+                let is_new = passed.range(number..).count() < REPLAY_WINDOW && passed.insert(number);
+                prop_assert_eq!(window.admit(number), is_new);
+            }
+        }
+    }
+
+    #[test]
+    fn any_number_of_senders_stays_within_the_bound_and_one_that_goes_on_is_remembered() {
+        let mut windows = ReplayWindows::default();
+        assert!(windows.admit(&sender(0), 0));
+        for n in 1..5 * REPLAY_SENDERS_MAX {
+            assert!(windows.admit(&sender(n), 0), "each generation has its own numbers");
+            if n % 10_000 == 0 {
+                assert!(windows.admit(&sender(0), n as u64));
+            }
+            assert!(windows.recent.len() + windows.earlier.len() <= 2 * REPLAY_SENDERS_MAX);
+        }
+        assert!(!windows.admit(&sender(0), 0));
+    }
+}

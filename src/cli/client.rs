@@ -1,0 +1,126 @@
+//! Asks a node of this machine, by its Unix socket.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use actix_rt::time::timeout;
+use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::net::UnixStream;
+
+use crate::cli::args::WhichNode;
+use crate::cli::ndjson::{read_line, to_line};
+use crate::cli::output;
+use crate::cli::protocol::{Request, RequestLine, Response};
+use crate::cli::socket::{default_path, runtime_folder};
+
+/// Time for a node to accept the connection and to answer.
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+
+/// Runs a command that only asks.
+pub(crate) fn run(command: impl Future<Output = Result<(), String>>) -> ExitCode {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    output::exit_code(runtime.map_err(|e| e.to_string()).and_then(|it| it.block_on(command)))
+}
+
+/// A connection whose request was answered; a watcher reads on.
+pub(crate) struct Client {
+    path: PathBuf,
+    stream: BufReader<UnixStream>,
+}
+
+impl Client {
+    /// Sends one request. Where the answer is an error, that is the error.
+    pub(crate) async fn ask(
+        node: &WhichNode,
+        request: Request,
+    ) -> Result<(Self, Response), String> {
+        let path = match (&node.socket, &node.node) {
+            (Some(path), _) => path.clone(),
+            (None, Some(node)) => default_path(node),
+            (None, None) => only_socket(&runtime_folder())?,
+        };
+        let nobody = |error: &dyn Display| nobody(&path, error);
+        let asked = async {
+            let mut stream = UnixStream::connect(&path).await.map_err(|e| nobody(&e))?;
+            let line = to_line(&RequestLine { id: 1, request });
+            stream.write_all(&line).await.map_err(|e| nobody(&e))?;
+            let mut client = Self { path: path.clone(), stream: BufReader::new(stream) };
+            let line = client.line().await?.ok_or_else(|| nobody(&"it closed the connection"))?;
+            match serde_json::from_slice(&line).map_err(|e| nobody(&e))? {
+                Response::Error { message, .. } => Err(message),
+                response => Ok((client, response)),
+            }
+        };
+        timeout(ANSWER_LIMIT, asked).await.map_err(|e| nobody(&e))?
+    }
+
+    /// The next line with its end, whenever it comes; `None` when the node has closed the connection.
+    pub(crate) async fn line(&mut self) -> Result<Option<Vec<u8>>, String> {
+        let mut line = Vec::new();
+        let read = read_line(&mut self.stream, &mut line).await;
+        line.push(b'\n');
+        Ok(read.map_err(|e| nobody(&self.path, &e))?.map(|()| line))
+    }
+
+    /// The error for an answer to something else.
+    pub(crate) fn unexpected(&self, response: &Response) -> String {
+        nobody(&self.path, &format_args!("it said {response:?}"))
+    }
+}
+
+fn nobody(path: &Path, error: &dyn Display) -> String {
+    format!("no node answers at {}: {error}", path.display())
+}
+
+/// The one socket in the runtime folder.
+fn only_socket(folder: &Path) -> Result<PathBuf, String> {
+    let shown = folder.display();
+    let none = || format!("no node runs here: {shown} holds no socket; name one with --socket");
+    let entries = std::fs::read_dir(folder).map_err(|_| none())?;
+    let mut sockets: Vec<_> = entries
+        .filter_map(|entry| Some(entry.ok()?.path()))
+        .filter(|path| path.extension().is_some_and(|e| e == "sock"))
+        .collect();
+    if sockets.len() > 1 {
+        // A node that was killed leaves its socket.
+        sockets.retain(|path| std::os::unix::net::UnixStream::connect(path).is_ok());
+    }
+    sockets.sort();
+    match &sockets[..] {
+        [] => Err(none()),
+        [socket] => Ok(socket.clone()),
+        several => {
+            let names = several.iter().filter_map(|path| path.file_stem());
+            let names: Vec<_> = names.map(|name| name.to_string_lossy()).collect();
+            Err(format!("several nodes run here, name one: {}", names.join(", ")))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixListener;
+
+    use super::*;
+
+    #[test]
+    fn the_only_socket_is_found() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(
+            only_socket(&dir.path().join("gone")).unwrap_err().starts_with("no node runs here")
+        );
+        assert!(only_socket(dir.path()).unwrap_err().starts_with("no node runs here"));
+        for name in ["a.sock", "b.txt"] {
+            std::fs::write(dir.path().join(name), "").unwrap();
+        }
+        assert_eq!(only_socket(dir.path()), Ok(dir.path().join("a.sock")));
+        let bind = |name| UnixListener::bind(dir.path().join(name)).unwrap();
+        let _c = bind("c.sock");
+        assert_eq!(only_socket(dir.path()), Ok(dir.path().join("c.sock")), "nobody answers at a");
+        let _d = bind("d.sock");
+        let several = only_socket(dir.path()).unwrap_err();
+        assert_eq!(several, "several nodes run here, name one: c, d");
+    }
+}

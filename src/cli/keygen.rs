@@ -1,0 +1,40 @@
+//! `meshwork keygen`: a new key, from the operating system's randomness.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::process::ExitCode;
+
+use meshwork_actors::transport::entropy::random;
+use meshwork_protocol::transport::keyring::{Key, key_text};
+
+use crate::cli::args::KeygenArgs;
+use crate::cli::output;
+
+/// Makes the key, and writes it where it was asked for.
+pub(crate) fn run(args: &KeygenArgs) -> ExitCode {
+    let bytes = random();
+    let (id, text) = (Key::from_bytes(&bytes).id(), key_text(&bytes));
+    let written = match &args.out {
+        None => writeln!(io::stdout(), "{}", *text).map_err(|error| format!("stdout: {error}")),
+        Some(path) => create(path, &text)
+            .inspect(|()| output::out(&format!("key {id} is in {}", path.display())))
+            .map_err(|error| match error.kind() {
+                io::ErrorKind::AlreadyExists => format!(
+                    "--out: {0} is there already; to add a key to it: meshwork keygen >> {0}",
+                    path.display()
+                ),
+                _ => format!("--out: {}: {error}", path.display()),
+            }),
+    };
+    output::exit_code(written)
+}
+
+fn create(path: &Path, key: &str) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    writeln!(file, "{key}").and_then(|()| file.sync_all()).inspect_err(|_| {
+        // The first error is the one to tell.
+        let _ = fs::remove_file(path);
+    })
+}

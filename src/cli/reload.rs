@@ -1,0 +1,90 @@
+//! `meshwork reload`, and what a node does for it and for SIGHUP: it reads its settings again, and takes their keys.
+
+use std::process::ExitCode;
+
+use meshwork::{ConfigError, Mesh, MeshBuilder};
+use tokio::sync::Mutex;
+
+use crate::cli::args::{NodeArgs, ReloadArgs};
+use crate::cli::client::{self, Client};
+use crate::cli::protocol::{Reloaded, Request, Response};
+use crate::cli::{settings, text};
+
+/// The settings that a reload takes.
+const RELOADED: [&str; 3] = ["key_file", "keys", "encryption"];
+
+/// Asks the node, and prints what came of it.
+pub(crate) fn run(args: &ReloadArgs) -> ExitCode {
+    client::run(async {
+        match Client::ask(&args.node, Request::Reload).await? {
+            (_, Response::Reloaded { reloaded, .. }) => {
+                text::print(format!("{reloaded}\n").as_bytes()).map(drop)
+            }
+            (client, other) => Err(client.unexpected(&other)),
+        }
+    })
+}
+
+/// Where a running node's settings came from.
+pub(crate) struct Reloader {
+    args: NodeArgs,
+    started_with: Vec<(String, String)>,
+    /// Keeps what was read earlier from being taken later.
+    one_at_a_time: Mutex<()>,
+}
+
+impl Reloader {
+    /// For the node that `builder`, made of `args`, is about to start.
+    pub(crate) fn new(args: &NodeArgs, builder: &MeshBuilder) -> Result<Self, ConfigError> {
+        let started_with = values(&builder.to_toml()?);
+        Ok(Self { args: args.clone(), started_with, one_at_a_time: Mutex::default() })
+    }
+
+    /// Whether the node has a file, so that a reload can find anything new.
+    pub(crate) fn has_file(&self) -> bool {
+        let has_key_file =
+            |(key, value): &(String, String)| key == "key_file" && value != "\"none\"";
+        settings::file(self.args.config.as_deref()).is_some()
+            || self.started_with.iter().any(has_key_file)
+    }
+
+    /// Takes the keys that the settings have now. After an error, which is logged too, the node runs on as it was.
+    pub(crate) async fn reload(&self, mesh: &Mesh) -> Result<Reloaded, String> {
+        let _turn = self.one_at_a_time.lock().await;
+        let reloaded = self.take(mesh).await;
+        reloaded
+            .map_err(|error| format!("nothing was reloaded: {error}"))
+            .inspect_err(|error| tracing::error!("{error}"))
+    }
+
+    async fn take(&self, mesh: &Mesh) -> Result<Reloaded, Box<dyn std::error::Error>> {
+        let builder = settings::configure(self.args.config.as_deref(), &self.args.settings)?;
+        let (before, now) = (&self.started_with, values(&builder.to_toml()?));
+        let keyring = builder.keyring()?;
+        // A file that is read while an editor writes it may have no keys.
+        if keyring.encryption().is_none() && !mesh.keyring().accepts(None) {
+            return Err("the settings have no key any more; to turn encryption off, go through \
+                        encryption = \"send\" and \"accept\" first"
+                .into());
+        }
+        let keys = keyring.to_string();
+        mesh.set_keyring(keyring).await?;
+        let changed = now.iter().chain(before).filter(|it| before.contains(it) != now.contains(it));
+        let changed = changed.map(|(key, _)| key.clone());
+        let need_restart = changed.filter(|key| !RELOADED.contains(&key.as_str())).collect();
+        Ok(Reloaded { keys, need_restart })
+    }
+}
+
+/// The keys and values of what `MeshBuilder::to_toml` has written.
+fn values(toml: &str) -> Vec<(String, String)> {
+    let mut table = String::new();
+    let values = toml.lines().filter_map(|line| {
+        if let Some(name) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
+            table = format!("{name}.");
+        }
+        let (key, value) = line.split_once(" = ")?;
+        Some((format!("{table}{key}"), value.to_owned()))
+    });
+    values.collect()
+}

@@ -1,0 +1,132 @@
+//! Where a node's keys come from, and what it may do without any.
+
+use std::fs::{File, Metadata};
+use std::io::{self, Read};
+use std::net::SocketAddr;
+use std::path::Path;
+
+use meshwork_protocol::limits::SETTINGS_FILE_BYTES_MAX;
+use meshwork_protocol::transport::keyring::{Key, Keyring};
+use zeroize::Zeroizing;
+
+use crate::node::config::{Config, ConfigError};
+
+/// Reads a file of keys, for [`Mesh::set_keyring`](crate::Mesh::set_keyring): one a line, the primary first; `#` begins
+/// a comment. It has mode 0600 or 0400; one that root provides to another user may be readable by its group too.
+///
+/// # Errors
+/// [`ConfigError::KeyFile`], which names the line and never quotes it.
+pub fn read_key_file(path: impl AsRef<Path>) -> Result<Keyring, ConfigError> {
+    let path = path.as_ref();
+    refuse_key_in("key_file", &path.to_string_lossy())?;
+    let wrong = |reason: String| ConfigError::KeyFile { path: path.into(), reason };
+    // To open a named pipe would wait for a writer.
+    if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
+        return Err(wrong("it is no regular file".into()));
+    }
+    let (text, metadata) = read_text(path).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => wrong(
+            "there is no such file; copy it from a node of the mesh, or make a new mesh's by `meshwork keygen --out`"
+                .into(),
+        ),
+        _ => wrong(error.to_string()),
+    })?;
+    check_private(&metadata).map_err(wrong)?;
+    let mut keys = Vec::new();
+    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+        let key = line.split('#').next().unwrap_or_default().trim();
+        if !key.is_empty() {
+            keys.push(key.parse().map_err(|error| wrong(format!("line {number}: {error}")))?);
+        }
+    }
+    Keyring::new(keys).map_err(|error| wrong(error.to_string()))
+}
+
+/// The text of a file that may hold secrets, and the metadata of that same file.
+pub(super) fn read_text(path: &Path) -> io::Result<(Zeroizing<String>, Metadata)> {
+    let file = File::open(path)?;
+    let metadata = file.metadata()?;
+    // Room for all of it: a text that grows leaves copies behind.
+    let room = metadata.len().min(SETTINGS_FILE_BYTES_MAX) as usize + 64;
+    let mut text = Zeroizing::new(String::with_capacity(room));
+    if file.take(SETTINGS_FILE_BYTES_MAX + 1).read_to_string(&mut text)? as u64
+        > SETTINGS_FILE_BYTES_MAX
+    {
+        return Err(io::Error::other(format!("it has more than {SETTINGS_FILE_BYTES_MAX} bytes")));
+    }
+    Ok((text, metadata))
+}
+
+/// Whether a file may hold keys; if not, what to do.
+pub(super) fn check_private(metadata: &Metadata) -> Result<(), String> {
+    use std::os::unix::fs::MetadataExt;
+    let mode = metadata.mode() & 0o777;
+    // So systemd and Kubernetes provide secrets.
+    let is_provided = metadata.uid() == 0 && !rustix::process::geteuid().is_root();
+    if mode & if is_provided { 0o037 } else { 0o077 } == 0 {
+        return Ok(());
+    }
+    Err(format!(
+        "other users have access to it (mode {mode:04o}), and it holds keys: `chmod 600` it"
+    ))
+}
+
+/// Refuses a key that was given in the place of something which errors and logs show.
+pub(super) fn refuse_key_in(what: &'static str, text: &str) -> Result<(), ConfigError> {
+    let is_key = text.split([',', ' ', '\n']).any(|part| part.parse::<Key>().is_ok());
+    if is_key { Err(ConfigError::MisplacedKey { what }) } else { Ok(()) }
+}
+
+impl Config {
+    /// Reads the keys.
+    pub(super) fn keyring(&self) -> Result<Keyring, ConfigError> {
+        let keyring = match (&self.key_file, &self.keys) {
+            (Some(_), Some(_)) => {
+                return Err(ConfigError::Other(
+                    "both key_file and keys are set: remove one".into(),
+                ));
+            }
+            (Some(path), None) => read_key_file(path)?,
+            (None, Some(keys)) => Keyring::new(keys.iter().cloned())?,
+            (None, None) => Keyring::default(),
+        };
+        Ok(keyring.with_encryption(self.encryption))
+    }
+}
+
+/// Whether other machines can reach a node, and whether they may without a key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Exposure {
+    /// The first setting whose address is not loopback.
+    reachable: Option<(&'static str, SocketAddr)>,
+    insecure: bool,
+}
+
+impl Exposure {
+    pub(super) fn new(binds: [(&'static str, SocketAddr); 2], insecure: bool) -> Self {
+        Self { reachable: binds.into_iter().find(|(_, addr)| !addr.ip().is_loopback()), insecure }
+    }
+
+    /// Where other machines could join without a key, given this keyring.
+    pub(super) fn open_at(&self, keyring: &Keyring) -> Option<(&'static str, SocketAddr)> {
+        self.reachable.filter(|_| keyring.accepts(None))
+    }
+
+    /// Whether the node may run with this keyring.
+    pub(super) fn check(&self, keyring: &Keyring) -> Result<(), ConfigError> {
+        match self.open_at(keyring) {
+            Some((what, addr)) if !self.insecure => Err(ConfigError::NotLoopback { what, addr }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Logs what the node runs with from now on.
+    pub(super) fn log(&self, keyring: &Keyring) {
+        if let Some((_, addr)) = self.open_at(keyring) {
+            let keys = keyring;
+            tracing::warn!(%addr, %keys, "insecure: any process that reaches this node can join, and read and take its jobs");
+        } else if keyring.encryption().is_some() {
+            tracing::info!("the node {keyring}");
+        }
+    }
+}

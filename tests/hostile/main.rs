@@ -1,0 +1,13 @@
+//! What real nodes do with a hostile peer, over real sockets on loopback: they count it, drop it, and go on.
+//!
+//! `-- --nocapture` prints what each attack has cost.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+mod attacker;
+mod cluster;
+mod floods;
+mod forgeries;
+mod keyless;
+mod rotation;
+#[path = "../../protocol/tests/specimens/mod.rs"]
+mod specimens;
