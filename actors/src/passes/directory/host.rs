@@ -191,7 +191,7 @@ impl PassHost {
         holder.joined_us.store(Clock.now().as_micros(), Relaxed);
         // The next odd number: a row that changes hands never keeps its epoch.
         let epoch = holder.epoch.load(Relaxed);
-        holder.epoch.store(epoch + 1 + epoch % 2, Release);
+        holder.epoch.store(epoch.wrapping_add(1 + epoch % 2), Release);
         self.ring.header().roster.fetch_add(1, AcqRel);
     }
 
@@ -347,5 +347,5 @@ impl PassHost {
 
 fn free_row(holder: &Holder) {
     let epoch = holder.epoch.load(Relaxed);
-    holder.epoch.store(epoch + epoch % 2, Release);
+    holder.epoch.store(epoch.wrapping_add(epoch % 2), Release);
 }

@@ -189,7 +189,9 @@ fn grown(earlier: &[(u16, u64, u64)], later: &[(u16, u64, u64)]) -> u64 {
         let found = earlier.iter().find(|row| row.0 == index && row.1 == epoch);
         found.map_or(0, |row| row.2)
     };
-    later.iter().map(|(index, epoch, count)| count.saturating_sub(before(*index, *epoch))).sum()
+    let each =
+        later.iter().map(|(index, epoch, count)| count.saturating_sub(before(*index, *epoch)));
+    each.fold(0, u64::saturating_add)
 }
 
 impl PassSnapshot {

@@ -307,7 +307,7 @@ impl Drain<'_> {
         }
         if collected > 0 {
             let counter = ring.client(range.client()).collected();
-            counter.store(counter.load(Relaxed) + collected as u64, Relaxed);
+            counter.store(counter.load(Relaxed).wrapping_add(collected as u64), Relaxed);
         }
         collected
     }
