@@ -3,7 +3,7 @@
 
 use libfuzzer_sys::fuzz_target;
 
-#[path = "../check.rs"]
+#[path = "../../../../protocol/fuzz/check.rs"]
 mod check;
 
 fuzz_target!(|bytes: &[u8]| check::frames(bytes));

@@ -1,0 +1,9 @@
+//! Any bytes as the handshake of a stream.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+#[path = "../../../../protocol/fuzz/check.rs"]
+mod check;
+
+fuzz_target!(|bytes: &[u8]| check::handshake(bytes));

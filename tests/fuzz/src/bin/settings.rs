@@ -1,0 +1,21 @@
+//! Any bytes as a node's file of settings: refused, or printed as a file that reads back as the same.
+#![no_main]
+
+use std::io::Write;
+
+use libfuzzer_sys::fuzz_target;
+use meshwork::{Mesh, MeshBuilder, SettingError};
+use tempfile::NamedTempFile;
+
+fn read(bytes: &[u8]) -> Result<MeshBuilder, SettingError> {
+    let mut file = NamedTempFile::new().expect("a temporary file");
+    file.write_all(bytes).expect("room for it");
+    Mesh::builder("node").settings_file(file.path())
+}
+
+fuzz_target!(|bytes: &[u8]| {
+    let Ok(Ok(printed)) = read(bytes).map(|builder| builder.to_toml()) else { return };
+    let again = read(printed.as_bytes()).unwrap_or_else(|error| panic!("{printed}\n{error}"));
+    let again = again.to_toml().unwrap_or_else(|error| panic!("{printed}\n{error}"));
+    assert_eq!(printed, again);
+});
