@@ -12,7 +12,7 @@ use std::time::Duration;
 use actix_rt::time::timeout;
 use meshwork::NodeId;
 use tokio::io::BufReader;
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::{UnixListener, UnixSocket, UnixStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -25,6 +25,8 @@ pub(crate) const SOCKET_PATH_BYTES_MAX: usize = 100;
 /// Connections served at once. Past it one that has asked nothing yet makes room; if all have, the new
 /// one is closed.
 const CONNECTIONS_MAX: usize = 32;
+/// Connections that wait to be accepted; the kernel may allow fewer.
+const BACKLOG: u32 = 4_096;
 /// Lines that wait for one connection.
 const LINES_MAX: usize = 64;
 /// Time for the process that holds a socket to accept a connection.
@@ -154,16 +156,19 @@ pub(crate) async fn bind(path: &Path) -> Result<BoundSocket, SocketError> {
             }
         }
     }
-    // It has its mode before it has its name: nobody else can connect in between.
+    // It has its mode before it listens, so that no other user connects in between whatever the umask; and it
+    // listens before it has its name, so that it is not taken for one that was left behind.
     let unnamed = path.with_extension(format!("{}", std::process::id()));
-    let listener = UnixListener::bind(&unnamed).map_err(at(path))?;
+    let socket = UnixSocket::new_stream().map_err(at(path))?;
+    socket.bind(&unnamed).map_err(at(path))?;
     let named = fs::set_permissions(&unnamed, Permissions::from_mode(0o600))
-        .and_then(|()| fs::rename(&unnamed, path));
-    if let Err(error) = named {
+        .and_then(|()| socket.listen(BACKLOG))
+        .and_then(|listener| fs::rename(&unnamed, path).map(|()| listener));
+    let listener = named.map_err(|error| {
         // The first error is the one to tell.
         let _ = fs::remove_file(&unnamed);
-        return Err(at(path)(error));
-    }
+        at(path)(error)
+    })?;
     let metadata = fs::symlink_metadata(path).map_err(at(path))?;
     Ok(BoundSocket { listener, path: path.into(), identity: (metadata.dev(), metadata.ino()) })
 }

@@ -1,13 +1,14 @@
 //! The demo: nodes on this machine, skewed work, and a check of what they did.
 
+use std::fs::Permissions;
 use std::io::BufWriter;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use actix_rt::System;
 use meshwork::{JobId, NodeId};
-use tempfile::TempDir;
 
 use crate::cli::args::DemoArgs;
 use crate::cli::database::{Database, Make};
@@ -68,7 +69,9 @@ pub(crate) fn run(args: &DemoArgs) -> ExitCode {
 async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, Stop> {
     let failed = |what: &str, e: &dyn std::fmt::Display| Stop::Failed(format!("{what}: {e}"));
     let signals = Signals::new().map_err(|e| failed("signals", &e))?;
-    let folder = TempDir::with_prefix("meshwork-").map_err(|e| failed("temporary folder", &e))?;
+    let private = Permissions::from_mode(0o700);
+    let folder = tempfile::Builder::new().prefix("meshwork-").permissions(private).tempdir();
+    let folder = folder.map_err(|e| failed("temporary folder", &e))?;
     let db = args.db.clone().unwrap_or_else(|| Database::Sqlite(folder.path().join("jobs.db")));
     let db = db.absolute().map_err(|e| failed("--db", &e))?;
     let (store, _arbiter) = db.open(Make::Yes).await.map_err(Stop::Failed)?;

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
@@ -142,10 +143,10 @@ impl From<rusqlite::Error> for Trouble {
 }
 
 fn try_open(path: &Path, options: &SqliteOptions) -> Result<(Connection, Turns, Place), Trouble> {
+    // Where this fails SQLite finds no file, and `explain` says why.
+    let _ = create_private(path);
     // No URIs: a path is a path, whatever characters it has. No mutex: one thread has it.
-    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE
-        | OpenFlags::SQLITE_OPEN_CREATE
-        | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let mut connection = Connection::open_with_flags(path, flags)?;
     wait_in_short_pauses(&mut connection, options.busy_wait)?;
     check(path, &connection)?;
@@ -192,6 +193,24 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<(Connection, Turns, 
     })?;
     let turns = Turns::new(&mut connection, log, options.busy_wait)?;
     Ok((connection, turns, place))
+}
+
+/// Makes an empty file of mode 0600, unless there is a file. SQLite would let all users read it, and gives
+/// `-wal` and `-shm` the mode of their database.
+fn create_private(path: &Path) -> io::Result<()> {
+    // Closing a descriptor drops all POSIX locks of the process on its file. Every store passes here before it
+    // opens one, so none has a lock on the new file until this descriptor is closed.
+    static CREATING: Mutex<()> = Mutex::new(());
+    let _creating = CREATING.lock().unwrap_or_else(PoisonError::into_inner);
+    // To SQLite `:memory:` names no file.
+    if path == Path::new(":memory:") || path.try_exists()? {
+        return Ok(());
+    }
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    // Not `create_new`, which refuses a link to where the file is to be.
+    options.write(true).create(true).truncate(false).open(path).map(drop)
 }
 
 /// The log of a database in WAL mode that has had a transaction.
@@ -310,10 +329,10 @@ pub(super) fn explain(path: &Path, e: &rusqlite::Error) -> OpenError {
     } else if !folder.exists() {
         return OpenError::NoFolder { path: owned, folder: folder.to_owned() };
     } else {
-        match File::create_new(path) {
+        match create_private(path) {
             Err(e) => e,
             // It could be made after all. It stays: another process may have it open by now.
-            Ok(_) => return OpenError::Failed { path: owned, reason: e.to_string() },
+            Ok(()) => return OpenError::Failed { path: owned, reason: e.to_string() },
         }
     };
     match denied.kind() {
