@@ -42,7 +42,10 @@ fn without_secrets(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidValue, ContextKind::InvalidArg, ContextKind::InvalidSubcommand]
     {
         if let Some(ContextValue::String(text)) = error.get(kind)
-            && (text.contains('@') || text.contains("password=") || text.ends_with('='))
+            && (text.contains('@')
+                || text.to_lowercase().contains("password") && text.contains('=')
+                || text.contains("://")
+                || text.ends_with('='))
         {
             error.insert(kind, ContextValue::String("***".into()));
         }

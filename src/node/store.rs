@@ -101,7 +101,8 @@ impl Store {
         Self(Kind::Memory(CrashRule::default()))
     }
 
-    /// In a SQLite file, which the nodes of one machine may share. It is made if it is not there.
+    /// In a SQLite file, which the nodes of one machine may share. It is made if it is not there, for
+    /// this user alone (mode 0600); one that is there keeps its mode.
     #[cfg(feature = "sqlite")]
     pub fn sqlite(path: impl Into<PathBuf>) -> Self {
         Self::sqlite_with(path, SqliteOptions::default())
@@ -171,7 +172,7 @@ impl std::str::FromStr for Store {
         // A file would be called by the password, and each error of it would show that.
         let is_no_file = text.split_once(':').is_some_and(|(kind, _)| kind.starts_with("postgres"))
             || text.split_once('@').is_some_and(|(user, _)| user.contains(':'))
-            || text.contains("password=");
+            || text.to_lowercase().replace(char::is_whitespace, "").contains("password=");
         match scheme {
             #[cfg(feature = "postgres")]
             Some("postgres" | "postgresql") => {

@@ -72,6 +72,17 @@ impl PostgresOptions {
         if address.matches('@').count() > 1 {
             return Err(failed("an @ in the user or the password is written as %40"));
         }
+        // The driver takes all before the first @ for the user and the password, wherever that stands.
+        if settings.contains('@') {
+            return Err(failed("a ? in the password is written as %3F, an @ in a setting as %40"));
+        }
+        // It would be shown as a part of the database's name, or of another setting.
+        let public = without_password(url);
+        if percent_decode_str(&public).decode_utf8_lossy().to_lowercase().contains("password=") {
+            return Err(failed(
+                "a password among the settings is written as ?password= or &password=",
+            ));
+        }
         let (mut rest, mut roots, mut is_verified) = (Vec::new(), None, false);
         for setting in settings.split('&').filter(|setting| !setting.is_empty()) {
             match setting.split_once('=') {
@@ -92,6 +103,10 @@ impl PostgresOptions {
         }
         let plain = format!("{address}?{}", rest.join("&"));
         let mut config = Config::from_str(&plain).map_err(|e| {
+            // What follows a password may be the rest of it.
+            if rest.iter().rev().skip(1).any(|setting| setting.starts_with("password=")) {
+                return failed("a setting is wrong, or an & in the password is not written as %26");
+            }
             // Its cause names the setting; the text in between says only that it is wrong.
             let cause =
                 std::error::Error::source(&e).map_or_else(|| e.to_string(), ToString::to_string);
@@ -127,7 +142,7 @@ impl PostgresOptions {
             config.application_name("meshwork");
         }
         Ok(Self {
-            url: without_password(url),
+            url: public,
             config,
             verify: is_verified.then_some(Verify { roots }),
             busy_wait: BUSY_WAIT,
