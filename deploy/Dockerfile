@@ -1,0 +1,20 @@
+# From the root of the repository: docker build -f deploy/Dockerfile -t meshwork .
+FROM rust:1.95-bookworm AS build
+WORKDIR /src
+COPY . .
+RUN CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked --bin meshwork
+
+FROM debian:bookworm-slim
+# A new volume takes its owner and mode from the folder that it is mounted on.
+RUN groupadd --gid 10001 meshwork \
+ && useradd --uid 10001 --gid 10001 --home-dir /var/lib/meshwork --shell /usr/sbin/nologin meshwork \
+ && install -d -o meshwork -g meshwork -m 0700 /var/lib/meshwork /etc/meshwork
+# For a database with sslmode=verify-full.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=build /src/target/release/meshwork /usr/local/bin/
+USER 10001:10001
+WORKDIR /var/lib/meshwork
+EXPOSE 7946/udp 7946/tcp 7947/tcp
+HEALTHCHECK --interval=10s --timeout=6s --start-period=20s CMD ["meshwork", "status"]
+ENTRYPOINT ["meshwork"]
+CMD ["node"]

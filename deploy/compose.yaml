@@ -1,0 +1,105 @@
+# Three nodes, one key, one PostgreSQL: see README.md. No port is published, and no secret stands here.
+
+x-confined: &confined
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  pids_limit: 512
+  mem_limit: 1g
+  ulimits: {core: 0}
+
+x-node: &node
+  <<: *confined
+  image: meshwork:local
+  restart: unless-stopped
+  # drain_limit, and 15 s for a database that is away.
+  stop_grace_period: 45s
+  # The node's socket.
+  tmpfs: ["/tmp:mode=1777,size=1m"]
+  # The folder and not the file, so that a reload sees a file that was replaced.
+  volumes: ["keys:/etc/meshwork:ro"]
+  healthcheck:
+    test: [CMD, meshwork, status]
+    interval: 10s
+    timeout: 6s
+    start_period: 20s
+  depends_on:
+    keygen: {condition: service_completed_successfully}
+    postgres: {condition: service_healthy}
+
+x-settings: &settings
+  MESHWORK_BIND: 0.0.0.0:7946
+  MESHWORK_STEAL_BIND: 0.0.0.0:7947
+  MESHWORK_SEEDS: node-1:7946,node-2:7946,node-3:7946
+  MESHWORK_KEY_FILE: /etc/meshwork/mesh.key
+  MESHWORK_STORE: postgres://meshwork@postgres/meshwork
+  PGPASSWORD: &password ${DATABASE_PASSWORD:?write it to .env as README.md shows}
+
+services:
+  # Makes the key at the first start.
+  keygen:
+    <<: *confined
+    image: meshwork:local
+    build: {context: .., dockerfile: deploy/Dockerfile}
+    working_dir: /etc/meshwork
+    entrypoint: [sh, -c]
+    command: ["test -e mesh.key || meshwork keygen --out mesh.key"]
+    volumes: ["keys:/etc/meshwork"]
+    network_mode: none
+    healthcheck: {disable: true}
+
+  postgres:
+    <<: *confined
+    image: postgres:15-bookworm
+    user: postgres
+    restart: unless-stopped
+    environment:
+      POSTGRES_USER: meshwork
+      POSTGRES_PASSWORD: *password
+    tmpfs: ["/tmp:mode=1777", "/var/run/postgresql:mode=1777"]
+    volumes: ["database:/var/lib/postgresql/data"]
+    networks:
+      mesh: {ipv4_address: 172.29.46.10}
+    healthcheck:
+      # Over TCP: while the database is made, a temporary server answers on the Unix socket.
+      test: [CMD, pg_isready, --host=127.0.0.1, --username=meshwork]
+      interval: 2s
+      retries: 30
+
+  node-1:
+    <<: *node
+    environment:
+      <<: *settings
+      MESHWORK_ID: node-1
+      MESHWORK_ADVERTISE: 172.29.46.11:7946
+    networks:
+      mesh: {ipv4_address: 172.29.46.11}
+
+  node-2:
+    <<: *node
+    environment:
+      <<: *settings
+      MESHWORK_ID: node-2
+      MESHWORK_ADVERTISE: 172.29.46.12:7946
+    networks:
+      mesh: {ipv4_address: 172.29.46.12}
+
+  node-3:
+    <<: *node
+    environment:
+      <<: *settings
+      MESHWORK_ID: node-3
+      MESHWORK_ADVERTISE: 172.29.46.13:7946
+    networks:
+      mesh: {ipv4_address: 172.29.46.13}
+
+networks:
+  # Addresses are fixed because a node advertises an address, not a name.
+  mesh:
+    internal: true
+    ipam:
+      config: [{subnet: 172.29.46.0/24}]
+
+volumes:
+  keys:
+  database:
