@@ -27,7 +27,10 @@ const A_TIME: &str = "a length of time, such as 500ms, 30s, 5m, 2h or 7d";
 
 fn duration(text: &str) -> Option<Duration> {
     let span: Span = text.parse().ok()?;
-    Duration::try_from(span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?).ok()
+    let time = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    // Past 292 years, what is printed in one unit may not read back.
+    i64::try_from(time.as_nanos()).ok()?;
+    Duration::try_from(time).ok()
 }
 
 impl Setting {
@@ -158,7 +161,7 @@ mod tests {
             assert_eq!(parse_duration(text), Ok(Duration::from_secs(seconds)), "{text}");
         }
         assert_eq!(parse_duration("250ms"), Ok(Duration::from_millis(250)));
-        for text in ["", "7", "-7d", "7d ago", "1 month", "soon"] {
+        for text in ["", "7", "-7d", "7d ago", "1 month", "soon", "999999d 1ns"] {
             assert!(parse_duration(text).is_err(), "{text}");
         }
     }
