@@ -411,6 +411,7 @@ fn two_nodes_change_their_key_by_signal_and_by_command_and_never_show_it() {
 fn a_key_that_is_given_wrongly_is_refused_with_what_to_do_and_is_not_shown() {
     let folder = temp();
     let (temp, key) = (folder.path(), "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0c2U=");
+    let url = format!("postgres://me:{key}@db/jobs");
     for (name, text, mode) in [
         ("good", key, 0o400),
         ("open", key, 0o640),
@@ -439,6 +440,11 @@ fn a_key_that_is_given_wrongly_is_refused_with_what_to_do_and_is_not_shown() {
         (&[key], None, "unexpected argument"),
         (&["--config", "open.toml"], None, "open.toml:1: other users have access"),
         (&["--config", "bare.toml"], None, "bare.toml:1: "),
+        (&["--config", key], None, "***: "),
+        (&["--config", &url], None, "***: "),
+        (&["--seed", &url], None, "`***`"),
+        (&["--bind", &url], None, "`***`"),
+        (&["--slots", &url], None, "`***`"),
         (&["--config", "good"], None, "good:1: "),
         (&["--config", "/dev/zero"], None, "it has more than 1048576 bytes"),
         (&[], Some(""), "MESHWORK_KEYS: keys: number 1: these 0 characters"),

@@ -203,8 +203,15 @@ pub enum ConfigError {
     Other(String),
 }
 
+/// What an error shows of a text that was refused: nothing where it may be a key, or a database's URL with its password.
+pub(super) fn shown(text: &str) -> String {
+    let has_password = text.split_once('@').is_some_and(|(user, _)| user.contains(':'))
+        || text.to_lowercase().contains("password") && text.contains('=');
+    if has_password || text.parse::<Key>().is_ok() { "***" } else { text }.into()
+}
+
 pub(super) fn address(what: &'static str, text: &str) -> Result<SocketAddr, ConfigError> {
-    text.parse().map_err(|_| ConfigError::Address { what, text: text.into() })
+    text.parse().map_err(|_| ConfigError::Address { what, text: shown(text) })
 }
 
 /// The tags of these keys and values.
@@ -217,7 +224,7 @@ pub(crate) fn check_seed(text: &str) -> Result<(), ConfigError> {
     if text.parse::<SocketAddr>().is_ok_and(|addr| addr.port() != 0) {
         return Ok(());
     }
-    let wrong = || ConfigError::Seed(text.into());
+    let wrong = || ConfigError::Seed(shown(text));
     let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
     let visible = !host.is_empty() && !host.contains([':', '[', ']', '/', ' ']);
     let port_is_fine = port.parse::<u16>().is_ok_and(|port| port != 0);

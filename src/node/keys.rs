@@ -9,7 +9,7 @@ use meshwork_protocol::limits::SETTINGS_FILE_BYTES_MAX;
 use meshwork_protocol::transport::keyring::{Key, Keyring};
 use zeroize::Zeroizing;
 
-use crate::node::config::{Config, ConfigError};
+use crate::node::config::{Config, ConfigError, shown};
 
 /// Reads a file of keys, for [`Mesh::set_keyring`](crate::Mesh::set_keyring): one a line, the primary first; `#` begins
 /// a comment. It has mode 0600 or 0400; one that root provides to another user may be readable by its group too.
@@ -19,7 +19,10 @@ use crate::node::config::{Config, ConfigError};
 pub fn read_key_file(path: impl AsRef<Path>) -> Result<Keyring, ConfigError> {
     let path = path.as_ref();
     refuse_key_in("key_file", &path.to_string_lossy())?;
-    let wrong = |reason: String| ConfigError::KeyFile { path: path.into(), reason };
+    let wrong = |reason: String| ConfigError::KeyFile {
+        path: shown(&path.to_string_lossy()).into(),
+        reason,
+    };
     // To open a named pipe would wait for a writer.
     if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
         return Err(wrong("it is no regular file".into()));

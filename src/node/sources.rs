@@ -13,7 +13,7 @@ use toml::de::{DeTable, DeValue};
 use zeroize::Zeroizing;
 
 use crate::node::builder::MeshBuilder;
-use crate::node::config::{Config, ConfigError};
+use crate::node::config::{Config, ConfigError, shown};
 use crate::node::keys::{check_private, read_text};
 use crate::node::settings::{NONE, Setting};
 
@@ -57,8 +57,9 @@ impl MeshBuilder {
     /// [`SettingError`], which names the line.
     pub fn settings_file(mut self, path: impl AsRef<Path>) -> Result<Self, SettingError> {
         let path = path.as_ref();
-        let (text, metadata) = read_text(path)
-            .map_err(|error| SettingError::new(path.display(), error.to_string()))?;
+        let (text, metadata) = read_text(path).map_err(|error| {
+            SettingError::new(shown(&path.to_string_lossy()), error.to_string())
+        })?;
         read_file(&mut self.config, &text, &metadata).map_err(|(at, reason)| {
             let line = text.get(..at).unwrap_or(&text).matches('\n').count() + 1;
             SettingError::new(format_args!("{}:{line}", path.display()), reason)

@@ -11,7 +11,7 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::transport::keyring::Encryption;
 
 use super::setting::{Field, NONE, Setting};
-use crate::node::config::{Config, ConfigError, address, check_seed, tags_of};
+use crate::node::config::{Config, ConfigError, address, check_seed, shown, tags_of};
 use crate::node::keys::refuse_key_in;
 use crate::node::store::Store;
 
@@ -117,7 +117,7 @@ impl Setting {
     }
 
     fn unreadable(&self, text: &str, expected: &'static str) -> ConfigError {
-        ConfigError::Unreadable { what: self.key, text: text.into(), expected }
+        ConfigError::Unreadable { what: self.key, text: shown(text), expected }
     }
 
     fn parse<T: FromStr>(&self, text: &str, expected: &'static str) -> Result<T, ConfigError> {

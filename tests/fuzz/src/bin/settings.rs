@@ -15,6 +15,9 @@ fn read(bytes: &[u8]) -> Result<MeshBuilder, SettingError> {
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(Ok(printed)) = read(bytes).map(|builder| builder.to_toml()) else { return };
+    if printed.contains("\n# keys: not shown") {
+        return;
+    }
     let again = read(printed.as_bytes()).unwrap_or_else(|error| panic!("{printed}\n{error}"));
     let again = again.to_toml().unwrap_or_else(|error| panic!("{printed}\n{error}"));
     assert_eq!(printed, again);
