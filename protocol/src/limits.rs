@@ -180,9 +180,13 @@ pub const OFFER_INLINE_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 /// long after the last one, unless the backlog has doubled meanwhile.
 pub const HINT_AGAIN: Duration = Duration::from_secs(1);
 
-/// How long a thief waits for the answer to a request before it counts it as failed. The connection
+/// How long a thief waits at most for the answer to a request before it counts it as failed. The connection
 /// has time-outs of its own; this one holds when the answer was lost inside the node, or a slow handshake came first.
 pub const ASK_TIMEOUT: Duration = Duration::from_millis(3_500);
+
+/// How long it waits at least, however near the victim is: RFC 6298's lower bound, and more than TCP takes to send a
+/// lost segment twice again.
+pub const ASK_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// How long a thief waits for the store to answer a transfer, or a reading back, before it asks what
 /// became of it.

@@ -40,7 +40,7 @@ impl RoundTrip {
 }
 
 /// The round trips to each member that has answered, and to all of them.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct RoundTrips {
     by_id: BTreeMap<NodeId, RoundTrip>,
     of_all: Option<RoundTrip>,

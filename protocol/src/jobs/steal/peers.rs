@@ -8,10 +8,11 @@ use crate::backoff::backoff;
 use crate::ewma::ewma;
 use crate::id::NodeId;
 use crate::jobs::deque::lifelines_of;
-use crate::limits::{MEMBERS_MAX, STEAL_BACKOFF, STEAL_BACKOFF_MAX};
+use crate::limits::{ASK_TIMEOUT, ASK_TIMEOUT_MIN, MEMBERS_MAX, STEAL_BACKOFF, STEAL_BACKOFF_MAX};
 use crate::load::{Load, LoadReport};
 use crate::member::{Member, MemberState};
 use crate::membership::MembershipEvent;
+use crate::membership::round_trip::RoundTrips;
 use crate::time::{Instant, micros};
 
 #[derive(Clone, Debug)]
@@ -38,6 +39,8 @@ pub(super) struct KnownPeers {
     me: NodeId,
     known: BTreeMap<NodeId, Peer>,
     avoided: BTreeMap<NodeId, Avoided>,
+    /// Of those whose last request was answered.
+    answers: RoundTrips,
     lifelines: Vec<NodeId>,
     transfer_time: Duration,
     own: Load,
@@ -49,6 +52,7 @@ impl KnownPeers {
             me,
             known: BTreeMap::new(),
             avoided: BTreeMap::new(),
+            answers: RoundTrips::default(),
             lifelines: Vec::new(),
             transfer_time: Duration::ZERO,
             own: Load::default(),
@@ -98,6 +102,7 @@ impl KnownPeers {
 
     fn remove(&mut self, id: &NodeId) {
         self.known.remove(id);
+        self.answers.forget(id);
         self.avoided.remove(id);
     }
 
@@ -130,6 +135,7 @@ impl KnownPeers {
         self.avoided.remove(id);
         let Some(peer) = self.known.get_mut(id) else { return };
         peer.round_trip = Some(smooth(peer.round_trip, took));
+        self.answers.observe(id, took);
         peer.registered = jobs == 0;
         if jobs == 0 {
             // Whatever its load says: it does not give it to this node now.
@@ -145,6 +151,8 @@ impl KnownPeers {
         if !self.known.contains_key(id) {
             return;
         }
+        // It may have become far.
+        self.answers.forget(id);
         let failures = self.avoided.get(id).map_or(0, |avoided| avoided.failures);
         let backoff = backoff(STEAL_BACKOFF, failures, STEAL_BACKOFF_MAX);
         // Up to a quarter more, so that peers who failed together do not return together.
@@ -152,6 +160,13 @@ impl KnownPeers {
         let avoided =
             Avoided { until: now + backoff + jitter, failures: failures.saturating_add(1) };
         self.avoided.insert(id.clone(), avoided);
+    }
+
+    /// How long `id` has to answer: three of its round trips by RFC 6298, for it may take a connection and a handshake
+    /// first; as long as may be while none is measured.
+    pub(super) fn ask_timeout(&self, id: &NodeId) -> Duration {
+        let measured = self.answers.of(id).and(self.answers.timeout(id));
+        measured.map_or(ASK_TIMEOUT, |one| (3 * one).clamp(ASK_TIMEOUT_MIN, ASK_TIMEOUT))
     }
 
     /// The store took so long to transfer.

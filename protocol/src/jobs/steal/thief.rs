@@ -30,7 +30,7 @@ use super::transfer::{Concluded, Key, TransferError, Transfers};
 use super::victim::{Prospect, better_of_two};
 use crate::id::{Generation, NodeId, Owner};
 use crate::job::Claim;
-use crate::limits::{ASK_TIMEOUT, DEQUE_CAPACITY_MAX, STEAL_BATCH_MAX};
+use crate::limits::{DEQUE_CAPACITY_MAX, STEAL_BATCH_MAX};
 use crate::load::{Load, LoadReport};
 use crate::machine::Machine;
 use crate::membership::MembershipEvent;
@@ -143,6 +143,7 @@ struct Ask {
     max: usize,
     generation: Generation,
     sent: Instant,
+    expires: Instant,
     lifeline: bool,
 }
 
@@ -289,7 +290,7 @@ impl Thief {
         let overdue: Vec<NodeId> = self
             .asks
             .iter()
-            .filter(|(_, ask)| ask.sent + ASK_TIMEOUT <= now)
+            .filter(|(_, ask)| ask.expires <= now)
             .map(|(id, _)| id.clone())
             .collect();
         for id in overdue {
@@ -397,8 +398,9 @@ impl Thief {
         self.last_seq = self.last_seq.wrapping_add(1);
         self.permits -= max;
         self.counters.steals_initiated += 1;
+        let expires = self.now + self.peers.ask_timeout(&id);
         let (seq, generation) = (self.last_seq, member.generation);
-        self.asks.insert(id, Ask { seq, max, generation, sent: self.now, lifeline });
+        self.asks.insert(id, Ask { seq, max, generation, sent: self.now, expires, lifeline });
         let max = u32::try_from(max).expect("a batch is at most STEAL_BATCH_MAX");
         self.effects.push_back(Effect::Ask { victim: member.into(), seq, max });
     }
@@ -459,7 +461,7 @@ impl Machine for Thief {
 
     /// When the next answer is overdue, or a peer that was avoided may be asked again.
     fn poll_timeout(&self) -> Option<Instant> {
-        let asks = self.asks.values().map(|ask| ask.sent + ASK_TIMEOUT);
+        let asks = self.asks.values().map(|ask| ask.expires);
         let returns = self.may_ask().then(|| self.peers.next_return(self.now)).flatten();
         asks.chain(self.transfers.next_deadline()).chain(returns).min()
     }

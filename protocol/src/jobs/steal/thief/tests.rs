@@ -7,7 +7,7 @@ use crate::handlers::HandlersDigest;
 use crate::id::{FencingToken, Incarnation};
 use crate::job::ClaimedJob;
 use crate::jobs::deque::fixtures::{at_ms, claimed, id, job, node, numbers, owner, spec};
-use crate::limits::{READ_BACK_TRIES_MAX, STEAL_BACKOFF_MAX};
+use crate::limits::{ASK_TIMEOUT, READ_BACK_TRIES_MAX, STEAL_BACKOFF_MAX};
 use crate::member::{Member, MemberState};
 use crate::membership::Change;
 use crate::wire::stream::OfferedJob;
@@ -148,6 +148,22 @@ fn settle(taken: &[u64]) -> Effect {
 
 fn pushed(jobs: Vec<ClaimedJob>) -> Effect {
     Effect::Push { jobs, from: node("b") }
+}
+
+#[test]
+fn a_victim_has_the_time_that_its_answers_take_within_bounds() {
+    for (took_ms, has_ms) in [(1, 1_000), (200, 1_800), (900, 3_500)] {
+        let mut it = thief(&["b"]);
+        idle(&mut it, 0, 4);
+        assert_eq!(it.poll_timeout(), Some(at_ms(0) + ASK_TIMEOUT), "nothing is measured");
+        it.answered(at_ms(took_ms), &node("b"), 1, offer(1, 0, vec![]));
+        it.load(at_ms(1_000), &load("b", 1, 10_000));
+        idle(&mut it, 1_000, 4);
+        assert_eq!(it.poll_timeout(), Some(at_ms(1_000 + has_ms)));
+        it.time_out(at_ms(1_000 + has_ms));
+        idle(&mut it, 9_000, 4);
+        assert_eq!(it.poll_timeout(), Some(at_ms(9_000) + ASK_TIMEOUT), "it may have become far");
+    }
 }
 
 #[test]
