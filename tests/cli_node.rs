@@ -7,6 +7,8 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -76,8 +78,14 @@ impl Node {
         Self { process, stdout, gossip, socket }
     }
 
-    /// Reads what the node prints, up to a line that begins so.
+    /// Reads what the node prints, up to a line that begins so; one that is silent for a minute is killed.
     fn says(&mut self, start: &str) -> String {
+        let (pid, (_said, waits)) = (Pid::from_child(&self.process), mpsc::channel::<()>());
+        std::thread::spawn(move || {
+            if waits.recv_timeout(Duration::from_secs(60)) == Err(mpsc::RecvTimeoutError::Timeout) {
+                kill_process(pid, Signal::KILL).expect("the node is there");
+            }
+        });
         let mut lines = (&mut self.stdout).lines().map_while(Result::ok);
         lines.find(|line| line.starts_with(start)).expect("the node says it")
     }
@@ -286,7 +294,7 @@ fn idle_connections_and_silent_sockets_keep_nobody_from_looking() {
     let mut stdout = BufReader::new(process.stdout.take().expect("stdout is piped"));
     let mut line = String::new();
     stdout.read_line(&mut line).expect("stdout is text");
-    assert!(began.elapsed() < std::time::Duration::from_secs(3), "it waited for itself");
+    assert!(began.elapsed() < Duration::from_secs(3), "it waited for itself");
     let socket = PathBuf::from(line.trim().rsplit_once("socket ").expect("it says where").1);
     let idle: Vec<UnixStream> =
         (0..200).filter_map(|_| UnixStream::connect(&socket).ok()).collect();
@@ -389,7 +397,9 @@ fn two_nodes_change_their_key_by_signal_and_by_command_and_never_show_it() {
             &run(temp, &["node", "--id", "b", "--config", "b.toml", "--print-config"]).stdout,
         );
     }
-    for (node, file) in [("a", "mesh.key"), ("b", "b.toml")] {
+    configure(&[&new], "encryption = \"send\"");
+    assert!(run(temp, &["reload", "b"]).status.success());
+    for (node, file, stage) in [("a", "mesh.key", "require"), ("b", "b.toml", "send")] {
         fs::write(temp.join(file), "").unwrap();
         let refused = run(temp, &["reload", node]);
         assert!(
@@ -397,7 +407,7 @@ fn two_nodes_change_their_key_by_signal_and_by_command_and_never_show_it() {
         );
         let status: Value =
             serde_json::from_slice(&run(temp, &["status", node, "--json"]).stdout).unwrap();
-        assert_eq!(status["keys"]["encryption"], "require");
+        assert_eq!(status["keys"]["encryption"], stage);
         shown += &status.to_string();
     }
     b.stop(Signal::TERM);
@@ -436,6 +446,7 @@ fn a_key_that_is_given_wrongly_is_refused_with_what_to_do_and_is_not_shown() {
         (&["--key-file", "/dev/zero"], None, "no regular file"),
         (&["--key-file", key], None, "that is a key itself"),
         (&["--encryption", key], None, "that is a key itself"),
+        (&["--encryption", "require"], None, "encryption is set, and there is no key"),
         (&["--key", key], None, "all users of a machine can read a command line"),
         (&[key], None, "unexpected argument"),
         (&["--config", "open.toml"], None, "open.toml:1: other users have access"),

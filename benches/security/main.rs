@@ -44,7 +44,7 @@ fn main() {
     println!("forged datagrams of 1,400 bytes with a true header, at one of four nodes");
     println!("  read and refused           {junk_per_s:.0} a second (at least 50000)");
     println!("  lost before they were read {junk_lost}");
-    println!("  probes without an answer   {junk_missed_probes} (none)");
+    println!("  probes failed, or by stream {junk_missed_probes} (none)");
     report::print_json(&Report {
         seal_open_us,
         sealed_over_clear_cpu,

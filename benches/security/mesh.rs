@@ -116,7 +116,12 @@ pub(crate) async fn junk() -> Junk {
     // For the probes in flight to end.
     sleep(Duration::from_millis(500)).await;
     let read = cluster.nodes[0].metrics().datagrams_unauthentic;
-    let missed_probes = cluster.nodes.iter().map(|node| node.metrics().probes_failed).sum();
+    let missed_probes = cluster
+        .nodes
+        .iter()
+        .map(Mesh::metrics)
+        .map(|it| it.probes_failed + it.probes_answered_by_stream)
+        .sum();
     cluster.end().await;
     Junk {
         per_s: read as f64 / took.as_secs_f64(),

@@ -3,18 +3,16 @@
 //! The thief is driven from here, in the name of a second member, so that nothing but the steal is in the time. The store
 //! is in memory and the network is loopback: any other makes the share of the seal smaller.
 
-use std::sync::Arc;
 use std::time::Instant;
 
-use arc_swap::ArcSwap;
 use meshwork::prelude::*;
 use meshwork::{Encryption, Load};
-use meshwork_actors::runtime::identity::{Identity, Lease};
 use meshwork_actors::transport::channel::{Channel, Endpoint};
 use meshwork_actors::transport::links::{TcpConnector, connect};
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::store::Transfer;
 use meshwork_protocol::transport::handshake::Port;
+use meshwork_protocol::wire::datagram::Sender;
 use meshwork_protocol::wire::stream::{OfferedJob, StealFrame};
 use serde::{Deserialize, Serialize};
 
@@ -68,16 +66,9 @@ async fn enqueue(cluster: &Cluster, jobs: usize) {
 
 async fn open(cluster: &Cluster, encryption: Encryption) -> Channel {
     let thief = &cluster.nodes[1];
-    let lease = Lease { generation: thief.generation(), deadline: Default::default() };
-    let identity = Identity::new(
-        cluster.identity,
-        thief.id().clone(),
-        Default::default(),
-        thief.gossip_addr(),
-        lease,
-    );
-    let keyring = Arc::new(ArcSwap::from_pointee(keyring(encryption)));
-    let endpoint = Endpoint { identity: Arc::new(identity), keyring, metrics: Arc::default() };
+    let me = Sender { node: thief.id().clone(), generation: thief.generation() };
+    let endpoint =
+        Endpoint::without_lease(cluster.identity, me, thief.gossip_addr(), keyring(encryption));
     let stream = connect(&TcpConnector, cluster.nodes[0].steal_addr()).await.expect("a connection");
     endpoint.initiate(Port::Steal, stream).await.expect("a handshake").0
 }

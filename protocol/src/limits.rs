@@ -426,6 +426,14 @@ pub const HANDSHAKES_OF_SOURCE_MAX: usize = MACHINE_NODES_MAX as usize;
 /// Handshakes a second that a port answers of one address, and as many at once: under a tenth of a processor.
 pub const HANDSHAKE_RATE_MAX: u32 = 8 * MACHINE_NODES_MAX;
 
+/// Good openings of a handshake that a port remembers, to answer none of them twice: 1.5 MB, and weeks of what a node
+/// sends to a seed that is down.
+pub const OPENINGS_MAX: usize = 1 << 16;
+
+/// Pings a second that a node answers of those meant for its earlier generations. A member is pinged once a period, and
+/// one answer tells the mesh of the restart.
+pub const STALE_PINGS_RATE_MAX: u32 = 16;
+
 /// Peers that the gossip port serves at once; each is done after one answer.
 pub const GOSSIP_STREAMS_MAX: usize = 256;
 

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use meshwork_protocol::id::{Generation, StoreId};
 use meshwork_protocol::limits::{
     DATAGRAM_BODY_BYTES_MAX, DATAGRAM_BYTES_MAX, MACHINE_RATE_MAX, NAME_BYTES_MAX, SOURCE_RATE_MAX,
+    STALE_PINGS_RATE_MAX,
 };
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::datagrams::Datagrams;
@@ -242,6 +243,11 @@ fn of_what_was_for_its_last_generation_a_node_takes_bare_pings_once() {
         assert_eq!(restarted.receive(&bytes).ok(), is_ping.then_some(bare));
         assert_eq!(restarted.receive(&bytes), Err(DatagramError::Replayed));
     }
+    let pings =
+        (0..2 * SOURCE_RATE_MAX).map(|seq| a.send(&b, Body::Ping { seq, to: sender("b").node }));
+    let answered = pings.filter(|ping| restarted.receive(ping).is_ok()).count();
+    assert_eq!(1 + answered, STALE_PINGS_RATE_MAX as usize);
+    restarted.receive(&a.send(&restarted, Body::Updates)).expect("its rate is untouched");
 }
 
 #[test]
@@ -319,5 +325,17 @@ fn frames_of_any_length_open_whole_in_order_once() {
         assert_eq!(far.open(&first), Ok(text.clone()));
         assert_eq!(far.open::<String>(&first), refused, "again");
         assert_eq!(far.open(&second), Ok(text));
+    }
+}
+
+#[test]
+fn a_damaged_frame_of_any_kind_fails_at_its_seal() {
+    let [a, b] = pair();
+    let [mut near, mut far] = handshake(&a, &b).unwrap();
+    let mut frames: Vec<_> = specimens::gossip_frames("a").iter().map(|it| near.seal(it)).collect();
+    frames.extend(specimens::steal_frames().iter().map(|it| near.seal(it)));
+    for payload in frames.into_iter().map(|frame| frame.unwrap().split_off(4)) {
+        assert!(damaged(&payload).all(|it| far.open::<()>(&it) == Err(StreamError::Unauthentic)));
+        assert!(matches!(far.open::<()>(&payload), Err(StreamError::Decode(_))), "whole, it opens");
     }
 }

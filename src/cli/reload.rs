@@ -62,7 +62,7 @@ impl Reloader {
         let (before, now) = (&self.started_with, values(&builder.to_toml()?));
         let keyring = builder.keyring()?;
         // A file that is read while an editor writes it may have no keys.
-        if keyring.encryption().is_none() && !mesh.keyring().accepts(None) {
+        if keyring.encryption().is_none() && mesh.keyring().sends_with().is_some() {
             return Err("the settings have no key any more; to turn encryption off, go through \
                         encryption = \"send\" and \"accept\" first"
                 .into());

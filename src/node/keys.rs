@@ -91,9 +91,14 @@ impl Config {
             }
             (Some(path), None) => read_key_file(path)?,
             (None, Some(keys)) => Keyring::new(keys.iter().cloned())?,
+            (None, None) if self.encryption.is_some() => {
+                return Err(ConfigError::Other(
+                    "encryption is set, and there is no key: set key_file or keys".into(),
+                ));
+            }
             (None, None) => Keyring::default(),
         };
-        Ok(keyring.with_encryption(self.encryption))
+        Ok(keyring.with_encryption(self.encryption.unwrap_or_default()))
     }
 }
 

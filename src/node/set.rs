@@ -59,10 +59,10 @@ impl MeshBuilder {
         self
     }
 
-    /// The stage at which a running mesh is given its first key. Default: [`Encryption::Require`]. Without a key it has
-    /// no effect.
+    /// The stage at which a running mesh is given its first key. Default: [`Encryption::Require`]. It is an error to set
+    /// it without a key.
     pub fn encryption(mut self, encryption: Encryption) -> Self {
-        self.config.encryption = encryption;
+        self.config.encryption = Some(encryption);
         self
     }
 

@@ -132,7 +132,10 @@ impl MeshBuilder {
                 None if setting.is_secret() => {
                     text.push_str(&format!("# {key}: not shown; the node {keyring}\n"));
                 }
-                None => text.push_str(&format!("# {key}: one that the program has started\n")),
+                None if key == "store" => {
+                    text.push_str("# store: one that the program has started\n");
+                }
+                None => text.push_str(&format!("# {key}: {}\n", setting.default())),
             }
         }
         for (name, options) in std::mem::take(&mut config.tenants) {

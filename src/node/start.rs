@@ -2,13 +2,10 @@
 //! unless that answers, join.
 
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
-use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use meshwork_actors::membership::gossip_socket::{self, Bound};
 use meshwork_actors::runtime::clock::{Clock, unix_ms};
-use meshwork_actors::runtime::identity::{Identity, Lease};
 use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::runtime::process;
 use meshwork_actors::runtime::start::{Deaths, Running, Unstarted};
@@ -27,7 +24,7 @@ use meshwork_protocol::limits::RESPONSE_TIMEOUT;
 use meshwork_protocol::store::{Identify, LeaseOf, LeaseRow, Register, Registered, StoreError};
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::handshake::Port;
-use meshwork_protocol::wire::datagram::MeshIdentity;
+use meshwork_protocol::wire::datagram::{MeshIdentity, Sender};
 use meshwork_protocol::wire::stream::StreamError;
 
 use crate::node::check::Checked;
@@ -184,18 +181,8 @@ pub(super) async fn register(
         && holder != gossip
     {
         // Another node may be starting that asks this one the same: each says who it is meanwhile.
-        let no_lease = Lease { generation: Generation::default(), deadline: Instant::ZERO };
-        let me = Endpoint {
-            identity: Arc::new(Identity::new(
-                mesh,
-                id.clone(),
-                Default::default(),
-                gossip,
-                no_lease,
-            )),
-            keyring: Arc::new(ArcSwap::from_pointee(keyring.clone())),
-            metrics: Arc::default(),
-        };
+        let me = Sender { node: id.clone(), generation: Generation::default() };
+        let me = Endpoint::without_lease(mesh, me, gossip, keyring.clone());
         let listener = listener.try_clone().and_then(tokio::net::TcpListener::from_std);
         let listener =
             listener.map_err(|source| StartError::Bind { what: "bind", addr: gossip, source })?;
@@ -257,7 +244,8 @@ async fn answers_to(
     let Ok(stream) = connect(connector, holder).await else { return false };
     let round_trip = Clock.now().saturating_since(began);
     match actix_rt::time::timeout(wait + 4 * round_trip, me.identify(stream)).await {
-        Ok(Ok(peer)) => peer.node == me.identity.node,
+        // Without a generation it is this process itself: the old address leads to the new one.
+        Ok(Ok(peer)) => peer.node == me.identity.node && peer != me.identity.sender(),
         // Anybody can say that: it counts only where the kernel says that the holder lives.
         Ok(Err(LinkError::Stream(StreamError::KeyRefused(_) | StreamError::KeyRequired))) => {
             process_lives

@@ -42,7 +42,7 @@ pub(crate) struct Cluster {
     /// Called `n0` and on. The first is the seed, and the target.
     pub(crate) nodes: Vec<Mesh>,
     pub(crate) identity: MeshIdentity,
-    store: StoreHandle,
+    pub(crate) store: StoreHandle,
     /// The target's control arbiter.
     control: Arbiter,
     /// What any node has seen since all saw all.
@@ -81,7 +81,7 @@ impl Cluster {
     /// A node over the same store, without a seed.
     pub(crate) fn builder(&self, name: &str, keys: &[u8]) -> MeshBuilder {
         let node = Mesh::builder(name).store(Store::shared(self.store.clone())).slots(1).job(echo);
-        let node = node.protocol_period(Duration::from_millis(200)).steal_rate_limit(100);
+        let node = node.steal_rate_limit(100);
         if keys.is_empty() { node } else { node.keys(keys.iter().copied().map(key)) }
     }
 

@@ -1,14 +1,12 @@
 //! What strangers can cost a sealed mesh that works: no member, and bounded memory, descriptors and processor time.
 
 use std::collections::VecDeque;
-use std::time::Instant;
 
 use actix::clock::sleep;
 use futures_util::future::join_all;
 use meshwork::Keyring;
 use meshwork_protocol::limits::{
-    HANDSHAKE_BYTES_MAX, HANDSHAKE_RATE_MAX, HANDSHAKE_TIMEOUT, HANDSHAKES_MAX,
-    HANDSHAKES_OF_SOURCE_MAX,
+    HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX,
 };
 use meshwork_protocol::transport::handshake::Port;
 use tokio::io::AsyncWriteExt;
@@ -31,30 +29,34 @@ fn descriptors() -> usize {
 
 #[actix::test]
 async fn a_million_random_datagrams_cost_no_member_and_no_memory() {
-    const SENT: u32 = 1_000_000;
+    const READ: u64 = 1_000_000;
     let cluster = Cluster::start(4, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
-    let (good, socket) = (attacker.ping(), attacker.udp.try_clone().unwrap());
+    let good = attacker.ping();
     let (memory, time) = (resident_kb(), cluster.control_time().await);
     let flood = tokio::task::spawn_blocking(move || {
         let (mut random, mut bytes, began) =
             (fastrand::Rng::with_seed(1), [0; 1_400], thread_time());
-        for _ in 0..SENT {
+        for sent in 1..20 * READ as u32 {
+            // What the system drops is made up for.
+            if sent.is_multiple_of(10_000) && attacker.refused() >= READ {
+                return (attacker, sent, (thread_time() - began) / sent);
+            }
             let len = random.usize(..=bytes.len());
             random.fill(&mut bytes[..len]);
             // Every other one has the header that is seen on the path, and costs a tag.
             if random.bool() {
                 bytes[..8].copy_from_slice(&good[..8]);
             }
-            socket.send(&bytes[..len]).unwrap();
+            attacker.udp.send(&bytes[..len]).unwrap();
         }
-        (thread_time() - began) / SENT
+        panic!("the node has read {} of them", attacker.refused())
     });
-    let to_send = cluster.working(flood).await.unwrap();
+    let (attacker, sent, to_send) = cluster.working(flood).await.unwrap();
     let (read, grown) = (attacker.refused(), resident_kb().saturating_sub(memory));
     let to_drop = (cluster.control_time().await - time) / read as u32;
     println!(
-        "{read} of {SENT} were read, {to_drop:?} each ({to_send:?} to send); memory grew by {grown} KB; {} jobs were \
+        "{read} of {sent} were read, {to_drop:?} each ({to_send:?} to send); memory grew by {grown} KB; {} jobs were \
          done, {} probes failed",
         cluster.sum(|it| it.jobs_succeeded),
         cluster.sum(|it| it.probes_failed),
@@ -140,17 +142,13 @@ async fn while_connections_flood_both_ports_a_node_joins_and_steals() {
 }
 
 #[actix::test]
-async fn a_recorded_opening_is_answered_no_more_often_than_its_address_may_ask() {
+async fn a_recorded_opening_is_answered_once_from_however_many_addresses() {
     let cluster = Cluster::start(2, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
-    attacker.sources = 1;
-    let ((_, recorded), began, mut answered) = (attacker.opening(Port::Gossip), Instant::now(), 0);
-    for _ in 0..6 * HANDSHAKE_RATE_MAX {
+    let (_, recorded) = attacker.opening(Port::Gossip);
+    for sent in 0..2_000 {
         let reply = answer_to(attacker.connect(Port::Gossip).await, &[&recorded]).await;
-        answered += u32::from(!reply.is_empty());
+        assert_eq!(reply.is_empty(), sent > 0);
     }
-    let share = f64::from(HANDSHAKE_RATE_MAX + 1) * (1.0 + began.elapsed().as_secs_f64());
-    println!("{answered} of {} recorded openings were answered", 6 * HANDSHAKE_RATE_MAX);
-    assert!((HANDSHAKE_RATE_MAX..=share as u32).contains(&answered));
     cluster.end_unharmed().await;
 }

@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use meshwork::{Generation, Keyring, Member, MemberState, StartError};
+use meshwork_protocol::store::Register;
 use meshwork_protocol::transport::handshake::Port;
 use meshwork_protocol::wire::codec::encoded_len;
 use meshwork_protocol::wire::datagram::{Body, Sender};
 use meshwork_protocol::wire::stream::{GossipFrame, StealFrame, encode_frame};
 use serde::Serialize;
+use tokio::io::{AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
 
-use crate::attacker::{Attacker, Handshake, answer_to};
+use crate::attacker::{Attacker, Handshake, answer_to, until_closed};
 use crate::cluster::{Cluster, until};
 use crate::specimens::{
     bodies, damage, damaged, damages, gossip_frames, key, keyring, lookalike, member, steal_frames,
@@ -146,7 +149,7 @@ async fn a_replay_is_not_answered_here_or_at_another_node() {
     assert_ne!(answer_to(stream, &[&confirmation, &sync]).await, b"", "the table");
     let again =
         answer_to(attacker.connect(Port::Gossip).await, &[&opening, &confirmation, &sync]).await;
-    assert_eq!(again.len(), 4 + usize::from(again[3]), "the reply of the handshake, and no more");
+    assert_eq!(again, b"");
     cluster.end_unharmed().await;
 }
 
@@ -187,4 +190,60 @@ async fn a_thief_with_the_key_gets_nothing_unless_its_handshake_names_a_member()
         assert_eq!((offer.jobs.len(), offer.load.is_some()), (0, is_served));
     }
     cluster.end_unharmed().await;
+}
+
+#[actix::test]
+async fn a_stranger_at_the_address_of_a_seed_learns_nothing_and_stops_no_start() {
+    let cluster = Cluster::start(0, &[]).await;
+    let in_the_clear = b"\0\0\0\x05mw\x05\0\0".to_vec();
+    let forged = [&b"\0\0\0\x47mw\x05\x9b"[..], &[7; 0x43]].concat();
+    for (reply, why) in [
+        (Vec::new(), "no answer in time"),
+        (vec![0, 1, 0, 0], "does not speak meshwork"),
+        (in_the_clear, "forged"),
+        (forged, "forged"),
+    ] {
+        let seed = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let node =
+            cluster.builder("secret-name", &[1]).seed(seed.local_addr().unwrap().to_string());
+        let stranger = async {
+            let (mut stream, _) = seed.accept().await.unwrap();
+            stream.write_all(&reply).await.unwrap();
+            until_closed(&mut stream).await
+        };
+        let (node, heard) = tokio::join!(node.start(), stranger);
+        assert_eq!(heard.len(), 4 + usize::from(heard[3]), "the opening, and no more");
+        assert!(!String::from_utf8_lossy(&heard).contains("secret"));
+        let node = node.unwrap();
+        until(why, || node.joining().unreachable.iter().any(|(_, said)| said.contains(why))).await;
+        node.shutdown(Duration::ZERO).await;
+    }
+    cluster.end().await;
+}
+
+#[actix::test]
+async fn a_node_whose_old_address_leads_to_its_new_one_does_not_take_itself_for_a_rival() {
+    let cluster = Cluster::start(0, &[]).await;
+    let old = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let new = TcpListener::bind("127.0.0.2:0").await.unwrap().local_addr().unwrap();
+    // What a process of another machine has left.
+    let register = Register {
+        node: member("a").id,
+        at_least: Generation(1),
+        gossip: Some(old.local_addr().unwrap()),
+        over: None,
+        ended: true,
+        process: None,
+        slots: 1,
+        handlers: Default::default(),
+    };
+    cluster.store.call(register).await.unwrap();
+    let relay = async {
+        let (mut asks, _) = old.accept().await.unwrap();
+        // It may end by a reset.
+        let _ = copy_bidirectional(&mut asks, &mut TcpStream::connect(new).await.unwrap()).await;
+    };
+    let (node, ()) = tokio::join!(cluster.builder("a", &[1]).bind(new.to_string()).start(), relay);
+    node.unwrap().shutdown(Duration::ZERO).await;
+    cluster.end().await;
 }

@@ -90,5 +90,8 @@ async fn a_flood_of_rubbish_makes_no_healthy_node_look_dead() {
     let socket = cluster.attacker(Keyring::default()).udp;
     let flood = move || (0..50_000).for_each(|_| drop(socket.send(&[0x6d; 600])));
     tokio::task::spawn_blocking(flood).await.unwrap();
+    assert!(cluster.sum(|it| it.datagrams_foreign) > 0);
+    let heard = cluster.sum(|it| it.datagrams_received);
+    until("both probe again", || cluster.sum(|it| it.datagrams_received) >= heard + 8).await;
     cluster.end_unharmed().await;
 }

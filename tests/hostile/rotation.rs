@@ -76,12 +76,10 @@ async fn a_key_that_was_dropped_is_of_no_use_even_on_an_open_stream() {
 #[actix::test]
 async fn an_address_beyond_loopback_needs_a_key_that_is_required() {
     let cluster = Cluster::start(0, &[]).await;
-    for (keys, stage) in
-        [(&[][..], Encryption::Require), (&[1], Encryption::Accept), (&[1], Encryption::Send)]
-    {
+    for stage in [Encryption::Accept, Encryption::Send] {
         // Refused before anything is bound.
         let started =
-            cluster.builder("a", keys).encryption(stage).bind("192.0.2.1:7946").start().await;
+            cluster.builder("a", &[1]).encryption(stage).bind("192.0.2.1:7946").start().await;
         assert!(matches!(
             started,
             Err(meshwork::StartError::Config(ConfigError::NotLoopback { .. }))

@@ -433,7 +433,7 @@ mod tests {
     async fn refuse(stream: DuplexStream) -> (Generation, Channel) {
         let victim = endpoint("victim", 1);
         let (mut channel, thief) =
-            victim.respond(Port::Steal, Box::new(stream), || true).await.unwrap();
+            victim.respond(Port::Steal, Box::new(stream), |_| true).await.unwrap();
         let request: StealFrame = channel.expect().await.unwrap();
         let StealFrame::Request { seq, .. } = request else { panic!("{request:?}") };
         let nothing = Offer { seq, offer: 0, expires_ms: 0, jobs: Vec::new(), load: None };
@@ -448,7 +448,7 @@ mod tests {
             let (_, stealer) = thief(Streams(connector), Deque(mpsc::unbounded_channel().0));
             stealer.do_send(FindWork { permits: 1 });
             let stream = Box::new(streams.recv().await.unwrap());
-            let (mut channel, _) = other.respond(Port::Steal, stream, || true).await.unwrap();
+            let (mut channel, _) = other.respond(Port::Steal, stream, |_| true).await.unwrap();
             assert_eq!(channel.receive::<StealFrame>().await.unwrap(), None);
         }
     }

@@ -336,9 +336,8 @@ async fn exchange(
     for frame in request_frames(request) {
         channel.send(&frame).await?;
     }
-    // The handshake has shown who is there, a round trip sooner than an answer could.
-    if *request == Request::Ping {
-        return Ok((peer, Response::Pong));
+    if let Some(response) = request.answer_of_handshake() {
+        return Ok((peer, response));
     }
     let mut reader = ResponseReader::default();
     loop {
@@ -355,7 +354,7 @@ async fn serve(
     let mut reader = RequestReader::default();
     let request = loop {
         match reader.frame(channel.expect().await?)? {
-            Some(Request::Ping) => return Ok(()),
+            Some(request) if request.answer_of_handshake().is_some() => return Ok(()),
             Some(request) => break request,
             None => {}
         }

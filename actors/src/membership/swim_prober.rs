@@ -77,6 +77,7 @@ impl SwimProber {
         let (health, round_trip) = (detector.health(), detector.round_trip_of_all());
         let counters = detector.counters();
         metrics.probes_failed.set(counters.probes_failed);
+        metrics.probes_answered_by_stream.set(counters.probes_answered_by_stream);
         metrics.accusations.set(counters.accusations);
         metrics.pings_misaddressed.set(counters.pings_misaddressed);
         metrics.stranger_replies_withheld.set(counters.stranger_replies_withheld);

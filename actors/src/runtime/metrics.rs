@@ -111,6 +111,8 @@ counters! {
     streams_refused,
     /// Streams closed to make room for newer ones.
     streams_displaced,
+    /// Probes that only a stream answered: datagrams are lost, or a firewall drops them.
+    probes_answered_by_stream,
     /// Probes that nobody answered.
     probes_failed,
     /// Those of them that accused a member.

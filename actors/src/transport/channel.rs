@@ -4,22 +4,24 @@
 //! left the keyring.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use actix_rt::time::timeout;
 use arc_swap::ArcSwap;
 use meshwork_protocol::limits::{HANDSHAKE_TIMEOUT, RESPONSE_TIMEOUT};
+use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::handshake::{
     Cipher, Initiator, Local, Port, Responder, handshake_len, refusal,
 };
 use meshwork_protocol::transport::keyring::Keyring;
-use meshwork_protocol::wire::datagram::Sender;
+use meshwork_protocol::wire::datagram::{MeshIdentity, Sender};
 use meshwork_protocol::wire::stream::{FRAME_HEADER_BYTES, Hello, StreamError, frame_len};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
-use crate::runtime::identity::Identity;
+use crate::runtime::identity::{Identity, Lease};
 use crate::runtime::metrics::Metrics;
 use crate::transport::entropy::random;
 use crate::transport::links::{LinkError, Stream};
@@ -39,6 +41,22 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
+    /// One that speaks as `me` and runs nothing, such as a node that has not registered yet.
+    pub fn without_lease(
+        mesh: MeshIdentity,
+        me: Sender,
+        gossip: SocketAddr,
+        keyring: Keyring,
+    ) -> Self {
+        let lease = Lease { generation: me.generation, deadline: Instant::ZERO };
+        let identity = Arc::new(Identity::new(mesh, me.node, Default::default(), gossip, lease));
+        Self {
+            identity,
+            keyring: Arc::new(ArcSwap::from_pointee(keyring)),
+            metrics: Arc::default(),
+        }
+    }
+
     /// Makes the handshake on a stream that this node has opened; returns who is there.
     ///
     /// # Errors
@@ -86,7 +104,7 @@ impl Endpoint {
         &self,
         port: Port,
         stream: Box<dyn Stream>,
-        may_reply: impl FnOnce() -> bool,
+        may_reply: impl FnOnce(&Responder) -> bool,
     ) -> Result<(Channel, Sender), LinkError> {
         let mut frames = self.frames(port, stream);
         let handshake = async {
@@ -97,7 +115,7 @@ impl Endpoint {
                 frames.write(&refusal).await?;
             }
             let responder = responder?;
-            if !may_reply() {
+            if !may_reply(&responder) {
                 return Err(LinkError::OverRate);
             }
             let (unconfirmed, reply) = responder.reply(&local);
@@ -127,10 +145,9 @@ pub struct Channel {
 }
 
 impl Channel {
-    /// Whether this node would begin a stream with another key by now. The side that has opened it opens a new one then,
-    /// a stage before its peer drops the key.
+    /// Whether to open a new one: see [`Cipher::is_outdated`].
     pub fn is_outdated(&self) -> bool {
-        self.cipher.key() != self.keyring.load().sends_with()
+        self.cipher.is_outdated(&self.keyring.load())
     }
 
     /// Writes one message, within [`RESPONSE_TIMEOUT`].
@@ -161,7 +178,7 @@ impl Channel {
     }
 
     fn cipher(&mut self) -> Result<&mut Cipher, LinkError> {
-        let is_accepted = self.keyring.load().accepts(self.cipher.key());
+        let is_accepted = self.cipher.is_accepted(&self.keyring.load());
         is_accepted.then_some(&mut self.cipher).ok_or(LinkError::KeyDropped)
     }
 }
@@ -212,12 +229,9 @@ fn closed() -> LinkError {
 #[cfg(test)]
 pub(crate) mod tests {
     use meshwork_protocol::id::{Generation, NodeId, StoreId};
-    use meshwork_protocol::time::Instant;
     use meshwork_protocol::transport::keyring::Key;
-    use meshwork_protocol::wire::datagram::MeshIdentity;
 
     use super::*;
-    use crate::runtime::identity::Lease;
 
     fn keyring(keys: &[u8]) -> Arc<Keyring> {
         Arc::new(Keyring::new(keys.iter().map(|&byte| Key::from_bytes(&[byte; 32]))).unwrap())
@@ -225,18 +239,16 @@ pub(crate) mod tests {
 
     /// A node of a sealed mesh.
     pub(crate) fn endpoint(name: &str, generation: u64) -> Endpoint {
-        let lease = Lease { generation: Generation(generation), deadline: Instant::FAR_FUTURE };
-        let (mesh, node) = (MeshIdentity::new("mesh", StoreId(1), 150), NodeId::new(name).unwrap());
-        let identity =
-            Identity::new(mesh, node, Default::default(), ([127, 0, 0, 1], 1).into(), lease);
-        let keyring = Arc::new(ArcSwap::new(keyring(&[1])));
-        Endpoint { identity: Arc::new(identity), keyring, metrics: Arc::default() }
+        let me = Sender { node: NodeId::new(name).unwrap(), generation: Generation(generation) };
+        let (mesh, gossip) =
+            (MeshIdentity::new("mesh", StoreId(1), 150), ([127, 0, 0, 1], 1).into());
+        Endpoint::without_lease(mesh, me, gossip, Arc::unwrap_or_clone(keyring(&[1])))
     }
 
     async fn pair(a: &Endpoint, b: &Endpoint) -> (Channel, Channel) {
         let (near, far) = tokio::io::duplex(256);
         let near = a.initiate(Port::Steal, Box::new(near));
-        let (near, far) = tokio::join!(near, b.respond(Port::Steal, Box::new(far), || true));
+        let (near, far) = tokio::join!(near, b.respond(Port::Steal, Box::new(far), |_| true));
         (near.unwrap().0, far.unwrap().0)
     }
 

@@ -55,8 +55,8 @@ pub enum LinkError {
     /// The peer did not take a frame within [`RESPONSE_TIMEOUT`].
     #[error("a frame was not taken within {RESPONSE_TIMEOUT:?}")]
     WriteTimeout,
-    /// The peer's address has begun too many handshakes.
-    #[error("too many handshakes from one address")]
+    /// The peer's address has begun too many handshakes, or this one before.
+    #[error("a handshake that is repeated, or one too many of its address")]
     OverRate,
     /// The keyring has changed since the handshake.
     #[error("what the stream began with is no longer accepted")]

@@ -12,7 +12,7 @@ use actix_rt::task::{JoinHandle, yield_now};
 use actix_rt::time::sleep;
 use meshwork_protocol::limits::{GOSSIP_STREAMS_MAX, STEAL_STREAMS_MAX};
 use meshwork_protocol::transport::connections::{Connection, Connections, Stage};
-use meshwork_protocol::transport::handshake::Port;
+use meshwork_protocol::transport::handshake::{Port, Responder};
 use meshwork_protocol::wire::datagram::Sender;
 use meshwork_protocol::wire::stream::StreamError;
 use tokio::net::{TcpListener, TcpStream};
@@ -88,8 +88,9 @@ impl Listener {
     ) -> Result<Admitted, LinkError> {
         stream.set_nodelay(true)?;
         let source = connection.source;
-        let may_reply = || {
-            let may = self.connections.borrow_mut().may_reply(Clock.now(), source);
+        let may_reply = |opening: &Responder| {
+            let may =
+                self.connections.borrow_mut().may_reply(Clock.now(), source, opening.fingerprint());
             if may {
                 self.enter(connection, Stage::Opened);
             }

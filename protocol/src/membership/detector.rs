@@ -464,7 +464,8 @@ impl Detector {
 
     fn handle_stream_pinged(&mut self, now: Instant, id: u64, by: Option<Sender>) {
         self.notice_lateness(now);
-        let Some(by) = by else {
+        // A stream that is led back to this node shows nothing of others.
+        let Some(by) = by.filter(|by| by.node != self.me().id) else {
             self.probes.stream_failed(now, id);
             return;
         };

@@ -5,10 +5,10 @@
 //! than it has.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::net::IpAddr;
 
-use crate::limits::{HANDSHAKE_RATE_MAX, HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX};
+use crate::limits::{HANDSHAKE_RATE_MAX, HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX, OPENINGS_MAX};
 use crate::time::Instant;
 use crate::transport::rates::Rates;
 
@@ -37,6 +37,9 @@ pub struct Connection {
 pub struct Connections {
     stages: [Places; 3],
     replies: Rates<IpAddr>,
+    /// The fingerprints of the last [`OPENINGS_MAX`] openings that were answered; and the same, oldest first.
+    answered: HashSet<u64>,
+    answered_in_order: VecDeque<u64>,
 }
 
 impl Connections {
@@ -44,7 +47,8 @@ impl Connections {
     pub fn new(confirmed_max: usize) -> Self {
         let handshakes = || Places::new(HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX);
         let stages = [handshakes(), handshakes(), Places::new(confirmed_max, confirmed_max)];
-        Self { stages, replies: Rates::new(HANDSHAKE_RATE_MAX) }
+        let (answered, answered_in_order) = Default::default();
+        Self { stages, replies: Rates::new(HANDSHAKE_RATE_MAX), answered, answered_in_order }
     }
 
     /// A connection has reached a stage. Returns another one that is to be closed for it, and is forgotten.
@@ -58,9 +62,22 @@ impl Connections {
         self.stages.iter_mut().for_each(|places| places.remove(connection));
     }
 
-    /// Whether a good opening from `source` gets a reply now, which is what a handshake costs.
-    pub fn may_reply(&mut self, now: Instant, source: IpAddr) -> bool {
-        self.replies.admit(now, source)
+    /// Whether a good opening from `source` gets a reply now, which is what a handshake costs. One whose
+    /// [fingerprint](super::handshake::Responder::fingerprint) was answered before gets none, and uses nobody's rate.
+    pub fn may_reply(&mut self, now: Instant, source: IpAddr, fingerprint: Option<u64>) -> bool {
+        if fingerprint.is_some_and(|it| self.answered.contains(&it))
+            || !self.replies.admit(now, source)
+        {
+            return false;
+        }
+        if self.answered.len() == OPENINGS_MAX
+            && let Some(oldest) = self.answered_in_order.pop_front()
+        {
+            self.answered.remove(&oldest);
+        }
+        self.answered.extend(fingerprint);
+        self.answered_in_order.extend(fingerprint);
+        true
     }
 }
 
@@ -113,6 +130,19 @@ mod tests {
 
     fn from(source: usize, number: usize) -> Connection {
         Connection { source: Ipv4Addr::from_bits(source as u32).into(), number: number as u64 }
+    }
+
+    #[test]
+    fn an_opening_is_answered_once_and_an_address_within_its_rate() {
+        let mut connections = Connections::new(4);
+        let mut ask = |second: usize, source, opening: usize| {
+            let now = Instant::from_micros(1_000_000 * second as u64);
+            connections.may_reply(now, from(source, 0).source, Some(opening as u64))
+        };
+        assert_eq!((0..10_000).filter(|n| ask(0, n % 2, 0)).count(), 1);
+        assert_eq!((1..10_000).filter(|n| ask(0, 1, *n)).count(), HANDSHAKE_RATE_MAX as usize);
+        assert!((10_000..3 * OPENINGS_MAX).all(|n| ask(n, 1, n)));
+        assert_eq!(connections.answered.len(), OPENINGS_MAX);
     }
 
     #[test]

@@ -11,7 +11,7 @@
 use std::net::SocketAddr;
 
 use crate::id::{Generation, KeyId, NodeId};
-use crate::limits::SOURCE_RATE_MAX;
+use crate::limits::{SOURCE_RATE_MAX, STALE_PINGS_RATE_MAX};
 use crate::time::Instant;
 use crate::transport::keyring::Keyring;
 use crate::transport::rates::{Rates, SourceRates};
@@ -32,6 +32,7 @@ pub struct Datagrams {
     windows: ReplayWindows,
     by_source: SourceRates,
     by_name: Rates<NodeId>,
+    stale_pings: Rates<()>,
 }
 
 impl Datagrams {
@@ -45,6 +46,7 @@ impl Datagrams {
             windows: ReplayWindows::default(),
             by_source: SourceRates::default(),
             by_name: Rates::new(SOURCE_RATE_MAX),
+            stale_pings: Rates::new(STALE_PINGS_RATE_MAX),
         }
     }
 
@@ -88,18 +90,22 @@ impl Datagrams {
         if !self.windows.admit(&sender, opened.sequence) {
             return Err(DatagramError::Replayed);
         }
+        if opened.for_generation < self.first_generation {
+            return Ok((self.stale_ping(now, opened.message)?, Some(opened.key)));
+        }
         if !self.by_source.admit(now, from) || !self.by_name.admit(now, sender.node) {
             return Err(DatagramError::OverRate);
         }
-        let mut datagram = datagram::decode(opened.message)?;
-        if opened.for_generation < self.first_generation {
-            // A recording, or its sender has not heard of the restart: the answer to its ping tells it.
-            if !matches!(datagram.body, Body::Ping { .. }) {
-                return Err(DatagramError::Replayed);
-            }
-            datagram.updates.clear();
-            datagram.loads.clear();
+        Ok((datagram::decode(opened.message)?, Some(opened.key)))
+    }
+
+    /// What is taken of a message to an earlier process. It is a recording, or its sender has not heard of the restart:
+    /// the answer to its ping tells it.
+    fn stale_ping(&mut self, now: Instant, message: &[u8]) -> Result<Datagram, DatagramError> {
+        let Datagram { from, body, .. } = datagram::decode(message)?;
+        if !matches!(body, Body::Ping { .. }) || !self.stale_pings.admit(now, ()) {
+            return Err(DatagramError::Replayed);
         }
-        Ok((datagram, Some(opened.key)))
+        Ok(Datagram { from, body, updates: Vec::new(), loads: Vec::new() })
     }
 }

@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 use snow::params::{CipherChoice, DHChoice, HashChoice};
 use snow::resolvers::{CryptoResolver, DefaultResolver};
 use snow::{Builder, HandshakeState, TransportState, types};
+use xxhash_rust::xxh3::xxh3_64;
 use zeroize::Zeroizing;
 
 use crate::id::KeyId;
@@ -143,6 +144,7 @@ impl Initiator {
 pub struct Responder {
     noise: Option<Noise>,
     peer: Hello,
+    fingerprint: Option<u64>,
 }
 
 impl Responder {
@@ -153,16 +155,27 @@ impl Responder {
     pub fn read(local: &Local, ephemeral: &Ephemeral, opening: &[u8]) -> Result<Self, StreamError> {
         match split_prefix(opening)? {
             (CLEAR, _) if !local.keyring.accepts(None) => Err(StreamError::NotSealed),
-            (CLEAR, hello) => Ok(Self { noise: None, peer: decode_frame(hello)? }),
+            (CLEAR, hello) => {
+                Ok(Self { noise: None, peer: decode_frame(hello)?, fingerprint: None })
+            }
             (byte, message) => {
                 let opened = local.keyring.candidates(byte).find_map(|key| {
                     let mut noise = Noise::new(key, local.port, ephemeral, Role::Responder);
                     Some((noise.read(message)?, noise))
                 });
                 let (hello, noise) = opened.ok_or(StreamError::KeyUnknown(byte))?;
-                Ok(Self { noise: Some(noise), peer: decode_frame(&hello)? })
+                Ok(Self {
+                    noise: Some(noise),
+                    peer: decode_frame(&hello)?,
+                    fingerprint: Some(xxh3_64(message)),
+                })
             }
         }
+    }
+
+    /// What tells a sealed opening from all others; without the key nobody makes one that has another.
+    pub fn fingerprint(&self) -> Option<u64> {
+        self.fingerprint
     }
 
     /// Returns the reply, a whole frame. That costs two multiplications on the curve.
@@ -204,8 +217,18 @@ impl Cipher {
         }))
     }
 
-    /// The key that the stream began with; `None`: it is in the clear.
-    pub fn key(&self) -> Option<KeyId> {
+    /// Whether a node would begin the stream with another key by now. The side that has opened it opens a new one then,
+    /// a stage before its peer drops the key.
+    pub fn is_outdated(&self, keyring: &Keyring) -> bool {
+        self.key() != keyring.sends_with()
+    }
+
+    /// Whether the stream may still carry anything.
+    pub fn is_accepted(&self, keyring: &Keyring) -> bool {
+        keyring.accepts(self.key())
+    }
+
+    fn key(&self) -> Option<KeyId> {
         self.0.as_ref().map(|(key, _)| *key)
     }
 

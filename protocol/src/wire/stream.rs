@@ -44,6 +44,14 @@ pub enum Request {
     Ping,
 }
 
+impl Request {
+    /// The answer, where the handshake has given it already: it shows who is there, a round trip sooner than a frame
+    /// could. Nothing is sent back to such a request.
+    pub fn answer_of_handshake(&self) -> Option<Response> {
+        (*self == Self::Ping).then_some(Response::Pong)
+    }
+}
+
 /// The answer to an [`Request`]. Who answers is in the stream's greeting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {

@@ -110,7 +110,7 @@ static SETTINGS: &[Setting] = &[
         Field::Encryption(|c| &mut c.encryption),
         "How far a node with keys insists on them. A running mesh gets its first key by `accept` (sends in the clear), \
          `send` (still accepts the clear) and `require`; only the last keeps anybody out.",
-    ),
+    ).by_default("`require`, where there is a key"),
     Setting::new(
         "insecure",
         Field::Switch(|c| &mut c.insecure),

@@ -67,7 +67,7 @@ impl Setting {
             Field::Encryption(at) => {
                 let stage = Encryption::ALL.into_iter().find(|stage| stage.name() == text);
                 *at(config) =
-                    stage.ok_or_else(|| self.unreadable(text, "accept, send or require"))?;
+                    Some(stage.ok_or_else(|| self.unreadable(text, "accept, send or require"))?);
             }
             Field::Seeds(at) => {
                 let seeds = text.split(',').map(str::trim).filter(|seed| !seed.is_empty());

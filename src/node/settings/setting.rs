@@ -37,7 +37,7 @@ pub(super) enum Field {
     OtherAddress(fn(&mut Config) -> &mut Option<String>),
     Path(fn(&mut Config) -> &mut Option<PathBuf>),
     Keys(fn(&mut Config) -> &mut Option<Vec<Key>>),
-    Encryption(fn(&mut Config) -> &mut Encryption),
+    Encryption(fn(&mut Config) -> &mut Option<Encryption>),
     Seeds(fn(&mut Config) -> &mut Vec<String>),
     Tags(fn(&mut Config) -> &mut Vec<(String, String)>),
     Store(fn(&mut Config) -> &mut Store),
@@ -123,7 +123,7 @@ impl Setting {
         matches!(self.field, Field::Keys(_))
     }
 
-    /// The value as it stands in a file; `None` for a secret, and for a store that the program has started itself.
+    /// The value as it stands in a file; `None` for a secret, for an `encryption` that is not set, and for a store that the program has started itself.
     pub(in crate::node) fn show(&self, config: &mut Config) -> Option<String> {
         self.field.show(config)
     }
@@ -159,7 +159,7 @@ impl Field {
                 quoted(&at(config).as_ref().map_or(NONE.into(), |path| path.to_string_lossy()))
             }
             Self::Keys(at) => at(config).is_none().then(|| quoted(NONE))?,
-            Self::Encryption(at) => quoted(at(config).name()),
+            Self::Encryption(at) => quoted((*at(config))?.name()),
             Self::Seeds(at) => {
                 let seeds: Vec<String> = at(config).iter().map(|seed| quoted(seed)).collect();
                 format!("[{}]", seeds.join(", "))

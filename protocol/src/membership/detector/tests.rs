@@ -321,6 +321,21 @@ fn a_relayed_answer_and_a_stream_count_as_answers() {
 }
 
 #[test]
+fn streams_that_are_led_back_to_a_node_do_not_hide_that_it_is_isolated() {
+    let mut detector = detector(&["a", "b", "c", "d"].map(|name| member(name, 10)));
+    let itself = Sender { node: id("me"), generation: Generation(1) };
+    while let Some(now) = detector.poll_timeout().filter(|at| *at < ms(3_000)) {
+        detector.handle_timeout(now);
+        for out in outs(&mut detector) {
+            if let Out::Other(Effect::StreamPing { id, .. }) = out {
+                detector.handle_stream_pinged(now, id, Some(itself.clone()));
+            }
+        }
+    }
+    assert!(detector.health().is_isolated);
+}
+
+#[test]
 fn every_member_is_probed_once_a_round_and_a_newcomer_within_it() {
     let peers: Vec<Member> = (0..10).map(|i| member(&format!("m{i}"), 10 + i)).collect();
     let mut detector = detector(&peers);

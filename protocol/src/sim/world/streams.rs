@@ -24,8 +24,8 @@ impl World {
         };
         let receiver = addr.and_then(|addr| self.host_at(addr));
         let request = self.carry_request(request);
-        // Two for the connection, two for the handshake, one for the request; the handshake answers a ping.
-        let ways = if request == Request::Ping { 3 } else { 5 };
+        // Two for the connection, two for the handshake, one for the request.
+        let ways = if request.answer_of_handshake().is_some() { 3 } else { 5 };
         let stream = Stream {
             from: host,
             from_process: self.hosts[host].process,
