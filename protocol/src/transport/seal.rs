@@ -8,7 +8,8 @@
 //! probability below 2^-32. The associated data is the header followed by the receiver's name, which does not travel: a
 //! datagram opens at the node that it was sealed for, and nowhere else.
 
-use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305, XNonce};
+use chacha20::{R20, hchacha};
+use ring::aead::{self, Aad, CHACHA20_POLY1305, LessSafeKey, UnboundKey};
 
 use crate::id::{Generation, KeyId, NodeId};
 use crate::limits::{DATAGRAM_HEADER_BYTES, SEAL_BYTES};
@@ -52,14 +53,14 @@ pub fn seal(
     let (text, tag) = bytes[DATAGRAM_HEADER_BYTES + NONCE_BYTES..]
         .split_last_chunk_mut::<TAG_BYTES>()
         .expect("room for the tag was made");
-    let (nonce, associated) = context(&header, nonce, &to.node);
-    let sealed = cipher(key).encrypt_inout_detached(&nonce, &associated, text.into());
-    *tag = sealed.expect("a datagram is far below the cipher's limit").into();
+    let (cipher, nonce) = cipher(key, nonce, &header);
+    let sealed = cipher.seal_in_place_separate_tag(nonce, associated(&header, &to.node), text);
+    tag.copy_from_slice(sealed.expect("a datagram is far below the cipher's limit").as_ref());
     bytes
 }
 
-/// Opens, in place, a datagram that was sealed for the node called `me`. What is not authentic costs one tag for each
-/// key that its header may stand for, and is not decrypted.
+/// Opens, in place, a datagram that was sealed for the node called `me`. What is not authentic costs one try for each
+/// key that its header may stand for.
 ///
 /// # Errors
 /// [`DatagramError`]; `bytes` are unchanged.
@@ -75,12 +76,15 @@ pub fn open<'a>(
     let (header, rest) = bytes.split_at_mut(DATAGRAM_HEADER_BYTES);
     let opened = || {
         let (nonce, rest) = { rest }.split_first_chunk_mut()?;
-        let (text, tag) = rest.split_last_chunk_mut::<TAG_BYTES>()?;
-        let (nonce, associated) = context(header, nonce, me);
-        let key = keys.find(|key| {
-            let (text, tag) = ((&mut *text).into(), (&*tag).into());
-            cipher(key).decrypt_inout_detached(&nonce, &associated, text, tag).is_ok()
+        let (key, opened) = keys.find_map(|key| {
+            let (cipher, nonce) = cipher(key, nonce, header);
+            // A try that fails wipes what it was given.
+            let mut copy = rest.to_vec();
+            cipher.open_in_place(nonce, associated(header, me), &mut copy).ok()?;
+            Some((key, copy))
         })?;
+        rest.copy_from_slice(&opened);
+        let (text, _) = rest.split_last_chunk::<TAG_BYTES>()?;
         let (sequence, rest) = text.split_first_chunk()?;
         let (generation, message) = rest.split_first_chunk()?;
         let for_generation = Generation(from_number(generation));
@@ -89,16 +93,19 @@ pub fn open<'a>(
     opened().ok_or(DatagramError::Unauthentic)
 }
 
-fn cipher(key: &Key) -> XChaCha20Poly1305 {
-    XChaCha20Poly1305::new(key.of_datagrams().into())
+/// XChaCha20-Poly1305 by section 2 of the draft: the first 16 bytes of the nonce make a key for this datagram, and the
+/// rest is the nonce of ChaCha20-Poly1305. `ring` has only the latter, but takes less than a third of the time of the
+/// `chacha20poly1305` crate, which has both; the test below holds one against the other.
+fn cipher(key: &Key, random: &Nonce, header: &[u8]) -> (LessSafeKey, aead::Nonce) {
+    let subkey = hchacha::<R20>(key.of_datagrams().into(), random.into());
+    let subkey = UnboundKey::new(&CHACHA20_POLY1305, &subkey).expect("both keys have 32 bytes");
+    let mut nonce = [0; aead::NONCE_LEN];
+    nonce[aead::NONCE_LEN - DATAGRAM_HEADER_BYTES..].copy_from_slice(header);
+    (LessSafeKey::new(subkey), aead::Nonce::assume_unique_for_key(nonce))
 }
 
-/// The whole nonce, and the associated data.
-fn context(header: &[u8], random: &Nonce, receiver: &NodeId) -> (XNonce, Vec<u8>) {
-    let mut nonce = XNonce::default();
-    nonce[..NONCE_BYTES].copy_from_slice(random);
-    nonce[NONCE_BYTES..].copy_from_slice(header);
-    (nonce, [header, receiver.as_str().as_bytes()].concat())
+fn associated(header: &[u8], receiver: &NodeId) -> Aad<Vec<u8>> {
+    Aad::from([header, receiver.as_str().as_bytes()].concat())
 }
 
 /// 48 bits, big-endian, saturating: 89 years of 100,000 datagrams a second, and any generation that a node takes.
@@ -109,4 +116,36 @@ fn to_number(number: u64) -> [u8; NUMBER_BYTES] {
 
 fn from_number(bytes: &[u8; NUMBER_BYTES]) -> u64 {
     bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
+#[cfg(test)]
+mod tests {
+    use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305, XNonce};
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::limits::DATAGRAM_BODY_BYTES_MAX;
+
+    proptest! {
+        #[test]
+        fn another_implementation_opens_what_is_sealed(
+            key: [u8; 32],
+            random: Nonce,
+            name in "[a-z]{1,40}",
+            message in prop::collection::vec(any::<u8>(), 0..=DATAGRAM_BODY_BYTES_MAX),
+        ) {
+            let key = Key::from_bytes(&key);
+            let to = Addressee { node: NodeId::new(&name).unwrap(), generation: Generation(1) };
+            let mut bytes = seal(&key, MeshId(1), &to, 1, &random, &message);
+
+            let (header, rest) = bytes.split_at_mut(DATAGRAM_HEADER_BYTES);
+            let (text, tag) = rest[NONCE_BYTES..].split_last_chunk_mut::<TAG_BYTES>().unwrap();
+            let nonce = XNonce::try_from(&[&random[..], header].concat()[..]).unwrap();
+            let associated = [header, name.as_bytes()].concat();
+            XChaCha20Poly1305::new(key.of_datagrams().into())
+                .decrypt_inout_detached(&nonce, &associated, text.into(), (&*tag).into())
+                .unwrap();
+            prop_assert_eq!(&text[2 * NUMBER_BYTES..], message);
+        }
+    }
 }
