@@ -2,6 +2,9 @@
 //!
 //! `cargo bench --bench passes [-- --json]`. Progress goes to stderr, the table to stdout; with
 //! `--json` the last line of stdout is one object. Workers are processes: this program, run again.
+//!
+//! Floors, and what stands beside them, are measured on two pinned processors, in both placements. It fails where a floor
+//! exceeds its figure.
 
 #[path = "passes/actors.rs"]
 mod actors;
@@ -15,8 +18,15 @@ mod failover;
 mod latency;
 #[path = "common/report.rs"]
 mod report;
+#[path = "passes/scale.rs"]
+mod scale;
+#[cfg(target_arch = "x86_64")]
+#[path = "passes/transfers.rs"]
+mod transfers;
 #[path = "passes/worker.rs"]
 mod worker;
+
+use std::process::ExitCode;
 
 use meshwork::passes::Spin;
 use serde::Serialize;
@@ -24,6 +34,7 @@ use serde::Serialize;
 use self::actors::Actors;
 use self::common::floors::Floors;
 use self::common::median;
+use self::common::pinning;
 use self::common::scan::scan_ns;
 use self::common::scenario;
 use self::latency::Bench;
@@ -41,6 +52,7 @@ struct Report {
     rtt_idle_spin_ns: f64,
     rtt_depth1_ns: f64,
     line_rtt_ns: f64,
+    line_rtt_idle_ns: f64,
     futex_wake_us: f64,
     idle_cpu_percent: f64,
     scan_8_ns: f64,
@@ -49,6 +61,25 @@ struct Report {
     actor_batch_per_s: f64,
     failover_ms: f64,
     copy_ratio_64k: f64,
+    /// Each round trip over its floor of the same round: medians.
+    depth1_over_floor: f64,
+    idle_spin_over_floor: f64,
+    idle_sleep_over_floor: f64,
+    #[serde(flatten)]
+    counted: Option<Counted>,
+    /// It does not run otherwise.
+    pinned: bool,
+    cpu: String,
+    scale: Vec<scale::Row>,
+}
+
+/// Of one pass; locked instructions with 512 in flight.
+#[derive(Serialize)]
+struct Counted {
+    transfers_512: f64,
+    transfers_depth1: f64,
+    locked_client: f64,
+    locked_worker: f64,
 }
 
 /// What only the table says.
@@ -62,32 +93,65 @@ struct Beside {
     passes_64k_per_s: f64,
 }
 
-fn main() {
+/// Round trips, and their floors of the same second: the host of a virtual machine moves its processors.
+struct RoundTrips {
+    floors: Floors,
+    depth1_ns: f64,
+    idle_spin_ns: f64,
+    idle_sleep_ns: f64,
+}
+
+impl RoundTrips {
+    fn measure() -> Self {
+        let idle_sleep_ns = scenario::rtt_idle_ns(&mut Bench::open(Spin::Adaptive).echoes);
+        let floors = Floors::measure();
+        let mut bench = Bench::open(Spin::Always);
+        let (depth1_ns, idle_spin_ns) =
+            (bench.rtt_depth1_ns(), scenario::rtt_idle_ns(&mut bench.echoes));
+        Self { floors, depth1_ns, idle_spin_ns, idle_sleep_ns }
+    }
+}
+
+fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     if let Some(worker) = worker::Role::parse(&args) {
-        return worker.run();
+        worker.run();
+        return ExitCode::SUCCESS;
+    }
+    #[cfg(target_arch = "x86_64")]
+    if let [role, directory, depth] = &args[..]
+        && role == STEPPED
+    {
+        transfers::play(directory.as_ref(), depth.parse().expect("a number"));
+        return ExitCode::SUCCESS;
     }
     let (report, beside) = measure();
     print(&report, &beside);
     report::print_json(&report);
+    let over_floors = [
+        ("back to back", report.depth1_over_floor),
+        ("to a spinning worker", report.idle_spin_over_floor),
+        ("to a sleeping worker", report.idle_sleep_over_floor),
+    ];
+    if let Some((what, ratio)) = over_floors.into_iter().find(|(_, ratio)| *ratio < 1.0) {
+        eprintln!(
+            "error: a round trip {what} took {ratio:.2} of its floor: run it again on a quiet machine"
+        );
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
 }
 
 fn measure() -> (Report, Beside) {
-    let floors = rounds("floors", |_| Floors::measure());
-    let floors = Floors::medians(&floors);
-    let throughput = rounds("throughput", |_| {
+    let trips = pinned_rounds("floors and round trips", RoundTrips::measure);
+    let of = |each: fn(&RoundTrips) -> f64| median(trips.iter().map(each));
+    let floors = Floors::medians(&trips.iter().map(|it| it.floors).collect::<Vec<_>>());
+    let throughput = pinned_rounds("throughput", || {
         let mut bench = Bench::open(Spin::Adaptive);
         (scenario::throughput_per_s(&mut bench.echoes), bench.echoes.returned())
     });
     let submits =
-        rounds("submit", |_| scenario::submit_ns(&mut Bench::open(Spin::Adaptive).echoes));
-    let rtt_idle_sleep_us = median(rounds("round trip, sleeping worker", |_| {
-        scenario::rtt_idle_ns(&mut Bench::open(Spin::Adaptive).echoes) / 1_000.0
-    }));
-    let spinning = rounds("round trips, spinning worker", |_| {
-        let mut bench = Bench::open(Spin::Always);
-        (scenario::rtt_idle_ns(&mut bench.echoes), bench.rtt_depth1_ns())
-    });
+        pinned_rounds("submit", || scenario::submit_ns(&mut Bench::open(Spin::Adaptive).echoes));
     eprintln!("idle worker");
     let idle_cpu_percent = latency::idle_cpu_percent();
     let scans = rounds("watchdog scans", |_| (scan_ns(8, 8), scan_ns(64, 64)));
@@ -99,10 +163,11 @@ fn measure() -> (Report, Beside) {
         accepted: throughput.iter().map(|(_, returned)| *returned).fold(1.0, f64::min),
         throughput_per_s: median(throughput.iter().map(|(per_s, _)| *per_s)),
         submit_ns: median(submits.iter().map(|ns| ns.burst)),
-        rtt_idle_sleep_us,
-        rtt_idle_spin_ns: median(spinning.iter().map(|times| times.0)),
-        rtt_depth1_ns: median(spinning.iter().map(|times| times.1)),
+        rtt_idle_sleep_us: of(|it| it.idle_sleep_ns) / 1_000.0,
+        rtt_idle_spin_ns: of(|it| it.idle_spin_ns),
+        rtt_depth1_ns: of(|it| it.depth1_ns),
         line_rtt_ns: floors.line_rtt_ns,
+        line_rtt_idle_ns: floors.line_rtt_idle_ns,
         futex_wake_us: floors.wake_to_run_ns / 1_000.0,
         idle_cpu_percent,
         scan_8_ns: median(scans.iter().map(|times| times.0)),
@@ -111,6 +176,13 @@ fn measure() -> (Report, Beside) {
         actor_batch_per_s: median(actors.iter().map(|a| a.batch_per_s)),
         failover_ms: median(failovers.iter().copied()),
         copy_ratio_64k: median(copies.iter().map(|rates| rates.passes / rates.by_hand)),
+        depth1_over_floor: of(|it| it.depth1_ns / it.floors.line_rtt_ns),
+        idle_spin_over_floor: of(|it| it.idle_spin_ns / it.floors.line_rtt_idle_ns),
+        idle_sleep_over_floor: of(|it| it.idle_sleep_ns / it.floors.wake_to_run_ns),
+        counted: count(),
+        pinned: true,
+        cpu: pinning::description(),
+        scale: scale::measure(),
     };
     let beside = Beside {
         floors,
@@ -133,10 +205,48 @@ fn rounds<T>(what: &str, mut measure: impl FnMut(usize) -> T) -> Vec<T> {
         .collect()
 }
 
+/// The same with this thread pinned as the client.
+fn pinned_rounds<T>(what: &str, mut measure: impl FnMut() -> T) -> Vec<T> {
+    pinning::on(&pinning::ALLOWED, || {
+        rounds(what, |round| {
+            pinning::pin_client(round);
+            measure()
+        })
+    })
+}
+
+#[cfg(target_arch = "x86_64")]
+const STEPPED: &str = "--stepped";
+
+#[cfg(target_arch = "x86_64")]
+fn count() -> Option<Counted> {
+    eprintln!("transfers of lines, step by step");
+    let [deep, single] = ["512", "1"].map(|depth| {
+        let program = std::env::current_exe().expect("this program has a path");
+        let (mut command, directory) =
+            (std::process::Command::new(program), common::shared_directory());
+        transfers::count(command.arg(STEPPED).arg(directory.path()).arg(depth))
+    });
+    let transfers::Counts { transfers: transfers_512, locked_client, locked_worker } = deep;
+    Some(Counted {
+        transfers_512,
+        transfers_depth1: single.transfers,
+        locked_client,
+        locked_worker,
+    })
+}
+
+/// Its instructions are not decoded.
+#[cfg(not(target_arch = "x86_64"))]
+fn count() -> Option<Counted> {
+    None
+}
+
 fn print(report: &Report, beside: &Beside) {
     let line = report.line_rtt_ns;
-    println!("floors of this run");
+    println!("floors of this run: {}, pinned", report.cpu);
     println!("  cache line, round trip     {line:.0} ns");
+    println!("  the same after 5 ms idle   {:.0} ns", report.line_rtt_idle_ns);
     println!("  futex wake, nobody waits   {:.0} ns", beside.floors.wake_nobody_ns);
     println!("  futex wake to run, idle    {:.1} us", report.futex_wake_us);
     println!("passes of 48 bytes to a worker process");
@@ -146,7 +256,7 @@ fn print(report: &Report, beside: &Beside) {
         report.throughput_per_s / 1e6
     );
     println!(
-        "  submit while it drains     {:.1} ns (0.5 x the peer's, and the channel's: benches/peers)",
+        "  submit while it drains     {:.1} ns (1.2 x the peer's: benches/peers)",
         report.submit_ns
     );
     println!("  and poll after each        {:.1} ns", beside.sustained_ns);
@@ -155,14 +265,12 @@ fn print(report: &Report, beside: &Beside) {
         report.rtt_idle_sleep_us
     );
     println!(
-        "  after 5 ms idle, spinning  {:.0} ns (at most 20 x the line: {:.0})",
-        report.rtt_idle_spin_ns,
-        20.0 * line
+        "  after 5 ms idle, spinning  {:.0} ns: {:.1} x its floor (at most 10)",
+        report.rtt_idle_spin_ns, report.idle_spin_over_floor
     );
     println!(
-        "  back to back, spinning     {:.0} ns (at most 6 x the line: {:.0})",
-        report.rtt_depth1_ns,
-        6.0 * line
+        "  back to back, spinning     {:.0} ns: {:.1} x its floor (at most 5)",
+        report.rtt_depth1_ns, report.depth1_over_floor
     );
     println!(
         "  idle worker                {:.2} % of a core (at most 0.5)",
@@ -190,4 +298,29 @@ fn print(report: &Report, beside: &Beside) {
     println!("  by hand, between threads   {:.0} /s", beside.copies_per_s);
     println!("  passes                     {:.0} /s", beside.passes_64k_per_s);
     println!("  ratio                      {:.2} (at least 0.5)", report.copy_ratio_64k);
+    if let Some(Counted { transfers_512, transfers_depth1, locked_client, locked_worker }) =
+        report.counted
+    {
+        println!("counted for a pass, client and worker in turns");
+        println!("  lines moved, 512 in flight {transfers_512:.2} (at most 4.5)");
+        println!("  lines moved, one at a time {transfers_depth1:.2} (at most 6)");
+        println!(
+            "  locked instructions        client {locked_client:.2}, worker {locked_worker:.2}"
+        );
+    }
+    println!(
+        "on {} processors: thousand passes a second (Jain's index among clients)",
+        pinning::ALLOWED.len()
+    );
+    println!(
+        "  a pass  clients{}  knee",
+        scale::WORKERS.map(|n| format!("{n:>6} workers")).concat()
+    );
+    for scale::Row { work_us, clients, per_s, fairness, knee } in &report.scale {
+        let cells = per_s
+            .iter()
+            .zip(fairness)
+            .map(|(per_s, fair)| format!("{:>7.0} ({fair:.2})", per_s / 1e3));
+        println!("  {work_us:>3} us  {clients:>7}{}  {knee:>4}", cells.collect::<String>());
+    }
 }

@@ -6,14 +6,16 @@ mod passes_common;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use actix::prelude::*;
 use futures_util::StreamExt;
-use meshwork::Delivery;
+use meshwork::{Delivery, Progress};
 use meshwork::passes::{
     AddWorkers, Cancel, ClosureId, Geometry, InFlight, Pass, PassDelivery, PassEvent, PassHost,
-    PassOutcome, PassRegistry, Passes, PassesBuilder, Presence, ReclaimReport, RegisterError,
+    PassOutcome, PassProgress, PassRegistry, Passes, PassesBuilder, Presence, ReclaimReport, RegisterError,
     RegisterPass, Registered, ScanNow, Submit, SubmitBatch, SubmitError, SubscribePasses,
     WorkerIndex, WorkersPresent,
 };
@@ -236,5 +238,73 @@ async fn leaving_waits_for_what_runs_and_leaves_what_waits() {
     let passes = builder(directory.path()).registry(echo()).workers(1).start().await.unwrap();
     let end = passes.client().recv().await.unwrap();
     assert_eq!((end.tag, end.outcome), (2, PassOutcome::Returned(b"later".as_slice().into())));
+    passes.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn progress_reaches_the_submitter_whole_and_ends_with_its_pass() {
+    let directory = tempfile::tempdir().unwrap();
+    let (registry, is_enough) = (PassRegistry::new(), Arc::new(AtomicBool::new(false)));
+    let (begun, go) = hold(&registry);
+    // Of any length up to more than is kept, and cut between characters.
+    let note = |step: u64| format!("{step}é").repeat(step as usize % 60);
+    let stop = Arc::clone(&is_enough);
+    let registered = registry.register("count", move |call| {
+        for step in (0..).take_while(|_| !stop.load(Relaxed)) {
+            call.progress(step, !step, note(step));
+        }
+        Ok::<_, String>([])
+    });
+    registered.unwrap();
+    let passes = builder(directory.path()).registry(registry).workers(1).start().await.unwrap();
+    let (client, mut events) = (passes.client(), passes.events());
+    let pass = client.submit(&Pass::named("count", vec![]).tag(7)).unwrap();
+    let mut newest = 0;
+    let mut check = |report: PassProgress| {
+        let step = report.progress.done;
+        assert_eq!((report.pass, report.tag, report.attempt), (pass, 7, 0));
+        assert_eq!(report.progress, Progress::new(step, !step, &note(step)));
+        assert!(step >= std::mem::replace(&mut newest, step));
+    };
+    let event = async {
+        loop {
+            if let Delivery::Event(PassEvent::Progress(report)) = events.next().await.unwrap() {
+                return report;
+            }
+        }
+    };
+    check(tokio::time::timeout(Duration::from_secs(30), event).await.unwrap());
+    let read = (0..10_000_000).filter_map(|_| client.progress(pass)).take(50_000).map(check);
+    assert_eq!(read.count(), 50_000);
+    let shown = || PassHost::look(directory.path()).unwrap().workers.remove(0).running?.progress;
+    assert!((0..10_000).any(|_| shown().is_some()));
+
+    is_enough.store(true, Relaxed);
+    client.recv().await.unwrap();
+    let next = client.submit(&Pass::named("hold", vec![])).unwrap();
+    begun.recv().unwrap();
+    assert_eq!((client.progress(pass), client.progress(next), shown()), (None, None, None));
+    go.send(()).unwrap();
+    passes.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn a_closure_has_the_trace_of_its_own_pass_with_the_state_that_fits() {
+    const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+    let (directory, registry) = (tempfile::tempdir().unwrap(), PassRegistry::new());
+    let registered = registry.register("trace", |call| {
+        let trace = call.trace_context().ok_or("none")?;
+        Ok::<_, &str>(format!("{} {}", trace.traceparent(), trace.tracestate()))
+    });
+    registered.unwrap();
+    let passes = builder(directory.path()).registry(registry).workers(1).start().await.unwrap();
+    let pass = || Pass::named("trace", vec![]);
+    let fits = format!("a={}", "x".repeat(54));
+    let (one_more, too_long) = (format!("{fits},b=2"), format!("{fits}x"));
+    for (state, kept) in [("", ""), (&fits, &fits), (&one_more, &fits), (&too_long, "")] {
+        let end = passes.call(pass().trace_context(PARENT, state)).await.unwrap();
+        assert_eq!(end.outcome.into_result().unwrap(), format!("{PARENT} {kept}").as_bytes());
+        assert_eq!(passes.call(pass()).await.unwrap().outcome, PassOutcome::Failed("none".into()));
+    }
     passes.shutdown(Duration::from_secs(5)).await;
 }

@@ -505,7 +505,7 @@ fn not_a_pass_file() {
             vec![0; whole],
             "the file is no pass file: it does not begin with the magic".into(),
         ),
-        ("version", version, "the file has layout 9, this program reads layout 1".into()),
+        ("version", version, "the file has layout 9, this program reads layout 2".into()),
         (
             "build",
             build,

@@ -8,6 +8,9 @@ mod passes;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 #[path = "passes_step/stepper.rs"]
 mod stepper;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+#[path = "../benches/passes/transfers.rs"]
+mod transfers;
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 fn main() -> std::process::ExitCode {

@@ -73,6 +73,7 @@ fn a_look_shows_who_is_there_and_what_is_in_flight() {
             finished: 0,
             runs: vec!["0x7".into(), "hold".into()],
             running: Some(RunningPass {
+                progress: None,
                 pass: first.unwrap(),
                 closure: "hold".into(),
                 attempt: 0,

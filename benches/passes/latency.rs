@@ -6,6 +6,7 @@ use meshwork::passes::Spin;
 use tempfile::TempDir;
 
 use crate::common::echo::Echoes;
+use crate::common::pinning::as_worker;
 use crate::common::process::Process;
 use crate::common::scenario::pump;
 use crate::common::{median, shared_directory};
@@ -31,7 +32,7 @@ impl Bench {
     pub(crate) fn open(spin: Spin) -> Self {
         let directory = shared_directory();
         let echoes = Echoes::join(directory.path());
-        let worker = Role::Worker(directory.path().to_owned(), spin).start();
+        let worker = as_worker(|| Role::Worker(directory.path().to_owned(), spin).start());
         Self { echoes, worker, _directory: directory }
     }
 

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::ffi::OsString;
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use meshwork::passes::{PassRegistry, Spin};
 use rustix::time::{ClockId, clock_gettime};
@@ -14,6 +14,8 @@ use crate::common::process::{Process, ready_until_the_end};
 
 /// Copies its arguments out and returns nothing.
 pub(crate) const KEEP: &str = "keep";
+/// Computes for as many microseconds as its first byte says, and returns its arguments.
+pub(crate) const BUSY: &str = "busy";
 /// At the first attempt says which process it runs in, to the socket that its arguments name, and
 /// hangs; at a later one returns when it began.
 pub(crate) const HANG: &str = "hang";
@@ -78,6 +80,16 @@ fn registry() -> PassRegistry {
                 kept.extend_from_slice(call.args);
                 std::hint::black_box(&*kept);
             });
+            Ok::<_, String>(())
+        })
+        .expect("names differ");
+    registry
+        .register_writing(BUSY, |call, reply| {
+            if let [us @ 1..=u8::MAX, ..] = *call.args {
+                let begin = Instant::now();
+                while begin.elapsed() < Duration::from_micros(us.into()) {}
+            }
+            reply.write(call.args);
             Ok::<_, String>(())
         })
         .expect("names differ");

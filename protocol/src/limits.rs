@@ -479,6 +479,10 @@ pub const PASS_CLOSURES_MAX: usize = 256;
 /// are cut. Shorter than [`NAME_BYTES_MAX`], so that a row is a line.
 pub const PASS_NAME_BYTES_MAX: usize = 48;
 
+/// Bytes of a trace context that a pass carries: its `traceparent`, and 56 of its `tracestate`. With its length and a
+/// deadline it fills the pair of lines that a slot has for what few passes use.
+pub const PASS_TRACE_BYTES_MAX: usize = 112;
+
 /// How often clients and workers look at the slots themselves, for what nobody announced, and how long
 /// they sleep at most: what one step left undone by a killed process is late by.
 pub const PASS_LOOK_EVERY: Duration = Duration::from_millis(100);

@@ -2,10 +2,12 @@
 
 use std::fmt;
 
+use serde::Serialize;
+
 use crate::limits::PROGRESS_NOTE_BYTES_MAX;
 
-/// What the handler of a job has said last of how far it is.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// What the handler of a job, or the closure of a pass, has said last of how far it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Progress {
     /// Steps that are done.

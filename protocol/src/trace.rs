@@ -42,6 +42,14 @@ impl TraceContext {
         &self.text
     }
 
+    /// As [`as_str`](Self::as_str), without the last members of the `tracestate` where it would have more than `bytes`.
+    pub fn cut(&self, bytes: usize) -> &str {
+        if self.text.len() <= bytes {
+            return &self.text;
+        }
+        &self.text[..self.text[..=bytes].rfind(',').unwrap_or(PARENT_BYTES)]
+    }
+
     /// The header `traceparent`, of version 00.
     pub fn traceparent(&self) -> &str {
         &self.text[..PARENT_BYTES]

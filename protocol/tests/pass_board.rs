@@ -32,7 +32,7 @@ fn heap_at(slots: u32, cells: usize, position: u64) -> Words {
 }
 
 fn call(closure: ClosureId) -> Call {
-    Call { closure, bytes: 8, attempts: 3, priority: Priority::High, timed: false }
+    Call { closure, bytes: 8, attempts: 3, priority: Priority::High, timed: false, traced: false }
 }
 
 fn low(closure: ClosureId) -> Call {
@@ -584,6 +584,7 @@ fn step() -> impl Strategy<Value = Step> {
             attempts,
             priority: if low { Priority::Low } else { Priority::High },
             timed: false,
+            traced: false,
         });
     prop_oneof![
         5 => (0..CLIENTS, call, prop::bool::weighted(0.8))

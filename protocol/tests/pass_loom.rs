@@ -20,6 +20,7 @@ use loom::sync::atomic::{AtomicU64, fence};
 use loom::thread::{self, JoinHandle};
 use meshwork_protocol::passes::atomic::AtomicWord;
 use meshwork_protocol::passes::board::{Board, Recovered, Walker};
+use meshwork_protocol::passes::completions::{Completions, gather};
 use meshwork_protocol::passes::frame::Call;
 use meshwork_protocol::passes::ring::Claim;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
@@ -169,7 +170,7 @@ const REPLY: u64 = 100;
 const POISON: u64 = 999;
 
 fn call(closure: ClosureId) -> Call {
-    Call { closure, bytes: 8, attempts: 3, priority: Priority::High, timed: false }
+    Call { closure, bytes: 8, attempts: 3, priority: Priority::High, timed: false, traced: false }
 }
 
 fn anything(_: ClosureId) -> bool {
@@ -686,4 +687,53 @@ fn submitters_and_a_worker_go_round_a_ring_of_two() {
         host.collect();
         host.still_works();
     });
+}
+
+/// Two words of completions, each for two slots; the first slot of each may have a bit of an earlier pass.
+struct TwoWords {
+    words: [Word; 2],
+    done: [[Word; 2]; 2],
+}
+
+impl Completions for TwoWords {
+    type Word = Word;
+
+    fn word(&self, index: usize) -> &Word {
+        &self.words[index]
+    }
+
+    fn doubtful(&self, _: usize) -> u64 {
+        1
+    }
+
+    fn is_done(&self, index: usize, bit: u32) -> bool {
+        self.done[index][bit as usize].load(Ordering::Acquire) == 1
+    }
+}
+
+#[test]
+fn with_a_reply_a_client_finds_all_that_its_worker_announced_before() {
+    let slots = [(0, 0), (0, 1), (1, 0), (1, 1)];
+    let pairs = slots.into_iter().flat_map(|first| slots.map(|second| [first, second]));
+    for (replies, stale) in pairs.filter(|[a, b]| a != b).flat_map(|pair| [(pair, 0), (pair, 1)]) {
+        in_every_order(Some(3), move || {
+            let (words, done) = ([stale; 2].map(Word::new), [[0; 2]; 2].map(|it| it.map(Word::new)));
+            let completions = Rc::new(TwoWords { words, done });
+            let theirs = Rc::clone(&completions);
+            let worker = thread::spawn(move || {
+                for (index, bit) in replies {
+                    theirs.done[index][bit].store(1, Ordering::Release);
+                    theirs.words[index].fetch_or(1 << bit, SeqCst);
+                }
+            });
+            let mut found = [0; 2];
+            let mut look = || {
+                gather(&*completions, &mut found);
+                replies.map(|(index, bit)| found[index] >> bit & 1 == 1)
+            };
+            assert_ne!(look(), [false, true], "{replies:?}");
+            end(worker);
+            assert_eq!(look(), [true, true], "{replies:?}");
+        });
+    }
 }

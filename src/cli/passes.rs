@@ -156,6 +156,9 @@ fn running(pass: &RunningPass) -> String {
         }
         None => {}
     }
+    if let Some(progress) = &pass.progress {
+        let _ = write!(text, ": {progress}");
+    }
     text
 }
 
@@ -252,6 +255,7 @@ mod tests {
                         closure: "resize".into(),
                         attempt: 1,
                         left_us: Some(250_000),
+                        progress: Some(meshwork::Progress::new(3, 10, "a.png")),
                     }),
                     ..worker(0, "w", Presence::Alive)
                 },
@@ -281,7 +285,7 @@ mod tests {
                 "/run/app: at most 64 workers, 16 clients of 512 slots, 64 KiB a payload",
                 "",
                 " worker  name  pid   state  up       finished  runs          running",
-                " 0       w     4711  alive  1.1 min    123456  echo, resize  resize 5.71, attempt 1, 250 ms left",
+                " 0       w     4711  alive  1.1 min    123456  echo, resize  resize 5.71, attempt 1, 250 ms left: 3/10 a.png",
                 " 3       a\u{fffd}b   4711  dead   1.1 min         0  -             -",
                 "",
                 " client  name  pid  state  up     slots      ready  claimed  done  collected",
@@ -351,6 +355,7 @@ mod tests {
     #[test]
     fn a_pass_past_its_deadline_is_told() {
         let pass = RunningPass {
+            progress: None,
             pass: PassId { slot: 0, generation: 1 },
             closure: "0x7".into(),
             attempt: 0,

@@ -17,7 +17,7 @@ pub(crate) struct ProgressBoard {
 }
 
 impl ProgressBoard {
-    fn say(&self, claim: Claim, progress: Progress) {
+    pub(crate) fn say(&self, claim: Claim, progress: Progress) {
         let mut unwritten = self.unwritten.lock().unwrap_or_else(PoisonError::into_inner);
         unwritten.insert(claim, progress);
         drop(unwritten);

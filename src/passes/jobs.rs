@@ -13,14 +13,17 @@ use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::jobs::runner::{Attempt, Runner};
 use meshwork_actors::passes::client::pass::{Pass, PassOutcome, SubmitError};
 use meshwork_actors::passes::client::{CallError, PassClient};
+use meshwork_actors::passes::memory::progress::PassProgress;
 use meshwork_actors::passes::worker::registry::{PassCall, PassRegistry, RegisterError};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 use meshwork_protocol::passes::ClosureId;
+use meshwork_protocol::trace::TraceContext;
 use serde::{Deserialize, Serialize};
 
 use crate::handler::JobError;
 use crate::handler::options::JobOptions;
+use crate::handler::progress::ProgressBoard;
 
 /// How an attempt ended, as the worker writes it.
 #[derive(Serialize, Deserialize)]
@@ -68,24 +71,28 @@ impl From<Ended> for AttemptEnd {
 }
 
 /// Which attempt the arguments are for: the first line of what the worker is given.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Begun {
     id: JobId,
     attempt: u32,
     max_attempts: u32,
     token: u64,
+    /// Here and not with the pass, which has no room for a whole `tracestate`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    trace: Option<String>,
 }
 
 impl Begun {
     fn of(attempt: &Attempt) -> Self {
         let job = &attempt.job;
         let (id, max_attempts) = (job.spec.id, job.spec.max_attempts);
-        Self { id, attempt: job.attempt, max_attempts, token: job.token.0 }
+        let trace = job.spec.terms.trace.as_ref().map(|trace| trace.as_str().to_owned());
+        Self { id, attempt: job.attempt, max_attempts, token: job.token.0, trace }
     }
 
     /// The line, and the job's arguments after it.
-    fn with(self, arguments: &str) -> Vec<u8> {
-        let mut bytes = serde_json::to_vec(&self).expect("numbers are JSON");
+    fn with(&self, arguments: &str) -> Vec<u8> {
+        let mut bytes = serde_json::to_vec(self).expect("numbers are JSON");
         bytes.push(b'\n');
         bytes.extend_from_slice(arguments.as_bytes());
         bytes
@@ -112,6 +119,15 @@ pub struct JobCall<'a> {
     pub fencing_token: u64,
     /// The pass that carries the attempt. Its own attempt is always the first.
     pub pass: &'a PassCall<'a>,
+    /// The trace that the job was enqueued in, if it was.
+    pub trace_context: Option<&'a TraceContext>,
+}
+
+impl JobCall<'_> {
+    /// Says how far the handler is, as [`JobContext::progress`](crate::JobContext::progress) does in a node.
+    pub fn progress(&self, done: u64, total: u64, note: impl AsRef<str>) {
+        self.pass.progress(done, total, note);
+    }
 }
 
 /// Registers handlers of jobs in a worker's registry.
@@ -135,8 +151,26 @@ impl RegisterJob for PassRegistry {
     ) -> Result<ClosureId, RegisterError> {
         self.register(&closure_name(J::NAME), move |call| {
             let (begun, arguments) = Begun::read(call.args)?;
-            let Begun { id, attempt, max_attempts, token } = begun;
-            let call = JobCall { id, attempt, max_attempts, fencing_token: token, pass: call };
+            let Begun { id, attempt, max_attempts, token, trace } = begun;
+            let trace = trace.as_deref().and_then(TraceContext::parse);
+            let trace_context = trace.as_ref();
+            let span = tracing::info_span!(
+                "job",
+                job = %id,
+                handler = J::NAME,
+                attempt,
+                trace_id = trace_context.map(TraceContext::trace_id),
+                traceparent = trace_context.map(TraceContext::traceparent),
+            );
+            let _entered = span.enter();
+            let call = JobCall {
+                id,
+                attempt,
+                max_attempts,
+                fencing_token: token,
+                pass: call,
+                trace_context,
+            };
             let end = match serde_json::from_slice::<J>(arguments) {
                 Err(error) => AttemptEnd::BadArguments(error.to_string()),
                 Ok(job) => match handler(job, &call) {
@@ -183,7 +217,12 @@ impl Runner for WorkerRunner {
             if let Some(limit) = limit {
                 pass = pass.deadline(limit);
             }
-            match client.call(&pass).await {
+            let report = |report: &PassProgress| {
+                if let Some(board) = attempt.extensions.get::<ProgressBoard>() {
+                    board.say(attempt.job.claim(), report.progress.clone());
+                }
+            };
+            match client.call_with_progress(&pass, report).await {
                 Ok(end) => ended(end.outcome),
                 Err(CallError::Submit(error @ SubmitError::TooLong { .. })) => {
                     AttemptEnd::Permanent(error.to_string())
@@ -235,8 +274,13 @@ mod tests {
 
     #[test]
     fn a_worker_reads_which_attempt_it_runs() {
-        let begun =
-            Begun { id: JobId::from_bytes([7; 16]), attempt: 2, max_attempts: 5, token: 11 };
+        let begun = Begun {
+            id: JobId::from_bytes([7; 16]),
+            attempt: 2,
+            max_attempts: 5,
+            token: 11,
+            trace: None,
+        };
         let bytes = begun.with(r#"{"text":"a\nb"}"#);
         let (read, arguments) = Begun::read(&bytes).unwrap();
         assert_eq!((read, arguments), (begun, br#"{"text":"a\nb"}"#.as_slice()));

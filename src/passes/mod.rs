@@ -49,6 +49,7 @@ pub use meshwork_actors::passes::directory::snapshot::{
     WorkerSnapshot,
 };
 pub use meshwork_actors::passes::memory::error::OpenError;
+pub use meshwork_actors::passes::memory::progress::PassProgress;
 pub use meshwork_actors::passes::messages::{
     AddWorkers, Cancel, PassDelivery, PassEvent, RegisterPass, ScanError, ScanNow, StopWorkers,
     Submit, SubmitBatch, SubscribePasses, WorkersPresent,
@@ -57,7 +58,7 @@ pub use meshwork_actors::passes::pass_submitter::PassSubmitter;
 pub use meshwork_actors::passes::pass_worker::PassWorker;
 pub use meshwork_actors::passes::watchdog::Watchdog;
 pub use meshwork_actors::passes::worker::registry::{
-    PassCall, PassRegistry, PassReply, RegisterError, Registered,
+    PassCall, PassPlace, PassRegistry, PassReply, RegisterError, Registered,
 };
 pub use meshwork_actors::passes::worker::thread::{WorkerOptions, WorkerThread};
 pub use meshwork_protocol::passes::layout::Geometry;

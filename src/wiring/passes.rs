@@ -116,10 +116,12 @@ impl UnstartedPasses {
             worker: worker.addr(),
             watchdog: watchdog.addr(),
         };
+        let client = parts.client.as_ref().map(PassClient::index);
         let (host, reclaimer) = (parts.host.clone(), parts.reclaimer);
-        running.push(
-            watchdog.start(&arbiters.control, deaths, move |_| Watchdog::new(&host, reclaimer)),
-        );
+        running
+            .push(watchdog.start(&arbiters.control, deaths, move |_| {
+                Watchdog::new(&host, reclaimer, client)
+            }));
         let beats = Heartbeat::new(&parts.host);
         running
             .push(heartbeat.start(&arbiters.control, deaths, move |_| HeartbeatWriter::new(beats)));

@@ -66,3 +66,12 @@ impl Job for Fill {
     const NAME: &'static str = "fill";
     type Output = String;
 }
+
+/// Reports its attempt and its trace as progress, and never ends.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Reports;
+
+impl Job for Reports {
+    const NAME: &'static str = "reports";
+    type Output = ();
+}

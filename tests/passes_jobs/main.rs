@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
-use kinds::{Abort, Fails, Fill, Hang, Panics, Square, Squared};
+use kinds::{Abort, Fails, Fill, Hang, Panics, Reports, Square, Squared};
 use meshwork::passes::{PassEvent, PassHost, Passes, PassesBuilder};
 use meshwork::prelude::*;
 use meshwork::{JobDelivery, JobEvent, MeshBuilder};
@@ -35,6 +35,7 @@ fn node(directory: &Path) -> MeshBuilder {
         .job_in_workers::<Panics>(options())
         .job_in_workers::<Fails>(options())
         .job_in_workers::<Fill>(options())
+        .job_in_workers::<Reports>(options())
         .slots(2)
 }
 
@@ -245,4 +246,28 @@ async fn a_node_that_does_not_start_leaves_no_one_in_the_directory() {
         error.to_string().starts_with("cannot make the directory /dev/null/passes: "),
         "{error}"
     );
+}
+
+#[actix::test]
+async fn a_job_takes_its_trace_to_each_worker_and_its_progress_comes_back() {
+    const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+    let directory = tempfile::tempdir().unwrap();
+    let mesh = node(directory.path()).start().await.unwrap();
+    let mut events = mesh.job_events(64);
+    let request = Enqueue::new(&Reports).trace_context(PARENT, "").max_attempts(2);
+    let ticket = mesh.enqueue(request).await.unwrap();
+    for attempt in 1..=2 {
+        // Killed when it is dropped.
+        let _worker = Workers::of(directory.path()).start("w");
+        let progress = loop {
+            let next = tokio::time::timeout(Duration::from_secs(30), events.next()).await.unwrap();
+            if let Delivery::Event(JobEvent::Progressed { progress, .. }) = next.unwrap() {
+                break progress;
+            }
+        };
+        assert_eq!(progress.to_string(), format!("{attempt}/2 {PARENT}"));
+        assert_eq!(mesh.lookup(vec![ticket.id()]).await.unwrap()[0].progress, Some(progress));
+    }
+    assert!(matches!(mesh.outcome(&ticket).await.unwrap(), Outcome::Failed { attempts: 2, .. }));
+    drained(mesh, directory.path()).await;
 }

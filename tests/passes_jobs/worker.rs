@@ -4,7 +4,7 @@ mod kinds;
 
 use std::process::ExitCode;
 
-use kinds::{Abort, Fails, Fill, Hang, Panics, Square, Squared};
+use kinds::{Abort, Fails, Fill, Hang, Panics, Reports, Square, Squared};
 use meshwork::passes::{PassRegistry, RegisterError, RegisterJob, worker_main};
 use meshwork::prelude::*;
 
@@ -25,6 +25,12 @@ fn register(registry: &PassRegistry) -> Result<(), RegisterError> {
             }
         }
         Ok(std::process::id())
+    })?;
+    registry.register_job::<Reports>(|Reports, call| {
+        call.progress(call.attempt.into(), 2, call.trace_context.map_or("", |it| it.traceparent()));
+        loop {
+            std::thread::park();
+        }
     })?;
     registry.register_job::<Panics>(|Panics, _| panic!("no such luck"))?;
     registry.register_job::<Fails>(|Fails, call| match call.attempt {

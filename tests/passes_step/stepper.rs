@@ -32,6 +32,8 @@ use meshwork_actors::passes::directory::recovery::{ReclaimReport, Reclaimer, Rec
 use meshwork_actors::passes::memory::bytes::ClaimedCall;
 use meshwork_actors::passes::memory::parking::wait;
 use meshwork_actors::passes::memory::seat::WorkerSeat;
+use meshwork_actors::passes::worker::registry::PassRegistry;
+use meshwork_actors::passes::worker::thread::Worker;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_protocol::passes::frame::{Reply, Status};
 use meshwork_protocol::passes::layout::Geometry;
@@ -44,7 +46,7 @@ use nix::sys::signal::{Signal, kill, raise};
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-use crate::passes;
+use crate::{passes, transfers};
 
 const GEOMETRY: Geometry =
     Geometry { clients: 2, slots_per_client: 64, workers: 64, payload_bytes: 4_096 };
@@ -74,8 +76,28 @@ pub(crate) fn main() -> ExitCode {
         ("a_kill_at_any_instruction_of_joining_as_client_harms_nobody", || run(&JOIN_CLIENT)),
         ("a_kill_at_any_instruction_of_taking_a_strangers_row_harms_nobody", || run(&EVICT)),
         ("a_kill_at_any_instruction_of_leaving_as_client_harms_nobody", || run(&LEAVE_CLIENT)),
+        ("a_kill_at_any_instruction_of_collecting_a_lone_pass_harms_nobody", || {
+            run(&COLLECT_ALONE);
+        }),
+        ("a_kill_at_any_instruction_of_reporting_progress_harms_nobody", || run(&REPORT)),
+        ("a_pass_moves_and_locks_no_more_lines_than_it_has_to", lines_of_a_pass),
     ];
-    passes::main(&tests, &[("victim", victim)])
+    let play = |words: &[&str]| transfers::play(words[0].as_ref(), words[1].parse().unwrap());
+    passes::main(&tests, &[("victim", victim), ("both sides", play)])
+}
+
+/// Two lines of its slot go there and back. So do that of 8 hints, and that of a turn's completions; a pass that is alone
+/// has a line of hints to itself, and needs no completion.
+fn lines_of_a_pass() {
+    for (depth, transfers, locked_client) in [("512", 4.25..=4.5, 2.5), ("1", 6.0..=6.0, 5.2)] {
+        let directory = tempfile::tempdir().unwrap();
+        let words = [directory.path().to_str().unwrap(), depth];
+        let counts = transfers::count(&mut passes::command("both sides", &words));
+        println!("{depth} in flight: {counts:?}");
+        assert!(transfers.contains(&counts.transfers));
+        assert!((2.0..=locked_client).contains(&counts.locked_client));
+        assert!((3.0..=3.2).contains(&counts.locked_worker));
+    }
 }
 
 struct Operation {
@@ -208,6 +230,32 @@ const COLLECT: Operation = Operation {
     may: &[VICTIMS, VICTIMS + 1, VICTIMS + 2],
 };
 
+const COLLECT_ALONE: Operation = Operation {
+    name: "collect a lone pass",
+    prepare: |scene| scene.leave("victim", 1, 0),
+    may: &[VICTIMS],
+    ..COLLECT
+};
+
+const REPORT: Operation = Operation {
+    name: "run a closure that reports progress",
+    prepare: |scene| scene.submit(4),
+    victim: |host| {
+        let registry = PassRegistry::new();
+        let echo = registry.register_writing("echo", |call, reply| {
+            call.progress(1, 2, "half");
+            reply.write(call.args);
+            Ok::<_, String>(())
+        });
+        let mut worker = ManuallyDrop::new(Worker::join(host, registry, "victim").unwrap());
+        // The first pass also reads the registry.
+        assert!(echo.is_ok() && worker.run_next(|| {}));
+        Box::new(move || assert!(worker.run_next(|| {})))
+    },
+    must: &[],
+    may: &[],
+};
+
 const RECOVER: Operation = Operation {
     name: "recover a worker",
     prepare: die_at_work,
@@ -331,7 +379,7 @@ fn victim(words: &[&str]) {
     raise(Signal::SIGUSR1).unwrap();
 }
 
-const OPERATIONS: [&Operation; 14] = [
+const OPERATIONS: [&Operation; 16] = [
     &SUBMIT,
     &SUBMIT_LONG,
     &SUBMIT_TOGETHER,
@@ -339,6 +387,8 @@ const OPERATIONS: [&Operation; 14] = [
     &COMPLETE,
     &SLEEP,
     &COLLECT,
+    &COLLECT_ALONE,
+    &REPORT,
     &RECOVER,
     &FULL_SCAN,
     &JOIN_WORKER,
@@ -531,7 +581,7 @@ impl Scene {
         if !tags.iter().all(is_known) || !operation.must.iter().all(|tag| tags.contains(tag)) {
             self.fault(k, &format!("lost or strange: the victim's successor was told {tags:?}"));
         }
-        if operation.name == "collect" {
+        if operation.name.starts_with("collect") {
             for tag in operation.may {
                 if !tags.contains(tag) && !told.contains(tag) {
                     self.fault(k, &format!("lost: {tag} was told to nobody"));

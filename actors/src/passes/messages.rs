@@ -10,6 +10,7 @@ use super::client::pass::{Completion, Pass, SubmitError};
 use super::directory::host::JoinError;
 use super::directory::process::ProcessIdentity;
 use super::directory::recovery::{ReclaimReport, WorkerSeen};
+use super::memory::progress::PassProgress;
 use super::worker::registry::{RegisterError, Registered};
 use crate::runtime::subscribers::{Delivery, Subscribe};
 
@@ -103,6 +104,8 @@ pub enum PassEvent {
     PassReclaimed(PassId),
     /// A pass killed the last worker that it may.
     PassPoisoned(PassId),
+    /// The closure of a pass that this process has submitted says how far it is: the newest, every 50 ms.
+    Progress(PassProgress),
 }
 
 /// The workers of the directory that a watchdog sees: what its events add up to.

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use crate::runtime::fair::FairContext;
 use actix::prelude::*;
+use meshwork_protocol::passes::ClientIndex;
 use meshwork_protocol::passes::recovery::{Effect, Input, Recovery};
 use tokio::io::unix::AsyncFd;
 
@@ -22,6 +23,7 @@ use super::directory::process::ProcessIdentity;
 use super::directory::recovery::{
     HostRows, ReclaimReport, Reclaimer, ReclaimerOptions, WorkerSeen,
 };
+use super::memory::progress::PassProgress;
 use super::messages::{
     PassEvent, ProcessEnded, ScanError, ScanNow, SubscribePasses, WorkersPresent,
 };
@@ -39,11 +41,18 @@ pub struct Watchdog {
     awaited: HashMap<ProcessIdentity, SpawnHandle>,
     subscribers: Subscribers<PassEvent, WorkersPresent>,
     file_is_removed: bool,
+    /// The client of this process, and what its running passes had reported at the last look.
+    client: Option<ClientIndex>,
+    progress: Vec<PassProgress>,
 }
 
 impl Watchdog {
-    /// A watchdog of the directory that this host has open.
-    pub fn new(host: &Arc<PassHost>, options: ReclaimerOptions) -> Self {
+    /// A watchdog of the directory that this host has open. It tells subscribers how far the passes of `client` are.
+    pub fn new(
+        host: &Arc<PassHost>,
+        options: ReclaimerOptions,
+        client: Option<ClientIndex>,
+    ) -> Self {
         Self {
             host: Arc::clone(host),
             reclaimer: Reclaimer::new(host, options),
@@ -52,6 +61,8 @@ impl Watchdog {
             awaited: HashMap::new(),
             subscribers: Subscribers::default(),
             file_is_removed: false,
+            client,
+            progress: Vec::new(),
         }
     }
 
@@ -65,6 +76,15 @@ impl Watchdog {
                 "the pass file was removed: a process that opens the directory now is not among \
                  its users; restart every process of it"
             );
+        }
+    }
+
+    fn tell_progress(&mut self, ctx: &mut FairContext<Self>) {
+        let Some(client) = self.client.filter(|_| !self.subscribers.is_empty()) else { return };
+        let before =
+            std::mem::replace(&mut self.progress, self.host.ring().progress(client).collect());
+        for new in self.progress.clone().into_iter().filter(|now| !before.contains(now)) {
+            self.emit(&PassEvent::Progress(new), ctx);
         }
     }
 
@@ -131,6 +151,7 @@ impl Carrier for Watchdog {
             self.emit(&event, ctx);
         }
         self.report = report;
+        self.tell_progress(ctx);
     }
 }
 

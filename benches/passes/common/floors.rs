@@ -9,10 +9,15 @@ use std::time::Instant;
 use rustix::thread::futex::{self, Flags};
 use rustix::time::{ClockId, clock_gettime};
 
+use super::pinning::as_worker;
 use super::{IDLE, median};
 
-/// Few: two threads that share a processor take a time slice for each.
-const LINE_ROUND_TRIPS: u64 = 20_000;
+/// Round trips of a line between two readings of the clock; how many such batches warm up, and how many count.
+const LINE_BATCH: u32 = 1_000;
+const LINE_WARM_UP: usize = 20;
+const LINE_BATCHES: usize = 201;
+/// Round trips after 5 ms of sleep.
+const IDLE_TRIPS: usize = 100;
 const WAKES_OF_NOBODY: u32 = 100_000;
 const WAKES: usize = 50;
 const CLOCK_READINGS: u32 = 200_000;
@@ -22,6 +27,8 @@ const CLOCK_READINGS: u32 = 200_000;
 pub(crate) struct Floors {
     /// A cache line to another thread and one back.
     pub(crate) line_rtt_ns: f64,
+    /// The same, one at a time, by a thread that has slept for 5 ms; with the two readings of the clock.
+    pub(crate) line_rtt_idle_ns: f64,
     /// The system call that wakes nobody.
     pub(crate) wake_nobody_ns: f64,
     /// From the call until the woken thread runs, which had slept for 5 ms.
@@ -31,10 +38,12 @@ pub(crate) struct Floors {
 }
 
 impl Floors {
-    /// Measures all of them.
+    /// Measures all of them, between the processors of this round.
     pub(crate) fn measure() -> Self {
+        let (line_rtt_idle_ns, line_rtt_ns) = line_round_trips_ns();
         Self {
-            line_rtt_ns: line_rtt_ns(),
+            line_rtt_ns,
+            line_rtt_idle_ns,
             wake_nobody_ns: wake_nobody_ns(),
             wake_to_run_ns: wake_to_run_ns(),
             clock_ns: clock_ns(),
@@ -46,6 +55,7 @@ impl Floors {
         let of = |each: fn(&Self) -> f64| median(rounds.iter().map(each));
         Self {
             line_rtt_ns: of(|floors| floors.line_rtt_ns),
+            line_rtt_idle_ns: of(|floors| floors.line_rtt_idle_ns),
             wake_nobody_ns: of(|floors| floors.wake_nobody_ns),
             wake_to_run_ns: of(|floors| floors.wake_to_run_ns),
             clock_ns: of(|floors| floors.clock_ns),
@@ -58,27 +68,41 @@ impl Floors {
 #[derive(Default)]
 struct Line(AtomicU64);
 
-fn line_rtt_ns() -> f64 {
-    let lines = Arc::new((Line::default(), Line::default()));
-    let other = Arc::clone(&lines);
-    let echo = std::thread::spawn(move || {
-        for turn in 1..=LINE_ROUND_TRIPS {
-            while other.0.0.load(Acquire) != turn {
-                spin_loop();
+/// After a sleep, and back to back. Neither side pauses between its looks: that alone takes as long as a near line.
+fn line_round_trips_ns() -> (f64, f64) {
+    const END: u64 = u64::MAX;
+    let (Line(there), Line(back)) = &<(Line, Line)>::default();
+    let echo = || {
+        let mut last = 0;
+        while last != END {
+            let turn = there.load(Acquire);
+            if turn != last {
+                back.store(turn, Release);
+                last = turn;
             }
-            other.1.0.store(turn, Release);
         }
-    });
-    let begin = Instant::now();
-    for turn in 1..=LINE_ROUND_TRIPS {
-        lines.0.0.store(turn, Release);
-        while lines.1.0.load(Acquire) != turn {
-            spin_loop();
+    };
+    let mut turn = 0;
+    let mut trips_ns = |trips: u32| {
+        let begin = Instant::now();
+        for _ in 0..trips {
+            turn += 1;
+            there.store(turn, Release);
+            while black_box(back.load(Acquire)) != turn {}
         }
-    }
-    let ns = begin.elapsed().as_nanos() as f64 / LINE_ROUND_TRIPS as f64;
-    echo.join().expect("an echo does not panic");
-    ns
+        begin.elapsed().as_nanos() as f64 / f64::from(trips)
+    };
+    std::thread::scope(|scope| {
+        as_worker(|| scope.spawn(echo));
+        let idle = median((0..IDLE_TRIPS).map(|_| {
+            std::thread::sleep(IDLE);
+            trips_ns(1)
+        }));
+        let batches: Vec<_> =
+            (0..LINE_WARM_UP + LINE_BATCHES).map(|_| trips_ns(LINE_BATCH)).collect();
+        there.store(END, Release);
+        (idle, median(batches.into_iter().skip(LINE_WARM_UP)))
+    })
 }
 
 fn wake_nobody_ns() -> f64 {
@@ -110,7 +134,7 @@ fn wake_to_run_ns() -> f64 {
     let since = move || begin.elapsed().as_nanos() as u64;
     let sleeper = Arc::new(Sleeper::default());
     let other = Arc::clone(&sleeper);
-    let thread = std::thread::spawn(move || {
+    let sleep = move || {
         let mut seen = 0;
         while !other.stop.load(Acquire) {
             // Woken for no reason, or not asleep in time: looked at below.
@@ -121,7 +145,8 @@ fn wake_to_run_ns() -> f64 {
                 other.ran_ns.store(since(), Release);
             }
         }
-    });
+    };
+    let thread = as_worker(|| std::thread::spawn(sleep));
     let times: Vec<f64> = (0..WAKES)
         .map(|_| {
             std::thread::sleep(IDLE);

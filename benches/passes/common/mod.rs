@@ -4,6 +4,7 @@ pub(crate) mod echo;
 pub(crate) mod floors;
 #[path = "../../common/median.rs"]
 mod median;
+pub(crate) mod pinning;
 pub(crate) mod process;
 pub(crate) mod scan;
 pub(crate) mod scenario;

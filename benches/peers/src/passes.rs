@@ -19,7 +19,7 @@ use self::channel::{Channel, Payload};
 use self::common::floors::Floors;
 use self::common::process::ready_until_the_end;
 use self::common::scenario::{self, IN_FLIGHT};
-use self::common::{echo, median};
+use self::common::{echo, median, pinning};
 use self::ours::Ours;
 use self::peer::Peer;
 use self::scan::Occupied;
@@ -71,9 +71,12 @@ struct Ratios {
     throughput_ratio_min: f64,
     submit_ratio_peer: f64,
     submit_ratio_channel: f64,
+    submit_ratio_channel_48: f64,
+    submit_collect_ratio_peer: f64,
     rtt_idle_ratio: f64,
     scan_8_ratio: f64,
     scan_64_ratio: f64,
+    cpu: String,
 }
 
 impl Ratios {
@@ -85,9 +88,12 @@ impl Ratios {
             throughput_ratio_min: round(throughput.into_iter().fold(f64::INFINITY, f64::min)),
             submit_ratio_peer: round(comparison.submit.ratio_to_peer()),
             submit_ratio_channel: round(comparison.submit.ratio_to_channel()),
+            submit_ratio_channel_48: round(comparison.submit.ratio_to_channel_48()),
+            submit_collect_ratio_peer: round(comparison.submit.ratio_with_collecting()),
             rtt_idle_ratio: round(comparison.rtt_idle.ratio()),
             scan_8_ratio: round(comparison.scans[0].ratio()),
             scan_64_ratio: round(comparison.scans[1].ratio()),
+            cpu: pinning::description(),
         }
     }
 }
@@ -111,7 +117,8 @@ struct Comparison {
 impl Comparison {
     fn run(pairs: u8) -> Result<Self> {
         eprintln!("floors");
-        let floors = Floors::medians(&(0..FLOORS).map(|_| Floors::measure()).collect::<Vec<_>>());
+        let rounds = (0..FLOORS).inspect(|round| pinning::pin_client(*round));
+        let floors = Floors::medians(&rounds.map(|_| Floors::measure()).collect::<Vec<_>>());
         Ok(Self {
             pairs,
             floors,
@@ -154,6 +161,7 @@ impl Pairs {
         let (mut ours, mut peer) = (Vec::new(), Vec::new());
         for pair in 1..=pairs {
             eprintln!("{what}, pair {pair} of {pairs}");
+            pinning::pin_client(pair.into());
             let order = [Side::Ours, Side::Peer];
             for turn in 0..2 {
                 match order[(turn + usize::from(pair)) % 2] {
@@ -210,6 +218,7 @@ impl Submit {
             .collect();
         for round in 1..=rounds {
             eprintln!("submit while a worker drains, round {round} of {rounds}");
+            pinning::pin_client(round.into());
             for turn in 0..SUBMITTERS.len() {
                 let index = (turn + usize::from(round)) % SUBMITTERS.len();
                 let ns = SUBMITTERS[index].1()?;
@@ -228,6 +237,17 @@ impl Submit {
     /// Ours across processes, against the channel that takes arguments of any length, as ours does.
     fn ratio_to_channel(&self) -> f64 {
         self.ratio_to(&self.0[4..5])
+    }
+
+    /// The same against the channel whose messages have 48 bytes, and no other length.
+    fn ratio_to_channel_48(&self) -> f64 {
+        self.ratio_to(&self.0[5..])
+    }
+
+    /// As [`Self::ratio_to_peer`], with the collecting in the time.
+    fn ratio_with_collecting(&self) -> f64 {
+        let ratio = |peer: &Submitter| median(ratios(&self.0[0].sustained, &peer.sustained));
+        self.0[2..4].iter().map(ratio).fold(0.0, f64::max)
     }
 
     fn ratio_to(&self, others: &[Submitter]) -> f64 {
@@ -262,9 +282,11 @@ impl Scan {
 
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Floors { line_rtt_ns, wake_nobody_ns, wake_to_run_ns, clock_ns } = self.floors;
-        writeln!(f, "Floors of this run")?;
+        let Floors { line_rtt_ns, line_rtt_idle_ns, wake_nobody_ns, wake_to_run_ns, clock_ns } =
+            self.floors;
+        writeln!(f, "Floors of this run: {}, pinned", pinning::description())?;
         writeln!(f, "  cache line, round trip between two threads  {line_rtt_ns:.1} ns")?;
+        writeln!(f, "  the same after 5 ms idle                    {line_rtt_idle_ns:.0} ns")?;
         writeln!(f, "  futex wake, nobody waits                    {wake_nobody_ns:.0} ns")?;
         writeln!(
             f,
@@ -301,7 +323,12 @@ impl fmt::Display for Comparison {
             "  submit, room made, ours across processes over: the faster peer {:.3}, Vec<u8> channel {:.3}, [u8; 48] channel {:.3}",
             self.submit.ratio_to_peer(),
             self.submit.ratio_to_channel(),
-            self.submit.ratio_to(&self.submit.0[5..])
+            self.submit.ratio_to_channel_48()
+        )?;
+        writeln!(
+            f,
+            "  and collect, over the faster peer {:.3}",
+            self.submit.ratio_with_collecting()
         )?;
 
         for scan in &self.scans {
@@ -318,10 +345,15 @@ impl Pairs {
     fn write(&self, f: &mut fmt::Formatter<'_>, per_unit: f64, unit: &str) -> fmt::Result {
         let ratios = self.ratios();
         let least = ratios.iter().copied().fold(f64::INFINITY, f64::min);
+        let [one, other] = [false, true].map(|swapped| {
+            let pairs =
+                (1..).zip(&ratios).filter(|(pair, _)| pinning::is_swapped(*pair) == swapped);
+            median(pairs.map(|(_, ratio)| *ratio))
+        });
         let most = ratios.iter().copied().fold(0.0, f64::max);
         writeln!(
             f,
-            "  meshwork {:.2} {unit}  subetha-cxc {:.2} {unit}  ratio {:.3} ({least:.3} to {most:.3})",
+            "  meshwork {:.2} {unit}  subetha-cxc {:.2} {unit}  ratio {:.3} ({least:.3} to {most:.3}; by placement {one:.3} and {other:.3})",
             median(self.ours.iter().copied()) / per_unit,
             median(self.peer.iter().copied()) / per_unit,
             median(ratios)

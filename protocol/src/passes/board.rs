@@ -23,6 +23,7 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 use super::atomic::AtomicWord;
 use super::frame::Call;
 use super::ids::{ClosureId, PassId, Priority, WorkerIndex};
+use super::layout::WORD_SLOTS;
 use super::ring::{Claim, Cursor, HintRing, Slots, Taken, claim_slot, hinted_generation};
 use super::slot::{SlotState, SlotWord};
 
@@ -77,10 +78,11 @@ pub struct Recovered {
 }
 
 impl<S: Slots> Board<'_, S> {
-    fn ring(&self, priority: Priority) -> &HintRing<'_, S::Word> {
+    #[inline(always)]
+    fn ring(&self, priority: Priority) -> HintRing<'_, S::Word> {
         match priority {
-            Priority::High => &self.high,
-            Priority::Low => &self.low,
+            Priority::High => self.high,
+            Priority::Low => self.low,
         }
     }
 
@@ -89,7 +91,7 @@ impl<S: Slots> Board<'_, S> {
     ///
     /// `near` is where the client's last hint in this ring went, as this returned it; 0 does too.
     /// `None` if the slot is not free.
-    #[inline]
+    #[inline(always)]
     pub fn publish(&self, slot: u32, free: SlotWord, priority: Priority, near: u64) -> Option<u64> {
         let ready = free.ready()?;
         // Pair `ready` with the loads in `HintRing::take` and `scan`.
@@ -97,11 +99,14 @@ impl<S: Slots> Board<'_, S> {
         Some(self.hint(slot, ready, priority, near))
     }
 
-    #[inline]
+    #[inline(always)]
     fn hint(&self, slot: u32, ready: SlotWord, priority: Priority, near: u64) -> u64 {
         match self.ring(priority).enqueue(near, slot, ready.generation()) {
             Some(next) => {
-                self.ring(priority).expect_line(self.slots, next);
+                // A pass in the first slot of a word may be alone: its worker would take the line back before it is used.
+                if !slot.is_multiple_of(WORD_SLOTS) {
+                    self.ring(priority).expect_line(self.slots, next);
+                }
                 next
             }
             None => self.hint_into_full_ring(slot, ready, priority),
@@ -113,7 +118,7 @@ impl<S: Slots> Board<'_, S> {
     /// they stood. A ring has two cells for a slot, so a turn is paid for by the half of a ring that
     /// it frees.
     #[cold]
-    fn hint_into_full_ring(&self, slot: u32, ready: SlotWord, priority: Priority) -> u64 {
+    fn hint_into_full_ring(self, slot: u32, ready: SlotWord, priority: Priority) -> u64 {
         let ring = self.ring(priority);
         let end = ring.tail();
         for _ in 0..ring.cells() {
@@ -243,16 +248,21 @@ impl<S: Slots> Board<'_, S> {
     #[inline]
     pub fn complete(&self, claim: Claim) -> bool {
         let Some(done) = claim.word.done() else { return false };
-        // Pair `done` with the load in `Board::done`: the reply is in the slot.
         let word = self.slots.word(claim.slot);
-        word.compare_exchange(claim.word.bits(), done.bits(), AcqRel, Relaxed).is_ok()
+        // No compare-and-set: while its worker lives, nobody else writes a word that is claimed.
+        let is_own = word.load(Relaxed) == claim.word.bits();
+        if is_own {
+            // Pair `done` with the load in `Board::done`: the reply is in the slot.
+            word.store(done.bits(), Release);
+        }
+        is_own
     }
 
     /// Tells the client that these slots of one word of its range may be done. True if it sleeps,
     /// and is to be woken.
     #[inline]
     pub fn announce(&self, completions: &S::Word, bits: u64, sleeping: &S::Word) -> bool {
-        // In the total order: `completions`.
+        // Pair `announced` with `gather`; in the total order: `completions`.
         completions.fetch_or(bits, SeqCst);
         S::Word::order_after_write();
         sleeping.load(SeqCst) != 0

@@ -18,7 +18,7 @@ const _: () = assert!(PASS_PAYLOAD_BYTES_END < 1 << LENGTH_BITS);
 /// reply is for nobody. Set by the new owner; the next call in the slot clears it.
 pub const DISOWNED: u64 = 1 << 60;
 
-/// A call's description: `spare:3 | disowned:1 | timed:1 | low:1 | attempts:6 | bytes:20 | closure:32`.
+/// A call's description: `spare:2 | traced:1 | disowned:1 | timed:1 | low:1 | attempts:6 | bytes:20 | closure:32`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Call {
     /// What to run.
@@ -32,6 +32,8 @@ pub struct Call {
     pub priority: Priority,
     /// Whether the slot holds a deadline for its run.
     pub timed: bool,
+    /// Whether the slot holds a trace context.
+    pub traced: bool,
 }
 
 impl Call {
@@ -43,6 +45,7 @@ impl Call {
             | (self.attempts as u64 & ATTEMPT_MAX as u64) << 52
             | (matches!(self.priority, Priority::Low) as u64) << 58
             | (self.timed as u64) << 59
+            | (self.traced as u64) << 61
     }
 
     /// The call that a word describes. Any word describes one; whether it may be believed is for
@@ -55,6 +58,7 @@ impl Call {
             attempts: (bits >> 52) as u8 & ATTEMPT_MAX,
             priority: if bits >> 58 & 1 == 1 { Priority::Low } else { Priority::High },
             timed: bits >> 59 & 1 == 1,
+            traced: bits >> 61 & 1 == 1,
         }
     }
 
@@ -162,8 +166,9 @@ mod tests {
             attempts: 3,
             priority: Priority::Low,
             timed: true,
+            traced: true,
         };
-        assert_eq!(call.to_bits(), 0x1234 | 48 << 32 | 3 << 52 | 1 << 58 | 1 << 59);
+        assert_eq!(call.to_bits(), 0x1234 | 48 << 32 | 3 << 52 | 1 << 58 | 1 << 59 | 1 << 61);
         assert_eq!(Call::from_bits(call.to_bits()), call);
     }
 

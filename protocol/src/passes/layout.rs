@@ -21,18 +21,20 @@ use crate::limits::{
 pub const MAGIC: u64 = u64::from_ne_bytes(*b"mwpasses");
 
 /// The layout's version.
-pub const VERSION: u32 = 1;
+pub const VERSION: u32 = 2;
 
 /// Bytes of the header's page.
 pub const HEADER_BYTES: usize = 4_096;
 /// Bytes of a worker's row.
-pub const WORKER_ROW_BYTES: usize = 256;
+pub const WORKER_ROW_BYTES: usize = 640;
 /// Bytes of a client's row.
 pub const CLIENT_ROW_BYTES: usize = 256;
 /// Bytes of a closure's row.
 pub const CLOSURE_ROW_BYTES: usize = 64;
 /// Bytes of a slot.
-pub const SLOT_BYTES: usize = 256;
+pub const SLOT_BYTES: usize = 128;
+/// Bytes of what a slot has apart, because few passes use it.
+pub const EXTRAS_BYTES: usize = 128;
 /// Bytes that keep two words of different writers out of each other's cache lines; processors
 /// prefetch lines in pairs.
 pub const LINE_BYTES: usize = 128;
@@ -117,6 +119,13 @@ pub const FIELDS: &[Field] = &[
     field("worker", "finished", 144, 8, Writer::Worker, "a pass ends"),
     field("worker", "name_bytes", 192, 8, Writer::Worker, "at joining"),
     field("worker", "name", 200, 48, Writer::Worker, "at joining"),
+    field("worker", "progress_version", 256, 8, Writer::Worker, "odd while a closure reports"),
+    field("worker", "progress_slot", 264, 8, Writer::Worker, "a closure reports"),
+    field("worker", "progress_claim", 272, 8, Writer::Worker, "a closure reports: its slot's word"),
+    field("worker", "progress_done", 280, 8, Writer::Worker, "a closure reports"),
+    field("worker", "progress_total", 288, 8, Writer::Worker, "a closure reports"),
+    field("worker", "progress_note_bytes", 296, 8, Writer::Worker, "a closure reports"),
+    field("worker", "progress_note", 304, 256, Writer::Worker, "a closure reports"),
     field("client", "epoch", 0, 8, Writer::Client, "odd while held: at joining and leaving"),
     field("client", "pid", 8, 4, Writer::Client, "at joining"),
     field("client", "pid_start", 16, 8, Writer::Client, "at joining"),
@@ -146,11 +155,13 @@ pub const FIELDS: &[Field] = &[
     field("ring", "head", 128, 8, Writer::Anyone, "a hint is taken"),
     field("slot", "word", 0, 8, Writer::Owner, "each change of state"),
     field("slot", "call", 8, 8, Writer::Owner, "client, FREE; the next one of its range: disowned"),
-    field("slot", "arguments", 16, 48, Writer::Owner, "client, FREE"),
-    field("slot", "reply", 64, 8, Writer::Owner, "worker, CLAIMED; its reclaimer: poisoned"),
-    field("slot", "result", 72, 48, Writer::Owner, "worker, CLAIMED"),
-    field("slot", "tag", 128, 8, Writer::Owner, "client, FREE"),
-    field("slot", "deadline_us", 136, 8, Writer::Owner, "client, FREE, where timed"),
+    field("slot", "tag", 16, 8, Writer::Owner, "client, FREE"),
+    field("slot", "arguments", 24, 48, Writer::Owner, "client, FREE"),
+    field("slot", "reply", 72, 8, Writer::Owner, "worker, CLAIMED; its reclaimer: poisoned"),
+    field("slot", "result", 80, 48, Writer::Owner, "worker, CLAIMED"),
+    field("extras", "deadline_us", 0, 8, Writer::Owner, "client, FREE, where timed"),
+    field("extras", "trace_bytes", 8, 8, Writer::Owner, "client, FREE, where traced"),
+    field("extras", "trace", 16, 112, Writer::Owner, "client, FREE, where traced"),
 ];
 
 const fn offset_of(record: &str, name: &str) -> usize {
@@ -198,6 +209,7 @@ const _: () = {
             b"completions" => LINE_BYTES,
             b"ring" => 2 * LINE_BYTES,
             b"slot" => SLOT_BYTES,
+            b"extras" => EXTRAS_BYTES,
             _ => panic!("an unknown record"),
         };
         assert!(field.offset + field.bytes <= record_bytes, "a field leaves its record");
@@ -208,10 +220,11 @@ const _: () = {
         }
         index += 1;
     }
-    assert!(offset_of("slot", "arguments") + INLINE_BYTES == 64, "a call fills one line");
-    assert!(offset_of("slot", "reply") == 64, "a reply begins a line");
-    assert!(offset_of("slot", "result") + INLINE_BYTES <= 128, "a reply fits its line");
-    assert!(offset_of("slot", "tag") == 128, "what the client alone writes has a line");
+    assert!(offset_of("slot", "arguments") + 40 == 64, "a call of 40 bytes is one line");
+    assert!(
+        offset_of("slot", "result") + INLINE_BYTES == 128,
+        "the rest of it lies in the line of the reply, which travels anyway"
+    );
 };
 
 /// What a file is made for.
@@ -284,6 +297,8 @@ pub struct Layout {
     pub ring_cells: u32,
     /// The slots, client by client.
     pub slots: usize,
+    /// Their extras, in the same order.
+    pub extras: usize,
     /// The end of what the file always has; from here on it has holes.
     pub fixed_bytes: usize,
     /// The whole file.
@@ -333,6 +348,7 @@ impl Layout {
         let rings = place(2 * 2 * LINE_BYTES);
         let cells = place(2 * ring_cells(geometry) as usize * 8);
         let slots = place(all_slots as usize * SLOT_BYTES);
+        let extras = place(all_slots as usize * EXTRAS_BYTES);
         let fixed_bytes = end.next_multiple_of(PAGE_BYTES);
         let file_bytes = fixed_bytes + 2 * all_slots as usize * payload_bytes as usize;
         Ok(Self {
@@ -347,6 +363,7 @@ impl Layout {
             cells,
             ring_cells: ring_cells(geometry),
             slots,
+            extras,
             fixed_bytes,
             file_bytes,
         })
@@ -405,6 +422,7 @@ fn specimens() -> [u64; 5] {
         attempts: 6,
         priority: Priority::Low,
         timed: true,
+        traced: true,
     };
     let reply = Reply { status: Status::Unreadable, bytes: 7, cut: true };
     let word = SlotWord::UNUSED.ready().and_then(|ready| ready.claimed(WorkerIndex(3)));
@@ -543,11 +561,11 @@ mod tests {
         let Layout { workers, clients, closures, beats, sleepers, .. } = layout;
         assert_eq!(
             (workers, clients, closures, beats, sleepers),
-            (4096, 20480, 24576, 40960, 41600)
+            (4096, 45056, 49152, 65536, 66176)
         );
         let Layout { completions, rings, cells, slots, fixed_bytes, file_bytes, .. } = layout;
-        assert_eq!((completions, rings, cells, slots), (41728, 58112, 58624, 320768));
-        assert_eq!((fixed_bytes, file_bytes), (2420736, 1076162560));
+        assert_eq!((completions, rings, cells, slots), (66304, 82688, 83200, 345344));
+        assert_eq!((fixed_bytes, file_bytes), (2445312, 1076187136));
         assert_eq!(layout.ring_cells, 16_384);
         assert_eq!(layout.result_buffer(0), fixed_bytes);
         assert_eq!(layout.argument_buffer(0), fixed_bytes + 512 * 65_536);
@@ -581,7 +599,7 @@ mod tests {
         );
         assert_eq!(
             read(&|_| {}, size - 1),
-            "the file has 1076162559 bytes where 1076162560 are needed: it was cut short"
+            "the file has 1076187135 bytes where 1076187136 are needed: it was cut short"
         );
         assert_eq!(
             read(&|b| b[0] = 0, size),
@@ -589,7 +607,7 @@ mod tests {
         );
         assert_eq!(
             read(&|b| b[8..12].copy_from_slice(&7u32.to_ne_bytes()), size),
-            "the file has layout 7, this program reads layout 1"
+            "the file has layout 7, this program reads layout 2"
         );
         assert_eq!(
             read(&|b| b[16] ^= 1, size),
@@ -638,12 +656,13 @@ mod tests {
             let Ok(layout) = Layout::new(geometry) else { return Ok(()) };
             let sections = [
                 HEADER_BYTES, layout.workers, layout.clients, layout.closures, layout.beats,
-                layout.sleepers, layout.completions, layout.rings, layout.cells, layout.slots,
+                layout.sleepers, layout.completions, layout.rings, layout.cells, layout.slots, layout.extras,
                 layout.fixed_bytes,
             ];
             prop_assert!(sections.is_sorted());
             prop_assert!(sections.iter().all(|at| at % LINE_BYTES == 0));
-            prop_assert!(layout.slots + layout.slot_count() as usize * SLOT_BYTES <= layout.fixed_bytes);
+            prop_assert!(layout.slots + layout.slot_count() as usize * SLOT_BYTES <= layout.extras);
+            prop_assert!(layout.extras + layout.slot_count() as usize * EXTRAS_BYTES <= layout.fixed_bytes);
             if pages > 0 {
                 let last = layout.slot_count() - 1;
                 prop_assert_eq!(

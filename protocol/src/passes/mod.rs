@@ -15,6 +15,7 @@
 pub mod atomic;
 pub mod beats;
 pub mod board;
+pub mod completions;
 pub mod files;
 pub mod frame;
 pub mod ids;

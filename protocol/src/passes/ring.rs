@@ -89,8 +89,6 @@ pub struct HintRing<'m, W> {
     head: &'m W,
     tail: &'m W,
     cells: &'m [W],
-    shift: u32,
-    behind: u64,
 }
 
 impl<W> Clone for HintRing<'_, W> {
@@ -153,16 +151,11 @@ impl Cell {
 }
 
 impl<'m, W: AtomicWord> HintRing<'m, W> {
-    /// The ring over these words.
-    ///
-    /// # Panics
-    ///
-    /// Unless the number of cells is a power of two.
+    /// The ring over these words. The number of cells is a power of two.
     #[inline(always)]
     pub fn new(head: &'m W, tail: &'m W, cells: &'m [W]) -> Self {
-        assert!(cells.len().is_power_of_two(), "positions are cut to cells by a mask");
-        let behind = BEHIND.min(cells.len() as u64 / 2);
-        Self { head, tail, cells, shift: cells.len().trailing_zeros(), behind }
+        debug_assert!(cells.len().is_power_of_two(), "positions are cut to cells by a mask");
+        Self { head, tail, cells }
     }
 
     #[inline(always)]
@@ -172,13 +165,13 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
 
     #[inline(always)]
     fn lap(&self, position: u64) -> u64 {
-        position >> self.shift
+        position >> self.cells.len().trailing_zeros()
     }
 
     /// Leaves a hint in the first open cell, looked for from the tail on, or from `near` if that is
     /// later: the position after one that this client has used. The position after this one; `None`
     /// when there is no room.
-    #[inline]
+    #[inline(always)]
     pub fn enqueue(&self, near: u64, slot: u32, generation: u64) -> Option<u64> {
         let tail = self.tail.load(Acquire);
         let mut at = tail.max(near);
@@ -217,7 +210,7 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
     /// Moves an end of the ring, once it is far enough behind.
     #[inline(always)]
     fn advance(&self, end: &W, from: u64, to: u64) {
-        if to.wrapping_sub(from) >= self.behind {
+        if to.wrapping_sub(from) >= BEHIND.min(self.cells.len() as u64 / 2) {
             // Losing means that another has moved it.
             let _ = end.compare_exchange(from, to, Release, Relaxed);
         }
@@ -232,7 +225,7 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
     }
 
     /// Claims the first hinted slot that `can_run`, from the cursor on.
-    #[inline]
+    #[inline(always)]
     pub fn claim<S: Slots<Word = W>>(
         &self,
         cursor: &mut Cursor,
@@ -284,7 +277,7 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
     /// Moves the head over what was dequeued, for a worker that has looked past something. Else it
     /// would stay there when that is gone, and in the end seem to be ahead.
     #[cold]
-    fn settle(&self, head: u64, end: u64) {
+    fn settle(self, head: u64, end: u64) {
         let is_past = |at: &u64| {
             let found = Cell(self.cell(*at).load(Acquire));
             matches!(found.standing(self.lap(*at)), Standing::Past)

@@ -10,7 +10,7 @@
 //!     │        (compare-and-set)                  or, at the attempts' end, DONE ──┤        │
 //!     │                                                                            ▼        │
 //!     └──────────────── client: collects ───────────────────────────────────── DONE ◀───────┘
-//!                                                                      w: compare-and-set
+//!                                                                      w: store
 //! ```
 //!
 //! In FREE and DONE the slot's bytes are the client's, in CLAIMED the worker's, in READY nobody

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::AcqRel;
 
-use meshwork_protocol::limits::PASS_LOOK_EVERY;
+use meshwork_protocol::limits::{PASS_LOOK_EVERY, PASS_WATCH_EVERY};
 use meshwork_protocol::passes::{ClientIndex, PassId};
 use tokio::sync::oneshot;
 
 use super::options::{ClientOptions, Sink};
 use super::pass::{Completion, Pass, PassOutcome, SubmitError};
 use super::poller::InlinePoller;
-use super::shared::{Delivery, Shared, TakeBack};
+use super::shared::{Counted, Delivery, Shared, TakeBack};
 use crate::passes::directory::host::{JoinError, PassHost};
 use crate::passes::memory::bytes::WrittenSlot;
+use crate::passes::memory::progress::PassProgress;
 
 /// The handle. Clones are the same client; it leaves when the last is dropped.
 #[derive(Clone, Debug)]
@@ -74,15 +75,53 @@ impl PassClient {
     ///
     /// [`SubmitError`]; nothing was submitted. While all slots are in use it waits for room.
     pub async fn call(&self, pass: &Pass<'_>) -> Result<Completion<'static>, CallError> {
+        let (_awaits, guard, end) = self.begin_call(pass).await?;
+        let completion = end.await.map_err(|_| CallError::Stopped)?;
+        guard.ended();
+        Ok(completion)
+    }
+
+    /// As [`call`](Self::call), and tells `on_progress` what the closure reports: the newest, every 50 ms at most.
+    ///
+    /// # Errors
+    ///
+    /// As [`call`](Self::call).
+    pub async fn call_with_progress(
+        &self,
+        pass: &Pass<'_>,
+        mut on_progress: impl FnMut(&PassProgress),
+    ) -> Result<Completion<'static>, CallError> {
+        let (_awaits, guard, mut end) = self.begin_call(pass).await?;
+        let mut last = None;
+        loop {
+            if let Ok(end) = actix_rt::time::timeout(PASS_WATCH_EVERY, &mut end).await {
+                let completion = end.map_err(|_| CallError::Stopped)?;
+                guard.ended();
+                return Ok(completion);
+            }
+            let newest = guard.pass().and_then(|pass| self.progress(pass));
+            if let Some(newest) = newest.filter(|newest| last.as_ref() != Some(newest)) {
+                on_progress(last.insert(newest));
+            }
+        }
+    }
+
+    async fn begin_call(
+        &self,
+        pass: &Pass<'_>,
+    ) -> Result<(Counted<'_>, TakeBack<'_>, oneshot::Receiver<Completion<'static>>), CallError>
+    {
         self.0.start_collector().map_err(CallError::Collector)?;
         let written = self.0.write(self.0.reserve_when_room(pass).await?, pass)?;
         let (sender, receiver) = oneshot::channel();
-        let _awaits = self.0.expect_call(written.pass(), sender);
+        let awaits = self.0.expect_call(written.pass(), sender);
         let id = self.0.publish(written, Delivery::Caller);
-        let guard = TakeBack::new(&self.0, id);
-        let completion = receiver.await.map_err(|_| CallError::Stopped)?;
-        guard.ended();
-        Ok(completion)
+        Ok((awaits, TakeBack::new(&self.0, id), receiver))
+    }
+
+    /// What the closure of a pass has reported last; `None` unless it runs now, and has.
+    pub fn progress(&self, pass: PassId) -> Option<PassProgress> {
+        self.0.host.ring().progress_of(pass)
     }
 
     /// Where the ends of routed passes go from now on. The first call counts.
@@ -125,6 +164,8 @@ impl PassClient {
     /// Hands the ends of passes that were submitted for it to `each`, and returns how many there were. A
     /// thread that submits between two polls, and polls again within 2 microseconds, gets nothing then: each look slows
     /// the workers down.
+    ///
+    /// With one thread that submits and one worker, the ends of each priority come in the order of their submission.
     ///
     /// Nobody else collects while `each` runs, so it must not wait for another end of this client. If
     /// it panics, the reply that it had is handed out again.

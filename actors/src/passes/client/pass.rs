@@ -6,6 +6,7 @@ use std::time::Duration;
 use meshwork_protocol::limits::{PASS_ATTEMPTS, PASS_ATTEMPTS_MAX};
 use meshwork_protocol::passes::frame::{FrameError, Status};
 use meshwork_protocol::passes::{ClosureId, PassId, Priority};
+use meshwork_protocol::trace::TraceContext;
 
 use crate::passes::memory::bytes::Arrived;
 
@@ -25,6 +26,8 @@ pub struct Pass<'a> {
     /// How long one run may take. Past it, the worker's *process* is killed, and the pass counts as
     /// one whose worker died. Workers of the same process as a watchdog are spared by that one.
     pub deadline: Option<Duration>,
+    /// The trace that it is part of.
+    pub trace: Option<TraceContext>,
 }
 
 impl<'a> Pass<'a> {
@@ -37,6 +40,7 @@ impl<'a> Pass<'a> {
             priority: Priority::High,
             attempts: PASS_ATTEMPTS,
             deadline: None,
+            trace: None,
         }
     }
 
@@ -63,6 +67,19 @@ impl<'a> Pass<'a> {
     #[must_use]
     pub fn attempts(mut self, attempts: u8) -> Self {
         self.attempts = attempts.clamp(1, PASS_ATTEMPTS_MAX);
+        self
+    }
+
+    /// As part of a trace, by the headers of W3C Trace Context: its run has a span at level `INFO` with them, and its
+    /// closure gets them. An invalid `traceparent` is left out, and so are the members of a `tracestate` beyond its first 56
+    /// bytes.
+    #[must_use]
+    pub fn trace_context(
+        mut self,
+        traceparent: impl AsRef<str>,
+        tracestate: impl AsRef<str>,
+    ) -> Self {
+        self.trace = TraceContext::new(traceparent.as_ref(), tracestate.as_ref());
         self
     }
 

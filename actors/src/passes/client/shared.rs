@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize}
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use dashmap::DashMap;
-use meshwork_protocol::limits::{PASS_ATTEMPTS_MAX, PASS_LOOK_EVERY, PASS_SINK_BATCH};
+use meshwork_protocol::limits::{
+    PASS_ATTEMPTS_MAX, PASS_LOOK_EVERY, PASS_SINK_BATCH, PASS_TRACE_BYTES_MAX,
+};
 use meshwork_protocol::passes::frame::{Call, INLINE_BYTES};
 use meshwork_protocol::passes::polling::{InlinePollBudget, LastPoll, Poll};
 use meshwork_protocol::passes::unserved::Unserved;
@@ -19,7 +21,7 @@ use super::pass::{Completion, Pass, PassOutcome, SubmitError};
 use crate::passes::directory::host::PassHost;
 use crate::passes::memory::bytes::{FreeSlot, NewCall, WrittenSlot};
 use crate::passes::memory::parking::{pause, wake};
-use crate::passes::memory::range::SlotRange;
+use crate::passes::memory::range::{Look, SlotRange};
 use crate::passes::memory::ring::PassRing;
 use crate::runtime::clock::Clock;
 
@@ -135,7 +137,8 @@ impl Shared {
 
     #[inline(always)]
     fn place(&self, slot: u32) -> usize {
-        (slot % self.slots()) as usize
+        // Their number is a power of two.
+        (slot & (self.slots() - 1)) as usize
     }
 
     #[inline(always)]
@@ -144,6 +147,7 @@ impl Shared {
     }
 
     /// Passes that were submitted and whose ends were not told yet.
+    #[inline]
     pub(super) fn in_flight(&self) -> u32 {
         self.slots() - self.range.room()
     }
@@ -153,7 +157,7 @@ impl Shared {
         if pass.args.len() > self.limit {
             return Err(SubmitError::TooLong { bytes: pass.args.len(), limit: self.limit });
         }
-        if !self.host.ring().is_here() {
+        if !self.range.ring().is_here() {
             return Err(SubmitError::Forked);
         }
         Ok(())
@@ -237,10 +241,10 @@ impl Shared {
 
     #[inline(always)]
     pub(super) fn publish(&self, slot: WrittenSlot<'_>, delivery: Delivery) -> PassId {
-        let closure = slot.call().closure;
+        let closure = slot.closure();
         self.deliveries[self.place(slot.pass().slot)].store(delivery as u8, Relaxed);
-        let pass = slot.publish();
-        self.host.ring().wake_worker(|worker| self.can_run(worker, closure));
+        let pass = self.range.publish(slot);
+        self.range.ring().wake_worker(|worker| self.can_run(worker, closure));
         pass
     }
 
@@ -262,23 +266,24 @@ impl Shared {
     #[inline]
     pub(super) fn poll(&self, each: impl FnMut(Completion<'_>)) -> usize {
         let mut last = LastPoll::from_bits(self.last_poll.load(Relaxed));
-        let poll = last.poll(self.in_flight(), || Clock.now());
-        let polled = match poll {
-            Poll::Skip => 0,
-            Poll::Now => self.look(each),
-            Poll::After(pauses) => {
-                pause(pauses);
-                self.look(each)
-            }
-        };
+        let in_flight = self.in_flight();
+        let poll = last.poll(in_flight, || Clock.now());
+        if let Poll::After(pauses) = poll {
+            pause(pauses);
+        }
+        let polled = if poll == Poll::Skip { 0 } else { self.look(in_flight, each) };
         last.collected(polled as u32);
         self.last_poll.store(last.to_bits(), Relaxed);
         polled
     }
 
     #[inline(always)]
-    fn look(&self, mut each: impl FnMut(Completion<'_>)) -> usize {
-        if !self.range.has_news() && !self.range.has_left() && !self.has_returned.load(Acquire) {
+    fn look(&self, in_flight: u32, mut each: impl FnMut(Completion<'_>)) -> usize {
+        let (look, is_any) = match self.range.leading().filter(|_| in_flight == 1) {
+            Some(slot) => (Look::At(slot), self.range.watch(slot)),
+            None => (Look::All, self.range.has_news() || self.range.has_left()),
+        };
+        if !is_any && !self.has_returned.load(Acquire) {
             self.sweep_if_due();
             return 0;
         }
@@ -287,7 +292,7 @@ impl Shared {
         if polls.is_multiple_of(POLLS) {
             self.sweep_if_due();
         }
-        self.collect(true, |completion| {
+        self.collect(look, |completion| {
             each(completion);
             true
         }) + self.take_returned(each)
@@ -299,7 +304,7 @@ impl Shared {
             return Some(returned);
         }
         let mut one = None;
-        self.collect(true, |completion| {
+        self.collect(Look::All, |completion| {
             let is_first = one.is_none();
             if is_first {
                 one = Some(completion.into_owned());
@@ -312,7 +317,7 @@ impl Shared {
     /// Tells ends: to the sink, to the futures that called, and the others to `each`, which says
     /// whether it takes one. How many it took.
     #[inline]
-    fn collect(&self, left: bool, mut each: impl FnMut(Completion<'_>) -> bool) -> usize {
+    fn collect(&self, look: Look, mut each: impl FnMut(Completion<'_>) -> bool) -> usize {
         let Some(mut drain) = self.range.drain() else {
             // The thread that has it may take long, and tells of what it finds.
             std::thread::yield_now();
@@ -320,7 +325,7 @@ impl Shared {
         };
         let mut for_sink = ForSink { sink: self.sink.get(), ends: Vec::new() };
         let mut taken = 0;
-        let collected = drain.collect(left, |arrived| {
+        let collected = drain.collect(look, |arrived| {
             let slot = arrived.pass.slot;
             match self.delivery(slot) {
                 Delivery::Poll | Delivery::Adopted => {
@@ -392,7 +397,7 @@ impl Shared {
     /// Tells ends to their futures and to the sink; those for `poll` stay.
     pub(super) fn collect_routed(&self) {
         let mut left = 0;
-        self.collect(false, |_| {
+        self.collect(Look::Announced, |_| {
             left += 1;
             false
         });
@@ -401,6 +406,7 @@ impl Shared {
         }
     }
 
+    #[inline]
     fn pop_returned(&self) -> Option<Completion<'static>> {
         if !self.has_returned.load(Acquire) {
             return None;
@@ -450,8 +456,8 @@ impl Shared {
     /// Nobody has come for what the predecessor left.
     fn drop_adopted(&self) {
         let Some(mut drain) = self.range.drain() else { return };
-        let dropped =
-            drain.collect(true, |arrived| self.delivery(arrived.pass.slot) == Delivery::Adopted);
+        let dropped = drain
+            .collect(Look::All, |arrived| self.delivery(arrived.pass.slot) == Delivery::Adopted);
         drop(drain);
         if dropped > 0 {
             self.host.ring().header().orphaned.fetch_add(dropped as u64, AcqRel);
@@ -469,7 +475,7 @@ impl Shared {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn new_call<'a>(pass: &'a Pass<'_>) -> NewCall<'a> {
     let call = Call {
         closure: pass.closure,
@@ -477,9 +483,11 @@ fn new_call<'a>(pass: &'a Pass<'_>) -> NewCall<'a> {
         attempts: pass.attempts.clamp(1, PASS_ATTEMPTS_MAX),
         priority: pass.priority,
         timed: pass.deadline.is_some(),
+        traced: pass.trace.is_some(),
     };
+    let trace = pass.trace.as_ref().map_or("", |trace| trace.cut(PASS_TRACE_BYTES_MAX));
     let deadline_us = pass.deadline.map_or(0, meshwork_protocol::time::micros);
-    NewCall { call, arguments: &pass.args, tag: pass.tag, deadline_us }
+    NewCall { call, arguments: &pass.args, tag: pass.tag, deadline_us, trace }
 }
 
 /// Ends that were taken out of their slots: the sink is told of them, also where one who polls panics.
@@ -489,6 +497,7 @@ struct ForSink<'s> {
 }
 
 impl Drop for ForSink<'_> {
+    #[inline]
     fn drop(&mut self) {
         if !self.ends.is_empty()
             && let Some(sink) = self.sink
@@ -529,6 +538,10 @@ pub(super) struct TakeBack<'c> {
 impl<'c> TakeBack<'c> {
     pub(super) fn new(shared: &'c Shared, pass: PassId) -> Self {
         Self { shared, pass: Some(pass) }
+    }
+
+    pub(super) fn pass(&self) -> Option<PassId> {
+        self.pass
     }
 
     pub(super) fn ended(mut self) {

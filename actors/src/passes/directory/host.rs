@@ -222,6 +222,7 @@ impl PassHost {
         row.deadline_us().store(0, Relaxed);
         row.current().store(0, Relaxed);
         row.finished().store(0, Relaxed);
+        row.progress.clear();
         for word in &row.runs {
             word.store(0, Relaxed);
         }

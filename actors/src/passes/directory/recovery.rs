@@ -17,7 +17,7 @@ use meshwork_protocol::time::Instant;
 
 use super::host::PassHost;
 use super::process::ProcessIdentity;
-use crate::passes::memory::range::SlotRange;
+use crate::passes::memory::range::{Look, SlotRange};
 use crate::runtime::driver::Driver;
 
 /// How a watchdog behaves.
@@ -222,7 +222,7 @@ impl Reclaimer {
         if left <= left_by
             && let Some(mut drain) = range.drain()
         {
-            let orphaned = drain.collect(true, |_| true);
+            let orphaned = drain.collect(Look::All, |_| true);
             ring.header().orphaned.fetch_add(orphaned as u64, AcqRel);
             report.orphaned += orphaned as u32;
         }

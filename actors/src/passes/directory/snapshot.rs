@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use meshwork_protocol::passes::layout::Geometry;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, WorkerIndex};
+use meshwork_protocol::progress::Progress;
 use serde::Serialize;
 
 use crate::passes::memory::locks::LockFile;
@@ -91,6 +92,8 @@ pub struct RunningPass {
     pub attempt: u8,
     /// How long it may run on, in microseconds, where it is timed; below zero past its deadline.
     pub left_us: Option<i64>,
+    /// What its closure has reported last.
+    pub progress: Option<Progress>,
 }
 
 /// A client's row.
@@ -319,8 +322,10 @@ fn running(ring: &PassRing, slot: u32, word: SlotWord, taken_us: u64) -> Running
     let row = ring.worker(word.worker());
     let deadline_us = row.deadline_us().load(Acquire);
     let is_timed = deadline_us != 0 && row.current().load(Relaxed) == u64::from(slot) + 1;
+    let pass = PassId { slot, generation: word.generation() };
     RunningPass {
-        pass: PassId { slot, generation: word.generation() },
+        pass,
+        progress: ring.progress_of(pass).map(|report| report.progress),
         closure: name_of(ring, call.closure),
         attempt: word.attempt(),
         left_us: is_timed.then(|| left(deadline_us, taken_us)),

@@ -12,16 +12,17 @@
 //! All are made here, by the two that hold a lock: `OwnedSlots`, a client's, and `OwnedWorker`, a
 //! worker's. That they are alone is argued across this file.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use meshwork_protocol::passes::board::Walker;
+use meshwork_protocol::passes::completions::ones;
 use meshwork_protocol::passes::frame::{Call, FrameError, INLINE_BYTES, Reply};
 use meshwork_protocol::passes::layout::{Layout, WORD_SLOTS};
 use meshwork_protocol::passes::ring::{Claim, Slots as _};
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
-use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, WorkerIndex};
+use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, Priority, WorkerIndex};
 
 use super::locks::ByteLock;
 use super::ring::PassRing;
@@ -34,11 +35,14 @@ pub(super) struct OwnedSlots {
     first: u32,
     /// A bit for each slot that is free and has no token.
     free: Box<[AtomicU64]>,
+    /// The word of `free` that slots are taken from until it has none: passes that follow each other then lie beside each
+    /// other, and share the line of their completions.
+    current: AtomicUsize,
     /// A bit for each free slot that is kept from being used.
     held: Box<[AtomicU64]>,
     /// Where the last hint of each priority went.
     near: [AtomicU64; 2],
-    drain: Mutex<()>,
+    drain: Mutex<Found>,
     _lock: ByteLock,
 }
 
@@ -61,17 +65,32 @@ pub struct NewCall<'a> {
     pub tag: u64,
     /// How long one run may take, in microseconds; counts where the call is timed.
     pub deadline_us: u64,
+    /// The text of its trace context; counts where the call is traced.
+    pub trace: &'a str,
 }
 
 /// A free slot with a call in it.
 #[derive(Debug)]
-pub struct WrittenSlot<'r>(FreeSlot<'r>);
+pub struct WrittenSlot<'r> {
+    slot: FreeSlot<'r>,
+    closure: ClosureId,
+    priority: Priority,
+}
 
 /// The one who collects from a client's slots at a time.
 #[derive(Debug)]
 pub(super) struct Drain<'r> {
     slots: &'r OwnedSlots,
-    _guard: MutexGuard<'r, ()>,
+    found: MutexGuard<'r, Found>,
+}
+
+/// Room for what one round of collecting has found.
+#[derive(Debug)]
+pub(super) struct Found {
+    /// A bit for each slot.
+    pub(super) bits: Vec<u64>,
+    /// The same slots, to be sorted.
+    pub(super) order: Vec<u64>,
 }
 
 /// A reply, where it lies.
@@ -101,9 +120,10 @@ impl OwnedSlots {
             client,
             first: slots.start,
             free: bits(),
+            current: AtomicUsize::new(0),
             held: bits(),
             near: [AtomicU64::new(0), AtomicU64::new(0)],
-            drain: Mutex::new(()),
+            drain: Mutex::new(Found { bits: vec![0; words], order: Vec::new() }),
             _lock: lock,
         };
         for slot in slots {
@@ -160,21 +180,26 @@ impl OwnedSlots {
     }
 
     /// A free slot; `None` while all are in use.
-    #[inline]
+    #[inline(always)]
     pub(super) fn reserve(&self) -> Option<FreeSlot<'_>> {
         self.ring.assert_here();
-        for (index, word) in self.free.iter().enumerate() {
-            let mut bits = word.load(Relaxed);
-            while bits != 0 {
-                let bit = bits.trailing_zeros();
-                let before = word.fetch_and(!(1 << bit), AcqRel);
-                if before & 1 << bit != 0 {
-                    return Some(self.token(self.first + index as u32 * WORD_SLOTS + bit));
-                }
-                bits = before & !(1 << bit);
-            }
-        }
-        None
+        let slot = self.take_of(self.current.load(Relaxed)).or_else(|| self.take_of_any())?;
+        Some(self.token(slot))
+    }
+
+    /// Takes the bit of the first free slot of a word.
+    #[inline(always)]
+    fn take_of(&self, index: usize) -> Option<u32> {
+        let without_first = |bits: u64| Some(bits & bits.checked_sub(1)?);
+        let bits = self.free[index].fetch_update(AcqRel, Relaxed, without_first).ok()?;
+        Some(self.first + index as u32 * WORD_SLOTS + bits.trailing_zeros())
+    }
+
+    /// The same of the first word that has one: later slots get memory only when all before them are in use.
+    #[cold]
+    fn take_of_any(&self) -> Option<u32> {
+        let take = |index| self.take_of(index).inspect(|_| self.current.store(index, Relaxed));
+        (0..self.words()).find_map(take)
     }
 
     /// `count` free slots; `None` while there are fewer.
@@ -200,8 +225,22 @@ impl OwnedSlots {
     }
 
     /// Slots that could be reserved now.
+    #[inline]
     pub(super) fn room(&self) -> u32 {
-        self.free.iter().map(|word| word.load(Relaxed).count_ones()).sum()
+        // Most words are one of these two, and not every processor counts bits in one instruction.
+        let count = |word: &AtomicU64| match word.load(Relaxed) {
+            0 => 0,
+            u64::MAX => WORD_SLOTS,
+            bits => bits.count_ones(),
+        };
+        self.free.iter().map(count).sum()
+    }
+
+    /// The slot that a pass gets which is alone in flight, the first of a word, while it is in use.
+    #[inline(always)]
+    pub(super) fn leading(&self) -> Option<u32> {
+        let index = self.current.load(Relaxed);
+        (self.free[index].load(Relaxed) & 1 == 0).then_some(self.first + index as u32 * WORD_SLOTS)
     }
 
     /// Takes back a call that no worker has claimed: its tag, and its slot. `None` if it is too late.
@@ -235,12 +274,13 @@ impl OwnedSlots {
     }
 
     /// The right to collect; `None` while another thread has it.
+    #[inline]
     pub(super) fn drain(&self) -> Option<Drain<'_>> {
         self.ring.assert_here();
         match self.drain.try_lock() {
-            Ok(guard) => Some(Drain { slots: self, _guard: guard }),
+            Ok(guard) => Some(Drain { slots: self, found: guard }),
             Err(TryLockError::Poisoned(poisoned)) => {
-                Some(Drain { slots: self, _guard: PoisonError::into_inner(poisoned) })
+                Some(Drain { slots: self, found: PoisonError::into_inner(poisoned) })
             }
             Err(TryLockError::WouldBlock) => None,
         }
@@ -254,17 +294,6 @@ fn lowest(bits: u64, count: u32) -> u64 {
         rest &= rest - 1;
     }
     bits & !rest
-}
-
-/// Where the ones of some bits stand.
-fn ones(mut bits: u64) -> impl Iterator<Item = u32> {
-    std::iter::from_fn(move || {
-        let bit = bits.trailing_zeros();
-        (bits != 0).then(|| {
-            bits &= bits - 1;
-            bit
-        })
-    })
 }
 
 impl<'s> FreeSlot<'s> {
@@ -288,21 +317,24 @@ impl<'s> FreeSlot<'s> {
     /// The arguments are longer than a payload.
     #[inline(always)]
     pub(super) fn write(self, new: &NewCall<'_>) -> WrittenSlot<'s> {
-        let NewCall { call, arguments, tag, deadline_us } = *new;
+        let NewCall { call, arguments, tag, deadline_us, trace } = *new;
         let ring = &*self.slots.ring;
         assert!(arguments.len() <= ring.bytes_max());
         let slot = ring.table().slot(self.slot);
         slot.call.store(call.to_bits(), Relaxed);
         slot.tag.store(tag, Relaxed);
         if call.timed {
-            slot.deadline_us.store(deadline_us, Relaxed);
+            ring.extras(self.slot).deadline_us.store(deadline_us, Relaxed);
+        }
+        if call.traced {
+            ring.extras(self.slot).trace.write(trace);
         }
         let buffer =
             ring.buffer(self.slot, &slot.arguments, arguments.len(), Layout::argument_buffer);
         // SAFETY: the slot is FREE and this token is alone with it (see the table above), so nobody
         // else touches its bytes; the buffer has room for as many, checked above.
         unsafe { buffer.copy_from_nonoverlapping(arguments.as_ptr(), arguments.len()) };
-        WrittenSlot(self)
+        WrittenSlot { slot: self, closure: call.closure, priority: call.priority }
     }
 }
 
@@ -310,26 +342,24 @@ impl WrittenSlot<'_> {
     /// The pass that it will hold.
     #[inline(always)]
     pub fn pass(&self) -> PassId {
-        self.0.pass()
+        self.slot.pass()
     }
 
-    /// What was written.
+    /// What it is to run.
     #[inline(always)]
-    pub fn call(&self) -> Call {
-        let ring = &*self.0.slots.ring;
-        ring.assert_here();
-        Call::from_bits(ring.table().call(self.0.slot).load(Relaxed))
+    pub fn closure(&self) -> ClosureId {
+        self.closure
     }
 
     /// Makes the call ready. Then a worker is to be woken.
     #[inline(always)]
-    pub fn publish(self) -> PassId {
-        let (pass, priority) = (self.pass(), self.call().priority);
-        let FreeSlot { slots, slot, free } = self.0;
+    pub(super) fn publish(self) -> PassId {
+        let (pass, priority) = (self.pass(), self.priority);
+        let FreeSlot { slots, slot, free } = self.slot;
         let near = &slots.near[priority as usize];
         let next = slots.ring.board().publish(slot, free, priority, near.load(Relaxed));
         near.store(next.expect("a free slot"), Relaxed);
-        std::mem::forget(self.0);
+        std::mem::forget(self.slot);
         pass
     }
 }
@@ -351,36 +381,39 @@ pub(super) enum Collected {
     Left,
 }
 
-impl<'r> Drain<'r> {
-    /// Collects from the slots of one word.
+impl Drain<'_> {
+    /// What collects, and room for what is found.
     #[inline(always)]
-    pub(super) fn word(&mut self, index: usize) -> DrainedWord<'_, 'r> {
-        assert!(index < self.slots.words(), "the slots of another client");
-        DrainedWord { drain: self, index, freed: 0 }
+    pub(super) fn split(&mut self) -> (Collector<'_>, &mut Found) {
+        (Collector { slots: self.slots, word: 0, freed: 0 }, &mut self.found)
     }
 }
 
-/// The slots of one word, while they are collected from. Those whose replies were taken can be used
+/// Takes replies, while it borrows the one `Drain`. Their slots can be used again a word at a time, at the latest
 /// when this is dropped, also by a panic of the closure that took one.
 #[derive(Debug)]
-pub(super) struct DrainedWord<'d, 'r> {
-    drain: &'d mut Drain<'r>,
-    index: usize,
+pub(super) struct Collector<'d> {
+    slots: &'d OwnedSlots,
+    word: usize,
+    /// Slots of `word` that were freed, and whose bits are not set yet.
     freed: u64,
 }
 
-impl DrainedWord<'_, '_> {
-    /// Hands the reply in the word's slot of this bit to `each`, if there is one, and frees the slot
-    /// where that is true.
+impl Collector<'_> {
+    /// Hands the reply in a slot to `each`, if there is one, and frees the slot where that is true.
     #[inline(always)]
     pub(super) fn collect(
         &mut self,
-        bit: u32,
+        index: u32,
         each: &mut impl FnMut(Arrived<'_>) -> bool,
     ) -> Collected {
-        assert!(bit < WORD_SLOTS);
-        let owned = self.drain.slots;
-        let index = owned.first + self.index as u32 * WORD_SLOTS + bit;
+        let owned = self.slots;
+        let (word, bit) = owned.place(index);
+        if word != self.word {
+            assert!(word < owned.words(), "a slot of another client");
+            self.give_back();
+            self.word = word;
+        }
         let ring = &*owned.ring;
         let Some(done) = ring.board().done(index) else { return Collected::Nothing };
         let slot = ring.table().slot(index);
@@ -401,17 +434,22 @@ impl DrainedWord<'_, '_> {
             return Collected::Left;
         }
         ring.board().collect(index, done);
-        self.freed |= 1 << bit;
+        self.freed |= bit;
         Collected::Taken
+    }
+
+    #[inline(always)]
+    fn give_back(&mut self) {
+        if self.freed != 0 {
+            self.slots.free[self.word].fetch_or(std::mem::take(&mut self.freed), AcqRel);
+        }
     }
 }
 
-impl Drop for DrainedWord<'_, '_> {
+impl Drop for Collector<'_> {
     #[inline(always)]
     fn drop(&mut self) {
-        if self.freed != 0 {
-            self.drain.slots.free[self.index].fetch_or(self.freed, AcqRel);
-        }
+        self.give_back();
     }
 }
 
@@ -504,6 +542,11 @@ impl<'s> ClaimedCall<'s> {
         PassId { slot: self.claim.slot, generation: self.claim.word.generation() }
     }
 
+    /// Its slot, and the word that proves the claim.
+    pub(in crate::passes) fn claim(&self) -> Claim {
+        self.claim
+    }
+
     /// Which run this is, from zero.
     pub fn attempt(&self) -> u8 {
         self.claim.word.attempt()
@@ -511,7 +554,7 @@ impl<'s> ClaimedCall<'s> {
 
     /// How long it may run, in microseconds, where the call is timed.
     pub fn deadline_us(&self) -> u64 {
-        self.ring.table().slot(self.claim.slot).deadline_us.load(Relaxed)
+        self.ring.extras(self.claim.slot).deadline_us.load(Relaxed)
     }
 
     /// Its arguments, where they lie, and the place for its reply.

@@ -24,7 +24,7 @@ use memmap2::{Advice, MmapOptions, MmapRaw};
 use meshwork_protocol::limits::PASS_LOCK_FILES_MAX;
 
 use super::error::{OpenError, io_error};
-use super::rows::{ClientRow, ClosureRow, HeaderWords, Line, RingEnds, Slot, WorkerRow};
+use super::rows::{ClientRow, ClosureRow, Extras, HeaderWords, Line, RingEnds, Slot, WorkerRow};
 
 /// How many forks lie between the process's first and this one. Written by the handler that runs in
 /// a child.
@@ -279,7 +279,7 @@ pub(super) unsafe trait Record {}
 
 // SAFETY: an atomic number.
 unsafe impl Record for AtomicU64 {}
-// SAFETY: this, and the five that follow, are structs of atomics alone.
+// SAFETY: this, and the six that follow, are structs of atomics alone.
 unsafe impl Record for HeaderWords {}
 // SAFETY: as above.
 unsafe impl Record for WorkerRow {}
@@ -291,6 +291,8 @@ unsafe impl Record for ClosureRow {}
 unsafe impl Record for Line {}
 // SAFETY: as above.
 unsafe impl Record for RingEnds {}
+// SAFETY: as above.
+unsafe impl Record for Extras {}
 // SAFETY: atomics, and two cells, which only the tokens of `bytes` look into.
 unsafe impl Record for Slot {}
 

@@ -16,6 +16,7 @@ pub mod locks;
 )]
 mod map;
 pub mod parking;
+pub mod progress;
 pub mod range;
 pub mod ring;
 pub mod rows;

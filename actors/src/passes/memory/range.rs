@@ -5,15 +5,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
-use meshwork_protocol::passes::frame::{Call, DISOWNED, INLINE_BYTES};
+use meshwork_protocol::limits::PASS_CLIENT_SLOTS_MAX;
+use meshwork_protocol::passes::completions::{Completions, gather, ones};
+use meshwork_protocol::passes::frame::{Call, INLINE_BYTES};
 use meshwork_protocol::passes::layout::{Layout, WORD_SLOTS};
 use meshwork_protocol::passes::ring::Slots as _;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId};
 
-use super::bytes::{self, Arrived, Collected, FreeSlot, NewCall, OwnedSlots, WrittenSlot};
+use super::bytes::{self, Arrived, Collected, Found, FreeSlot, NewCall, OwnedSlots, WrittenSlot};
 use super::locks::ByteLock;
 use super::ring::PassRing;
+use super::rows::Line;
+
+/// What a place in the order of submissions grows by: below it is the slot's place in its range.
+const ORDER_STEP: u64 = PASS_CLIENT_SLOTS_MAX as u64;
 
 /// A client's range of slots, with its lock.
 #[derive(Debug)]
@@ -25,6 +31,12 @@ pub struct SlotRange {
     left: Box<[AtomicU64]>,
     /// A bit for each slot that holds a pass of another client, which is dead.
     inherited: Box<[AtomicU64]>,
+    /// A bit for each reply that the last look at the slots has announced in its worker's place.
+    guessed: Box<[AtomicU64]>,
+    /// For each slot, where its pass stands among all that were submitted; and where the last one does. No lock keeps
+    /// threads that submit at once apart, so their passes have no order.
+    order: Box<[AtomicU64]>,
+    last_order: AtomicU64,
 }
 
 /// The two buffers of a slot.
@@ -58,11 +70,11 @@ impl SlotRange {
         let slots = OwnedSlots::new(ring, client, lock);
         let bits = || (0..slots.words()).map(|_| AtomicU64::new(0)).collect();
         let committed = [AtomicU32::new(0), AtomicU32::new(0)];
-        let range = Self { committed, left: bits(), inherited: bits(), slots };
+        let order = (0..slots.words() as u64 * u64::from(WORD_SLOTS)).map(AtomicU64::new).collect();
+        let (left, inherited, guessed, last_order) = (bits(), bits(), bits(), AtomicU64::new(0));
+        let range = Self { slots, committed, left, inherited, guessed, order, last_order };
         for slot in range.all() {
-            if range.word(slot).state() != Some(SlotState::Free)
-                && range.ring().table().call(slot).load(Relaxed) & DISOWNED != 0
-            {
+            if range.word(slot).state() != Some(SlotState::Free) && range.ring().is_disowned(slot) {
                 let (index, bit) = range.slots.place(slot);
                 range.inherited[index].fetch_or(bit, AcqRel);
             }
@@ -94,6 +106,7 @@ impl SlotRange {
     }
 
     /// Whether a slot holds a pass of another client, which is dead.
+    #[inline]
     pub fn is_inherited(&self, slot: u32) -> bool {
         let (index, bit) = self.slots.place(slot);
         self.inherited[index].load(Relaxed) & bit != 0
@@ -107,7 +120,7 @@ impl SlotRange {
     }
 
     /// A free slot; `None` while all are in use.
-    #[inline]
+    #[inline(always)]
     pub fn reserve(&self) -> Option<FreeSlot<'_>> {
         self.slots.reserve()
     }
@@ -118,6 +131,7 @@ impl SlotRange {
     }
 
     /// Slots that could be reserved now.
+    #[inline]
     pub fn room(&self) -> u32 {
         self.slots.room()
     }
@@ -146,9 +160,35 @@ impl SlotRange {
         slots.into_iter().zip(new).map(|(slot, new)| self.write(slot, &new)).collect()
     }
 
+    /// Makes a call ready that was written into a slot of this range. Then a worker is to be woken.
+    #[inline(always)]
+    pub fn publish(&self, slot: WrittenSlot<'_>) -> PassId {
+        let place = slot.pass().slot - self.slots.first();
+        let order = self.last_order.load(Relaxed).wrapping_add(ORDER_STEP);
+        self.last_order.store(order, Relaxed);
+        self.order[place as usize].store(order | u64::from(place), Relaxed);
+        slot.publish()
+    }
+
+    /// While one pass is in flight, its slot, if that is one for [`Look::At`].
+    #[inline(always)]
+    pub fn leading(&self) -> Option<u32> {
+        self.slots.leading()
+    }
+
+    /// Whether a slot is done; then its lines are asked for.
+    #[inline(always)]
+    pub fn watch(&self, slot: u32) -> bool {
+        let is_done = self.ring().word(slot).is_done();
+        if is_done {
+            self.ring().table().fetch(slot);
+        }
+        is_done
+    }
+
     /// Puts memory behind what a call with `arguments` bytes needs: also behind the result's
     /// place, for a worker must not find that there is no room for what it has made.
-    #[inline]
+    #[inline(always)]
     fn make_room(&self, slot: u32, arguments: usize) -> io::Result<()> {
         self.commit(Buffers::Results, slot)?;
         if arguments > INLINE_BYTES {
@@ -237,6 +277,7 @@ impl SlotRange {
     }
 
     /// The right to collect; `None` while another thread has it.
+    #[inline]
     pub fn drain(&self) -> Option<Drain<'_>> {
         Some(Drain { range: self, slots: self.slots.drain()? })
     }
@@ -244,90 +285,148 @@ impl SlotRange {
     /// Whether any slot may be done.
     #[inline]
     pub fn has_news(&self) -> bool {
-        let first_slots = self.all().step_by(WORD_SLOTS as usize);
-        first_slots.into_iter().any(|slot| self.ring().completions(slot).load(SeqCst) != 0)
+        self.ring().completions_of(self.client()).iter().any(|line| line.0.load(SeqCst) != 0)
     }
 
     /// Whether any reply was left by who did not want it.
+    #[inline]
     pub fn has_left(&self) -> bool {
         self.left.iter().any(|word| word.load(Relaxed) != 0)
     }
 
     /// Slots that are done though nobody said so: found by looking at each.
     pub fn find_unannounced(&self) {
-        for slot in self.all() {
-            if self.word(slot).is_done() {
-                self.ring().completions(slot).fetch_or(1 << (slot % WORD_SLOTS), AcqRel);
+        for (first, guessed) in self.all().step_by(WORD_SLOTS as usize).zip(&self.guessed) {
+            let done = (0..WORD_SLOTS).filter(|bit| self.word(first + bit).is_done());
+            let completions = self.ring().completions(first);
+            let bits = done.fold(0, |bits, bit| bits | 1 << bit) & !completions.load(Acquire);
+            guessed.store(bits, Relaxed);
+            if bits != 0 {
+                completions.fetch_or(bits, AcqRel);
             }
         }
     }
 }
 
+/// Which replies to collect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Look {
+    /// Those that were announced since the last look.
+    Announced,
+    /// Those, and the ones that were left.
+    All,
+    /// That in the [leading](SlotRange::leading) slot. The line of its completion stays with the worker.
+    At(u32),
+}
+
 impl Drain<'_> {
-    /// Hands every reply that is there to `each`, which says whether it has taken it: one that is
-    /// left stays, and is handed out again to who asks for `left` ones too. How many were taken.
-    #[inline]
-    pub fn collect(&mut self, left: bool, mut each: impl FnMut(Arrived<'_>) -> bool) -> usize {
+    /// Hands replies to `each`, in the order of their submission; it says whether it has taken one. One that is left
+    /// stays, and is handed out again to who looks at all. How many were taken.
+    #[inline(always)]
+    pub fn collect(&mut self, look: Look, mut each: impl FnMut(Arrived<'_>) -> bool) -> usize {
         let range = self.range;
-        let ring = range.ring();
-        let mut collected = 0;
-        for index in 0..range.slots.words() {
-            let first = range.slots.first() + index as u32 * WORD_SLOTS;
-            let completions = ring.completions(first);
-            let mut bits = 0;
-            if completions.load(Relaxed) != 0 {
-                bits = completions.swap(0, AcqRel);
+        let (mut collector, found) = self.slots.split();
+        found.order.clear();
+        match look {
+            Look::At(slot) if !range.is_left(slot) => {
+                found.order.push((slot - range.slots.first()).into());
             }
-            if left && range.left[index].load(Relaxed) != 0 {
-                bits |= range.left[index].swap(0, AcqRel);
-            }
-            let mut coming = bits;
-            while coming != 0 {
-                ring.table().fetch(first + coming.trailing_zeros());
-                coming &= coming - 1;
-            }
-            let inherited = range.inherited[index].load(Relaxed);
-            let mut replies = Replies { left: &range.left[index], coming: bits, kept: 0 };
-            let mut word = self.slots.word(index);
-            while replies.coming != 0 {
-                let bit = replies.coming.trailing_zeros();
-                if inherited & 1 << bit != 0 {
-                    if word.collect(bit, &mut |_| true) == Collected::Taken {
-                        range.drop_inherited(first + bit);
-                    }
-                } else {
-                    match word.collect(bit, &mut each) {
-                        Collected::Nothing => {}
-                        Collected::Taken => collected += 1,
-                        Collected::Left => replies.kept |= 1 << bit,
-                    }
+            _ => range.find(look != Look::Announced, found),
+        }
+        let (mut rest, mut collected) = (Rest { range, order: &found.order }, 0);
+        while let [next, later @ ..] = rest.order {
+            let slot = range.slot_of(*next);
+            if range.is_inherited(slot) {
+                if collector.collect(slot, &mut |_| true) == Collected::Taken {
+                    range.drop_inherited(slot);
                 }
-                replies.coming &= replies.coming - 1;
+            } else {
+                match collector.collect(slot, &mut each) {
+                    Collected::Nothing => {}
+                    Collected::Taken => collected += 1,
+                    Collected::Left => range.leave(slot),
+                }
             }
+            rest.order = later;
         }
         if collected > 0 {
-            let counter = ring.client(range.client()).collected();
+            let counter = range.ring().client(range.client()).collected();
             counter.store(counter.load(Relaxed).wrapping_add(collected as u64), Relaxed);
         }
         collected
     }
 }
 
-/// Replies of one word that are not taken: left for later when this is dropped, also by a panic of the
-/// closure that takes them.
-struct Replies<'r> {
-    left: &'r AtomicU64,
-    /// Not looked at yet.
-    coming: u64,
-    kept: u64,
+/// For who has the `Drain`.
+impl SlotRange {
+    /// Puts the slots that may be done into their order, and asks for their lines.
+    fn find(&self, with_left: bool, Found { bits, order }: &mut Found) {
+        let lines = self.ring().completions_of(self.client());
+        gather(&OwnCompletions { range: self, lines }, bits);
+        for ((index, bits), left) in (0..).zip(bits).zip(&self.left) {
+            if with_left {
+                *bits |= left.load(Relaxed);
+                left.store(0, Relaxed);
+            }
+            for place in ones(std::mem::take(bits)).map(|bit| index * WORD_SLOTS + bit) {
+                self.ring().table().fetch(self.slots.first() + place);
+                order.push(self.order[place as usize].load(Relaxed));
+            }
+        }
+        // Few runs that are sorted already, which this sort merges.
+        order.sort();
+    }
+
+    #[inline(always)]
+    fn slot_of(&self, order: u64) -> u32 {
+        self.slots.first() + (order % ORDER_STEP) as u32
+    }
+
+    #[inline(always)]
+    fn is_left(&self, slot: u32) -> bool {
+        let (index, bit) = self.slots.place(slot);
+        self.left[index].load(Relaxed) & bit != 0
+    }
+
+    fn leave(&self, slot: u32) {
+        let (index, bit) = self.slots.place(slot);
+        self.left[index].store(self.left[index].load(Relaxed) | bit, Relaxed);
+    }
 }
 
-impl Drop for Replies<'_> {
+struct OwnCompletions<'r> {
+    range: &'r SlotRange,
+    lines: &'r [Line],
+}
+
+impl Completions for OwnCompletions<'_> {
+    type Word = AtomicU64;
+
+    #[inline(always)]
+    fn word(&self, index: usize) -> &AtomicU64 {
+        &self.lines[index].0
+    }
+
+    /// A leading slot is collected without its bit.
+    #[inline(always)]
+    fn doubtful(&self, index: usize) -> u64 {
+        1 | self.range.guessed[index].load(Relaxed)
+    }
+
+    fn is_done(&self, index: usize, bit: u32) -> bool {
+        self.range.word(self.range.slots.first() + index as u32 * WORD_SLOTS + bit).is_done()
+    }
+}
+
+/// Replies that were found and not handed out yet: left for later where the closure that takes them panics.
+struct Rest<'r> {
+    range: &'r SlotRange,
+    order: &'r [u64],
+}
+
+impl Drop for Rest<'_> {
     #[inline(always)]
     fn drop(&mut self) {
-        let kept = self.kept | self.coming;
-        if kept != 0 {
-            self.left.fetch_or(kept, AcqRel);
-        }
+        self.order.iter().for_each(|order| self.range.leave(self.range.slot_of(*order)));
     }
 }

@@ -17,12 +17,13 @@ use meshwork_protocol::passes::layout::{Layout, WORD_SLOTS};
 use meshwork_protocol::passes::ring::{HintRing, Slots};
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, WorkerIndex};
+use meshwork_protocol::trace::TraceContext;
 
 use super::file::MappedFile;
 use super::locks::ByteLock;
 use super::map::{Mapping, ProcessMark, Section, fetch_line};
 use super::parking::wake;
-use super::rows::{ClientRow, ClosureRow, HeaderWords, Line, RingEnds, Slot, WorkerRow};
+use super::rows::{ClientRow, ClosureRow, Extras, HeaderWords, Line, RingEnds, Slot, WorkerRow};
 
 /// The slots, as the rules see them.
 pub struct SlotTable(Section<Slot>);
@@ -80,6 +81,7 @@ impl Slots for SlotTable {
 #[derive(Debug)]
 pub struct PassRing {
     table: SlotTable,
+    extras: Section<Extras>,
     header: Section<HeaderWords>,
     workers: Section<WorkerRow>,
     clients: Section<ClientRow>,
@@ -117,6 +119,7 @@ impl PassRing {
         let ring = |index: usize| map.section(layout.cells + index * cells * 8, cells);
         Self {
             table: SlotTable(map.section(layout.slots, slots)),
+            extras: map.section(layout.extras, slots),
             header: map.section(0, 1),
             workers: map.section(layout.workers, workers as usize),
             clients: map.section(layout.clients, clients as usize),
@@ -203,6 +206,7 @@ impl PassRing {
     }
 
     /// The slots of a client.
+    #[inline]
     pub fn range(&self, client: ClientIndex) -> std::ops::Range<u32> {
         let each = self.layout.geometry.slots_per_client;
         let first = u32::from(client.0) * each;
@@ -216,13 +220,31 @@ impl PassRing {
         &self.completions[(slot / WORD_SLOTS) as usize].0
     }
 
+    /// All completions of a client.
+    #[inline(always)]
+    pub(super) fn completions_of(&self, client: ClientIndex) -> &[Line] {
+        self.assert_here();
+        let slots = self.range(client);
+        &self.completions[(slots.start / WORD_SLOTS) as usize..(slots.end / WORD_SLOTS) as usize]
+    }
+
     /// The slots. With them one can break what the tokens stand for.
     #[inline(always)]
     pub(super) fn table(&self) -> &SlotTable {
         &self.table
     }
 
+    pub(super) fn extras(&self, slot: u32) -> &Extras {
+        &self.extras[slot as usize]
+    }
+
+    /// The trace context of the call in a slot, if it has one.
+    pub(in crate::passes) fn trace(&self, slot: u32) -> Option<TraceContext> {
+        self.call(slot).traced.then(|| TraceContext::parse(&self.extras(slot).trace.read()))?
+    }
+
     /// The word of a slot.
+    #[inline]
     pub fn word(&self, slot: u32) -> SlotWord {
         self.assert_here();
         SlotWord::from_bits(self.table.word(slot).load(Acquire))
@@ -278,7 +300,7 @@ impl PassRing {
     }
 
     /// Wakes a sleeping worker that may be woken, if there is one. Whether there was.
-    #[inline]
+    #[inline(always)]
     pub fn wake_worker(&self, can_run: impl Fn(WorkerIndex) -> bool) -> bool {
         match self.board().take_sleeper(can_run) {
             Some(worker) => {
@@ -333,6 +355,11 @@ impl PassRing {
                 self.table.call(slot).fetch_or(DISOWNED, AcqRel);
             }
         }
+    }
+
+    /// Whether the call in a slot is of an earlier client of its range, of another name.
+    pub(super) fn is_disowned(&self, slot: u32) -> bool {
+        self.table.call(slot).load(Relaxed) & DISOWNED != 0
     }
 
     /// Recovers a dead worker. Only with its lock.

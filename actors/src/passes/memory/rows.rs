@@ -7,49 +7,67 @@ use std::mem::offset_of;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
-use meshwork_protocol::limits::{PASS_CLOSURES_MAX, PASS_NAME_BYTES_MAX};
+use meshwork_protocol::limits::{
+    PASS_CLOSURES_MAX, PASS_NAME_BYTES_MAX, PASS_TRACE_BYTES_MAX, PROGRESS_NOTE_BYTES_MAX,
+};
 use meshwork_protocol::passes::ClosureId;
 use meshwork_protocol::passes::frame::INLINE_BYTES;
 use meshwork_protocol::passes::layout::{
-    CLIENT_ROW_BYTES, CLOSURE_ROW_BYTES, LINE_BYTES, SLOT_BYTES, WORKER_ROW_BYTES, field_offset,
+    CLIENT_ROW_BYTES, CLOSURE_ROW_BYTES, EXTRAS_BYTES, LINE_BYTES, SLOT_BYTES, WORKER_ROW_BYTES,
+    field_offset,
 };
 
-/// A name in a record.
+/// A text in a record, of up to 8 bytes a word.
 #[repr(C)]
 #[derive(Debug)]
-pub struct NameField {
+pub struct TextField<const WORDS: usize> {
     pub(in crate::passes) bytes: AtomicU64,
-    pub(in crate::passes) text: [AtomicU64; PASS_NAME_BYTES_MAX / 8],
+    pub(in crate::passes) text: [AtomicU64; WORDS],
 }
 
-impl NameField {
-    /// What there is room for of a name: [`PASS_NAME_BYTES_MAX`], cut at a character.
-    pub fn cut(name: &str) -> &str {
-        &name[..name.floor_char_boundary(PASS_NAME_BYTES_MAX)]
+/// A name in a record.
+pub type NameField = TextField<{ PASS_NAME_BYTES_MAX / 8 }>;
+
+impl<const WORDS: usize> TextField<WORDS> {
+    /// What there is room for of a text, cut at a character.
+    pub fn cut(text: &str) -> &str {
+        &text[..text.floor_char_boundary(8 * WORDS)]
     }
 
-    /// Writes a name, [`cut`](Self::cut).
-    pub fn write(&self, name: &str) {
-        let name = Self::cut(name);
-        let end = name.len();
-        let mut padded = [0; PASS_NAME_BYTES_MAX];
-        padded[..end].copy_from_slice(name.as_bytes());
-        for (word, eight) in self.text.iter().zip(padded.chunks_exact(8)) {
-            let mut bytes = [0; 8];
-            bytes.copy_from_slice(eight);
+    /// Writes a text, [`cut`](Self::cut).
+    pub fn write(&self, text: &str) {
+        let text = Self::cut(text).as_bytes();
+        let mut padded = [[0; 8]; WORDS];
+        padded.as_flattened_mut()[..text.len()].copy_from_slice(text);
+        for (word, bytes) in self.text.iter().zip(padded) {
             word.store(u64::from_ne_bytes(bytes), Relaxed);
         }
-        // Pair `name`.
-        self.bytes.store(end as u64, Release);
+        // Pair `text`.
+        self.bytes.store(text.len() as u64, Release);
     }
 
-    /// The name; what is not UTF-8 in it is replaced.
+    /// The text; what is not UTF-8 in it is replaced.
     pub fn read(&self) -> String {
-        // Pair `name`.
-        let end = (self.bytes.load(Acquire) as usize).min(PASS_NAME_BYTES_MAX);
-        let bytes: Vec<u8> =
-            self.text.iter().flat_map(|word| word.load(Relaxed).to_ne_bytes()).take(end).collect();
-        String::from_utf8_lossy(&bytes).into_owned()
+        self.copy().into_string()
+    }
+
+    /// Its bytes, for a reader that has to be quick.
+    pub(super) fn copy(&self) -> TextCopy<WORDS> {
+        // Pair `text`.
+        let bytes = (self.bytes.load(Acquire) as usize).min(8 * WORDS);
+        TextCopy { bytes, text: self.text.each_ref().map(|word| word.load(Relaxed).to_ne_bytes()) }
+    }
+}
+
+/// What stood in a [`TextField`].
+pub(super) struct TextCopy<const WORDS: usize> {
+    bytes: usize,
+    text: [[u8; 8]; WORDS],
+}
+
+impl<const WORDS: usize> TextCopy<WORDS> {
+    pub(super) fn into_string(self) -> String {
+        String::from_utf8_lossy(&self.text.as_flattened()[..self.bytes]).into_owned()
     }
 }
 
@@ -98,6 +116,27 @@ pub struct WorkerRow {
     hot: WorkerHot,
     /// What it is called.
     pub name: NameField,
+    pub(in crate::passes) progress: ProgressRecord,
+}
+
+/// What a worker's closure has reported last: see [`progress`](super::progress).
+#[repr(C, align(128))]
+#[derive(Debug)]
+pub(in crate::passes) struct ProgressRecord {
+    pub(super) version: AtomicU64,
+    pub(super) slot: AtomicU64,
+    pub(super) claim: AtomicU64,
+    pub(super) done: AtomicU64,
+    pub(super) total: AtomicU64,
+    pub(super) note: TextField<{ PROGRESS_NOTE_BYTES_MAX / 8 }>,
+}
+
+impl ProgressRecord {
+    /// Its worker is gone, perhaps in the middle of a report.
+    pub(in crate::passes) fn clear(&self) {
+        self.claim.store(0, Relaxed);
+        self.version.store((self.version.load(Relaxed) | 1).wrapping_add(1), Release);
+    }
 }
 
 /// What a worker writes while it works.
@@ -203,13 +242,18 @@ pub(super) struct RingEnds {
 pub struct Slot {
     pub(in crate::passes) word: AtomicU64,
     pub(in crate::passes) call: AtomicU64,
+    pub(in crate::passes) tag: AtomicU64,
     pub(in crate::passes) arguments: UnsafeCell<[u8; INLINE_BYTES]>,
     pub(in crate::passes) reply: AtomicU64,
     pub(in crate::passes) result: UnsafeCell<[u8; INLINE_BYTES]>,
-    unused: AtomicU64,
-    pub(in crate::passes) tag: AtomicU64,
-    pub(in crate::passes) deadline_us: AtomicU64,
-    spare: [AtomicU64; 14],
+}
+
+/// What a slot has apart: nobody touches it for a pass that has neither.
+#[repr(C, align(128))]
+#[derive(Debug)]
+pub(super) struct Extras {
+    pub(super) deadline_us: AtomicU64,
+    pub(super) trace: TextField<{ PASS_TRACE_BYTES_MAX / 8 }>,
 }
 
 const _: () = {
@@ -243,6 +287,13 @@ const _: () = {
     holds!(WorkerRow, "worker", hot.finished = "finished");
     holds!(WorkerRow, "worker", name.bytes = "name_bytes");
     holds!(WorkerRow, "worker", name.text = "name");
+    holds!(WorkerRow, "worker", progress.version = "progress_version");
+    holds!(WorkerRow, "worker", progress.slot = "progress_slot");
+    holds!(WorkerRow, "worker", progress.claim = "progress_claim");
+    holds!(WorkerRow, "worker", progress.done = "progress_done");
+    holds!(WorkerRow, "worker", progress.total = "progress_total");
+    holds!(WorkerRow, "worker", progress.note.bytes = "progress_note_bytes");
+    holds!(WorkerRow, "worker", progress.note.text = "progress_note");
     holds!(ClientRow, "client", holder.epoch = "epoch");
     holds!(ClientRow, "client", wake = "wake");
     holds!(ClientRow, "client", sleeping = "sleeping");
@@ -259,7 +310,10 @@ const _: () = {
     holds!(Slot, "slot", reply = "reply");
     holds!(Slot, "slot", tag = "tag");
     holds!(Slot, "slot", result = "result");
-    holds!(Slot, "slot", deadline_us = "deadline_us");
+    assert!(size_of::<Extras>() == EXTRAS_BYTES);
+    holds!(Extras, "extras", deadline_us = "deadline_us");
+    holds!(Extras, "extras", trace.bytes = "trace_bytes");
+    holds!(Extras, "extras", trace.text = "trace");
 };
 
 impl ClosureRow {

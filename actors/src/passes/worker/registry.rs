@@ -9,9 +9,12 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use meshwork_protocol::passes::ring::Claim;
 use meshwork_protocol::passes::{ClosureId, PassId};
+use meshwork_protocol::trace::TraceContext;
 
 use crate::passes::memory::bytes::ReplyWriter;
+use crate::passes::memory::ring::PassRing;
 
 /// What a closure is given.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +30,41 @@ pub struct PassCall<'a> {
     pub fencing_token: u64,
     /// The registry that the closure is of.
     pub registry: &'a PassRegistry,
+    /// Where it runs. It is here so that a call can be copied with other arguments.
+    pub place: PassPlace<'a>,
+}
+
+/// The slot of a pass, while a worker runs it.
+#[derive(Clone, Copy)]
+pub struct PassPlace<'a> {
+    pub(super) ring: &'a PassRing,
+    pub(super) claim: Claim,
+}
+
+impl fmt::Debug for PassPlace<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.claim.fmt(f)
+    }
+}
+
+impl PassCall<'_> {
+    /// Says how far the closure is: `done` of `total` steps (0 where their number is not known), and what it does, of which
+    /// 256 bytes are kept. Its submitter and `meshwork passes` see it while the pass runs.
+    ///
+    /// It waits for nobody and allocates nothing: each report overwrites the last, and one that nobody has seen by the
+    /// end of the pass is lost. In a child that the closure forks it does nothing.
+    pub fn progress(&self, done: u64, total: u64, note: impl AsRef<str>) {
+        let PassPlace { ring, claim } = self.place;
+        if ring.is_here() {
+            ring.report(claim, done, total, note.as_ref());
+        }
+    }
+
+    /// The trace that the submitter gave the pass, if it did; none in a child that the closure forks.
+    pub fn trace_context(&self) -> Option<TraceContext> {
+        let PassPlace { ring, claim } = self.place;
+        ring.is_here().then(|| ring.trace(claim.slot))?
+    }
 }
 
 /// Where a closure writes its result, piece by piece.

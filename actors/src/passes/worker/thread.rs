@@ -6,13 +6,14 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::thread::JoinHandle;
 
 use meshwork_protocol::limits::{PASS_CLOSURES_MAX, PASS_LOOK_EVERY};
-use meshwork_protocol::passes::frame::{Reply, Status};
+use meshwork_protocol::passes::frame::{Call, Reply, Status};
 use meshwork_protocol::passes::polling::{AdaptiveSpin, Next, Spin};
 use meshwork_protocol::passes::{ClosureId, PassId, WorkerIndex};
+use meshwork_protocol::trace::TraceContext;
 use tracing::Level;
 use tracing::span::EnteredSpan;
 
-use super::registry::{Closure, PassCall, PassRegistry, PassReply};
+use super::registry::{Closure, PassCall, PassPlace, PassRegistry, PassReply};
 use crate::passes::directory::host::{JoinError, PassHost};
 use crate::passes::memory::bytes::{ClaimedCall, ReplyWriter};
 use crate::passes::memory::parking::{pause, wait, wake};
@@ -66,16 +67,16 @@ impl WorkerThread {
         registry: PassRegistry,
         options: &WorkerOptions,
     ) -> Result<Self, JoinError> {
-        let seat = host.join_worker(&options.name)?;
-        let index = seat.index();
+        let worker = Worker::join(host, registry, &options.name)?;
+        let index = worker.seat.index();
         let stop = Arc::new(Stop {
             asked: AtomicBool::new(false),
             ring: Arc::clone(host.ring()),
             worker: index,
         });
-        let (host, spin, stop_seen) = (Arc::clone(host), options.spin, Arc::clone(&stop));
+        let (spin, stop_seen) = (options.spin, Arc::clone(&stop));
         let waker = Arc::downgrade(&stop);
-        registry.watch(move || {
+        worker.registry.watch(move || {
             waker.upgrade().is_some_and(|stop| {
                 stop.wake();
                 true
@@ -83,7 +84,7 @@ impl WorkerThread {
         });
         let thread = std::thread::Builder::new()
             .name(format!("pass-worker-{}", index.0))
-            .spawn(move || work(&host, seat, &registry, spin, &stop_seen.asked))
+            .spawn(move || worker.work(spin, &stop_seen.asked))
             .map_err(JoinError::Thread)?;
         Ok(Self { index, stop, thread: Some(thread) })
     }
@@ -127,12 +128,9 @@ impl Repertoire {
         Self { version: u64::MAX, places: vec![None] }
     }
 
-    /// Whether the registry had changed.
-    fn refresh(&mut self, registry: &PassRegistry) -> bool {
+    #[cold]
+    fn refresh(&mut self, registry: &PassRegistry) {
         let version = registry.version();
-        if version == self.version {
-            return false;
-        }
         let closures = registry.all();
         let length = (2 * closures.len()).next_power_of_two();
         self.places = vec![None; length];
@@ -144,7 +142,6 @@ impl Repertoire {
             self.places[place] = Some((id, closure.run));
         }
         self.version = version;
-        true
     }
 
     #[inline(always)]
@@ -187,34 +184,71 @@ fn advertise(ring: &PassRing, worker: WorkerIndex, registry: &PassRegistry) {
     }
 }
 
-fn work(
-    host: &PassHost,
-    mut seat: WorkerSeat,
-    registry: &PassRegistry,
-    spin: Spin,
-    stop: &AtomicBool,
-) {
-    let ring = Arc::clone(host.ring());
-    let worker = seat.index();
-    let mut repertoire = Repertoire::new();
-    let mut spinning = AdaptiveSpin::new(spin);
-    while !stop.load(Acquire) {
-        if repertoire.refresh(registry) {
-            advertise(&ring, worker, registry);
+/// A worker without its thread. One that is dropped without [`leave`](Self::leave) is recovered as a dead one is.
+pub struct Worker {
+    host: Arc<PassHost>,
+    seat: WorkerSeat,
+    registry: PassRegistry,
+    repertoire: Repertoire,
+}
+
+impl Worker {
+    /// Joins, to run the closures of `registry`.
+    ///
+    /// # Errors
+    ///
+    /// [`JoinError`].
+    pub fn join(
+        host: &Arc<PassHost>,
+        registry: PassRegistry,
+        name: &str,
+    ) -> Result<Self, JoinError> {
+        let seat = host.join_worker(name)?;
+        Ok(Self { host: Arc::clone(host), seat, registry, repertoire: Repertoire::new() })
+    }
+
+    /// Runs the next hinted pass, after `on_claim`; returns whether there was one.
+    #[inline(always)]
+    pub fn run_next(&mut self, on_claim: impl FnOnce()) -> bool {
+        let Self { host, seat, registry, repertoire } = self;
+        let worker = seat.index();
+        if registry.version() != repertoire.version {
+            repertoire.refresh(registry);
+            advertise(host.ring(), worker, registry);
             seat.rewind();
         }
-        let has = |id: ClosureId| repertoire.find(id).is_some();
-        if let Some(call) = seat.claim(has) {
-            spinning.found(|| Clock.now());
-            if !run(&ring, worker, call, &repertoire, registry) {
-                return;
+        let Some(call) = seat.claim(|id| repertoire.find(id).is_some()) else { return false };
+        on_claim();
+        run(host.ring(), worker, call, repertoire, registry);
+        true
+    }
+
+    /// Gives its row up.
+    pub fn leave(self) {
+        self.host.leave_worker(self.seat);
+    }
+
+    fn work(mut self, spin: Spin, stop: &AtomicBool) {
+        let mut spinning = AdaptiveSpin::new(spin);
+        // A child that a closure has forked is not the worker, and must touch nothing.
+        while self.seat.ring().is_here() && !stop.load(Acquire) {
+            if self.run_next(|| spinning.found(|| Clock.now())) {
+                continue;
             }
-            continue;
+            match spinning.nothing(|| Clock.now()) {
+                Next::Look { pauses } => pause(pauses),
+                Next::Sleep => self.sleep(&mut spinning, stop),
+            }
         }
-        if let Next::Look { pauses } = spinning.nothing(|| Clock.now()) {
-            pause(pauses);
-            continue;
-        }
+        self.leave();
+    }
+
+    /// Sleeps until it is woken, unless a last look finds a pass: then it runs that.
+    #[cold]
+    fn sleep(&mut self, spinning: &mut AdaptiveSpin, stop: &AtomicBool) {
+        let Self { host, seat, registry, repertoire } = self;
+        let (ring, worker) = (host.ring(), seat.index());
+        let has = |id: ClosureId| repertoire.find(id).is_some();
         let row = ring.worker(worker);
         let seen = row.wake_word().load(Acquire);
         ring.board().fall_asleep(worker);
@@ -228,9 +262,7 @@ fn work(
                 ring.wake_worker(|other| other != worker);
             }
             spinning.found(|| Clock.now());
-            if !run(&ring, worker, call, &repertoire, registry) {
-                return;
-            }
+            run(ring, worker, call, repertoire, registry);
         } else {
             if !stop.load(Acquire) && registry.version() == repertoire.version {
                 wait(row.wake_word(), seen, PASS_LOOK_EVERY);
@@ -238,27 +270,25 @@ fn work(
             ring.board().wake_up(worker);
         }
     }
-    host.leave_worker(seat);
 }
 
-/// Runs a call and completes it. False in a child that the closure forked: it is not the worker, and
-/// must touch nothing.
-#[inline]
+/// Runs a call and completes it, but not in a child that the closure has forked.
+#[inline(always)]
 fn run(
     ring: &PassRing,
     worker: WorkerIndex,
     mut claimed: ClaimedCall<'_>,
     repertoire: &Repertoire,
     registry: &PassRegistry,
-) -> bool {
+) {
     let nothing = |status| Reply { status, bytes: 0, cut: false };
     let Ok(call) = claimed.call() else {
         claimed.complete(nothing(Status::Unreadable));
-        return true;
+        return;
     };
     let Some(closure) = repertoire.find(call.closure) else {
         claimed.complete(nothing(Status::Unreadable));
-        return true;
+        return;
     };
     let row = ring.worker(worker);
     if call.timed {
@@ -267,15 +297,16 @@ fn run(
         row.deadline_us().store(Clock.now().as_micros().saturating_add(limit).max(1), Release);
     }
     let (pass, attempt) = (claimed.pass(), claimed.attempt());
-    let span = trace_pass(call.closure, pass, attempt);
+    let span = trace_pass(ring, call, pass, attempt);
+    let place = PassPlace { ring, claim: claimed.claim() };
     let (args, mut writer) = claimed.parts();
     let fencing_token = pass.fencing_token(attempt);
-    let given = PassCall { args, pass, attempt, fencing_token, registry };
+    let given = PassCall { args, pass, attempt, fencing_token, registry, place };
     let ended = guarded(|| closure(&given, &mut PassReply(&mut writer)));
     if !ring.is_here() {
         // Its subscriber may have locks that threads held which are not here.
         std::mem::forget(span);
-        return false;
+        return;
     }
     let reply = match ended {
         Ok(Ok(())) => returned(&mut writer),
@@ -288,18 +319,31 @@ fn run(
     }
     row.finished().store(row.finished().load(Relaxed) + 1, Relaxed);
     claimed.complete(reply);
-    true
 }
 
-/// The span of one run. Where nobody traces passes, it costs one relaxed load.
+/// The span of one run: at level `INFO` where the pass has a trace context, else at `TRACE`. Where nobody wants it, it
+/// costs one relaxed load.
 #[inline(always)]
-fn trace_pass(closure: ClosureId, pass: PassId, attempt: u8) -> Option<EnteredSpan> {
-    tracing::enabled!(Level::TRACE).then(|| span_of(closure, pass, attempt))
+fn trace_pass(ring: &PassRing, call: Call, pass: PassId, attempt: u8) -> Option<EnteredSpan> {
+    let is_wanted =
+        call.traced && tracing::enabled!(Level::INFO) || tracing::enabled!(Level::TRACE);
+    is_wanted.then(|| span_of(call.closure, pass, attempt, ring.trace(pass.slot).as_ref()))
 }
 
 #[cold]
-fn span_of(closure: ClosureId, pass: PassId, attempt: u8) -> EnteredSpan {
-    tracing::trace_span!("pass", %closure, %pass, attempt).entered()
+fn span_of(
+    closure: ClosureId,
+    pass: PassId,
+    attempt: u8,
+    trace: Option<&TraceContext>,
+) -> EnteredSpan {
+    let span = match trace.map(|trace| (trace.trace_id(), trace.traceparent())) {
+        Some((trace_id, traceparent)) => {
+            tracing::info_span!("pass", %closure, %pass, attempt, trace_id, traceparent)
+        }
+        None => tracing::trace_span!("pass", %closure, %pass, attempt),
+    };
+    span.entered()
 }
 
 #[inline(always)]
@@ -332,6 +376,8 @@ mod tests {
     use tracing::{Event, Metadata, Subscriber};
 
     use super::*;
+    use crate::passes::client::pass::Pass;
+    use crate::passes::client::{ClientOptions, PassClient};
 
     /// Writes down what happens to spans.
     struct Scribe(Arc<Mutex<String>>);
@@ -367,11 +413,21 @@ mod tests {
 
     #[test]
     fn a_run_has_a_span_where_passes_are_traced() {
-        let pass = PassId { slot: 3, generation: 9 };
-        assert!(trace_pass(ClosureId(7), pass, 1).is_none());
-        let written = Arc::new(Mutex::new(String::new()));
-        with_default(Scribe(Arc::clone(&written)), || drop(trace_pass(ClosureId(7), pass, 1)));
-        let expected = "pass closure=0x7 pass=3.9 attempt=1, begins, ends";
-        assert_eq!(*written.lock().unwrap(), expected);
+        const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+        let directory = tempfile::tempdir().unwrap();
+        let (host, registry) =
+            (PassHost::open(directory.path(), None).unwrap(), PassRegistry::new());
+        registry.register_id(ClosureId(7), |_| Ok::<_, String>([])).unwrap();
+        let client = PassClient::join(&host, ClientOptions::default()).unwrap();
+        let mut worker = Worker::join(&host, registry, "").unwrap();
+        let traced = format!(" trace_id={:?} traceparent={PARENT:?}", &PARENT[3..35]);
+        for (parent, fields) in [("", ""), (PARENT, &traced)] {
+            let pass =
+                client.submit(&Pass::new(ClosureId(7), vec![]).trace_context(parent, "")).unwrap();
+            let written = Arc::new(Mutex::new(String::new()));
+            assert!(with_default(Scribe(Arc::clone(&written)), || worker.run_next(|| {})));
+            let expected = format!("pass closure=0x7 pass={pass} attempt=0{fields}, begins, ends");
+            assert_eq!(*written.lock().unwrap(), expected);
+        }
     }
 }

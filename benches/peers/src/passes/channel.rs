@@ -10,6 +10,7 @@ use std::thread::JoinHandle;
 use anyhow::Result;
 
 use super::common::echo::ARG_BYTES;
+use super::common::pinning::as_worker;
 use super::common::scenario::Client;
 
 /// Messages that fit, as many as in the peer's rings.
@@ -52,7 +53,7 @@ impl Channel {
         let (sender, receiver) = sync_channel(CAPACITY);
         let drained = Arc::new(Drained::default());
         let count = Arc::clone(&drained);
-        let thread = std::thread::Builder::new().name("drain".to_owned()).spawn(move || {
+        let drain = move || {
             for (index, call) in (1..).zip(receiver) {
                 match call {
                     Call::Vec { closure, args } => drop(black_box((closure, args))),
@@ -62,7 +63,9 @@ impl Channel {
                 }
                 count.0.store(index, Release);
             }
-        })?;
+        };
+        let thread =
+            as_worker(|| std::thread::Builder::new().name("drain".to_owned()).spawn(drain))?;
         Ok(Self {
             payload,
             sender: Some(sender),

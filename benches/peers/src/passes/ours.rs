@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 use super::Place;
 use super::common::echo::{self, Echoes};
+use super::common::pinning::as_worker;
 use super::common::process::Process;
 use super::common::scenario::Client;
 use super::common::shared_directory;
@@ -34,7 +35,9 @@ impl Ours {
             Place::Process => {
                 Worker::Process { _process: worker::start(WorkerSide::Ours, directory.path())? }
             }
-            Place::Thread => Worker::Thread { _thread: start_worker(directory.path()) },
+            Place::Thread => {
+                Worker::Thread { _thread: as_worker(|| start_worker(directory.path())) }
+            }
         };
         Ok(Self { echoes, _worker: worker, _directory: directory })
     }

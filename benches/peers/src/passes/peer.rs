@@ -15,6 +15,7 @@ use subetha_cxc::{
 use tempfile::TempDir;
 
 use super::Place;
+use super::common::pinning::as_worker;
 use super::common::process::Process;
 use super::common::scenario::Client;
 use super::common::shared_directory;
@@ -79,7 +80,7 @@ impl Peer {
                 )
             }
             Place::Thread => {
-                let scheduler = start_worker(directory.path())?;
+                let scheduler = as_worker(|| start_worker(directory.path()))?;
                 (
                     scheduler.submitter(),
                     scheduler.collector(),

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 
+use super::common::pinning::as_worker;
 use super::common::process::Process;
 
 /// Whose worker.
@@ -26,5 +27,5 @@ pub(crate) struct Options {
 pub(super) fn start(side: WorkerSide, directory: &Path) -> Result<Process> {
     let side = side.to_possible_value().context("a side has a name")?;
     let args = ["pass-worker".into(), side.get_name().into(), directory.into()];
-    Ok(Process::start(&args))
+    Ok(as_worker(|| Process::start(&args)))
 }

@@ -21,7 +21,7 @@ use meshwork_actors::passes::memory::bytes::ClaimedCall;
 use meshwork_actors::passes::memory::seat::WorkerSeat;
 use meshwork_protocol::passes::files::{FILE_NAME, LOCK_NAME};
 use meshwork_protocol::passes::frame::{Reply, Status};
-use meshwork_protocol::passes::layout::{Geometry, Layout, SLOT_BYTES};
+use meshwork_protocol::passes::layout::{Geometry, Layout};
 use meshwork_protocol::passes::recovery::Effect;
 use meshwork_protocol::passes::{ClientIndex, ClosureId, WorkerIndex};
 use meshwork_protocol::time::Instant;
@@ -93,7 +93,7 @@ fn damage(directory: &Path, records: &[u8]) {
         at.cells,
         at.cells.midpoint(at.slots),
         at.slots,
-        at.slots + GEOMETRY.slots_per_client as usize * SLOT_BYTES,
+        at.extras,
         at.fixed_bytes,
     ];
     for &[kind, index, ref value @ ..] in records.as_chunks::<RECORD_BYTES>().0 {

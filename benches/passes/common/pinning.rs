@@ -1,0 +1,72 @@
+//! Which processors the two sides run on. Left to the scheduler they share one for a while, and a floor then exceeds what
+//! it should bound.
+
+use std::sync::LazyLock;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+
+/// The processors that this program was given; `taskset` chooses them.
+pub(crate) static ALLOWED: LazyLock<Vec<usize>> = LazyLock::new(|| {
+    let set = sched_getaffinity(None).expect("a thread knows its processors");
+    (0..CpuSet::MAX_CPU).filter(|cpu| set.is_set(*cpu)).collect()
+});
+
+static IS_SWAPPED: AtomicBool = AtomicBool::new(false);
+
+/// Pins this thread as the client, for round number `round`: every two rounds the sides change places. Ends the program
+/// where it has one processor.
+pub(crate) fn pin_client(round: usize) {
+    IS_SWAPPED.store(is_swapped(round), Relaxed);
+    pin(&pair()[..1]);
+}
+
+/// Whether the client has the second processor in that round.
+pub(crate) fn is_swapped(round: usize) -> bool {
+    round / 2 % 2 == 1
+}
+
+/// Threads and processes that `start` starts run on the worker's processor.
+pub(crate) fn as_worker<T>(start: impl FnOnce() -> T) -> T {
+    on(&pair()[1..], start)
+}
+
+/// Runs `run` on these processors, which is inherited by what it starts.
+pub(crate) fn on<T>(cpus: &[usize], run: impl FnOnce() -> T) -> T {
+    let before = sched_getaffinity(None).expect("a thread knows its processors");
+    pin(cpus);
+    let result = run();
+    sched_setaffinity(None, &before).expect("it had them");
+    result
+}
+
+/// The client's processor, and the worker's.
+fn pair() -> [usize; 2] {
+    let [first, second, ..] = ALLOWED[..] else {
+        eprintln!(
+            "error: this needs two processors, and may run on processor {} alone: sides that take turns on one \
+             measure the scheduler",
+            ALLOWED[0]
+        );
+        std::process::exit(2);
+    };
+    if IS_SWAPPED.load(Relaxed) { [second, first] } else { [first, second] }
+}
+
+fn pin(cpus: &[usize]) {
+    let mut set = CpuSet::new();
+    cpus.iter().for_each(|cpu| set.set(*cpu));
+    sched_setaffinity(None, &set).expect("they are among those allowed");
+}
+
+/// The machine's processor, and the two that are used.
+pub(crate) fn description() -> String {
+    let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let field = |name: &str| {
+        let mut fields = info.lines().filter_map(|line| line.split_once(':'));
+        fields.find(|(key, _)| key.trim() == name).map_or("unknown", |(_, value)| value.trim())
+    };
+    let [name, family, model] = ["model name", "cpu family", "model"].map(field);
+    format!("{name} (family {family}, model {model}), processors {} and {}", ALLOWED[0], ALLOWED[1])
+}

@@ -1,0 +1,82 @@
+//! Several clients and worker processes, on all processors that there are: how many passes, and whose.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use meshwork::passes::{ClientOptions, Pass, PassClient, PassHost, Spin};
+use serde::Serialize;
+
+use crate::common::{median, shared_directory};
+use crate::worker::{BUSY, Role};
+
+pub(crate) const WORKERS: [usize; 4] = [1, 2, 4, 8];
+const CLIENTS: [usize; 3] = [1, 2, 4];
+/// What a closure takes: nothing, where the rings are the bound, and enough for the processors to be.
+const WORK_US: [u8; 2] = [0, 20];
+
+const ROUNDS: usize = 3;
+const WARM_UP: Duration = Duration::from_millis(150);
+const WINDOW: Duration = Duration::from_millis(400);
+
+/// What more workers do for some clients; the arrays go by [`WORKERS`].
+#[derive(Serialize)]
+pub(crate) struct Row {
+    pub(crate) work_us: u8,
+    pub(crate) clients: usize,
+    pub(crate) per_s: [f64; 4],
+    /// Jain's index of the clients' passes: 1 where all have the same, 1/n where one has all.
+    pub(crate) fairness: [f64; 4],
+    /// The fewest workers that do nine tenths of the most.
+    pub(crate) knee: usize,
+}
+
+pub(crate) fn measure() -> Vec<Row> {
+    WORK_US.into_iter().flat_map(|work_us| CLIENTS.map(|clients| row(work_us, clients))).collect()
+}
+
+fn row(work_us: u8, clients: usize) -> Row {
+    eprintln!("scale, {clients} clients, {work_us} us a pass");
+    let rounds = WORKERS.map(|workers| [(); ROUNDS].map(|()| shares(work_us, clients, workers)));
+    let medians =
+        |of: fn(&[f64]) -> f64| rounds.each_ref().map(|it| median(it.iter().map(|it| of(it))));
+    let per_s = medians(|shares| shares.iter().sum());
+    let most = per_s.into_iter().fold(0.0, f64::max);
+    let knee = per_s.iter().position(|per_s| *per_s >= 0.9 * most).expect("one is the most");
+    Row { work_us, clients, per_s, fairness: medians(jain), knee: WORKERS[knee] }
+}
+
+fn jain(shares: &[f64]) -> f64 {
+    let squares: f64 = shares.iter().map(|share| share * share).sum();
+    shares.iter().sum::<f64>().powi(2) / (shares.len() as f64 * squares)
+}
+
+/// Passes a second of each client, in the same window.
+fn shares(work_us: u8, clients: usize, workers: usize) -> Vec<f64> {
+    let directory = shared_directory();
+    let worker = Role::Worker(directory.path().to_owned(), Spin::Adaptive);
+    let _workers: Vec<_> = (0..workers).map(|_| worker.start()).collect();
+    let from = Instant::now() + WARM_UP;
+    std::thread::scope(|scope| {
+        let client = || client(directory.path(), work_us, from);
+        let threads: Vec<_> = (0..clients).map(|_| scope.spawn(client)).collect();
+        threads.into_iter().map(|thread| thread.join().expect("a client ends")).collect()
+    })
+}
+
+fn client(directory: &Path, work_us: u8, from: Instant) -> f64 {
+    let host = PassHost::open(directory, None).expect("the directory is open already");
+    let client = PassClient::join(&host, ClientOptions::default()).expect("there is a free row");
+    let (pass, mut counted) = (Pass::named(BUSY, vec![work_us; 48]), 0);
+    while from.elapsed() < WINDOW {
+        while client.submit(&pass).is_ok() {}
+        let ends = client.poll(|_| {});
+        counted += if Instant::now() >= from { ends } else { 0 };
+        // Its processor may be a worker's too.
+        match (ends, work_us) {
+            (0, 0) => std::thread::yield_now(),
+            (0, _) => std::thread::sleep(Duration::from_micros(32 * u64::from(work_us))),
+            _ => {}
+        }
+    }
+    counted as f64 / WINDOW.as_secs_f64()
+}

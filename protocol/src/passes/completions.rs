@@ -1,0 +1,61 @@
+//! How a client learns which of its slots are done: a bit for each, 64 a word, which a worker sets after DONE.
+//!
+//! Invariant: with a reply, [`gather`] finds every reply that the same worker has announced before it. Sorted by their
+//! submission, the replies of one worker are then handed out in the order in which it ran them.
+//!
+//! The words are read one after another, so an earlier reply may be announced in a word that was read already: after a
+//! find all other words are read once more. And a client that has taken a reply without its bit leaves a bit that may
+//! stand for the slot's next pass before that is announced. Such a bit is *doubtful*: it counts only where the slot is
+//! done, and then its own word is read again too.
+
+use std::sync::atomic::Ordering::{AcqRel, Relaxed};
+
+use super::atomic::AtomicWord;
+
+/// The completions of one client.
+pub trait Completions {
+    /// Their words.
+    type Word: AtomicWord;
+    /// One of them.
+    fn word(&self, index: usize) -> &Self::Word;
+    /// The bits of a word that may be of an earlier pass.
+    fn doubtful(&self, index: usize) -> u64;
+    /// Whether the slot of a bit is done, by its own word.
+    fn is_done(&self, index: usize, bit: u32) -> bool;
+}
+
+/// Takes the bits of `completions`, and adds them to `found`, which has as many words. Only a new bit prolongs it, so
+/// it ends whatever others write.
+#[inline]
+pub fn gather(completions: &impl Completions, found: &mut [u64]) {
+    let (mut index, mut unread) = (0, found.len());
+    while unread > 0 {
+        unread -= 1;
+        let word = completions.word(index);
+        if word.load(Relaxed) != 0 {
+            // Pair `announced` with `Board::announce`: what that worker had announced before is seen from here on.
+            let mut new = word.swap(0, AcqRel) & !found[index];
+            let doubtful = completions.doubtful(index);
+            for bit in ones(new & doubtful) {
+                new &= !(u64::from(!completions.is_done(index, bit)) << bit);
+            }
+            if new != 0 {
+                found[index] |= new;
+                unread = found.len() - usize::from(new & doubtful == 0);
+            }
+        }
+        index = if index + 1 == found.len() { 0 } else { index + 1 };
+    }
+}
+
+/// Where the ones of some bits stand, the lowest first.
+#[inline(always)]
+pub fn ones(mut bits: u64) -> impl Iterator<Item = u32> {
+    std::iter::from_fn(move || {
+        let bit = bits.trailing_zeros();
+        (bits != 0).then(|| {
+            bits &= bits - 1;
+            bit
+        })
+    })
+}
