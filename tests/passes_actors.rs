@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures_util::StreamExt;
-use meshwork::{Delivery, Progress};
 use meshwork::passes::{
     AddWorkers, Cancel, ClosureId, Geometry, InFlight, Pass, PassDelivery, PassEvent, PassHost,
-    PassOutcome, PassProgress, PassRegistry, Passes, PassesBuilder, Presence, ReclaimReport, RegisterError,
-    RegisterPass, Registered, ScanNow, Submit, SubmitBatch, SubmitError, SubscribePasses,
-    WorkerIndex, WorkersPresent,
+    PassOutcome, PassProgress, PassRegistry, Passes, PassesBuilder, Presence, ReclaimReport,
+    RegisterError, RegisterPass, Registered, ScanNow, Submit, SubmitBatch, SubmitError,
+    SubscribePasses, WorkerIndex, WorkersPresent,
 };
+use meshwork::{Delivery, Progress};
 use passes_common::{Process, example, hold};
 use rustix::process::Signal;
 

@@ -54,8 +54,8 @@ fn arguments_and_results_of_every_size_come_whole() {
     let host = open(directory.path());
     let _worker = WorkerThread::spawn(&host, registry(), &WorkerOptions::default()).unwrap();
     let client = PassClient::join(&host, named("sizes")).unwrap();
-    for bytes in [0, 1, 47, 48, 49, 4_095, 4_096, 65_535, 65_536] {
-        let args: Vec<u8> = (0..bytes).map(|n| (n % 251) as u8).collect();
+    for bytes in (0..=65).chain([4_095, 4_096, 65_535, 65_536]) {
+        let args: Vec<u8> = (0..bytes).map(|n| ((n + bytes) % 251) as u8).collect();
         let pass = Pass::named("echo", &args).tag(bytes as u64);
         let id = client.submit(&pass).unwrap();
         let end = next(&client);

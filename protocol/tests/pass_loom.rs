@@ -717,7 +717,8 @@ fn with_a_reply_a_client_finds_all_that_its_worker_announced_before() {
     let pairs = slots.into_iter().flat_map(|first| slots.map(|second| [first, second]));
     for (replies, stale) in pairs.filter(|[a, b]| a != b).flat_map(|pair| [(pair, 0), (pair, 1)]) {
         in_every_order(Some(3), move || {
-            let (words, done) = ([stale; 2].map(Word::new), [[0; 2]; 2].map(|it| it.map(Word::new)));
+            let (words, done) =
+                ([stale; 2].map(Word::new), [[0; 2]; 2].map(|it| it.map(Word::new)));
             let completions = Rc::new(TwoWords { words, done });
             let theirs = Rc::clone(&completions);
             let worker = thread::spawn(move || {

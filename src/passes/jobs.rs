@@ -130,6 +130,20 @@ impl JobCall<'_> {
     }
 }
 
+/// A span that a forked child does not leave: its subscriber may have locks that threads held which are not there.
+struct EnteredHere {
+    span: Option<tracing::span::EnteredSpan>,
+    process: u32,
+}
+
+impl Drop for EnteredHere {
+    fn drop(&mut self) {
+        if self.process != std::process::id() {
+            std::mem::forget(self.span.take());
+        }
+    }
+}
+
 /// Registers handlers of jobs in a worker's registry.
 pub trait RegisterJob {
     /// Registers a handler for jobs of kind `J`. It runs on the worker's thread, and may block it:
@@ -162,7 +176,7 @@ impl RegisterJob for PassRegistry {
                 trace_id = trace_context.map(TraceContext::trace_id),
                 traceparent = trace_context.map(TraceContext::traceparent),
             );
-            let _entered = span.enter();
+            let _entered = EnteredHere { span: Some(span.entered()), process: std::process::id() };
             let call = JobCall {
                 id,
                 attempt,

@@ -14,6 +14,7 @@ use std::task::{Context, Poll};
 ///
 /// # Errors
 /// The text of its panic, or that it had none.
+#[inline]
 pub fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).map_err(panic_text)
 }

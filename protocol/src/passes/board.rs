@@ -31,38 +31,39 @@ use super::slot::{SlotState, SlotWord};
 pub const LOW_TURN: u32 = 8;
 
 /// Slots, rings, sleepers.
-#[derive(Debug)]
-pub struct Board<'m, S: Slots> {
-    /// The slots.
-    pub slots: &'m S,
-    /// Hints of high priority.
-    pub high: HintRing<'m, S::Word>,
-    /// Hints of low priority.
-    pub low: HintRing<'m, S::Word>,
+pub trait Memory: Slots {
+    /// The hints of a priority.
+    fn hints(&self, priority: Priority) -> HintRing<'_, Self::Word>;
     /// A bit for each worker that sleeps.
-    pub sleepers: &'m [S::Word],
+    fn sleepers(&self) -> &[Self::Word];
 }
 
-impl<S: Slots> Clone for Board<'_, S> {
+/// The rules, over a [`Memory`].
+#[derive(Debug)]
+pub struct Board<'m, S> {
+    /// What they are applied to.
+    pub memory: &'m S,
+}
+
+impl<S> Clone for Board<'_, S> {
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<S: Slots> Copy for Board<'_, S> {}
+impl<S> Copy for Board<'_, S> {}
 
 /// How far one worker has looked in each ring, and whose turn it is.
 #[derive(Clone, Debug, Default)]
 pub struct Walker {
-    high: Cursor,
-    low: Cursor,
+    cursors: [Cursor; 2],
     turn: u32,
 }
 
 impl Walker {
     /// Looks at everything again: the worker can run more than before.
     pub fn rewind(&mut self) {
-        (self.high, self.low) = (Cursor::default(), Cursor::default());
+        self.cursors = Default::default();
     }
 }
 
@@ -77,15 +78,7 @@ pub struct Recovered {
     pub announced: u32,
 }
 
-impl<S: Slots> Board<'_, S> {
-    #[inline(always)]
-    fn ring(&self, priority: Priority) -> HintRing<'_, S::Word> {
-        match priority {
-            Priority::High => self.high,
-            Priority::Low => self.low,
-        }
-    }
-
+impl<S: Memory> Board<'_, S> {
     /// Makes a free slot ready, after its owner has written a call into it, and leaves a hint. Then
     /// [`Board::take_sleeper`].
     ///
@@ -95,17 +88,18 @@ impl<S: Slots> Board<'_, S> {
     pub fn publish(&self, slot: u32, free: SlotWord, priority: Priority, near: u64) -> Option<u64> {
         let ready = free.ready()?;
         // Pair `ready` with the loads in `HintRing::take` and `scan`.
-        self.slots.word(slot).store(ready.bits(), Release);
+        self.memory.word(slot).store(ready.bits(), Release);
         Some(self.hint(slot, ready, priority, near))
     }
 
     #[inline(always)]
     fn hint(&self, slot: u32, ready: SlotWord, priority: Priority, near: u64) -> u64 {
-        match self.ring(priority).enqueue(near, slot, ready.generation()) {
+        let ring = self.memory.hints(priority);
+        match ring.enqueue(near, slot, ready.generation()) {
             Some(next) => {
                 // A pass in the first slot of a word may be alone: its worker would take the line back before it is used.
                 if !slot.is_multiple_of(WORD_SLOTS) {
-                    self.ring(priority).expect_line(self.slots, next);
+                    ring.expect_line(self.memory, next);
                 }
                 next
             }
@@ -119,7 +113,7 @@ impl<S: Slots> Board<'_, S> {
     /// it frees.
     #[cold]
     fn hint_into_full_ring(self, slot: u32, ready: SlotWord, priority: Priority) -> u64 {
-        let ring = self.ring(priority);
+        let ring = self.memory.hints(priority);
         let end = ring.tail();
         for _ in 0..ring.cells() {
             let Some((other, generation)) = ring.pop_before(end) else { break };
@@ -137,8 +131,8 @@ impl<S: Slots> Board<'_, S> {
     }
 
     fn waits(&self, slot: u32, generation: u64) -> bool {
-        slot < self.slots.count() && {
-            let word = SlotWord::from_bits(self.slots.word(slot).load(Acquire));
+        slot < self.memory.count() && {
+            let word = SlotWord::from_bits(self.memory.word(slot).load(Acquire));
             word.is_ready() && hinted_generation(word) == generation
         }
     }
@@ -146,15 +140,15 @@ impl<S: Slots> Board<'_, S> {
     /// Without a hint, a worker about to sleep must see the slot's word itself.
     fn show(&self, slot: u32) {
         // In the total order: `sleepers`.
-        self.slots.word(slot).fetch_or(0, SeqCst);
+        self.memory.word(slot).fetch_or(0, SeqCst);
     }
 
     /// A sleeping worker that may be woken for a pass, no longer marked as asleep. Called after
     /// [`Board::publish`]; the caller that gets a worker wakes it.
-    #[inline]
+    #[inline(always)]
     pub fn take_sleeper(&self, can_run: impl Fn(WorkerIndex) -> bool) -> Option<WorkerIndex> {
         S::Word::order_after_write();
-        for (index, word) in self.sleepers.iter().enumerate() {
+        for (index, word) in self.memory.sleepers().iter().enumerate() {
             // In the total order: `sleepers`. A worker that marked itself before this load is seen; one that
             // does later sees the hint.
             let mut asleep = word.load(SeqCst);
@@ -171,9 +165,9 @@ impl<S: Slots> Board<'_, S> {
     }
 
     /// Marks this worker as asleep. It must look for work once more before it waits.
-    #[inline]
+    #[inline(always)]
     pub fn fall_asleep(&self, worker: WorkerIndex) {
-        if let Some(word) = self.sleepers.get(usize::from(worker.0) / 64) {
+        if let Some(word) = self.memory.sleepers().get(usize::from(worker.0) / 64) {
             // In the total order: `sleepers`.
             word.fetch_or(1 << (worker.0 % 64), SeqCst);
             S::Word::order_after_write();
@@ -183,35 +177,34 @@ impl<S: Slots> Board<'_, S> {
     /// Marks this worker as awake. False if it was already: somebody wakes it for a pass. A worker
     /// that found another one before it waited must then pass that on, with [`Board::take_sleeper`],
     /// or the pass waits behind its own while others sleep.
-    #[inline]
+    #[inline(always)]
     pub fn wake_up(&self, worker: WorkerIndex) -> bool {
-        let Some(word) = self.sleepers.get(usize::from(worker.0) / 64) else { return false };
+        let Some(word) = self.memory.sleepers().get(usize::from(worker.0) / 64) else {
+            return false;
+        };
         let bit = 1 << (worker.0 % 64);
         word.fetch_and(!bit, AcqRel) & bit != 0
     }
 
     /// Claims the next hinted pass that the worker can run.
-    #[inline]
+    #[inline(always)]
     pub fn claim(
         &self,
         walker: &mut Walker,
         worker: WorkerIndex,
         can_run: impl Fn(ClosureId) -> bool + Copy,
     ) -> Option<Claim> {
-        let (slots, high, low) = (self.slots, &mut walker.high, &mut walker.low);
-        let claim = if walker.turn == LOW_TURN - 1 {
-            self.low
-                .claim(low, slots, worker, can_run)
-                .or_else(|| self.high.claim(high, slots, worker, can_run))
-        } else {
-            self.high
-                .claim(high, slots, worker, can_run)
-                .or_else(|| self.low.claim(low, slots, worker, can_run))
-        };
-        if claim.is_some() {
-            walker.turn = (walker.turn + 1) % LOW_TURN;
+        let is_low_turn = walker.turn == LOW_TURN - 1;
+        for is_low in [is_low_turn, !is_low_turn] {
+            let priority = if is_low { Priority::Low } else { Priority::High };
+            let (ring, cursor) =
+                (self.memory.hints(priority), &mut walker.cursors[priority as usize]);
+            if let Some(claim) = ring.claim(cursor, self.memory, worker, can_run) {
+                walker.turn = (walker.turn + 1) % LOW_TURN;
+                return Some(claim);
+            }
         }
-        claim
+        None
     }
 
     /// Claims a pass that the worker can run, if one waits among these slots, hinted or not. A hinted
@@ -224,10 +217,10 @@ impl<S: Slots> Board<'_, S> {
         worker: WorkerIndex,
         mut can_run: impl Fn(ClosureId) -> bool + Copy,
     ) -> Option<Claim> {
-        for slot in slots.start..slots.end.min(self.slots.count()) {
+        for slot in slots.start..slots.end.min(self.memory.count()) {
             // Pair `ready`; in the total order with `sleepers`.
-            let word = SlotWord::from_bits(self.slots.word(slot).load(SeqCst));
-            let closure = || Call::from_bits(self.slots.call(slot).load(Relaxed)).closure;
+            let word = SlotWord::from_bits(self.memory.word(slot).load(SeqCst));
+            let closure = || Call::from_bits(self.memory.call(slot).load(Relaxed)).closure;
             if !word.is_ready() || !can_run(closure()) {
                 continue;
             }
@@ -235,7 +228,7 @@ impl<S: Slots> Board<'_, S> {
             if hinted.is_some() {
                 return hinted;
             }
-            if let Taken::Claimed(claim) = claim_slot(self.slots, slot, word, worker, &mut can_run)
+            if let Taken::Claimed(claim) = claim_slot(self.memory, slot, word, worker, &mut can_run)
             {
                 return Some(claim);
             }
@@ -245,10 +238,10 @@ impl<S: Slots> Board<'_, S> {
 
     /// The worker has written its reply: the slot is its client's again. False if the claim was no
     /// longer the worker's, which means that it was taken for dead.
-    #[inline]
+    #[inline(always)]
     pub fn complete(&self, claim: Claim) -> bool {
         let Some(done) = claim.word.done() else { return false };
-        let word = self.slots.word(claim.slot);
+        let word = self.memory.word(claim.slot);
         // No compare-and-set: while its worker lives, nobody else writes a word that is claimed.
         let is_own = word.load(Relaxed) == claim.word.bits();
         if is_own {
@@ -260,7 +253,7 @@ impl<S: Slots> Board<'_, S> {
 
     /// Tells the client that these slots of one word of its range may be done. True if it sleeps,
     /// and is to be woken.
-    #[inline]
+    #[inline(always)]
     pub fn announce(&self, completions: &S::Word, bits: u64, sleeping: &S::Word) -> bool {
         // Pair `announced` with `gather`; in the total order: `completions`.
         completions.fetch_or(bits, SeqCst);
@@ -269,7 +262,7 @@ impl<S: Slots> Board<'_, S> {
     }
 
     /// Marks a client as asleep. It must look at its completions once more before it waits.
-    #[inline]
+    #[inline(always)]
     pub fn client_falls_asleep(&self, sleeping: &S::Word) {
         // In the total order: `completions`.
         sleeping.swap(1, SeqCst);
@@ -277,19 +270,19 @@ impl<S: Slots> Board<'_, S> {
     }
 
     /// The slot's word if its pass is done.
-    #[inline]
+    #[inline(always)]
     pub fn done(&self, slot: u32) -> Option<SlotWord> {
         // Pair `done`.
-        let word = SlotWord::from_bits(self.slots.word(slot).load(Acquire));
+        let word = SlotWord::from_bits(self.memory.word(slot).load(Acquire));
         word.is_done().then_some(word)
     }
 
     /// The client has read the reply: the slot is free. The word it has now.
-    #[inline]
+    #[inline(always)]
     pub fn collect(&self, slot: u32, done: SlotWord) -> Option<SlotWord> {
         let free = done.freed()?;
         // Only its client writes a word that is done.
-        self.slots.word(slot).store(free.bits(), Release);
+        self.memory.word(slot).store(free.bits(), Release);
         Some(free)
     }
 
@@ -299,7 +292,7 @@ impl<S: Slots> Board<'_, S> {
             return None;
         }
         let free = ready.freed()?;
-        let word = self.slots.word(slot);
+        let word = self.memory.word(slot);
         word.compare_exchange(ready.bits(), free.bits(), AcqRel, Relaxed).ok()?;
         Some(free)
     }
@@ -317,15 +310,15 @@ impl<S: Slots> Board<'_, S> {
     ) -> Recovered {
         self.wake_up(dead);
         let mut recovered = Recovered::default();
-        for slot in 0..self.slots.count() {
-            let found = SlotWord::from_bits(self.slots.word(slot).load(Acquire));
+        for slot in 0..self.memory.count() {
+            let found = SlotWord::from_bits(self.memory.word(slot).load(Acquire));
             if found.worker() != dead {
                 continue;
             }
             let pass = PassId { slot, generation: found.generation() };
             match found.state() {
                 Some(SlotState::Claimed) => {
-                    let call = Call::from_bits(self.slots.call(slot).load(Relaxed));
+                    let call = Call::from_bits(self.memory.call(slot).load(Relaxed));
                     if found.attempt() + 1 < call.attempts
                         && let Some(ready) = found.requeued()
                     {
@@ -352,7 +345,7 @@ impl<S: Slots> Board<'_, S> {
     }
 
     fn replace(&self, slot: u32, found: SlotWord, next: SlotWord) -> bool {
-        let word = self.slots.word(slot);
+        let word = self.memory.word(slot);
         word.compare_exchange(found.bits(), next.bits(), AcqRel, Relaxed).is_ok()
     }
 
@@ -363,24 +356,24 @@ impl<S: Slots> Board<'_, S> {
     pub fn rehint(&self, slots: impl IntoIterator<Item = u32>) -> u32 {
         let mut waiting: Vec<(u32, SlotWord)> = slots
             .into_iter()
-            .filter(|slot| *slot < self.slots.count())
-            .map(|slot| (slot, SlotWord::from_bits(self.slots.word(slot).load(Acquire))))
+            .filter(|slot| *slot < self.memory.count())
+            .map(|slot| (slot, SlotWord::from_bits(self.memory.word(slot).load(Acquire))))
             .filter(|(_, word)| word.is_ready())
             .collect();
         if waiting.is_empty() {
             return 0;
         }
         let mut hinted = std::collections::HashSet::new();
-        for ring in [&self.high, &self.low] {
-            ring.each_hint(|slot, generation| {
+        for priority in [Priority::High, Priority::Low] {
+            self.memory.hints(priority).each_hint(|slot, generation| {
                 hinted.insert((slot, generation));
             });
         }
         waiting.retain(|(slot, word)| !hinted.contains(&(*slot, hinted_generation(*word))));
         let mut rehinted = 0;
         for (slot, word) in waiting {
-            if self.slots.word(slot).load(Acquire) == word.bits() {
-                let call = Call::from_bits(self.slots.call(slot).load(Relaxed));
+            if self.memory.word(slot).load(Acquire) == word.bits() {
+                let call = Call::from_bits(self.memory.call(slot).load(Relaxed));
                 self.hint(slot, word, call.priority, 0);
                 rehinted += 1;
             }

@@ -49,7 +49,7 @@ impl Call {
     }
 
     /// The call that a word describes. Any word describes one; whether it may be believed is for
-    /// [`Call::check`].
+    /// [`Call::fits`].
     #[inline(always)]
     pub const fn from_bits(bits: u64) -> Self {
         Self {
@@ -62,17 +62,10 @@ impl Call {
         }
     }
 
-    /// Whether its arguments can lie where this layout says.
-    ///
-    /// # Errors
-    ///
-    /// It claims more bytes than a payload of the layout has.
-    #[inline]
-    pub const fn check(self, payload_bytes: u32) -> Result<Self, FrameError> {
-        if self.bytes > payload_bytes && self.bytes as usize > INLINE_BYTES {
-            return Err(FrameError::TooLong { bytes: self.bytes, limit: payload_bytes });
-        }
-        Ok(self)
+    /// Whether its arguments can lie where a layout with such payloads says.
+    #[inline(always)]
+    pub const fn fits(self, payload_bytes: u32) -> bool {
+        self.bytes <= payload_bytes || self.bytes as usize <= INLINE_BYTES
     }
 }
 
@@ -175,9 +168,9 @@ mod tests {
     #[test]
     fn a_length_beyond_the_layout_is_an_error() {
         let call = Call::from_bits(0xfffff << 32);
-        assert_eq!(call.check(65_536), Err(FrameError::TooLong { bytes: 0xfffff, limit: 65_536 }));
+        assert!(!call.fits(65_536));
         let inline = Call::from_bits(48 << 32);
-        assert_eq!(inline.check(0), Ok(inline));
+        assert!(inline.fits(0));
     }
 
     #[test]
@@ -191,7 +184,7 @@ mod tests {
         fn any_word_is_read_without_harm(bits: u64, payload in 0u32..1 << 19) {
             let call = Call::from_bits(bits);
             prop_assert_eq!(Call::from_bits(call.to_bits()), call);
-            if let Ok(call) = call.check(payload) {
+            if call.fits(payload) {
                 prop_assert!(call.bytes <= payload.max(INLINE_BYTES as u32));
             }
             if let Ok(reply) = Reply::from_bits(bits, payload) {

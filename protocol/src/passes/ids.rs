@@ -58,6 +58,7 @@ pub struct PassId {
 impl PassId {
     /// What the closure may fence its own writes with: no other run of any pass has the same, and of
     /// two runs of one pass the later has the greater. Attempts count from zero.
+    #[inline(always)]
     pub fn fencing_token(self, attempt: u8) -> u64 {
         let slot = u64::from(self.slot % PASS_SLOTS_MAX);
         let generation = self.generation & GENERATION_MASK;

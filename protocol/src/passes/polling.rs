@@ -25,10 +25,16 @@ const GATHER_FINDS: u32 = 4;
 const WORKER_PAUSES: u32 = 20;
 const ROW_ENDS: u32 = 3;
 
-/// Passes in flight from which on a client that waits for replies lets them gather, and for how many
-/// pauses: less than a microsecond, when there are many times that to do.
+/// After a longer row it pauses about as long as the row took, up to a few microseconds. A worker that is faster than its
+/// client would else run just behind it, and take each line away while it is written.
+const PAUSES_A_FIND: u32 = 2;
+const PAUSES_MAX: u32 = 160;
+const ROW_MAX: u32 = 512;
+
+/// Passes in flight from which on a client that waits for replies lets them gather, and for how many of them it pauses
+/// once: a small part of the time that they take at best.
 const GATHER_IN_FLIGHT: u32 = 64;
-const CLIENT_PAUSES: u32 = 12;
+const IN_FLIGHT_A_PAUSE: u32 = 5;
 
 /// Passes in flight from which on a client that submits between its polls does not look at each of
 /// them, and how long after a look it looks again.
@@ -78,6 +84,8 @@ pub struct AdaptiveSpin {
     looks: u32,
     /// Finds in a row, with at most a few unsuccessful looks between two.
     finds: u32,
+    /// The length of the last row, halved at each unsuccessful look: the next burst gets a head start.
+    row: u32,
     since: Option<Instant>,
     /// Smoothed over the last waits.
     expected: Duration,
@@ -86,7 +94,7 @@ pub struct AdaptiveSpin {
 impl AdaptiveSpin {
     /// A thread that expects work at once.
     pub fn new(spin: Spin) -> Self {
-        Self { spin, looks: 0, finds: 0, since: None, expected: Duration::ZERO }
+        Self { spin, looks: 0, finds: 0, row: 0, since: None, expected: Duration::ZERO }
     }
 
     /// There was work.
@@ -111,8 +119,9 @@ impl AdaptiveSpin {
     pub fn nothing(&mut self, now: impl FnOnce() -> Instant) -> Next {
         self.looks = self.looks.wrapping_add(1).max(1);
         let mut pauses = 1;
-        if self.finds >= GATHER_FINDS {
-            pauses = WORKER_PAUSES;
+        self.row = self.finds.min(ROW_MAX).max(self.row / 2);
+        if self.row >= GATHER_FINDS {
+            pauses = (self.row * PAUSES_A_FIND).clamp(WORKER_PAUSES, PAUSES_MAX);
             self.finds = 0;
         } else if self.looks >= ROW_ENDS {
             self.finds = 0;
@@ -167,7 +176,7 @@ impl LastPoll {
             }
             self.looked = now;
         } else if in_flight >= GATHER_IN_FLIGHT {
-            return Poll::After(CLIENT_PAUSES);
+            return Poll::After((in_flight / IN_FLIGHT_A_PAUSE).min(PAUSES_MAX));
         }
         Poll::Now
     }
@@ -297,6 +306,15 @@ mod tests {
     }
 
     #[test]
+    fn the_pause_grows_with_the_row_and_is_forgotten_within_nine_looks() {
+        let mut spinning = AdaptiveSpin::new(Spin::Always);
+        (0..9_999).for_each(|_| spinning.found(at(0)));
+        for pauses in [160, 160, 160, 128, 64, 32, 20, 20, 1, 1] {
+            assert_eq!(spinning.nothing(at(0)), Next::Look { pauses });
+        }
+    }
+
+    #[test]
     fn a_client_that_submits_between_its_polls_looks_every_few_microseconds() {
         let mut last = LastPoll::default();
         let looks: Vec<Poll> = (1..=17).map(|n| last.poll(n, at(100 + u64::from(n) / 2))).collect();
@@ -312,7 +330,7 @@ mod tests {
         assert_eq!(last.poll(100, at(7)), Poll::Now);
         assert_eq!(last.poll(101, at(7)), Poll::Skip);
         for _ in 0..20 {
-            assert_eq!(last.poll(101, at(7)), Poll::After(CLIENT_PAUSES));
+            assert_eq!(last.poll(101, at(7)), Poll::After(20));
         }
         last.collected(61);
         assert_eq!(last.poll(40, at(7)), Poll::Now);

@@ -43,6 +43,9 @@ const AHEAD: u64 = 4;
 /// Cells that share a cache line.
 const LINE_CELLS: u64 = 8;
 
+/// How far ahead a client asks for the ring: a line from a far processor takes as long as filling two.
+const LINES_AHEAD: u64 = 3;
+
 /// The slots that hints point at.
 pub trait Slots {
     /// Their words.
@@ -198,12 +201,11 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         None
     }
 
-    /// After a hint went into the last cell of a line: the line after the next, which a worker wrote
-    /// a lap ago.
+    /// After a hint went into the last cell of a line: a line further on, which a worker wrote a lap ago.
     #[inline(always)]
     pub(super) fn expect_line<S: Slots<Word = W>>(&self, slots: &S, next: u64) {
         if next.is_multiple_of(LINE_CELLS) {
-            slots.expect_word(self.cell(next.wrapping_add(LINE_CELLS)));
+            slots.expect_word(self.cell(next.wrapping_add(LINES_AHEAD * LINE_CELLS)));
         }
     }
 

@@ -2,12 +2,12 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use meshwork_protocol::passes::WorkerIndex;
 use meshwork_protocol::passes::atomic::AtomicWord;
-use meshwork_protocol::passes::board::{Board, Walker};
+use meshwork_protocol::passes::board::{Board, Memory, Walker};
 use meshwork_protocol::passes::frame::Call;
 use meshwork_protocol::passes::ring::{HintRing, Slots};
 use meshwork_protocol::passes::slot::SlotWord;
+use meshwork_protocol::passes::{Priority, WorkerIndex};
 
 /// Slots without payloads, both rings, the sleepers.
 pub(crate) struct Heap<W> {
@@ -74,12 +74,7 @@ impl<W: AtomicWord> Heap<W> {
 
     /// The board over them.
     pub(crate) fn board(&self) -> Board<'_, Self> {
-        Board {
-            slots: self,
-            high: self.high.hints(),
-            low: self.low.hints(),
-            sleepers: &self.sleepers,
-        }
+        Board { memory: self }
     }
 
     /// Every slot is free, and passes go round the ring as if nothing had happened.
@@ -123,5 +118,18 @@ impl<W: AtomicWord> Slots for Heap<W> {
 
     fn call(&self, slot: u32) -> &W {
         &self.calls[slot as usize]
+    }
+}
+
+impl<W: AtomicWord> Memory for Heap<W> {
+    fn hints(&self, priority: Priority) -> HintRing<'_, W> {
+        match priority {
+            Priority::High => self.high.hints(),
+            Priority::Low => self.low.hints(),
+        }
+    }
+
+    fn sleepers(&self) -> &[W] {
+        &self.sleepers
     }
 }

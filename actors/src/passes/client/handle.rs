@@ -165,7 +165,8 @@ impl PassClient {
     /// thread that submits between two polls, and polls again within 2 microseconds, gets nothing then: each look slows
     /// the workers down.
     ///
-    /// With one thread that submits and one worker, the ends of each priority come in the order of their submission.
+    /// Of the passes of one priority that one thread has submitted and one worker has run, the ends come in the order of
+    /// their submission. Those that were taken back, adopted or run again have no place in it.
     ///
     /// Nobody else collects while `each` runs, so it must not wait for another end of this client. If
     /// it panics, the reply that it had is handed out again.

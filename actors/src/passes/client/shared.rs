@@ -80,6 +80,7 @@ pub(super) enum Delivery {
 }
 
 impl Delivery {
+    #[inline(always)]
     fn from_byte(byte: u8) -> Self {
         match byte {
             1 => Self::Sink,

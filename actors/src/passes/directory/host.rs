@@ -133,6 +133,7 @@ impl PassHost {
     }
 
     /// The memory.
+    #[inline(always)]
     pub fn ring(&self) -> &Arc<PassRing> {
         &self.ring
     }

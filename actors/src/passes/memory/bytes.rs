@@ -12,6 +12,7 @@
 //! All are made here, by the two that hold a lock: `OwnedSlots`, a client's, and `OwnedWorker`, a
 //! worker's. That they are alone is argued across this file.
 
+use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
@@ -25,6 +26,7 @@ use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, Priority, WorkerIndex};
 
 use super::locks::ByteLock;
+use super::map::copy;
 use super::ring::PassRing;
 
 /// The slots of a client whose lock is held, and which of them are free.
@@ -46,12 +48,11 @@ pub(super) struct OwnedSlots {
     _lock: ByteLock,
 }
 
-/// A free slot, to be written.
+/// A free slot, to be written. Two fields, so that it is passed in registers.
 #[derive(Debug)]
 pub struct FreeSlot<'r> {
     slots: &'r OwnedSlots,
     slot: u32,
-    free: SlotWord,
 }
 
 /// What is written into a slot.
@@ -73,6 +74,7 @@ pub struct NewCall<'a> {
 #[derive(Debug)]
 pub struct WrittenSlot<'r> {
     slot: FreeSlot<'r>,
+    free: SlotWord,
     closure: ClosureId,
     priority: Priority,
 }
@@ -166,7 +168,7 @@ impl OwnedSlots {
     }
 
     /// For the owner of the slot's token, which it forgets.
-    #[inline(always)]
+    #[cold]
     fn give_back(&self, slot: u32) {
         let (index, bit) = self.place(slot);
         self.free[index].fetch_or(bit, AcqRel);
@@ -175,8 +177,7 @@ impl OwnedSlots {
     /// The token of a slot whose bit was taken.
     #[inline(always)]
     fn token(&self, slot: u32) -> FreeSlot<'_> {
-        let free = SlotWord::from_bits(self.ring.table().word(slot).load(Acquire));
-        FreeSlot { slots: self, slot, free }
+        FreeSlot { slots: self, slot }
     }
 
     /// A free slot; `None` while all are in use.
@@ -253,8 +254,8 @@ impl OwnedSlots {
         if word.generation() != pass.generation {
             return None;
         }
-        let free = self.ring.board().take_back(pass.slot, word)?;
-        Some((tag, FreeSlot { slots: self, slot: pass.slot, free }))
+        self.ring.board().take_back(pass.slot, word)?;
+        Some((tag, self.token(pass.slot)))
     }
 
     /// Keeps a free slot from being used, until [`release`](Self::release).
@@ -303,13 +304,6 @@ impl<'s> FreeSlot<'s> {
         self.slot
     }
 
-    /// The pass that it will hold.
-    #[inline(always)]
-    fn pass(&self) -> PassId {
-        let next = self.free.ready().map_or(0, SlotWord::generation);
-        PassId { slot: self.slot, generation: next }
-    }
-
     /// Writes a call. There must be memory behind the buffers that it needs.
     ///
     /// # Panics
@@ -333,8 +327,9 @@ impl<'s> FreeSlot<'s> {
             ring.buffer(self.slot, &slot.arguments, arguments.len(), Layout::argument_buffer);
         // SAFETY: the slot is FREE and this token is alone with it (see the table above), so nobody
         // else touches its bytes; the buffer has room for as many, checked above.
-        unsafe { buffer.copy_from_nonoverlapping(arguments.as_ptr(), arguments.len()) };
-        WrittenSlot { slot: self, closure: call.closure, priority: call.priority }
+        unsafe { copy(arguments, buffer) };
+        let free = SlotWord::from_bits(slot.word.load(Acquire));
+        WrittenSlot { slot: self, free, closure: call.closure, priority: call.priority }
     }
 }
 
@@ -342,7 +337,10 @@ impl WrittenSlot<'_> {
     /// The pass that it will hold.
     #[inline(always)]
     pub fn pass(&self) -> PassId {
-        self.slot.pass()
+        PassId {
+            slot: self.slot.slot,
+            generation: self.free.ready().map_or(0, SlotWord::generation),
+        }
     }
 
     /// What it is to run.
@@ -355,16 +353,16 @@ impl WrittenSlot<'_> {
     #[inline(always)]
     pub(super) fn publish(self) -> PassId {
         let (pass, priority) = (self.pass(), self.priority);
-        let FreeSlot { slots, slot, free } = self.slot;
+        let (FreeSlot { slots, slot }, free) = (&*ManuallyDrop::new(self.slot), self.free);
         let near = &slots.near[priority as usize];
-        let next = slots.ring.board().publish(slot, free, priority, near.load(Relaxed));
+        let next = slots.ring.board().publish(*slot, free, priority, near.load(Relaxed));
         near.store(next.expect("a free slot"), Relaxed);
-        std::mem::forget(self.slot);
         pass
     }
 }
 
 impl Drop for FreeSlot<'_> {
+    #[inline(always)]
     fn drop(&mut self) {
         self.slots.give_back(self.slot);
     }
@@ -466,7 +464,8 @@ pub(super) struct OwnedWorker {
 pub struct ClaimedCall<'s> {
     ring: &'s PassRing,
     claim: Claim,
-    call: Result<Call, FrameError>,
+    /// Its description, read once.
+    call: u64,
 }
 
 /// Where the reply to a call is written.
@@ -498,7 +497,7 @@ impl OwnedWorker {
     }
 
     /// Claims the next hinted call that it can run.
-    #[inline]
+    #[inline(always)]
     pub(super) fn claim(
         &self,
         walker: &mut Walker,
@@ -524,43 +523,44 @@ impl OwnedWorker {
 impl<'s> ClaimedCall<'s> {
     #[inline(always)]
     fn new(ring: &'s PassRing, claim: Claim) -> Self {
-        let call = Call::from_bits(ring.table().call(claim.slot).load(Relaxed));
-        Self { ring, claim, call: call.check(ring.layout().geometry.payload_bytes) }
+        Self { ring, claim, call: ring.table().call(claim.slot).load(Relaxed) }
     }
 
-    /// The call's description.
-    ///
-    /// # Errors
-    ///
-    /// The slot holds nonsense.
-    pub fn call(&self) -> Result<Call, FrameError> {
-        self.call
+    /// The call's description; `None` where it claims more bytes than fit.
+    #[inline(always)]
+    pub fn call(&self) -> Option<Call> {
+        let call = Call::from_bits(self.call);
+        call.fits(self.ring.layout().geometry.payload_bytes).then_some(call)
     }
 
     /// Which pass it is.
+    #[inline(always)]
     pub fn pass(&self) -> PassId {
         PassId { slot: self.claim.slot, generation: self.claim.word.generation() }
     }
 
     /// Its slot, and the word that proves the claim.
+    #[inline(always)]
     pub(in crate::passes) fn claim(&self) -> Claim {
         self.claim
     }
 
     /// Which run this is, from zero.
+    #[inline(always)]
     pub fn attempt(&self) -> u8 {
         self.claim.word.attempt()
     }
 
     /// How long it may run, in microseconds, where the call is timed.
+    #[inline(always)]
     pub fn deadline_us(&self) -> u64 {
         self.ring.extras(self.claim.slot).deadline_us.load(Relaxed)
     }
 
     /// Its arguments, where they lie, and the place for its reply.
-    #[inline]
+    #[inline(always)]
     pub fn parts(&mut self) -> (&[u8], ReplyWriter<'_>) {
-        let bytes = self.call.map_or(0, |call| call.bytes as usize);
+        let bytes = self.call().map_or(0, |call| call.bytes as usize);
         let slot = self.ring.table().slot(self.claim.slot);
         let buffer =
             self.ring.buffer(self.claim.slot, &slot.arguments, bytes, Layout::argument_buffer);
@@ -572,7 +572,7 @@ impl<'s> ClaimedCall<'s> {
     }
 
     /// The reply is written: gives the slot back to its client, and tells it.
-    #[inline]
+    #[inline(always)]
     pub fn complete(self, reply: Reply) {
         self.ring.table().slot(self.claim.slot).reply.store(reply.to_bits(), Relaxed);
         if self.ring.board().complete(self.claim) {
@@ -606,7 +606,7 @@ impl ReplyWriter<'_> {
         // SAFETY: the slot is CLAIMED by the worker whose call made this writer, and the writer
         // borrows the call, so nobody else touches the bytes of its result; `end` is within the
         // payload, whose memory was committed before the call was submitted.
-        unsafe { target.add(at).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
+        unsafe { copy(bytes, target.add(at)) };
     }
 
     /// Forgets what was written.
@@ -615,11 +615,13 @@ impl ReplyWriter<'_> {
     }
 
     /// Bytes that were offered.
+    #[inline(always)]
     pub fn offered(&self) -> u64 {
         self.offered
     }
 
     /// Most bytes that fit.
+    #[inline(always)]
     pub fn limit(&self) -> usize {
         self.ring.bytes_max()
     }

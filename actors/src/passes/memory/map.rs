@@ -323,6 +323,27 @@ impl<T: Record> Deref for Section<T> {
     }
 }
 
+/// Copies bytes; without a call of `memcpy` where three moves of 16 bytes do it.
+///
+/// # Safety
+///
+/// `to` may be written for as many bytes as `from` has, and they do not overlap.
+#[inline(always)]
+pub(super) unsafe fn copy(from: &[u8], to: *mut u8) {
+    // SAFETY: each piece lies within `from`, which the slice checks, and so within `to`.
+    let piece = |at: usize, bytes: usize| unsafe {
+        to.add(at).copy_from_nonoverlapping(from[at..at + bytes].as_ptr(), bytes);
+    };
+    match from.len() {
+        bytes @ 16..=48 => {
+            piece(0, 16);
+            piece(bytes / 2 - 8, 16);
+            piece(bytes - 16, 16);
+        }
+        bytes => piece(0, bytes),
+    }
+}
+
 /// Asks for a line, to be written, so that it comes while something else is done.
 #[inline(always)]
 pub(super) fn fetch_line(word: &AtomicU64) {

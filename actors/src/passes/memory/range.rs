@@ -31,7 +31,7 @@ pub struct SlotRange {
     left: Box<[AtomicU64]>,
     /// A bit for each slot that holds a pass of another client, which is dead.
     inherited: Box<[AtomicU64]>,
-    /// A bit for each reply that the last look at the slots has announced in its worker's place.
+    /// A bit for each reply that a look at the slots has announced in its worker's place, until the worker's own bit is gone.
     guessed: Box<[AtomicU64]>,
     /// For each slot, where its pass stands among all that were submitted; and where the last one does. No lock keeps
     /// threads that submit at once apart, so their passes have no order.
@@ -299,8 +299,10 @@ impl SlotRange {
         for (first, guessed) in self.all().step_by(WORD_SLOTS as usize).zip(&self.guessed) {
             let done = (0..WORD_SLOTS).filter(|bit| self.word(first + bit).is_done());
             let completions = self.ring().completions(first);
-            let bits = done.fold(0, |bits, bit| bits | 1 << bit) & !completions.load(Acquire);
-            guessed.store(bits, Relaxed);
+            let (done, announced) =
+                (done.fold(0, |bits, bit| bits | 1 << bit), completions.load(Acquire));
+            let bits = done & !announced;
+            guessed.store(bits | guessed.load(Relaxed) & announced, Relaxed);
             if bits != 0 {
                 completions.fetch_or(bits, AcqRel);
             }
@@ -328,7 +330,7 @@ impl Drain<'_> {
         let (mut collector, found) = self.slots.split();
         found.order.clear();
         match look {
-            Look::At(slot) if !range.is_left(slot) => {
+            Look::At(slot) if range.is_done_alone(slot) => {
                 found.order.push((slot - range.slots.first()).into());
             }
             _ => range.find(look != Look::Announced, found),
@@ -366,8 +368,8 @@ impl SlotRange {
         for ((index, bits), left) in (0..).zip(bits).zip(&self.left) {
             if with_left {
                 *bits |= left.load(Relaxed);
-                left.store(0, Relaxed);
             }
+            left.store(left.load(Relaxed) & !*bits, Relaxed);
             for place in ones(std::mem::take(bits)).map(|bit| index * WORD_SLOTS + bit) {
                 self.ring().table().fetch(self.slots.first() + place);
                 order.push(self.order[place as usize].load(Relaxed));
@@ -382,10 +384,13 @@ impl SlotRange {
         self.slots.first() + (order % ORDER_STEP) as u32
     }
 
+    /// Done is asked first: another thread may have submitted it since the passes in flight were counted.
     #[inline(always)]
-    fn is_left(&self, slot: u32) -> bool {
+    fn is_done_alone(&self, slot: u32) -> bool {
         let (index, bit) = self.slots.place(slot);
-        self.left[index].load(Relaxed) & bit != 0
+        self.left[index].load(Relaxed) & bit == 0
+            && self.word(slot).is_done()
+            && self.room() as usize + 1 == self.order.len()
     }
 
     fn leave(&self, slot: u32) {

@@ -11,12 +11,12 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 
 use meshwork_protocol::limits::PASS_CLOSURES_MAX;
-use meshwork_protocol::passes::board::{Board, Recovered};
+use meshwork_protocol::passes::board::{Board, Memory, Recovered};
 use meshwork_protocol::passes::frame::{Call, DISOWNED, INLINE_BYTES, Reply, Status};
 use meshwork_protocol::passes::layout::{Layout, WORD_SLOTS};
 use meshwork_protocol::passes::ring::{HintRing, Slots};
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
-use meshwork_protocol::passes::{ClientIndex, ClosureId, WorkerIndex};
+use meshwork_protocol::passes::{ClientIndex, ClosureId, Priority, WorkerIndex};
 use meshwork_protocol::trace::TraceContext;
 
 use super::file::MappedFile;
@@ -25,19 +25,25 @@ use super::map::{Mapping, ProcessMark, Section, fetch_line};
 use super::parking::wake;
 use super::rows::{ClientRow, ClosureRow, Extras, HeaderWords, Line, RingEnds, Slot, WorkerRow};
 
-/// The slots, as the rules see them.
-pub struct SlotTable(Section<Slot>);
+/// The slots, their hints and the sleepers, as the rules see them.
+pub struct SlotTable {
+    slots: Section<Slot>,
+    /// By priority.
+    ends: Section<RingEnds>,
+    cells: [Section<AtomicU64>; 2],
+    sleepers: Section<AtomicU64>,
+}
 
 impl fmt::Debug for SlotTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SlotTable({})", self.0.len())
+        write!(f, "SlotTable({})", self.slots.len())
     }
 }
 
 impl SlotTable {
     #[inline(always)]
     pub(super) fn slot(&self, slot: u32) -> &Slot {
-        &self.0[slot as usize]
+        &self.slots[slot as usize]
     }
 
     /// Asks for the slot's lines.
@@ -52,8 +58,9 @@ impl SlotTable {
 impl Slots for SlotTable {
     type Word = AtomicU64;
 
+    #[inline(always)]
     fn count(&self) -> u32 {
-        self.0.len() as u32
+        self.slots.len() as u32
     }
 
     #[inline(always)]
@@ -77,6 +84,19 @@ impl Slots for SlotTable {
     }
 }
 
+impl Memory for SlotTable {
+    #[inline(always)]
+    fn hints(&self, priority: Priority) -> HintRing<'_, AtomicU64> {
+        let ends = &self.ends[priority as usize];
+        HintRing::new(&ends.head.0, &ends.tail.0, &self.cells[priority as usize])
+    }
+
+    #[inline(always)]
+    fn sleepers(&self) -> &[AtomicU64] {
+        &self.sleepers
+    }
+}
+
 /// The pass memory of one directory, in this process.
 #[derive(Debug)]
 pub struct PassRing {
@@ -87,11 +107,7 @@ pub struct PassRing {
     clients: Section<ClientRow>,
     closures: Section<ClosureRow>,
     beats: Section<AtomicU64>,
-    sleepers: Section<AtomicU64>,
     completions: Section<Line>,
-    /// Of high priority, and of low.
-    rings: Section<RingEnds>,
-    cells: [Section<AtomicU64>; 2],
     map: Arc<Mapping>,
     /// `None` where the memory is this process's own.
     file: Option<MappedFile>,
@@ -118,17 +134,19 @@ impl PassRing {
         let cells = layout.ring_cells as usize;
         let ring = |index: usize| map.section(layout.cells + index * cells * 8, cells);
         Self {
-            table: SlotTable(map.section(layout.slots, slots)),
+            table: SlotTable {
+                slots: map.section(layout.slots, slots),
+                ends: map.section(layout.rings, 2),
+                cells: [ring(0), ring(1)],
+                sleepers: map.section(layout.sleepers, workers as usize / 64),
+            },
             extras: map.section(layout.extras, slots),
             header: map.section(0, 1),
             workers: map.section(layout.workers, workers as usize),
             clients: map.section(layout.clients, clients as usize),
             closures: map.section(layout.closures, PASS_CLOSURES_MAX),
             beats: map.section(layout.beats, (workers + clients) as usize),
-            sleepers: map.section(layout.sleepers, workers as usize / 64),
             completions: map.section(layout.completions, slots / WORD_SLOTS as usize),
-            rings: map.section(layout.rings, 2),
-            cells: [ring(0), ring(1)],
             mark: map.mark(),
             map,
             file,
@@ -137,6 +155,7 @@ impl PassRing {
     }
 
     /// Where everything lies.
+    #[inline(always)]
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
@@ -270,18 +289,7 @@ impl PassRing {
     #[inline(always)]
     pub(in crate::passes) fn board(&self) -> Board<'_, SlotTable> {
         self.assert_here();
-        Board {
-            slots: &self.table,
-            high: self.hints(0),
-            low: self.hints(1),
-            sleepers: &self.sleepers,
-        }
-    }
-
-    #[inline(always)]
-    fn hints(&self, index: usize) -> HintRing<'_, AtomicU64> {
-        let ends = &self.rings[index];
-        HintRing::new(&ends.head.0, &ends.tail.0, &self.cells[index])
+        Board { memory: &self.table }
     }
 
     /// Which client a slot belongs to.
@@ -291,7 +299,7 @@ impl PassRing {
     }
 
     /// Tells a slot's client that it may be done, and wakes it if it sleeps.
-    #[inline]
+    #[inline(always)]
     pub fn tell_client(&self, slot: u32) {
         let row = self.client(self.client_of(slot));
         if self.board().announce(self.completions(slot), 1 << (slot % WORD_SLOTS), &row.sleeping) {

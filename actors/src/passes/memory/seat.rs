@@ -25,11 +25,13 @@ impl WorkerSeat {
     }
 
     /// The memory.
+    #[inline(always)]
     pub fn ring(&self) -> &PassRing {
         self.worker.ring()
     }
 
     /// Which worker.
+    #[inline(always)]
     pub fn index(&self) -> WorkerIndex {
         self.worker.index()
     }
@@ -46,7 +48,7 @@ impl WorkerSeat {
     }
 
     /// Claims the next hinted call that it can run.
-    #[inline]
+    #[inline(always)]
     pub fn claim(&mut self, can_run: impl Fn(ClosureId) -> bool + Copy) -> Option<ClaimedCall<'_>> {
         self.worker.claim(&mut self.walker, can_run)
     }

@@ -282,7 +282,7 @@ fn run(
     registry: &PassRegistry,
 ) {
     let nothing = |status| Reply { status, bytes: 0, cut: false };
-    let Ok(call) = claimed.call() else {
+    let Some(call) = claimed.call() else {
         claimed.complete(nothing(Status::Unreadable));
         return;
     };
@@ -302,16 +302,24 @@ fn run(
     let (args, mut writer) = claimed.parts();
     let fencing_token = pass.fencing_token(attempt);
     let given = PassCall { args, pass, attempt, fencing_token, registry, place };
-    let ended = guarded(|| closure(&given, &mut PassReply(&mut writer)));
+    // Only a failure is moved: it is wider than a register.
+    let mut failure = None;
+    let ran = guarded(|| {
+        if let Err(error) = closure(&given, &mut PassReply(&mut writer)) {
+            failure = Some((Status::Failed, error));
+        }
+    });
+    if let Err(panic) = ran {
+        failure = Some((Status::Panicked, panic));
+    }
     if !ring.is_here() {
         // Its subscriber may have locks that threads held which are not here.
         std::mem::forget(span);
         return;
     }
-    let reply = match ended {
-        Ok(Ok(())) => returned(&mut writer),
-        Ok(Err(error)) => text(Status::Failed, &error, &mut writer),
-        Err(panic) => text(Status::Panicked, &panic, &mut writer),
+    let reply = match &failure {
+        None => returned(&mut writer),
+        Some((status, why)) => text(*status, why, &mut writer),
     };
     if call.timed {
         row.deadline_us().store(0, Release);
