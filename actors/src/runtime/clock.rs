@@ -9,6 +9,7 @@ pub struct Clock;
 
 impl Clock {
     /// Microseconds since the machine booted.
+    #[inline]
     pub fn now(self) -> Instant {
         #[cfg(any(target_os = "linux", target_os = "android"))]
         let id = rustix::time::ClockId::Boottime;
@@ -28,6 +29,7 @@ impl Clock {
     }
 }
 
+#[inline]
 fn instant(time: rustix::time::Timespec) -> Instant {
     let us = time.tv_sec.unsigned_abs() * 1_000_000 + time.tv_nsec.unsigned_abs() / 1_000;
     Instant::from_micros(us)

@@ -30,6 +30,9 @@ use super::slot::{SlotState, SlotWord};
 /// At every such claim a worker looks at low priority first, so that it is late and not never.
 pub const LOW_TURN: u32 = 8;
 
+/// How far ahead a client asks for its slots: a worker's processor reads on past the last that was ready.
+const SLOTS_AHEAD: u32 = 6;
+
 /// Slots, rings, sleepers.
 pub trait Memory: Slots {
     /// The hints of a priority.
@@ -100,6 +103,9 @@ impl<S: Memory> Board<'_, S> {
                 // A pass in the first slot of a word may be alone: its worker would take the line back before it is used.
                 if !slot.is_multiple_of(WORD_SLOTS) {
                     ring.expect_line(self.memory, next);
+                    if slot % WORD_SLOTS + SLOTS_AHEAD < WORD_SLOTS {
+                        self.memory.expect(slot + SLOTS_AHEAD);
+                    }
                 }
                 next
             }
@@ -148,9 +154,15 @@ impl<S: Memory> Board<'_, S> {
     #[inline(always)]
     pub fn take_sleeper(&self, can_run: impl Fn(WorkerIndex) -> bool) -> Option<WorkerIndex> {
         S::Word::order_after_write();
+        // In the total order: `sleepers`. A worker that marked itself before this load is seen; one that
+        // does later sees the hint.
+        let is_any = self.memory.sleepers().iter().any(|word| word.load(SeqCst) != 0);
+        is_any.then(|| self.take_of_sleepers(can_run))?
+    }
+
+    #[cold]
+    fn take_of_sleepers(self, can_run: impl Fn(WorkerIndex) -> bool) -> Option<WorkerIndex> {
         for (index, word) in self.memory.sleepers().iter().enumerate() {
-            // In the total order: `sleepers`. A worker that marked itself before this load is seen; one that
-            // does later sees the hint.
             let mut asleep = word.load(SeqCst);
             while asleep != 0 {
                 let bit = asleep.trailing_zeros();

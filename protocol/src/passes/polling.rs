@@ -28,7 +28,7 @@ const ROW_ENDS: u32 = 3;
 /// After a longer row it pauses about as long as the row took, up to a few microseconds. A worker that is faster than its
 /// client would else run just behind it, and take each line away while it is written.
 const PAUSES_A_FIND: u32 = 2;
-const PAUSES_MAX: u32 = 160;
+const PAUSES_MAX: u32 = 256;
 const ROW_MAX: u32 = 512;
 
 /// Passes in flight from which on a client that waits for replies lets them gather, and for how many of them it pauses
@@ -39,7 +39,7 @@ const IN_FLIGHT_A_PAUSE: u32 = 5;
 /// Passes in flight from which on a client that submits between its polls does not look at each of
 /// them, and how long after a look it looks again.
 const SKIP_IN_FLIGHT: u32 = 2;
-const LOOK_AGAIN: Duration = Duration::from_micros(2);
+const LOOK_AGAIN_US: u64 = 2;
 
 /// A wait counts at most this long in the expectation, so that one quiet night does not make the
 /// first busy minute slow.
@@ -171,7 +171,7 @@ impl LastPoll {
         self.in_flight = in_flight as u16;
         if has_submitted && in_flight >= SKIP_IN_FLIGHT {
             let now = now();
-            if now.saturating_since(self.looked) < LOOK_AGAIN {
+            if now.as_micros().saturating_sub(self.looked.as_micros()) < LOOK_AGAIN_US {
                 return Poll::Skip;
             }
             self.looked = now;
@@ -309,7 +309,7 @@ mod tests {
     fn the_pause_grows_with_the_row_and_is_forgotten_within_nine_looks() {
         let mut spinning = AdaptiveSpin::new(Spin::Always);
         (0..9_999).for_each(|_| spinning.found(at(0)));
-        for pauses in [160, 160, 160, 128, 64, 32, 20, 20, 1, 1] {
+        for pauses in [256, 256, 256, 128, 64, 32, 20, 20, 1, 1] {
             assert_eq!(spinning.nothing(at(0)), Next::Look { pauses });
         }
     }

@@ -178,22 +178,31 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
     pub fn enqueue(&self, near: u64, slot: u32, generation: u64) -> Option<u64> {
         let tail = self.tail.load(Acquire);
         let mut at = tail.max(near);
+        // Unless another client came between, this is the cell: a look at it first would only take time.
+        if !self.fill(at, Cell::empty(self.lap(at)), slot, generation) {
+            at = self.fill_first_open(at, slot, generation)?;
+        }
+        let next = at.wrapping_add(1);
+        self.advance(self.tail, tail, next);
+        Some(next)
+    }
+
+    #[inline(always)]
+    fn fill(&self, at: u64, open: Cell, slot: u32, generation: u64) -> bool {
+        let hint = Cell::hint(self.lap(at), slot, generation);
+        // Pair `hint` with the load in `claim`; in the total order with `sleepers`.
+        self.cell(at).compare_exchange(open.0, hint.0, SeqCst, Relaxed).is_ok()
+    }
+
+    #[cold]
+    fn fill_first_open(self, mut at: u64, slot: u32, generation: u64) -> Option<u64> {
         // Each failed try means that another enqueued. More in a row than there are cells means that
         // the memory holds nonsense.
         for _ in 0..2 * self.cells.len() {
-            let cell = self.cell(at);
-            let lap = self.lap(at);
-            let found = Cell(cell.load(Acquire));
-            match found.standing(lap) {
-                Standing::Open => {
-                    let hint = Cell::hint(lap, slot, generation);
-                    // Pair `hint` with the load in `claim`; in the total order with `sleepers`.
-                    if cell.compare_exchange(found.0, hint.0, SeqCst, Relaxed).is_ok() {
-                        let next = at.wrapping_add(1);
-                        self.advance(self.tail, tail, next);
-                        return Some(next);
-                    }
-                }
+            let found = Cell(self.cell(at).load(Acquire));
+            match found.standing(self.lap(at)) {
+                Standing::Open if self.fill(at, found, slot, generation) => return Some(at),
+                Standing::Open => {}
                 Standing::Hint | Standing::Past => at = at.wrapping_add(1),
                 Standing::Behind => return None,
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::AcqRel;
 
 use meshwork_protocol::limits::{PASS_LOOK_EVERY, PASS_WATCH_EVERY};
+use meshwork_protocol::passes::frame::INLINE_BYTES;
 use meshwork_protocol::passes::{ClientIndex, PassId};
 use tokio::sync::oneshot;
 
@@ -52,10 +53,17 @@ impl PassClient {
     /// # Errors
     ///
     /// [`SubmitError`]; nothing was submitted.
-    #[inline]
+    #[inline(always)]
     pub fn submit(&self, pass: &Pass<'_>) -> Result<PassId, SubmitError> {
-        let written = self.0.write(self.0.reserve(pass)?, pass)?;
-        Ok(self.0.publish(written, Delivery::Poll))
+        // Both do the same; the first is compiled without what few passes have.
+        let is_plain =
+            pass.args.len() <= INLINE_BYTES && pass.deadline.is_none() && pass.trace.is_none();
+        if is_plain { self.0.submit(pass) } else { self.submit_any(pass) }
+    }
+
+    #[inline(never)]
+    fn submit_any(&self, pass: &Pass<'_>) -> Result<PassId, SubmitError> {
+        self.0.submit(pass)
     }
 
     /// As [`submit`](Self::submit), once there is room, which collecting makes.

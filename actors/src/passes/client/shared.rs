@@ -203,6 +203,15 @@ impl Shared {
         self.range.write(slot, &new_call(pass)).map_err(SubmitError::NoSpace)
     }
 
+    /// Submits a pass for the next poll.
+    #[inline(always)]
+    pub(super) fn submit(&self, pass: &Pass<'_>) -> Result<PassId, SubmitError> {
+        // Read before the first atomic operation, after which the compiler would read it again.
+        let new = new_call(pass);
+        let written = self.range.write(self.reserve(pass)?, &new).map_err(SubmitError::NoSpace)?;
+        Ok(self.publish(written, Delivery::Poll))
+    }
+
     /// Writes passes into as many slots: all, or none.
     pub(super) fn write_all(
         &self,
@@ -245,7 +254,7 @@ impl Shared {
         let closure = slot.closure();
         self.deliveries[self.place(slot.pass().slot)].store(delivery as u8, Relaxed);
         let pass = self.range.publish(slot);
-        self.range.ring().wake_worker(|worker| self.can_run(worker, closure));
+        self.range.ring().wake_worker(move |worker| self.can_run(worker, closure));
         pass
     }
 

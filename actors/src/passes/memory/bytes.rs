@@ -315,6 +315,7 @@ impl<'s> FreeSlot<'s> {
         let ring = &*self.slots.ring;
         assert!(arguments.len() <= ring.bytes_max());
         let slot = ring.table().slot(self.slot);
+        let free = SlotWord::from_bits(slot.word.load(Acquire));
         slot.call.store(call.to_bits(), Relaxed);
         slot.tag.store(tag, Relaxed);
         if call.timed {
@@ -328,7 +329,6 @@ impl<'s> FreeSlot<'s> {
         // SAFETY: the slot is FREE and this token is alone with it (see the table above), so nobody
         // else touches its bytes; the buffer has room for as many, checked above.
         unsafe { copy(arguments, buffer) };
-        let free = SlotWord::from_bits(slot.word.load(Acquire));
         WrittenSlot { slot: self, free, closure: call.closure, priority: call.priority }
     }
 }
