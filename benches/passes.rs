@@ -301,7 +301,7 @@ fn print(report: &Report, beside: &Beside) {
     if let Some(Counted { transfers_512, transfers_depth1, locked_client, locked_worker }) =
         report.counted
     {
-        println!("counted for a pass, client and worker in turns");
+        println!("counted for a pass, client and worker in turns of up to 16 passes");
         println!("  lines moved, 512 in flight {transfers_512:.2} (at most 4.5)");
         println!("  lines moved, one at a time {transfers_depth1:.2} (at most 6)");
         println!(

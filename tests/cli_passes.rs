@@ -91,7 +91,7 @@ fn a_live_directory_is_shown_to_people_and_to_programs() {
             "finished": 5, "runs": ["echo", "hold"],
             "running": {
                 "pass": {"slot": slot, "generation": generation},
-                "closure": "hold", "attempt": 0, "left_us": null,
+                "closure": "hold", "attempt": 0, "left_us": null, "progress": null,
             },
         }],
         "clients": [{

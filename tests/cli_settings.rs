@@ -15,6 +15,9 @@ connections = 9
 bind = "127.0.0.1:0"
 steal_bind = "127.0.0.2:0"
 advertise = "127.0.0.1:0"
+key_file = "none"
+keys = "none"
+# encryption: `require`, where there is a key
 insecure = true
 seeds = ["127.0.0.1:1", "[::1]:1"]
 tags = ["role=db", "zone=eu"]

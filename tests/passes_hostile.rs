@@ -620,7 +620,7 @@ fn limited_file_size() {
     let limited = Process::start("limited", &[directory.path().to_str().unwrap()]);
     let error = limited.next_line().unwrap();
     let text =
-        "the limit on the size of files (ulimit -f) is 1048576 bytes, and 1076162560 are needed";
+        "the limit on the size of files (ulimit -f) is 1048576 bytes, and 1076187136 are needed";
     assert!(error.ends_with(text), "{error}");
     assert_eq!(files(directory.path()), ["passes.lock"]);
 }

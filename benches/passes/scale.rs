@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use meshwork::passes::{ClientOptions, Pass, PassClient, PassHost, Spin};
+use meshwork::passes::{ClientOptions, Pass, PassClient, PassHost, PassOutcome, Spin};
 use serde::Serialize;
 
 use crate::common::{median, shared_directory};
@@ -69,7 +69,7 @@ fn client(directory: &Path, work_us: u8, from: Instant) -> f64 {
     let (pass, mut counted) = (Pass::named(BUSY, vec![work_us; 48]), 0);
     while from.elapsed() < WINDOW {
         while client.submit(&pass).is_ok() {}
-        let ends = client.poll(|_| {});
+        let ends = client.poll(|end| assert!(matches!(end.outcome, PassOutcome::Returned(_))));
         counted += if Instant::now() >= from { ends } else { 0 };
         // Its processor may be a worker's too.
         match (ends, work_us) {

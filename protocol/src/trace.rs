@@ -43,6 +43,7 @@ impl TraceContext {
     }
 
     /// As [`as_str`](Self::as_str), without the last members of the `tracestate` where it would have more than `bytes`.
+    /// The 55 bytes of the `traceparent` are always kept.
     pub fn cut(&self, bytes: usize) -> &str {
         if self.text.len() <= bytes {
             return &self.text;

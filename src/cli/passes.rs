@@ -332,7 +332,7 @@ mod tests {
                 r#""workers":[{"worker":0,"epoch":1,"name":"w","pid":4711,"state":"alive","#,
                 r#""up_us":65000000,"finished":123456,"runs":["echo","resize"],"#,
                 r#""running":{"pass":{"slot":5,"generation":71},"closure":"resize","attempt":1,"#,
-                r#""left_us":250000}},"#,
+                r#""left_us":250000,"progress":{"done":3,"total":10,"note":"a.png"}}},"#,
                 r#"{"worker":3,"epoch":1,"name":"a\nb","pid":4711,"state":"dead","#,
                 r#""up_us":65000000,"finished":0,"runs":[],"running":null}],"#,
                 r#""clients":[],"in_flight":{"ready":12,"claimed":1,"done":3},"#,

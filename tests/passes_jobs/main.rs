@@ -253,12 +253,13 @@ async fn a_job_takes_its_trace_to_each_worker_and_its_progress_comes_back() {
     const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let directory = tempfile::tempdir().unwrap();
     let mesh = node(directory.path()).start().await.unwrap();
+    let workers = Workers::of(directory.path());
+    let mut worker = Some(workers.start("w1"));
+    joined(&mesh, 1).await;
     let mut events = mesh.job_events(64);
     let request = Enqueue::new(&Reports).trace_context(PARENT, "").max_attempts(2);
     let ticket = mesh.enqueue(request).await.unwrap();
     for attempt in 1..=2 {
-        // Killed when it is dropped.
-        let _worker = Workers::of(directory.path()).start("w");
         let progress = loop {
             let next = tokio::time::timeout(Duration::from_secs(30), events.next()).await.unwrap();
             if let Delivery::Event(JobEvent::Progressed { progress, .. }) = next.unwrap() {
@@ -267,6 +268,11 @@ async fn a_job_takes_its_trace_to_each_worker_and_its_progress_comes_back() {
         };
         assert_eq!(progress.to_string(), format!("{attempt}/2 {PARENT}"));
         assert_eq!(mesh.lookup(vec![ticket.id()]).await.unwrap()[0].progress, Some(progress));
+        let _killed = worker.take();
+        if attempt == 1 {
+            worker = Some(workers.start("w2"));
+            joined(&mesh, 2).await;
+        }
     }
     assert!(matches!(mesh.outcome(&ticket).await.unwrap(), Outcome::Failed { attempts: 2, .. }));
     drained(mesh, directory.path()).await;

@@ -30,9 +30,6 @@ use super::slot::{SlotState, SlotWord};
 /// At every such claim a worker looks at low priority first, so that it is late and not never.
 pub const LOW_TURN: u32 = 8;
 
-/// How far ahead a client asks for its slots: a worker's processor reads on past the last that was ready.
-const SLOTS_AHEAD: u32 = 6;
-
 /// Slots, rings, sleepers.
 pub trait Memory: Slots {
     /// The hints of a priority.
@@ -103,9 +100,6 @@ impl<S: Memory> Board<'_, S> {
                 // A pass in the first slot of a word may be alone: its worker would take the line back before it is used.
                 if !slot.is_multiple_of(WORD_SLOTS) {
                     ring.expect_line(self.memory, next);
-                    if slot % WORD_SLOTS + SLOTS_AHEAD < WORD_SLOTS {
-                        self.memory.expect(slot + SLOTS_AHEAD);
-                    }
                 }
                 next
             }

@@ -59,3 +59,13 @@ pub fn ones(mut bits: u64) -> impl Iterator<Item = u32> {
         })
     })
 }
+
+/// The lowest `count` ones of some bits.
+#[inline]
+pub fn lowest(bits: u64, count: u32) -> u64 {
+    let mut rest = bits;
+    for _ in 0..count.min(bits.count_ones()) {
+        rest &= rest - 1;
+    }
+    bits & !rest
+}

@@ -575,7 +575,7 @@ mod tests {
 
     #[test]
     fn the_struct_hash_is_of_this_layout() {
-        assert_eq!(struct_hash(), 0x5a9a54b015c5017a);
+        assert_eq!(struct_hash(), 0x5bd30a17bc3ba611);
     }
 
     #[test]

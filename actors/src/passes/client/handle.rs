@@ -94,6 +94,10 @@ impl PassClient {
     /// # Errors
     ///
     /// As [`call`](Self::call).
+    ///
+    /// # Panics
+    ///
+    /// Outside of a Tokio runtime with timers.
     pub async fn call_with_progress(
         &self,
         pass: &Pass<'_>,
@@ -171,9 +175,9 @@ impl PassClient {
 
     /// Hands the ends of passes that were submitted for it to `each`, and returns how many there were. A
     /// thread that submits between two polls, and polls again within 2 microseconds, gets nothing then: each look slows
-    /// the workers down.
+    /// the workers down. With 64 or more in flight it may spin for up to 10 microseconds before it looks.
     ///
-    /// Of the passes of one priority that one thread has submitted and one worker has run, the ends come in the order of
+    /// While one thread submits, the ends of the passes of one priority that one worker has run come in the order of
     /// their submission. Those that were taken back, adopted or run again have no place in it.
     ///
     /// Nobody else collects while `each` runs, so it must not wait for another end of this client. If

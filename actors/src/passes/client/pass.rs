@@ -8,7 +8,7 @@ use meshwork_protocol::passes::frame::{FrameError, Status};
 use meshwork_protocol::passes::{ClosureId, PassId, Priority};
 use meshwork_protocol::trace::TraceContext;
 
-use crate::passes::memory::bytes::Arrived;
+use crate::passes::memory::contents::Arrived;
 
 /// A call, to be run by a worker of any process.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,16 +18,20 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use meshwork_protocol::passes::board::Walker;
-use meshwork_protocol::passes::completions::ones;
-use meshwork_protocol::passes::frame::{Call, FrameError, INLINE_BYTES, Reply};
+use meshwork_protocol::passes::completions::{lowest, ones};
+use meshwork_protocol::passes::frame::{Call, INLINE_BYTES, Reply};
 use meshwork_protocol::passes::layout::{Layout, WORD_SLOTS};
 use meshwork_protocol::passes::ring::{Claim, Slots as _};
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, Priority, WorkerIndex};
 
+use super::contents::{Arrived, NewCall};
 use super::locks::ByteLock;
 use super::map::copy;
 use super::ring::PassRing;
+
+/// How far ahead a client asks for the lines of a free slot.
+const SLOTS_AHEAD: u32 = 6;
 
 /// The slots of a client whose lock is held, and which of them are free.
 #[derive(Debug)]
@@ -55,21 +59,6 @@ pub struct FreeSlot<'r> {
     slot: u32,
 }
 
-/// What is written into a slot.
-#[derive(Clone, Copy, Debug)]
-pub struct NewCall<'a> {
-    /// Its description.
-    pub call: Call,
-    /// At most a payload of the layout.
-    pub arguments: &'a [u8],
-    /// The client's own mark.
-    pub tag: u64,
-    /// How long one run may take, in microseconds; counts where the call is timed.
-    pub deadline_us: u64,
-    /// The text of its trace context; counts where the call is traced.
-    pub trace: &'a str,
-}
-
 /// A free slot with a call in it.
 #[derive(Debug)]
 pub struct WrittenSlot<'r> {
@@ -93,21 +82,6 @@ pub(super) struct Found {
     pub(super) bits: Vec<u64>,
     /// The same slots, to be sorted.
     pub(super) order: Vec<u64>,
-}
-
-/// A reply, where it lies.
-#[derive(Clone, Copy, Debug)]
-pub struct Arrived<'a> {
-    /// Of which pass.
-    pub pass: PassId,
-    /// What its client had put with it.
-    pub tag: u64,
-    /// Which run it was, from zero.
-    pub attempt: u8,
-    /// How it ended; `Err` if the slot holds nonsense.
-    pub reply: Result<Reply, FrameError>,
-    /// The reply's bytes.
-    pub bytes: &'a [u8],
 }
 
 impl OwnedSlots {
@@ -193,7 +167,12 @@ impl OwnedSlots {
     fn take_of(&self, index: usize) -> Option<u32> {
         let without_first = |bits: u64| Some(bits & bits.checked_sub(1)?);
         let bits = self.free[index].fetch_update(AcqRel, Relaxed, without_first).ok()?;
-        Some(self.first + index as u32 * WORD_SLOTS + bits.trailing_zeros())
+        let slot = self.first + index as u32 * WORD_SLOTS + bits.trailing_zeros();
+        // A worker's processor reads on past the last slot that was ready. The first of a word may stay alone.
+        if bits & 1 == 0 && bits >> bits.trailing_zeros() & 1 << SLOTS_AHEAD != 0 {
+            self.ring.table().fetch(slot + SLOTS_AHEAD);
+        }
+        Some(slot)
     }
 
     /// The same of the first word that has one: later slots get memory only when all before them are in use.
@@ -286,15 +265,6 @@ impl OwnedSlots {
             Err(TryLockError::WouldBlock) => None,
         }
     }
-}
-
-/// The lowest `count` ones of some bits.
-fn lowest(bits: u64, count: u32) -> u64 {
-    let mut rest = bits;
-    for _ in 0..count.min(bits.count_ones()) {
-        rest &= rest - 1;
-    }
-    bits & !rest
 }
 
 impl<'s> FreeSlot<'s> {

@@ -7,6 +7,7 @@
 
 #[allow(unsafe_code, reason = "plain bytes in memory that several processes map")]
 pub mod bytes;
+pub mod contents;
 pub mod error;
 pub mod file;
 pub mod locks;

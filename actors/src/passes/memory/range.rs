@@ -13,7 +13,8 @@ use meshwork_protocol::passes::ring::Slots as _;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId};
 
-use super::bytes::{self, Arrived, Collected, Found, FreeSlot, NewCall, OwnedSlots, WrittenSlot};
+use super::bytes::{self, Collected, Found, FreeSlot, OwnedSlots, WrittenSlot};
+use super::contents::{Arrived, NewCall};
 use super::locks::ByteLock;
 use super::ring::PassRing;
 use super::rows::Line;
