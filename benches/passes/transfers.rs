@@ -18,7 +18,9 @@ use iced_x86::{
     Decoder, DecoderOptions, Instruction, InstructionInfoFactory, Mnemonic, OpAccess, OpKind,
     Register,
 };
-use meshwork::passes::{ClientOptions, Pass, PassClient, PassHost, PassOutcome, PassRegistry};
+use meshwork::passes::{
+    ClientOptions, Geometry, Pass, PassClient, PassHost, PassOutcome, PassRegistry,
+};
 use meshwork_actors::passes::worker::thread::Worker;
 use nix::libc::user_regs_struct;
 use nix::sys::ptrace;
@@ -31,7 +33,7 @@ const WORKER_TURN: u32 = 16;
 
 /// Passes at full speed, more than a lap of the ring; then stepped, to learn where the lines are; then counted.
 const UNSEEN: u32 = 20_480;
-const WARM_UP: u32 = 64;
+const WARM_UP: u32 = 128;
 const COUNTED: u32 = 128;
 
 /// What the process says, by signals to itself.
@@ -53,8 +55,10 @@ pub(crate) struct Counts {
 
 /// In the process that is stepped: passes of 48 bytes each way, `depth` of them in flight.
 pub(crate) fn play(directory: &Path, depth: u32) {
+    // With one in flight the warm-up is a lap of the ring, so that it is known who had each of its lines last.
+    let geometry = Geometry { clients: 1, slots_per_client: depth.max(64), ..Geometry::default() };
     let (host, registry) =
-        (PassHost::open(directory, None).expect("a directory"), PassRegistry::new());
+        (PassHost::open(directory, Some(geometry)).expect("a directory"), PassRegistry::new());
     let echo = registry.register_writing("echo", |call, reply| {
         reply.write(call.args);
         Ok::<_, String>(())

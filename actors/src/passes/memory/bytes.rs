@@ -30,9 +30,6 @@ use super::locks::ByteLock;
 use super::map::copy;
 use super::ring::PassRing;
 
-/// How far ahead a client asks for the lines of a free slot.
-const SLOTS_AHEAD: u32 = 6;
-
 /// The slots of a client whose lock is held, and which of them are free.
 #[derive(Debug)]
 pub(super) struct OwnedSlots {
@@ -167,12 +164,7 @@ impl OwnedSlots {
     fn take_of(&self, index: usize) -> Option<u32> {
         let without_first = |bits: u64| Some(bits & bits.checked_sub(1)?);
         let bits = self.free[index].fetch_update(AcqRel, Relaxed, without_first).ok()?;
-        let slot = self.first + index as u32 * WORD_SLOTS + bits.trailing_zeros();
-        // A worker's processor reads on past the last slot that was ready. The first of a word may stay alone.
-        if bits & 1 == 0 && bits >> bits.trailing_zeros() & 1 << SLOTS_AHEAD != 0 {
-            self.ring.table().fetch(slot + SLOTS_AHEAD);
-        }
-        Some(slot)
+        Some(self.first + index as u32 * WORD_SLOTS + bits.trailing_zeros())
     }
 
     /// The same of the first word that has one: later slots get memory only when all before them are in use.
