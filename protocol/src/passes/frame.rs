@@ -18,7 +18,10 @@ const _: () = assert!(PASS_PAYLOAD_BYTES_END < 1 << LENGTH_BITS);
 /// reply is for nobody. Set by the new owner; the next call in the slot clears it.
 pub const DISOWNED: u64 = 1 << 60;
 
-/// A call's description: `spare:2 | traced:1 | disowned:1 | timed:1 | low:1 | attempts:6 | bytes:20 | closure:32`.
+/// In a call's word: its client polls for the reply. It decides only how its worker waits for the next.
+pub const POLLED: u64 = 1 << 62;
+
+/// A call's description: `spare:1 | polled:1 | traced:1 | disowned:1 | timed:1 | low:1 | attempts:6 | bytes:20 | closure:32`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Call {
     /// What to run.

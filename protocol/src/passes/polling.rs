@@ -86,6 +86,7 @@ pub struct AdaptiveSpin {
     finds: u32,
     /// The length of the last row, halved at each unsuccessful look: the next burst gets a head start.
     row: u32,
+    row_max: u32,
     since: Option<Instant>,
     /// Smoothed over the last waits.
     expected: Duration,
@@ -94,7 +95,15 @@ pub struct AdaptiveSpin {
 impl AdaptiveSpin {
     /// A thread that expects work at once.
     pub fn new(spin: Spin) -> Self {
-        Self { spin, looks: 0, finds: 0, row: 0, since: None, expected: Duration::ZERO }
+        Self {
+            spin,
+            looks: 0,
+            finds: 0,
+            row: 0,
+            row_max: GATHER_FINDS,
+            since: None,
+            expected: Duration::ZERO,
+        }
     }
 
     /// There was work.
@@ -114,12 +123,19 @@ impl AdaptiveSpin {
         self.looks = 0;
     }
 
+    /// Whether the last pass was one that its client polls for. Only then do pauses grow with the row: batches through
+    /// the actors were measured to lose a quarter of their throughput by it.
+    #[inline(always)]
+    pub fn set_polled(&mut self, is_polled: bool) {
+        self.row_max = if is_polled { ROW_MAX } else { GATHER_FINDS };
+    }
+
     /// There was none.
     #[inline(always)]
     pub fn nothing(&mut self, now: impl FnOnce() -> Instant) -> Next {
         self.looks = self.looks.wrapping_add(1).max(1);
         let mut pauses = 1;
-        self.row = self.finds.min(ROW_MAX).max(self.row / 2);
+        self.row = self.finds.max(self.row / 2).min(self.row_max);
         if self.row >= GATHER_FINDS {
             pauses = (self.row * PAUSES_A_FIND).clamp(WORKER_PAUSES, PAUSES_MAX);
             self.finds = 0;
@@ -306,8 +322,11 @@ mod tests {
     }
 
     #[test]
-    fn the_pause_grows_with_the_row_and_is_forgotten_within_nine_looks() {
+    fn the_pause_grows_with_a_row_of_polled_passes_and_is_forgotten_within_nine_looks() {
         let mut spinning = AdaptiveSpin::new(Spin::Always);
+        (0..9_999).for_each(|_| spinning.found(at(0)));
+        assert_eq!(spinning.nothing(at(0)), Next::Look { pauses: WORKER_PAUSES });
+        spinning.set_polled(true);
         (0..9_999).for_each(|_| spinning.found(at(0)));
         for pauses in [256, 256, 256, 128, 64, 32, 20, 20, 1, 1] {
             assert_eq!(spinning.nothing(at(0)), Next::Look { pauses });

@@ -208,7 +208,7 @@ impl Shared {
     #[inline(always)]
     pub(super) fn submit(&self, pass: &Pass<'_>) -> Result<PassId, SubmitError> {
         // Read before the first atomic operation, after which the compiler would read it again.
-        let new = new_call(pass);
+        let new = NewCall { is_polled: true, ..new_call(pass) };
         let written = self.range.write(self.reserve(pass)?, &new).map_err(SubmitError::NoSpace)?;
         Ok(self.publish(written, Delivery::Poll))
     }
@@ -498,7 +498,7 @@ fn new_call<'a>(pass: &'a Pass<'_>) -> NewCall<'a> {
     };
     let trace = pass.trace.as_ref().map_or("", |trace| trace.cut(PASS_TRACE_BYTES_MAX));
     let deadline_us = pass.deadline.map_or(0, meshwork_protocol::time::micros);
-    NewCall { call, arguments: &pass.args, tag: pass.tag, deadline_us, trace }
+    NewCall { call, arguments: &pass.args, tag: pass.tag, deadline_us, trace, is_polled: false }
 }
 
 /// Ends that were taken out of their slots: the sink is told of them, also where one who polls panics.

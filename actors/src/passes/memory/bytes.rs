@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use meshwork_protocol::passes::board::Walker;
 use meshwork_protocol::passes::completions::{lowest, ones};
-use meshwork_protocol::passes::frame::{Call, INLINE_BYTES, Reply};
+use meshwork_protocol::passes::frame::{Call, INLINE_BYTES, POLLED, Reply};
 use meshwork_protocol::passes::layout::{Layout, WORD_SLOTS};
 use meshwork_protocol::passes::ring::{Claim, Slots as _};
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
@@ -273,12 +273,12 @@ impl<'s> FreeSlot<'s> {
     /// The arguments are longer than a payload.
     #[inline(always)]
     pub(super) fn write(self, new: &NewCall<'_>) -> WrittenSlot<'s> {
-        let NewCall { call, arguments, tag, deadline_us, trace } = *new;
+        let NewCall { call, arguments, tag, deadline_us, trace, is_polled } = *new;
         let ring = &*self.slots.ring;
         assert!(arguments.len() <= ring.bytes_max());
         let slot = ring.table().slot(self.slot);
         let free = SlotWord::from_bits(slot.word.load(Acquire));
-        slot.call.store(call.to_bits(), Relaxed);
+        slot.call.store(call.to_bits() | if is_polled { POLLED } else { 0 }, Relaxed);
         slot.tag.store(tag, Relaxed);
         if call.timed {
             ring.extras(self.slot).deadline_us.store(deadline_us, Relaxed);
@@ -493,6 +493,12 @@ impl<'s> ClaimedCall<'s> {
     pub fn call(&self) -> Option<Call> {
         let call = Call::from_bits(self.call);
         call.fits(self.ring.layout().geometry.payload_bytes).then_some(call)
+    }
+
+    /// Whether its client polls for the reply.
+    #[inline(always)]
+    pub(in crate::passes) fn is_polled(&self) -> bool {
+        self.call & POLLED != 0
     }
 
     /// Which pass it is.

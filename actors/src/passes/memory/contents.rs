@@ -16,6 +16,8 @@ pub struct NewCall<'a> {
     pub deadline_us: u64,
     /// The text of its trace context; counts where the call is traced.
     pub trace: &'a str,
+    /// Whether its client polls for the reply.
+    pub is_polled: bool,
 }
 
 /// A reply, where it lies.

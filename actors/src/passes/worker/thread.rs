@@ -190,6 +190,8 @@ pub struct Worker {
     seat: WorkerSeat,
     registry: PassRegistry,
     repertoire: Repertoire,
+    /// Of the last hinted pass.
+    is_polled: bool,
 }
 
 impl Worker {
@@ -204,13 +206,19 @@ impl Worker {
         name: &str,
     ) -> Result<Self, JoinError> {
         let seat = host.join_worker(name)?;
-        Ok(Self { host: Arc::clone(host), seat, registry, repertoire: Repertoire::new() })
+        Ok(Self {
+            host: Arc::clone(host),
+            seat,
+            registry,
+            repertoire: Repertoire::new(),
+            is_polled: false,
+        })
     }
 
     /// Runs the next hinted pass, after `on_claim`; returns whether there was one.
     #[inline(always)]
     pub fn run_next(&mut self, on_claim: impl FnOnce()) -> bool {
-        let Self { host, seat, registry, repertoire } = self;
+        let Self { host, seat, registry, repertoire, is_polled } = self;
         let worker = seat.index();
         if registry.version() != repertoire.version {
             repertoire.refresh(registry);
@@ -218,6 +226,7 @@ impl Worker {
             seat.rewind();
         }
         let Some(call) = seat.claim(|id| repertoire.find(id).is_some()) else { return false };
+        *is_polled = call.is_polled();
         on_claim();
         run(host.ring(), worker, call, repertoire, registry);
         true
@@ -235,6 +244,7 @@ impl Worker {
             if self.run_next(|| spinning.found(|| Clock.now())) {
                 continue;
             }
+            spinning.set_polled(self.is_polled);
             match spinning.nothing(|| Clock.now()) {
                 Next::Look { pauses } => pause(pauses),
                 Next::Sleep => self.sleep(&mut spinning, stop),
@@ -246,7 +256,7 @@ impl Worker {
     /// Sleeps until it is woken, unless a last look finds a pass: then it runs that.
     #[cold]
     fn sleep(&mut self, spinning: &mut AdaptiveSpin, stop: &AtomicBool) {
-        let Self { host, seat, registry, repertoire } = self;
+        let Self { host, seat, registry, repertoire, .. } = self;
         let (ring, worker) = (host.ring(), seat.index());
         let has = |id: ClosureId| repertoire.find(id).is_some();
         let row = ring.worker(worker);
