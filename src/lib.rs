@@ -51,6 +51,11 @@ struct SecurityPage;
 #[doc = include_str!("../docs/JOBS.md")]
 struct JobsPage;
 
+/// Compiles the program of the page on watching.
+#[cfg(all(doctest, feature = "web"))]
+#[doc = include_str!("../docs/WATCHING.md")]
+struct WatchingPage;
+
 /// Compiles and runs those of the page on fair turns.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/FAIR.md")]
@@ -75,11 +80,17 @@ pub mod fair {
 }
 mod handler;
 mod links;
+#[cfg(feature = "metrics")]
+pub mod metrics;
 mod node;
+#[cfg(feature = "otel")]
+pub mod otel;
 mod outcome;
 #[cfg(target_os = "linux")]
 pub mod passes;
 pub mod testing;
+#[cfg(feature = "web")]
+pub mod web;
 mod wiring;
 
 pub use handler::blocking::BlockingHandler;
@@ -109,6 +120,9 @@ pub use meshwork_actors::store::StoreClock;
 pub use meshwork_actors::store::postgres::{PostgresOptions, UrlError};
 #[cfg(feature = "sqlite")]
 pub use meshwork_actors::store::sqlite::{Durability, SqliteOptions};
+pub use meshwork_protocol::activity::{
+    Activity, ByName, ByPeer, Flow, GossipActivity, Histogram, JobActivity, Runs,
+};
 pub use meshwork_protocol::fair::TenantOptions;
 pub use meshwork_protocol::id::{Generation, HandlerName, JobId, KeyId, NodeId, QueueName, Tenant};
 pub use meshwork_protocol::job::{
@@ -135,10 +149,12 @@ pub use node::config::ConfigError;
 pub use node::drain::ShutdownReport;
 pub use node::error::StartError;
 pub use node::handle::Mesh;
+pub use node::health::{HealthCheck, HealthReport};
 pub use node::keys::read_key_file;
 #[cfg(feature = "periodic")]
 pub use node::periodic::{Schedule, ScheduleError};
 pub use node::queues::QueueError;
+pub use node::sample::Sample;
 pub use node::settings::Setting;
 #[cfg(feature = "settings")]
 pub use node::settings::parse_duration;

@@ -2,15 +2,14 @@
 #![forbid(unsafe_code)]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use clap::Parser;
 use clap::error::{ContextKind, ContextValue};
-use tracing_subscriber::EnvFilter;
 
-use crate::cli::args::{Cli, Command, LogFormat};
-use crate::cli::output::{self, Log};
+use crate::cli::args::{Cli, Command};
+use crate::cli::output;
+use crate::cli::telemetry::Telemetry;
 
 mod cli;
 mod demo;
@@ -19,20 +18,14 @@ fn main() -> ExitCode {
     let Cli { command, log_format } =
         Cli::try_parse().unwrap_or_else(|e| without_secrets(e).exit());
     let command = command.unwrap_or_else(Command::default_demo);
-    // What a demo shows is its own; a node's log is its story.
-    let level = if matches!(command, Command::Node(_)) { "info" } else { "warn" };
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::try_from_default_env().unwrap_or_else(|_| level.into()))
-        .log_internal_errors(false)
-        .with_writer(Log);
-    match log_format {
-        LogFormat::Text => {
-            log.with_ansi(std::io::stderr().is_terminal() && !cli::no_color()).init();
-        }
-        LogFormat::Json => log.json().flatten_event(true).with_ansi(false).init(),
-    }
     std::panic::set_hook(Box::new(output::log_panic));
-    let code = run(command);
+    let code = match Telemetry::start(log_format, matches!(command, Command::Node(_))) {
+        Ok(_telemetry) => run(command),
+        Err(error) => {
+            output::err(&format!("error: {error}"));
+            ExitCode::from(2)
+        }
+    };
     output::flush();
     code
 }

@@ -64,6 +64,7 @@ fn a_look_shows_who_is_there_and_what_is_in_flight() {
         taken_us: seen.taken_us,
         geometry: host.ring().layout().geometry,
         workers: vec![WorkerSnapshot {
+            beat: host.ring().beats()[0].load(std::sync::atomic::Ordering::Relaxed),
             worker: worker.index(),
             epoch: 1,
             name: "w".into(),

@@ -2060,6 +2060,14 @@ async fn a_list_has_what_its_filter_says(t: Subject) {
     assert_eq!(list(&t, between).await, [3, 2].map(id));
     let ever = JobFilter { accepted_before_ms: Some(u64::MAX), ..archive };
     assert_eq!(list(&t, ever).await, [4, 3, 2].map(id));
+
+    let keyed =
+        |n, key: &str| unclaimed(JobSpec { key: Some(key.into()), priority: -3, ..spec(n) }, "a");
+    insert(&t.store, &a, vec![keyed(9, "ada"), keyed(10, "adam")]).await;
+    let filter = JobFilter { key: Some("ada".into()), ..JobFilter::default() };
+    let jobs = ask(&t.store, ListJobs { filter, before: None, max: 9 }).await.unwrap().jobs;
+    let told: Vec<_> = jobs.iter().map(|job| (job.id, job.key.as_deref(), job.priority)).collect();
+    assert_eq!(told, [(id(9), Some("ada"), -3)]);
 }
 
 async fn a_summary_tells_how_a_job_stands(t: Subject) {
@@ -2077,6 +2085,8 @@ async fn a_summary_tells_how_a_job_stands(t: Subject) {
         id: id(n),
         handler: handler("digest"),
         tenant: "default".parse().unwrap(),
+        key: spec(n).key,
+        priority: 0,
         state: JobState::Scheduled,
         attempts: 0,
         max_attempts: 3,

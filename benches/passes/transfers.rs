@@ -18,10 +18,12 @@ use iced_x86::{
     Decoder, DecoderOptions, Instruction, InstructionInfoFactory, Mnemonic, OpAccess, OpKind,
     Register,
 };
-use meshwork::passes::{
-    ClientOptions, Geometry, Pass, PassClient, PassHost, PassOutcome, PassRegistry,
-};
+use meshwork_actors::passes::client::pass::{Pass, PassOutcome};
+use meshwork_actors::passes::client::{ClientOptions, PassClient};
+use meshwork_actors::passes::directory::host::PassHost;
+use meshwork_actors::passes::worker::registry::PassRegistry;
 use meshwork_actors::passes::worker::thread::Worker;
+use meshwork_protocol::passes::layout::Geometry;
 use nix::libc::user_regs_struct;
 use nix::sys::ptrace;
 use nix::sys::signal::{Signal, raise};

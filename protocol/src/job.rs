@@ -204,6 +204,17 @@ pub struct ClaimedJob {
 }
 
 impl ClaimedJob {
+    /// How long it has been due, after `in_deque` in this node's deque.
+    ///
+    /// A victim does not tell how long it has held a job. So for one that was stolen, `now_ms` is the time of day: the
+    /// first attempt of a job that was due at once counts from its acceptance, any other from the steal.
+    pub fn wait(&self, in_deque: Duration, now_ms: Option<u64>) -> Duration {
+        let JobSpec { due, terms, enqueued_ms, .. } = &*self.spec;
+        let was_due = *due == Due::AtOnce && terms.serial.is_none() && terms.after.is_none();
+        let now_ms = now_ms.filter(|_| was_due && self.attempt == 1).unwrap_or(0);
+        (self.due_for + in_deque).max(Duration::from_millis(now_ms.saturating_sub(*enqueued_ms)))
+    }
+
     /// Names the claim in a message to the store or to a peer.
     pub fn claim(&self) -> Claim {
         Claim { job: self.spec.id, token: self.token }

@@ -13,6 +13,7 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 #![forbid(unsafe_code)]
 
+pub mod activity;
 pub mod backoff;
 pub mod ewma;
 pub mod fair;

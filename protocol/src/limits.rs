@@ -42,6 +42,10 @@ pub const TENANTS_IDLE_MAX: usize = 4_096;
 /// Tenants whose usage a node tells one by one: a table that a person reads.
 pub const TENANTS_TOLD_MAX: usize = 64;
 
+/// Tenants, and handlers, that have a label of their own in a node's metrics. A tenant is about 30 series and a handler
+/// 25, so that a node has fewer than 4,000.
+pub const LABELS_MAX: usize = 64;
+
 /// Longest time that a rate may be over.
 pub const RATE_PERIOD_MAX: Duration = Duration::from_secs(3_600);
 

@@ -101,6 +101,11 @@ impl LoadTable {
         self.rows.get(node).map(|r| (r.load, now.saturating_since(r.measured)))
     }
 
+    /// The newest report of each node.
+    pub fn reports(&self, now: Instant) -> Vec<LoadReport> {
+        self.rows.keys().filter_map(|node| self.report_of(now, node)).collect()
+    }
+
     /// The report to pass on about `node`.
     pub fn report_of(&self, now: Instant, node: &NodeId) -> Option<LoadReport> {
         self.rows.get(node).map(|r| LoadReport {

@@ -113,7 +113,7 @@ mod order {
         heap.submit(1, call(RED));
         let mut walker = Walker::default();
         assert_eq!(claims(&heap, &mut walker, |id| id == RED), [1]);
-        assert_eq!(claims(&heap, &mut walker, anything), []);
+        assert_eq!(claims(&heap, &mut walker, anything), [0_u32; 0]);
         walker.rewind();
         assert_eq!(claims(&heap, &mut walker, anything), [0]);
     }
@@ -143,10 +143,10 @@ mod order {
         assert_eq!(claims(&heap, &mut walker, anything), [0, 1]);
         // Killed between the cells and the head.
         heap.high.head.store(0, Relaxed);
-        assert_eq!(claims(&heap, &mut Walker::default(), anything), []);
+        assert_eq!(claims(&heap, &mut Walker::default(), anything), [0_u32; 0]);
         assert_eq!(ends(&heap.high), (2, 2));
         heap.high.head.store(0, Relaxed);
-        assert_eq!(claims(&heap, &mut walker, anything), []);
+        assert_eq!(claims(&heap, &mut walker, anything), [0_u32; 0]);
         assert_eq!(ends(&heap.high), (2, 2));
     }
 

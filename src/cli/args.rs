@@ -6,6 +6,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
 use meshwork_protocol::id::NodeId;
 
 use crate::cli::database::Database;
+use crate::cli::http::HttpArgs;
 use crate::cli::jobs::args::{
     CancelArgs, DeadArgs, EnqueueArgs, JobsArgs, PauseArgs, PruneArgs, QueuesArgs, ResumeArgs,
     RetryArgs,
@@ -110,6 +111,7 @@ impl Command {
                   command line is wrong, 130 when interrupted.",
     after_help = "Examples:\n  \
                   meshwork demo                               4,000 jobs over the files here\n  \
+                  meshwork demo --page                        watch it, and play with it\n  \
                   meshwork demo src --out digests.ndjson      one job a file, one line a job\n  \
                   meshwork demo --no-steal                    how long it takes without stealing\n  \
                   meshwork demo --kill us-east-1@50           SIGKILL a node at half of the work\n  \
@@ -162,6 +164,25 @@ pub(crate) struct DemoArgs {
     /// Write one line of JSON a job: seq, path, xxh3, bytes, lines, node, stolen
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
+
+    /// Keep the mesh and its live page up when the work is done, until Ctrl-C; then verify all
+    #[arg(long)]
+    pub(crate) page: bool,
+
+    /// Serve no live page
+    #[arg(long, conflicts_with_all = ["page", "http"])]
+    pub(crate) no_page: bool,
+
+    #[command(flatten)]
+    pub(crate) http: HttpArgs,
+
+    /// Write a page with plots of the run, which needs no other file
+    #[arg(long, value_name = "FILE.html")]
+    pub(crate) report: Option<PathBuf>,
+
+    /// Write those plots into this folder: slots.svg, steals.svg, waits.svg
+    #[arg(long, value_name = "DIR")]
+    pub(crate) svg: Option<PathBuf>,
 
     /// No progress bar and no lines while it runs
     #[arg(long)]
@@ -223,6 +244,13 @@ pub(crate) struct NodeArgs {
     /// The Unix socket for `meshwork status` [default: NAME.sock in the runtime folder]
     #[arg(long, value_name = "PATH")]
     pub(crate) socket: Option<PathBuf>,
+
+    #[command(flatten)]
+    pub(crate) http: HttpArgs,
+
+    /// Show the passes of this directory on the page
+    #[arg(long, value_name = "DIR", requires = "http")]
+    pub(crate) http_passes: Option<PathBuf>,
 
     #[command(flatten)]
     pub(crate) settings: SettingFlags,

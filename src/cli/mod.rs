@@ -4,6 +4,7 @@ pub(crate) mod args;
 pub(crate) mod client;
 pub(crate) mod database;
 pub(crate) mod digest;
+pub(crate) mod http;
 pub(crate) mod jobs;
 pub(crate) mod keygen;
 pub(crate) mod ndjson;
@@ -11,6 +12,7 @@ pub(crate) mod node;
 pub(crate) mod output;
 #[cfg(target_os = "linux")]
 pub(crate) mod passes;
+pub(crate) mod plot;
 pub(crate) mod protocol;
 pub(crate) mod reload;
 pub(crate) mod service;
@@ -19,6 +21,7 @@ pub(crate) mod signals;
 pub(crate) mod sim;
 pub(crate) mod socket;
 pub(crate) mod status;
+pub(crate) mod telemetry;
 pub(crate) mod text;
 
 /// Whether the environment asks for text without colors, as <https://no-color.org> has it.

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use actix_rt::System;
 use actix_rt::signal::unix::Signal;
 use futures_util::StreamExt;
+use meshwork::web::{self, Access, Dashboard, Listener, Serving, WebError};
 use meshwork::{Change, Delivery, Mesh, MeshBuilder, NodeId};
 
 use crate::cli::args::NodeArgs;
@@ -52,6 +53,7 @@ async fn live(builder: MeshBuilder, args: &NodeArgs) -> Result<ExitCode, String>
     let id = NodeId::new(builder.node_id()).map_err(|e| format!("id: {e}"))?;
     let path = args.socket.clone().unwrap_or_else(|| socket::default_path(&id));
     let socket = socket::bind(&path).await.map_err(|e| e.to_string())?;
+    let http = args.http.http.is_some().then(|| args.http.bind()).transpose()?;
     let mut start = std::pin::pin!(builder.job(digest::handle).start());
     let mesh = tokio::select! {
         mesh = &mut start => mesh.map_err(|e| e.to_string())?,
@@ -72,6 +74,14 @@ async fn live(builder: MeshBuilder, args: &NodeArgs) -> Result<ExitCode, String>
         mesh.steal_addr(),
         socket.path().display(),
     ));
+    // Until the node has drained, which /readyz tells.
+    let _page = match http.map(|http| serve_page(&mesh, args, http)).transpose() {
+        Ok(page) => page.inspect(|page| output::out(&format!("page {}", page.url()))),
+        Err(error) => {
+            leave(&mesh, &mut signals).await;
+            return Err(format!("--http: {error}"));
+        }
+    };
     actix_rt::spawn(tell_members(mesh.clone()));
     let reload: Reload = Rc::new({
         let mesh = mesh.clone();
@@ -98,6 +108,18 @@ async fn live(builder: MeshBuilder, args: &NodeArgs) -> Result<ExitCode, String>
             Ok(_) => Ok(leave(&mesh, &mut signals).await),
         },
     }
+}
+
+fn serve_page(
+    mesh: &Mesh,
+    args: &NodeArgs,
+    (access, listener): (Access, Listener),
+) -> Result<Serving, WebError> {
+    let dashboard = match &args.http_passes {
+        Some(directory) => Dashboard::with_passes(mesh, access, directory)?,
+        None => Dashboard::new(mesh, access)?,
+    };
+    web::serve(&dashboard, listener)
 }
 
 async fn reload_at(mut hangup: Signal, reload: Reload) {

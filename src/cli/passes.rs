@@ -205,6 +205,7 @@ mod tests {
 
     fn worker(index: u16, name: &str, state: Presence) -> WorkerSnapshot {
         WorkerSnapshot {
+            beat: 0,
             worker: WorkerIndex(index),
             epoch: 1,
             name: name.into(),

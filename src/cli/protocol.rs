@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 
+use meshwork::web::source::{MemberView, Reading};
 use meshwork::{Encryption, Keyring, TenantMetrics};
 use meshwork_protocol::id::{Generation, JobId, NodeId, Tenant};
 use meshwork_protocol::job::Recorded;
@@ -39,8 +40,20 @@ pub(crate) enum Request {
     Watch,
     /// Read the settings again, and take their keys.
     Reload,
-    /// Join the mesh; for a node of the demo, once.
-    Start { peers: Vec<Peer>, seeds: Vec<String> },
+    /// Its figures, and how it sees the members, for the page of the demo.
+    Read { members: bool },
+    /// For a node of the demo: at its start, and whenever any of it changes.
+    Arrange(Arrangement),
+}
+
+/// Where the other nodes of the demo are, and how a node deals with them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Arrangement {
+    pub(crate) peers: Vec<Peer>,
+    /// Those that it joins now.
+    pub(crate) seeds: Vec<String>,
+    pub(crate) latency: bool,
+    pub(crate) stealing: bool,
 }
 
 /// A job to accept.
@@ -69,10 +82,12 @@ pub(crate) struct Peer {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "say", rename_all = "snake_case")]
 pub(crate) enum Response {
-    /// A demo node has its sockets and its store, and waits for `start`.
+    /// A demo node has its sockets and its store, and waits for `arrange`.
     Ready { id: NodeId, gossip: SocketAddr, steal: SocketAddr },
-    /// Answers `start`.
-    Started { re: u64 },
+    /// Answers `arrange`.
+    Arranged { re: u64 },
+    /// Answers `read`.
+    Read { re: u64, reading: Box<Reading>, members: BTreeMap<NodeId, MemberView> },
     /// Answers `enqueue`: all are stored.
     Enqueued { re: u64, accepted: u32, duplicates: u32 },
     /// Answers `status`.
@@ -120,6 +135,21 @@ impl From<meshwork::Change> for Change {
             meshwork::Change::Reconnected => Self::Reconnected,
             // A newer kind of change is none that this protocol knows.
             _ => Self::Updated,
+        }
+    }
+}
+
+impl From<Change> for meshwork::Change {
+    fn from(change: Change) -> Self {
+        match change {
+            Change::Joined => Self::Joined,
+            Change::Suspected => Self::Suspected,
+            Change::Recovered => Self::Recovered,
+            Change::Died => Self::Died,
+            Change::Left => Self::Left,
+            Change::Isolated => Self::Isolated,
+            Change::Reconnected => Self::Reconnected,
+            Change::Snapshot | Change::Updated => Self::Updated,
         }
     }
 }
@@ -261,7 +291,12 @@ mod tests {
         both_ways(
             &RequestLine {
                 id: 2,
-                request: Request::Start { peers: vec![peer], seeds: vec!["127.0.0.1:1".into()] },
+                request: Request::Arrange(Arrangement {
+                    peers: vec![peer],
+                    seeds: vec!["127.0.0.1:1".into()],
+                    latency: true,
+                    stealing: false,
+                }),
             },
             r#"{"id":2,"request":"start","peers":[{"region":"us-east-1","gossip":"127.0.0.1:1","steal":"127.0.0.1:2"}],"seeds":["127.0.0.1:1"]}"#,
         );

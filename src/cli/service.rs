@@ -9,6 +9,7 @@ use std::time::Duration;
 use actix_rt::time::{Instant, timeout};
 use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
+use meshwork::web::source::{MemberView, Reading};
 use meshwork::{
     Batch, Delivery, EnqueueError, JobDelivery, JobEvent, JobId, JobState, Mesh, StoreError,
     UntypedEnqueue,
@@ -19,7 +20,8 @@ use tokio::sync::mpsc;
 use tokio::time::timeout_at;
 
 use crate::cli::protocol::{
-    Change, JobNews, JobRequest, Keys, Reloaded, Request, RequestLine, Response, Status,
+    Arrangement, Change, JobNews, JobRequest, Keys, Reloaded, Request, RequestLine, Response,
+    Status,
 };
 
 /// Job events that wait for a watcher; those beyond are counted.
@@ -36,8 +38,8 @@ const JOBS_MAX: usize = 10_000;
 /// What one who asks is told. A bounded channel: a watcher that does not read waits there.
 pub(crate) type Outlet = mpsc::Sender<Response>;
 
-/// What a demo node does when it is told to start.
-pub(crate) type Start = Rc<dyn Fn(Vec<crate::cli::protocol::Peer>, Vec<String>)>;
+/// What a demo node does when it is told where the others are.
+pub(crate) type Start = Rc<dyn Fn(Arrangement)>;
 
 /// What a node of its own settings does when it is told to read them again.
 pub(crate) type Reload = Rc<dyn Fn() -> LocalBoxFuture<'static, Result<Reloaded, String>>>;
@@ -100,13 +102,18 @@ impl Service {
                     Err(message) => Response::Error { re, message, retryable: false },
                 }
             }
-            Request::Start { peers, seeds } => match &self.start {
+            Request::Read { members } => {
+                let members =
+                    if members { MemberView::all(&self.mesh).await } else { BTreeMap::new() };
+                Response::Read { re, reading: Box::new(Reading::of(&self.mesh).await), members }
+            }
+            Request::Arrange(arrangement) => match &self.start {
                 Some(start) => {
-                    start(peers, seeds);
-                    Response::Started { re }
+                    start(arrangement);
+                    Response::Arranged { re }
                 }
                 None => {
-                    let message = "this node has started already".into();
+                    let message = "this is no node of a demo".into();
                     Response::Error { re, message, retryable: false }
                 }
             },

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use crate::cli::database::Database;
 use crate::cli::ndjson::{read_line_blocking, write_line};
 use crate::cli::output;
-use crate::cli::protocol::{Peer, Response};
+use crate::cli::protocol::{Arrangement, Peer, Response};
 use crate::cli::service::{Outlet, Service, addresses};
 use crate::cli::{digest, socket};
 use crate::demo::regions;
@@ -36,14 +36,13 @@ pub(crate) struct Setup {
     pub(crate) socket: Option<PathBuf>,
     pub(crate) slots: usize,
     pub(crate) buffer: usize,
-    pub(crate) stealing: bool,
     pub(crate) steal_threshold: usize,
     pub(crate) max_steal_batch: usize,
     /// Steals a second from one peer; 0: no limit.
     pub(crate) steal_rate_limit: u32,
     pub(crate) lease_ms: u64,
     pub(crate) protocol_period_ms: u64,
-    /// Whether links between regions are slow.
+    /// Whether links between regions can be made slow.
     pub(crate) latency: bool,
 }
 
@@ -111,7 +110,6 @@ async fn start(setup: &Setup, links: &LinkTable) -> Result<Mesh, StartError> {
         .job(digest::handle)
         .slots(setup.slots)
         .buffer(setup.buffer)
-        .stealing(setup.stealing)
         .steal_threshold(setup.steal_threshold)
         .max_steal_batch(setup.max_steal_batch)
         .steal_rate_limit(setup.steal_rate_limit)
@@ -127,15 +125,19 @@ async fn start(setup: &Setup, links: &LinkTable) -> Result<Mesh, StartError> {
 fn service(setup: &Setup, mesh: &Mesh, links: LinkTable) -> Service {
     let me = setup.id.clone();
     let joiner = mesh.clone();
-    let start = move |peers: Vec<Peer>, seeds: Vec<String>| {
+    let start = move |Arrangement { peers, seeds, latency, stealing }| {
+        joiner.pause_stealing(!stealing);
         for Peer { region, gossip, steal } in peers {
             let Some(one_way) = regions::one_way(me.as_str(), &region) else { continue };
             if region != me.as_str() {
                 let both: [SocketAddr; 2] = [gossip, steal];
-                both.into_iter().for_each(|addr| links.set(addr, Link::far(one_way)));
+                let link = if latency { Link::far(one_way) } else { Link::WHOLE };
+                both.into_iter().for_each(|addr| links.set(addr, link));
             }
         }
-        if let Err(error) = joiner.join(seeds) {
+        if !seeds.is_empty()
+            && let Err(error) = joiner.join(seeds)
+        {
             tracing::error!(%error, "the parent named a seed that is none");
         }
     };

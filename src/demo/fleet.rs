@@ -2,7 +2,6 @@
 //!
 //! A node whose stdin ends exits at once, so that none outlives this process, however it ends.
 
-use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
@@ -43,7 +42,7 @@ pub(crate) enum Heard {
 /// The processes, numbered from 0.
 pub(crate) struct Fleet {
     program: PathBuf,
-    setups: VecDeque<Setup>,
+    setups: Vec<Setup>,
     nodes: Vec<Node>,
     sender: mpsc::Sender<(usize, Heard)>,
     heard: mpsc::Receiver<(usize, Heard)>,
@@ -59,7 +58,7 @@ impl Fleet {
     /// Processes of this program, to be started one after another.
     pub(crate) fn new(program: PathBuf, setups: Vec<Setup>) -> Self {
         let (sender, heard) = mpsc::channel(HEARD_MAX);
-        Self { program, setups: setups.into(), nodes: Vec::new(), sender, heard }
+        Self { program, setups, nodes: Vec::new(), sender, heard }
     }
 
     /// Starts the next process, if there is one left.
@@ -67,10 +66,26 @@ impl Fleet {
     /// # Errors
     /// The system's.
     pub(crate) fn start_next(&mut self) -> io::Result<()> {
-        let Some(setup) = self.setups.pop_front() else { return Ok(()) };
+        if self.nodes.len() < self.setups.len() {
+            self.nodes.push(self.spawn(self.nodes.len())?);
+        }
+        Ok(())
+    }
+
+    /// Starts a node again that has exited.
+    ///
+    /// # Errors
+    /// The system's.
+    pub(crate) fn restart(&mut self, node: usize) -> io::Result<()> {
+        self.nodes[node] = self.spawn(node)?;
+        Ok(())
+    }
+
+    fn spawn(&self, node: usize) -> io::Result<Node> {
+        let setup = &self.setups[node];
         let mut child = Command::new(&self.program)
             .arg("demo-node")
-            .arg(serde_json::to_string(&setup)?)
+            .arg(serde_json::to_string(setup)?)
             // Anybody can read a command line.
             .envs(setup.db.secret())
             .stdin(Stdio::piped())
@@ -84,9 +99,8 @@ impl Fleet {
         let (requests, lines) = mpsc::channel(REQUESTS_MAX);
         let (kill, killed) = oneshot::channel();
         actix_rt::spawn(write_requests(stdin, lines));
-        actix_rt::spawn(follow(self.nodes.len(), child, killed, self.sender.clone()));
-        self.nodes.push(Node { requests: Some(requests), kill: Some(kill), exited: false });
-        Ok(())
+        actix_rt::spawn(follow(node, child, killed, self.sender.clone()));
+        Ok(Node { requests: Some(requests), kill: Some(kill), exited: false })
     }
 
     /// Asks a node; what is asked of one that has ended is lost.

@@ -95,3 +95,9 @@ pub(crate) fn text(
     }
     text
 }
+
+/// Its last lines, where a page is served.
+pub(crate) fn page(args: &DemoArgs, url: &str) -> String {
+    let lasts = if args.page { "until Ctrl-C" } else { "while the work lasts; --page keeps it up" };
+    format!("  page      {url}\n            {lasts}\n")
+}

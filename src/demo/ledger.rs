@@ -5,6 +5,7 @@
 //! tell is looked up.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::Recorded;
@@ -19,6 +20,8 @@ pub(crate) enum Outcome {
     /// The recorded result is not an answer.
     Garbled(String),
     Failed(String),
+    /// By a person, on the page.
+    Cancelled,
 }
 
 impl From<&Recorded> for Outcome {
@@ -31,6 +34,7 @@ impl From<&Recorded> for Outcome {
             Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. } => {
                 Self::Failed(error.clone())
             }
+            Recorded::Cancelled => Self::Cancelled,
             _ => Self::Failed("it was withdrawn".into()),
         }
     }
@@ -58,6 +62,22 @@ pub(crate) struct JobEntry {
     looked_up: Option<(u32, usize)>,
 }
 
+impl JobEntry {
+    fn new(id: JobId, sent_us: u64) -> Self {
+        Self {
+            id,
+            sent_us,
+            start_after_us: None,
+            outcome_after_us: None,
+            starts: 0,
+            outcomes: 0,
+            outcome: None,
+            ran: None,
+            looked_up: None,
+        }
+    }
+}
+
 /// One node's record.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct NodeEntry {
@@ -67,7 +87,9 @@ pub(crate) struct NodeEntry {
     pub(crate) stolen_in: u64,
     pub(crate) stolen_out: u64,
     /// From the enqueue of each job to its first start here.
-    waits_us: Vec<u64>,
+    pub(crate) waits_us: Vec<u64>,
+    /// When each job that has ended here held a slot, in the time of the run.
+    pub(crate) runs_us: Vec<(u64, u64)>,
 }
 
 impl NodeEntry {
@@ -85,17 +107,23 @@ pub(crate) fn wait_ms(mut waits_us: Vec<u64>, percent: usize) -> Option<f64> {
 }
 
 /// The whole record.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Ledger {
     pub(crate) jobs: Vec<JobEntry>,
     pub(crate) nodes: Vec<NodeEntry>,
     by_id: HashMap<JobId, usize>,
     by_name: HashMap<NodeId, usize>,
     pub(crate) done: usize,
+    pub(crate) starts: u64,
     pub(crate) steals: u64,
     pub(crate) stolen: u64,
     pub(crate) requeued: u64,
     pub(crate) looked_up: u64,
+    /// Jobs that came after the start.
+    pub(crate) added: u64,
+    /// Jobs, by victim and thief.
+    pub(crate) stolen_between: HashMap<(usize, usize), u64>,
+    idle_us: u64,
     first_sent_us: Option<u64>,
     first_steal_us: Option<u64>,
     last_end_us: Option<u64>,
@@ -104,32 +132,48 @@ pub(crate) struct Ledger {
 impl Ledger {
     /// An empty record of these nodes and jobs.
     pub(crate) fn new(nodes: &[NodeId], jobs: Vec<JobId>) -> Self {
-        let by_id = jobs.iter().enumerate().map(|(seq, id)| (*id, seq)).collect();
-        let entry = |id| JobEntry {
-            id,
-            sent_us: 0,
-            start_after_us: None,
-            outcome_after_us: None,
-            starts: 0,
-            outcomes: 0,
-            outcome: None,
-            ran: None,
-            looked_up: None,
-        };
-        Self {
-            jobs: jobs.into_iter().map(entry).collect(),
-            nodes: vec![NodeEntry::default(); nodes.len()],
-            by_id,
-            by_name: nodes.iter().cloned().zip(0..).collect(),
-            done: 0,
-            steals: 0,
-            stolen: 0,
-            requeued: 0,
-            looked_up: 0,
-            first_sent_us: None,
-            first_steal_us: None,
-            last_end_us: None,
+        let by_name = nodes.iter().cloned().zip(0..).collect();
+        let mut ledger =
+            Self { nodes: vec![NodeEntry::default(); nodes.len()], by_name, ..Self::default() };
+        ledger.add(jobs, 0);
+        Self { added: 0, ..ledger }
+    }
+
+    /// Further jobs; returns their numbers.
+    pub(crate) fn add(
+        &mut self,
+        jobs: impl IntoIterator<Item = JobId>,
+        at_us: u64,
+    ) -> Range<usize> {
+        self.resume(at_us);
+        let first = self.jobs.len();
+        for id in jobs {
+            self.by_id.insert(id, self.jobs.len());
+            self.jobs.push(JobEntry::new(id, at_us));
+            self.added += 1;
         }
+        first..self.jobs.len()
+    }
+
+    /// A job that had ended is to be run again.
+    pub(crate) fn reopen(&mut self, id: JobId, at_us: u64) {
+        let Some(&seq) = self.by_id.get(&id) else { return };
+        self.resume(at_us);
+        let before = std::mem::replace(&mut self.jobs[seq], JobEntry::new(id, at_us));
+        self.done -= usize::from(before.outcome.is_some());
+    }
+
+    /// The time in which there was nothing to do is no part of the run.
+    fn resume(&mut self, at_us: u64) {
+        if let Some(last_us) = self.last_end_us.filter(|_| self.is_done()) {
+            self.idle_us += at_us.saturating_sub(last_us);
+            self.last_end_us = Some(at_us);
+        }
+    }
+
+    /// How long the run had lasted at that time.
+    fn lasted_us(&self, at_us: u64) -> Option<u64> {
+        Some(at_us.saturating_sub(self.first_sent_us? + self.idle_us))
     }
 
     /// Jobs are being sent to `node`.
@@ -153,6 +197,7 @@ impl Ledger {
                 let Some(seq) = self.by_id.get(job) else { return };
                 let job = &mut self.jobs[*seq];
                 job.starts += 1;
+                self.starts += 1;
                 job.ran = Some((node, *stolen));
                 if job.starts == 1 {
                     let waited_us = at_us.saturating_sub(job.sent_us);
@@ -164,8 +209,20 @@ impl Ledger {
                     *first = (*first).min(*at_us);
                 }
             }
-            JobNews::Ended { at_us, job, attempt, recorded: Some(recorded), stolen, .. } => {
+            // What is cancelled is looked up, whether it had begun or not.
+            JobNews::Ended { recorded: None | Some(Recorded::Cancelled), .. } => {}
+            JobNews::Ended {
+                at_us,
+                job,
+                attempt,
+                recorded: Some(recorded),
+                stolen,
+                ran_us,
+                ..
+            } => {
                 let Some(&seq) = self.by_id.get(job) else { return };
+                let end_us = self.lasted_us(*at_us).unwrap_or(0);
+                self.nodes[node].runs_us.push((end_us.saturating_sub(*ran_us), end_us));
                 self.tell_again(seq, *attempt);
                 let job = &mut self.jobs[seq];
                 job.outcomes += 1;
@@ -178,13 +235,13 @@ impl Ledger {
                     self.last_end_us = self.last_end_us.max(Some(*at_us));
                 }
             }
-            JobNews::Ended { recorded: None, .. } => {}
             JobNews::Stolen { from, jobs, .. } => {
                 self.steals += 1;
                 self.stolen += u64::from(*jobs);
                 self.nodes[node].stolen_in += u64::from(*jobs);
                 if let Some(from) = self.by_name.get(from) {
                     self.nodes[*from].stolen_out += u64::from(*jobs);
+                    *self.stolen_between.entry((*from, node)).or_default() += u64::from(*jobs);
                 }
             }
             JobNews::Requeued { buffered, interrupted, .. } => {
@@ -201,9 +258,12 @@ impl Ledger {
         if job.outcome.is_none() {
             job.outcome = Some(Outcome::from(recorded));
             job.outcomes = 1;
+            self.done += 1;
+            if *recorded == Recorded::Cancelled {
+                return;
+            }
             job.looked_up = Some((attempt, killed));
             job.ran = Some((killed, false));
-            self.done += 1;
             self.looked_up += 1;
             self.nodes[killed].ran += 1;
         }
@@ -238,7 +298,7 @@ impl Ledger {
 
     /// From the first enqueue to the last outcome, in milliseconds.
     pub(crate) fn elapsed_ms(&self) -> Option<f64> {
-        Some(self.last_end_us?.saturating_sub(self.first_sent_us?) as f64 / 1_000.0)
+        Some(self.lasted_us(self.last_end_us?)? as f64 / 1_000.0)
     }
 }
 

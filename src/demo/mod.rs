@@ -5,9 +5,11 @@ use std::io::BufWriter;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::System;
+use meshwork::web::{self, Dashboard};
 use meshwork::{JobId, NodeId};
 
 use crate::cli::args::DemoArgs;
@@ -17,6 +19,7 @@ use crate::cli::signals::{self, Signals};
 use crate::demo::child::{Setup, socket_path};
 use crate::demo::fleet::Fleet;
 use crate::demo::ledger::Ledger;
+use crate::demo::page::Page;
 use crate::demo::plan::Stealing;
 use crate::demo::report::{Conditions, Report, counted, write_rows};
 use crate::demo::run::{KillAt, Parts, Run, Stop};
@@ -29,6 +32,8 @@ mod files;
 mod fleet;
 mod header;
 mod ledger;
+mod page;
+mod pictures;
 mod plan;
 mod regions;
 mod report;
@@ -69,6 +74,7 @@ pub(crate) fn run(args: &DemoArgs) -> ExitCode {
 async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, Stop> {
     let failed = |what: &str, e: &dyn std::fmt::Display| Stop::Failed(format!("{what}: {e}"));
     let signals = Signals::new().map_err(|e| failed("signals", &e))?;
+    let http = (!args.no_page).then(|| args.http.bind()).transpose().map_err(Stop::Failed)?;
     let private = Permissions::from_mode(0o700);
     let folder = tempfile::Builder::new().prefix("meshwork-").permissions(private).tempdir();
     let folder = folder.map_err(|e| failed("temporary folder", &e))?;
@@ -78,6 +84,15 @@ async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, S
 
     let stealing = Stealing::on(!args.no_latency, work.names.len(), args.work_ms);
     screen.text(&header::text(args, &work, stealing, folder.path(), &db))?;
+    let (page, pressed) = Page::new(store.clone());
+    let page = Arc::new(page);
+    let serving = http.map(|(access, listener)| {
+        web::serve(&Dashboard::of_source(page.clone(), access)?, listener)
+    });
+    let serving = serving.transpose().map_err(|e| failed("--http", &e))?;
+    if let Some(serving) = &serving {
+        screen.text(&header::page(args, &serving.url()))?;
+    }
     for folder in &work.found.unreadable {
         screen.problem(&format!("  not read: {folder}"));
     }
@@ -117,8 +132,14 @@ async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, S
             done: (work.jobs * usize::from(kill.percent)).div_ceil(100),
         }),
         work: Duration::from_millis(u64::from(args.work_ms)),
+        stealing: !args.no_steal,
+        latency: !args.no_latency,
+        page: serving.is_some().then_some(page),
+        pressed,
+        lingers: args.page,
     });
     let ended = through(args, &work, &mut run, direct).await;
+    drop(serving);
     run.end().await;
     ended
 }
@@ -163,12 +184,16 @@ async fn through(
     if let (Err(e), Some(path)) = (&out, &args.out) {
         run.screen().problem(&format!("error: --out: {}: {e}", path.display()));
     }
+    let pictures = pictures::write(args, &report, run.ledger());
+    if let Err(error) = &pictures {
+        run.screen().problem(&format!("error: {error}"));
+    }
     tell(run.screen(), &report, &findings)?;
     if args.json {
         let json = serde_json::to_string(&report).expect("a report is JSON");
         run.screen().result(&json)?;
     }
-    Ok(report.is_success() && out.is_ok())
+    Ok(report.is_success() && out.is_ok() && pictures.is_ok())
 }
 
 /// Failures that are told one by one.
@@ -221,20 +246,21 @@ fn setups(
 ) -> Vec<Setup> {
     // Two demos at once are two meshes by their databases; a database that is kept is of one mesh.
     let mesh = "demo".to_owned();
+    // Bursts wait in the deque, where thieves find them.
+    let bursts = if args.page { 8 * plan::BURST_JOBS_MAX } else { 0 };
     let setup = |(index, id): (usize, &NodeId)| Setup {
         id: id.clone(),
         mesh: mesh.clone(),
         db: db.clone(),
         socket: socket_path(folder, id.as_str()),
         slots: plan::SLOTS,
-        buffer: plan::buffer(index, nodes.len(), jobs, stealing),
-        stealing: !args.no_steal,
+        buffer: plan::buffer(index, nodes.len(), jobs, stealing).max(bursts),
         steal_threshold: stealing.threshold,
         max_steal_batch: stealing.batch,
         steal_rate_limit: stealing.rate_limit,
         lease_ms: plan::lease(nodes.len()).as_millis() as u64,
         protocol_period_ms: 500,
-        latency: !args.no_latency,
+        latency: !(args.no_latency && args.no_page),
     };
     nodes.iter().enumerate().map(setup).collect()
 }

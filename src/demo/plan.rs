@@ -1,6 +1,7 @@
 //! Who gets what: the skew of the work, and the settings that stealing needs on such links.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::demo::regions::longest_round_trip;
@@ -13,6 +14,8 @@ const LEASE: Duration = Duration::from_secs(3);
 const LEASE_NODES: usize = 10;
 /// Jobs in one request: its line is some tens of kilobytes.
 const BATCH_JOBS: usize = 100;
+/// Most jobs of a burst.
+pub(crate) const BURST_JOBS_MAX: usize = 2_000;
 /// Least room of a deque.
 const BUFFER_MIN: usize = 64;
 /// What a node does without emulated latency: the defaults of the protocol.
@@ -66,6 +69,17 @@ pub(crate) fn batches(
         }
     }
     batches
+}
+
+/// The jobs of a burst, where each takes `work`: what keeps one node busy for ten seconds.
+pub(crate) fn burst(work: Duration) -> usize {
+    (SLOTS * 10_000 / work.as_millis().max(1) as usize).clamp(2 * SLOTS, BURST_JOBS_MAX)
+}
+
+/// These jobs, in requests that wait for nothing.
+pub(crate) fn at_once(seqs: Range<usize>) -> Vec<Batch> {
+    let seqs: Vec<_> = seqs.collect();
+    seqs.chunks(BATCH_JOBS).map(|seqs| Batch { after: 0, seqs: seqs.into() }).collect()
 }
 
 /// The lease's term for a mesh of this many nodes. All renew in turn, in one file: with many, a node waits for

@@ -6,10 +6,14 @@ use std::time::Duration;
 pub(crate) const REGIONS: [&str; 5] =
     ["us-east-1", "us-west-2", "eu-west-1", "ap-southeast-1", "sa-east-1"];
 
+/// Where the page draws them, as shares of its width and height: as on a map, but moved apart.
+pub(crate) const PLACES: [(f64, f64); 5] =
+    [(0.36, 0.0), (0.0, 0.36), (0.78, 0.04), (1.0, 0.76), (0.4, 1.0)];
+
 /// One-way latency in milliseconds from each region to each: half of the usual round trip between
 /// the two over the public Internet, as the operators of such regions publish it. Within a region,
 /// between two zones, half a millisecond rounds up to one.
-const ONE_WAY_MS: [[u32; 5]; 5] = [
+pub(crate) const ONE_WAY_MS: [[u32; 5]; 5] = [
     //           us-east  us-west  eu-west  ap-south  sa-east
     /* us-east */
     [1, 33, 35, 110, 57],
@@ -42,7 +46,8 @@ pub(crate) fn longest_round_trip(nodes: usize) -> Duration {
     Duration::from_millis(2 * u64::from(longest))
 }
 
-fn region_of(node: &str) -> Option<usize> {
+/// The number of a node's region.
+pub(crate) fn region_of(node: &str) -> Option<usize> {
     REGIONS.iter().position(|region| {
         node.strip_prefix(region).is_some_and(|zone| {
             zone.is_empty() || (zone.len() == 1 && zone.bytes().all(|b| b.is_ascii_lowercase()))

@@ -49,6 +49,10 @@ pub(crate) struct Report {
     pub(crate) problems: Vec<String>,
     /// What each tenant waited, where there were two.
     pub(crate) tenants: Option<TenantsReport>,
+    /// Of the jobs, those of bursts from the page.
+    pub(crate) added: u64,
+    /// Jobs that were cancelled there.
+    pub(crate) cancelled: u64,
 }
 
 /// What the small tenant waited alone and beside the large one.
@@ -210,6 +214,8 @@ impl Report {
             stealing: conditions.stealing,
             killed: conditions.killed.map(|node| conditions.names[node].clone()),
             looked_up: ledger.looked_up,
+            added: ledger.added,
+            cancelled: findings.cancelled,
             problems: findings.problems.clone(),
             tenants: conditions.tenants.map(|tenants| {
                 let parts = [Part::Alone, Part::Beside, Part::Flood];
@@ -274,6 +280,13 @@ impl Report {
             grouped(self.reruns),
             grouped(self.requeued),
         ));
+        if self.added + self.cancelled > 0 {
+            line(format!(
+                "from the page: {} added, {} cancelled",
+                grouped(self.added),
+                grouped(self.cancelled)
+            ));
+        }
         line(format!(
             "{} brought {}; converged in {}, first stolen job after {}",
             counted(self.steals, "steal"),
@@ -382,6 +395,7 @@ pub(crate) fn write_rows<W: Write>(
             error: match &job.outcome {
                 Some(Outcome::Succeeded(_)) => None,
                 Some(Outcome::Failed(reason) | Outcome::Garbled(reason)) => Some(reason),
+                Some(Outcome::Cancelled) => Some("cancelled"),
                 None => Some("no outcome"),
             },
         };
@@ -448,7 +462,7 @@ mod tests {
                 r#"{"node":"us-east-1","enqueued":2,"ran":1,"stolen_in":0,"stolen_out":1,"wait_ms_median":2.0,"wait_ms_p99":2.0},"#,
                 r#"{"node":"us-west-2","enqueued":0,"ran":1,"stolen_in":1,"stolen_out":0,"wait_ms_median":2.0,"wait_ms_p99":2.0}],"#,
                 r#""verified":true,"slots_per_node":4,"work_ms":20,"latency":true,"stealing":true,"#,
-                r#""killed":null,"looked_up":0,"problems":[],"tenants":null}"#,
+                r#""killed":null,"looked_up":0,"problems":[],"tenants":null,"added":0,"cancelled":0}"#,
             )
         );
         assert!(!report.is_success(), "a job failed");

@@ -1,9 +1,13 @@
 //! One run, as the parent lives it: start the nodes, give them work, hear what they do, and end
 //! them, whatever happens. Every wait has a bound.
 
+mod controls;
+mod showing;
+
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::{Instant, Interval, interval, timeout};
@@ -12,16 +16,16 @@ use meshwork::JobRow;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::{CountJobs, Lookup};
+use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use crate::cli::digest::Digest;
-use crate::cli::protocol::{
-    Change, JobNews, JobRequest, Peer, Request, RequestLine, Response, Status,
-};
+use crate::cli::protocol::{Change, JobNews, JobRequest, Request, RequestLine, Response, Status};
 use crate::cli::service::now_us;
 use crate::cli::signals::Signals;
 use crate::demo::fleet::{Fleet, Heard};
 use crate::demo::ledger::Ledger;
+use crate::demo::page::{Page, Pressed};
 use crate::demo::plan::Batch;
 use crate::demo::report::grouped;
 use crate::demo::screen::Screen;
@@ -90,6 +94,12 @@ pub(crate) struct Parts {
     pub(crate) kill: Option<KillAt>,
     /// How long a job waits, at least: no progress for that long means nothing.
     pub(crate) work: Duration,
+    pub(crate) stealing: bool,
+    pub(crate) latency: bool,
+    pub(crate) page: Option<Arc<Page>>,
+    pub(crate) pressed: mpsc::Receiver<Pressed>,
+    /// Whether the run goes on when the work is done, until a signal.
+    pub(crate) lingers: bool,
 }
 
 /// The run.
@@ -99,7 +109,12 @@ pub(crate) struct Run {
     /// What was asked and is not answered, by the request's number.
     unanswered: HashMap<u64, (usize, Batch)>,
     next_request: u64,
+    /// The last that was.
     killed: Option<usize>,
+    /// The node whose view of the members the page shows.
+    observer: usize,
+    /// When nodes were last asked for their figures.
+    read: Instant,
     /// A node that did things it has not told, because it was killed or did not keep up.
     untold: Option<usize>,
     started_us: u64,
@@ -109,8 +124,33 @@ pub(crate) struct Run {
     ticks: Interval,
 }
 
+/// How a node's process stands.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Life {
+    #[default]
+    Starting,
+    Up,
+    Ending,
+    Down,
+}
+
+impl Life {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Up => "up",
+            Self::Ending => "ending",
+            Self::Down => "down",
+        }
+    }
+}
+
 #[derive(Default)]
 struct Node {
+    life: Life,
+    /// Whether a request for its figures is unanswered, and the number of the last one.
+    is_read: bool,
+    last_read: u64,
     addresses: Option<(SocketAddr, SocketAddr)>,
     joining: bool,
     present: usize,
@@ -133,6 +173,8 @@ impl Run {
             unanswered: HashMap::new(),
             next_request: 1,
             killed: None,
+            observer: 0,
+            read: Instant::now(),
             untold: None,
             started_us: 0,
             working: false,
@@ -168,24 +210,9 @@ impl Run {
             self.start_next()?;
         }
         self.until("nodes to start", |run| run.nodes.iter().all(|n| n.addresses.is_some())).await?;
-        let addresses: Vec<_> = self.nodes.iter().filter_map(|node| node.addresses).collect();
-        let peers: Vec<_> = addresses
-            .iter()
-            .zip(&self.parts.names)
-            .map(|((gossip, steal), name)| Peer {
-                region: name.clone(),
-                gossip: *gossip,
-                steal: *steal,
-            })
-            .collect();
         self.started_us = now_us();
-        for node in 0..self.nodes.len() {
-            self.ask(node, Request::Watch);
-            // The first node is everyone's seed, the second its own.
-            let seed = if node == 0 { addresses.get(1) } else { addresses.first() };
-            let seeds = seed.iter().map(|(gossip, _)| gossip.to_string()).collect();
-            self.ask(node, Request::Start { peers: peers.clone(), seeds });
-        }
+        // The first node is everyone's seed, the second its own.
+        self.arrange(|node| Some(usize::from(node == 0)));
         self.until("nodes to see each other", |run| {
             run.nodes.iter().all(|node| node.joining) && run.converged_ms().is_some()
         })
@@ -204,6 +231,13 @@ impl Run {
         self.parts.screen.flush_steals()?;
         self.parts.screen.end_bar();
         done?;
+        if self.parts.lingers {
+            self.parts
+                .screen
+                .text("the work is done, and the page stays: Ctrl-C verifies all, and ends\n")?;
+            self.until("jobs to end", |run| !run.parts.lingers && run.parts.ledger.is_done())
+                .await?;
+        }
         self.ask_statuses().await
     }
 
@@ -231,8 +265,12 @@ impl Run {
         while !done(self) {
             tokio::select! {
                 (node, heard) = self.parts.fleet.hear() => self.heard(node, heard)?,
-                signal = self.parts.signals.next() => return Err(Stop::Interrupted(signal)),
+                signal = self.parts.signals.next() => self.signalled(signal)?,
+                Some(pressed) = self.parts.pressed.recv(), if self.working => self.pressed(pressed).await?,
                 _ = self.ticks.tick() => self.tick().await?,
+            }
+            if self.parts.ledger.is_done() {
+                self.progress = Instant::now();
             }
             if self.progress.elapsed() > STUCK_AFTER + 2 * self.parts.work {
                 return Err(self.stuck(what).await);
@@ -255,6 +293,25 @@ impl Run {
                 signal = self.parts.signals.next() => return Err(Stop::Interrupted(signal)),
             }
         }
+    }
+
+    /// The first signal ends a run that lingers in order.
+    fn signalled(&mut self, signal: i32) -> Result<(), Stop> {
+        if !(self.working && std::mem::take(&mut self.parts.lingers)) {
+            return Err(Stop::Interrupted(signal));
+        }
+        self.parts.pressed.close();
+        if !self.parts.ledger.is_done() {
+            self.parts
+                .screen
+                .text("the last jobs are being done; a second Ctrl-C ends at once\n")?;
+        }
+        Ok(())
+    }
+
+    /// The nodes that run.
+    fn up(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|node| self.nodes[*node].life == Life::Up).collect()
     }
 
     fn start_next(&mut self) -> Result<(), Stop> {
@@ -299,10 +356,15 @@ impl Run {
                 self.complained(node, &line);
                 Ok(())
             }
+            // It may have been killed in the middle of a line.
+            Heard::Garbled(_) if self.nodes[node].life == Life::Ending => Ok(()),
             Heard::Garbled(what) => {
                 Err(self.fault(node, &format!("says what no node says: {what}")))
             }
-            Heard::Exited(_) if self.killed == Some(node) => Ok(()),
+            Heard::Exited(_) if self.nodes[node].life == Life::Ending => {
+                self.nodes[node].life = Life::Down;
+                Ok(())
+            }
             Heard::Exited(Ok(status)) => {
                 Err(self.fault(node, &format!("has ended by itself: {status}")))
             }
@@ -326,10 +388,17 @@ impl Run {
         match said {
             Response::Ready { gossip, steal, .. } => {
                 self.nodes[node].addresses = Some((gossip, steal));
+                self.nodes[node].life = Life::Up;
+                self.ask(node, Request::Watch);
+                if self.working {
+                    let seed = self.observer;
+                    self.arrange(|other| (other == node).then_some(seed));
+                }
                 self.start_next()?;
                 self.progress = Instant::now();
             }
-            Response::Started { .. } => self.nodes[node].joining = true,
+            Response::Arranged { .. } => self.nodes[node].joining = true,
+            Response::Read { reading, members, .. } => self.show_reading(node, *reading, members),
             Response::Watching { .. } | Response::Reloaded { .. } => {}
             Response::Status { status, .. } => self.nodes[node].status = Some(status),
             Response::Enqueued { re, .. } => {
@@ -346,11 +415,13 @@ impl Run {
                     self.parts.ledger.taken_back(node, batch.seqs.len());
                     self.parts.batches[node].push_front(batch);
                 }
+                None if self.nodes[node].life == Life::Ending => {}
                 _ => return Err(self.fault(node, &format!("refuses: {message}"))),
             },
             Response::Membership { at_us, change, member, present } => {
                 self.membership(node, at_us, present as usize);
                 if let Some(member) = member {
+                    self.show_change(node, &member, change);
                     let by = &self.parts.names[node];
                     self.parts.screen.membership(by, change, member.as_str())?;
                     if change == Change::Joined {
@@ -405,54 +476,24 @@ impl Run {
         }
         if self.parts.ledger.done > done {
             self.progress = Instant::now();
-            self.parts.screen.progress(self.parts.ledger.done, self.parts.ledger.stolen);
+            self.parts.screen.progress(
+                self.parts.ledger.done,
+                self.parts.ledger.jobs.len(),
+                self.parts.ledger.stolen,
+            );
         }
         self.kill_when_due()
     }
 
-    fn kill_when_due(&mut self) -> Result<(), Stop> {
-        let done = self.parts.ledger.done;
-        let Some(KillAt { node, .. }) = self.parts.kill.take_if(|kill| done >= kill.done) else {
-            return Ok(());
-        };
-        self.parts.fleet.kill(node);
-        self.killed = Some(node);
-        self.untold = Some(node);
-        let of = grouped(self.parts.ledger.jobs.len() as u64);
-        let name = &self.parts.names[node];
-        self.parts.screen.live(&format!(
-            "{name} is killed (SIGKILL) with {} of {of} jobs done",
-            grouped(done as u64)
-        ))?;
-        self.give_to_others(node);
-        Ok(())
-    }
-
-    /// What a killed node had not accepted for certain goes to the next. The jobs' ids make sure
-    /// that none is there twice.
-    fn give_to_others(&mut self, node: usize) {
-        let mut batches = std::mem::take(&mut self.parts.batches[node]);
-        let lost =
-            self.unanswered.extract_if(|_, (to, _)| *to == node).map(|(_, (_, batch))| batch);
-        for batch in lost {
-            self.parts.ledger.taken_back(node, batch.seqs.len());
-            batches.push_back(batch);
-        }
-        let next = (node + 1) % self.nodes.len();
-        self.parts.batches[next].extend(batches);
-        self.send_batches(next);
-    }
-
     async fn tick(&mut self) -> Result<(), Stop> {
+        self.ask_readings();
         if !self.working {
             return Ok(());
         }
         self.parts.screen.flush_steals()?;
         // Not at the news of an end, so that when a job comes does not depend on when a slot is free.
-        for node in 0..self.nodes.len() {
-            if self.killed != Some(node) {
-                self.send_batches(node);
-            }
+        for node in self.up() {
+            self.send_batches(node);
         }
         // A kill of the first jobs is due before any has ended.
         if self.unanswered.is_empty() {
@@ -497,12 +538,7 @@ impl Run {
             self.ask(node, Request::Status);
         }
         let until = Instant::now() + STATUS_LIMIT;
-        while self
-            .nodes
-            .iter()
-            .enumerate()
-            .any(|(i, n)| n.status.is_none() && self.killed != Some(i))
-        {
+        while self.nodes.iter().any(|n| n.status.is_none() && n.life == Life::Up) {
             tokio::select! {
                 (node, heard) = self.parts.fleet.hear() => self.heard(node, heard)?,
                 signal = self.parts.signals.next() => return Err(Stop::Interrupted(signal)),
@@ -522,7 +558,7 @@ impl Run {
         for (index, node) in self.nodes.iter().enumerate() {
             let ended = self.parts.ledger.nodes[index].ran;
             let unsent = self.parts.batches[index].len();
-            let says = match (&node.status, self.killed == Some(index)) {
+            let says = match (&node.status, node.life == Life::Down) {
                 (_, true) => "killed".into(),
                 (None, _) if node.addresses.is_none() => "has not said that it is ready".into(),
                 (None, _) => "does not answer".into(),

@@ -133,8 +133,9 @@ impl Screen {
     }
 
     /// Moves the bar: how many jobs have ended, and how many of them were stolen.
-    pub(crate) fn progress(&self, done: usize, stolen: u64) {
+    pub(crate) fn progress(&self, done: usize, of: usize, stolen: u64) {
         if !self.bar.is_hidden() {
+            self.bar.set_length(of as u64);
             self.bar.set_position(done as u64);
             self.bar.set_message(format!("{} stolen", grouped(stolen)));
         }

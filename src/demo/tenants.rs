@@ -51,7 +51,9 @@ impl Tenants {
         match seq {
             _ if seq < self.small => Part::Alone,
             _ if seq < self.small + self.large => Part::Flood,
-            _ => Part::Beside,
+            _ if seq < 2 * self.small + self.large => Part::Beside,
+            // Bursts, from the page.
+            _ => Part::Flood,
         }
     }
 

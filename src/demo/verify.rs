@@ -50,6 +50,7 @@ pub(crate) struct Findings {
     pub(crate) failures: Vec<(String, usize)>,
     pub(crate) succeeded: u64,
     pub(crate) failed: u64,
+    pub(crate) cancelled: u64,
     /// Jobs without an outcome.
     pub(crate) lost: u64,
     /// Jobs with two outcomes.
@@ -126,6 +127,7 @@ pub(crate) fn verify(
                     }
                 }
             }
+            Outcome::Cancelled => findings.cancelled += 1,
             Outcome::Garbled(text) => {
                 findings.failed += 1;
                 findings.problem(format!("{}: its result is no answer: {text}", name()));
@@ -145,6 +147,7 @@ pub(crate) fn verify(
             Some(row) => {
                 let final_state = match outcome {
                     Outcome::Failed(_) => JobState::Dead,
+                    Outcome::Cancelled => JobState::Cancelled,
                     _ => JobState::Succeeded,
                 };
                 let agrees = row.state == final_state

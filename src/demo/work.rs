@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use crate::cli::args::{DemoArgs, JOBS_DEFAULT, JOBS_MAX, TENANTS_JOBS_DEFAULT};
 use crate::demo::files::{self, Found};
-use crate::demo::regions;
 use crate::demo::report::grouped;
 use crate::demo::tenants::{self, Tenants};
+use crate::demo::{pictures, regions};
 
 /// What there is to do.
 pub(super) struct Work {
@@ -76,26 +76,33 @@ impl Work {
             ));
         }
         let tenants = args.tenants.then(|| Tenants::new(jobs));
-        let out = match &args.out {
-            None => None,
-            Some(path) => {
-                let failed = |e: std::io::Error| format!("--out: {}: {e}", path.display());
-                if is_something_else(path).map_err(failed)? {
-                    return Err(format!(
-                        "--out: {} exists and holds something else; name another file",
-                        path.display()
-                    ));
-                }
-                Some(File::create(path).map_err(failed)?)
-            }
-        };
+        let out = args.out.as_deref().map(|path| create("--out", path, ROW_START)).transpose()?;
+        if let Some(path) = &args.report {
+            create("--report", path, pictures::REPORT_START.as_bytes())?;
+        }
+        if let Some(folder) = &args.svg {
+            std::fs::create_dir_all(folder)
+                .map_err(|e| format!("--svg: {}: {e}", folder.display()))?;
+        }
         Ok(Self { names, kill, root, found, jobs, tenants, out })
     }
 }
 
+/// Makes the file of a flag; one of an earlier run, which begins with `start`, is written over.
+fn create(flag: &str, path: &Path, start: &[u8]) -> Result<File, String> {
+    let failed = |e: std::io::Error| format!("{flag}: {}: {e}", path.display());
+    if is_something_else(path, start).map_err(failed)? {
+        return Err(format!(
+            "{flag}: {} exists and holds something else; name another file",
+            path.display()
+        ));
+    }
+    File::create(path).map_err(failed)
+}
+
 /// Whether a file is there that no earlier run has written.
-fn is_something_else(out: &Path) -> std::io::Result<bool> {
-    // RequestLine before it is opened: a pipe would block its opener.
+fn is_something_else(out: &Path, start: &[u8]) -> std::io::Result<bool> {
+    // Looked at before it is opened: a pipe would block its opener.
     match std::fs::metadata(out) {
         Ok(found) if found.is_file() => {}
         Ok(_) => return Ok(false),
@@ -103,8 +110,8 @@ fn is_something_else(out: &Path) -> std::io::Result<bool> {
         Err(e) => return Err(e),
     }
     let mut head = Vec::new();
-    File::open(out)?.take(ROW_START.len() as u64).read_to_end(&mut head)?;
-    Ok(!head.is_empty() && head != ROW_START)
+    File::open(out)?.take(start.len() as u64).read_to_end(&mut head)?;
+    Ok(!head.is_empty() && head != start)
 }
 
 /// How each row of `--out` begins.
@@ -120,6 +127,6 @@ fn written_by_us(args: &DemoArgs) -> BTreeSet<PathBuf> {
             files.insert(name.into());
         }
     }
-    files.extend(args.out.as_ref().and_then(|out| std::path::absolute(out).ok()));
+    files.extend([&args.out, &args.report].into_iter().flatten().flat_map(std::path::absolute));
     files
 }

@@ -166,10 +166,10 @@ impl JobContext {
         self.0.job.spec.handler.as_str()
     }
 
-    /// How long it was due before this attempt, as far as this node knows: what a job waited that came from
-    /// another node counts from then on.
+    /// How long it was due before this attempt, as far as this node knows: of a stolen job that had a delay, or
+    /// an earlier attempt, the time before the steal is missing.
     pub fn waited(&self) -> Duration {
-        self.0.job.due_for + self.0.waited
+        self.0.waited
     }
 
     /// Which attempt this is; 1 is the first.

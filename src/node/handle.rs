@@ -1,22 +1,23 @@
 //! A running node, as its user holds it.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use actix_rt::ArbiterHandle;
 use futures_util::Stream;
 use meshwork_actors::jobs::batch::{Batch, Tickets};
 use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, Ticket};
 use meshwork_actors::jobs::messages::{
-    Await, AwaitWithin, CancelJobs, JobDelivery, OutcomeError, ReadUnserved, SubscribeJobs,
+    Await, AwaitWithin, CancelJobs, JobDelivery, OutcomeError, PauseStealer, ReadUnserved,
+    SubscribeJobs,
 };
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::membership::membership_store::MembershipStore;
 use meshwork_actors::membership::messages::{
-    JoinSeeds, MembershipDelivery, ReadRoundTrips, SetKeyring, SetTags, SubscribeMembership,
+    JoinSeeds, MembershipDelivery, ReadRoundTrips, SetKeyring, SubscribeMembership,
 };
 use meshwork_actors::membership::ring_keeper::RingKeeper;
 use meshwork_actors::runtime::clock::Clock;
@@ -27,11 +28,9 @@ use meshwork_actors::runtime::start::Running;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{Generation, JobId, NodeId};
 use meshwork_protocol::load::Load;
-use meshwork_protocol::membership::LocalHealth;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::retention::Retention;
 use meshwork_protocol::store::{CountJobs, Counts, JobRow, Lookup, StoreError, UnservedHandler};
-use meshwork_protocol::tags::Tags;
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::keyring::Keyring;
 use tokio::sync::watch;
@@ -55,33 +54,37 @@ const EVENTS_WAITING: usize = 256;
 ///
 /// Dropping it stops nothing: [`Mesh::shutdown`] ends a node, and so does the end of its `System`.
 #[derive(Clone)]
-pub struct Mesh(Arc<Inner>);
+pub struct Mesh(pub(super) Arc<Inner>);
 
-struct Inner {
+pub(super) struct Inner {
     #[cfg(target_os = "linux")]
     passes: Option<crate::passes::Passes>,
-    identity: Arc<Identity>,
+    pub(super) identity: Arc<Identity>,
     gossip: SocketAddr,
     steal: SocketAddr,
     store: StoreHandle,
     enqueuer: Enqueuer,
     seeds: usize,
+    pub(super) started: Instant,
+    /// `control`, `work`, then those of handlers.
+    pub(super) arbiters: Vec<(String, ArbiterHandle)>,
     drain_limit: Duration,
-    exposure: Exposure,
-    wired: Handles,
+    pub(super) exposure: Exposure,
+    pub(super) wired: Handles,
     /// Until when handlers may return, by the earliest that was asked for.
-    shutdown: watch::Sender<Option<Instant>>,
-    stopped: watch::Receiver<Option<Stopped>>,
+    pub(super) shutdown: watch::Sender<Option<Instant>>,
+    pub(super) stopped: watch::Receiver<Option<Stopped>>,
 }
 
-struct Handles {
+pub(super) struct Handles {
+    pub(super) pause_stealer: Recipient<PauseStealer>,
     record: WiringRecord,
-    members: Addr<MembershipStore>,
-    round_trips: Recipient<ReadRoundTrips>,
-    set_keyring: Recipient<SetKeyring>,
-    keyring: Arc<arc_swap::ArcSwap<Keyring>>,
+    pub(super) members: Addr<MembershipStore>,
+    pub(super) round_trips: Recipient<ReadRoundTrips>,
+    pub(super) set_keyring: Recipient<SetKeyring>,
+    pub(super) keyring: Arc<arc_swap::ArcSwap<Keyring>>,
     ring_keeper: Addr<RingKeeper>,
-    deque: Addr<DequeOwner>,
+    pub(super) deque: Addr<DequeOwner>,
     outcomes: Recipient<Await>,
     outcomes_within: Recipient<AwaitWithin>,
     cancel: Recipient<CancelJobs>,
@@ -89,8 +92,8 @@ struct Handles {
     table: Arc<arc_swap::ArcSwap<MemberTable>>,
     ring: Arc<arc_swap::ArcSwap<HashRing>>,
     load: Arc<meshwork_actors::runtime::load_cell::LoadCell>,
-    metrics: Arc<meshwork_actors::runtime::metrics::Metrics>,
-    joining: watch::Receiver<Joining>,
+    pub(super) metrics: Arc<meshwork_actors::runtime::metrics::Metrics>,
+    pub(super) joining: watch::Receiver<Joining>,
     faults: watch::Receiver<Option<StopReason>>,
 }
 
@@ -133,6 +136,7 @@ impl Mesh {
         let shutdown = started.shutdown;
         let requested = shutdown.subscribe();
         let (stopped_sender, stopped) = watch::channel(None);
+        let named = arbiters.unblocked();
         let end = End {
             deaths: wired.deaths,
             running: wired.running,
@@ -159,6 +163,7 @@ impl Mesh {
         });
         let enqueuer = wired.enqueuer;
         let wired = Handles {
+            pause_stealer: wired.pause_stealer,
             record: wired.record,
             members: wired.members,
             round_trips: wired.round_trips,
@@ -186,6 +191,8 @@ impl Mesh {
             store,
             enqueuer,
             seeds,
+            started: Clock.now(),
+            arbiters: named,
             drain_limit,
             exposure: started.exposure,
             wired,
@@ -201,7 +208,7 @@ impl Mesh {
     }
 
     /// For what asks it beside the node.
-    pub(super) fn store(&self) -> &StoreHandle {
+    pub(crate) fn store(&self) -> &StoreHandle {
         &self.0.store
     }
 
@@ -439,56 +446,6 @@ impl Mesh {
     /// The counters as they are now.
     pub fn metrics(&self) -> MetricsSnapshot {
         self.0.wired.metrics.snapshot()
-    }
-
-    /// How well this node does, by its own judgement: whether it is slow, or cut off from all others.
-    pub fn health(&self) -> LocalHealth {
-        let metrics = &self.0.wired.metrics;
-        let score = u32::try_from(metrics.health_score.value()).unwrap_or(u32::MAX);
-        LocalHealth::new(score, metrics.isolated.value() > 0)
-    }
-
-    /// How long each member takes to answer this node, smoothed. Who has not been asked yet is left out;
-    /// a node that has stopped tells of nobody.
-    pub async fn round_trips(&self) -> BTreeMap<NodeId, Duration> {
-        let round_trips = self.0.wired.round_trips.send(ReadRoundTrips).await;
-        round_trips.unwrap_or_default().into_iter().collect()
-    }
-
-    /// Says something else of this node, in place of the [tags](crate::Member::tags) that it has. Other members see it within
-    /// some protocol periods, as [`Change::Updated`](crate::Change::Updated). Nothing comes of it on a node that has
-    /// stopped.
-    pub fn set_tags(&self, tags: Tags) {
-        self.0.wired.members.do_send(SetTags(tags));
-    }
-
-    /// The keys that the node sends with and accepts now.
-    pub fn keyring(&self) -> Arc<Keyring> {
-        self.0.wired.keyring.load_full()
-    }
-
-    /// Replaces the node's keys; they hold when this returns, for open streams too. [`Keyring`] has the stages by which a
-    /// mesh changes its key and loses no member. Nothing comes of it on a node that has stopped.
-    ///
-    /// # Errors
-    /// [`ConfigError::NotLoopback`] where other machines could join without a key, and the node was not started as
-    /// [`insecure`](crate::MeshBuilder::insecure). It keeps its keys then.
-    pub async fn set_keyring(&self, keyring: Keyring) -> Result<(), ConfigError> {
-        self.0.exposure.check(&keyring)?;
-        if self.0.wired.set_keyring.send(SetKeyring(keyring.clone())).await.is_ok() {
-            self.0.exposure.log(&keyring);
-        }
-        Ok(())
-    }
-
-    /// Whether other machines can join without a key, as [`insecure`](crate::MeshBuilder::insecure) allows.
-    pub fn is_insecure(&self) -> bool {
-        self.0.exposure.open_at(&self.keyring()).is_some()
-    }
-
-    /// How far the node has come with its seeds.
-    pub fn joining(&self) -> Joining {
-        self.0.wired.joining.borrow().clone()
     }
 
     /// Who was started, and who sends what to whom.

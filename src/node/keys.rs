@@ -23,18 +23,8 @@ pub fn read_key_file(path: impl AsRef<Path>) -> Result<Keyring, ConfigError> {
         path: shown(&path.to_string_lossy()).into(),
         reason,
     };
-    // To open a named pipe would wait for a writer.
-    if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
-        return Err(wrong("it is no regular file".into()));
-    }
-    let (text, metadata) = read_text(path).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => wrong(
-            "there is no such file; copy it from a node of the mesh, or make a new mesh's by `meshwork keygen --out`"
-                .into(),
-        ),
-        _ => wrong(error.to_string()),
-    })?;
-    check_private(&metadata).map_err(wrong)?;
+    let advice = "copy it from a node of the mesh, or make a new mesh's by `meshwork keygen --out`";
+    let text = read_secret(path, advice).map_err(wrong)?;
     let mut keys = Vec::new();
     for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
         let key = line.split('#').next().unwrap_or_default().trim();
@@ -58,6 +48,19 @@ pub(super) fn read_text(path: &Path) -> io::Result<(Zeroizing<String>, Metadata)
         return Err(io::Error::other(format!("it has more than {SETTINGS_FILE_BYTES_MAX} bytes")));
     }
     Ok((text, metadata))
+}
+
+/// The text of a file that only its owner can read; or what is wrong, with `advice` where there is none.
+pub(crate) fn read_secret(path: &Path, advice: &str) -> Result<Zeroizing<String>, String> {
+    // To open a named pipe would wait for a writer.
+    if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
+        return Err("it is no regular file".into());
+    }
+    let (text, metadata) = read_text(path).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => format!("there is no such file; {advice}"),
+        _ => error.to_string(),
+    })?;
+    check_private(&metadata).map(|()| text)
 }
 
 /// Whether a file may hold keys; if not, what to do.

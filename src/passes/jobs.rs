@@ -15,6 +15,7 @@ use meshwork_actors::passes::client::pass::{Pass, PassOutcome, SubmitError};
 use meshwork_actors::passes::client::{CallError, PassClient};
 use meshwork_actors::passes::memory::progress::PassProgress;
 use meshwork_actors::passes::worker::registry::{PassCall, PassRegistry, RegisterError};
+use meshwork_actors::runtime::traces;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 use meshwork_protocol::passes::ClosureId;
@@ -86,7 +87,8 @@ impl Begun {
     fn of(attempt: &Attempt) -> Self {
         let job = &attempt.job;
         let (id, max_attempts) = (job.spec.id, job.spec.max_attempts);
-        let trace = job.spec.terms.trace.as_ref().map(|trace| trace.as_str().to_owned());
+        let trace = traces::current().or_else(|| job.spec.terms.trace.clone());
+        let trace = trace.map(|trace| trace.as_str().to_owned());
         Self { id, attempt: job.attempt, max_attempts, token: job.token.0, trace }
     }
 
@@ -176,6 +178,7 @@ impl RegisterJob for PassRegistry {
                 trace_id = trace_context.map(TraceContext::trace_id),
                 traceparent = trace_context.map(TraceContext::traceparent),
             );
+            traces::adopt(&span, trace_context);
             let _entered = EnteredHere { span: Some(span.entered()), process: std::process::id() };
             let call = JobCall {
                 id,

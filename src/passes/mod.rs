@@ -33,6 +33,7 @@ use actix_rt::System;
 use futures_util::Stream;
 use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::runtime::start::{Death, Deaths, Running};
+use meshwork_actors::runtime::traces;
 use meshwork_protocol::limits::PASS_EVENTS_WAITING;
 use tokio::sync::{Mutex, mpsc, watch};
 
@@ -379,12 +380,23 @@ impl Passes {
     }
 
     /// Submits a pass by the direct handle, and awaits its end. Waits for room while all slots are in
-    /// use.
+    /// use. Where traces are exported, it is part of the trace that the caller is in.
     ///
     /// # Errors
     ///
     /// [`CallError`].
-    pub async fn call(&self, pass: Pass<'_>) -> Result<Completion<'static>, CallError> {
+    pub async fn call(&self, mut pass: Pass<'_>) -> Result<Completion<'static>, CallError> {
+        let _span = traces::is_enabled().then(|| {
+            let parent = pass.trace.clone().or_else(traces::current)?;
+            let span = traces::begin(
+                "pass call",
+                Some(&parent),
+                Duration::ZERO,
+                &[("closure", &pass.closure)],
+            )?;
+            pass.trace = span.context().or(Some(parent));
+            Some(span)
+        });
         self.client.call(&pass).await
     }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use meshwork_actors::jobs::deque_owner::DequeOwner;
-use meshwork_actors::jobs::messages::{AwaitIdle, CancelAll, CloseDeque, CloseStealer, JobEvent};
+use meshwork_actors::jobs::messages::{
+    AwaitIdle, CancelAll, CloseDeque, CloseStealer, JobEvent, PauseStealer,
+};
 use meshwork_actors::jobs::result_collector::ResultCollector;
 use meshwork_actors::membership::gossip_socket::Bound;
 use meshwork_actors::membership::member_table::MemberTable;
@@ -72,6 +74,7 @@ pub(crate) struct Wired {
     pub(crate) progress: ProgressRecipients,
     pub(crate) members: Addr<MembershipStore>,
     pub(crate) round_trips: Recipient<ReadRoundTrips>,
+    pub(crate) pause_stealer: Recipient<PauseStealer>,
     pub(crate) set_keyring: Recipient<SetKeyring>,
     pub(crate) keyring: Arc<ArcSwap<Keyring>>,
     pub(crate) ring_keeper: Addr<RingKeeper>,
@@ -182,6 +185,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     let (members, ring_keeper) =
         (unstarted.membership.members.addr(), unstarted.membership.ring_keeper.addr());
     let round_trips = unstarted.membership.prober.addr().recipient();
+    let pause_stealer = unstarted.jobs.stealer.addr().recipient();
     let set_keyring = unstarted.membership.socket.addr().recipient();
     let (deque, collector) = (unstarted.jobs.deque.addr(), unstarted.jobs.collector.addr());
     let enqueuer = Enqueuer {
@@ -234,6 +238,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         progress,
         members,
         round_trips,
+        pause_stealer,
         set_keyring,
         keyring,
         ring_keeper,

@@ -9,6 +9,14 @@ pub(crate) fn example(name: &str) -> PathBuf {
     let mut build = Command::new(env!("CARGO"));
     build.args(["build", "--quiet", "--example", name]);
     build.current_dir(env!("CARGO_MANIFEST_DIR"));
+    // With other features, or with what cargo tells a test and build scripts watch, all would be built again.
+    build.args(cfg!(all(feature = "otel", feature = "periodic")).then_some("--all-features"));
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|it| name.to_string_lossy().starts_with(it))
+        {
+            build.env_remove(name);
+        }
+    }
     if !cfg!(debug_assertions) {
         build.arg("--release");
     }

@@ -4,7 +4,7 @@
 //! [`PushSorted`], [`ReleasePermits`], [`AcquireToClaim`], [`AcquirePermits`] and [`SpillDrained`] from the
 //! prefetcher and the stealer, [`LowWater`] from the stealer, [`Credit`] from executors, [`Surrender`] and [`Settle`]
 //! from the steal listener, [`ClearDeque`] and [`UnknownClaims`] from the lease keeper,
-//! [`MembershipChanged`], [`ReadUnserved`] and [`CloseDeque`] from the node. Sends `Insert`, `Retake`,
+//! [`MembershipChanged`], [`ReadDepths`], [`ReadUnserved`] and [`CloseDeque`] from the node. Sends `Insert`, `Retake`,
 //! `Release`, `HandlersOf` and `Unserved` to the store, [`Run`] to the executor, [`Idle`],
 //! [`LeaveOut`] and [`Nudged`] to the prefetcher, [`JobEvent`] to the result collector, hints to peers. On death the
 //! node stops.
@@ -16,10 +16,9 @@ use crate::runtime::fair::FairContext;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use futures_util::future::LocalBoxFuture;
-use meshwork_protocol::fair::Usage;
 use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::job::{Claim, JobSpec};
-use meshwork_protocol::jobs::deque::{Dispatcher, Effect, Input, Plan, ServiceChange};
+use meshwork_protocol::jobs::deque::{Dispatcher, Effect, Input, Plan};
 use meshwork_protocol::jobs::placement::Refusal;
 use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::machine::Machine;
@@ -35,9 +34,10 @@ use tokio::sync::oneshot;
 use crate::jobs::enqueue::{Accepted, EnqueueError, MAX_ATTEMPTS_DEFAULT, UntypedEnqueue};
 use crate::jobs::messages::{
     AcquirePermits, AcquireToClaim, ClearDeque, CloseDeque, Credit, Idle, JobEvent, LeaveOut,
-    LowWater, NextJob, PushSorted, ReadUnserved, ReleasePermits, Room, Run, Settle, SpillDrained,
-    Surrender, UnknownClaims,
+    LowWater, NextJob, PushSorted, ReadDepths, ReadUnserved, ReleasePermits, Room, Run, Settle,
+    SpillDrained, Surrender, UnknownClaims,
 };
+use crate::jobs::records;
 use crate::membership::hints::Hints;
 use crate::membership::member_table::MemberTable;
 use crate::membership::messages::{MembershipChanged, Nudged};
@@ -166,13 +166,14 @@ impl DequeOwner {
     /// accepted also while the node shuts down.
     pub(super) fn enqueue(
         &mut self,
-        requests: Vec<UntypedEnqueue>,
+        mut requests: Vec<UntypedEnqueue>,
         of_handler: bool,
         ctx: &mut FairContext<Self>,
     ) -> LocalBoxFuture<'static, Result<Vec<Accepted>, EnqueueError>> {
         self.refresh();
         let (now, now_ms, jobs) = (self.driver.now(), unix_ms(), requests.len());
         let Setup { identity, max_attempts, .. } = &self.setup;
+        let spans = records::enqueuing(&identity.node, &mut requests);
         let specs = requests.into_iter().map(|request| {
             let attempts = max_attempts.get(&request.handler).copied();
             let attempts = request.max_attempts.or(attempts).unwrap_or(MAX_ATTEMPTS_DEFAULT);
@@ -201,9 +202,7 @@ impl DequeOwner {
             Ok(plans) => plans,
             Err(refusal) => {
                 if let Refusal::Overloaded { tenant, .. } = &refusal {
-                    self.setup.metrics.jobs_shed.add(jobs);
-                    let shed = Usage { shed: jobs as u64, ..Usage::default() };
-                    self.setup.metrics.used(tenant, &shed);
+                    records::shed(&self.setup.metrics, tenant, jobs);
                 }
                 let error = EnqueueError::refused(refusal, dispatcher.insert_time(now));
                 return Box::pin(async { Err(error) });
@@ -218,7 +217,10 @@ impl DequeOwner {
         self.accepting.push(Accepting { plans, caller });
         // Without an answer: the store may have them, and nobody here can say.
         let stopped = || Err(EnqueueError::Store(StoreError::Stopped));
-        Box::pin(async move { accepted.await.unwrap_or_else(|_| stopped()) })
+        Box::pin(async move {
+            let _spans = spans;
+            accepted.await.unwrap_or_else(|_| stopped())
+        })
     }
 
     /// Sends what was accepted so far to the store. Due before whatever depends on its being there.
@@ -252,20 +254,6 @@ impl DequeOwner {
             let answer = insert.await;
             me.do_send(InsertAnswered { accepting, answer });
         });
-    }
-}
-
-/// A change of who runs a handler, as it is logged and told.
-fn service_event(change: ServiceChange) -> JobEvent {
-    match change {
-        ServiceChange::Unserved(handler, waiting) => {
-            tracing::warn!(%handler, waiting, "no node runs this handler: its jobs wait for one");
-            JobEvent::Unserved { handler, waiting }
-        }
-        ServiceChange::Served(handler) => {
-            tracing::info!(%handler, "no job waits any more for a node that runs this handler");
-            JobEvent::Served { handler }
-        }
     }
 }
 
@@ -342,7 +330,9 @@ impl Carrier for DequeOwner {
                     me.do_send(Answered(Input::Unserved(read.await.ok())));
                 });
             }
-            Effect::Service(change) => events.do_send(service_event(change)),
+            Effect::Service(change) => {
+                events.do_send(records::service(&self.setup.metrics, change));
+            }
         }
     }
 
@@ -395,6 +385,7 @@ impl Handler<InsertAnswered> for DequeOwner {
         }
         let ids: Vec<JobId> = all.iter().map(|plan| plan.spec.id).collect();
         let outcomes = answer.as_ref().ok().cloned();
+        records::inserted(&self.setup.metrics, &all, outcomes.as_deref().unwrap_or_default());
         self.input(Input::Inserted { plans: all, outcomes }, ctx);
         let accepted = |(id, inserted)| Accepted::of(id, inserted);
         let mut accepted = answer.map(|inserted| ids.into_iter().zip(inserted).map(accepted));
@@ -498,6 +489,7 @@ impl Handler<Settle> for DequeOwner {
     type Result = ();
 
     fn handle(&mut self, Settle { thief, offer, taken }: Settle, ctx: &mut Self::Context) {
+        self.setup.metrics.jobs().stolen_by.add(&thief.node, taken.len());
         self.input(Input::Settle { thief, offer, taken }, ctx);
     }
 }
@@ -560,6 +552,14 @@ impl Handler<Answered> for DequeOwner {
 
     fn handle(&mut self, Answered(input): Answered, ctx: &mut Self::Context) {
         self.input(input, ctx);
+    }
+}
+
+impl Handler<ReadDepths> for DequeOwner {
+    type Result = MessageResult<ReadDepths>;
+
+    fn handle(&mut self, _: ReadDepths, _: &mut Self::Context) -> Self::Result {
+        MessageResult(self.driver.machine().depths())
     }
 }
 

@@ -15,6 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use crate::jobs::enqueue_error::EnqueueError;
+use crate::runtime::traces;
 
 /// A kind of job: its arguments, the name of its handler, and what that returns.
 ///
@@ -390,7 +391,7 @@ impl UntypedEnqueue {
             max_attempts: None,
             overrides: Overrides::default(),
             pinned: false,
-            terms: Terms::default(),
+            terms: Terms { trace: traces::current(), ..Terms::default() },
         })
     }
 

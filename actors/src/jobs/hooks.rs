@@ -51,6 +51,15 @@ impl<'a> AttemptResult<'a> {
         }
     }
 
+    /// What went wrong, where the handler has failed.
+    pub const fn error(self) -> Option<&'a str> {
+        match self {
+            Self::Failed(error) | Self::FailedForGood(error) | Self::Panicked(error) => Some(error),
+            Self::TimedOut => Some(self.name()),
+            Self::Succeeded | Self::Snoozed(_) | Self::Cancelled | Self::CutOff => None,
+        }
+    }
+
     /// Its name in a few lower-case words, one of eight: for a label.
     pub const fn name(self) -> &'static str {
         match self {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use futures_util::future::AbortRegistration;
 use meshwork_protocol::fair::{AtLimit, HeldUp};
-use meshwork_protocol::id::{Generation, HandlerName, JobId, NodeId, Owner};
+use meshwork_protocol::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Recorded};
 use meshwork_protocol::jobs::deque::Source;
 use meshwork_protocol::jobs::executor::{Input, Serial};
@@ -157,6 +157,11 @@ pub struct FindWork {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct CloseStealer;
+
+/// `Stealer` asks nobody for jobs from now on, or does so again.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct PauseStealer(pub bool);
 
 /// The lease is lost: what `Stealer` has in flight is not to be had.
 #[derive(Message)]
@@ -351,3 +356,8 @@ pub struct JobEvents(pub Vec<JobEvent>);
 #[derive(Clone, Copy, Debug, Message)]
 #[rtype(result = "StoreResult<Vec<UnservedHandler>>")]
 pub struct ReadUnserved;
+
+/// Asks `DequeOwner` how many jobs of each tenant wait in the deque.
+#[derive(Clone, Copy, Debug, Message)]
+#[rtype(result = "Vec<(Tenant, usize)>")]
+pub struct ReadDepths;

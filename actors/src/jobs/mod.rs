@@ -10,6 +10,7 @@ pub mod hooks;
 pub mod lease_keeper;
 pub mod messages;
 pub mod prefetcher;
+mod records;
 pub mod result_collector;
 pub mod runner;
 pub mod steal_listener;

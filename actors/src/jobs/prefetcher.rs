@@ -22,6 +22,7 @@ use crate::jobs::messages::{
     AcquireToClaim, FindWork, Idle, LeaveOut, PushSorted, ReleasePermits, Room, SpillDrained,
 };
 use crate::membership::messages::{MembershipChanged, Nudged};
+use crate::runtime::clock::Clock;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
@@ -115,8 +116,10 @@ impl Carrier for Prefetcher {
             Effect::Claim { generation, max, start, except } => {
                 let owner = self.owner(generation);
                 let claim = store.claim.call(ClaimDue { owner, max, start, except });
+                let (asked, metrics) = (Clock.now(), self.setup.metrics.clone());
                 actix_rt::spawn(async move {
                     let answer = claim.await;
+                    metrics.jobs().claims.observe(Clock.now().saturating_since(asked));
                     me.do_send(Answered::Claimed { generation, answer });
                 });
             }

@@ -44,6 +44,8 @@ pub struct Attempt {
     /// Whether this node stole it from another.
     pub stolen: bool,
     /// How long the job was in the deque.
+    pub in_deque: Duration,
+    /// How long it was due in all, by [`ClaimedJob::wait`].
     pub waited: Duration,
     /// What handlers share.
     pub extensions: Extensions,

@@ -2,7 +2,7 @@
 //!
 //! Owns the choice of victims and one connection to each victim in use. Receives [`FindWork`] from the
 //! prefetcher, [`LoadChanged`] and [`MembershipChanged`] from the membership store, [`SurplusHinted`]
-//! from the socket, [`CloseStealer`] and [`ForgetSteals`]. Sends requests and settlements to victims,
+//! from the socket, [`PauseStealer`], [`CloseStealer`] and [`ForgetSteals`]. Sends requests and settlements to victims,
 //! `Transfer` and `ClaimsOf` to the store, [`PushSorted`], [`ReleasePermits`], [`AcquirePermits`] and
 //! [`LowWater`] to the deque's owner, [`JobEvent`] to the result collector. On death the node stops.
 
@@ -20,13 +20,15 @@ use meshwork_protocol::jobs::steal::{
 use meshwork_protocol::member::Member;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::store::{ClaimsOf, StoreError, StoreResult, Transfer, Transferred};
+use meshwork_protocol::time::Instant;
 use tokio::sync::mpsc;
 use tracing::{Span, field};
 
 use crate::jobs::messages::{
-    AcquirePermits, CloseStealer, FindWork, ForgetSteals, JobEvent, LowWater, PushSorted,
-    ReleasePermits,
+    AcquirePermits, CloseStealer, FindWork, ForgetSteals, JobEvent, LowWater, PauseStealer,
+    PushSorted, ReleasePermits,
 };
+use crate::jobs::records;
 use crate::jobs::steal_session::{Command, OfferArrived, Session};
 use crate::membership::messages::{LoadChanged, MembershipChanged, SurplusHinted};
 use crate::runtime::driver::{Carrier, Driver};
@@ -87,7 +89,7 @@ pub struct Stealer {
     setup: Setup,
     connections: HashMap<NodeId, Connection>,
     /// The steal from each victim, from its request to its settlement; at most one a connection.
-    spans: HashMap<NodeId, Span>,
+    spans: HashMap<NodeId, (Instant, Span)>,
     counted: StealCounters,
     recipients: Recipients,
 }
@@ -146,7 +148,10 @@ impl Carrier for Stealer {
         match effect {
             Effect::Ask { victim, seq, max } => {
                 let span = tracing::debug_span!("steal", victim = %victim.id, seq, max, taken = field::Empty);
-                self.spans.insert(victim.id.clone(), span);
+                self.spans.insert(victim.id.clone(), (self.driver.now(), span));
+                if let Some(age) = self.driver.machine().load_age(&victim.id) {
+                    self.setup.endpoint.metrics.jobs().load_ages.observe(age);
+                }
                 let asked = self.connection(&victim, ctx).try_send(Command::Ask { seq, max });
                 if asked.is_err() {
                     let answer = Err(AskError::Broken);
@@ -171,7 +176,7 @@ impl Carrier for Stealer {
                 });
             }
             Effect::Settle { victim, offer, taken } => {
-                if let Some(span) = self.spans.remove(&victim) {
+                if let Some((_, span)) = self.spans.remove(&victim) {
                     span.record("taken", taken.len());
                 }
                 // A settlement that is lost costs the victim a retake.
@@ -180,6 +185,15 @@ impl Carrier for Stealer {
                 }
             }
             Effect::Push { jobs, from } => {
+                let Endpoint { metrics, identity, .. } = &self.setup.endpoint;
+                let now = self.driver.now();
+                let asked = self.spans.get(&from).map_or(now, |(asked, _)| *asked);
+                records::stolen(
+                    metrics,
+                    [&from, &identity.node],
+                    &jobs,
+                    now.saturating_since(asked),
+                );
                 let stolen = JobEvent::StolenIn { from, jobs: jobs.len() };
                 push.do_send(PushSorted { jobs, source: Source::Stolen });
                 events.do_send(stolen);
@@ -261,7 +275,7 @@ impl Handler<OfferArrived> for Stealer {
     fn handle(&mut self, arrived: OfferArrived, ctx: &mut Self::Context) {
         let OfferArrived { victim, seq, answer } = arrived;
         if answer.as_ref().is_ok_and(|offer| offer.jobs.is_empty())
-            && let Some(span) = self.spans.remove(&victim)
+            && let Some((_, span)) = self.spans.remove(&victim)
         {
             span.record("taken", 0);
         } else if answer.is_err() {
@@ -290,6 +304,14 @@ impl Handler<Answered> for Stealer {
             Answered::Acquired { permits } => Input::Idle { permits, own: self.setup.load.load() },
         };
         self.input(input, ctx);
+    }
+}
+
+impl Handler<PauseStealer> for Stealer {
+    type Result = ();
+
+    fn handle(&mut self, PauseStealer(paused): PauseStealer, ctx: &mut Self::Context) {
+        self.input(Input::Paused(paused), ctx);
     }
 }
 

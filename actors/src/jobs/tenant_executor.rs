@@ -17,7 +17,7 @@ use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, LocalBoxFuture, Shared, ready};
 use meshwork_protocol::fair::HeldUp;
 use meshwork_protocol::id::{Generation, Owner};
-use meshwork_protocol::job::{Claim, ClaimedJob, Recorded};
+use meshwork_protocol::job::{Claim, ClaimedJob};
 use meshwork_protocol::jobs::executor::{
     Effect, Executor, ExecutorConfig, FinishOutcome, Input, Serial,
 };
@@ -31,8 +31,10 @@ use crate::jobs::messages::{
     Answered, AwaitIdle, Begin, CancelAll, CancelClaims, Credit, JobEvent, JobEvents, NewHandler,
     NextJob, Run,
 };
+use crate::jobs::records;
 use crate::jobs::runner::{Attempt, Extensions, Handlers};
 use crate::membership::messages::Nudged;
+use crate::runtime::clock::unix_ms;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::identity::Identity;
 use crate::runtime::load_cell::LoadCell;
@@ -183,12 +185,12 @@ impl TenantExecutor {
         ctx: &mut FairContext<Self>,
     ) {
         if !self.recalled.remove(&serial) {
-            self.setup.metrics.jobs_started.increment();
+            records::started(&self.setup.metrics, &attempt);
             self.gathered.events.push(JobEvent::Started {
                 job: attempt.job.spec.id,
                 attempt: attempt.job.attempt,
                 stolen: attempt.stolen,
-                waited: attempt.waited,
+                waited: attempt.in_deque,
             });
         }
         let (abort, registration) = AbortHandle::new_pair();
@@ -250,16 +252,6 @@ impl TenantExecutor {
                 answered.map(|(serial, outcome)| Input::FinishAnswered { serial, outcome });
             me.do_send(Answered(answered.collect()));
         });
-    }
-
-    fn count(&self, recorded: Option<&Recorded>) {
-        let metrics = &self.setup.metrics;
-        match recorded {
-            Some(Recorded::Succeeded(_)) => metrics.jobs_succeeded.increment(),
-            Some(Recorded::Cancelled | Recorded::Expired | Recorded::DependencyFailed) => {}
-            Some(_) => metrics.jobs_failed.increment(),
-            None => metrics.jobs_retried.increment(),
-        }
     }
 }
 
@@ -331,11 +323,13 @@ impl Carrier for TenantExecutor {
                 self.gathered.starts.entry(generation).or_default().push((serial, claim));
                 self.gather(ctx);
             }
-            Effect::Begin { serial, job, generation, waited, stolen, shard } => {
+            Effect::Begin { serial, job, generation, waited: in_deque, stolen, shard } => {
                 let node = self.setup.identity.node.clone();
                 let extensions = self.setup.extensions.clone();
                 let (cancel, cancelled) = watch::channel(false);
-                let attempt = Attempt { job, node, stolen, waited, extensions, cancelled };
+                let waited = job.wait(in_deque, stolen.then(unix_ms));
+                let attempt =
+                    Attempt { job, node, stolen, in_deque, waited, extensions, cancelled };
                 self.begin(shard, serial, (attempt, cancel), generation, ctx);
             }
             Effect::Recall { serial } => {
@@ -382,8 +376,8 @@ impl Carrier for TenantExecutor {
             Effect::GivenBack { priority } => {
                 self.recipients.nudged.do_send(Nudged(Nudge::now(priority)));
             }
-            Effect::Ended { job, stolen, ran, recorded, again_in, error } => {
-                self.count(recorded.as_ref());
+            Effect::Ended { job, stolen, ran, recorded, again_in, error, failed } => {
+                records::ended(&self.setup.metrics, &job.spec, recorded.as_ref(), failed, ran);
                 if let Some(due_in) = again_in {
                     let priority = job.spec.priority;
                     self.recipients.nudged.do_send(Nudged(Nudge { priority, due_in }));

@@ -27,6 +27,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::fair::{ExecutorOptions, FairContext, FairExecutor};
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::traces;
 
 /// What a shard is built with.
 pub struct Setup {
@@ -82,7 +83,7 @@ impl Handler<Begin> for TenantShard {
 
     fn handle(&mut self, Begin(handlers): Begin, _: &mut Self::Context) {
         let queued = |handler: &NewHandler| {
-            (handler.attempt.job.spec.tenant.clone(), handler.attempt.waited)
+            (handler.attempt.job.spec.tenant.clone(), handler.attempt.in_deque)
         };
         // Those that were recalled begin elsewhere.
         let begin = handlers.iter().filter(|handler| !handler.is_taken.load(Ordering::Acquire));
@@ -99,11 +100,13 @@ impl TenantShard {
             job = %attempt.job.spec.id,
             handler = %attempt.job.spec.handler,
             attempt = attempt.job.attempt,
+            node = %attempt.node,
             stolen = attempt.stolen,
             trace_id = attempt.job.spec.terms.trace.as_ref().map(TraceContext::trace_id),
             outcome = tracing::field::Empty,
         );
         let spec = attempt.job.spec.clone();
+        traces::adopt(&span, spec.terms.trace.as_ref());
         let tenant = spec.tenant.clone();
         let (shard, warnings) = (self.setup.shard, self.warnings.clone());
         let answers = self.answers.clone();
@@ -145,6 +148,9 @@ impl TenantShard {
             let end = leased.await;
             let result = AttemptResult::of(end.as_ref());
             of_attempt.record("outcome", result.name());
+            if let Some(error) = result.error() {
+                traces::fail(&of_attempt, error);
+            }
             if let Some(hooked) = hooked {
                 hooked.end(result);
             }

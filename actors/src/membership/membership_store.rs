@@ -2,7 +2,7 @@
 //!
 //! Owns the member table, precedence, this node's incarnation, tombstones, joins and state exchange.
 //! Receives [`MembersHeard`], [`MemberVerdict`] and [`IsolationChanged`] from the prober, [`PeerRequest`] from the
-//! socket, [`SubscribeMembership`], [`JoinSeeds`], [`SetTags`], [`Leave`] and [`GenerationChanged`] from the node. Sends
+//! socket, [`SubscribeMembership`], [`JoinSeeds`], [`ReadLoads`], [`SetTags`], [`Leave`] and [`GenerationChanged`] from the node. Sends
 //! [`SpreadChanged`] and [`AnnounceLeave`] to the prober, [`Dial`] to the socket,
 //! [`MembershipChanged`] and [`LoadChanged`] to the actors of this node that follow, deliveries to
 //! subscribers, and publishes an `Arc` snapshot that anyone may read. On death the node stops.
@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use crate::membership::member_table::MemberTable;
 use crate::membership::messages::{
     AnnounceLeave, Dial, GenerationChanged, IsolationChanged, JoinSeeds, Leave, LoadChanged,
-    MemberVerdict, MembersHeard, MembershipChanged, PeerRequest, SetTags, SpreadChanged,
+    MemberVerdict, MembersHeard, MembershipChanged, PeerRequest, ReadLoads, SetTags, SpreadChanged,
     SubscribeMembership,
 };
 use crate::membership::story::Story;
@@ -204,6 +204,14 @@ impl Handler<IsolationChanged> for MembershipStore {
 
     fn handle(&mut self, IsolationChanged(is_isolated): IsolationChanged, ctx: &mut Self::Context) {
         self.input(Input::Isolated(is_isolated), ctx);
+    }
+}
+
+impl Handler<ReadLoads> for MembershipStore {
+    type Result = MessageResult<ReadLoads>;
+
+    fn handle(&mut self, _: ReadLoads, _: &mut Self::Context) -> Self::Result {
+        MessageResult(self.driver.machine().loads().reports(self.driver.now()))
     }
 }
 

@@ -92,6 +92,11 @@ pub struct IsolationChanged(pub bool);
 #[rtype(result = "Vec<(NodeId, Duration)>")]
 pub struct ReadRoundTrips;
 
+/// The loads of other members as gossip has brought them, asked of `MembershipStore`.
+#[derive(Message)]
+#[rtype(result = "Vec<LoadReport>")]
+pub struct ReadLoads;
+
 /// This node has other tags from now on, for `MembershipStore`.
 #[derive(Message)]
 #[rtype(result = "()")]

@@ -74,7 +74,7 @@ impl SwimProber {
 
     fn publish_metrics(&self) {
         let (detector, metrics) = (self.driver.machine(), &self.metrics);
-        let (health, round_trip) = (detector.health(), detector.round_trip_of_all());
+        let (health, round_trip) = (detector.health(), detector.round_trips().of_all());
         let counters = detector.counters();
         metrics.probes_failed.set(counters.probes_failed);
         metrics.probes_answered_by_stream.set(counters.probes_answered_by_stream);
@@ -86,6 +86,10 @@ impl SwimProber {
         metrics.round_trip_us.set(round_trip.map_or(0, micros));
         metrics.health_score.set(health.score.into());
         metrics.isolated.set(health.is_isolated.into());
+        let (measured, mut activity) = (detector.round_trips().measured(), metrics.gossip());
+        if activity.round_trips.count() != measured.count() {
+            activity.round_trips = measured.clone();
+        }
     }
 }
 
@@ -158,6 +162,7 @@ impl Handler<Received> for SwimProber {
     type Result = ();
 
     fn handle(&mut self, Received { from, datagram }: Received, ctx: &mut Self::Context) {
+        self.metrics.gossip().heard_from.add(&datagram.from.node, 1);
         self.input(Input::Datagram { from, datagram }, ctx);
     }
 }
@@ -182,7 +187,7 @@ impl Handler<ReadRoundTrips> for SwimProber {
     type Result = Vec<(NodeId, Duration)>;
 
     fn handle(&mut self, _: ReadRoundTrips, _: &mut Self::Context) -> Self::Result {
-        self.driver.machine().round_trips().map(|(id, took)| (id.clone(), took)).collect()
+        self.driver.machine().round_trips().iter().map(|(id, took)| (id.clone(), took)).collect()
     }
 }
 

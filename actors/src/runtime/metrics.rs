@@ -1,9 +1,10 @@
-//! Counters, all lock-free.
+//! What the actors of a node count: counters, all lock-free, and tables, of which the failure detector has its own.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use meshwork_protocol::activity::{Activity, GossipActivity, JobActivity};
 use meshwork_protocol::fair::{Ledger, Usage};
 use meshwork_protocol::id::Tenant;
 use serde::{Deserialize, Serialize};
@@ -11,20 +12,22 @@ use serde::{Deserialize, Serialize};
 use super::tenant_metrics::TenantMetrics;
 
 macro_rules! counters {
-    ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
+    ($($(#[doc = $doc:literal])* $name:ident),* $(,)?) => {
         /// The counters of a node, written by its actors.
         #[derive(Debug, Default)]
         pub struct Metrics {
-            $($(#[$doc])* pub $name: Counter,)*
+            $($(#[doc = $doc])* pub $name: Counter,)*
             /// What each tenant uses.
             pub tenants: Arc<Mutex<Ledger<Tenant>>>,
+            jobs: Mutex<JobActivity>,
+            gossip: Mutex<GossipActivity>,
         }
 
         /// The counters as they were at one moment; each is read atomically.
         #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
         #[non_exhaustive]
         pub struct MetricsSnapshot {
-            $($(#[$doc])* pub $name: u64,)*
+            $($(#[doc = $doc])* pub $name: u64,)*
             /// What tenants used, who used most first: 64 by name, and the others together. To a tenth of a
             /// second.
             pub tenants: Vec<TenantMetrics>,
@@ -39,6 +42,9 @@ macro_rules! counters {
         }
 
         impl MetricsSnapshot {
+            /// What each of the [`rows`](Self::rows) means.
+            pub const HELP: &[&str] = &[$(concat!($($doc),*).trim_ascii(),)*];
+
             /// Names and values of the counters, in order of declaration.
             pub fn rows(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name),)*]
@@ -78,6 +84,8 @@ counters! {
     jobs_shed,
     /// Jobs of dead nodes that this node requeued.
     jobs_requeued,
+    /// Handlers whose jobs wait because no node runs them, now.
+    handlers_unserved,
     /// Leases of dead nodes that this node reaped.
     leases_reaped,
     /// Leases that this node lost.
@@ -142,6 +150,22 @@ counters! {
 }
 
 impl Metrics {
+    /// The tables of the actors of jobs, which all run on the arbiter `work`.
+    pub fn jobs(&self) -> MutexGuard<'_, JobActivity> {
+        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The tables of the failure detector.
+    pub fn gossip(&self) -> MutexGuard<'_, GossipActivity> {
+        self.gossip.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A copy of both; they are not locked together.
+    pub fn activity(&self) -> Activity {
+        let jobs = self.jobs().clone();
+        Activity { jobs, gossip: self.gossip().clone() }
+    }
+
     fn ledger(&self) -> MutexGuard<'_, Ledger<Tenant>> {
         self.tenants.lock().unwrap_or_else(PoisonError::into_inner)
     }

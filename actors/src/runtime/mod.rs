@@ -13,3 +13,4 @@ pub mod process;
 pub mod start;
 pub mod subscribers;
 pub mod tenant_metrics;
+pub mod traces;

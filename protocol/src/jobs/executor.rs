@@ -455,6 +455,7 @@ impl Executor {
         else {
             return;
         };
+        let failed = matches!(disposition, Disposition::Dead(_) | Disposition::RetryAfter { .. });
         let (recorded, again_in, error) = match disposition {
             Disposition::Succeeded(result) => (Some(Recorded::Succeeded(result)), None, None),
             Disposition::Dead(error) => {
@@ -472,7 +473,8 @@ impl Executor {
         };
         let next = (recorded.is_some() && job.spec.terms.serial.is_some())
             .then_some(Effect::GivenBack { priority: job.spec.priority });
-        self.effects.push_back(Effect::Ended { job, stolen, ran, recorded, again_in, error });
+        let ended = Effect::Ended { job, stolen, ran, recorded, again_in, error, failed };
+        self.effects.push_back(ended);
         self.effects.extend(next);
     }
 

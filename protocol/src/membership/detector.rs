@@ -188,14 +188,9 @@ impl Detector {
         LocalHealth::new(self.health.score(), self.isolation.is_isolated())
     }
 
-    /// The smoothed round trips to all members that have answered.
-    pub fn round_trips(&self) -> impl Iterator<Item = (&NodeId, Duration)> {
-        self.round_trips.iter()
-    }
-
-    /// The round trip to members as a whole, smoothed.
-    pub fn round_trip_of_all(&self) -> Option<Duration> {
-        self.round_trips.of_all()
+    /// The round trips to the members that have answered.
+    pub fn round_trips(&self) -> &RoundTrips {
+        &self.round_trips
     }
 
     /// Members that are suspected here.

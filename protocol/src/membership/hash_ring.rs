@@ -136,7 +136,7 @@ impl HashRing {
     /// The owner of `key`; none when there are no members.
     #[inline]
     pub fn owner_of(&self, key: &str) -> Option<&NodeId> {
-        self.owner_of_hash(xxh3_64(key.as_bytes()))
+        self.owner_of_hash(Self::hash_of(key))
     }
 
     /// The owner of `key` on the hash ring of those members that `may` says, without making that ring.
@@ -189,6 +189,24 @@ impl HashRing {
             }
         }
         found
+    }
+
+    /// The share of all keys that each member owns, 0 to 1, in the order of [`members`](Self::members).
+    pub fn shares(&self) -> Vec<f64> {
+        let mut shares = vec![0.0; self.members.len()];
+        let place = |hash: &u64| *hash as f64 / u64::MAX as f64;
+        let mut before = self.points.hashes.last().map_or(0.0, place) - 1.0;
+        for (hash, owner) in self.points.hashes.iter().zip(&self.points.owners) {
+            shares[usize::from(*owner)] += place(hash) - before;
+            before = place(hash);
+        }
+        shares
+    }
+
+    /// Where `key` lies on every hash ring.
+    #[inline]
+    pub fn hash_of(key: &str) -> u64 {
+        xxh3_64(key.as_bytes())
     }
 
     /// The members, by id.
@@ -391,6 +409,16 @@ mod tests {
     fn node_ids(sizes: std::ops::Range<usize>) -> impl Strategy<Value = Vec<NodeId>> {
         prop::collection::btree_set("[a-z]{1,8}(-[a-z]{1,6})?(-[0-9]{1,3})?", sizes)
             .prop_map(|ids| ids.iter().map(|text| id(text)).collect())
+    }
+
+    #[test]
+    fn shares_are_those_of_the_keys() {
+        let ring = HashRing::from_members(["a", "b", "c"].map(|id| NodeId::new(id).unwrap()), 2);
+        for (member, share) in ring.members().iter().zip(ring.shares()) {
+            let owned =
+                (0..10_000).filter(|n| ring.owner_of_hash(u64::MAX / 10_000 * n) == Some(member));
+            assert!((owned.count() as f64 / 10_000.0 - share).abs() < 0.001, "{member}: {share}");
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::activity::Histogram;
 use crate::ewma::ewma;
 use crate::id::NodeId;
 
@@ -41,13 +42,15 @@ impl RoundTrip {
 
 /// The round trips to each member that has answered, and to all of them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RoundTrips {
+pub struct RoundTrips {
     by_id: BTreeMap<NodeId, RoundTrip>,
     of_all: Option<RoundTrip>,
+    measured: Histogram,
 }
 
 impl RoundTrips {
     pub(crate) fn observe(&mut self, id: &NodeId, took: Duration) {
+        self.measured.observe(took);
         let new = RoundTrip::new(took);
         self.by_id.entry(id.clone()).and_modify(|known| known.observe(took)).or_insert(new);
         match &mut self.of_all {
@@ -67,12 +70,17 @@ impl RoundTrips {
     }
 
     /// The smoothed round trip to each that has answered.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&NodeId, Duration)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&NodeId, Duration)> {
         self.by_id.iter().map(|(id, known)| (id, known.smoothed()))
     }
 
+    /// Every round trip, as it was measured.
+    pub fn measured(&self) -> &Histogram {
+        &self.measured
+    }
+
     /// The smoothed round trip to all.
-    pub(crate) fn of_all(&self) -> Option<Duration> {
+    pub fn of_all(&self) -> Option<Duration> {
         self.of_all.as_ref().map(RoundTrip::smoothed)
     }
 

@@ -72,9 +72,9 @@ mod tests {
     fn a_row_that_stands_still_is_suspected_and_one_that_beats_is_not() {
         let rows = [AtomicU64::new(1), AtomicU64::new(1), AtomicU64::new(NO_BEAT)];
         let mut beats = Beats::new(3, Duration::from_millis(300));
-        assert_eq!(suspects(&mut beats, 1_000, &rows), []);
+        assert_eq!(suspects(&mut beats, 1_000, &rows), [0_usize; 0]);
         rows[1].store(2, Relaxed);
-        assert_eq!(suspects(&mut beats, 1_200, &rows), []);
+        assert_eq!(suspects(&mut beats, 1_200, &rows), [0_usize; 0]);
         assert_eq!(suspects(&mut beats, 1_300, &rows), [0]);
         assert_eq!(suspects(&mut beats, 1_500, &rows), [1]);
     }
@@ -83,9 +83,9 @@ mod tests {
     fn a_suspicion_comes_again_after_another_grace() {
         let rows = [AtomicU64::new(7)];
         let mut beats = Beats::new(1, Duration::from_millis(300));
-        assert_eq!(suspects(&mut beats, 0, &rows), []);
+        assert_eq!(suspects(&mut beats, 0, &rows), [0_usize; 0]);
         assert_eq!(suspects(&mut beats, 300, &rows), [0]);
-        assert_eq!(suspects(&mut beats, 500, &rows), []);
+        assert_eq!(suspects(&mut beats, 500, &rows), [0_usize; 0]);
         assert_eq!(suspects(&mut beats, 600, &rows), [0]);
     }
 
@@ -93,11 +93,11 @@ mod tests {
     fn a_row_that_changes_hands_starts_again() {
         let rows = [AtomicU64::new(7)];
         let mut beats = Beats::new(1, Duration::from_millis(300));
-        assert_eq!(suspects(&mut beats, 0, &rows), []);
+        assert_eq!(suspects(&mut beats, 0, &rows), [0_usize; 0]);
         rows[0].store(NO_BEAT, Relaxed);
-        assert_eq!(suspects(&mut beats, 400, &rows), []);
+        assert_eq!(suspects(&mut beats, 400, &rows), [0_usize; 0]);
         rows[0].store(7, Relaxed);
-        assert_eq!(suspects(&mut beats, 500, &rows), []);
+        assert_eq!(suspects(&mut beats, 500, &rows), [0_usize; 0]);
         assert_eq!(suspects(&mut beats, 800, &rows), [0]);
     }
 }

@@ -13,6 +13,7 @@ pub mod batch;
 pub mod claims;
 pub mod clock;
 mod error;
+mod json;
 pub mod limits;
 pub mod operator;
 pub mod prerequisites;

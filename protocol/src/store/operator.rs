@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Serialize, Serializer};
+
 use crate::id::{HandlerName, JobId, NodeId, Tenant};
 use crate::job::{JobSpec, JobState};
 use crate::progress::Progress;
@@ -40,6 +42,8 @@ pub struct JobFilter {
     pub handler: Option<HandlerName>,
     /// Of this tenant.
     pub tenant: Option<Tenant>,
+    /// With this key on the hash ring.
+    pub key: Option<String>,
     /// Accepted at this time or later, in milliseconds since the Unix epoch.
     pub accepted_from_ms: Option<u64>,
     /// Accepted before this time, in milliseconds since the Unix epoch.
@@ -59,11 +63,11 @@ impl JobFilter {
 }
 
 /// A place in the order in which a store accepted its jobs. It means something to that store alone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct ListPlace(pub u64);
 
 /// Jobs that were listed together.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct JobPage {
     /// The jobs, the last that was accepted first.
     pub jobs: Vec<JobSummary>,
@@ -73,7 +77,7 @@ pub struct JobPage {
 }
 
 /// A job without what is large.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct JobSummary {
     /// The job.
     pub id: JobId,
@@ -81,6 +85,10 @@ pub struct JobSummary {
     pub handler: HandlerName,
     /// The tenant that it belongs to.
     pub tenant: Tenant,
+    /// What places it on the hash ring.
+    pub key: Option<Arc<str>>,
+    /// Higher runs first.
+    pub priority: i16,
     /// Its state.
     pub state: JobState,
     /// Attempts begun, since it was accepted or replayed.
@@ -90,6 +98,7 @@ pub struct JobSummary {
     /// When it was accepted, in milliseconds since the Unix epoch.
     pub accepted_ms: u64,
     /// How long it is until it is due, of a scheduled or failed job; zero where its time has come.
+    #[serde(rename = "due_in_ms", serialize_with = "milliseconds")]
     pub due_in: Option<Duration>,
     /// When it ended, in milliseconds since the Unix epoch; of a job in a final state.
     pub finished_ms: Option<u64>,
@@ -97,6 +106,10 @@ pub struct JobSummary {
     pub owner: Option<NodeId>,
     /// The error of the last attempt that failed; none once it has succeeded.
     pub error: Option<String>,
+}
+
+fn milliseconds<S: Serializer>(time: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
+    time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)).serialize(to)
 }
 
 /// Reads all that a store knows of one job.
@@ -131,7 +144,7 @@ pub struct JobRecord {
 }
 
 /// An attempt that did not succeed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct AttemptError {
     /// When it ended, in milliseconds since the Unix epoch.
     pub at_ms: u64,

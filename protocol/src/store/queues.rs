@@ -48,7 +48,7 @@ impl Request for ListQueues {
 }
 
 /// How a queue stands.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct QueueStatus {
     /// Its name.
     pub queue: QueueName,

@@ -436,7 +436,7 @@ impl Request for Lookup {
 }
 
 /// A job as the store has it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct JobRow {
     /// The job.
     pub id: JobId,
@@ -483,7 +483,7 @@ impl Request for CountJobs {
 }
 
 /// Jobs by state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     by_state: [u64; JobState::ALL.len()],
 }
@@ -551,7 +551,7 @@ impl Request for Unserved {
 }
 
 /// A handler whose jobs wait for a node that runs them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct UnservedHandler {
     /// Its name.
     pub handler: HandlerName,

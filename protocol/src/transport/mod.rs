@@ -8,6 +8,6 @@ pub mod connections;
 pub mod datagrams;
 pub mod handshake;
 pub mod keyring;
-pub(crate) mod rates;
+pub mod rates;
 mod replay;
 pub mod seal;

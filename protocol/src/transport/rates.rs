@@ -37,7 +37,7 @@ impl SourceRates {
 /// A share for each that sent something within the last second, by the generic cell rate algorithm; beyond
 /// [`SOURCES_MAX`] the others have one together.
 #[derive(Clone, Debug)]
-pub(crate) struct Rates<K> {
+pub struct Rates<K> {
     /// Time that one request uses of it.
     cost: Duration,
     /// Until when each has used its share.
@@ -49,12 +49,18 @@ pub(crate) struct Rates<K> {
 
 impl<K: Eq + Hash> Rates<K> {
     /// `per_second` is at least 1.
-    pub(crate) fn new(per_second: u32) -> Self {
+    pub fn new(per_second: u32) -> Self {
         let cost = BURST / per_second;
         Self { cost, used_until: HashMap::new(), swept: Instant::ZERO, others: Instant::ZERO }
     }
 
-    pub(crate) fn admit(&mut self, now: Instant, from: K) -> bool {
+    /// Whether `from` has used its share up; nothing is counted.
+    pub fn is_spent(&self, now: Instant, from: &K) -> bool {
+        *self.used_until.get(from).unwrap_or(&self.others) + self.cost > now + BURST
+    }
+
+    /// Whether a request of `from` may be taken now; if so, it is counted.
+    pub fn admit(&mut self, now: Instant, from: K) -> bool {
         // A flood from ever new addresses must not cost a look at all of them each time.
         if self.used_until.len() >= SOURCES_MAX && now.saturating_since(self.swept) >= BURST / 10 {
             self.used_until.retain(|_, until| *until > now);

@@ -138,8 +138,12 @@ pub(crate) struct JobFlags {
 )]
 pub(crate) struct JobsArgs {
     /// Show this job
-    #[arg(conflicts_with_all = ["state", "handler", "tenant", "since", "older_than", "limit"])]
+    #[arg(conflicts_with_all = ["state", "handler", "tenant", "key", "since", "older_than", "limit"])]
     pub(crate) id: Option<JobId>,
+
+    /// Only jobs with this key
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) key: Option<String>,
 
     /// Only jobs in these states: scheduled, queued, claimed, running, succeeded, failed (to be tried again),
     /// dead (given up), cancelled

@@ -69,6 +69,7 @@ async fn list(store: &StoreHandle, args: &JobsArgs) -> Result<ExitCode, String> 
         states: args.state.clone(),
         handler: args.of.handler.clone(),
         tenant: args.of.tenant.clone(),
+        key: args.key.clone(),
         accepted_from_ms: args.since.map(before),
         accepted_before_ms: args.older_than.map(before),
     };
@@ -84,7 +85,7 @@ async fn list(store: &StoreHandle, args: &JobsArgs) -> Result<ExitCode, String> 
             listed.extend(jobs);
             continue;
         }
-        let lines = jobs.iter().map(|job| format!("{}\n", show::summary_json(job)));
+        let lines = jobs.iter().map(|job| format!("{}\n", show::to_json(job)));
         if !print(lines.collect::<String>().as_bytes())? {
             return Ok(ExitCode::SUCCESS);
         }

@@ -3,72 +3,22 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use meshwork::{JobId, JobState, NodeId, QueueName, Recorded, Tenant, TraceContext};
-use meshwork_protocol::id::HandlerName;
+use meshwork::{JobId, JobState, Recorded};
 use meshwork_protocol::store::{AttemptError, JobRecord, JobSummary};
 use serde::Serialize;
-use serde_json::value::RawValue;
 
 use crate::cli::text::{new_table, push};
 
 /// An error in a table has no more characters.
 const ERROR_CHARS_MAX: usize = 72;
 
-/// A job in a list, for programs. Times are in milliseconds, of the day since the Unix epoch.
-#[derive(Serialize)]
-struct SummaryLine<'a> {
-    id: JobId,
-    state: JobState,
-    handler: &'a HandlerName,
-    tenant: &'a Tenant,
-    attempts: u32,
-    max_attempts: u32,
-    accepted_ms: u64,
-    due_in_ms: Option<u64>,
-    finished_ms: Option<u64>,
-    owner: Option<&'a NodeId>,
-    error: Option<&'a str>,
-}
-
-impl<'a> SummaryLine<'a> {
-    fn new(job: &'a JobSummary) -> Self {
-        Self {
-            id: job.id,
-            state: job.state,
-            handler: &job.handler,
-            tenant: &job.tenant,
-            attempts: job.attempts,
-            max_attempts: job.max_attempts,
-            accepted_ms: job.accepted_ms,
-            due_in_ms: job.due_in.map(|due| due.as_millis() as u64),
-            finished_ms: job.finished_ms,
-            owner: job.owner.as_ref(),
-            error: job.error.as_deref(),
-        }
-    }
-}
-
 /// One job whole, for programs.
 #[derive(Serialize)]
 struct RecordLine<'a> {
     #[serde(flatten)]
-    summary: SummaryLine<'a>,
+    job: &'a JobRecord,
     /// Of a job in a final state.
     outcome: Option<&'a str>,
-    key: Option<&'a str>,
-    unique: Option<&'a str>,
-    serial: Option<&'a str>,
-    queue: &'a str,
-    priority: i16,
-    origin: &'a NodeId,
-    affinity: &'a NodeId,
-    crashes: u32,
-    lapses: u32,
-    traceparent: Option<&'a str>,
-    progress: Option<ProgressLine<'a>>,
-    arguments: Option<Box<RawValue>>,
-    result: Option<Box<RawValue>>,
-    errors: Vec<ErrorLine<'a>>,
     /// What it waits for, or has.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     after: Vec<AwaitedLine>,
@@ -80,65 +30,13 @@ struct AwaitedLine {
     state: JobState,
 }
 
-#[derive(Serialize)]
-struct ProgressLine<'a> {
-    done: u64,
-    total: u64,
-    note: &'a str,
-}
-
-#[derive(Serialize)]
-struct ErrorLine<'a> {
-    at_ms: u64,
-    attempt: u32,
-    node: &'a NodeId,
-    error: &'a str,
-}
-
-pub(super) fn summary_json(job: &JobSummary) -> String {
-    to_json(&SummaryLine::new(job))
-}
-
 pub(super) fn record_json(
     job: &JobRecord,
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
 ) -> String {
-    let errors = job.errors.iter().map(|it| ErrorLine {
-        at_ms: it.at_ms,
-        attempt: it.attempt,
-        node: &it.node,
-        error: &it.error,
-    });
-    to_json(&RecordLine {
-        summary: SummaryLine::new(&job.summary),
-        outcome: recorded.map(outcome),
-        key: job.spec.key.as_deref(),
-        unique: job.spec.terms.unique.as_deref(),
-        serial: job.spec.terms.serial.as_deref(),
-        queue: job.spec.terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str),
-        priority: job.spec.priority,
-        origin: &job.spec.origin,
-        affinity: &job.affinity,
-        crashes: job.charges.crashes,
-        lapses: job.charges.lapses,
-        traceparent: job.spec.terms.trace.as_ref().map(TraceContext::traceparent),
-        progress: job.progress.as_ref().map(|it| ProgressLine {
-            done: it.done,
-            total: it.total,
-            note: &it.note,
-        }),
-        arguments: json_in_a_line(&job.spec.arguments),
-        result: job.result.as_deref().and_then(json_in_a_line),
-        errors: errors.collect(),
-        after: after.iter().map(|&(id, state)| AwaitedLine { id, state }).collect(),
-    })
-}
-
-/// JSON as it stands in the store, but for breaks of lines, which are between its values alone. What somebody
-/// else has written there may be none.
-fn json_in_a_line(json: &str) -> Option<Box<RawValue>> {
-    RawValue::from_string(json.replace(['\n', '\r'], " ")).ok()
+    let after = after.iter().map(|&(id, state)| AwaitedLine { id, state }).collect();
+    to_json(&RecordLine { job, outcome: recorded.map(outcome), after })
 }
 
 /// How a job has ended, which its state alone does not always tell.
@@ -154,7 +52,7 @@ fn outcome(recorded: &Recorded) -> &'static str {
     }
 }
 
-fn to_json(value: &impl Serialize) -> String {
+pub(super) fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("names, numbers and texts are JSON")
 }
 
@@ -281,6 +179,8 @@ fn short(time: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
+    use meshwork::NodeId;
+
     use super::*;
 
     fn job(n: u64, state: JobState) -> JobSummary {
@@ -288,6 +188,8 @@ mod tests {
             id: JobId::from_parts(n, [0; 10]),
             handler: "resize".parse().unwrap(),
             tenant: "acme".parse().unwrap(),
+            key: None,
+            priority: 0,
             state,
             attempts: 1,
             max_attempts: 5,

@@ -73,6 +73,8 @@ pub struct WorkerSnapshot {
     pub state: Presence,
     /// How long ago it joined, in microseconds.
     pub up_us: u64,
+    /// Its heartbeat: a number that changes while its process runs.
+    pub beat: u64,
     /// Passes it has finished.
     pub finished: u64,
     /// The closures that it runs: their names, or their ids where they have none.
@@ -271,6 +273,7 @@ fn worker_rows(
             pid: row.holder.pid.load(Relaxed),
             state: if is_held { Presence::Alive } else { Presence::Dead },
             up_us: taken_us.saturating_sub(row.holder.joined_us.load(Relaxed)),
+            beat: ring.beats()[index].load(Relaxed),
             finished: row.finished().load(Relaxed),
             runs,
             running: None,

@@ -361,6 +361,7 @@ fn span_of(
         }
         None => tracing::trace_span!("pass", %closure, %pass, attempt),
     };
+    crate::runtime::traces::adopt(&span, trace);
     span.entered()
 }
 

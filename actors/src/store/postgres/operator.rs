@@ -20,7 +20,7 @@ macro_rules! summary {
     () => {
         "s.id, j.handler, s.tenant, s.state, s.started IS NOT NULL, s.attempts, j.max_attempts,
          j.enqueued_ms, s.due_ms - CASE s.due_by % 2 WHEN 0 THEN c.unix_ms ELSE c.steady_ms END,
-         s.finished_ms, o.id, s.error"
+         s.finished_ms, o.id, s.error, j.key, j.priority"
     };
 }
 /// A page, from an order of jobs (what runs has the next number after what is claimed): where that begins and ends, then the rows. `$1` is how far a page looks,
@@ -38,7 +38,7 @@ macro_rules! listed {
                 LEFT JOIN meshwork.nodes o ON o.seq = s.owner CROSS JOIN meshwork.clock() c
                 WHERE ", $look, " AND ", $from, " < $2 AND $3::int >> (s.state + (s.state = 2 AND s.started IS NOT NULL)::int) & 1 = 1
                     AND ($4::text IS NULL OR j.handler = $4) AND ($5::text IS NULL OR j.tenant = $5)
-                    AND j.enqueued_ms >= $6 AND j.enqueued_ms < $7
+                    AND j.enqueued_ms >= $6 AND j.enqueued_ms < $7 AND ($9::text IS NULL OR j.key = $9)
                 ORDER BY ", $from, " DESC LIMIT $8
              ) page ON true ORDER BY page.place DESC"
         )
@@ -71,7 +71,7 @@ const RECORD: &str = concat!(
 );
 /// Columns of [`whole_job`], and of a [`summary`].
 const WHOLE: usize = 26;
-const SUMMARY: usize = 12;
+const SUMMARY: usize = 14;
 
 /// Which of the lists a filter is looked up in.
 fn list(filter: &JobFilter) -> usize {
@@ -102,6 +102,7 @@ impl Read for ListJobs {
             Box::new(self.filter.accepted_from_ms.map_or(0, saturated)),
             Box::new(self.filter.accepted_before_ms.map_or(i64::MAX, saturated)),
             Box::new(self.max.clamp(1, LIST_MAX) as i64),
+            Box::new(self.filter.key.as_deref()),
         ]
     }
 
@@ -144,6 +145,8 @@ fn summary(row: &Row, at: usize) -> Result<JobSummary, RowError> {
         id: job_id(row.try_get(at)?),
         handler: HandlerName::new(row.try_get::<_, &str>(at + 1)?)?,
         tenant: Tenant::new(row.try_get::<_, &str>(at + 2)?)?,
+        key: row.try_get::<_, Option<&str>>(at + 12)?.map(Into::into),
+        priority: row.try_get(at + 13)?,
         state,
         attempts: u32::try_from(row.try_get::<_, i32>(at + 5)?)?,
         max_attempts: u32::try_from(row.try_get::<_, i64>(at + 6)?)?,

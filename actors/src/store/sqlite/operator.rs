@@ -27,7 +27,7 @@ macro_rules! listed {
     ($index:literal, $of_index:literal) => {
         concat!(
             "SELECT s.seq, j.id, j.handler, s.tenant, s.state, s.attempts, j.max_attempts,
-                j.enqueued_ms, s.due_by, s.due_ms, s.finished_ms, o.id, s.error
+                j.enqueued_ms, s.due_by, s.due_ms, s.finished_ms, o.id, s.error, j.key, j.priority
             FROM job_states s ",
             $index,
             " CROSS JOIN jobs j ON j.seq = s.seq LEFT JOIN nodes o ON o.seq = s.owner
@@ -35,7 +35,7 @@ macro_rules! listed {
             $of_index,
             " AND s.seq >= ?1 AND s.seq < ?2 AND (?3 >> s.state) & 1
                 AND (?4 IS NULL OR s.handler IN (SELECT seq FROM handlers WHERE name = ?4))
-                AND (?5 IS NULL OR s.tenant = ?5)
+                AND (?5 IS NULL OR s.tenant = ?5) AND (?9 IS NULL OR j.key = ?9)
                 AND j.enqueued_ms >= ?6 AND j.enqueued_ms < ?7
             ORDER BY s.seq DESC LIMIT ?8"
         )
@@ -48,8 +48,8 @@ pub(super) const LIST_HELD: &str = listed!("INDEXED BY held", "s.state IN (2, 3)
 const LAST_BEFORE: &str = "SELECT max(seq) FROM job_states WHERE seq < ?1";
 const RECORD: &str = "
     SELECT s.seq, j.id, j.handler, s.tenant, s.state, s.attempts, j.max_attempts, j.enqueued_ms,
-        s.due_by, s.due_ms, s.finished_ms, o.id, s.error, a.id, s.crashes, s.lapses, s.result,
-        s.progress
+        s.due_by, s.due_ms, s.finished_ms, o.id, s.error, j.key, j.priority, a.id, s.crashes,
+        s.lapses, s.result, s.progress
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq
     JOIN nodes a ON a.seq = s.affinity LEFT JOIN nodes o ON o.seq = s.owner
     WHERE j.id = ?1";
@@ -112,6 +112,7 @@ impl Operation for ListJobs {
             self.filter.accepted_from_ms.map_or(0, saturated),
             self.filter.accepted_before_ms.map_or(i64::MAX, saturated),
             max as i64,
+            self.filter.key,
         ])?;
         let (mut jobs, mut read, mut last) = (Vec::new(), 0, None);
         while let Some(row) = rows.next()? {
@@ -147,6 +148,8 @@ fn summary(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<JobSummary> {
         id: JobId::from_bytes(row.get(1)?),
         handler: name(row, 2, HandlerName::new)?,
         tenant: name(row, 3, Tenant::new)?,
+        key: row.get(13)?,
+        priority: row.get(14)?,
         state,
         attempts: row.get(5)?,
         max_attempts: row.get(6)?,
@@ -177,10 +180,10 @@ impl Operation for ReadJob {
         Ok(Ok(Some(JobRecord {
             summary: summary(tx, row)?,
             spec: whole(tx, self.job)?.spec,
-            affinity: name(row, 13, NodeId::new)?,
-            charges: Charges { crashes: row.get(14)?, lapses: row.get(15)? },
-            result: row.get(16)?,
-            progress: progress(row, 17)?,
+            affinity: name(row, 15, NodeId::new)?,
+            charges: Charges { crashes: row.get(16)?, lapses: row.get(17)? },
+            result: row.get(18)?,
+            progress: progress(row, 19)?,
             errors,
         })))
     }

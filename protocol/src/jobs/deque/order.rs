@@ -92,6 +92,11 @@ impl Deque {
         self.by_id.len()
     }
 
+    /// Jobs in it, of each tenant that has some.
+    pub fn depths(&self) -> impl Iterator<Item = (&Tenant, usize)> {
+        self.tenants.depths()
+    }
+
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()

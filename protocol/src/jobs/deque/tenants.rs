@@ -172,6 +172,10 @@ impl Tenants {
         queues.find_map(|queue| queue.by_age.get(age)).copied()
     }
 
+    pub(super) fn depths(&self) -> impl Iterator<Item = (&Tenant, usize)> {
+        self.lanes.iter().map(|(tenant, lane)| (tenant, lane.len))
+    }
+
     /// Whether a tenant has jobs.
     pub(super) fn has(&self, tenant: &Tenant) -> bool {
         self.lanes.contains_key(tenant)

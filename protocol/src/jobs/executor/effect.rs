@@ -188,6 +188,8 @@ pub enum Effect {
         again_in: Option<Duration>,
         /// What failed, if anything did.
         error: Option<String>,
+        /// Whether the handler has failed; one that snoozes or is cut off has not.
+        failed: bool,
     },
     /// Give back a claim that was not started, for no handler here runs it.
     Release {

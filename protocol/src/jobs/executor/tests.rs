@@ -125,6 +125,7 @@ fn a_job_passes_its_stages_and_its_slot_is_free_before_its_end_is_recorded() {
     assert_eq!((executor.in_hand(), executor.service_us()), (1, 8_000));
     executor.handle(at_ms(10), finished(0, FinishOutcome::Recorded));
     let ended = Effect::Ended {
+        failed: false,
         job: Arc::new(job(0)),
         stolen: false,
         ran: Duration::from_millis(8),
@@ -161,6 +162,7 @@ fn an_end_becomes_what_the_policy_of_its_handler_says() {
     assert_eq!(effects(&mut executor), [finish(0, retry), Effect::Credit(3)]);
     executor.handle(at_ms(0), finished(0, FinishOutcome::Recorded));
     let ended = |n, attempt, recorded: Option<Recorded>, error: &str| Effect::Ended {
+        failed: true,
         job: Arc::new(ClaimedJob { attempt, ..job(n) }),
         stolen: false,
         ran: Duration::ZERO,

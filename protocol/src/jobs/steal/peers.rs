@@ -22,6 +22,8 @@ struct Peer {
     load: Option<Load>,
     /// What it would give: by its load, or by what it said to this node since.
     stealable: u32,
+    /// When that was so, as far as the time in the network does not count.
+    as_of: Instant,
     round_trip: Option<Duration>,
     /// Whether its last answer was empty: it remembers this node.
     registered: bool,
@@ -93,6 +95,7 @@ impl KnownPeers {
                 member: member.clone(),
                 load: None,
                 stealable: 0,
+                as_of: Instant::ZERO,
                 round_trip: None,
                 registered: false,
             };
@@ -111,7 +114,7 @@ impl KnownPeers {
     }
 
     /// Takes in a load of a generation that is known; returns whether it was news.
-    pub(super) fn observe(&mut self, report: &LoadReport) -> bool {
+    pub(super) fn observe(&mut self, now: Instant, report: &LoadReport) -> bool {
         let Some(peer) = self.known.get_mut(&report.node) else { return false };
         if peer.member.generation != report.generation
             || peer.load.is_some_and(|known| known.version >= report.load.version)
@@ -120,13 +123,15 @@ impl KnownPeers {
         }
         peer.load = Some(report.load);
         peer.stealable = report.load.stealable;
+        peer.as_of = now - Duration::from_millis(report.age_ms.into());
         true
     }
 
     /// `from` says that it would give `stealable` jobs.
-    pub(super) fn hinted(&mut self, from: &NodeId, stealable: u32) {
+    pub(super) fn hinted(&mut self, now: Instant, from: &NodeId, stealable: u32) {
         if let Some(peer) = self.known.get_mut(from) {
             peer.stealable = stealable;
+            peer.as_of = now;
         }
     }
 
@@ -172,6 +177,10 @@ impl KnownPeers {
     /// The store took so long to transfer.
     pub(super) fn transfer_took(&mut self, took: Duration) {
         self.transfer_time = smooth(Some(self.transfer_time), took);
+    }
+
+    pub(super) fn load_age(&self, now: Instant, id: &NodeId) -> Option<Duration> {
+        self.known.get(id).map(|peer| now.saturating_since(peer.as_of))
     }
 
     /// Nobody remembers this node.

@@ -23,6 +23,7 @@
 //! | the victim | the transfer is valid until a reaper moved the token |
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use super::effect::Effect;
 use super::peers::KnownPeers;
@@ -122,6 +123,8 @@ pub enum Input {
     /// The lease is lost: what this generation was about to get is not to be had. All requests and
     /// transfers are forgotten, and their permits released.
     LeaseLost,
+    /// Nobody is asked while this is true; transfers in flight are followed to their end.
+    Paused(bool),
     /// Nobody is asked from now on; transfers in flight are followed to their end.
     Close,
 }
@@ -165,6 +168,7 @@ pub struct Thief {
     acquiring: bool,
     low_water: usize,
     closed: bool,
+    paused: bool,
     counters: StealCounters,
     effects: VecDeque<Effect>,
 }
@@ -192,6 +196,7 @@ impl Thief {
             acquiring: false,
             low_water: 0,
             closed: false,
+            paused: false,
             counters: StealCounters::default(),
             effects: VecDeque::new(),
         }
@@ -200,6 +205,12 @@ impl Thief {
     /// What has been counted.
     pub fn counters(&self) -> StealCounters {
         self.counters
+    }
+
+    /// How old the load was for which `victim` is being asked; `None` where it is asked as a lifeline, or not at all.
+    pub fn load_age(&self, victim: &NodeId) -> Option<Duration> {
+        let ask = self.asks.get(victim).filter(|ask| !ask.lifeline)?;
+        self.peers.load_age(ask.sent, victim)
     }
 
     fn idle(&mut self, now: Instant, permits: usize, own: Load) {
@@ -224,7 +235,7 @@ impl Thief {
     }
 
     fn load(&mut self, now: Instant, report: &LoadReport) {
-        if self.peers.observe(report) && report.load.stealable > 0 {
+        if self.peers.observe(now, report) && report.load.stealable > 0 {
             self.now = now;
             self.pursue();
         }
@@ -232,7 +243,7 @@ impl Thief {
 
     fn hint(&mut self, now: Instant, from: &NodeId, stealable: u32) {
         self.now = now;
-        self.peers.hinted(from, stealable);
+        self.peers.hinted(now, from, stealable);
         self.pursue();
     }
 
@@ -321,12 +332,13 @@ impl Thief {
     }
 
     fn may_ask(&self) -> bool {
-        self.wants_work && !self.closed && self.transfers.is_empty()
+        self.wants_work && !self.closed && !self.paused && self.transfers.is_empty()
     }
 
     fn take_offer(&mut self, victim: &NodeId, ask: &Ask, offer: Offer) {
-        let told_load =
-            offer.load.is_some_and(|load| load.node == *victim && self.peers.observe(&load));
+        let told_load = offer
+            .load
+            .is_some_and(|load| load.node == *victim && self.peers.observe(self.now, &load));
         let mut jobs = BTreeMap::new();
         for job in offer.jobs {
             if jobs.len() < ask.max {
@@ -446,6 +458,10 @@ impl Machine for Thief {
             }
             Input::ReadBack { victim, offer, held } => self.read_back(now, &(victim, offer), held),
             Input::LeaseLost => self.lease_lost(),
+            Input::Paused(paused) => {
+                (self.now, self.paused) = (now, paused);
+                self.pursue();
+            }
             Input::Close => self.closed = true,
         }
     }

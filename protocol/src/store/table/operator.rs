@@ -22,6 +22,8 @@ impl Row {
             id: self.spec.id,
             handler: self.spec.handler.clone(),
             tenant: self.spec.tenant.clone(),
+            key: self.spec.key.clone(),
+            priority: self.spec.priority,
             state: self.state,
             attempts: self.attempts,
             max_attempts: self.spec.max_attempts,
@@ -38,6 +40,7 @@ impl Row {
         by.has_state(self.state)
             && by.handler.as_ref().is_none_or(|handler| *handler == spec.handler)
             && by.tenant.as_ref().is_none_or(|tenant| *tenant == spec.tenant)
+            && by.key.as_deref().is_none_or(|key| Some(key) == spec.key.as_deref())
             && by.accepted_from_ms.is_none_or(|from| spec.enqueued_ms >= from)
             && by.accepted_before_ms.is_none_or(|before| spec.enqueued_ms < before)
     }

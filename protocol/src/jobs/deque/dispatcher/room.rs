@@ -2,12 +2,18 @@
 
 use super::{Dispatcher, Effect};
 use crate::fair::HeldUp;
+use crate::id::Tenant;
 use crate::job::{Claim, JobSpec};
 use crate::jobs::deque::order::{Deque, Entry};
 use crate::jobs::nudge::Nudge;
 use crate::time::Instant;
 
 impl Dispatcher {
+    /// The places that each tenant has.
+    pub fn depths(&self) -> Vec<(Tenant, usize)> {
+        self.deque.depths().map(|(tenant, jobs)| (tenant.clone(), jobs)).collect()
+    }
+
     /// Reserves a permit for a job; one that is less urgent, or of a tenant that has more than its share, may
     /// have to give way.
     pub(super) fn reserve(&mut self, spec: &JobSpec) -> bool {

@@ -151,6 +151,24 @@ fn pushed(jobs: Vec<ClaimedJob>) -> Effect {
 }
 
 #[test]
+fn a_paused_thief_keeps_no_permits_and_goes_on_by_itself() {
+    let mut it = thief(&["b"]);
+    it.handle(at_ms(0), Input::Paused(true));
+    it.load(at_ms(0), &load("b", 1, 100));
+    assert_eq!(idle(&mut it, 0, 4), [Effect::Release { permits: 4 }]);
+    it.handle(at_ms(9), Input::Paused(false));
+    assert_eq!(effects(&mut it), [Effect::Acquire]);
+}
+
+#[test]
+fn a_load_is_as_old_as_it_came_and_as_it_lay_here() {
+    let mut it = thief(&["b"]);
+    it.load(at_ms(500), &LoadReport { age_ms: 300, ..load("b", 1, 100) });
+    assert_eq!(idle(&mut it, 520, 4), [ask("b", 1, 4)]);
+    assert_eq!(it.load_age(&node("b")), Some(Duration::from_millis(320)));
+}
+
+#[test]
 fn a_victim_has_the_time_that_its_answers_take_within_bounds() {
     for (took_ms, has_ms) in [(1, 1_000), (200, 1_800), (900, 3_500)] {
         let mut it = thief(&["b"]);
@@ -549,7 +567,7 @@ fn low_water_covers_the_longest_likely_round_trip() {
         };
         effects(it).into_iter().filter_map(jobs).collect()
     };
-    assert_eq!(low(&mut it), [], "nothing is measured");
+    assert_eq!(low(&mut it), [0_usize; 0], "nothing is measured");
     let seqs = if it.asks[&node("b")].seq == 1 { [1, 2] } else { [2, 1] };
     it.answered(at_ms(50), &node("b"), seqs[0], offer(seqs[0], 1, vec![job(1)]));
     assert_eq!(low(&mut it), [10], "4 slots x 50 ms / 20 ms");
@@ -559,7 +577,7 @@ fn low_water_covers_the_longest_likely_round_trip() {
     it.idle(at_ms(500), 0, own);
     assert_eq!(low(&mut it), [10]);
     it.idle(at_ms(500), 0, Load { service_us: 40_000, ..own });
-    assert_eq!(low(&mut it), [], "5 is not less than half");
+    assert_eq!(low(&mut it), [0_usize; 0], "5 is not less than half");
     it.idle(at_ms(500), 0, Load { service_us: 50_000, ..own });
     assert_eq!(low(&mut it), [4]);
     it.load(at_ms(600), &load("b", 2, 0));

@@ -4,12 +4,13 @@
 #![allow(clippy::zombie_processes, reason = "they are awaited by their number, with their status")]
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+#[path = "../../tests/passes/mod.rs"]
 mod passes;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 #[path = "passes_step/stepper.rs"]
 mod stepper;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-#[path = "../benches/passes/transfers.rs"]
+#[path = "../../benches/passes/transfers.rs"]
 mod transfers;
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]

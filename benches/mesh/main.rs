@@ -1,13 +1,20 @@
-//! How fast do nodes find each other, how soon does idle capacity get work, how well is it used?
+//! How fast do nodes find each other, how soon does idle capacity get work, how well is it used? What does that cost the
+//! database, and what does it cost to watch?
 //!
 //! `cargo bench --bench mesh [-- --json]`. Progress goes to stderr, the table to stdout; with
 //! `--json` the last line of stdout is one object.
 
-#[path = "common/median.rs"]
+#[path = "../common/median.rs"]
 mod median;
-#[path = "common/report.rs"]
+mod nap;
+#[path = "../../actors/tests/postgres_server/mod.rs"]
+mod postgres_server;
+#[path = "../common/report.rs"]
 mod report;
+mod statements;
+mod watched;
 
+use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -15,13 +22,15 @@ use actix::Arbiter;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use meshwork::prelude::*;
-use meshwork::{Delivery, JobEvent};
+use meshwork::{Delivery, Histogram, JobEvent};
 use meshwork_actors::runtime::start::{Deaths, Running, Unstarted};
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use self::median::median;
+use self::nap::{Nap, nap, sees};
+use self::statements::{Measured, Way};
 
 /// Nodes of the convergence runs.
 const NODES: usize = 64;
@@ -34,20 +43,8 @@ const BURSTS: usize = 21;
 /// Demo runs of each kind.
 const DEMO_RUNS: usize = 3;
 
-#[derive(Serialize, Deserialize)]
-struct Nap {
-    us: u64,
-}
-
-impl Job for Nap {
-    const NAME: &'static str = "nap";
-    type Output = ();
-}
-
-async fn nap(Nap { us }: Nap) -> Result<(), JobError> {
-    tokio::time::sleep(Duration::from_micros(us)).await;
-    Ok(())
-}
+/// A figure by the number of nodes.
+type ByNodes = BTreeMap<usize, f64>;
 
 #[derive(Serialize)]
 struct Report {
@@ -59,11 +56,32 @@ struct Report {
     efficiency_no_latency: f64,
     efficiency_no_steal: f64,
     datagram_bytes_max: u64,
+    statements_per_job_mesh: ByNodes,
+    statements_per_job_poll: ByNodes,
+    statements_per_job_slow_poll: ByNodes,
+    wait_p50_ms_mesh: ByNodes,
+    wait_p50_ms_poll: ByNodes,
+    wait_p50_ms_slow_poll: ByNodes,
+    steal_load_age_p50_ms: ByNodes,
+    steal_load_age_p99_ms: ByNodes,
+    /// With 10 readers, and with 100.
+    watched_throughput: [f64; 2],
+    watched_throughput_saturated: [f64; 2],
 }
 
 fn main() {
     let (times, datagram_bytes_max) = actix::System::new().block_on(convergence());
     let bursts = actix::System::new().block_on(first_steals());
+    let server = statements::server();
+    let polling = |ms| Way::Polling(Duration::from_millis(ms));
+    let [mesh, poll, slow_poll] = [Way::Mesh, polling(50), polling(1_000)].map(|way| {
+        [5, 16, 64]
+            .map(|n| (n, actix::System::new().block_on(statements::measure(&server, n, way))))
+    });
+    drop(server);
+    let by_nodes = |runs: &[(usize, Measured)], figure: fn(&Measured) -> f64| {
+        runs.iter().map(|(nodes, run)| (*nodes, figure(run))).collect()
+    };
     let report = Report {
         nodes_64_runs: CONVERGENCE_RUNS,
         nodes_64_converged: times.len(),
@@ -73,9 +91,23 @@ fn main() {
         efficiency_no_latency: demo(&["--no-latency"]),
         efficiency_no_steal: demo(&["--no-steal"]),
         datagram_bytes_max,
+        statements_per_job_mesh: by_nodes(&mesh, |run| run.statements_per_job),
+        statements_per_job_poll: by_nodes(&poll, |run| run.statements_per_job),
+        statements_per_job_slow_poll: by_nodes(&slow_poll, |run| run.statements_per_job),
+        wait_p50_ms_mesh: by_nodes(&mesh, |run| quantile_ms(&run.waits, 0.5)),
+        wait_p50_ms_poll: by_nodes(&poll, |run| quantile_ms(&run.waits, 0.5)),
+        wait_p50_ms_slow_poll: by_nodes(&slow_poll, |run| quantile_ms(&run.waits, 0.5)),
+        steal_load_age_p50_ms: by_nodes(&mesh, |run| quantile_ms(&run.load_ages, 0.5)),
+        steal_load_age_p99_ms: by_nodes(&mesh, |run| quantile_ms(&run.load_ages, 0.99)),
+        watched_throughput: watched::ratios(&[]),
+        watched_throughput_saturated: watched::ratios(&["--work-ms", "0", "--jobs", "20000"]),
     };
     print(&report);
     report::print_json(&report);
+}
+
+fn quantile_ms(times: &Histogram, share: f64) -> f64 {
+    times.quantile(share).map_or(f64::NAN, |time| time.as_micros() as f64 / 1e3)
 }
 
 fn print(report: &Report) {
@@ -92,6 +124,25 @@ fn print(report: &Report) {
     println!("  emulated latency           {:.2} (at least 0.80)", report.efficiency);
     println!("  no latency                 {:.2} (at least 0.90)", report.efficiency_no_latency);
     println!("  no stealing, latency       {:.2}", report.efficiency_no_steal);
+    println!("the same with page, scrapes and 10 or 100 readers: throughput over that without");
+    println!("  jobs of 20 ms              {:.3?} (at least 0.97)", report.watched_throughput);
+    println!("  processors saturated       {:.3?}", report.watched_throughput_saturated);
+    println!("{:<42}{:>9}{:>9}{:>9}", "600 jobs a second in PostgreSQL; nodes", 5, 16, 64);
+    for (name, figures) in [
+        ("statements a job, mesh", &report.statements_per_job_mesh),
+        ("  polling alone, each 50 ms", &report.statements_per_job_poll),
+        ("  polling alone, each second", &report.statements_per_job_slow_poll),
+        ("median wait in ms, mesh", &report.wait_p50_ms_mesh),
+        ("  polling alone, each 50 ms", &report.wait_p50_ms_poll),
+        ("  polling alone, each second", &report.wait_p50_ms_slow_poll),
+        ("age of a victim's load in ms, p50", &report.steal_load_age_p50_ms),
+        ("  p99", &report.steal_load_age_p99_ms),
+    ] {
+        println!(
+            "  {name:<40}{}",
+            figures.values().map(|it| format!("{it:>9.2}")).collect::<String>()
+        );
+    }
 }
 
 /// A store in memory for all nodes of a run.
@@ -130,7 +181,7 @@ async fn convergence() -> (Vec<f64>, u64) {
         let mut nodes: Vec<Mesh> =
             join_all(starts).await.into_iter().map(|n| n.expect("a node starts")).collect();
         nodes.push(seed);
-        let everyone = join_all(nodes.iter().map(sees_all));
+        let everyone = join_all(nodes.iter().map(|node| sees(node, NODES)));
         match tokio::time::timeout(CONVERGENCE_LIMIT, everyone).await {
             Ok(_) => {
                 let ms = begin.elapsed().as_secs_f64() * 1_000.0;
@@ -150,15 +201,6 @@ async fn convergence() -> (Vec<f64>, u64) {
         work.stop();
     }
     (times, datagram_bytes_max)
-}
-
-async fn sees_all(node: &Mesh) {
-    let mut events = node.events();
-    while node.members().present().count() < NODES {
-        if events.next().await.is_none() {
-            return;
-        }
-    }
 }
 
 /// Milliseconds from sending a burst to one of five idle nodes until a stolen job starts on another.

@@ -1,0 +1,111 @@
+//! What is recorded at each step of a job: counters, the node's activity, and spans of the job's trace.
+
+use std::time::Duration;
+
+use meshwork_protocol::fair::Usage;
+use meshwork_protocol::id::{NodeId, Tenant};
+use meshwork_protocol::job::{ClaimedJob, JobSpec, Recorded};
+use meshwork_protocol::jobs::deque::{Plan, ServiceChange};
+use meshwork_protocol::store::Inserted;
+
+use crate::jobs::enqueue::UntypedEnqueue;
+use crate::jobs::messages::JobEvent;
+use crate::jobs::runner::Attempt;
+use crate::runtime::metrics::Metrics;
+use crate::runtime::traces::{self, OpenSpan};
+
+/// Begins a span for each job, which is the parent of all that follows of it.
+pub(super) fn enqueuing(node: &NodeId, requests: &mut [UntypedEnqueue]) -> Vec<OpenSpan> {
+    let begin = |job: &mut UntypedEnqueue| {
+        let span = traces::begin(
+            "enqueue",
+            job.terms.trace.as_ref(),
+            Duration::ZERO,
+            &[("job", &job.id), ("handler", &job.handler), ("tenant", &job.tenant), ("node", node)],
+        )?;
+        job.terms.trace = span.context().or(job.terms.trace.take());
+        Some(span)
+    };
+    requests.iter_mut().map_while(begin).collect()
+}
+
+pub(super) fn inserted(metrics: &Metrics, plans: &[Plan], outcomes: &[Inserted]) {
+    let mut activity = metrics.jobs();
+    for (plan, outcome) in plans.iter().zip(outcomes) {
+        let is_new = !matches!(outcome, Inserted::Duplicate | Inserted::Another(_));
+        activity.tenants.row(plan.spec.tenant.as_str()).enqueued += u64::from(is_new);
+    }
+}
+
+pub(super) fn shed(metrics: &Metrics, tenant: &Tenant, jobs: usize) {
+    metrics.jobs_shed.add(jobs);
+    metrics.used(tenant, &Usage { shed: jobs as u64, ..Usage::default() });
+    metrics.jobs().tenants.row(tenant.as_str()).shed += jobs as u64;
+}
+
+pub(super) fn stolen(
+    metrics: &Metrics,
+    [victim, thief]: [&NodeId; 2],
+    jobs: &[ClaimedJob],
+    took: Duration,
+) {
+    for ClaimedJob { spec, .. } in jobs {
+        metrics.jobs().tenants.row(spec.tenant.as_str()).stolen += 1;
+        if let trace @ Some(_) = spec.terms.trace.as_ref() {
+            traces::begin("steal", trace, took, &[("victim", victim), ("node", thief)]);
+        }
+    }
+    let mut activity = metrics.jobs();
+    activity.stolen_from.add(victim, jobs.len());
+    activity.steals.observe(took);
+}
+
+pub(super) fn started(metrics: &Metrics, attempt: &Attempt) {
+    let (spec, waited) = (&attempt.job.spec, attempt.waited);
+    metrics.jobs_started.increment();
+    metrics.jobs().tenants.row(spec.tenant.as_str()).waits.observe(waited);
+    if let trace @ Some(_) = spec.terms.trace.as_ref() {
+        traces::begin("wait", trace, waited, &[("job", &spec.id), ("node", &attempt.node)]);
+    }
+}
+
+/// `recorded` is `None` where the job is to be tried again.
+pub(super) fn ended(
+    metrics: &Metrics,
+    job: &JobSpec,
+    recorded: Option<&Recorded>,
+    has_failed: bool,
+    ran: Duration,
+) {
+    match recorded {
+        Some(Recorded::Succeeded(_)) => metrics.jobs_succeeded.increment(),
+        Some(Recorded::Cancelled | Recorded::Expired | Recorded::DependencyFailed) => {}
+        Some(_) => metrics.jobs_failed.increment(),
+        None => metrics.jobs_retried.increment(),
+    }
+    let mut activity = metrics.jobs();
+    let flow = activity.tenants.row(job.tenant.as_str());
+    flow.succeeded += u64::from(matches!(recorded, Some(Recorded::Succeeded(_))));
+    flow.ran += ran;
+    flow.failed += u64::from(has_failed);
+    let runs = activity.handlers.row(job.handler.as_str());
+    runs.times.observe(ran);
+    runs.failed += u64::from(has_failed);
+}
+
+/// A change of who runs a handler, as it is counted, logged and told.
+pub(super) fn service(metrics: &Metrics, change: ServiceChange) -> JobEvent {
+    let unserved = &metrics.handlers_unserved;
+    match change {
+        ServiceChange::Unserved(handler, waiting) => {
+            unserved.increment();
+            tracing::warn!(%handler, waiting, "no node runs this handler: its jobs wait for one");
+            JobEvent::Unserved { handler, waiting }
+        }
+        ServiceChange::Served(handler) => {
+            unserved.set(unserved.value().saturating_sub(1));
+            tracing::info!(%handler, "no job waits any more for a node that runs this handler");
+            JobEvent::Served { handler }
+        }
+    }
+}

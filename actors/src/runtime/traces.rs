@@ -1,0 +1,145 @@
+//! Spans of OpenTelemetry, linked across nodes and processes by the [`TraceContext`] of a job or a pass.
+//!
+//! Where code of the user runs, the span is one of `tracing`, which [`adopt`] gives its parent. What lies between,
+//! such as a wait, is known only afterwards, and `tracing` cannot begin a span in the past: [`begin`] makes these.
+//!
+//! Without the feature `otel` every function here is empty; with it, until `enable` is called, one load of an atomic.
+
+pub use self::spans::*;
+
+#[cfg(feature = "otel")]
+mod spans {
+    use std::fmt::Display;
+    use std::sync::OnceLock;
+    use std::time::{Duration, SystemTime};
+
+    use meshwork_protocol::trace::TraceContext;
+    use opentelemetry::global::{BoxedSpan, BoxedTracer};
+    use opentelemetry::trace::{Span, SpanContext, Status, TraceContextExt, Tracer};
+    use opentelemetry::{Context, KeyValue, SpanId, TraceFlags, TraceId};
+    use tracing_opentelemetry::OpenTelemetrySpanExt;
+
+    static TRACER: OnceLock<BoxedTracer> = OnceLock::new();
+
+    /// Spans are made by `tracer` from now on. The first call of a process counts.
+    pub fn enable(tracer: BoxedTracer) {
+        TRACER.get_or_init(|| tracer);
+    }
+
+    /// Whether spans are made.
+    #[inline]
+    pub fn is_enabled() -> bool {
+        TRACER.get().is_some()
+    }
+
+    /// The span that the caller is in.
+    pub fn current() -> Option<TraceContext> {
+        TRACER.get()?;
+        let of = |context: Context| headers(context.span().span_context());
+        of(Context::current()).or_else(|| of(tracing::Span::current().context()))
+    }
+
+    /// Makes `span`, which was not entered yet, a child of `parent`.
+    pub fn adopt(span: &tracing::Span, parent: Option<&TraceContext>) {
+        if is_enabled()
+            && let Some(parent) = parent.and_then(context)
+        {
+            // A span that is filtered out has no parent.
+            let _ = span.set_parent(parent);
+        }
+    }
+
+    /// Marks `span` as failed.
+    pub fn fail(span: &tracing::Span, error: &str) {
+        if is_enabled() {
+            span.set_status(Status::error(error.to_owned()));
+        }
+    }
+
+    /// A span that began `ago`; without a parent, the first of a trace.
+    pub fn begin(
+        name: &'static str,
+        parent: Option<&TraceContext>,
+        ago: Duration,
+        attributes: &[(&'static str, &dyn Display)],
+    ) -> Option<OpenSpan> {
+        let tracer = TRACER.get()?;
+        let attributes = attributes.iter().map(|(key, it)| KeyValue::new(*key, it.to_string()));
+        let span = tracer
+            .span_builder(name)
+            .with_start_time(SystemTime::now().checked_sub(ago)?)
+            .with_attributes(attributes)
+            .start_with_context(tracer, &parent.and_then(context).unwrap_or_default());
+        Some(OpenSpan(span))
+    }
+
+    /// A span, which ends when this is dropped.
+    pub struct OpenSpan(BoxedSpan);
+
+    impl OpenSpan {
+        /// What its children have as their parent.
+        pub fn context(&self) -> Option<TraceContext> {
+            headers(self.0.span_context())
+        }
+    }
+
+    fn headers(span: &SpanContext) -> Option<TraceContext> {
+        let (trace, id, sampled) = (span.trace_id(), span.span_id(), u8::from(span.is_sampled()));
+        TraceContext::new(&format!("00-{trace}-{id}-{sampled:02x}"), &span.trace_state().header())
+    }
+
+    fn context(headers: &TraceContext) -> Option<Context> {
+        let mut fields = headers.traceparent().split('-').skip(1);
+        let trace = TraceId::from_hex(fields.next()?).ok()?;
+        let id = SpanId::from_hex(fields.next()?).ok()?;
+        let flags = TraceFlags::new(u8::from_str_radix(fields.next()?, 16).ok()?);
+        let state = headers.tracestate().parse().unwrap_or_default();
+        Some(
+            Context::new()
+                .with_remote_span_context(SpanContext::new(trace, id, flags, true, state)),
+        )
+    }
+}
+
+#[cfg(not(feature = "otel"))]
+#[allow(missing_docs, reason = "the items above, empty")]
+mod spans {
+    use std::fmt::Display;
+    use std::time::Duration;
+
+    use meshwork_protocol::trace::TraceContext;
+
+    #[inline]
+    pub fn is_enabled() -> bool {
+        false
+    }
+
+    #[inline]
+    pub fn current() -> Option<TraceContext> {
+        None
+    }
+
+    #[inline]
+    pub fn adopt(_: &tracing::Span, _: Option<&TraceContext>) {}
+
+    #[inline]
+    pub fn fail(_: &tracing::Span, _: &str) {}
+
+    #[inline]
+    pub fn begin(
+        _: &'static str,
+        _: Option<&TraceContext>,
+        _: Duration,
+        _: &[(&'static str, &dyn Display)],
+    ) -> Option<OpenSpan> {
+        None
+    }
+
+    pub enum OpenSpan {}
+
+    impl OpenSpan {
+        pub fn context(&self) -> Option<TraceContext> {
+            match *self {}
+        }
+    }
+}

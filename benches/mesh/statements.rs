@@ -1,0 +1,82 @@
+//! What does a job cost the database, in a mesh and with polling alone? How old is the load that a steal is decided on?
+//!
+//! Statements are counted by PostgreSQL (`pg_stat_statements`): all that clients send, with `BEGIN` and `COMMIT`, leases
+//! and polls. Two nodes are given 600 jobs of 20 ms a second, in batches of 60; each node has 4 slots.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use meshwork::Histogram;
+use meshwork::prelude::*;
+
+use crate::nap::{Nap, nap, sees};
+use crate::postgres_server::Server;
+
+const BATCHES: usize = 60;
+const BATCH_JOBS: usize = 60;
+
+/// How nodes come by work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Way {
+    /// All defaults.
+    Mesh,
+    /// No gossip, no stealing, no more jobs held than slots: each node asks the database this often while it is idle.
+    Polling(Duration),
+}
+
+pub(crate) struct Measured {
+    pub(crate) statements_per_job: f64,
+    pub(crate) waits: Histogram,
+    pub(crate) load_ages: Histogram,
+}
+
+pub(crate) fn server() -> Server {
+    let server = Server::start(false);
+    server.ask("postgres", "ALTER SYSTEM SET shared_preload_libraries = pg_stat_statements");
+    server.ask("postgres", "ALTER SYSTEM SET max_connections = 800");
+    server.stop(false);
+    server.restart();
+    server.ask("postgres", "CREATE EXTENSION pg_stat_statements");
+    server
+}
+
+pub(crate) async fn measure(server: &Server, count: usize, way: Way) -> Measured {
+    let database = format!("run_{}", fastrand::u32(..));
+    server.create(&database, None);
+    let mut nodes: Vec<Mesh> = Vec::new();
+    for n in 0..count {
+        let store = Store::postgres(&server.url(&database)).expect("a URL");
+        let node = Mesh::builder(format!("node-{n}")).store(store).slots(4).job(nap);
+        let node = match way {
+            Way::Mesh => node.seeds(nodes.first().map(|seed| seed.gossip_addr().to_string())),
+            Way::Polling(interval) => node.stealing(false).buffer(4).poll_interval(interval),
+        };
+        let node = node.placement(Placement::default().tenant_arbiters(1));
+        nodes.push(node.start().await.expect("a node starts"));
+    }
+    if way == Way::Mesh {
+        join_all(nodes.iter().map(|node| sees(node, count))).await;
+    }
+    server.ask("postgres", "SELECT pg_stat_statements_reset()");
+    let mut ticks = tokio::time::interval(Duration::from_millis(100));
+    for batch in 0..BATCHES {
+        ticks.tick().await;
+        let jobs = (0..BATCH_JOBS).map(|_| Enqueue::new(&Nap { us: 20_000 }));
+        nodes[batch % 2].enqueue_all(jobs).await.expect("jobs are accepted");
+    }
+    // By counters: to await outcomes would ask the database.
+    let jobs = (BATCHES * BATCH_JOBS) as u64;
+    while nodes.iter().map(|node| node.metrics().jobs_succeeded).sum::<u64>() < jobs {
+        ticks.tick().await;
+    }
+    let statements = server.ask("postgres", "SELECT sum(calls) FROM pg_stat_statements");
+    let statements_per_job = statements.trim().parse::<f64>().expect("a number") / jobs as f64;
+    let (mut waits, mut load_ages) = (Histogram::default(), Histogram::default());
+    for activity in nodes.iter().map(|node| node.sample().activity.jobs) {
+        activity.tenants.iter().for_each(|(_, flow)| waits.merge(&flow.waits));
+        load_ages.merge(&activity.load_ages);
+    }
+    join_all(nodes.iter().map(|node| node.shutdown(Duration::from_secs(1)))).await;
+    eprintln!("{count} nodes, {way:?}: {statements_per_job:.2} statements a job");
+    Measured { statements_per_job, waits, load_ages }
+}

@@ -1,0 +1,56 @@
+//! What does it cost the demo to be watched?
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use crate::median::median;
+
+const ROUNDS: usize = 7;
+
+/// The demo's throughput with its page, a scrape each second, and 10 and 100 readers, over that with no page: medians of
+/// rounds, each of which has all three in another order.
+pub(crate) fn ratios(flags: &[&str]) -> [f64; 2] {
+    let round = |round: usize| {
+        let mut took = [0.0; 3];
+        for way in (round..round + 3).map(|way| way % 3) {
+            took[way] = elapsed_ms(flags, [0, 10, 100][way]);
+        }
+        eprintln!("demo {flags:?}: no page, 10 and 100 readers: {took:?} ms");
+        took
+    };
+    let rounds: Vec<_> = (0..ROUNDS).map(round).collect();
+    [1, 2].map(|way| median(rounds.iter().map(|took| took[0] / took[way])))
+}
+
+fn elapsed_ms(flags: &[&str], readers: usize) -> f64 {
+    let mut demo = Command::new(env!("CARGO_BIN_EXE_meshwork"));
+    demo.args(["demo", "--headless", "--json"])
+        .args(flags)
+        .args((readers == 0).then_some("--no-page"));
+    let mut demo =
+        demo.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the demo runs");
+    let mut lines =
+        BufReader::new(demo.stderr.take().expect("piped")).lines().map_while(Result::ok);
+    let address =
+        lines.find_map(|line| Some(line.split_once("http://")?.1.split_once('/')?.0.to_owned()));
+    let get = |path: &str| {
+        let mut stream = TcpStream::connect(address.as_deref().unwrap_or_default())?;
+        stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())?;
+        io::copy(&mut stream, &mut io::sink())
+    };
+    // All of them end with the demo.
+    std::thread::scope(|scope| {
+        for _ in 0..readers {
+            scope
+                .spawn(|| assert!(get("/api/events").expect("a stream") > 5_000, "it was refused"));
+        }
+        while get("/metrics").is_ok() {
+            std::thread::sleep(Duration::from_secs(1));
+        }
+    });
+    let output = demo.wait_with_output().expect("the demo ends");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("a report");
+    report["elapsed_ms"].as_f64().expect("jobs have ended")
+}

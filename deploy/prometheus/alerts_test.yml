@@ -1,0 +1,30 @@
+# promtool test rules alerts_test.yml
+rule_files: [alerts.yml]
+tests:
+  # On both nodes `flood` holds all slots and waits long. Only on `a` does `quiet` wait too.
+  - interval: 1m
+    input_series:
+      - {series: 'meshwork_slots{node="a"}', values: 4+0x20}
+      - {series: 'meshwork_tenant_run_seconds_total{node="a",tenant="flood"}', values: 0+235x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{node="a",tenant="flood",le="1.0"}', values: 0+0x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{node="a",tenant="flood",le="10.0"}', values: 0+60x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{node="a",tenant="flood",le="+Inf"}', values: 0+60x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{node="a",tenant="quiet",le="1.0"}', values: 0+0x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{node="a",tenant="quiet",le="10.0"}', values: 0+60x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{node="a",tenant="quiet",le="+Inf"}', values: 0+60x20}
+      - {series: 'meshwork_slots{node="b"}', values: 4+0x20}
+      - {series: 'meshwork_tenant_run_seconds_total{node="b",tenant="flood"}', values: 0+235x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{node="b",tenant="flood",le="1.0"}', values: 0+0x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{node="b",tenant="flood",le="10.0"}', values: 0+60x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{node="b",tenant="flood",le="+Inf"}', values: 0+60x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{node="b",tenant="quiet",le="1.0"}', values: 0+60x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{node="b",tenant="quiet",le="10.0"}', values: 0+60x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{node="b",tenant="quiet",le="+Inf"}', values: 0+60x20}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: MeshworkTenantDelaysOthers
+        exp_alerts:
+          - exp_labels: {severity: critical, node: a, tenant: flood}
+            exp_annotations:
+              summary: flood delays other tenants on a
+              action: Give it a concurrency below the slots of the node. If the log says that its handler keeps a thread, use job_blocking.

@@ -1,0 +1,141 @@
+//! Lengths of time, counted in buckets that are the same on every node: histograms can be added and subtracted.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::time::micros;
+
+/// Upper bounds within one decade: the series R10 of ISO 3, rounded. Each is about a quarter above the one before.
+const DECADE: [u64; 10] = [10, 12, 16, 20, 25, 32, 40, 50, 63, 80];
+
+/// The upper bound of the bucket that `us` falls into.
+fn bound_of(us: u64) -> u64 {
+    let scale = 10_u64.pow(us.max(10).ilog10() - 1);
+    let mut bounds = DECADE.into_iter().map(|step| step.saturating_mul(scale));
+    bounds.find(|bound| us <= *bound).unwrap_or(scale.saturating_mul(100))
+}
+
+/// How often something took how long. Ten buckets a decade from 10 µs on, of which those in use are kept.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Histogram {
+    /// Upper bounds in microseconds, ascending, and counts.
+    buckets: Vec<(u64, u64)>,
+    count: u64,
+    sum_us: u64,
+}
+
+impl Histogram {
+    /// Counts one more.
+    pub fn observe(&mut self, took: Duration) {
+        let us = micros(took);
+        self.add_to(bound_of(us), 1);
+        self.sum_us = self.sum_us.saturating_add(us);
+    }
+
+    fn add_to(&mut self, bound: u64, count: u64) {
+        match self.position(bound) {
+            Ok(at) => self.buckets[at].1 += count,
+            Err(at) => self.buckets.insert(at, (bound, count)),
+        }
+        self.count += count;
+    }
+
+    fn position(&self, bound: u64) -> Result<usize, usize> {
+        self.buckets.binary_search_by_key(&bound, |bucket| bucket.0)
+    }
+
+    /// Adds all that `other` has counted.
+    pub fn merge(&mut self, other: &Self) {
+        for (bound, count) in &other.buckets {
+            self.add_to(*bound, *count);
+        }
+        self.sum_us = self.sum_us.saturating_add(other.sum_us);
+    }
+
+    /// What was counted after `earlier`, which is a copy of this histogram.
+    #[must_use]
+    pub fn since(&self, earlier: &Self) -> Self {
+        let mut new =
+            Self { sum_us: self.sum_us.saturating_sub(earlier.sum_us), ..Self::default() };
+        for (bound, count) in &self.buckets {
+            let before = earlier.position(*bound).map_or(0, |at| earlier.buckets[at].1);
+            if *count > before {
+                new.add_to(*bound, count - before);
+            }
+        }
+        new
+    }
+
+    /// How many were counted.
+    pub fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// All of them together, to the microsecond.
+    pub fn sum(&self) -> Duration {
+        Duration::from_micros(self.sum_us)
+    }
+
+    /// How many took `limit` at most. Exact where that is 1, 2.5 or 5 times a power of ten, from 10 µs on.
+    pub fn up_to(&self, limit: Duration) -> u64 {
+        let within = self.buckets.iter().take_while(|(bound, _)| *bound <= micros(limit));
+        within.map(|(_, count)| count).sum()
+    }
+
+    /// A time that `share` (0 to 1) of all did not exceed: at most a third above the true quantile, and 10 µs at
+    /// least. `None` when nothing was counted.
+    pub fn quantile(&self, share: f64) -> Option<Duration> {
+        let rank = (share.min(1.0) * self.count as f64).ceil() as u64;
+        let mut seen = 0;
+        let (bound, _) = self.buckets.iter().find(|(_, count)| {
+            seen += count;
+            seen >= rank
+        })?;
+        Some(Duration::from_micros(*bound))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn of(times_us: &[u64]) -> Histogram {
+        let mut histogram = Histogram::default();
+        times_us.iter().for_each(|us| histogram.observe(Duration::from_micros(*us)));
+        histogram
+    }
+
+    fn times() -> impl Strategy<Value = Vec<u64>> {
+        let time = (any::<u64>(), 20..64_u32).prop_map(|(n, shift)| 10 + (n >> shift));
+        prop::collection::vec(time, 1..200)
+    }
+
+    #[test]
+    fn a_bound_belongs_to_its_bucket() {
+        let times = [0, 10, 11, 81, 100, 101, 2_500, 2_501, u64::MAX];
+        assert_eq!(times.map(bound_of), [10, 10, 12, 100, 100, 120, 2_500, 3_200, u64::MAX]);
+        assert_eq!(of(&times).up_to(Duration::from_micros(2_500)), 7);
+        assert_eq!(of(&[]).quantile(0.5), None);
+    }
+
+    proptest! {
+        #[test]
+        fn a_quantile_is_at_most_a_third_too_high(mut times in times(), share in 0.01..=1.0_f64) {
+            let told = micros(of(&times).quantile(share).unwrap());
+            times.sort_unstable();
+            let exact = times[(share * times.len() as f64).ceil() as usize - 1];
+            prop_assert!(exact <= told && 3 * told <= 4 * exact, "{told} for {exact}");
+        }
+
+        #[test]
+        fn what_is_merged_can_be_taken_out_again(first in times(), second in times()) {
+            let mut both = of(&first);
+            both.merge(&of(&second));
+            prop_assert_eq!(&both, &of(&[first.clone(), second.clone()].concat()));
+            prop_assert_eq!(both.since(&of(&first)), of(&second));
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! What a store tells of jobs, as programs read it: from the library, the command line and the live page alike.
+
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
+use serde_json::value::RawValue;
+
+use crate::id::{NodeId, QueueName};
+use crate::job::JobState;
+use crate::progress::Progress;
+use crate::store::operator::{AttemptError, JobRecord, JobSummary};
+use crate::store::requests::Counts;
+use crate::trace::TraceContext;
+
+#[derive(Serialize)]
+struct Record<'a> {
+    #[serde(flatten)]
+    summary: &'a JobSummary,
+    unique: Option<&'a str>,
+    serial: Option<&'a str>,
+    queue: &'a str,
+    origin: &'a NodeId,
+    affinity: &'a NodeId,
+    crashes: u32,
+    lapses: u32,
+    traceparent: Option<&'a str>,
+    progress: Option<&'a Progress>,
+    arguments: Option<Box<RawValue>>,
+    result: Option<Box<RawValue>>,
+    errors: &'a [AttemptError],
+}
+
+/// One flat object, for `serde_json`: arguments and result are part of it as the values that they are.
+impl Serialize for JobRecord {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let terms = &self.spec.terms;
+        let record = Record {
+            summary: &self.summary,
+            unique: terms.unique.as_deref(),
+            serial: terms.serial.as_deref(),
+            queue: terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str),
+            origin: &self.spec.origin,
+            affinity: &self.affinity,
+            crashes: self.charges.crashes,
+            lapses: self.charges.lapses,
+            traceparent: terms.trace.as_ref().map(TraceContext::traceparent),
+            progress: self.progress.as_ref(),
+            arguments: in_a_line(&self.spec.arguments),
+            result: self.result.as_deref().and_then(in_a_line),
+            errors: &self.errors,
+        };
+        record.serialize(serializer)
+    }
+}
+
+/// JSON as it stands in the store, but for breaks of lines, which are between its values alone. What somebody
+/// else has written there may be none.
+fn in_a_line(json: &str) -> Option<Box<RawValue>> {
+    RawValue::from_string(json.replace(['\n', '\r'], " ")).ok()
+}
+
+/// A count for the name of each state.
+impl Serialize for Counts {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(JobState::ALL.len()))?;
+        for state in JobState::ALL {
+            map.serialize_entry(state.name(), &self.of(state))?;
+        }
+        map.end()
+    }
+}
+
+impl std::fmt::Debug for Counts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_map().entries(JobState::ALL.map(|state| (state.name(), self.of(state)))).finish()
+    }
+}

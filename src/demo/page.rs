@@ -1,0 +1,87 @@
+//! The demo's side of the live page: the run writes what its nodes tell, and is sent what people press.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use futures_util::future::LocalBoxFuture;
+use meshwork::web::source::{Observation, Source};
+use meshwork::{HealthCheck, HealthReport, JobId, Sample, StoreError};
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::store::StoreResult;
+use tokio::sync::{mpsc, oneshot};
+
+/// What was pressed and waits for the run; more requests wait with their connections.
+const PRESSED_MAX: usize = 16;
+
+/// What a person asks of the run, and where the answer goes. Changes of jobs go this way too, for its ledger.
+pub(crate) enum Pressed {
+    Control { action: String, of: String, answer: oneshot::Sender<Result<String, String>> },
+    Retry(Vec<JobId>, oneshot::Sender<StoreResult<Vec<JobId>>>),
+    Cancel(Vec<JobId>, oneshot::Sender<StoreResult<Vec<JobId>>>),
+}
+
+pub(crate) struct Page {
+    seen: Mutex<Observation>,
+    store: StoreHandle,
+    run: mpsc::Sender<Pressed>,
+}
+
+impl Page {
+    pub(crate) fn new(store: StoreHandle) -> (Self, mpsc::Receiver<Pressed>) {
+        let (run, pressed) = mpsc::channel(PRESSED_MAX);
+        (Self { seen: Mutex::default(), store, run }, pressed)
+    }
+
+    pub(crate) fn seen(&self) -> MutexGuard<'_, Observation> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `None` when the run is over.
+    async fn ask<T>(&self, pressed: impl FnOnce(oneshot::Sender<T>) -> Pressed) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        self.run.send(pressed(answer)).await.ok()?;
+        answered.await.ok()
+    }
+}
+
+impl Source for Page {
+    fn observe(&self) -> LocalBoxFuture<'_, Observation> {
+        Box::pin(async {
+            let mut seen = self.seen();
+            Observation { changes: std::mem::take(&mut seen.changes), ..seen.clone() }
+        })
+    }
+
+    fn samples(&self) -> Vec<Sample> {
+        self.seen().readings.values().map(|reading| reading.sample.clone()).collect()
+    }
+
+    fn liveness(&self) -> LocalBoxFuture<'_, HealthReport> {
+        let nodes = self.seen().readings.len();
+        let check =
+            HealthCheck { name: "running", ok: nodes > 0, reason: format!("{nodes} nodes") };
+        Box::pin(async { HealthReport::from_iter([check]) })
+    }
+
+    fn readiness(&self) -> LocalBoxFuture<'_, HealthReport> {
+        self.liveness()
+    }
+
+    fn store(&self) -> &StoreHandle {
+        &self.store
+    }
+
+    fn retry(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>> {
+        let asked = self.ask(|answer| Pressed::Retry(jobs, answer));
+        Box::pin(async { asked.await.unwrap_or(Err(StoreError::Stopped)) })
+    }
+
+    fn cancel(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>> {
+        let asked = self.ask(|answer| Pressed::Cancel(jobs, answer));
+        Box::pin(async { asked.await.unwrap_or(Err(StoreError::Stopped)) })
+    }
+
+    fn control(&self, action: String, of: String) -> LocalBoxFuture<'_, Result<String, String>> {
+        let asked = self.ask(|answer| Pressed::Control { action, of, answer });
+        Box::pin(async { asked.await.unwrap_or_else(|| Err("the demo is ending".into())) })
+    }
+}

@@ -1,0 +1,142 @@
+//! What is done to a run from outside: by `--kill`, and by the buttons of the page.
+
+use meshwork::JobId;
+use meshwork_protocol::store::{Cancel, Replay, StoreResult};
+
+use super::{KillAt, Life, Node, Run, Stop};
+use crate::cli::args::JOBS_MAX;
+use crate::cli::protocol::{Arrangement, Peer, Request};
+use crate::cli::service::now_us;
+use crate::demo::page::Pressed;
+use crate::demo::plan;
+use crate::demo::report::{counted, grouped};
+
+impl Run {
+    /// The person may have gone before the answer.
+    pub(super) async fn pressed(&mut self, pressed: Pressed) -> Result<(), Stop> {
+        match pressed {
+            Pressed::Control { action, of, answer } => {
+                let done = self.control(&action, &of);
+                done.iter().try_for_each(|done| self.parts.screen.live(done))?;
+                self.show_scene();
+                let _ = answer.send(done);
+            }
+            Pressed::Retry(jobs, answer) => drop(answer.send(self.retry(jobs).await)),
+            Pressed::Cancel(jobs, answer) => drop(answer.send(self.cancel(jobs).await)),
+        }
+        Ok(())
+    }
+
+    fn control(&mut self, action: &str, of: &str) -> Result<String, String> {
+        let node = self.parts.names.iter().position(|name| name == of);
+        let node = node.ok_or_else(|| format!("there is no node {of:?}"));
+        match (action, of) {
+            ("burst", _) => self.burst(node?),
+            ("kill", _) => self.kill(node?),
+            ("revive", _) => self.revive(node?),
+            ("stealing" | "latency", "on" | "off") => {
+                let super::Parts { stealing, latency, .. } = &mut self.parts;
+                *if action == "stealing" { stealing } else { latency } = of == "on";
+                self.arrange(|_| None);
+                Ok(format!("{action} is {of}"))
+            }
+            _ => Err("the demo knows burst, kill and revive of a node, and stealing and latency on or off".into()),
+        }
+    }
+
+    /// Tells each node that runs where the others are, and how the switches stand; `seed` says whom it joins.
+    pub(super) fn arrange(&mut self, seed: impl Fn(usize) -> Option<usize>) {
+        let peer = |(node, name): (&Node, &String)| {
+            node.addresses.map(|(gossip, steal)| Peer { region: name.clone(), gossip, steal })
+        };
+        let peers: Vec<_> = self.nodes.iter().zip(&self.parts.names).filter_map(peer).collect();
+        let (latency, stealing) = (self.parts.latency, self.parts.stealing);
+        for node in self.up() {
+            let seed = seed(node).and_then(|seed| self.nodes.get(seed)?.addresses);
+            let seeds = seed.iter().map(|(gossip, _)| gossip.to_string()).collect();
+            self.ask(
+                node,
+                Request::Arrange(Arrangement { peers: peers.clone(), seeds, latency, stealing }),
+            );
+        }
+    }
+
+    fn expect(&self, node: usize, life: Life) -> Result<(), String> {
+        let is = self.nodes[node].life;
+        if is == life {
+            Ok(())
+        } else {
+            Err(format!("{} is {}", self.parts.names[node], is.name()))
+        }
+    }
+
+    fn burst(&mut self, node: usize) -> Result<String, String> {
+        self.expect(node, Life::Up)?;
+        let jobs = plan::burst(self.parts.work);
+        if self.parts.ledger.jobs.len() + jobs > JOBS_MAX as usize {
+            return Err(format!("a demo has at most {} jobs", grouped(JOBS_MAX.into())));
+        }
+        let seqs = self.parts.ledger.add((0..jobs).map(|_| JobId::new()), now_us());
+        // Before those that wait for their turn.
+        plan::at_once(seqs)
+            .into_iter()
+            .rev()
+            .for_each(|it| self.parts.batches[node].push_front(it));
+        self.send_batches(node);
+        Ok(format!("{} gets a burst of {}", self.parts.names[node], counted(jobs as u64, "job")))
+    }
+
+    pub(super) fn kill_when_due(&mut self) -> Result<(), Stop> {
+        let done = self.parts.ledger.done;
+        if let Some(KillAt { node, .. }) = self.parts.kill.take_if(|kill| done >= kill.done) {
+            let (Ok(said) | Err(said)) = self.kill(node);
+            self.parts.screen.live(&said)?;
+        }
+        Ok(())
+    }
+
+    /// What the node had not accepted for certain goes to the next. The jobs' ids make sure that none is there twice.
+    fn kill(&mut self, node: usize) -> Result<String, String> {
+        self.expect(node, Life::Up)?;
+        let mut others = (node + 1..self.nodes.len()).chain(0..node);
+        let next = others.find(|other| self.nodes[*other].life == Life::Up);
+        let next = next.ok_or("the last node stays: its jobs would have nobody to run them")?;
+        self.parts.fleet.kill(node);
+        self.nodes[node].life = Life::Ending;
+        (self.killed, self.untold) = (Some(node), Some(node));
+        if self.observer == node {
+            self.observer = next;
+        }
+        let mut batches = std::mem::take(&mut self.parts.batches[node]);
+        for (_, (_, batch)) in self.unanswered.extract_if(|_, (to, _)| *to == node) {
+            self.parts.ledger.taken_back(node, batch.seqs.len());
+            batches.push_back(batch);
+        }
+        self.parts.batches[next].extend(batches);
+        self.parts.batches[next].make_contiguous().sort_by_key(|batch| batch.after);
+        self.send_batches(next);
+        let [done, of] =
+            [self.parts.ledger.done, self.parts.ledger.jobs.len()].map(|n| grouped(n as u64));
+        Ok(format!("{} is killed (SIGKILL) with {done} of {of} jobs done", self.parts.names[node]))
+    }
+
+    fn revive(&mut self, node: usize) -> Result<String, String> {
+        self.expect(node, Life::Down)?;
+        self.parts.fleet.restart(node).map_err(|e| format!("it cannot be started: {e}"))?;
+        self.nodes[node] = Node::default();
+        Ok(format!("{} is started again", self.parts.names[node]))
+    }
+
+    async fn retry(&mut self, jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
+        let retried = self.parts.store.call(Replay { jobs }).await?;
+        retried.iter().for_each(|job| self.parts.ledger.reopen(*job, now_us()));
+        Ok(retried)
+    }
+
+    async fn cancel(&mut self, jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
+        // No node tells of the end of a job that it has not begun.
+        self.untold.get_or_insert(self.observer);
+        let cancelled = self.parts.store.call(Cancel { jobs }).await?;
+        Ok(cancelled.running.into_iter().map(|(job, _)| job).chain(cancelled.ended).collect())
+    }
+}

@@ -1,0 +1,94 @@
+//! What a run tells its page. Every node gives its own figures; the membership is as one of them sees it, so a killed
+//! node is shown dead when gossip has found that out.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_rt::time::Instant;
+use meshwork::web::source::{MemberView, Reading};
+use meshwork::{HashRing, MemberState, NodeId};
+use meshwork_protocol::membership::hash_ring::VIRTUAL_NODES;
+use serde_json::json;
+
+use super::{Life, Run};
+use crate::cli::protocol::{Change, Request};
+use crate::demo::regions;
+
+/// How often each of up to [`NODES_READ`] nodes is asked for its figures; more nodes are asked less often.
+const READ_EVERY: Duration = Duration::from_millis(200);
+const NODES_READ: usize = 16;
+
+impl Run {
+    /// A node has one such question at a time.
+    pub(super) fn ask_readings(&mut self) {
+        if self.parts.page.is_none() || self.read.elapsed() < READ_EVERY {
+            return;
+        }
+        self.read = Instant::now();
+        self.show_scene();
+        let mut due = self.up();
+        due.retain(|node| !self.nodes[*node].is_read);
+        due.sort_by_key(|node| self.nodes[*node].last_read);
+        for node in due.into_iter().take(NODES_READ) {
+            let request = self.ask(node, Request::Read { members: node == self.observer });
+            (self.nodes[node].is_read, self.nodes[node].last_read) = (true, request);
+        }
+    }
+
+    pub(super) fn show_scene(&self) {
+        let Some(page) = &self.parts.page else { return };
+        let lives =
+            self.parts.names.iter().map(String::as_str).zip(self.nodes.iter().map(|it| it.life));
+        let lives: BTreeMap<_, _> = lives.collect();
+        let node = |(name, life): (&&str, &Life)| {
+            ((*name).to_owned(), json!({ "life": life.name(), "region": regions::region_of(name) }))
+        };
+        // The last counts of a killed node are gone with it, and would look like lost jobs.
+        let ledger = &self.parts.ledger;
+        let mut seen = page.seen();
+        seen.readings.retain(|name, _| lives.get(name.as_str()) == Some(&Life::Up));
+        seen.demo = Some(json!({
+            "nodes": lives.iter().map(node).collect::<BTreeMap<_, _>>(),
+            "totals": {
+                "enqueued": ledger.nodes.iter().map(|node| node.enqueued).sum::<u64>(),
+                "started": ledger.starts,
+                "done": ledger.done,
+                "stolen": ledger.stolen,
+            },
+            "regions": regions::REGIONS,
+            "places": regions::PLACES,
+            "one_way_ms": regions::ONE_WAY_MS,
+            "stealing": self.parts.stealing,
+            "latency": self.parts.latency,
+        }));
+    }
+
+    pub(super) fn show_reading(
+        &mut self,
+        node: usize,
+        reading: Reading,
+        members: BTreeMap<NodeId, MemberView>,
+    ) {
+        self.nodes[node].is_read = false;
+        let Some(page) = &self.parts.page else { return };
+        let (mut seen, id) = (page.seen(), reading.sample.node.clone());
+        if node == self.observer && !members.is_empty() {
+            let is_present =
+                |it: &MemberView| matches!(it.state, MemberState::Alive | MemberState::Suspect);
+            let present = members.iter().filter(|(_, it)| is_present(it)).map(|(id, _)| id.clone());
+            let present: Vec<_> = present.collect();
+            if seen.ring.as_ref().is_none_or(|ring| ring.members() != present) {
+                seen.ring = Some(Arc::new(HashRing::from_members(present, VIRTUAL_NODES)));
+            }
+            (seen.observer, seen.members) = (Some(id.clone()), members);
+        }
+        seen.readings.insert(id, Arc::new(reading));
+    }
+
+    pub(super) fn show_change(&self, node: usize, member: &NodeId, change: Change) {
+        if let Some(page) = self.parts.page.as_ref().filter(|_| node == self.observer) {
+            page.seen().changes.push((member.clone(), change.into()));
+        }
+    }
+}

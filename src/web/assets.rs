@@ -1,0 +1,43 @@
+//! The files of the page, as they stand in `page/`: nothing builds them, and nothing is loaded from elsewhere.
+
+/// Scripts, styles and data of the page's own origin, and nothing else. Trusted Types without a policy: a browser refuses
+/// to take any string for markup.
+pub(super) const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+    require-trusted-types-for 'script'; trusted-types 'none'";
+
+pub(super) struct Asset {
+    pub(super) path: &'static str,
+    pub(super) kind: &'static str,
+    pub(super) text: &'static str,
+}
+
+macro_rules! asset {
+    ($name:literal) => {
+        asset!($name, "text/javascript; charset=utf-8")
+    };
+    ($name:literal, $kind:literal) => {
+        Asset {
+            path: concat!("/", $name),
+            kind: $kind,
+            text: include_str!(concat!("page/", $name)),
+        }
+    };
+}
+
+pub(super) const ASSETS: &[Asset] = &[
+    Asset { path: "/", ..asset!("index.html", "text/html; charset=utf-8") },
+    asset!("page.css", "text/css; charset=utf-8"),
+    asset!("icon.svg", "image/svg+xml"),
+    asset!("api.js"),
+    asset!("chart.js"),
+    asset!("dom.js"),
+    asset!("flow.js"),
+    asset!("format.js"),
+    asset!("jobs.js"),
+    asset!("main.js"),
+    asset!("map.js"),
+    asset!("mesh.js"),
+    asset!("passes.js"),
+    asset!("ring.js"),
+];

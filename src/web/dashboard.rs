@@ -1,0 +1,135 @@
+//! What all requests to one page share, and the proofs of access that their handlers take.
+
+use std::future::{Ready, ready};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use actix_web::dev::Payload;
+use actix_web::{FromRequest, HttpRequest};
+use prometheus_client::registry::Registry;
+use tokio::sync::{Mutex, watch};
+
+use crate::metrics::register_samples;
+use crate::node::handle::Mesh;
+use crate::node::health::HealthReport;
+use crate::web::access::{Access, WebError};
+use crate::web::feed::{Feed, Started};
+use crate::web::refusal::Refusal;
+use crate::web::source::{OfNode, Source};
+
+/// How long a report of health is answered again. Anybody may ask, and must not be able to keep the store busy.
+const HEALTH_KEPT: Duration = Duration::from_millis(100);
+
+/// The live page of a node, with its metrics and its health. Make one before the server, and clone it into each worker:
+/// it has a thread, which keeps the last ten minutes, and ends with the last clone.
+#[derive(Clone)]
+pub struct Dashboard(pub(super) Arc<Shared>);
+
+pub(super) struct Shared {
+    pub(super) source: Arc<dyn Source>,
+    pub(super) access: Access,
+    pub(super) started: Started,
+    pub(super) registry: Registry,
+    pub(super) liveness: Recent,
+    pub(super) readiness: Recent,
+    pub(super) is_closed: watch::Sender<bool>,
+}
+
+impl Dashboard {
+    /// The page of `mesh`.
+    ///
+    /// # Errors
+    /// [`WebError::Io`].
+    pub fn new(mesh: &Mesh, access: Access) -> Result<Self, WebError> {
+        Self::of_source(Arc::new(OfNode::new(mesh, None)), access)
+    }
+
+    /// The same, with the passes of `directory` in place of the node's own. It only looks at them.
+    ///
+    /// # Errors
+    /// [`WebError::Io`]. What is wrong with the directory is said on the page.
+    pub fn with_passes(
+        mesh: &Mesh,
+        access: Access,
+        directory: impl Into<PathBuf>,
+    ) -> Result<Self, WebError> {
+        Self::of_source(Arc::new(OfNode::new(mesh, Some(directory.into()))), access)
+    }
+
+    #[doc(hidden)]
+    pub fn of_source(source: Arc<dyn Source>, access: Access) -> Result<Self, WebError> {
+        let (mut registry, sampled) = (Registry::default(), source.clone());
+        register_samples(&mut registry, move || sampled.samples());
+        let started = Feed::start_on_thread(source.clone())?;
+        let (liveness, readiness, is_closed) = Default::default();
+        Ok(Self(Arc::new(Shared {
+            source,
+            access,
+            started,
+            registry,
+            liveness,
+            readiness,
+            is_closed,
+        })))
+    }
+
+    /// Ends the streams of all open pages. Call it before a graceful stop of the server, which would wait for them
+    /// until its time is out.
+    pub fn close(&self) {
+        self.0.is_closed.send_replace(true);
+    }
+}
+
+impl std::fmt::Debug for Dashboard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Dashboard").field(&self.0.access).finish()
+    }
+}
+
+/// The last report of one kind; one is made at a time.
+#[derive(Default)]
+pub(super) struct Recent(Mutex<Option<(Instant, HealthReport)>>);
+
+impl Recent {
+    pub(super) async fn or(&self, check: impl Future<Output = HealthReport>) -> HealthReport {
+        let mut last = self.0.lock().await;
+        if let Some((_, report)) = last.as_ref().filter(|(at, _)| at.elapsed() < HEALTH_KEPT) {
+            return report.clone();
+        }
+        let report = check.await;
+        *last = Some((Instant::now(), report.clone()));
+        report
+    }
+}
+
+/// A handler reaches [`Shared`] by one of these alone, so none can forget its check.
+macro_rules! proof {
+    ($(#[$doc:meta])* $name:ident, $check:expr) => {
+        $(#[$doc])*
+        pub(super) struct $name(pub(super) Arc<Shared>);
+
+        impl FromRequest for $name {
+            type Error = Refusal;
+            type Future = Ready<Result<Self, Refusal>>;
+
+            fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
+                let Dashboard(shared) = request.app_data().expect("the scope has its dashboard");
+                ready($check(&shared.access, request).map(|()| Self(shared.clone())))
+            }
+        }
+    };
+}
+
+proof!(
+    /// Nothing was checked.
+    Anybody, |_, _| Ok(())
+);
+proof!(
+    /// The request may look.
+    Viewer, Access::may_look
+);
+proof!(
+    /// The request may change.
+    Operator, Access::may_change
+);

@@ -1,0 +1,214 @@
+//! `Feed`: observes the mesh, and publishes what the page draws.
+//!
+//! Owns the [`Model`] and the newest frame. Receives [`Watch`], [`ReadPoints`] and [`FindOwner`] from requests, and its
+//! own timer. The mesh is asked four times a second while anybody reads, however many do, and once otherwise. Each frame
+//! is encoded once, and replaces the one before: a reader has no queue. On death the page says that it is cut off, and
+//! the node goes on.
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use actix::prelude::*;
+use actix_rt::System;
+use actix_web::web::Bytes;
+use futures_util::Stream;
+use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_protocol::id::NodeId;
+use serde_json::{Value, json};
+use tokio::sync::{oneshot, watch};
+
+use crate::web::history::Point;
+use crate::web::model::{Model, Movement, merge_patch};
+use crate::web::source::Source;
+
+/// Readers at a time.
+pub(super) const READERS_MAX: usize = 128;
+const FRAMES_A_SECOND: u32 = 4;
+
+/// Makes a reader, unless there are [`READERS_MAX`].
+#[derive(Message)]
+#[rtype(result = "Option<Reader>")]
+pub(super) struct Watch;
+
+/// The last ten minutes of a series.
+#[derive(Message)]
+#[rtype(result = "Vec<Point>")]
+pub(super) struct ReadPoints(pub(super) String);
+
+/// The owner of a key.
+#[derive(Message)]
+#[rtype(result = "Option<NodeId>")]
+pub(super) struct FindOwner(pub(super) String);
+
+#[derive(Default)]
+struct Frame {
+    number: u64,
+    state: Value,
+    /// The event for readers that have the frame before.
+    change: Bytes,
+    /// The state as text, once a reader needs it.
+    whole: OnceLock<String>,
+}
+
+impl Frame {
+    fn next(&self, state: Value, moved: &Movement) -> Self {
+        let change = json!({ "patch": merge_patch(&self.state, &state), "moved": moved });
+        let change = format!("event: change\ndata: {change}\n\n").into();
+        Self { number: self.number + 1, state, change, whole: OnceLock::new() }
+    }
+
+    fn snapshot(&self, missed: u64) -> Bytes {
+        let state = self.whole.get_or_init(|| self.state.to_string());
+        format!("event: snapshot\ndata: {{\"missed\":{missed},\"state\":{state}}}\n\n").into()
+    }
+}
+
+pub(super) struct Reader(watch::Receiver<Arc<Frame>>);
+
+impl Reader {
+    /// Server-sent events: a snapshot, then changes; after frames that it was too slow for, a snapshot with their number.
+    pub(super) fn events(mut self) -> impl Stream<Item = Result<Bytes, Infallible>> {
+        self.0.mark_changed();
+        futures_util::stream::unfold(
+            (self.0, None),
+            async |(mut frames, last): (_, Option<u64>)| {
+                frames.changed().await.ok()?;
+                let frame = frames.borrow_and_update().clone();
+                let event = match last.map(|last| frame.number - last - 1) {
+                    Some(0) => frame.change.clone(),
+                    missed => frame.snapshot(missed.unwrap_or(0)),
+                };
+                Some((Ok(event), (frames, Some(frame.number))))
+            },
+        )
+    }
+}
+
+pub(super) struct Feed {
+    source: Arc<dyn Source>,
+    model: Model,
+    frames: watch::Sender<Arc<Frame>>,
+    ticks: u32,
+}
+
+/// The feed runs until this is dropped.
+pub(super) struct Started {
+    pub(super) feed: Addr<Feed>,
+    _stop: oneshot::Sender<()>,
+}
+
+impl Feed {
+    /// On a thread of its own: it takes no turn of a node's actors, and needs no `System` of the program.
+    pub(super) fn start_on_thread(source: Arc<dyn Source>) -> io::Result<Started> {
+        let (started, feed) = std::sync::mpsc::channel();
+        let (stop, stopped) = oneshot::channel();
+        std::thread::Builder::new().name("meshwork-page".into()).spawn(move || {
+            System::new().block_on(async move {
+                let (model, frames) = Default::default();
+                if started.send(Self { source, model, frames, ticks: 0 }.start()).is_ok() {
+                    // Nothing is ever sent.
+                    let _ = stopped.await;
+                }
+            });
+        })?;
+        Ok(Started { feed: feed.recv().map_err(io::Error::other)?, _stop: stop })
+    }
+
+    fn tick(&mut self, ctx: &mut Context<Self>) {
+        let ends_second = self.ticks == 0;
+        self.ticks = (self.ticks + 1) % FRAMES_A_SECOND;
+        if !ends_second && self.frames.is_closed() {
+            return Self::tick_later(ctx);
+        }
+        let source = self.source.clone();
+        let observed = async move { source.observe().await }.into_actor(self);
+        ctx.wait(observed.map(move |seen, feed, ctx| {
+            let moved = feed.model.observe(unix_ms(), seen, &mut fastrand::Rng::new());
+            if ends_second {
+                feed.model.record(unix_ms());
+            }
+            if !feed.frames.is_closed() {
+                feed.publish(&moved);
+            }
+            Self::tick_later(ctx);
+        }));
+    }
+
+    /// No interval, which would make up for the ticks that a suspended machine has missed.
+    fn tick_later(ctx: &mut Context<Self>) {
+        ctx.run_later(Duration::from_secs(1) / FRAMES_A_SECOND, Self::tick);
+    }
+
+    fn publish(&self, moved: &Movement) {
+        let frame = self.frames.borrow().next(self.model.state(), moved);
+        self.frames.send_replace(Arc::new(frame));
+    }
+}
+
+impl Actor for Feed {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.tick(ctx);
+    }
+}
+
+impl Handler<Watch> for Feed {
+    type Result = Option<Reader>;
+
+    fn handle(&mut self, _: Watch, _: &mut Context<Self>) -> Option<Reader> {
+        if self.frames.is_closed() {
+            self.publish(&Movement::default());
+        }
+        (self.frames.receiver_count() < READERS_MAX).then(|| Reader(self.frames.subscribe()))
+    }
+}
+
+impl Handler<ReadPoints> for Feed {
+    type Result = Vec<Point>;
+
+    fn handle(&mut self, ReadPoints(series): ReadPoints, _: &mut Context<Self>) -> Vec<Point> {
+        self.model.history.points(&series)
+    }
+}
+
+impl Handler<FindOwner> for Feed {
+    type Result = Option<NodeId>;
+
+    fn handle(&mut self, FindOwner(key): FindOwner, _: &mut Context<Self>) -> Option<NodeId> {
+        self.model.ring()?.owner_of(&key).cloned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{FutureExt, StreamExt};
+
+    use super::*;
+
+    #[test]
+    fn a_slow_reader_gets_the_newest_state_and_the_count_of_what_it_missed() {
+        let frames = watch::Sender::<Arc<Frame>>::default();
+        let publish = |n: u64| {
+            frames
+                .send_modify(|it| *it = Arc::new(it.next(json!({ "n": n }), &Movement::default())));
+        };
+        publish(1);
+        let mut events = Box::pin(Reader(frames.subscribe()).events());
+        let mut next = || events.next().now_or_never().flatten().map(Result::unwrap);
+        assert_eq!(
+            next().unwrap(),
+            "event: snapshot\ndata: {\"missed\":0,\"state\":{\"n\":1}}\n\n"
+        );
+        (2..=1_000).for_each(publish);
+        assert_eq!(
+            next().unwrap(),
+            "event: snapshot\ndata: {\"missed\":998,\"state\":{\"n\":1000}}\n\n"
+        );
+        assert_eq!(next(), None, "nothing was queued");
+        publish(7);
+        assert!(next().unwrap().starts_with(b"event: change\n"));
+    }
+}

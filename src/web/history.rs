@@ -1,0 +1,186 @@
+//! The last ten minutes of the flow of jobs: of all, of each node, of each tenant.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use meshwork_protocol::activity::{ByName, Flow, Histogram};
+use meshwork_protocol::id::NodeId;
+use serde::Serialize;
+
+use crate::node::sample::Sample;
+use crate::web::source::Reading;
+
+/// Points of a series, one a second.
+const POINTS_MAX: usize = 600;
+
+/// The last reading of each node.
+pub(super) type Readings = BTreeMap<NodeId, Arc<Reading>>;
+
+/// The sample before `sample`, unless its node has restarted in between.
+pub(super) fn earlier<'a>(readings: &'a Readings, sample: &Sample) -> Option<&'a Sample> {
+    let earlier = &readings.get(&sample.node)?.sample;
+    (earlier.started_us == sample.started_us).then_some(earlier)
+}
+
+/// What each tenant has done between two samples, or since the node's start.
+pub(super) fn flows<'a>(
+    earlier: Option<&'a Sample>,
+    sample: &'a Sample,
+) -> impl Iterator<Item = (&'a str, Flow)> {
+    sample.activity.jobs.tenants.iter().map(move |(tenant, flow)| {
+        let before = earlier.and_then(|it| it.activity.jobs.tenants.get(tenant));
+        (tenant, before.map_or_else(|| flow.clone(), |before| flow.since(before)))
+    })
+}
+
+/// One second of a series. Rates are jobs a second.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub(super) struct Point {
+    at_ms: u64,
+    enqueued: f32,
+    started: f32,
+    done: f32,
+    stolen: f32,
+    failed: f32,
+    shed: f32,
+    queued: u64,
+    wait_p50_ms: Option<f32>,
+    wait_p99_ms: Option<f32>,
+}
+
+/// A point in the making. Quantiles cannot be added up; histograms can.
+#[derive(Default)]
+struct Sum {
+    point: Point,
+    waits: Histogram,
+}
+
+impl Sum {
+    fn add(&mut self, flow: &Flow, seconds: f32) {
+        let rate = |jobs: u64| jobs as f32 / seconds;
+        self.point.enqueued += rate(flow.enqueued);
+        self.point.started += rate(flow.waits.count());
+        self.point.done += rate(flow.succeeded);
+        self.point.stolen += rate(flow.stolen);
+        self.point.failed += rate(flow.failed);
+        self.point.shed += rate(flow.shed);
+        self.waits.merge(&flow.waits);
+    }
+
+    fn point(&self, at_ms: u64) -> Point {
+        let wait_ms = |share| self.waits.quantile(share).map(|it| it.as_micros() as f32 / 1e3);
+        Point { at_ms, wait_p50_ms: wait_ms(0.5), wait_p99_ms: wait_ms(0.99), ..self.point }
+    }
+}
+
+/// The series `all`, `node:NAME` and `tenant:NAME`.
+#[derive(Default)]
+pub(super) struct History {
+    series: BTreeMap<String, VecDeque<Point>>,
+    /// Those that have a series; it decides who counts as `other`, once.
+    tenants: ByName<()>,
+    last: Readings,
+}
+
+impl History {
+    /// Adds a point to each series. A node's rates are by its own clock, so it does not matter when it was asked.
+    pub(super) fn record(&mut self, at_ms: u64, readings: &Readings) {
+        let known = self.series.keys().map(|name| (name.clone(), Sum::default()));
+        let mut sums: BTreeMap<String, Sum> = known.collect();
+        for (node, reading) in readings {
+            let Reading { sample, depths } = &**reading;
+            let earlier = earlier(&self.last, sample);
+            let from_us = earlier.map_or(sample.started_us, |it| it.taken_us);
+            let seconds = sample.taken_us.saturating_sub(from_us).max(1) as f32 / 1e6;
+            let mut of_node = Flow::default();
+            for (tenant, flow) in flows(earlier, sample) {
+                sums.entry(series_of(&mut self.tenants, tenant)).or_default().add(&flow, seconds);
+                of_node.merge(&flow);
+            }
+            for (tenant, jobs) in depths.iter() {
+                sums.entry(series_of(&mut self.tenants, tenant)).or_default().point.queued += jobs;
+            }
+            for name in ["all".into(), format!("node:{node}")] {
+                let sum = sums.entry(name).or_default();
+                sum.add(&of_node, seconds);
+                sum.point.queued += u64::from(sample.load.queued);
+            }
+        }
+        for (name, sum) in sums {
+            let points = self.series.entry(name).or_default();
+            if points.len() == POINTS_MAX {
+                points.pop_front();
+            }
+            points.push_back(sum.point(at_ms));
+        }
+        self.last.extend(readings.clone());
+    }
+
+    pub(super) fn points(&self, series: &str) -> Vec<Point> {
+        self.series.get(series).into_iter().flatten().cloned().collect()
+    }
+
+    pub(super) fn newest(&self) -> BTreeMap<&str, Option<&Point>> {
+        self.series.iter().map(|(name, points)| (name.as_str(), points.back())).collect()
+    }
+}
+
+fn series_of(tenants: &mut ByName<()>, tenant: &str) -> String {
+    tenants.row(tenant);
+    format!("tenant:{}", tenants.label(tenant))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// A node that has run `jobs` of the tenant "t" between two seconds, each after `wait_ms`.
+    pub(in crate::web) fn reading(
+        node: &str,
+        [started, taken]: [u64; 2],
+        jobs: u64,
+        wait_ms: u64,
+    ) -> Reading {
+        let mut sample = Sample {
+            node: NodeId::new(node).unwrap(),
+            started_us: started * 1_000_000,
+            taken_us: taken * 1_000_000,
+            members: 1,
+            load: Default::default(),
+            counters: Default::default(),
+            activity: Default::default(),
+        };
+        let flow = sample.activity.jobs.tenants.row("t");
+        flow.succeeded = jobs;
+        (0..jobs).for_each(|_| flow.waits.observe(Duration::from_millis(wait_ms)));
+        Reading { sample, depths: ByName::default() }
+    }
+
+    pub(in crate::web) fn readings(all: impl IntoIterator<Item = Reading>) -> Readings {
+        all.into_iter().map(|it| (it.sample.node.clone(), Arc::new(it))).collect()
+    }
+
+    #[test]
+    fn rates_add_up_over_nodes_and_outlast_a_restart() {
+        let mut history = History::default();
+        history.record(1, &readings([reading("a", [0, 1], 90, 1), reading("b", [0, 2], 10, 500)]));
+        history.record(2, &readings([reading("a", [0, 3], 100, 1)]));
+        history.record(3, &readings([reading("a", [0, 4], 100, 1), reading("b", [3, 4], 7, 5)]));
+        let done = |name| history.points(name).iter().map(|it| it.done).collect::<Vec<_>>();
+        assert_eq!(done("all"), [95.0, 5.0, 7.0]);
+        assert_eq!(done("tenant:t"), done("all"));
+        assert_eq!(done("node:b"), [5.0, 0.0, 7.0]);
+        let first = &history.points("all")[0];
+        assert_eq!((first.wait_p50_ms, first.wait_p99_ms), (Some(1.0), Some(500.0)));
+    }
+
+    #[test]
+    fn ten_minutes_are_kept() {
+        let mut history = History::default();
+        (1..=700).for_each(|s| history.record(s, &readings([reading("a", [0, s], 0, 0)])));
+        let points = history.points("all");
+        assert_eq!((points.len(), points[0].at_ms), (600, 101));
+    }
+}

@@ -1,0 +1,112 @@
+//! Requests about jobs: what `meshwork jobs`, `retry` and `cancel` do.
+
+use std::str::FromStr;
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Json, Path, Query};
+use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::limits::LIST_MAX;
+use meshwork_protocol::store::{
+    CountJobs, Counts, JobFilter, JobPage, JobRecord, ListJobs, ListPlace, ReadJob,
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::web::dashboard::{Operator, Viewer};
+use crate::web::refusal::Refusal;
+
+/// Jobs of one page.
+const LISTED: usize = 50;
+
+/// Which jobs. Unknown parameters are refused: a misspelled one would widen a replay.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Selection {
+    state: Option<JobState>,
+    handler: Option<String>,
+    tenant: Option<String>,
+    key: Option<String>,
+    newer_than_s: Option<u64>,
+    older_than_s: Option<u64>,
+    /// The `next` of the answer before.
+    before: Option<u64>,
+}
+
+impl Selection {
+    fn request(self, max: usize) -> Result<ListJobs, Refusal> {
+        let ago = |seconds: u64| unix_ms().saturating_sub(seconds.saturating_mul(1_000));
+        let filter = JobFilter {
+            states: self.state.into_iter().collect(),
+            handler: self.handler.map(|name| parsed("handler", &name)).transpose()?,
+            tenant: self.tenant.map(|name| parsed("tenant", &name)).transpose()?,
+            key: self.key,
+            accepted_from_ms: self.newer_than_s.map(ago),
+            accepted_before_ms: self.older_than_s.map(ago),
+        };
+        Ok(ListJobs { filter, before: self.before.map(ListPlace), max })
+    }
+}
+
+fn parsed<T: FromStr<Err: std::fmt::Display>>(what: &str, text: &str) -> Result<T, Refusal> {
+    text.parse().map_err(|error| Refusal::bad(what, error))
+}
+
+pub(super) async fn list(
+    Viewer(page): Viewer,
+    Query(jobs): Query<Selection>,
+) -> Result<Json<JobPage>, Refusal> {
+    Ok(Json(page.source.store().call(jobs.request(LISTED)?).await?))
+}
+
+pub(super) async fn counts(Viewer(page): Viewer) -> Result<Json<Counts>, Refusal> {
+    Ok(Json(page.source.store().call(CountJobs).await?))
+}
+
+pub(super) async fn read(
+    Viewer(page): Viewer,
+    id: Path<String>,
+) -> Result<Json<JobRecord>, Refusal> {
+    let record = page.source.store().call(ReadJob { job: parsed("job", &id)? }).await?;
+    record
+        .map(Json)
+        .ok_or_else(|| Refusal(StatusCode::NOT_FOUND, format!("the store has no job {id}")))
+}
+
+pub(super) async fn retry(
+    Operator(page): Operator,
+    id: Path<String>,
+) -> Result<Json<Value>, Refusal> {
+    let retried = page.source.retry(vec![parsed("job", &id)?]).await?;
+    let not = "the job is neither dead nor cancelled, or another has its unique key";
+    done(if retried.is_empty() { Err(not) } else { Ok("the job is queued again") })
+}
+
+pub(super) async fn cancel(
+    Operator(page): Operator,
+    id: Path<String>,
+) -> Result<Json<Value>, Refusal> {
+    let cancelled = page.source.cancel(vec![parsed("job", &id)?]).await?;
+    let not = "the job has ended, or is unknown";
+    done(if cancelled.is_empty() { Err(not) } else { Ok("the job is cancelled") })
+}
+
+/// Retries one page of the dead; the caller goes on with `next`, so that no request lasts long.
+pub(super) async fn replay(
+    Operator(page): Operator,
+    Query(jobs): Query<Selection>,
+) -> Result<Json<Value>, Refusal> {
+    if jobs.state.is_some_and(|state| state != JobState::Dead) {
+        return Err(Refusal::bad("state", "only dead jobs are replayed"));
+    }
+    let dead = Selection { state: Some(JobState::Dead), ..jobs }.request(LIST_MAX)?;
+    let JobPage { jobs, next } = page.source.store().call(dead).await?;
+    let retried = page.source.retry(jobs.iter().map(|job| job.id).collect()).await?;
+    Ok(Json(json!({ "retried": retried.len(), "next": next })))
+}
+
+/// The answer to a change: what was done, or why nothing was.
+pub(super) fn done<T: Into<String>>(result: Result<T, T>) -> Result<Json<Value>, Refusal> {
+    let done = result.map_err(|reason| Refusal(StatusCode::CONFLICT, reason.into()))?;
+    Ok(Json(json!({ "done": done.into() })))
+}

@@ -1,0 +1,173 @@
+//! The state that the page draws, made of one observation after another. No clock, no I/O.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use meshwork_protocol::activity::{Activity, Flow};
+use meshwork_protocol::id::NodeId;
+use meshwork_protocol::membership::Change;
+use meshwork_protocol::membership::hash_ring::HashRing;
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+
+use crate::web::history::{History, Readings, earlier, flows};
+use crate::web::source::Observation;
+
+/// Changes of the membership that are shown.
+const LOG_MAX: usize = 50;
+/// Links that flash with gossip between two observations; of more, a random sample.
+const PULSES_MAX: usize = 48;
+/// Places of the hash ring whose owners are drawn.
+const RING_PLACES: u64 = 720;
+
+/// From, to, how many.
+type Traffic = (NodeId, NodeId, u64);
+
+/// What has moved between two observations.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Movement {
+    /// Datagrams.
+    gossip: Vec<Traffic>,
+    /// Jobs, from victim to thief.
+    steals: Vec<Traffic>,
+}
+
+#[derive(Default)]
+pub(super) struct Model {
+    seen: Observation,
+    /// Also of nodes that tell nothing at present.
+    last: Readings,
+    totals: Flow,
+    /// Jobs, by victim and thief.
+    stolen: BTreeMap<NodeId, BTreeMap<NodeId, u64>>,
+    /// The newest first.
+    log: VecDeque<Value>,
+    pub(super) history: History,
+}
+
+impl Model {
+    pub(super) fn observe(
+        &mut self,
+        at_ms: u64,
+        mut seen: Observation,
+        rng: &mut fastrand::Rng,
+    ) -> Movement {
+        let (mut moved, nothing) = (Movement::default(), Activity::default());
+        for (node, reading) in &seen.readings {
+            let (sample, now) = (&reading.sample, &reading.sample.activity);
+            let earlier = earlier(&self.last, sample);
+            flows(earlier, sample).for_each(|(_, flow)| self.totals.merge(&flow));
+            let before = earlier.map_or(&nothing, |it| &it.activity);
+            let inward = |(peer, n): (&NodeId, u64)| (peer.clone(), node.clone(), n);
+            moved.gossip.extend(now.gossip.heard_from.since(&before.gossip.heard_from).map(inward));
+            moved.steals.extend(now.jobs.stolen_from.since(&before.jobs.stolen_from).map(inward));
+            // A thief that tells its own figures has told these.
+            let is_silent =
+                |thief| !seen.readings.contains_key(thief) && !self.last.contains_key(thief);
+            let given =
+                now.jobs.stolen_by.since(&before.jobs.stolen_by).filter(|(it, _)| is_silent(*it));
+            moved.steals.extend(given.map(|(thief, jobs)| (node.clone(), thief.clone(), jobs)));
+            if let Some(member) = seen.members.get_mut(node) {
+                member.load = Some(sample.load);
+            }
+        }
+        moved.gossip = rng.choose_multiple(moved.gossip, PULSES_MAX);
+        self.last.extend(seen.readings.clone());
+
+        for (victim, thief, jobs) in &moved.steals {
+            *self.stolen.entry(victim.clone()).or_default().entry(thief.clone()).or_default() +=
+                jobs;
+        }
+        let is_known =
+            |node: &NodeId| seen.members.contains_key(node) || self.last.contains_key(node);
+        self.stolen.retain(|victim, thieves| {
+            thieves.retain(|thief, _| is_known(thief));
+            is_known(victim)
+        });
+        for (node, change) in seen.changes.iter().filter(|(_, it)| *it != Change::Updated) {
+            self.log.push_front(json!({ "at_ms": at_ms, "node": node, "change": change }));
+        }
+        self.log.truncate(LOG_MAX);
+        self.seen = seen;
+        moved
+    }
+
+    /// Ends a second of the history.
+    pub(super) fn record(&mut self, at_ms: u64) {
+        self.history.record(at_ms, &self.seen.readings);
+    }
+
+    pub(super) fn ring(&self) -> Option<&HashRing> {
+        self.seen.ring.as_deref()
+    }
+
+    pub(super) fn state(&self) -> Value {
+        let (seen, totals) = (&self.seen, &self.totals);
+        json!({
+            "observer": seen.observer,
+            "members": seen.members,
+            "stolen": self.stolen,
+            "log": self.log,
+            "ring": self.ring().map(drawn),
+            "totals": {
+                "enqueued": totals.enqueued,
+                "started": totals.waits.count(),
+                "done": totals.succeeded,
+                "stolen": totals.stolen,
+                "failed": totals.failed,
+                "shed": totals.shed,
+            },
+            "flow": self.history.newest(),
+            "passes": seen.passes,
+            "demo": seen.demo,
+        })
+    }
+}
+
+fn drawn(ring: &HashRing) -> Value {
+    let owner = |place| ring.owner_of_hash(u64::MAX / RING_PLACES * place);
+    let owners =
+        (0..RING_PLACES).filter_map(|place| ring.members().binary_search(owner(place)?).ok());
+    json!({ "members": ring.members(), "shares": ring.shares(), "owners": owners.collect::<Vec<_>>() })
+}
+
+/// What turns `before` into `now`, as a JSON Merge Patch (RFC 7396). A `null` of the state means that nothing is there.
+pub(super) fn merge_patch(before: &Value, now: &Value) -> Value {
+    let (Value::Object(before), Value::Object(now)) = (before, now) else { return now.clone() };
+    let removed = before.keys().filter(|key| !now.contains_key(*key));
+    let mut patch: Map<_, _> = removed.map(|key| (key.clone(), Value::Null)).collect();
+    for (key, value) in now {
+        let was = before.get(key).unwrap_or(&Value::Null);
+        if was != value {
+            patch.insert(key.clone(), merge_patch(was, value));
+        }
+    }
+    patch.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::web::history::tests::{reading, readings};
+
+    #[test]
+    fn a_patch_has_what_changed_and_nothing_else() {
+        let before = json!({ "a": { "x": 1, "y": 2 }, "b": [1], "c": 3, "d": null });
+        let now = json!({ "a": { "x": 1, "y": 5 }, "b": [1, 2], "d": { "z": 0 } });
+        let patch = json!({ "a": { "y": 5 }, "b": [1, 2], "c": null, "d": { "z": 0 } });
+        assert_eq!(merge_patch(&before, &now), patch);
+        assert_eq!(merge_patch(&now, &now), json!({}));
+    }
+
+    #[test]
+    fn a_steal_counts_once_whether_one_side_tells_of_it_or_both() {
+        let [a, b, c] = ["a", "b", "c"].map(|id| NodeId::new(id).unwrap());
+        let (mut victim, mut thief) = (reading("a", [0, 1], 0, 0), reading("b", [0, 1], 0, 0));
+        victim.sample.activity.jobs.stolen_by.add(&b, 5);
+        victim.sample.activity.jobs.stolen_by.add(&c, 2);
+        thief.sample.activity.jobs.stolen_from.add(&a, 5);
+        let seen = Observation { readings: readings([victim, thief]), ..Observation::default() };
+        let (mut model, rng) = (Model::default(), &mut fastrand::Rng::with_seed(1));
+        assert_eq!(model.observe(0, seen.clone(), rng).steals, [(a.clone(), c, 2), (a, b, 5)]);
+        assert_eq!(model.observe(1, seen, rng).steals, []);
+    }
+}

@@ -1,0 +1,53 @@
+// The view of the flow: the last ten minutes of one series, and the last second of each.
+
+import { get } from "./api.js";
+import { chart } from "./chart.js";
+import { byId, notice, reconcile, table } from "./dom.js";
+import { count, duration } from "./format.js";
+
+const POINTS_MAX = 600;
+const RATES = { enqueued: "blue", started: "purple", done: "green", stolen: "orange", failed: "red", shed: "yellow" };
+
+const charts = [
+  chart(byId("charts"), "Jobs a second", count, Object.entries(RATES).map(([name, colour]) => [name, name, colour])),
+  chart(byId("charts"), "Wait, from due to begun", duration, [["wait_p50_ms", "p50", "blue"], ["wait_p99_ms", "p99", "orange"]]),
+  chart(byId("charts"), "Jobs in deques", count, [["queued", "waiting", "blue"]]),
+];
+
+const alarming = (name) => (it) => (["failed", "shed"].includes(name) && it[name] > 0 ? "red" : "");
+const COLUMNS = [
+  { title: "Name", text: (it) => it.name + (it.shed > 0 ? " (is shed)" : ""), style: alarming("shed") },
+  ...Object.keys(RATES).map((name) => ({ title: `${name} /s`, number: true, text: (it) => count(it[name]), style: alarming(name) })),
+  { title: "waiting", number: true, text: (it) => count(it.queued) },
+  { title: "wait p50", number: true, text: (it) => duration(it.wait_p50_ms) },
+  { title: "wait p99", number: true, text: (it) => duration(it.wait_p99_ms) },
+];
+const [showTenants, showNodes] = ["tenants", "nodes"].map((id) => table(id, (it) => it.name, COLUMNS));
+
+const chosen = () => byId("series").value || "all";
+let points = [];
+
+function paint() {
+  for (const show of charts) show(points.slice(-byId("span").value));
+}
+
+export async function load() {
+  const of = chosen();
+  const loaded = await get("flow", { of }).catch(({ message }) => notice(`The past is not shown: ${message}.`));
+  if (of === chosen()) points = loaded ?? [];
+  paint();
+}
+
+export function draw({ flow }) {
+  const names = Object.keys(flow).sort();
+  reconcile(byId("series"), names, String, (name) => new Option(name.replace(":", " "), name));
+  const newest = flow[chosen()];
+  if (newest && newest.at_ms !== points.at(-1)?.at_ms) points = [...points, newest].slice(-POINTS_MAX);
+  paint();
+  const rows = (kind) => names.filter((it) => it.startsWith(kind)).map((it) => ({ ...flow[it], name: it.slice(kind.length) }));
+  showTenants(rows("tenant:"), "No tenant has had a job yet.");
+  showNodes(rows("node:"), "No node has told its figures yet.");
+}
+
+byId("series").onchange = load;
+byId("span").onchange = paint;

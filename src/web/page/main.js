@@ -1,0 +1,75 @@
+// The frame of the page: the connection, the totals, and which view is shown. Only that one is drawn.
+
+import { follow, useToken } from "./api.js";
+import { byId, element, reconcile, say, set } from "./dom.js";
+import * as flow from "./flow.js";
+import { clock, count } from "./format.js";
+import * as jobs from "./jobs.js";
+import * as mesh from "./mesh.js";
+import * as passes from "./passes.js";
+
+/** A view may have `load()`, for what it asks for itself, and `draw(state, moved)`. */
+const VIEWS = new Map(Object.entries({ mesh, flow, jobs, passes }));
+const TOTALS = ["enqueued", "started", "done", "stolen", "failed", "shed"];
+
+let view, state, heard;
+let missed = 0;
+
+function draw(moved) {
+  if (!state || document.hidden) return;
+  const scope = state.demo
+    ? `Jobs of all regions; members as ${state.observer} sees them.`
+    : `Jobs and steals of ${state.observer} since its start; the other members as it sees them.`;
+  say("scope", state.observer ? scope : "The nodes are starting.");
+  const tile = (name) =>
+    element("div", { className: "card" }, element("dt", {}, name), element("dd", {}, element("b"), element("small")));
+  reconcile(byId("totals"), TOTALS, String, tile, (tile, name) => {
+    set(tile.querySelector("b"), { textContent: count(state.demo?.totals[name] ?? state.totals[name]) });
+    set(tile.querySelector("small"), { textContent: `${count(state.flow.all?.[name])} /s` });
+  });
+  view.draw?.(state, moved);
+}
+
+function route() {
+  const token = location.hash.match(/^#token=(.+)/)?.[1];
+  if (token) {
+    useToken(token);
+    history.replaceState(null, "", location.pathname);
+  }
+  view = VIEWS.get(location.hash.slice(1)) ?? mesh;
+  for (const [name, other] of VIEWS) {
+    byId(`view-${name}`).hidden = other !== view;
+    document.querySelector(`nav a[href="#${name}"]`).ariaCurrent = other === view ? "page" : null;
+  }
+  if (state) view.load?.();
+  draw();
+}
+
+function onState(newest, event) {
+  const isFirst = !state;
+  [state, heard] = [newest, Date.now()];
+  missed += event.missed ?? 0;
+  document.body.classList.toggle("cut-off", false);
+  say("connection", missed ? `Live; ${count(missed)} updates were left out` : "Live");
+  if (event.state) view.load?.();
+  draw(event.moved);
+  if (isFirst) requestAnimationFrame(() => performance.mark("drawn"));
+}
+
+function onCut({ message, needsToken }) {
+  document.body.classList.add("cut-off");
+  const since = heard ? `Cut off since ${clock(heard)}` : "Not connected";
+  say("connection", `${since}: ${message}.${needsToken ? "" : " Trying again."}`);
+}
+
+byId("sign-in").onsubmit = (event) => {
+  event.preventDefault();
+  useToken(event.target.elements.token.value.trim());
+  event.target.reset();
+};
+addEventListener("hashchange", route);
+addEventListener("resize", () => draw());
+document.addEventListener("visibilitychange", route);
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => draw());
+route();
+follow(onState, onCut);

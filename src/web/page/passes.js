@@ -1,0 +1,66 @@
+// The view of passes: the workers and clients of one directory.
+
+import { byId, say, table } from "./dom.js";
+import { count, duration } from "./format.js";
+
+/** A heartbeat that has stood for so long is told. */
+const SILENT_US = 2_000_000;
+
+const PROCESS = [
+  { title: "Name", text: (it) => it.name },
+  { title: "State", text: (it) => it.state, style: (it) => `state ${it.state}` },
+  { title: "Process", number: true, text: (it) => it.pid },
+  { title: "Up for", number: true, text: (it) => duration(it.up_us / 1000) },
+];
+
+function call({ running }) {
+  if (!running) return "nothing";
+  const { closure, attempt, progress, left_us } = running;
+  return [
+    closure,
+    attempt > 0 && `run ${attempt + 1}`,
+    progress && `${count(progress.done)} of ${count(progress.total)} ${progress.note}`,
+    left_us != null && (left_us < 0 ? "overdue" : `${duration(left_us / 1000)} left`),
+  ].filter(Boolean).join(", ");
+}
+
+const keyOf = (worker) => `${worker.worker} ${worker.epoch}`;
+const showWorkers = table("workers", keyOf, [
+  ...PROCESS,
+  {
+    title: "Heartbeat",
+    text: (it) => (it.silent_us < SILENT_US ? "beats" : `none for ${duration(it.silent_us / 1000)}`),
+    style: (it) => (it.silent_us < SILENT_US ? "" : "red"),
+  },
+  { title: "Finished", number: true, text: (it) => count(it.finished) },
+  { title: "Runs now", text: call },
+  { title: "Can run", text: (it) => it.runs.join(", ") },
+]);
+const showClients = table("clients", (it) => String(it.client), [
+  ...PROCESS,
+  { title: "Slots", number: true, text: (it) => count(it.slots) },
+  { title: "Waiting", number: true, text: (it) => count(it.in_flight.ready) },
+  { title: "Running", number: true, text: (it) => count(it.in_flight.claimed) },
+  { title: "Done", number: true, text: (it) => count(it.in_flight.done) },
+  { title: "Collected", number: true, text: (it) => count(it.collected) },
+]);
+
+let workers = new Map();
+
+export function draw({ passes }) {
+  for (const id of ["workers", "clients"]) byId(id).parentElement.hidden = !passes?.workers;
+  if (!passes?.workers) {
+    const none = "There are none here. A node shows its own, or those of the directory that --http-passes names.";
+    return say("passes-summary", passes?.error ?? none);
+  }
+  workers = new Map(passes.workers.map((worker) => {
+    const before = workers.get(keyOf(worker));
+    const beat_us = before?.beat === worker.beat ? before.beat_us : passes.taken_us;
+    return [keyOf(worker), { ...worker, beat_us, silent_us: passes.taken_us - beat_us }];
+  }));
+  const { in_flight: { ready, claimed, done }, counters: { requeued, poisoned } } = passes;
+  const figures = { waiting: ready, running: claimed, "to be collected": done, "run again after a death": requeued, "given up": poisoned };
+  say("passes-summary", Object.entries(figures).map(([name, n]) => `${count(n)} ${name}`).join(" · "));
+  showWorkers([...workers.values()], "No worker is there.");
+  showClients(passes.clients, "No client is there.");
+}

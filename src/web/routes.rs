@@ -1,0 +1,139 @@
+//! Every path that is served.
+
+use actix_web::dev::HttpServiceFactory;
+use actix_web::http::{StatusCode, header};
+use actix_web::middleware::DefaultHeaders;
+use actix_web::web::{self, Json, Path, Query, QueryConfig, resource};
+use actix_web::{HttpRequest, HttpResponse};
+use futures_util::StreamExt;
+use meshwork_protocol::membership::hash_ring::HashRing;
+use prometheus_client::encoding::{prometheus_text, text};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::node::health::HealthReport;
+use crate::web::assets::{ASSETS, Asset, POLICY};
+use crate::web::dashboard::{Anybody, Dashboard, Operator, Viewer};
+use crate::web::feed::{FindOwner, READERS_MAX, ReadPoints, Watch};
+use crate::web::history::Point;
+use crate::web::refusal::Refusal;
+use crate::web::{access, jobs};
+
+/// The page at `path`, such as `/mesh`, with `metrics`, `healthz` and `readyz` below it: for `App::service`. It takes
+/// all requests below that path.
+pub fn scope(path: &str, dashboard: &Dashboard) -> impl HttpServiceFactory + use<> {
+    let headers = DefaultHeaders::new()
+        .add((header::CONTENT_SECURITY_POLICY, POLICY))
+        .add((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
+        .add((header::REFERRER_POLICY, "same-origin"))
+        .add((header::CACHE_CONTROL, "no-store"));
+    let mut scope = web::scope(path.trim_end_matches('/'));
+    for asset in ASSETS {
+        scope = scope.service(resource(asset.path).app_data(asset).get(file).head(file));
+    }
+    scope
+        .app_data(dashboard.clone())
+        .app_data(QueryConfig::default().error_handler(|e, _| Refusal::bad("query", e).into()))
+        .service(resource("").get(to_the_folder))
+        .service(resource("/metrics").get(metrics))
+        .service(resource("/healthz").get(liveness).head(liveness))
+        .service(resource("/readyz").get(readiness).head(readiness))
+        .service(resource("/api/events").get(events))
+        .service(resource("/api/flow").get(flow))
+        .service(resource("/api/owner").get(owner))
+        .service(resource("/api/counts").get(jobs::counts))
+        .service(resource("/api/jobs").get(jobs::list))
+        .service(resource("/api/jobs/{id}").get(jobs::read))
+        .service(resource("/api/jobs/{id}/retry").post(jobs::retry))
+        .service(resource("/api/jobs/{id}/cancel").post(jobs::cancel))
+        .service(resource("/api/replay").post(jobs::replay))
+        .service(resource("/api/demo/{action}/{of}").post(control))
+        .default_service(web::to(unknown))
+        .wrap(headers)
+}
+
+/// The files hold no data, and ask for the token.
+async fn file(Anybody(page): Anybody, request: HttpRequest) -> Result<HttpResponse, Refusal> {
+    page.access.check_host(&request)?;
+    let asset: &&Asset = request.app_data().expect("its resource has it");
+    Ok(HttpResponse::Ok().content_type(asset.kind).body(asset.text))
+}
+
+/// The page names its files relative to itself.
+async fn to_the_folder(request: HttpRequest) -> HttpResponse {
+    let name = request.path().rsplit('/').next().unwrap_or_default();
+    HttpResponse::PermanentRedirect()
+        .insert_header((header::LOCATION, format!("./{name}/")))
+        .finish()
+}
+
+async fn unknown() -> Result<HttpResponse, Refusal> {
+    Err(Refusal(
+        StatusCode::NOT_FOUND,
+        "no such path; there are /, /metrics, /healthz and /readyz".into(),
+    ))
+}
+
+/// OpenMetrics where that is accepted, as by Prometheus; else its older text format.
+async fn metrics(Viewer(page): Viewer, request: HttpRequest) -> Result<HttpResponse, Refusal> {
+    let mut body = String::new();
+    let (kind, encoded) =
+        if access::header(&request, "accept").is_some_and(|it| it.contains("openmetrics-text")) {
+            ("application/openmetrics-text; version=1.0.0", text::encode(&mut body, &page.registry))
+        } else {
+            ("text/plain; version=0.0.4", prometheus_text::encode(&mut body, &page.registry))
+        };
+    encoded.map_err(|_| Refusal::unavailable("the metrics cannot be encoded"))?;
+    Ok(HttpResponse::Ok().content_type(format!("{kind}; charset=utf-8")).body(body))
+}
+
+async fn liveness(Anybody(page): Anybody) -> HttpResponse {
+    health(&page.liveness.or(page.source.liveness()).await)
+}
+
+async fn readiness(Anybody(page): Anybody) -> HttpResponse {
+    health(&page.readiness.or(page.source.readiness()).await)
+}
+
+fn health(report: &HealthReport) -> HttpResponse {
+    if report.ok { HttpResponse::Ok() } else { HttpResponse::ServiceUnavailable() }.json(report)
+}
+
+async fn events(Viewer(page): Viewer) -> Result<HttpResponse, Refusal> {
+    let full = || Refusal::unavailable(format!("the page has {READERS_MAX} readers; close one"));
+    let reader = page.started.feed.send(Watch).await?.ok_or_else(full)?;
+    let mut is_closed = page.is_closed.subscribe();
+    let closed = async move { is_closed.wait_for(|is_closed| *is_closed).await.is_ok() };
+    Ok(HttpResponse::Ok()
+        .content_type("text/event-stream")
+        // Neither the app's compression nor a proxy may hold events back.
+        .insert_header(header::ContentEncoding::Identity)
+        .insert_header(("x-accel-buffering", "no"))
+        .streaming(reader.events().take_until(closed)))
+}
+
+#[derive(Deserialize)]
+struct Of {
+    of: String,
+}
+
+async fn flow(
+    Viewer(page): Viewer,
+    Query(Of { of }): Query<Of>,
+) -> Result<Json<Vec<Point>>, Refusal> {
+    Ok(Json(page.started.feed.send(ReadPoints(of)).await?))
+}
+
+async fn owner(Viewer(page): Viewer, Query(Of { of }): Query<Of>) -> Result<Json<Value>, Refusal> {
+    let place = HashRing::hash_of(&of) as f64 / u64::MAX as f64;
+    let owner = page.started.feed.send(FindOwner(of)).await?;
+    Ok(Json(json!({ "owner": owner, "place": place })))
+}
+
+async fn control(
+    Operator(page): Operator,
+    path: Path<(String, String)>,
+) -> Result<Json<Value>, Refusal> {
+    let (action, of) = path.into_inner();
+    jobs::done(page.source.control(action, of).await)
+}

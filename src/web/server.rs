@@ -1,0 +1,106 @@
+//! A server for the page alone. Whatever its clients do, they take one thread and a bounded number of files from the node.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::time::Duration;
+
+use actix_web::dev::ServerHandle;
+use actix_web::http::KeepAlive;
+use actix_web::{App, HttpServer};
+use rustix::net::sockopt;
+
+use crate::web::access::{Access, WebError};
+use crate::web::dashboard::Dashboard;
+use crate::web::feed::READERS_MAX;
+use crate::web::routes::scope;
+
+/// Connections at a time: a quarter of the files that a process usually may have. Others wait in the kernel.
+const CONNECTIONS_MAX: usize = 2 * READERS_MAX;
+/// Those that wait there.
+const BACKLOG: i32 = 1_024;
+/// Time for a client to send its request. It has one for each connection, for a second one would have no such limit.
+const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+/// What the kernel keeps for a slow reader: it would grow to megabytes, which is minutes of events.
+const SEND_BUFFER_BYTES: usize = 32 << 10;
+/// Time after which a client that takes nothing is dropped.
+#[cfg(target_os = "linux")]
+const STALL_LIMIT_MS: u32 = 30_000;
+
+/// An address that is bound. Bind it before the node starts, so that a wrong one is known before jobs run.
+#[derive(Debug)]
+pub struct Listener(TcpListener);
+
+impl Listener {
+    /// Binds `host:port`; port 0 is any free one.
+    ///
+    /// # Errors
+    /// [`WebError::Bind`]; [`WebError::NotLoopback`] where `access` is [local](Access::local) and the address is not.
+    pub fn bind(address: &str, access: &Access) -> Result<Self, WebError> {
+        let failed = |error| WebError::Bind { address: address.into(), error };
+        let addresses: Vec<SocketAddr> = address.to_socket_addrs().map_err(failed)?.collect();
+        match addresses.iter().find(|it| !it.ip().is_loopback()) {
+            Some(open) if access.is_local() => Err(WebError::NotLoopback(open.ip())),
+            _ => Self::with_limits(&addresses).map_err(failed),
+        }
+    }
+
+    /// Connections inherit the options.
+    fn with_limits(addresses: &[SocketAddr]) -> io::Result<Self> {
+        let listener = TcpListener::bind(addresses)?;
+        rustix::net::listen(&listener, BACKLOG)?;
+        sockopt::set_socket_send_buffer_size(&listener, SEND_BUFFER_BYTES)?;
+        #[cfg(target_os = "linux")]
+        sockopt::set_tcp_user_timeout(&listener, STALL_LIMIT_MS)?;
+        Ok(Self(listener))
+    }
+}
+
+/// A page that is served until this is dropped.
+#[must_use = "the page ends with it"]
+pub struct Serving {
+    address: SocketAddr,
+    dashboard: Dashboard,
+    server: ServerHandle,
+}
+
+impl Serving {
+    /// Where it is served.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// What a person opens; with [`Access::fragment`].
+    pub fn url(&self) -> String {
+        format!("http://{}/{}", self.address, self.dashboard.0.access.fragment())
+    }
+}
+
+impl Drop for Serving {
+    fn drop(&mut self) {
+        self.dashboard.close();
+        // The order is sent by the call; the future would only wait.
+        drop(self.server.stop(false));
+    }
+}
+
+/// Serves the page at `/`, on a thread of its own. It handles no signals.
+///
+/// # Errors
+/// [`WebError::Io`].
+///
+/// # Panics
+/// Outside of a runtime of actix or tokio.
+pub fn serve(dashboard: &Dashboard, Listener(listener): Listener) -> Result<Serving, WebError> {
+    let (address, page) = (listener.local_addr()?, dashboard.clone());
+    let server = HttpServer::new(move || App::new().service(scope("", &page)))
+        .workers(1)
+        .disable_signals()
+        .max_connections(CONNECTIONS_MAX)
+        .keep_alive(KeepAlive::Disabled)
+        .client_request_timeout(REQUEST_LIMIT)
+        .listen(listener)?
+        .run();
+    let serving = Serving { address, dashboard: dashboard.clone(), server: server.handle() };
+    tokio::spawn(server);
+    Ok(serving)
+}
