@@ -28,6 +28,17 @@
 //!     Ok(())
 //! }
 //! ```
+//!
+//! [`Job`] says what follows from each way to fail, [`Enqueue`] has the limits and the order of jobs, [`MeshBuilder`]
+//! each setting, and [`testing`] what tests need. The guide is in the folder `docs` of this crate.
+//!
+//! | feature | |
+//! |---|---|
+//! | `sqlite`, `postgres` | the stores; without one, jobs live in memory |
+//! | `periodic` | jobs by cron expressions |
+//! | `settings` | settings from a TOML file and the environment |
+//! | `metrics`, `web`, `otel` | Prometheus; the live page and health checks; OpenTelemetry |
+//! | `cli`, the default | all that the binary needs: a library user says `default-features = false` |
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 #![forbid(unsafe_code)]
 
@@ -35,6 +46,21 @@
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+/// Compiles the programs of the guide that stand by themselves; `tests/newcomer.sh` builds and runs the others.
+#[cfg(all(doctest, target_os = "linux", feature = "postgres", feature = "settings"))]
+mod guide {
+    #[doc = include_str!("../docs/guide/machines.md")]
+    struct Machines;
+    #[doc = include_str!("../docs/guide/choosing.md")]
+    struct Choosing;
+    #[doc = include_str!("../docs/guide/effects.md")]
+    struct Effects;
+    #[doc = include_str!("../docs/guide/workers.md")]
+    struct Workers;
+    #[doc = include_str!("../docs/guide/deploying.md")]
+    struct Deploying;
+}
 
 /// Compiles the program of the table of settings.
 #[cfg(all(doctest, feature = "settings"))]
@@ -78,6 +104,8 @@ pub mod fair {
     };
     pub use meshwork_protocol::fair::{Ledger, Usage};
 }
+#[doc(hidden)]
+pub mod control;
 mod handler;
 mod links;
 #[cfg(feature = "metrics")]
@@ -146,6 +174,7 @@ pub use meshwork_protocol::transport::keyring::{Encryption, Key, KeyError, Keyri
 pub use meshwork_protocol::wire::datagram::Addressee;
 pub use node::builder::MeshBuilder;
 pub use node::config::ConfigError;
+pub use node::diagnose::finding::{Finding, Severity};
 pub use node::drain::ShutdownReport;
 pub use node::error::StartError;
 pub use node::handle::Mesh;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use clap::error::{ContextKind, ContextValue};
 
-use crate::cli::args::{Cli, Command};
+use crate::cli::args::{Cli, Command, LogFormat};
 use crate::cli::output;
 use crate::cli::telemetry::Telemetry;
 
@@ -15,12 +15,23 @@ mod cli;
 mod demo;
 
 fn main() -> ExitCode {
+    // The demo starts its nodes so. It is no command of the parser, which would suggest and complete it.
+    let words: Vec<_> = std::env::args_os().skip(1).collect();
+    if let [role, setup] = &words[..]
+        && role == "demo-node"
+    {
+        return logged(LogFormat::Text, false, || demo::child::run(&setup.to_string_lossy()));
+    }
     let Cli { command, log_format } =
         Cli::try_parse().unwrap_or_else(|e| without_secrets(e).exit());
     let command = command.unwrap_or_else(Command::default_demo);
+    logged(log_format, matches!(command, Command::Node(_)), || run(command))
+}
+
+fn logged(format: LogFormat, is_node: bool, run: impl FnOnce() -> ExitCode) -> ExitCode {
     std::panic::set_hook(Box::new(output::log_panic));
-    let code = match Telemetry::start(log_format, matches!(command, Command::Node(_))) {
-        Ok(_telemetry) => run(command),
+    let code = match Telemetry::start(format, is_node) {
+        Ok(_telemetry) => run(),
         Err(error) => {
             output::err(&format!("error: {error}"));
             ExitCode::from(2)
@@ -49,7 +60,10 @@ fn without_secrets(mut error: clap::Error) -> clap::Error {
 fn run(command: Command) -> ExitCode {
     match command {
         Command::Demo(args) => demo::run(&args),
-        Command::DemoNode(args) => demo::child::run(&args.setup),
+        Command::Doctor(args) => cli::doctor::run(&args),
+        Command::Runbook(args) => cli::manuals::runbook(&args),
+        Command::Completions(args) => cli::manuals::completions(&args),
+        Command::Man(args) => cli::manuals::man(&args),
         Command::Node(args) => cli::node::run(&args),
         Command::Status(args) => cli::status::run(&args),
         Command::Keygen(args) => cli::keygen::run(&args),

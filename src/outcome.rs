@@ -5,7 +5,8 @@ use meshwork_protocol::job::Recorded;
 use serde::de::DeserializeOwned;
 
 /// The outcome of a job that returns a `T`. It is final.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Outcome<T> {
     /// Its handler returned this.

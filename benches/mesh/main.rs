@@ -56,6 +56,19 @@ struct Report {
     efficiency_no_latency: f64,
     efficiency_no_steal: f64,
     datagram_bytes_max: u64,
+    /// These four are of 16 nodes.
+    statements_per_job_mesh: f64,
+    statements_per_job_poll: f64,
+    steal_load_age_p50_ms: f64,
+    steal_load_age_p99_ms: f64,
+    by_nodes: Costs,
+    /// With 10 readers, and with 100.
+    watched_throughput: [f64; 2],
+    watched_throughput_saturated: [f64; 2],
+}
+
+#[derive(Serialize)]
+struct Costs {
     statements_per_job_mesh: ByNodes,
     statements_per_job_poll: ByNodes,
     statements_per_job_slow_poll: ByNodes,
@@ -64,9 +77,6 @@ struct Report {
     wait_p50_ms_slow_poll: ByNodes,
     steal_load_age_p50_ms: ByNodes,
     steal_load_age_p99_ms: ByNodes,
-    /// With 10 readers, and with 100.
-    watched_throughput: [f64; 2],
-    watched_throughput_saturated: [f64; 2],
 }
 
 fn main() {
@@ -82,6 +92,16 @@ fn main() {
     let by_nodes = |runs: &[(usize, Measured)], figure: fn(&Measured) -> f64| {
         runs.iter().map(|(nodes, run)| (*nodes, figure(run))).collect()
     };
+    let costs = Costs {
+        statements_per_job_mesh: by_nodes(&mesh, |run| run.statements_per_job),
+        statements_per_job_poll: by_nodes(&poll, |run| run.statements_per_job),
+        statements_per_job_slow_poll: by_nodes(&slow_poll, |run| run.statements_per_job),
+        wait_p50_ms_mesh: by_nodes(&mesh, |run| quantile_ms(&run.waits, 0.5)),
+        wait_p50_ms_poll: by_nodes(&poll, |run| quantile_ms(&run.waits, 0.5)),
+        wait_p50_ms_slow_poll: by_nodes(&slow_poll, |run| quantile_ms(&run.waits, 0.5)),
+        steal_load_age_p50_ms: by_nodes(&mesh, |run| quantile_ms(&run.load_ages, 0.5)),
+        steal_load_age_p99_ms: by_nodes(&mesh, |run| quantile_ms(&run.load_ages, 0.99)),
+    };
     let report = Report {
         nodes_64_runs: CONVERGENCE_RUNS,
         nodes_64_converged: times.len(),
@@ -91,14 +111,11 @@ fn main() {
         efficiency_no_latency: demo(&["--no-latency"]),
         efficiency_no_steal: demo(&["--no-steal"]),
         datagram_bytes_max,
-        statements_per_job_mesh: by_nodes(&mesh, |run| run.statements_per_job),
-        statements_per_job_poll: by_nodes(&poll, |run| run.statements_per_job),
-        statements_per_job_slow_poll: by_nodes(&slow_poll, |run| run.statements_per_job),
-        wait_p50_ms_mesh: by_nodes(&mesh, |run| quantile_ms(&run.waits, 0.5)),
-        wait_p50_ms_poll: by_nodes(&poll, |run| quantile_ms(&run.waits, 0.5)),
-        wait_p50_ms_slow_poll: by_nodes(&slow_poll, |run| quantile_ms(&run.waits, 0.5)),
-        steal_load_age_p50_ms: by_nodes(&mesh, |run| quantile_ms(&run.load_ages, 0.5)),
-        steal_load_age_p99_ms: by_nodes(&mesh, |run| quantile_ms(&run.load_ages, 0.99)),
+        statements_per_job_mesh: costs.statements_per_job_mesh[&16],
+        statements_per_job_poll: costs.statements_per_job_poll[&16],
+        steal_load_age_p50_ms: costs.steal_load_age_p50_ms[&16],
+        steal_load_age_p99_ms: costs.steal_load_age_p99_ms[&16],
+        by_nodes: costs,
         watched_throughput: watched::ratios(&[]),
         watched_throughput_saturated: watched::ratios(&["--work-ms", "0", "--jobs", "20000"]),
     };
@@ -129,14 +146,14 @@ fn print(report: &Report) {
     println!("  processors saturated       {:.3?}", report.watched_throughput_saturated);
     println!("{:<42}{:>9}{:>9}{:>9}", "600 jobs a second in PostgreSQL; nodes", 5, 16, 64);
     for (name, figures) in [
-        ("statements a job, mesh", &report.statements_per_job_mesh),
-        ("  polling alone, each 50 ms", &report.statements_per_job_poll),
-        ("  polling alone, each second", &report.statements_per_job_slow_poll),
-        ("median wait in ms, mesh", &report.wait_p50_ms_mesh),
-        ("  polling alone, each 50 ms", &report.wait_p50_ms_poll),
-        ("  polling alone, each second", &report.wait_p50_ms_slow_poll),
-        ("age of a victim's load in ms, p50", &report.steal_load_age_p50_ms),
-        ("  p99", &report.steal_load_age_p99_ms),
+        ("statements a job, mesh", &report.by_nodes.statements_per_job_mesh),
+        ("  polling alone, each 50 ms", &report.by_nodes.statements_per_job_poll),
+        ("  polling alone, each second", &report.by_nodes.statements_per_job_slow_poll),
+        ("median wait in ms, mesh", &report.by_nodes.wait_p50_ms_mesh),
+        ("  polling alone, each 50 ms", &report.by_nodes.wait_p50_ms_poll),
+        ("  polling alone, each second", &report.by_nodes.wait_p50_ms_slow_poll),
+        ("age of a victim's load in ms, p50", &report.by_nodes.steal_load_age_p50_ms),
+        ("  p99", &report.by_nodes.steal_load_age_p99_ms),
     ] {
         println!(
             "  {name:<40}{}",
@@ -248,7 +265,7 @@ async fn first_steals() -> Vec<f64> {
 fn demo(flags: &[&str]) -> f64 {
     let runs = (0..DEMO_RUNS).map(|_| {
         let output = Command::new(env!("CARGO_BIN_EXE_meshwork"))
-            .args(["demo", "--headless", "--json"])
+            .args(["demo", "--headless", "--json", "--no-page"])
             .args(flags)
             .output()
             .expect("the demo runs");

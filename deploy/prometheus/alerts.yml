@@ -99,11 +99,12 @@ groups:
           action: It sends more than its share can run. Slow its callers down, or raise its weight or its wait_max.
 
       # The tenant that has most of a node's slots, or keeps half a thread busy, while one that has neither waits.
+      # Waits count when a job begins: where none does, MeshworkNothingBegins fires instead.
       - record: node_tenant:meshwork_dominance:ratio5m
         expr: >
           max by (node, tenant) (
             rate(meshwork_tenant_run_seconds_total[5m]) / ignoring (tenant) group_left meshwork_slots > 0.5
-            or rate(meshwork_tenant_busy_seconds_total[5m]) > 0.5
+            or rate(meshwork_tenant_busy_seconds_total{tenant!="other"}[5m]) > 0.5
           )
       - alert: MeshworkTenantDelaysOthers
         expr: >

@@ -220,18 +220,27 @@ impl fmt::Display for Owner {
 pub struct JobId(uuid::Uuid);
 
 impl JobId {
-    /// A fresh id, of the wall clock and of the thread's random generator.
+    /// A fresh id, of the wall clock and of the thread's random generator. It is greater than all that this process has
+    /// made before, by a counter within the millisecond (RFC 9562, section 6.2): jobs that arrive together begin in the
+    /// order of their ids.
     ///
     /// It is for callers that enqueue, and is not compiled in this crate alone: the rules read no
     /// clock and take their randomness as a seed.
     #[cfg(any(test, feature = "fresh-ids"))]
     #[allow(clippy::new_without_default, reason = "a default that differs each time surprises")]
     pub fn new() -> Self {
+        use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+        /// Milliseconds, then 12 bits of the counter.
+        static LAST: AtomicU64 = AtomicU64::new(0);
+
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let unix_ms = since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX));
         let mut random = [0; 10];
         fastrand::fill(&mut random);
-        Self::from_parts(unix_ms, random)
+        let after = |last: u64| last.wrapping_add(1).max(unix_ms << 12);
+        let stamp = after(LAST.update(Relaxed, Relaxed, after));
+        random[..2].copy_from_slice(&(stamp as u16 & 0xfff).to_be_bytes());
+        Self::from_parts(stamp >> 12, random)
     }
 
     /// An id for the given time and randomness (of which 74 bits are used).

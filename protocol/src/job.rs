@@ -204,6 +204,15 @@ pub struct ClaimedJob {
 }
 
 impl ClaimedJob {
+    /// What follows from this end of its attempt, by its own policy or else by that of its handler.
+    pub fn disposition(&self, of_handler: RetryPolicy, end: AttemptEnd) -> Disposition {
+        let policy = self.spec.overrides.retry.unwrap_or(of_handler);
+        match policy.decide(&self.spec.id, self.attempt, self.spec.max_attempts, end) {
+            Disposition::GivenUp { delay, error } => self.spec.cut_off(error, delay),
+            disposition => disposition,
+        }
+    }
+
     /// How long it has been due, after `in_deque` in this node's deque.
     ///
     /// A victim does not tell how long it has held a job. So for one that was stolen, `now_ms` is the time of day: the

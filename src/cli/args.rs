@@ -1,10 +1,12 @@
 //! The command line: what can be said, and what is wrong with what was said.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
 use meshwork_protocol::id::NodeId;
 
+use crate::cli::command::RunSpec;
 use crate::cli::database::Database;
 use crate::cli::http::HttpArgs;
 use crate::cli::jobs::args::{
@@ -68,6 +70,7 @@ pub(crate) enum Command {
     Demo(DemoArgs),
     Node(NodeArgs),
     Status(StatusArgs),
+    Doctor(DoctorArgs),
     Keygen(KeygenArgs),
     Reload(ReloadArgs),
     Enqueue(EnqueueArgs),
@@ -82,9 +85,9 @@ pub(crate) enum Command {
     Sim(SimArgs),
     #[cfg(target_os = "linux")]
     Passes(PassesArgs),
-    /// A node of the demo; the demo starts it
-    #[command(hide = true)]
-    DemoNode(DemoNodeArgs),
+    Runbook(RunbookArgs),
+    Completions(CompletionsArgs),
+    Man(ManArgs),
 }
 
 impl Command {
@@ -200,6 +203,11 @@ pub(crate) struct Kill {
     pub(crate) percent: u8,
 }
 
+fn parse_limit(text: &str) -> Result<Duration, String> {
+    let limit = meshwork::parse_duration(text)?;
+    if limit.as_millis() > 0 { Ok(limit) } else { Err("it is at least 1ms".into()) }
+}
+
 fn parse_kill(text: &str) -> Result<Kill, String> {
     let (node, percent) = match text.rsplit_once('@') {
         None => (text, 25),
@@ -216,23 +224,37 @@ fn parse_kill(text: &str) -> Result<Kill, String> {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Run one node until it is interrupted",
+    about = "Run a node whose jobs are commands, until it is interrupted",
     long_about = "Runs one node until SIGINT or SIGTERM; then it drains and leaves. A second \
                   signal stops it at once. At SIGHUP a node with --config or --key-file reads its keys \
                   again; any other leaves, unless it runs under nohup. It prints who joins the mesh, \
                   is suspected, dies and leaves.\n\n\
-                  It runs jobs of the handler `digest`: {\"path\": FILE, \"wait_ms\": MS}. Nodes of \
-                  one mesh share one database.\n\n\
+                  It runs the kinds of jobs that --run names, each by its command. Without any it has one to try \
+                  things with, `digest`: {\"path\": FILE, \"wait_ms\": MS}. Nodes of one mesh share one \
+                  database.\n\n\
                   Each setting may stand in a file (`slots = 8`), in the environment \
                   (MESHWORK_SLOTS=8), which counts more, and in a flag (--slots 8), which counts most. \
                   docs/SETTINGS.md has them all.",
     after_help = "Examples:\n  \
-                  meshwork node --id a --db jobs.db --bind 127.0.0.1:7946\n  \
+                  meshwork node --id a --db jobs.db --run resize=./resize.py\n  \
                   meshwork node --id b --db jobs.db --bind 127.0.0.1:7947 --seed 127.0.0.1:7946\n  \
                   meshwork node --id c --db jobs.db --key-file mesh.key\n  \
                   meshwork node --config node.toml --print-config"
 )]
 pub(crate) struct NodeArgs {
+    /// Run jobs of this kind by this command of /bin/sh; may be repeated [default: the kind `digest` alone]
+    ///
+    /// It reads the job's arguments from stdin, as one line of JSON. With exit status 0 its stdout is the result: JSON,
+    /// or else text, up to 1 MiB. With 65 the job is dead, with any other it is tried again; the end of stderr is the
+    /// error. It has JOB_ID, JOB_KIND, JOB_TENANT, JOB_ATTEMPT and JOB_FENCING_TOKEN in its environment, and a process
+    /// group of its own, which is killed when the attempt or the node ends.
+    #[arg(long, value_name = "KIND=COMMAND")]
+    pub(crate) run: Vec<RunSpec>,
+
+    /// Time that such a command has, unless its job says otherwise [default: 15m]
+    #[arg(long, value_name = "TIME", requires = "run", value_parser = parse_limit)]
+    pub(crate) run_timeout: Option<Duration>,
+
     /// A file of settings, in TOML; MESHWORK_CONFIG may name it too
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
@@ -260,7 +282,7 @@ pub(crate) struct NodeArgs {
 #[command(
     about = "Show the members, the deque and the counters of a running node",
     long_about = "Shows the members, the deque and the counters of a node that runs on this machine, \
-                  asked by its Unix socket.",
+                  by itself or within a program, asked by its Unix socket.",
     after_help = "Examples:\n  \
                   meshwork status                    the one node that runs here\n  \
                   meshwork status us-east-1 --json   that node, for programs\n  \
@@ -361,9 +383,64 @@ pub(crate) struct PassesArgs {
 }
 
 #[derive(Args, Clone, Debug)]
-pub(crate) struct DemoNodeArgs {
-    /// How it is set up, as JSON
-    pub(crate) setup: String,
+#[command(
+    about = "Check all that a node would use, and say what to do",
+    long_about = "Checks all that a node with these settings would use, and says what to do: keys, clock, \
+                  the limit of open files, the database and its filesystem, ports, passes; and whether its \
+                  seeds, and the nodes of its database, answer and agree in version, keys and settings.\n\n\
+                  It makes no database and joins no mesh, and may run beside the node. The exit status is 1 \
+                  where it finds an error; warnings leave it 0.",
+    after_help = "Examples:\n  \
+                  meshwork doctor --config node.toml\n  \
+                  meshwork doctor --db jobs.db --bind localhost:0 --passes /run/app"
+)]
+pub(crate) struct DoctorArgs {
+    /// A file of settings, in TOML; MESHWORK_CONFIG may name it too
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+
+    /// Check this directory of passes too
+    #[cfg(target_os = "linux")]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) passes: Option<PathBuf>,
+
+    /// Print one JSON object a line: severity, topic, text
+    #[arg(long)]
+    pub(crate) json: bool,
+
+    #[command(flatten)]
+    pub(crate) settings: SettingFlags,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(
+    about = "Say what a warning of a node means, and what to do",
+    after_help = "Examples:\n  meshwork runbook lease-lost"
+)]
+pub(crate) struct RunbookArgs {
+    /// What the log has as `runbook`, or its part after the # [default: all entries]
+    pub(crate) entry: Option<String>,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(
+    about = "Print the script by which a shell completes these commands",
+    after_help = "Examples:\n  source <(meshwork completions bash)"
+)]
+pub(crate) struct CompletionsArgs {
+    /// Which shell
+    pub(crate) shell: clap_complete::Shell,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(
+    about = "Write a manual page for each command",
+    after_help = "Examples:\n  meshwork man ~/.local/share/man/man1"
+)]
+pub(crate) struct ManArgs {
+    /// The folder for them; it is made
+    #[arg(value_name = "DIR")]
+    pub(crate) folder: PathBuf,
 }
 
 #[cfg(test)]

@@ -6,14 +6,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use actix_rt::time::timeout;
+use meshwork::control::ndjson::{read_line, to_line};
+use meshwork::control::protocol::{Request, RequestLine, Response};
+use meshwork::control::socket::{default_path, runtime_folder};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
 use crate::cli::args::WhichNode;
-use crate::cli::ndjson::{read_line, to_line};
 use crate::cli::output;
-use crate::cli::protocol::{Request, RequestLine, Response};
-use crate::cli::socket::{default_path, runtime_folder};
 
 /// Time for a node to accept the connection and to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);

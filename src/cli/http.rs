@@ -16,8 +16,13 @@ pub(crate) struct HttpArgs {
     http_token_file: Option<PathBuf>,
 
     /// A name by which the page is reached, beside localhost and IP addresses; may be repeated
-    #[arg(long, value_name = "NAME", requires = "http")]
+    #[arg(long, value_name = "NAME", requires = "http", value_parser = parse_host)]
     http_host: Vec<String>,
+}
+
+fn parse_host(text: &str) -> Result<String, String> {
+    let host = text.parse::<actix_web::http::uri::Authority>();
+    host.map(|it| it.host().into()).map_err(|_| "it is a name alone, such as mesh.example".into())
 }
 
 impl HttpArgs {

@@ -2,24 +2,23 @@
 
 pub(crate) mod args;
 pub(crate) mod client;
+pub(crate) mod command;
 pub(crate) mod database;
 pub(crate) mod digest;
+pub(crate) mod doctor;
 pub(crate) mod http;
 pub(crate) mod jobs;
 pub(crate) mod keygen;
-pub(crate) mod ndjson;
+pub(crate) mod manuals;
 pub(crate) mod node;
 pub(crate) mod output;
 #[cfg(target_os = "linux")]
 pub(crate) mod passes;
 pub(crate) mod plot;
-pub(crate) mod protocol;
 pub(crate) mod reload;
-pub(crate) mod service;
 pub(crate) mod settings;
 pub(crate) mod signals;
 pub(crate) mod sim;
-pub(crate) mod socket;
 pub(crate) mod status;
 pub(crate) mod telemetry;
 pub(crate) mod text;

@@ -6,22 +6,22 @@ use std::rc::Rc;
 use actix_rt::System;
 use actix_rt::signal::unix::Signal;
 use futures_util::StreamExt;
+use meshwork::control::service::{Reload, Service};
+use meshwork::control::socket;
 use meshwork::web::{self, Access, Dashboard, Listener, Serving, WebError};
-use meshwork::{Change, Delivery, Mesh, MeshBuilder, NodeId};
+use meshwork::{Change, Delivery, JobOptions, Mesh, MeshBuilder, NodeId, StartError};
 
 use crate::cli::args::NodeArgs;
 use crate::cli::digest;
 use crate::cli::output;
 use crate::cli::reload::Reloader;
-use crate::cli::service::{Reload, Service};
 use crate::cli::settings;
 use crate::cli::signals::{self, Signals};
-use crate::cli::socket;
 use crate::cli::text;
 
 /// Runs the node.
 pub(crate) fn run(args: &NodeArgs) -> ExitCode {
-    let configured = settings::configure(args.config.as_deref(), &args.settings);
+    let configured = settings::configure("", args.config.as_deref(), &args.settings);
     let builder = match configured {
         Ok(builder) => builder,
         Err(error) => {
@@ -30,8 +30,8 @@ pub(crate) fn run(args: &NodeArgs) -> ExitCode {
         }
     };
     let done = if args.print_config {
-        let config = builder.to_toml().map_err(|e| e.to_string());
-        config.and_then(|config| text::print(config.as_bytes())).map(|_| ExitCode::SUCCESS)
+        let config = builder.to_toml().map_err(|e| not_started(e.into()));
+        config.and_then(|config| text::print_exactly(config.as_bytes())).map(|_| ExitCode::SUCCESS)
     } else {
         System::new().block_on(live(builder, args))
     };
@@ -47,20 +47,20 @@ pub(crate) fn run(args: &NodeArgs) -> ExitCode {
 async fn live(builder: MeshBuilder, args: &NodeArgs) -> Result<ExitCode, String> {
     // From here on a signal ends the node in order, also while it starts.
     let mut signals = Signals::new().map_err(|e| format!("signals: {e}"))?;
-    let reloader = Rc::new(Reloader::new(args, &builder).map_err(|e| e.to_string())?);
+    let reloader = Rc::new(Reloader::new(args, &builder).map_err(|e| not_started(e.into()))?);
     let hangup = reloader.has_file().then(|| signals.take_hangup()).transpose();
     let hangup = hangup.map_err(|e| format!("signals: {e}"))?;
     let id = NodeId::new(builder.node_id()).map_err(|e| format!("id: {e}"))?;
     let path = args.socket.clone().unwrap_or_else(|| socket::default_path(&id));
-    let socket = socket::bind(&path).await.map_err(|e| e.to_string())?;
+    let socket = socket::bind(&path).await.map_err(|e| format!("--socket: {e}"))?;
     let http = args.http.http.is_some().then(|| args.http.bind()).transpose()?;
-    let mut start = std::pin::pin!(builder.job(digest::handle).start());
+    let mut start = std::pin::pin!(with_handlers(builder, args).status_socket(None).start());
     let mesh = tokio::select! {
-        mesh = &mut start => mesh.map_err(|e| e.to_string())?,
+        mesh = &mut start => mesh.map_err(not_started)?,
         _ = signals.next() => {
             // Its handlers may run before a seed has answered.
             let mesh = tokio::select! {
-                mesh = &mut start => mesh.map_err(|e| e.to_string())?,
+                mesh = &mut start => mesh.map_err(not_started)?,
                 signal = signals.next() => return Ok(ExitCode::from(signals::exit_status(signal))),
             };
             return Ok(leave(&mesh, &mut signals).await);
@@ -94,7 +94,7 @@ async fn live(builder: MeshBuilder, args: &NodeArgs) -> Result<ExitCode, String>
         actix_rt::spawn(reload_at(hangup, reload.clone()));
     }
     // Removed with the future, before this returns.
-    let serve = socket::serve(socket, Service::new(mesh.clone(), reload));
+    let serve = socket::serve(socket, Service::new(mesh.clone(), Some(reload)));
     let ended = async {
         tokio::select! {
             signal = signals.next() => Ok(signal),
@@ -107,6 +107,23 @@ async fn live(builder: MeshBuilder, args: &NodeArgs) -> Result<ExitCode, String>
             Err(reason) => Err(format!("the node has stopped: {reason}")),
             Ok(_) => Ok(leave(&mesh, &mut signals).await),
         },
+    }
+}
+
+fn with_handlers(node: MeshBuilder, args: &NodeArgs) -> MeshBuilder {
+    if args.run.is_empty() {
+        return node.job(digest::handle);
+    }
+    let options = args.run_timeout.into_iter().fold(JobOptions::new(), JobOptions::timeout);
+    args.run.iter().fold(node, |node, run| run.register(node, options.clone()))
+}
+
+/// With the flag that is concerned.
+fn not_started(error: StartError) -> String {
+    match error {
+        StartError::Store(error) => format!("--db: {error}"),
+        StartError::DuplicateHandler(kind) => format!("--run: the kind `{kind}` is given twice"),
+        error => settings::with_flag(&error.to_string()),
     }
 }
 

@@ -27,12 +27,12 @@ static STDERR: LazyLock<Lines> = LazyLock::new(|| Lines::new("stderr", io::stder
 
 /// Writes a line to stdout.
 pub(crate) fn out(line: &str) {
-    STDOUT.send(format!("{line}\n").into_bytes());
+    STDOUT.send(crate::cli::text::fit(&format!("{line}\n"), io::stdout()).into_bytes());
 }
 
 /// Writes a line to stderr.
 pub(crate) fn err(line: &str) {
-    STDERR.send(format!("{line}\n").into_bytes());
+    STDERR.send(crate::cli::text::fit(&format!("{line}\n"), io::stderr()).into_bytes());
 }
 
 /// The exit status of a command; its error is told.
@@ -93,9 +93,15 @@ pub(crate) fn log_panic(panic: &PanicHookInfo<'_>) {
     let said = panic.payload_as_str().unwrap_or("a panic without a text");
     let trace = std::backtrace::Backtrace::capture();
     if trace.status() == std::backtrace::BacktraceStatus::Captured {
-        tracing::error!(thread, at, said, "a thread panicked\n{trace}");
+        tracing::error!(
+            thread,
+            at,
+            said,
+            runbook = "docs/RUNBOOK.md#panic",
+            "a thread panicked\n{trace}",
+        );
     } else {
-        tracing::error!(thread, at, said, "a thread panicked");
+        tracing::error!(thread, at, said, runbook = "docs/RUNBOOK.md#panic", "a thread panicked");
     }
 }
 

@@ -8,13 +8,13 @@ use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::Duration;
 
+use meshwork::control::ndjson::to_line;
 use meshwork::passes::{
     ClientSnapshot, InFlight, PassHost, PassRates, PassSnapshot, RunningPass, WorkerSnapshot,
 };
 use serde::Serialize;
 
 use crate::cli::args::PassesArgs;
-use crate::cli::ndjson::to_line;
 use crate::cli::output;
 use crate::cli::text::{align, new_table, print, push};
 

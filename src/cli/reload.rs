@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
+use meshwork::control::protocol::{Reloaded, Request, Response};
 use meshwork::{ConfigError, Mesh, MeshBuilder};
 use tokio::sync::Mutex;
 
 use crate::cli::args::{NodeArgs, ReloadArgs};
 use crate::cli::client::{self, Client};
-use crate::cli::protocol::{Reloaded, Request, Response};
 use crate::cli::{settings, text};
 
 /// The settings that a reload takes.
@@ -52,13 +52,13 @@ impl Reloader {
     pub(crate) async fn reload(&self, mesh: &Mesh) -> Result<Reloaded, String> {
         let _turn = self.one_at_a_time.lock().await;
         let reloaded = self.take(mesh).await;
-        reloaded
-            .map_err(|error| format!("nothing was reloaded: {error}"))
-            .inspect_err(|error| tracing::error!("{error}"))
+        reloaded.map_err(|error| format!("nothing was reloaded: {error}")).inspect_err(|error| {
+            tracing::error!(runbook = "docs/RUNBOOK.md#reload-failed", "{error}");
+        })
     }
 
     async fn take(&self, mesh: &Mesh) -> Result<Reloaded, Box<dyn std::error::Error>> {
-        let builder = settings::configure(self.args.config.as_deref(), &self.args.settings)?;
+        let builder = settings::configure("", self.args.config.as_deref(), &self.args.settings)?;
         let (before, now) = (&self.started_with, values(&builder.to_toml()?));
         let keyring = builder.keyring()?;
         // A file that is read while an editor writes it may have no keys.

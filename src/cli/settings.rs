@@ -76,18 +76,34 @@ fn first_sentence(text: &str) -> &str {
     text.split_once(". ").map_or(text, |(first, _)| first).trim_end_matches('.')
 }
 
+/// An error of the library, which begins with the method that is concerned, with its flag.
+pub(crate) fn with_flag(error: &str) -> String {
+    let error = error.replace("call `.insecure()`", "pass --insecure");
+    let first = error.trim_start_matches("node ").split([' ', ':']).next();
+    let is_meant = |it: &&Setting| it.key().rsplit('.').next() == first || it.alias() == first;
+    match Setting::all().iter().find(is_meant) {
+        Some(it) if error.starts_with(it.key()) => {
+            error.replacen(it.key(), &format!("--{}", it.flag()), 1)
+        }
+        Some(it) => format!("--{}: {error}", it.flag()),
+        None => error,
+    }
+}
+
 /// The file of settings: that of `--config`, or of the environment.
 pub(crate) fn file(config: Option<&Path>) -> Option<PathBuf> {
     let variable = || std::env::var_os(FILE_VARIABLE).filter(|path| !path.is_empty());
     config.map(Into::into).or_else(|| variable().map(Into::into))
 }
 
-/// A node with all that was set, each source over the one before; an error names the source.
+/// A node with all that was set, each source over the one before; an error names the source. It is called `id`
+/// unless one of them names it.
 pub(crate) fn configure(
+    id: &str,
     config: Option<&Path>,
     flags: &SettingFlags,
 ) -> Result<MeshBuilder, String> {
-    let mut builder = Mesh::builder("");
+    let mut builder = Mesh::builder(id);
     for (key, text) in OWN_DEFAULTS {
         builder = builder.setting(key, text).map_err(|e| e.to_string())?;
     }

@@ -4,11 +4,11 @@ use std::process::ExitCode;
 
 use comfy_table::{CellAlignment, Table};
 use meshwork::TenantMetrics;
+use meshwork::control::ndjson::to_line;
+use meshwork::control::protocol::{Request, Response, Status};
 
 use crate::cli::args::StatusArgs;
 use crate::cli::client::{self, Client};
-use crate::cli::ndjson::to_line;
-use crate::cli::protocol::{Request, Response, Status};
 use crate::cli::text::{new_table, print, push};
 
 const INSECURE: &str = "warning: insecure: any process that reaches this node can join\n";
@@ -192,7 +192,7 @@ mod tests {
             members: vec![member("a", MemberState::Alive), member("b", MemberState::Dead)],
             round_trips_us: BTreeMap::from([(NodeId::new("b").unwrap(), 2_340)]),
             health: LocalHealth::new(0, false),
-            keys: crate::cli::protocol::Keys::of(&Default::default()),
+            keys: meshwork::control::protocol::Keys::of(&Default::default()),
             insecure: true,
             load,
             counters: BTreeMap::from([("local_pops".into(), 12)]),

@@ -47,7 +47,8 @@ impl Telemetry {
             if let Some(variable) = variable {
                 tracing::warn!(
                     variable,
-                    "no traces are exported: build meshwork with --features otel"
+                    runbook = "docs/RUNBOOK.md#traces-not-exported",
+                    "no traces are exported: build meshwork with --features otel",
                 );
             }
             Ok(Self {})
@@ -59,7 +60,11 @@ impl Drop for Telemetry {
     fn drop(&mut self) {
         #[cfg(feature = "otel")]
         if let Some(Err(error)) = self.provider.take().map(|provider| provider.shutdown()) {
-            tracing::warn!(%error, "the last spans were not exported");
+            tracing::warn!(
+                %error,
+                runbook = "docs/RUNBOOK.md#traces-not-exported",
+                "the last spans were not exported",
+            );
         }
     }
 }

@@ -1,12 +1,44 @@
 //! Text and tables on stdout, for commands that answer and end: unlike a node, they wait for their reader.
 
 use std::io::{self, ErrorKind, Write};
+use std::os::fd::AsFd;
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
+use textwrap::core::display_width;
+use textwrap::{Options, WordSplitter};
 
-/// Prints; false when nobody reads any more.
+/// How far the further lines of a row are indented.
+const HANG: &str = "    ";
+
+/// The columns of the terminal that `stream` is; files and pipes have no bound.
+fn width(stream: impl AsFd) -> usize {
+    terminal_size::terminal_size_of(stream).map_or(usize::MAX, |(width, _)| width.0.into())
+}
+
+/// For a terminal, long lines are broken between words. Lines of JSON stay whole.
+pub(crate) fn fit(text: &str, stream: impl AsFd) -> String {
+    let width = width(stream);
+    let fit = |line: &str| {
+        if display_width(line) <= width || line.starts_with('{') {
+            return line.to_owned();
+        }
+        // Below the text that follows a label, if there is one.
+        let label = line[..line.floor_char_boundary(width / 3)].rfind("  ");
+        let indent = " ".repeat(label.unwrap_or(0) + 2);
+        let options = Options::new(width).break_words(false).subsequent_indent(&indent);
+        textwrap::fill(line, options.word_splitter(WordSplitter::NoHyphenation))
+    };
+    text.split('\n').map(fit).collect::<Vec<_>>().join("\n")
+}
+
+/// Prints what [fits](fit); false when nobody reads any more.
 pub(crate) fn print(text: &[u8]) -> Result<bool, String> {
+    print_exactly(fit(&String::from_utf8_lossy(text), io::stdout()).as_bytes())
+}
+
+/// The same for what a program is to read.
+pub(crate) fn print_exactly(text: &[u8]) -> Result<bool, String> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(text).and_then(|()| stdout.flush()) {
         Ok(()) => Ok(true),
@@ -31,10 +63,30 @@ pub(crate) fn align(table: &mut Table, numbers: &[usize]) {
     }
 }
 
-/// Adds a table to a text.
+/// Adds a table to a text. Columns that the terminal has no room for go on in a further line of each row.
 pub(crate) fn push(text: &mut String, table: &Table) {
+    let (width, mut used, mut offset, mut breaks) = (width(io::stdout()), 0, 0, Vec::new());
+    for column in table.column_max_content_widths() {
+        // With a space on each side.
+        let column = usize::from(column.max(1)) + 2;
+        if used > 0 && used + column - 1 > width {
+            breaks.push(offset);
+            used = HANG.len();
+        }
+        (used, offset) = (used + column, offset + column);
+    }
     for line in table.lines() {
-        text.push_str(line.trim_end());
-        text.push('\n');
+        let (mut parts, mut offset) = (vec![String::new()], 0);
+        for c in line.chars() {
+            if breaks.get(parts.len() - 1).is_some_and(|at| offset >= *at) {
+                parts.push(HANG.into());
+            }
+            parts.last_mut().expect("there is a first").push(c);
+            offset += display_width(c.encode_utf8(&mut [0; 4]));
+        }
+        for part in parts.iter().map(|part| part.trim_end()).filter(|part| !part.is_empty()) {
+            *text += part;
+            text.push('\n');
+        }
     }
 }

@@ -9,17 +9,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::System;
+use meshwork::control::ndjson::{read_line_blocking, write_line};
+use meshwork::control::protocol::{Arrangement, Peer, Response};
+use meshwork::control::service::{Outlet, Service, addresses};
+use meshwork::control::socket;
 use meshwork::testing::{Link, LinkTable};
 use meshwork::{Mesh, NodeId, StartError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use crate::cli::database::Database;
-use crate::cli::ndjson::{read_line_blocking, write_line};
+use crate::cli::digest;
 use crate::cli::output;
-use crate::cli::protocol::{Arrangement, Peer, Response};
-use crate::cli::service::{Outlet, Service, addresses};
-use crate::cli::{digest, socket};
 use crate::demo::regions;
 
 /// Requests that wait to be answered: many times what the parent has unanswered.
@@ -89,7 +90,10 @@ async fn live(setup: Setup) -> ExitCode {
         }
     }
     let (gossip, steal) = addresses(&mesh);
-    let ready = Response::Ready { id: setup.id.clone(), gossip, steal };
+    // Its actors have had their first turn then.
+    mesh.liveness().await;
+    let requeued = mesh.metrics().jobs_requeued;
+    let ready = Response::Ready { id: setup.id.clone(), gossip, steal, requeued };
     if outlet.send(ready).await.is_err() {
         return ExitCode::FAILURE;
     }
@@ -104,6 +108,7 @@ async fn live(setup: Setup) -> ExitCode {
 
 async fn start(setup: &Setup, links: &LinkTable) -> Result<Mesh, StartError> {
     let mut builder = Mesh::builder(setup.id.as_str())
+        .status_socket(None)
         .mesh_name(&setup.mesh)
         .bind("127.0.0.1:0")
         .store(setup.db.store())

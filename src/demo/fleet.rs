@@ -8,12 +8,12 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use actix_rt::time::timeout;
+use meshwork::control::ndjson::{read_line, to_line};
+use meshwork::control::protocol::{RequestLine, Response};
 use tokio::io::{AsyncRead, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::cli::ndjson::{read_line, to_line};
-use crate::cli::protocol::{RequestLine, Response};
 use crate::demo::child::Setup;
 
 /// What nodes have said and nobody has read yet; past it their pipes fill, and they wait.

@@ -33,7 +33,7 @@ pub(crate) fn text(
         work.root.display(),
         args.work_ms,
     );
-    let mut line = |name: &str, words: &str| text.push_str(&format!("  {name:<9} {words}\n"));
+    let mut line = |name: &str, words: &str| text.push_str(&format!("  {name:<8}  {words}\n"));
     if nodes <= regions::REGIONS.len() {
         line("regions", &work.names.join(", "));
     } else {

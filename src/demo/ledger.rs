@@ -7,11 +7,11 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
+use meshwork::control::protocol::JobNews;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::Recorded;
 
 use crate::cli::digest::Answer;
-use crate::cli::protocol::JobNews;
 
 /// The outcome of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,6 +81,7 @@ impl JobEntry {
 /// One node's record.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct NodeEntry {
+    pub(crate) was_killed: bool,
     pub(crate) enqueued: u64,
     /// Outcomes that it recorded.
     pub(crate) ran: u64,
@@ -115,6 +116,7 @@ pub(crate) struct Ledger {
     by_name: HashMap<NodeId, usize>,
     pub(crate) done: usize,
     pub(crate) starts: u64,
+    pub(crate) succeeded: u64,
     pub(crate) steals: u64,
     pub(crate) stolen: u64,
     pub(crate) requeued: u64,
@@ -230,6 +232,7 @@ impl Ledger {
                     job.outcome = Some(Outcome::from(recorded));
                     job.ran = Some((node, *stolen));
                     job.outcome_after_us = Some(at_us.saturating_sub(job.sent_us));
+                    self.succeeded += u64::from(matches!(recorded, Recorded::Succeeded(_)));
                     self.done += 1;
                     self.nodes[node].ran += 1;
                     self.last_end_us = self.last_end_us.max(Some(*at_us));
@@ -264,6 +267,7 @@ impl Ledger {
             }
             job.looked_up = Some((attempt, killed));
             job.ran = Some((killed, false));
+            self.succeeded += u64::from(matches!(recorded, Recorded::Succeeded(_)));
             self.looked_up += 1;
             self.nodes[killed].ran += 1;
         }
@@ -273,7 +277,7 @@ impl Ledger {
     fn tell_again(&mut self, seq: usize, attempt: u32) {
         let job = &mut self.jobs[seq];
         if let Some((_, node)) = job.looked_up.take_if(|(looked_up, _)| *looked_up == attempt) {
-            job.outcome = None;
+            self.succeeded -= u64::from(matches!(job.outcome.take(), Some(Outcome::Succeeded(_))));
             job.outcomes -= 1;
             self.done -= 1;
             self.looked_up -= 1;

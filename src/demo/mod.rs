@@ -179,6 +179,8 @@ async fn through(
     let report = Report::new(&conditions, run.ledger(), &findings);
     let mut out = Ok(());
     if let Some(file) = &work.out {
+        // A pipe has no length.
+        let _ = file.set_len(0);
         out = write_rows(&mut BufWriter::new(file), &work.names, run.ledger(), &direct);
     }
     if let (Err(e), Some(path)) = (&out, &args.out) {

@@ -8,6 +8,7 @@ use comfy_table::{CellAlignment, Table};
 use serde::Serialize;
 
 use crate::cli::digest::Xxh3Digest;
+use crate::cli::text::push;
 use crate::demo::ledger::{JobEntry, Ledger, Outcome, wait_ms};
 use crate::demo::tenants::{Part, Tenants};
 use crate::demo::verify::{Direct, Findings};
@@ -40,8 +41,10 @@ pub(crate) struct Report {
     pub(crate) verified: bool,
     pub(crate) slots_per_node: u64,
     pub(crate) work_ms: u64,
+    /// As the run began; so is `stealing`.
     pub(crate) latency: bool,
     pub(crate) stealing: bool,
+    /// The last node that was.
     pub(crate) killed: Option<String>,
     /// Outcomes taken from the database, because the node that recorded them was killed before it
     /// told.
@@ -79,6 +82,8 @@ pub(crate) struct PartReport {
 /// One node's part.
 #[derive(Debug, Serialize)]
 pub(crate) struct NodeReport {
+    #[serde(skip)]
+    was_killed: bool,
     pub(crate) node: String,
     pub(crate) enqueued: u64,
     pub(crate) ran: u64,
@@ -177,6 +182,7 @@ impl TenantsReport {
 impl Report {
     pub(crate) fn new(conditions: &Conditions, ledger: &Ledger, findings: &Findings) -> Self {
         let node = |(name, node): (&String, &crate::demo::ledger::NodeEntry)| NodeReport {
+            was_killed: node.was_killed,
             node: name.clone(),
             enqueued: node.enqueued,
             ran: node.ran,
@@ -243,7 +249,7 @@ impl Report {
             "p99 wait",
         ]);
         for node in &self.per_node {
-            let killed = self.killed.as_ref() == Some(&node.node);
+            let killed = node.was_killed || self.killed.as_ref() == Some(&node.node);
             table.add_row([
                 format!("{}{}", node.node, if killed { " (killed)" } else { "" }),
                 grouped(node.enqueued),
@@ -313,7 +319,9 @@ fn lines(mut table: Table) -> String {
     for column in table.column_iter_mut().skip(1) {
         column.set_cell_alignment(CellAlignment::Right);
     }
-    table.lines().map(|line| format!("{}\n", line.trim_end())).collect()
+    let mut text = String::new();
+    push(&mut text, &table);
+    text
 }
 
 fn hundredths(ratio: f64) -> f64 {
@@ -413,7 +421,7 @@ mod tests {
     use meshwork_protocol::job::Recorded;
 
     use super::*;
-    use crate::cli::protocol::JobNews;
+    use meshwork::control::protocol::JobNews;
 
     fn run() -> (Conditions, Ledger) {
         let names = ["us-east-1", "us-west-2"].map(String::from).to_vec();

@@ -13,6 +13,10 @@ use std::time::Duration;
 use actix_rt::time::{Instant, Interval, interval, timeout};
 use meshwork::JobId;
 use meshwork::JobRow;
+use meshwork::control::protocol::{
+    Change, JobNews, JobRequest, Request, RequestLine, Response, Status,
+};
+use meshwork::control::service::now_us;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::{CountJobs, Lookup};
@@ -20,8 +24,6 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use crate::cli::digest::Digest;
-use crate::cli::protocol::{Change, JobNews, JobRequest, Request, RequestLine, Response, Status};
-use crate::cli::service::now_us;
 use crate::cli::signals::Signals;
 use crate::demo::fleet::{Fleet, Heard};
 use crate::demo::ledger::Ledger;
@@ -386,11 +388,12 @@ impl Run {
 
     fn said(&mut self, node: usize, said: Response) -> Result<(), Stop> {
         match said {
-            Response::Ready { gossip, steal, .. } => {
+            Response::Ready { gossip, steal, requeued, .. } => {
                 self.nodes[node].addresses = Some((gossip, steal));
                 self.nodes[node].life = Life::Up;
                 self.ask(node, Request::Watch);
                 if self.working {
+                    self.parts.ledger.requeued += requeued;
                     let seed = self.observer;
                     self.arrange(|other| (other == node).then_some(seed));
                 }

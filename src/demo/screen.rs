@@ -9,9 +9,10 @@ use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
+use meshwork::control::protocol::Change;
 
 use crate::cli::no_color;
-use crate::cli::protocol::Change;
+use crate::cli::text::fit;
 use crate::demo::report::{counted, grouped};
 
 /// Steals that have a line each within [`STEAL_LINES_EVERY`]; those beyond are told together.
@@ -78,16 +79,16 @@ impl Screen {
     pub(crate) fn text(&self, text: &str) -> io::Result<()> {
         self.bar.suspend(|| {
             if self.options.json {
-                write_whole(&mut io::stderr().lock(), text)
+                write_whole(&mut io::stderr().lock(), &fit(text, io::stderr()))
             } else {
-                write_whole(&mut io::stdout().lock(), text)
+                write_whole(&mut io::stdout().lock(), &fit(text, io::stdout()))
             }
         })
     }
 
     /// Something went wrong, or might have. Shown whatever becomes of stdout.
     pub(crate) fn problem(&self, text: &str) {
-        let line = format!("{}\n", self.paint(Color::Red, text));
+        let line = format!("{}\n", self.paint(Color::Red, &fit(text, io::stderr())));
         // There is nobody left to tell that stderr is closed.
         let _ = self.bar.suspend(|| write_whole(&mut io::stderr().lock(), &line));
     }
@@ -118,9 +119,9 @@ impl Screen {
             return;
         }
         let template = if self.colored {
-            "  {bar:32.cyan/black} {human_pos}/{human_len} jobs  {rate:.dim}  {msg}"
+            "  {bar:24.cyan/black} {human_pos}/{human_len} jobs  {rate:.dim}  {msg}"
         } else {
-            "  {bar:32} {human_pos}/{human_len} jobs  {rate}  {msg}"
+            "  {bar:24} {human_pos}/{human_len} jobs  {rate}  {msg}"
         };
         let style = ProgressStyle::with_template(template).expect("the template is well formed");
         let target = ProgressDrawTarget::stderr();

@@ -44,7 +44,7 @@ pub(crate) struct Findings {
     pub(crate) problems: Vec<String>,
     /// How much of it there is.
     pub(crate) problem_count: usize,
-    /// Files whose bytes changed while the demo ran: their jobs answered for one of the two.
+    /// Files whose bytes changed while the demo ran: their jobs answered for one of their states.
     pub(crate) changed: BTreeSet<PathBuf>,
     /// Why jobs failed, each reason once with the number of jobs, in order of first appearance.
     pub(crate) failures: Vec<(String, usize)>,
@@ -110,10 +110,9 @@ pub(crate) fn verify(
                 if before.as_ref() != Ok(answer) {
                     // The file may have been written to since.
                     let after = now.entry(path).or_insert_with(|| direct(path));
-                    if after.as_ref() != Ok(answer) {
+                    if after == before {
                         findings.problem(format!(
-                            "{}: it answered {} of {} bytes, and a direct digest is {}; did the file \
-                             change while the demo ran?",
+                            "{}: it answered {} of {} bytes, and a direct digest is {}",
                             name(),
                             answer.xxh3,
                             answer.bytes,
@@ -174,7 +173,7 @@ mod tests {
     use meshwork_protocol::job::Recorded;
 
     use super::*;
-    use crate::cli::protocol::JobNews;
+    use meshwork::control::protocol::JobNews;
 
     fn id(n: u8) -> JobId {
         JobId::from_bytes([n; 16])

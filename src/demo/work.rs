@@ -76,6 +76,15 @@ impl Work {
             ));
         }
         let tenants = args.tenants.then(|| Tenants::new(jobs));
+        let named = [
+            args.out.as_deref(),
+            args.report.as_deref(),
+            args.db.as_ref().and_then(|db| db.file()),
+        ];
+        let named: Vec<_> = named.into_iter().flatten().flat_map(std::path::absolute).collect();
+        if named.iter().collect::<BTreeSet<_>>().len() < named.len() {
+            return Err("--out, --report and --db: each needs a file of its own".into());
+        }
         let out = args.out.as_deref().map(|path| create("--out", path, ROW_START)).transpose()?;
         if let Some(path) = &args.report {
             create("--report", path, pictures::REPORT_START.as_bytes())?;
@@ -88,7 +97,7 @@ impl Work {
     }
 }
 
-/// Makes the file of a flag; one of an earlier run, which begins with `start`, is written over.
+/// Makes the file of a flag; one of an earlier run, which begins with `start`, stays until it is written over.
 fn create(flag: &str, path: &Path, start: &[u8]) -> Result<File, String> {
     let failed = |e: std::io::Error| format!("{flag}: {}: {e}", path.display());
     if is_something_else(path, start).map_err(failed)? {
@@ -97,7 +106,7 @@ fn create(flag: &str, path: &Path, start: &[u8]) -> Result<File, String> {
             path.display()
         ));
     }
-    File::create(path).map_err(failed)
+    File::options().write(true).create(true).truncate(false).open(path).map_err(failed)
 }
 
 /// Whether a file is there that no earlier run has written.
@@ -128,5 +137,7 @@ fn written_by_us(args: &DemoArgs) -> BTreeSet<PathBuf> {
         }
     }
     files.extend([&args.out, &args.report].into_iter().flatten().flat_map(std::path::absolute));
+    // Where the shell has sent its output.
+    files.extend(["/proc/self/fd/1", "/proc/self/fd/2"].into_iter().flat_map(std::fs::read_link));
     files
 }

@@ -15,14 +15,15 @@ use tokio::sync::oneshot;
 
 use super::not_begun::not_begun;
 use super::options::JobOptions;
-use super::{DataType, FromAttempt, JobContext, JobError, arguments, end_of};
+use super::signature::{Arguments, Function};
+use super::{DataType, JobContext, JobError, arguments, end_of};
 
 /// A function that runs jobs of one kind in a thread, for as long as it takes.
 ///
-/// It takes the job, then up to five values that implement [`FromAttempt`], and returns
+/// It takes the job, then up to five values that implement [`FromAttempt`](super::FromAttempt), and returns
 /// `Result<J::Output, JobError>`.
 pub trait BlockingHandler<J: Job, Args>: Clone + Send + Sync + 'static {
-    /// As [`FromAttempt::needs`], for all that it takes.
+    /// As [`FromAttempt::needs`](super::FromAttempt::needs), for all that it takes.
     fn needs() -> Vec<DataType>;
 
     /// Runs one attempt.
@@ -32,33 +33,20 @@ pub trait BlockingHandler<J: Job, Args>: Clone + Send + Sync + 'static {
     fn call(&self, job: J, cx: &JobContext) -> Result<J::Output, JobError>;
 }
 
-macro_rules! blocking_handler {
-    ($($arg:ident),*) => {
-        impl<J, F, $($arg,)*> BlockingHandler<J, ($($arg,)*)> for F
-        where
-            J: Job,
-            F: Fn(J, $($arg),*) -> Result<J::Output, JobError> + Clone + Send + Sync + 'static,
-            $($arg: FromAttempt,)*
-        {
-            fn needs() -> Vec<DataType> {
-                let needs: [Vec<DataType>; _] = [$($arg::needs(),)*];
-                needs.concat()
-            }
+impl<J, Args, F> BlockingHandler<J, Args> for F
+where
+    F: Function<J, Args, Returned = Result<J::Output, JobError>> + Clone + Send + Sync + 'static,
+    J: Job,
+    Args: Arguments,
+{
+    fn needs() -> Vec<DataType> {
+        Args::needs()
+    }
 
-            #[allow(unused_variables, reason = "a macro over the type parameters")]
-            fn call(&self, job: J, cx: &JobContext) -> Result<J::Output, JobError> {
-                self(job, $($arg::from_attempt(cx)?),*)
-            }
-        }
-    };
+    fn call(&self, job: J, cx: &JobContext) -> Result<J::Output, JobError> {
+        self.apply(job, Args::extract(cx)?)
+    }
 }
-
-blocking_handler!();
-blocking_handler!(A);
-blocking_handler!(A, B);
-blocking_handler!(A, B, C);
-blocking_handler!(A, B, C, D);
-blocking_handler!(A, B, C, D, E);
 
 /// The threads of a node for such handlers, and what each tenant gets of them.
 #[derive(Clone)]

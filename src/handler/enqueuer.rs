@@ -47,31 +47,14 @@ impl Enqueuer {
         client: &impl tokio_postgres::GenericClient,
         job: Enqueue<J>,
     ) -> Result<Ticket<J>, EnqueueError> {
-        use meshwork_actors::jobs::enqueue::MAX_ATTEMPTS_DEFAULT;
         use meshwork_actors::runtime::clock::unix_ms;
 
         let request = job.into_untyped()?;
-        let attempts = self.max_attempts.get(&request.handler).copied();
-        let attempts = request.max_attempts.or(attempts).unwrap_or(MAX_ATTEMPTS_DEFAULT);
         let me = &self.identity.node;
         let ring = self.ring.load();
         let owner = request.key.as_deref().and_then(|key| ring.owner_of(key));
         let affinity = owner.unwrap_or(me);
-        let spec = meshwork_protocol::job::JobSpec {
-            id: request.id,
-            handler: request.handler,
-            arguments: request.arguments,
-            key: request.key,
-            tenant: request.tenant,
-            priority: request.priority,
-            due: request.due,
-            max_attempts: request.terms.attempts(attempts),
-            pinned: request.pinned,
-            origin: me.clone(),
-            enqueued_ms: unix_ms(),
-            overrides: request.overrides,
-            terms: request.terms,
-        };
+        let spec = request.into_spec(me, unix_ms(), &self.max_attempts);
         // Where another has its unique key, that is the one.
         let id = meshwork_actors::store::postgres::insert(client, affinity, &spec).await?;
         Ok(Ticket::of_request(spec.id, id))

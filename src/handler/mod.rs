@@ -2,12 +2,15 @@
 
 pub(crate) mod blocking;
 pub(crate) mod enqueuer;
+mod error;
 pub(crate) mod hook;
+pub(crate) mod late;
 pub(crate) mod not_begun;
 pub(crate) mod options;
 pub(crate) mod prerequisites;
 pub(crate) mod progress;
 pub(crate) mod shutdown;
+mod signature;
 #[cfg(feature = "postgres")]
 pub(crate) mod transaction;
 
@@ -17,7 +20,7 @@ use std::future::Future;
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
@@ -30,84 +33,11 @@ use meshwork_protocol::store::StoreError;
 use meshwork_protocol::trace::TraceContext;
 
 use self::enqueuer::Enqueuer;
+pub use self::error::JobError;
+use self::late::LateData;
 use self::options::JobOptions;
 use self::prerequisites::Prerequisites;
-
-/// Why an attempt failed.
-///
-/// Any error converts into one that asks for another attempt, so `?` works in handlers; say
-/// [`JobError::permanent`] where no attempt will succeed.
-#[derive(Clone, Debug)]
-pub struct JobError {
-    error: String,
-    again: Again,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Again {
-    Backoff,
-    After(Duration),
-    At(SystemTime),
-    Snooze(Duration),
-    Never,
-}
-
-impl JobError {
-    /// Try again, after the handler's backoff, while the job has attempts left.
-    pub fn retry(error: impl fmt::Display) -> Self {
-        Self { error: error.to_string(), again: Again::Backoff }
-    }
-
-    /// Try again, not before `delay` from now, while the job has attempts left.
-    pub fn retry_after(delay: Duration, error: impl fmt::Display) -> Self {
-        Self { error: error.to_string(), again: Again::After(delay) }
-    }
-
-    /// Try again, not before this time of day, while the job has attempts left: for a service that says when it
-    /// takes requests again. By the clock of this node as it is when the handler returns; a time that is over is
-    /// now.
-    pub fn retry_at(time: SystemTime, error: impl fmt::Display) -> Self {
-        Self { error: error.to_string(), again: Again::At(time) }
-    }
-
-    /// Nothing has failed, and the job goes on later, not before `delay` from now: what it waits for is not there
-    /// yet, or the node [shuts down](JobContext::shutting_down). The attempt does not count, so this may be
-    /// returned any number of times. A job that runs [at most once](crate::Enqueue::at_most_once) ends by it, as
-    /// interrupted.
-    pub fn snooze(delay: Duration, reason: impl fmt::Display) -> Self {
-        Self { error: reason.to_string(), again: Again::Snooze(delay) }
-    }
-
-    /// Do not try again.
-    pub fn permanent(error: impl fmt::Display) -> Self {
-        Self { error: error.to_string(), again: Again::Never }
-    }
-
-    pub(crate) fn into_end(self) -> AttemptEnd {
-        match self.again {
-            Again::Backoff => AttemptEnd::Retry { error: self.error, after: None },
-            Again::After(delay) => AttemptEnd::Retry { error: self.error, after: Some(delay) },
-            Again::At(time) => {
-                let delay = time.duration_since(SystemTime::now()).unwrap_or_default();
-                AttemptEnd::Retry { error: self.error, after: Some(delay) }
-            }
-            Again::Snooze(delay) => AttemptEnd::Snoozed { reason: self.error, delay },
-            Again::Never => AttemptEnd::Permanent(self.error),
-        }
-    }
-}
-
-impl fmt::Display for JobError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.error)
-    }
-}
-
-impl<E: std::error::Error> From<E> for JobError {
-    fn from(error: E) -> Self {
-        Self::retry(error)
-    }
-}
+use self::signature::{Arguments, Function};
 
 /// A value that handlers share, given to the builder with `.data(..)`.
 pub struct Data<T: ?Sized>(Arc<T>);
@@ -148,12 +78,13 @@ impl<T: ?Sized + fmt::Debug> fmt::Debug for Data<T> {
 
 /// What a handler may know of its attempt.
 #[derive(Clone)]
-pub struct JobContext(Attempt);
+pub struct JobContext(pub(crate) Attempt);
 
 impl JobContext {
-    /// The value of this type that the builder was given with `.data(..)`.
+    /// The value of this type that the builder was given with `.data(..)`, or the node with `.provide(..)`.
     pub fn data<T: Send + Sync + 'static>(&self) -> Option<Data<T>> {
-        self.0.extensions.get().map(Data)
+        let late = || self.0.extensions.get::<LateData>()?.0.borrow().get();
+        self.0.extensions.get().or_else(late).map(Data)
     }
 
     /// The job's id.
@@ -285,13 +216,15 @@ impl JobContext {
     /// ```
     ///
     /// # Errors
-    /// [`StoreError::Stopped`], where no node runs the attempt.
+    /// [`StoreError::Unusable`], where no node runs the attempt.
     pub fn prerequisites(&self) -> Result<Prerequisites, StoreError> {
         Ok(Prerequisites::new(self.enqueuer()?.prerequisites.clone(), self.id()))
     }
 
     fn enqueuer(&self) -> Result<Arc<Enqueuer>, StoreError> {
-        self.0.extensions.get().ok_or(StoreError::Stopped)
+        self.0.extensions.get().ok_or_else(|| {
+            StoreError::Unusable("this JobContext has no node: use TestMesh::context".into())
+        })
     }
 
     #[cfg(feature = "postgres")]
@@ -325,6 +258,12 @@ impl fmt::Debug for JobContext {
 ///     }
 /// }
 /// ```
+#[diagnostic::on_unimplemented(
+    message = "a handler cannot take `{Self}` after its job",
+    label = "this handler has an argument of the type `{Self}`",
+    note = "take `Data<{Self}>`, and give the builder the value by `.data(..)`; or make it a field of the job",
+    note = "a handler takes its job first, then `meshwork::Data<T>`, `JobContext`, `PgTransaction`, or what implements `FromAttempt`"
+)]
 pub trait FromAttempt: Sized + 'static {
     /// The types of the values that it takes from the builder's `.data(..)`: the start of a node
     /// fails where one was not given.
@@ -396,6 +335,10 @@ impl<T: Send + Sync + 'static> FromAttempt for Data<T> {
 ///
 /// A job has 5 attempts of 15 minutes at most, unless its [`JobOptions`] say otherwise. One whose handler panics, or
 /// cannot read its arguments, is not tried again: it is dead until somebody [retries](crate::Mesh::retry) it.
+#[diagnostic::on_unimplemented(
+    message = "this is no handler: that is an `async fn` of a job and up to five further values, which returns `Result<Job::Output, JobError>`",
+    note = "a function that is not async is given to `job_blocking`"
+)]
 pub trait JobHandler<J: Job, Args>: Clone + Send + Sync + 'static {
     /// As [`FromAttempt::needs`], for all that it takes.
     fn needs() -> Vec<DataType>;
@@ -404,42 +347,28 @@ pub trait JobHandler<J: Job, Args>: Clone + Send + Sync + 'static {
     -> LocalBoxFuture<'static, Result<J::Output, JobError>>;
 }
 
-macro_rules! job_handler {
-    ($($arg:ident),*) => {
-        impl<J, F, Fut, $($arg,)*> JobHandler<J, ($($arg,)*)> for F
-        where
-            J: Job,
-            F: Fn(J, $($arg),*) -> Fut + Clone + Send + Sync + 'static,
-            Fut: Future<Output = Result<J::Output, JobError>> + 'static,
-            $($arg: FromAttempt,)*
-        {
-            fn needs() -> Vec<DataType> {
-                let needs: [Vec<DataType>; _] = [$($arg::needs(),)*];
-                needs.concat()
-            }
+impl<J, Args, F> JobHandler<J, Args> for F
+where
+    F: Function<J, Args> + Clone + Send + Sync + 'static,
+    J: Job,
+    Args: Arguments,
+    F::Returned: Future<Output = Result<J::Output, JobError>> + 'static,
+{
+    fn needs() -> Vec<DataType> {
+        Args::needs()
+    }
 
-            #[allow(unused_variables, non_snake_case, reason = "a macro over the type parameters")]
-            fn call(
-                &self,
-                job: J,
-                cx: &JobContext,
-            ) -> LocalBoxFuture<'static, Result<J::Output, JobError>> {
-                $(let $arg = match $arg::from_attempt(cx) {
-                    Ok(value) => value,
-                    Err(error) => return Box::pin(async move { Err(error) }),
-                };)*
-                self(job, $($arg),*).boxed_local()
-            }
+    fn call(
+        &self,
+        job: J,
+        cx: &JobContext,
+    ) -> LocalBoxFuture<'static, Result<J::Output, JobError>> {
+        match Args::extract(cx) {
+            Ok(arguments) => self.apply(job, arguments).boxed_local(),
+            Err(error) => Box::pin(async move { Err(error) }),
         }
-    };
+    }
 }
-
-job_handler!();
-job_handler!(A);
-job_handler!(A, B);
-job_handler!(A, B, C);
-job_handler!(A, B, C, D);
-job_handler!(A, B, C, D, E);
 
 pub(crate) struct TypedRunner<J, Args, H> {
     handler: H,
@@ -523,6 +452,8 @@ impl<J: Job, Args: 'static, H: JobHandler<J, Args>> Runner for TypedRunner<J, Ar
 
 #[cfg(test)]
 mod tests {
+    use std::time::SystemTime;
+
     use super::*;
 
     #[test]

@@ -2,17 +2,13 @@
 
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-#[cfg(feature = "periodic")]
-use std::time::SystemTime;
 
 use actix_rt::System;
-#[cfg(feature = "periodic")]
-use meshwork_actors::jobs::enqueue::Enqueue;
-use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::jobs::hooks::Hook;
-use meshwork_actors::jobs::runner::Extensions;
+use meshwork_actors::jobs::runner::{Extensions, Handlers};
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::fair::BlockingPool;
 use meshwork_actors::runtime::identity::{Identity, Lease};
@@ -27,21 +23,22 @@ use meshwork_protocol::membership::hash_ring::HashRing;
 
 use tokio::sync::watch;
 
-use crate::handler::blocking::{BlockingHandler, BlockingRunner, Threads};
-use crate::handler::hook::{AttemptHook, UserHook};
+use crate::control::socket;
+use crate::handler::blocking::Threads;
+use crate::handler::late::LateData;
 use crate::handler::options::JobOptions;
 use crate::handler::progress::ProgressBoard;
 use crate::handler::shutdown::ShutdownRequested;
-use crate::handler::{JobHandler, TypedRunner};
 use crate::links::{DirectLinks, Links};
 use crate::node::config::Config;
 #[cfg(target_os = "linux")]
 use crate::node::config::PassSettings;
+use crate::node::context::OwnMesh;
 use crate::node::error::StartError;
 use crate::node::handle::{Mesh, Started};
 use crate::node::machines;
 #[cfg(feature = "periodic")]
-use crate::node::periodic::{Periodic, Schedule, given_twice};
+use crate::node::periodic::{Periodic, given_twice};
 use crate::node::registrations::{Registered, Registration, Registrations};
 use crate::node::start::{self, Opened, Ports};
 use crate::node::system;
@@ -55,20 +52,28 @@ use crate::wiring::placement::{Arbiters, Placement};
 /// A node that is being configured.
 #[must_use = "a node runs only after start()"]
 pub struct MeshBuilder {
-    pub(super) config: Config,
+    pub(crate) config: Config,
+    /// In place of the default.
+    status_socket: Option<Option<PathBuf>>,
     placement: Placement,
     links: Arc<dyn Links>,
-    data: HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
-    handlers: Registrations,
-    hooks: Vec<Box<dyn Hook>>,
+    pub(super) data: HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
+    pub(super) handlers: Registrations,
+    pub(super) hooks: Vec<Box<dyn Hook>>,
     #[cfg(feature = "periodic")]
-    periodic: Vec<Periodic>,
+    pub(crate) periodic: Vec<Periodic>,
     /// Made when the threads are known that they run in.
-    blocking: Vec<Box<dyn FnOnce(Threads) -> Registration + Send>>,
+    pub(super) blocking: Vec<Box<dyn FnOnce(Threads) -> Registration + Send>>,
     #[cfg(target_os = "linux")]
-    passes: Option<PassesBuilder>,
+    pub(super) passes: Option<PassesBuilder>,
     #[cfg(target_os = "linux")]
-    in_workers: Vec<(&'static str, JobOptions)>,
+    pub(super) in_workers: Vec<(&'static str, JobOptions)>,
+}
+
+/// What it takes to run attempts beside a node, as tests do.
+pub(crate) struct Runners {
+    pub(crate) handlers: Arc<Handlers>,
+    pub(crate) extensions: Extensions,
 }
 
 impl Mesh {
@@ -83,6 +88,7 @@ impl MeshBuilder {
     fn new(id: &str) -> Self {
         Self {
             config: Config::new(id),
+            status_socket: None,
             placement: Placement::default(),
             links: Arc::new(DirectLinks),
             data: HashMap::new(),
@@ -98,127 +104,11 @@ impl MeshBuilder {
         }
     }
 
-    /// A value that handlers take as [`Data`](crate::Data), one of each type.
-    pub fn data<T: Send + Sync + 'static>(mut self, value: T) -> Self {
-        self.data.insert(TypeId::of::<T>(), Arc::new(value));
-        self
-    }
-
-    /// A handler, with default options.
-    pub fn job<J, Args, H>(self, handler: H) -> Self
-    where
-        J: Job,
-        Args: 'static,
-        H: JobHandler<J, Args>,
-    {
-        self.job_with(handler, JobOptions::default())
-    }
-
-    /// A handler.
-    pub fn job_with<J, Args, H>(mut self, handler: H, options: JobOptions) -> Self
-    where
-        J: Job,
-        Args: 'static,
-        H: JobHandler<J, Args>,
-    {
-        let (max_attempts, limits) = (options.attempts(), options.limits());
-        let (runner, needs) = (TypedRunner::<J, Args, H>::new(handler, options), H::needs());
-        let runner = Arc::new(runner);
-        self.handlers.here.push(Registration {
-            name: J::NAME,
-            runner,
-            max_attempts,
-            limits,
-            needs,
-        });
-        self
-    }
-
-    /// A handler that computes for long, or waits without an await, with default options: an ordinary
-    /// function, which runs in a thread beside the node's own.
-    pub fn job_blocking<J, Args, H>(self, handler: H) -> Self
-    where
-        J: Job,
-        Args: 'static,
-        H: BlockingHandler<J, Args>,
-    {
-        self.job_blocking_with(handler, JobOptions::default())
-    }
-
-    /// As [`job_blocking`](Self::job_blocking). There are as many such threads as
-    /// [`blocking_threads`](Self::blocking_threads) says, and tenants share them by the time that they use.
-    ///
-    /// An attempt that runs into its time-out, or whose node loses its lease, has ended; its function cannot be
-    /// stopped, and runs on beside the attempt that replaces it.
-    pub fn job_blocking_with<J, Args, H>(mut self, handler: H, options: JobOptions) -> Self
-    where
-        J: Job,
-        Args: 'static,
-        H: BlockingHandler<J, Args>,
-    {
-        self.blocking.push(Box::new(move |threads| Registration {
-            name: J::NAME,
-            max_attempts: options.attempts(),
-            limits: options.limits(),
-            needs: H::needs(),
-            runner: Arc::new(BlockingRunner::<J, Args, H>::new(handler, options, threads)),
-        }));
-        self
-    }
-
-    /// Passes that this node's jobs, and its user, hand to worker processes of the machine. Their options take the
-    /// place of what settings said before.
-    #[cfg(target_os = "linux")]
-    pub fn passes(mut self, passes: PassesBuilder) -> Self {
-        let (no_worker_after, orphans_after) = passes.bounds();
-        self.config.of_passes = PassSettings { no_worker_after, orphans_after };
-        self.passes = Some(passes);
-        self
-    }
-
-    /// Jobs of this kind run in worker processes, by the handler that
-    /// [`register_job`](crate::passes::RegisterJob::register_job) gives them: what crashes, leaks or
-    /// spins there does so outside of the node. A worker that dies ends the attempt, and the job's
-    /// retries are those of `options`; an attempt that runs into its time-out takes its worker's
-    /// process with it. An attempt whose node has died, or has lost its lease, runs on in the worker
-    /// beside the one that replaces it, until its time-out: what it writes is to be fenced, by
-    /// [`JobCall::fencing_token`](crate::passes::JobCall::fencing_token). Needs
-    /// [`passes`](Self::passes).
-    #[cfg(target_os = "linux")]
-    pub fn job_in_workers<J: Job>(mut self, options: JobOptions) -> Self {
-        self.in_workers.push((J::NAME, options));
-        self
-    }
-
-    /// At each tick of the schedule a job, once over the whole mesh, however many nodes are given it: its id is
-    /// made of the tick, of `name` and of the kind of job. It is due at the tick, by the clock of the store. Ticks that
-    /// go by while no node runs, or its machine sleeps, are left out. `make` is given the time of the tick; an id of
-    /// its own is replaced, and where it panics, the tick has no job. Each periodic job of a node needs a name of its
-    /// own.
-    ///
-    /// The clocks of nodes may differ by less than [retention](Self::retention) keeps a job.
-    #[cfg(feature = "periodic")]
-    pub fn periodic<J: Job>(
-        mut self,
-        name: impl Into<String>,
-        schedule: Schedule,
-        make: impl Fn(SystemTime) -> Enqueue<J> + Send + 'static,
-    ) -> Self {
-        self.periodic.push(Periodic::new(name.into(), schedule, make));
-        self
-    }
-
-    /// Jobs of this kind may be enqueued here; other nodes run them. They wait in the store while no
-    /// present node has a handler for them, at nobody's cost.
-    pub fn job_elsewhere<J: Job>(mut self) -> Self {
-        self.handlers.elsewhere.insert(J::NAME.into());
-        self
-    }
-
-    /// Is told when attempts of jobs begin and end here, for tracing and metrics. May be given several times: the
-    /// first is told first of a begin, and last of an end. Without one, attempts cost nothing more.
-    pub fn hook(mut self, hook: impl AttemptHook) -> Self {
-        self.hooks.push(Box::new(UserHook(hook)));
+    /// Where `meshwork status` finds this node: a Unix socket for this user alone, or with `None` nowhere. Default:
+    /// `ID.sock` in `$XDG_RUNTIME_DIR/meshwork`, or in a folder among the temporary files. Where it cannot be made, that
+    /// is logged, and the node goes on.
+    pub fn status_socket(mut self, path: Option<&Path>) -> Self {
+        self.status_socket = Some(path.map(Into::into));
         self
     }
 
@@ -241,33 +131,41 @@ impl MeshBuilder {
     ///
     /// # Errors
     /// [`StartError`]; nothing is left running.
-    #[cfg_attr(not(feature = "periodic"), allow(unused_mut, reason = "it has nothing to take out"))]
-    pub async fn start(mut self) -> Result<Mesh, StartError> {
+    pub async fn start(self) -> Result<Mesh, StartError> {
+        Ok(self.launch().await?.0)
+    }
+
+    async fn launch(mut self) -> Result<(Mesh, Runners), StartError> {
         #[cfg(feature = "periodic")]
         let periodic = std::mem::take(&mut self.periodic);
         #[cfg(feature = "periodic")]
         if let Some(name) = given_twice(&periodic) {
             return Err(StartError::DuplicatePeriodic(name.into()));
         }
-        let started = self.start_actors().await?;
+        let (own, status_socket) = (Arc::<OwnMesh>::default(), self.status_socket.take());
+        self.data.insert(TypeId::of::<OwnMesh>(), own.clone());
+        let (started, runners) = self.start_actors().await?;
         let has_seeds = started.seeds > 0;
-        let mesh = Mesh::new(started);
+        let mesh = own.0.get_or_init(|| Mesh::new(started)).clone();
         #[cfg(feature = "periodic")]
         for periodic in periodic {
             actix_rt::spawn(periodic.run(mesh.enqueuer()));
         }
+        // A caller who gives the start up has nothing to end the node by.
+        let given_up = EndWhenDropped(Some(mesh.clone()));
         if has_seeds {
-            // A caller who gives the start up has nothing to end the node by.
-            let given_up = EndWhenDropped(Some(mesh.clone()));
-            let joined = start::join(&mesh).await;
-            given_up.keep();
-            joined?;
+            start::join(&mesh).await?;
         }
-        Ok(mesh)
+        if let Some(path) = status_socket.unwrap_or_else(|| Some(socket::default_path(mesh.id()))) {
+            socket::attach(&mesh, &path).await;
+        }
+        given_up.keep();
+        Ok((mesh, runners))
     }
 
-    async fn start_actors(mut self) -> Result<Started, StartError> {
+    async fn start_actors(mut self) -> Result<(Started, Runners), StartError> {
         let checked = self.config.check()?;
+        self.config.reconcile();
         self.config.of_store.put_into(&mut self.config.store);
         #[cfg(target_os = "linux")]
         let passes = self.join_passes()?;
@@ -282,6 +180,8 @@ impl MeshBuilder {
         }
         let progress = Arc::<ProgressBoard>::default();
         self.data.insert(TypeId::of::<ProgressBoard>(), progress.clone());
+        let late = Arc::<LateData>::default();
+        self.data.insert(TypeId::of::<LateData>(), late.clone());
         let (shutdown, requested) = watch::channel(None);
         self.data.insert(TypeId::of::<ShutdownRequested>(), Arc::new(ShutdownRequested(requested)));
         let Registered { handlers, here, known, max_attempts, limits } =
@@ -300,9 +200,7 @@ impl MeshBuilder {
 
         let arbiters = Arbiters::new(&self.placement).map_err(StartError::Arbiter)?;
         let (deaths, reports) = Deaths::new();
-        let lease_term = self.config.lease_term;
-        let opened =
-            start::open(&self.config.store, &arbiters, &deaths, lease_term, &checked.id).await;
+        let opened = start::open(&self.config, &arbiters, &deaths, &checked.id).await;
         let Opened { handle: store, own: own_store, notices } = match opened {
             Ok(opened) => opened,
             Err(error) => {
@@ -383,10 +281,10 @@ impl MeshBuilder {
                 slots: self.config.slots,
                 stealing: self.config.stealing,
                 steal,
-                handlers,
+                handlers: handlers.clone(),
                 hooks: std::mem::take(&mut self.hooks).into(),
                 max_attempts,
-                extensions,
+                extensions: extensions.clone(),
                 tenants,
                 cancel_grace: self.config.cancel_grace,
                 notices,
@@ -410,7 +308,9 @@ impl MeshBuilder {
             let workers = PassWorkers::of_node(registry, worker, watchdog, stopped);
             Some(Passes::new(client?, passes.submitter.clone()?, workers))
         });
-        Ok(Started {
+        let runners = Runners { handlers, extensions: extensions.with(wired.enqueuer.clone()) };
+        let started = Started {
+            late: Arc::downgrade(&late),
             shutdown,
             progress,
             reason,
@@ -428,7 +328,8 @@ impl MeshBuilder {
             stall_limit: self.config.stall_limit,
             retention: self.config.retention,
             drain_limit: self.config.drain_limit,
-        })
+        };
+        Ok((started, runners))
     }
 
     /// Starts the node on a thread, and a `System`, of its own: for programs on plain tokio, and for
@@ -437,11 +338,15 @@ impl MeshBuilder {
     /// # Errors
     /// As [`MeshBuilder::start`].
     pub async fn start_on_own_thread(self) -> Result<Mesh, StartError> {
+        Ok(self.launch_on_own_thread().await?.0)
+    }
+
+    pub(crate) async fn launch_on_own_thread(self) -> Result<(Mesh, Runners), StartError> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let spawned = std::thread::Builder::new().name("meshwork".into()).spawn(move || {
             System::new().block_on(async move {
-                let started = self.start().await;
-                let mesh = started.as_ref().ok().cloned();
+                let started = self.launch().await;
+                let mesh = started.as_ref().ok().map(|(mesh, _)| mesh.clone());
                 let wanted = sender.send(started).is_ok();
                 match mesh {
                     Some(mesh) if wanted => {
@@ -473,7 +378,7 @@ impl MeshBuilder {
             let client = client.ok_or_else(|| StartError::NoPasses(name.into()))?;
             let (max_attempts, limits) = (options.attempts(), options.limits());
             let runner = Arc::new(WorkerRunner::new(name, options, client));
-            let needs = Vec::new();
+            let (name, needs) = (name.into(), Vec::new());
             self.handlers.here.push(Registration { name, runner, max_attempts, limits, needs });
         }
         Ok(passes)
@@ -509,7 +414,7 @@ mod tests {
     async fn end_of(struck: usize) -> Option<(&'static str, StopReason)> {
         let placement = Placement::default().tenant_arbiters(1);
         let builder = Mesh::builder("a").placement(placement);
-        let mut started = builder.start_actors().await.expect("it starts");
+        let (mut started, _) = builder.start_actors().await.expect("it starts");
         let wired = &mut started.wired;
         let actors = wired.running.iter_mut().chain([&mut wired.lease_keeper]);
         let actor = actors.chain(&mut started.own_store).nth(struck);
@@ -544,7 +449,7 @@ mod tests {
     #[derive(Serialize, Deserialize)]
     struct Relay(bool);
 
-    impl Job for Relay {
+    impl crate::Job for Relay {
         const NAME: &'static str = "relay";
         type Output = ();
     }
@@ -559,7 +464,7 @@ mod tests {
 
     #[actix::test]
     async fn a_handler_that_begins_before_the_start_returns_can_enqueue() {
-        let started = Mesh::builder("a").job(relay).start_actors().await.expect("it starts");
+        let (started, _) = Mesh::builder("a").job(relay).start_actors().await.expect("it starts");
         let job = Enqueue::new(&Relay(true)).max_attempts(1);
         let ticket = started.wired.deque.send(job).await.unwrap().unwrap();
         let recorded = started.wired.collector.send(Await(ticket.id())).await.unwrap();

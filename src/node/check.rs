@@ -60,14 +60,35 @@ impl Config {
         for setting in Setting::all() {
             setting.check(&mut config)?;
         }
-        if self.steal_threshold > self.buffer {
+        config.reconcile();
+        if config.steal_threshold > config.buffer {
             return Err(out_of_range("steal_threshold", self.steal_threshold, 0, self.buffer));
         }
         let lease = LeaseConfig::with_term(self.lease_term)
             .map_err(|e| ConfigError::Other(format!("lease_term: {e}")))?;
-        self.swim.validate().map_err(|e| ConfigError::Other(e.to_string()))?;
+        config.swim.validate().map_err(|e| ConfigError::Other(e.to_string()))?;
         let (tenants, tags) = (self.check_tenants()?, tags_of(&self.tags)?);
         Ok(Checked { id, bind, steal_bind, advertise, keyring, exposure, lease, tenants, tags })
+    }
+
+    /// Where one setting bounds another, and only one of the two was changed, the bounded one follows: no setting
+    /// fails for the default of another. Two that were both changed are left to [`check`](Self::check).
+    pub(crate) fn reconcile(&mut self) {
+        let (default, given) = (Self::new(""), self.swim.clone());
+        if self.buffer == default.buffer || self.steal_threshold == default.steal_threshold {
+            self.steal_threshold = self.steal_threshold.min(self.buffer);
+        }
+        let (swim, default) = (&mut self.swim, default.swim);
+        let is_usual = given.protocol_period == default.protocol_period;
+        if is_usual || given.sync_interval == default.sync_interval {
+            swim.sync_interval = swim.sync_interval.max(swim.protocol_period);
+        }
+        if is_usual || given.redial_interval_max == default.redial_interval_max {
+            swim.redial_interval_max = swim.redial_interval_max.max(swim.protocol_period);
+        }
+        if given.sync_interval == default.sync_interval {
+            swim.tombstone_retention = swim.tombstone_retention.max(4 * swim.sync_interval);
+        }
     }
 
     fn check_tenants(&self) -> Result<Tenants, ConfigError> {

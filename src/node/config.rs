@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use meshwork_actors::store::StoreClock;
 use meshwork_protocol::fair::{OptionsError, TenantOptions};
 use meshwork_protocol::id::NameError;
 use meshwork_protocol::jobs::deque::DequeConfig;
@@ -33,6 +34,8 @@ pub(crate) struct Config {
     pub(crate) store: Store,
     /// They take the place of what the store's own options say.
     pub(crate) of_store: StoreSettings,
+    /// That of a store in memory.
+    pub(crate) memory_clock: StoreClock,
     pub(crate) slots: usize,
     pub(crate) buffer: usize,
     pub(crate) front_every: u32,
@@ -80,10 +83,11 @@ impl Config {
             tags: Vec::new(),
             store: Store::memory(),
             of_store: StoreSettings::default(),
+            memory_clock: StoreClock::default(),
             slots: std::thread::available_parallelism().map_or(4, usize::from),
             buffer: deque.capacity,
             front_every: deque.front_every,
-            front_age_max: deque.front_age_max,
+            front_age_max: Duration::ZERO,
             steal_threshold: deque.steal_threshold,
             max_steal_batch: deque.max_steal_batch,
             steal_rate_limit: 10,
@@ -151,7 +155,7 @@ pub enum ConfigError {
     #[error(
         "{what}: {addr} is not a loopback address, and no key is required: any process that reaches it could \
          join; set key_file (`meshwork keygen --out FILE` makes one) and leave encryption at `require`, or, if \
-         the network is trusted, call `.insecure()` (or pass --insecure)"
+         the network is trusted, call `.insecure()`"
     )]
     NotLoopback {
         /// The setting.
@@ -160,7 +164,7 @@ pub enum ConfigError {
         addr: SocketAddr,
     },
     /// Bound to every address, and none to tell others.
-    #[error("{0} is no address that others can reach: say which one with `advertise`")]
+    #[error("advertise: {0} is no address that others can reach: say which one is")]
     NothingToAdvertise(SocketAddr),
     /// A number, or a length of time.
     #[error("{what} is {value}, must be {range}")]
@@ -211,7 +215,12 @@ pub(super) fn shown(text: &str) -> String {
 }
 
 pub(super) fn address(what: &'static str, text: &str) -> Result<SocketAddr, ConfigError> {
-    text.parse().map_err(|_| ConfigError::Address { what, text: shown(text) })
+    let local = text.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}"));
+    local
+        .as_deref()
+        .unwrap_or(text)
+        .parse()
+        .map_err(|_| ConfigError::Address { what, text: shown(text) })
 }
 
 /// The tags of these keys and values.

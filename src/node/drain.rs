@@ -110,7 +110,11 @@ impl End {
         let system_ended = system::system_thread().await.is_none();
         let reason = if system_ended { StopReason::SystemEnded } else { reason };
         if reason != StopReason::ShutDown {
-            tracing::error!(%reason, "the node stops");
+            tracing::error!(
+                %reason,
+                runbook = "docs/RUNBOOK.md#node-stops",
+                "the node stops",
+            );
         }
         if shutdown.is_none() {
             // No handler is polled any more, whatever else takes its time.
@@ -260,7 +264,11 @@ async fn end_actor(actor: Running) -> bool {
     let name = actor.name();
     let ended = actix_rt::time::timeout(STOP_STEP_LIMIT, actor.stop()).await.is_ok();
     if !ended {
-        tracing::error!(actor = name, "it does not stop: its arbiter is blocked");
+        tracing::error!(
+            actor = name,
+            runbook = "docs/RUNBOOK.md#blocked-thread",
+            "it does not stop: its arbiter is blocked",
+        );
     }
     ended
 }

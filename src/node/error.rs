@@ -15,7 +15,7 @@ use crate::passes::PassesError;
 use crate::wiring::node::WireError;
 
 /// Why a node did not start. Nothing of it is left running.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// There is no actix `System` on this thread.
@@ -128,6 +128,13 @@ pub enum StartError {
     /// The node stopped while it started.
     #[error("the node stopped while it started: {0}")]
     Stopped(StopReason),
+}
+
+/// Its text, for that is what `unwrap` and a `main` that returns it print.
+impl std::fmt::Debug for StartError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{self}")
+    }
 }
 
 fn bind_text(error: &io::Error) -> String {

@@ -1,7 +1,7 @@
 //! A running node, as its user holds it.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use actix::prelude::*;
@@ -36,6 +36,7 @@ use meshwork_protocol::transport::keyring::Keyring;
 use tokio::sync::watch;
 
 use crate::handler::enqueuer::Enqueuer;
+use crate::handler::late::LateData;
 use crate::handler::progress::ProgressBoard;
 use crate::node::config::{ConfigError, check_seed};
 use crate::node::drain::{End, ShutdownReport, Stopped};
@@ -65,6 +66,8 @@ pub(super) struct Inner {
     store: StoreHandle,
     enqueuer: Enqueuer,
     seeds: usize,
+    /// Weak, for a value may hold this handle.
+    pub(super) late: Weak<LateData>,
     pub(super) started: Instant,
     /// `control`, `work`, then those of handlers.
     pub(super) arbiters: Vec<(String, ArbiterHandle)>,
@@ -98,6 +101,7 @@ pub(super) struct Handles {
 }
 
 pub(crate) struct Started {
+    pub(crate) late: Weak<LateData>,
     /// By which it is told to shut down, and its handlers with it.
     pub(crate) shutdown: watch::Sender<Option<Instant>>,
     /// Where handlers say how far they are.
@@ -191,6 +195,7 @@ impl Mesh {
             store,
             enqueuer,
             seeds,
+            late: started.late,
             started: Clock.now(),
             arbiters: named,
             drain_limit,
@@ -330,10 +335,11 @@ impl Mesh {
         self.0.wired.deque.send(batch).await.unwrap_or(Err(StoreError::Stopped.into()))
     }
 
-    /// Waits until the job has ended, wherever it runs, and returns its outcome.
+    /// Waits until the job has ended, wherever it runs, and returns its outcome. There is no time limit: a job that is
+    /// delayed, paused or run by no node is waited for as long. [`outcome_within`](Self::outcome_within) has one.
     ///
     /// # Errors
-    /// [`OutcomeError`], when nothing can be said of it. The job is not touched.
+    /// [`OutcomeError`], when nothing can be said of it, or 131,072 callers wait already. The job is not touched.
     pub async fn outcome<J: Job>(
         &self,
         ticket: &Ticket<J>,
@@ -475,10 +481,15 @@ impl Mesh {
         match reason {
             StopReason::ShutDown => {}
             StopReason::SystemEnded => tracing::error!(
+                runbook = "docs/RUNBOOK.md#no-shutdown",
                 "the System ended before the node did: its handlers were cut off, and its lease runs \
-                 out; end the node first, as Mesh::serve does"
+                 out; end the node first, as Mesh::serve does",
             ),
-            reason => tracing::warn!(%reason, "there was nothing left to shut down"),
+            reason => tracing::warn!(
+                %reason,
+                runbook = "docs/RUNBOOK.md#node-stops",
+                "there was nothing left to shut down",
+            ),
         }
         shutdown.unwrap_or_default()
     }

@@ -76,13 +76,16 @@ impl Mesh {
         } else {
             (false, "no seed has answered yet; the log says why")
         };
+        let lease = self.store().call(LeaseOf { node: self.id().clone() });
+        let (lease, works) =
+            tokio::join!(timeout(ANSWER_LIMIT, lease), answers(&self.0.arbiters[1].1));
         let running = match (self.has_stopped(), self.0.shutdown.borrow().is_some()) {
             (true, _) => (false, "the node has stopped"),
             (false, true) => (false, "the node is draining"),
+            (false, false) if !works => (false, "the thread that accepts jobs does not answer"),
             (false, false) => (true, "accepts jobs"),
         };
-        let lease = self.store().call(LeaseOf { node: self.id().clone() });
-        let store = match timeout(ANSWER_LIMIT, lease).await {
+        let store = match lease {
             Ok(Ok(_)) if self.0.identity.lease_holds(self.generation(), Clock.now()) => {
                 (true, "answers, and the lease holds")
             }

@@ -135,7 +135,12 @@ impl Exposure {
     pub(super) fn log(&self, keyring: &Keyring) {
         if let Some((_, addr)) = self.open_at(keyring) {
             let keys = keyring;
-            tracing::warn!(%addr, %keys, "insecure: any process that reaches this node can join, and read and take its jobs");
+            tracing::warn!(
+                %addr,
+                %keys,
+                runbook = "docs/RUNBOOK.md#insecure",
+                "insecure: any process that reaches this node can join, and read and take its jobs",
+            );
         } else if keyring.encryption().is_some() {
             tracing::info!("the node {keyring}");
         }

@@ -3,9 +3,12 @@
 pub(crate) mod builder;
 mod check;
 pub(crate) mod config;
+mod context;
+pub(crate) mod diagnose;
 pub(crate) mod drain;
 pub(crate) mod error;
 pub(crate) mod handle;
+mod handlers;
 pub(crate) mod health;
 mod jobs;
 pub(crate) mod keys;

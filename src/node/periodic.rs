@@ -122,7 +122,13 @@ impl Periodic {
                 Err(EnqueueError::Stopping | EnqueueError::Store(StoreError::Stopped)) => return,
                 Err(error) => {
                     let name = &self.name;
-                    tracing::error!(name, %tick, %error, "a periodic job was not accepted");
+                    tracing::error!(
+                        name,
+                        %tick,
+                        %error,
+                        runbook = "docs/RUNBOOK.md#periodic-job-missed",
+                        "a periodic job was not accepted",
+                    );
                 }
                 Ok(()) => {}
             }
@@ -139,7 +145,13 @@ impl Periodic {
                 Ok(enqueuing) => enqueuing,
                 Err(panic) => {
                     let name = &self.name;
-                    tracing::error!(name, %tick, panic, "a periodic job cannot be made");
+                    tracing::error!(
+                        name,
+                        %tick,
+                        panic,
+                        runbook = "docs/RUNBOOK.md#panic",
+                        "a periodic job cannot be made",
+                    );
                     return Ok(());
                 }
             };

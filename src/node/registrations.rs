@@ -11,10 +11,11 @@ use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::jobs::placement::{KnownHandlers, RunsAt};
 
 use crate::handler::DataType;
+use crate::handler::late::Awaiting;
 use crate::node::error::StartError;
 
 pub(crate) struct Registration {
-    pub(crate) name: &'static str,
+    pub(crate) name: String,
     pub(crate) runner: Arc<dyn Runner>,
     pub(crate) max_attempts: u32,
     pub(crate) limits: Limits,
@@ -38,6 +39,8 @@ pub(crate) struct Registrations {
     pub(crate) here: Vec<Registration>,
     /// The names of those that other nodes run.
     pub(crate) elsewhere: BTreeSet<String>,
+    /// The types of the values that are provided after the start.
+    pub(crate) later: BTreeSet<TypeId>,
 }
 
 impl Registrations {
@@ -49,7 +52,7 @@ impl Registrations {
         for job in blocking {
             #[cfg(feature = "postgres")]
             if job.needs.contains(&crate::handler::TRANSACTIONS) {
-                return Err(StartError::BlockingTransaction(job.name.into()));
+                return Err(StartError::BlockingTransaction(job.name));
             }
             self.here.push(job);
         }
@@ -65,11 +68,18 @@ impl Registrations {
         let mut handlers = Handlers::new();
         let mut max_attempts = BTreeMap::new();
         let mut limits = BTreeMap::new();
-        for job in std::mem::take(&mut self.here) {
-            let name = || job.name.to_owned();
-            let handler = HandlerName::new(job.name)
+        for mut job in std::mem::take(&mut self.here) {
+            let name = || job.name.clone();
+            let handler = HandlerName::new(&job.name)
                 .map_err(|error| StartError::HandlerName { name: name(), error })?;
-            if let Some(missing) = job.needs.iter().find(|need| !data.contains_key(&need.id)) {
+            for missing in job.needs.iter().filter(|need| !data.contains_key(&need.id)) {
+                if self.later.contains(&missing.id) {
+                    job.runner = Arc::new(Awaiting {
+                        runner: job.runner,
+                        value: (missing.id, missing.name),
+                    });
+                    continue;
+                }
                 #[cfg(feature = "postgres")]
                 if *missing == crate::handler::TRANSACTIONS {
                     return Err(StartError::NoTransactions(name()));
@@ -85,7 +95,7 @@ impl Registrations {
                 limits.insert(handler.clone(), job.limits);
             }
             if handlers.insert(handler.clone(), job.runner).is_some() {
-                return Err(StartError::DuplicateHandler(job.name.into()));
+                return Err(StartError::DuplicateHandler(job.name));
             }
             max_attempts.insert(handler, job.max_attempts);
         }

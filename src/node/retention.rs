@@ -35,7 +35,11 @@ pub(super) async fn prune(retention: Retention, me: NodeId, recipients: Retentio
             }
             Err(StoreError::Stopped | StoreError::Gone(_)) => return,
             Err(error) => {
-                tracing::warn!(%error, "old jobs could not be removed; trying again");
+                tracing::warn!(
+                    %error,
+                    runbook = "docs/RUNBOOK.md#store-fails",
+                    "old jobs could not be removed; trying again",
+                );
                 PRUNE_EVERY
             }
         };

@@ -120,30 +120,38 @@ impl MeshBuilder {
         self
     }
 
-    /// How long a request waits for the database, be it slow, away or locked by others, before it fails: 10 ms to an
-    /// hour, and at most a third of the [`lease_term`](Self::lease_term). Default 10 s.
+    /// How long a request waits for the database, be it slow, away or locked by others, before it fails:
+    /// at most a third of the [`lease_term`](Self::lease_term). Default 10 s.
+    ///
+    /// Range: 10ms to 1h; else the start fails with [`ConfigError::OutOfRange`].
     pub fn busy_wait(mut self, wait: Duration) -> Self {
         self.config.of_store.busy_wait = wait;
         self
     }
 
-    /// Handlers that may have a [`PgTransaction`](crate::PgTransaction) at once, each by a connection of its own, 1 to
-    /// 1,024; the others wait. Default 8.
+    /// Handlers that may have a [`PgTransaction`](crate::PgTransaction) at once, each by a connection of its own;
+    /// the others wait. Default 8.
+    ///
+    /// Range: 1 to 1024; else the start fails with [`ConfigError::OutOfRange`].
     #[cfg(feature = "postgres")]
     pub fn connections(mut self, connections: usize) -> Self {
         self.config.of_store.connections = connections;
         self
     }
 
-    /// A job that was alone under this many crashes of its nodes is dead, at least 1; the same on every node.
+    /// A job that was alone under this many crashes of its nodes is dead; the same on every node.
     /// Default 3. Crashes count as attempts too, so one of fewer attempts is dead sooner.
+    ///
+    /// Range: 1 or more; else the start fails with [`ConfigError::OutOfRange`].
     pub fn crash_budget(mut self, crashes: u32) -> Self {
         self.config.of_store.crash_rule.crash_budget = crashes;
         self
     }
 
-    /// A job under which the lease of its node has run out this many times is dead, at least 1; the same on every
+    /// A job under which the lease of its node has run out this many times is dead; the same on every
     /// node. Default 100.
+    ///
+    /// Range: 1 or more; else the start fails with [`ConfigError::OutOfRange`].
     pub fn lapse_budget(mut self, lapses: u32) -> Self {
         self.config.of_store.crash_rule.lapse_budget = lapses;
         self
@@ -153,13 +161,17 @@ impl MeshBuilder {
     ///
     /// Those do not count that stand still behind a handler which blocks their thread. What computes for long
     /// belongs in [`job_blocking`](Self::job_blocking).
+    ///
+    /// Range: 0 to 65536; else the start fails with [`ConfigError::OutOfRange`].
     pub fn slots(mut self, slots: usize) -> Self {
         self.config.slots = slots;
         self
     }
 
-    /// Threads for handlers given by [`job_blocking`](Self::job_blocking), at least 1. They are started when
+    /// Threads for handlers given by [`job_blocking`](Self::job_blocking). They are started when
     /// there is work. Default: the number of processors.
+    ///
+    /// Range: 1 to 1024; else the start fails with [`ConfigError::OutOfRange`].
     pub fn blocking_threads(mut self, threads: usize) -> Self {
         self.config.blocking_threads = threads;
         self
@@ -179,6 +191,8 @@ impl MeshBuilder {
     }
 
     /// Jobs that this node holds claimed and unstarted. Default 64.
+    ///
+    /// Range: 1 to 1048576; else the start fails with [`ConfigError::OutOfRange`].
     pub fn buffer(mut self, jobs: usize) -> Self {
         self.config.buffer = jobs;
         self
@@ -186,31 +200,41 @@ impl MeshBuilder {
 
     /// Every start of this number that would pass by the oldest job takes it, whatever its priority, so
     /// that low ones do not wait indefinitely. Default 8; 0: none does.
+    ///
+    /// Range: 0 or more.
     pub fn front_every(mut self, starts: u32) -> Self {
         self.config.front_every = starts;
         self
     }
 
     /// A job this old is the next of its priority; until then the newest is, whose data is still warm.
-    /// Default 1 s; zero: first in, first out.
+    /// Default zero: first in, first out.
+    ///
+    /// Range: 0s or more.
     pub fn front_age_max(mut self, age: Duration) -> Self {
         self.config.front_age_max = age;
         self
     }
 
-    /// At this number of queued jobs, or fewer, the node looks for more. Default 2.
+    /// At this number of queued jobs, or fewer, the node looks for more; at most [`buffer`](Self::buffer). Default 2.
+    ///
+    /// Range: 0 to 1048576; else the start fails with [`ConfigError::OutOfRange`].
     pub fn steal_threshold(mut self, jobs: usize) -> Self {
         self.config.steal_threshold = jobs;
         self
     }
 
     /// Most jobs in one steal. Default 16.
+    ///
+    /// Range: 1 to 1024; else the start fails with [`ConfigError::OutOfRange`].
     pub fn max_steal_batch(mut self, jobs: usize) -> Self {
         self.config.max_steal_batch = jobs;
         self
     }
 
     /// Steal requests a second that one peer may make. Default 10; 0: no limit.
+    ///
+    /// Range: 0 to 1000; else the start fails with [`ConfigError::OutOfRange`].
     pub fn steal_rate_limit(mut self, per_second: u32) -> Self {
         self.config.steal_rate_limit = per_second;
         self
@@ -223,12 +247,16 @@ impl MeshBuilder {
     }
 
     /// Points of each member on the hash ring; the same on every node. Default 150.
+    ///
+    /// Range: 1 to 4096; else the start fails with [`ConfigError::OutOfRange`].
     pub fn virtual_nodes(mut self, points: u32) -> Self {
         self.config.virtual_nodes = points;
         self
     }
 
     /// How often an idle node asks the store for due jobs that nobody told it of. Default 1 s.
+    ///
+    /// Range: 10ms or more; else the start fails with [`ConfigError::OutOfRange`].
     pub fn poll_interval(mut self, interval: Duration) -> Self {
         self.config.poll_interval = interval;
         self
@@ -236,6 +264,8 @@ impl MeshBuilder {
 
     /// How long claims hold after the last renewal: also how long the jobs of a node that died wait.
     /// The same on every node. Default 15 s.
+    ///
+    /// Range: 100ms to 1d; else the start fails with [`ConfigError::OutOfRange`].
     pub fn lease_term(mut self, term: Duration) -> Self {
         self.config.lease_term = term;
         self
@@ -243,6 +273,8 @@ impl MeshBuilder {
 
     /// How long a handler may block its arbiter, without an await, before the node stops and its jobs
     /// go on elsewhere. Default 60 s.
+    ///
+    /// Range: 100ms or more; else the start fails with [`ConfigError::OutOfRange`].
     pub fn stall_limit(mut self, limit: Duration) -> Self {
         self.config.stall_limit = limit;
         self
@@ -250,6 +282,8 @@ impl MeshBuilder {
 
     /// Time that a handler has to return once its job is [cancelled](crate::Mesh::cancel), before it is dropped
     /// at its next await. Default 5 s.
+    ///
+    /// Range: 0s to 1d; else the start fails with [`ConfigError::OutOfRange`].
     pub fn cancel_grace(mut self, grace: Duration) -> Self {
         self.config.cancel_grace = grace;
         self
@@ -265,6 +299,8 @@ impl MeshBuilder {
     /// How long running jobs have to end when the program is told to stop: what
     /// [`Mesh::drain_limit`](crate::Mesh::drain_limit) says, for [`Mesh::shutdown`](crate::Mesh::shutdown).
     /// Default 30 s.
+    ///
+    /// Range: 0s to 1d; else the start fails with [`ConfigError::OutOfRange`].
     pub fn drain_limit(mut self, limit: Duration) -> Self {
         self.config.drain_limit = limit;
         self
@@ -277,6 +313,8 @@ impl MeshBuilder {
     }
 
     /// How often a node probes another. Default 500 ms.
+    ///
+    /// Range: 10ms to 1m; else the start fails with [`ConfigError::OutOfRange`].
     pub fn protocol_period(mut self, period: Duration) -> Self {
         self.config.swim.protocol_period = period;
         self

@@ -119,6 +119,7 @@ impl MeshBuilder {
     pub fn to_toml(&self) -> Result<String, ConfigError> {
         let keyring = self.config.check()?.keyring;
         let mut config = self.config.clone();
+        config.reconcile();
         let mut text = String::new();
         let mut table = "";
         for setting in Setting::all() {

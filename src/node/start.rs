@@ -9,7 +9,6 @@ use meshwork_actors::runtime::clock::{Clock, unix_ms};
 use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::runtime::process;
 use meshwork_actors::runtime::start::{Deaths, Running, Unstarted};
-use meshwork_actors::store::StoreClock;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
@@ -96,12 +95,12 @@ pub(super) struct Opened {
     allow(unused_variables, reason = "only a database is waited for, and told of its node")
 )]
 pub(super) async fn open(
-    store: &Store,
+    config: &Config,
     arbiters: &Arbiters,
     deaths: &Deaths,
-    lease_term: Duration,
     id: &NodeId,
 ) -> Result<Opened, StartError> {
+    let Config { store, lease_term, .. } = config;
     match &store.0 {
         Kind::Shared(handle) => {
             Ok(Opened { handle: StoreHandle::clone(handle), own: None, notices: None })
@@ -109,7 +108,7 @@ pub(super) async fn open(
         Kind::Memory(crash_rule) => {
             let slot = Unstarted::<MemoryStore>::new("MemoryStore", STORE_BOUND);
             let handle = StoreHandle::of(&slot.addr());
-            let mut memory = MemoryStore::new(StoreClock::default(), *crash_rule);
+            let mut memory = MemoryStore::new(config.memory_clock.clone(), *crash_rule);
             let notices = Some(memory.notices());
             let running = slot.start(&arbiters.store, deaths, |_| memory);
             Ok(Opened { handle, own: Some(running), notices })
@@ -119,7 +118,7 @@ pub(super) async fn open(
             use meshwork_actors::store::sqlite::SqliteStore;
             let (path, mut options) = (path.clone(), options.clone());
             // A batch that waits longer than this for other writers would cost the lease.
-            options.busy_wait = options.busy_wait.min(lease_term / 3);
+            options.busy_wait = options.busy_wait.min(*lease_term / 3);
             let opened = actix_rt::task::spawn_blocking(move || SqliteStore::open(&path, &options));
             let mut sqlite = opened
                 .await
@@ -135,7 +134,7 @@ pub(super) async fn open(
         Kind::Postgres(options) => {
             use meshwork_actors::store::postgres::PostgresStore;
             let mut options = PostgresOptions::clone(options);
-            options.busy_wait = options.busy_wait.min(lease_term / 3);
+            options.busy_wait = options.busy_wait.min(*lease_term / 3);
             let opened = PostgresStore::open(options).await;
             let postgres = opened.map_err(|e| StoreError::Unusable(e.to_string()))?;
             let slot = Unstarted::<PostgresStore>::new("PostgresStore", STORE_BOUND);

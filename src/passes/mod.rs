@@ -107,6 +107,11 @@ pub struct PassesBuilder {
 }
 
 impl PassesBuilder {
+    /// The directory, and what it is to be made for.
+    pub(crate) fn directory(&self) -> (&std::path::Path, Option<Geometry>) {
+        (&self.directory, self.geometry)
+    }
+
     fn new(directory: PathBuf) -> Self {
         Self {
             directory,
@@ -240,7 +245,12 @@ async fn watch_deaths(
     stop: Arc<watch::Sender<Option<StopReason>>>,
 ) {
     if let Some(death) = reports.recv().await {
-        tracing::error!(actor = death.actor, reason = %death.reason, "the passes stop");
+        tracing::error!(
+            actor = death.actor,
+            reason = %death.reason,
+            runbook = "docs/RUNBOOK.md#node-stops",
+            "the passes stop",
+        );
         let Death { actor, reason } = death;
         stop.send_replace(Some(StopReason::ActorDied { actor: actor.into(), reason }));
     }

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use actix_web::dev::Payload;
 use actix_web::{FromRequest, HttpRequest};
+use meshwork_actors::store::messages::StoreRequest;
+use meshwork_protocol::store::StoreError;
 use prometheus_client::registry::Registry;
 use tokio::sync::{Mutex, watch};
 
@@ -34,6 +36,27 @@ pub(super) struct Shared {
     pub(super) liveness: Recent,
     pub(super) readiness: Recent,
     pub(super) is_closed: watch::Sender<bool>,
+    /// When the store may be read next.
+    store_turn: Arc<Mutex<Instant>>,
+}
+
+impl Shared {
+    /// Reads the store: one request at a time, and after each it rests for twice as long as that took, so that the node keeps
+    /// two thirds of it whatever viewers do. In a task of its own, for one who hangs up must not end the turn.
+    pub(super) async fn read<R: StoreRequest<Response: Send>>(
+        &self,
+        request: R,
+    ) -> Result<R::Response, Refusal> {
+        let mut turn = self.store_turn.clone().lock_owned().await;
+        actix_rt::time::sleep_until((*turn).into()).await;
+        let (asked, answer) = (Instant::now(), self.source.store().call(request));
+        let answered = actix_rt::spawn(async move {
+            let answer = answer.await;
+            *turn = asked + 3 * asked.elapsed();
+            answer
+        });
+        Ok(answered.await.unwrap_or(Err(StoreError::Stopped))?)
+    }
 }
 
 impl Dashboard {
@@ -64,6 +87,7 @@ impl Dashboard {
         let started = Feed::start_on_thread(source.clone())?;
         let (liveness, readiness, is_closed) = Default::default();
         Ok(Self(Arc::new(Shared {
+            store_turn: Arc::new(Mutex::new(Instant::now())),
             source,
             access,
             started,

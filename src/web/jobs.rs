@@ -56,18 +56,18 @@ pub(super) async fn list(
     Viewer(page): Viewer,
     Query(jobs): Query<Selection>,
 ) -> Result<Json<JobPage>, Refusal> {
-    Ok(Json(page.source.store().call(jobs.request(LISTED)?).await?))
+    Ok(Json(page.read(jobs.request(LISTED)?).await?))
 }
 
 pub(super) async fn counts(Viewer(page): Viewer) -> Result<Json<Counts>, Refusal> {
-    Ok(Json(page.source.store().call(CountJobs).await?))
+    Ok(Json(page.read(CountJobs).await?))
 }
 
 pub(super) async fn read(
     Viewer(page): Viewer,
     id: Path<String>,
 ) -> Result<Json<JobRecord>, Refusal> {
-    let record = page.source.store().call(ReadJob { job: parsed("job", &id)? }).await?;
+    let record = page.read(ReadJob { job: parsed("job", &id)? }).await?;
     record
         .map(Json)
         .ok_or_else(|| Refusal(StatusCode::NOT_FOUND, format!("the store has no job {id}")))
@@ -88,7 +88,11 @@ pub(super) async fn cancel(
 ) -> Result<Json<Value>, Refusal> {
     let cancelled = page.source.cancel(vec![parsed("job", &id)?]).await?;
     let not = "the job has ended, or is unknown";
-    done(if cancelled.is_empty() { Err(not) } else { Ok("the job is cancelled") })
+    done(if cancelled.is_empty() {
+        Err(not)
+    } else {
+        Ok("the job is cancelled; if it runs, it may still finish")
+    })
 }
 
 /// Retries one page of the dead; the caller goes on with `next`, so that no request lasts long.
@@ -100,7 +104,7 @@ pub(super) async fn replay(
         return Err(Refusal::bad("state", "only dead jobs are replayed"));
     }
     let dead = Selection { state: Some(JobState::Dead), ..jobs }.request(LIST_MAX)?;
-    let JobPage { jobs, next } = page.source.store().call(dead).await?;
+    let JobPage { jobs, next } = page.read(dead).await?;
     let retried = page.source.retry(jobs.iter().map(|job| job.id).collect()).await?;
     Ok(Json(json!({ "retried": retried.len(), "next": next })))
 }

@@ -1,21 +1,26 @@
 //! A server for the page alone. Whatever its clients do, they take one thread and a bounded number of files from the node.
 
+use std::any::Any;
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::os::fd::AsFd;
 use std::time::Duration;
 
-use actix_web::dev::ServerHandle;
+use actix_web::dev::{Extensions, ServerHandle};
 use actix_web::http::KeepAlive;
 use actix_web::{App, HttpServer};
-use rustix::net::sockopt;
+use rustix::net::{Shutdown, sockopt};
+use tokio::net::TcpStream;
+use tokio::sync::oneshot;
 
 use crate::web::access::{Access, WebError};
 use crate::web::dashboard::Dashboard;
 use crate::web::feed::READERS_MAX;
 use crate::web::routes::scope;
 
-/// Connections at a time: a quarter of the files that a process usually may have. Others wait in the kernel.
-const CONNECTIONS_MAX: usize = 2 * READERS_MAX;
+/// Connections at a time, each with up to two of the 1,024 files that a process usually may have.
+/// Others wait in the kernel.
+const CONNECTIONS_MAX: usize = READERS_MAX + 64;
 /// Those that wait there.
 const BACKLOG: i32 = 1_024;
 /// Time for a client to send its request. It has one for each connection, for a second one would have no such limit.
@@ -94,6 +99,7 @@ pub fn serve(dashboard: &Dashboard, Listener(listener): Listener) -> Result<Serv
     let (address, page) = (listener.local_addr()?, dashboard.clone());
     let server = HttpServer::new(move || App::new().service(scope("", &page)))
         .workers(1)
+        .on_connect(stop_reading_soon)
         .disable_signals()
         .max_connections(CONNECTIONS_MAX)
         .keep_alive(KeepAlive::Disabled)
@@ -103,4 +109,19 @@ pub fn serve(dashboard: &Dashboard, Listener(listener): Listener) -> Result<Serv
     let serving = Serving { address, dashboard: dashboard.clone(), server: server.handle() };
     tokio::spawn(server);
     Ok(serving)
+}
+
+/// The server's own limit is for the head of a request alone: it would wait for the rest of a chunked body as long as
+/// the client likes. So the socket is closed for reading soon after, by a second handle; an answer goes on.
+fn stop_reading_soon(connection: &dyn Any, data: &mut Extensions) {
+    let socket = connection.downcast_ref::<TcpStream>();
+    let Some(Ok(socket)) = socket.map(|it| it.as_fd().try_clone_to_owned()) else { return };
+    let (open, closed) = oneshot::channel::<()>();
+    data.insert(open);
+    actix_rt::spawn(async move {
+        if actix_rt::time::timeout(REQUEST_LIMIT * 3 / 2, closed).await.is_err() {
+            // The client may have gone.
+            let _ = rustix::net::shutdown(socket, Shutdown::Read);
+        }
+    });
 }

@@ -4,6 +4,7 @@
 
 mod actors;
 mod circles;
+mod docs;
 mod flows;
 mod imports;
 mod lengths;

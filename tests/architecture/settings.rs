@@ -12,8 +12,12 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/SETTINGS.md");
 const HEAD: &str = "|---|---|---|---|---|---|---|\n";
 
 /// Methods of the builder that set nothing which a text could say, or the same as another.
-const NO_SETTINGS: [(&str, &str); 20] = [
+const NO_SETTINGS: [(&str, &str); 24] = [
     ("data", "a value of the program"),
+    ("data_later", "a type"),
+    ("diagnose", "reads"),
+    ("job_named", "a handler"),
+    ("status_socket", "of embedded nodes; the binary has --socket"),
     ("hook", "code of the program"),
     ("job", "a handler"),
     ("job_blocking", "a handler"),
@@ -139,4 +143,40 @@ fn each_method_of_the_builder_of_passes_is_a_setting_or_says_why_not() {
         named,
         "the builder (left), the list of settings and the exceptions (right)"
     );
+}
+
+/// The least and the greatest value of a setting that is a number or a time.
+fn ends(setting: &Setting) -> Vec<String> {
+    match setting.range().split(' ').collect::<Vec<_>>()[..] {
+        [least, "to", greatest] => vec![least.into(), greatest.into()],
+        [least, "or", "more"] => vec![least.into()],
+        _ => Vec::new(),
+    }
+}
+
+#[test]
+fn each_method_of_the_builder_says_its_range_and_its_default() {
+    let source = include_str!("../../src/node/set.rs");
+    for setting in
+        Setting::all().iter().filter(|it| !ends(it).is_empty() && !it.key().contains('.'))
+    {
+        let (before, _) = source.split_once(&format!("pub fn {}(", setting.key())).unwrap();
+        let (_, said) = before.rsplit_once("\n\n").unwrap();
+        assert!(
+            said.contains(&format!("Range: {}", setting.range())) && said.contains("Default"),
+            "{said}"
+        );
+    }
+}
+
+#[cfg(feature = "settings")]
+#[test]
+fn no_setting_alone_fails_for_the_default_of_another() {
+    for setting in Setting::all() {
+        for value in ends(setting) {
+            let checked =
+                meshwork::Mesh::builder("a").setting(setting.key(), &value).unwrap().to_toml();
+            assert!(checked.is_ok(), "{} = {value}: {checked:?}", setting.key());
+        }
+    }
 }

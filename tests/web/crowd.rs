@@ -9,8 +9,10 @@ use meshwork::web::{Access, Dashboard, Listener};
 use meshwork::{HashRing, HealthReport, JobId, MemberState, Mesh, NodeId, Sample};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::StoreResult;
+use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::browser::Tab;
+use crate::common::{LIMIT, send};
 
 struct Crowd(Mesh, Mutex<Vec<Sample>>, Arc<HashRing>);
 
@@ -79,6 +81,7 @@ async fn a_crowd_is_animated_unless_the_reader_wants_no_motion() {
         meshwork::web::serve(&Dashboard::of_source(crowd, Access::local()).unwrap(), listener)
             .unwrap();
     tab.prefers("reduced-motion", "reduce").await;
+    let stalled = send(page.address(), "GET /api/events", &[]).await;
     tab.open(&page.url()).await;
     tab.until("all('#members .alive').length == 64 && total('stolen') > 12000").await;
     assert_eq!(tab.value(&format!("{TIMES}.length")).await, 0);
@@ -92,4 +95,15 @@ async fn a_crowd_is_animated_unless_the_reader_wants_no_motion() {
     println!("64 nodes are drawn after {drawn} ms; frames: median {median:.1} ms, p95 {p95:.1} ms");
     tab.screenshot("crowd").await;
     tab.close().await;
+
+    // A reader that took nothing meanwhile has no backlog of all that: it is told of a gap, unless it was dropped.
+    let mut lines = BufReader::new(stalled).lines();
+    let gap = async {
+        while let Ok(Some(line)) = lines.next_line().await {
+            if line.strip_prefix("data: {\"missed\":").is_some_and(|it| !it.starts_with('0')) {
+                return;
+            }
+        }
+    };
+    tokio::time::timeout(LIMIT, gap).await.expect("all events were kept for it");
 }

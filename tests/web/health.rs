@@ -25,7 +25,7 @@ async fn a_blocked_thread_is_named_and_a_silent_store_costs_only_readiness() {
     says(&page, "/readyz", 200, "was given no seed").await;
     for (arbiter, live, words, ready) in [
         (tenant, 200, ": tenant-0", 200),
-        (work, 503, ": work", 200),
+        (work, 503, ": work", 503),
         (store, 200, "all 4 answer", 503),
     ] {
         let (_release, held) = std::sync::mpsc::channel::<()>();

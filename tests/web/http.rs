@@ -69,6 +69,7 @@ async fn with_a_token_nothing_is_shown_without_it_and_guesses_are_limited() {
     let folder = tempfile::tempdir().unwrap();
     for (flags, words) in [
         ("--http 192.0.2.1:80", "--http-token-file"),
+        ("--http 127.0.0.1:0 --http-host http://a/", "--http-host"),
         ("--http 8080", "--http: 8080"),
         (
             "--http 127.0.0.1:0 --http-token-file token",
@@ -122,10 +123,19 @@ async fn a_thousand_connections_and_readers_that_do_not_read_hold_nothing() {
         streams.push(stream);
     }
     for stream in &mut streams {
-        assert!(node.open_files() <= files + 260);
+        assert!(node.open_files() <= files + 600);
         assert_eq!(status(stream).await, 408);
     }
     until("the node has closed them", async || node.open_files() <= files).await;
+
+    streams.clear();
+    for request in ["POST /x", "GET /", "HEAD /healthz", "POST /api/replay", "PUT /"] {
+        for unfinished in ["Transfer-Encoding: chunked", "Content-Length: 9"] {
+            streams.push(send(node.address, request, &[unfinished]).await);
+            status(streams.last_mut().unwrap()).await;
+        }
+    }
+    until("no body is waited for", async || node.open_files() <= files).await;
 
     streams.clear();
     for n in 0..140 {

@@ -6,6 +6,12 @@ use meshwork::prelude::*;
 
 use crate::common::{Script, ask, script, serve, until};
 
+/// That which `tests/run` has unpacked, or that of the `PATH`.
+fn promtool() -> Command {
+    let unpacked = concat!(env!("CARGO_MANIFEST_DIR"), "/target/tools/usr/bin/promtool");
+    Command::new(if std::path::Path::new(unpacked).exists() { unpacked } else { "promtool" })
+}
+
 #[actix::test]
 async fn metrics_are_well_formed_bounded_and_all_that_rules_and_panels_name() {
     let mesh = Mesh::builder("a").job(script).start().await.unwrap();
@@ -23,8 +29,7 @@ async fn metrics_are_well_formed_bounded_and_all_that_rules_and_panels_name() {
 
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, &text).unwrap();
-    let checked =
-        Command::new("promtool").args(["check", "metrics"]).stdin(file.into_file()).output();
+    let checked = promtool().args(["check", "metrics"]).stdin(file.into_file()).output();
     let checked = checked.expect("promtool is installed: Debian has it in `prometheus`");
     assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stderr));
 
@@ -32,8 +37,8 @@ async fn metrics_are_well_formed_bounded_and_all_that_rules_and_panels_name() {
     for line in [
         r#"meshwork_tenant_enqueued_total{node="a",tenant="other"} 236"#,
         r#"meshwork_tenant_enqueued_total{node="a",tenant="\"},\\"} 1"#,
-        r#"meshwork_tenant_wait_seconds_bucket{le="500",node="a",tenant="other"} 236"#,
-        r#"meshwork_tenant_wait_seconds_bucket{le="+Inf",node="a",tenant="other"} 236"#,
+        r#"meshwork_tenant_wait_seconds_bucket{node="a",tenant="other",le="500"} 236"#,
+        r#"meshwork_tenant_wait_seconds_bucket{node="a",tenant="other",le="+Inf"} 236"#,
         r#"meshwork_handler_failed_total{node="a",handler="<script>"} 1"#,
     ] {
         assert!(text.lines().any(|it| it == line), "{line}");
@@ -64,7 +69,6 @@ async fn metrics_are_well_formed_bounded_and_all_that_rules_and_panels_name() {
         serde_json::json!({ "groups": [{ "name": "panels", "rules": rules }] }).to_string(),
     )
     .unwrap();
-    let checked =
-        Command::new("promtool").args(["check", "rules"]).arg(file.path()).output().unwrap();
+    let checked = promtool().args(["check", "rules"]).arg(file.path()).output().unwrap();
     assert!(checked.status.success(), "{checked:?}");
 }

@@ -1,5 +1,6 @@
 //! What a person sees and does.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use actix_web::{App, HttpServer};
@@ -7,7 +8,7 @@ use meshwork::prelude::*;
 use meshwork::web::{Access, Dashboard};
 
 use crate::browser::Tab;
-use crate::common::{Running, Script, TOKEN, script, until};
+use crate::common::{Running, Script, TOKEN, ask, script, until};
 
 #[actix::test]
 async fn the_demo_is_watched_and_played_with_and_still_verifies() {
@@ -16,6 +17,7 @@ async fn the_demo_is_watched_and_played_with_and_still_verifies() {
     let flags =
         "demo file --page --headless --jobs 400 --work-ms 100 --report run.html --svg plots";
     let demo = Running::start(folder.path(), flags).await;
+    tab.resize(1_440, 1_110).await;
     tab.open(&demo.url).await;
     tab.until("all('#members .alive').length == 5 && location.hash == ''").await;
     tab.until("total('done') == 400 && total('stolen') > 0").await;
@@ -30,28 +32,24 @@ async fn the_demo_is_watched_and_played_with_and_still_verifies() {
     tab.press("[aria-label='Add burst: eu-west-1']").await;
     tab.until("total('enqueued') == 800 && total('done') > 460").await;
     assert_eq!(tab.value("total('stolen')").await, stolen);
-    tab.resize(1_440, 1_110).await;
     tab.press("#stealing").await;
     tab.until(&format!("total('stolen') > {stolen} + 80")).await;
     tab.value("$('#notice').textContent = ''").await;
     tab.screenshot("demo").await;
 
-    // A region dies with a burst in its deque, of which a job is cancelled meanwhile.
+    // A region dies with a burst in its deque, of which the last job is cancelled meanwhile.
     tab.until("total('done') == 800").await;
     tab.press("#stealing").await;
+    tab.until("$('#stealing').ariaChecked == 'false'").await;
     tab.press("[aria-label='Add burst: us-east-1']").await;
-    tab.until("total('enqueued') == 1200 && parseInt(text('#members [data-key=us-east-1] .number + td')) > 300").await;
-    tab.view("jobs").await;
-    tab.value("$('#filter').state.value = 'claimed'").await;
-    tab.press("#filter button").await;
-    tab.until(
-        "all('#listed td:nth-child(2)').filter((it) => it.textContent == 'claimed').length == 50",
-    )
+    until("the burst is stored", async || {
+        let counts: BTreeMap<String, u64> =
+            serde_json::from_str(&ask(demo.address, "GET /api/counts", &[]).await.1).unwrap();
+        counts.values().sum::<u64>() == 1_200
+    })
     .await;
-    tab.press("#listed tr:last-child button").await;
-    tab.press("#cancel").await;
-    tab.shows("#counts", "1 cancelled").await;
-    tab.view("mesh").await;
+    let cancel = "async ({ get, post }) => post(`jobs/${(await get('jobs')).jobs[0].id}/cancel`)";
+    tab.value(&format!("import('./api.js').then({cancel})")).await;
     tab.press("[aria-label='Kill: us-east-1']").await;
     let killed = Instant::now();
     tab.until("$('#members [data-key=us-east-1] .dead')").await;
@@ -66,7 +64,7 @@ async fn the_demo_is_watched_and_played_with_and_still_verifies() {
     tab.press("#latency").await;
     tab.until("parseFloat(text('#members [data-key=ap-southeast-1] td:nth-child(5)')) < 140").await;
 
-    tab.until("total('done') == 1200").await;
+    tab.until("total('done') == 1199").await;
     tab.view("flow").await;
     tab.shows("#tenants", "default").await;
     tab.screenshot("demo-flow").await;
@@ -130,6 +128,9 @@ async fn in_an_app_it_asks_for_the_token_shows_names_as_text_and_reconnects() {
     mesh.enqueue(Enqueue::new(&Script(None, 0)).run_after(Duration::from_secs(999))).await.unwrap();
     tab.press("#filter button").await;
     tab.until("all('#listed tbody tr').length == 2").await;
+    tab.press("#listed button").await;
+    tab.press("#cancel").await;
+    tab.shows("#counts", "1 cancelled").await;
     tab.write("#filter [name=key]", "k").await;
     tab.until("all('#listed tbody tr').length == 1").await;
     tab.shows("#listed", "dead<script><i>k").await;

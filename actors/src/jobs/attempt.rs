@@ -105,11 +105,7 @@ impl<F: FnMut(Duration) + Unpin> Future for Leased<F> {
 /// made, polled, timed out or dropped, a panic of it is the end of the attempt and nothing else.
 ///
 /// Once its job is cancelled, the handler has `grace` to return.
-pub(super) async fn attempted(
-    handlers: Arc<Handlers>,
-    attempt: Attempt,
-    grace: Duration,
-) -> AttemptEnd {
+pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duration) -> AttemptEnd {
     let Some(runner) = handlers.get(&attempt.job.spec.handler) else {
         let error = format!("{} has no handler of this name", attempt.node);
         return AttemptEnd::Retry { error, after: None };
@@ -135,7 +131,11 @@ pub(super) async fn attempted(
 /// The pause after attempt number `attempt`, where the handler's options compute it.
 fn own_backoff(runner: &dyn Runner, attempt: u32) -> Option<Duration> {
     guarded(|| runner.backoff(attempt)).unwrap_or_else(|panic| {
-        tracing::error!(panic, "a backoff panicked: the job has that of its retry policy");
+        tracing::error!(
+            panic,
+            runbook = "docs/RUNBOOK.md#panic",
+            "a backoff panicked: the job has that of its retry policy",
+        );
         None
     })
 }

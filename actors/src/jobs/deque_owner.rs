@@ -17,7 +17,7 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::{HandlerName, JobId};
-use meshwork_protocol::job::{Claim, JobSpec};
+use meshwork_protocol::job::Claim;
 use meshwork_protocol::jobs::deque::{Dispatcher, Effect, Input, Plan};
 use meshwork_protocol::jobs::placement::Refusal;
 use meshwork_protocol::load::LoadReport;
@@ -31,7 +31,7 @@ use meshwork_protocol::store::{
 use meshwork_protocol::wire::datagram::Body;
 use tokio::sync::oneshot;
 
-use crate::jobs::enqueue::{Accepted, EnqueueError, MAX_ATTEMPTS_DEFAULT, UntypedEnqueue};
+use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::jobs::messages::{
     AcquirePermits, AcquireToClaim, ClearDeque, CloseDeque, Credit, Idle, JobEvent, LeaveOut,
     LowWater, NextJob, PushSorted, ReadDepths, ReadUnserved, ReleasePermits, Room, Run, Settle,
@@ -174,25 +174,8 @@ impl DequeOwner {
         let (now, now_ms, jobs) = (self.driver.now(), unix_ms(), requests.len());
         let Setup { identity, max_attempts, .. } = &self.setup;
         let spans = records::enqueuing(&identity.node, &mut requests);
-        let specs = requests.into_iter().map(|request| {
-            let attempts = max_attempts.get(&request.handler).copied();
-            let attempts = request.max_attempts.or(attempts).unwrap_or(MAX_ATTEMPTS_DEFAULT);
-            JobSpec {
-                id: request.id,
-                handler: request.handler,
-                arguments: request.arguments,
-                key: request.key,
-                tenant: request.tenant,
-                priority: request.priority,
-                due: request.due,
-                max_attempts: request.terms.attempts(attempts),
-                pinned: request.pinned,
-                origin: identity.node.clone(),
-                enqueued_ms: now_ms,
-                overrides: request.overrides,
-                terms: request.terms,
-            }
-        });
+        let specs =
+            requests.into_iter().map(|it| it.into_spec(&identity.node, now_ms, max_attempts));
         let dispatcher = self.driver.machine_mut();
         let plans = match of_handler {
             true => dispatcher.enqueue_of_handler(now, now_ms, specs),
@@ -318,7 +301,12 @@ impl Carrier for DequeOwner {
                 let read = store.handlers_of.call(HandlersOf { digest });
                 actix_rt::spawn(async move {
                     let set = read.await.unwrap_or_else(|error| {
-                        tracing::warn!(%error, %digest, "a member's handlers could not be read");
+                        tracing::warn!(
+                            %error,
+                            %digest,
+                            runbook = "docs/RUNBOOK.md#store-fails",
+                            "a member's handlers could not be read",
+                        );
                         None
                     });
                     me.do_send(Answered(Input::Handlers(digest, set)));
@@ -503,7 +491,11 @@ impl Handler<RetakeAnswered> for DequeOwner {
         ctx: &mut Self::Context,
     ) {
         if let Err(error) = &answer {
-            tracing::warn!(%error, "an expired offer could not be retaken");
+            tracing::warn!(
+                %error,
+                runbook = "docs/RUNBOOK.md#store-fails",
+                "an expired offer could not be retaken",
+            );
         }
         self.input(Input::Retaken { offer, held: answer.ok() }, ctx);
     }
@@ -529,7 +521,11 @@ impl Handler<ClearDeque> for DequeOwner {
     fn handle(&mut self, _: ClearDeque, ctx: &mut Self::Context) {
         let dispatcher = self.driver.machine();
         let forgotten = dispatcher.queued() + dispatcher.in_transit();
-        tracing::warn!(forgotten, "the lease is lost: claims are forgotten");
+        tracing::warn!(
+            forgotten,
+            runbook = "docs/RUNBOOK.md#lease-lost",
+            "the lease is lost: claims are forgotten",
+        );
         self.input(Input::LeaseLost, ctx);
     }
 }

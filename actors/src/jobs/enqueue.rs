@@ -1,13 +1,14 @@
 //! What a user sends to `DequeOwner`, and gets back.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use actix::prelude::*;
-use meshwork_protocol::id::{HandlerName, JobId, QueueName, Tenant};
-use meshwork_protocol::job::{Due, Overrides, Prerequisite, RetryPolicy, Terms};
+use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
+use meshwork_protocol::job::{Due, JobSpec, Overrides, Prerequisite, RetryPolicy, Terms};
 use meshwork_protocol::limits::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use meshwork_protocol::store::Inserted;
 use meshwork_protocol::trace::TraceContext;
@@ -20,6 +21,21 @@ use crate::runtime::traces;
 /// A kind of job: its arguments, the name of its handler, and what that returns.
 ///
 /// Arguments and results are JSON in the store, so that people and other languages can read them.
+///
+/// | when | then |
+/// |---|---|
+/// | its arguments have more than 1 MiB | it is refused: [`EnqueueError::ArgumentsTooLarge`] |
+/// | the handler returns an error | another attempt, of 5 by default, after 1 s, 2 s, 4 s, up to an hour; 4 KiB of the error are kept |
+/// | an attempt runs out of time, 15 minutes by default | it is dropped at its next await; another attempt |
+/// | the handler panics, the arguments do not decode, or the result has more than 1 MiB | the job is dead at once, until somebody retries it; the node goes on |
+/// | its node crashes | another attempt when the lease is over, 15 s by default; dead when it was alone under 3 crashes (`crash_budget`) |
+/// | its node shuts down before it has returned | it is begun again, and no attempt counts |
+///
+/// So a job may run more than once, and its handler has to bear that.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a job",
+    note = "the first argument of a handler is its job, by value: a type with `Serialize`, `Deserialize` and `impl Job`"
+)]
 pub trait Job: Serialize + DeserializeOwned + 'static {
     /// The handler's name, 1 to 64 bytes of visible text. It is stored with each job: to rename it
     /// is to orphan them.
@@ -34,7 +50,23 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
 /// A job to be accepted. The caller makes the id, so that a retry after a lost answer stores
 /// nothing twice: keep the `Enqueue`, which can be cloned, and send it again.
 ///
-/// What its builder methods are given is checked when it is sent.
+/// **Order.** On a node, higher priorities begin first, tenants take turns, and equals begin first in, first out; those
+/// that arrive together, as a batch does, in the order in which they were made. With several slots or nodes jobs run
+/// side by side, and one that is stolen or tried again joins a queue at its end. Where one must end before the next
+/// begins, use [`serial`](Self::serial): a [`key`](Self::key) promises no order.
+///
+/// What its methods are given is checked when it is sent:
+///
+/// | | range | default | past it, [`EnqueueError`] is |
+/// |---|---|---|---|
+/// | arguments | 1 MiB as JSON | | `ArgumentsTooLarge` |
+/// | `key`, `unique`, `serial` | 256 bytes | none | `KeyTooLong` |
+/// | `tenant`, `queue` | 1 to 64 bytes of visible text | `default` | `BadName` |
+/// | `priority` | any `i16` | 0 | |
+/// | `max_attempts` | 1 or more | the handler's: 5 | `NoAttempts` |
+/// | `timeout` | 1 ms or more | the handler's: 15 minutes | `NoTime` |
+/// | jobs of one batch | 65,536 | | `BatchTooLarge` |
+/// | `after`, over a batch | 131,072 jobs | none | `TooManyPrerequisites` |
 pub struct Enqueue<J: Job> {
     request: Result<UntypedEnqueue, EnqueueError>,
     job: PhantomData<fn() -> J>,
@@ -85,7 +117,7 @@ impl<J: Job> Enqueue<J> {
     pub fn key(self, key: impl AsRef<str>) -> Self {
         let key = key.as_ref();
         self.change(|request| {
-            request.key = Some(checked(key)?);
+            request.key = Some(checked("key", key)?);
             Ok(())
         })
     }
@@ -163,7 +195,7 @@ impl<J: Job> Enqueue<J> {
     pub fn unique(self, key: impl AsRef<str>) -> Self {
         let key = key.as_ref();
         self.change(|request| {
-            request.terms.unique = Some(checked(key)?);
+            request.terms.unique = Some(checked("unique", key)?);
             Ok(())
         })
     }
@@ -177,7 +209,7 @@ impl<J: Job> Enqueue<J> {
     pub fn serial(self, key: impl AsRef<str>) -> Self {
         let key = key.as_ref();
         self.change(|request| {
-            request.terms.serial = Some(checked(key)?);
+            request.terms.serial = Some(checked("serial", key)?);
             Ok(())
         })
     }
@@ -322,9 +354,9 @@ impl<J: Job> Enqueue<J> {
     }
 }
 
-fn checked(key: &str) -> Result<Arc<str>, EnqueueError> {
+fn checked(what: &'static str, key: &str) -> Result<Arc<str>, EnqueueError> {
     if key.len() > KEY_BYTES_MAX {
-        Err(EnqueueError::KeyTooLong(key.len()))
+        Err(EnqueueError::KeyTooLong { what, bytes: key.len() })
     } else {
         Ok(key.into())
     }
@@ -393,6 +425,32 @@ impl UntypedEnqueue {
             pinned: false,
             terms: Terms { trace: traces::current(), ..Terms::default() },
         })
+    }
+
+    /// As `origin` accepts it at `now_ms`, whose handlers have these attempts.
+    #[doc(hidden)]
+    pub fn into_spec(
+        self,
+        origin: &NodeId,
+        now_ms: u64,
+        attempts: &BTreeMap<HandlerName, u32>,
+    ) -> JobSpec {
+        let attempts = self.max_attempts.or(attempts.get(&self.handler).copied());
+        JobSpec {
+            id: self.id,
+            handler: self.handler,
+            arguments: self.arguments,
+            key: self.key,
+            tenant: self.tenant,
+            priority: self.priority,
+            due: self.due,
+            pinned: self.pinned,
+            overrides: self.overrides,
+            max_attempts: self.terms.attempts(attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT)),
+            origin: origin.clone(),
+            enqueued_ms: now_ms,
+            terms: self.terms,
+        }
     }
 
     fn check_attempts(&self) -> Result<(), EnqueueError> {
@@ -494,7 +552,10 @@ mod tests {
         let over = Enqueue::new(&Big("x".repeat(ARGUMENT_BYTES_MAX))).into_untyped();
         assert!(matches!(over, Err(EnqueueError::ArgumentsTooLarge(n)) if n > ARGUMENT_BYTES_MAX));
         let key = Enqueue::new(&Big(String::new())).key("k".repeat(KEY_BYTES_MAX + 1));
-        assert!(matches!(key.into_untyped(), Err(EnqueueError::KeyTooLong(257))));
+        assert!(matches!(
+            key.into_untyped(),
+            Err(EnqueueError::KeyTooLong { what: "key", bytes: 257 })
+        ));
         let tenant = Enqueue::new(&Big(String::new())).tenant("two words").into_untyped();
         assert!(matches!(tenant, Err(EnqueueError::BadName { what: "tenant", .. })));
         let never = Enqueue::new(&Big(String::new())).max_attempts(0).into_untyped();

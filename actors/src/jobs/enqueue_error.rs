@@ -14,7 +14,7 @@ use meshwork_protocol::store::StoreError;
 /// Why jobs were not accepted. Nothing was stored, except after [`EnqueueError::Store`], when it
 /// may have been: send the same [`Enqueue`](super::enqueue::Enqueue) or [`Batch`](super::batch::Batch),
 /// with the same ids, again.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EnqueueError {
     /// This node has no such handler, and was not told that another has.
@@ -31,9 +31,14 @@ pub enum EnqueueError {
         /// What is wrong with it.
         error: NameError,
     },
-    /// The key has this number of bytes, more than 256.
-    #[error("the key has {0} bytes, at most {KEY_BYTES_MAX} are allowed")]
-    KeyTooLong(usize),
+    /// A key has more than 256 bytes.
+    #[error("{what}: the key has {bytes} bytes, at most {KEY_BYTES_MAX} are allowed")]
+    KeyTooLong {
+        /// `key`, `unique` or `serial`.
+        what: &'static str,
+        /// Its length.
+        bytes: usize,
+    },
     /// The arguments have this number of bytes as JSON, more than 1 MiB.
     #[error("the arguments have {0} bytes as JSON, at most {ARGUMENT_BYTES_MAX} are allowed")]
     ArgumentsTooLarge(usize),
@@ -93,6 +98,13 @@ pub enum EnqueueError {
     Store(#[from] StoreError),
 }
 
+/// Its text, for that is what `unwrap` and a `main` that returns it print.
+impl std::fmt::Debug for EnqueueError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{self}")
+    }
+}
+
 impl EnqueueError {
     /// Whether the same request may succeed later. It is safe to repeat.
     pub fn is_retryable(&self) -> bool {
@@ -130,7 +142,7 @@ impl EnqueueError {
             Refusal::Overloaded { tenant, waited } => Self::Overloaded { tenant, waited },
             Refusal::UnknownHandler(name) => Self::UnknownHandler(name),
             Refusal::ArgumentsTooLarge(bytes) => Self::ArgumentsTooLarge(bytes),
-            Refusal::KeyTooLong(bytes) => Self::KeyTooLong(bytes),
+            Refusal::KeyTooLong(bytes) => Self::KeyTooLong { what: "key, unique or serial", bytes },
             Refusal::NoAttempts => Self::NoAttempts,
             Refusal::NoTime => Self::NoTime,
             Refusal::Closed => Self::Stopping,

@@ -126,6 +126,11 @@ impl Drop for Hooked {
 
 fn call(attempt: &Attempt, hook: impl FnOnce()) {
     if let Err(panic) = guarded(hook) {
-        tracing::error!(panic, job = %attempt.job.spec.id, "a hook of attempts panicked");
+        tracing::error!(
+            panic,
+            job = %attempt.job.spec.id,
+            runbook = "docs/RUNBOOK.md#panic",
+            "a hook of attempts panicked",
+        );
     }
 }

@@ -148,7 +148,11 @@ impl LeaseKeeper {
         match (answer, self.lost_since) {
             (Err(error), None) if !matches!(error, StoreError::LeaseLost(_)) => {
                 self.lost_since = Some(self.driver.now());
-                tracing::warn!(%error, "the store is lost");
+                tracing::warn!(
+                    %error,
+                    runbook = "docs/RUNBOOK.md#store-lost",
+                    "the store is lost",
+                );
             }
             (Ok(_), Some(since)) => {
                 self.lost_since = None;
@@ -168,7 +172,8 @@ impl LeaseKeeper {
             buffered = buffered.len(),
             interrupted = interrupted.len(),
             dead = dead.len(),
-            "a lease was reaped"
+            runbook = "docs/RUNBOOK.md#jobs-taken-over",
+            "a lease was reaped",
         );
         self.recipients.events.do_send(JobEvent::Requeued { from, buffered, interrupted, dead });
     }
@@ -198,7 +203,11 @@ impl Carrier for LeaseKeeper {
             }
             Effect::Cancelled(claims) => self.recipients.cancelled.do_send(CancelClaims(claims)),
             Effect::Lost { reason } => {
-                tracing::error!(?reason, "the lease is lost");
+                tracing::error!(
+                    ?reason,
+                    runbook = "docs/RUNBOOK.md#lease-lost",
+                    "the lease is lost",
+                );
                 metrics.leases_lost.increment();
             }
             Effect::EndLease => identity.end_lease(),
@@ -227,7 +236,8 @@ impl Carrier for LeaseKeeper {
                 tracing::warn!(
                     jobs = jobs.len(),
                     dead = dead.len(),
-                    "the jobs of an older generation are requeued"
+                    runbook = "docs/RUNBOOK.md#jobs-taken-over",
+                    "the jobs of an older generation are requeued",
                 );
                 self.recipients.events.do_send(JobEvent::Requeued {
                     from: by,
@@ -252,7 +262,11 @@ impl Carrier for LeaseKeeper {
                 Self::when(ctx, readopt, move |answer| Input::Readopted { generation, answer });
             }
             Effect::Adopt { jobs } => {
-                tracing::warn!(jobs = jobs.len(), "claims without memory were taken up again");
+                tracing::warn!(
+                    jobs = jobs.len(),
+                    runbook = "docs/RUNBOOK.md#claims-recovered",
+                    "claims without memory were taken up again",
+                );
                 push.do_send(PushSorted { jobs, source: Source::Readopted });
             }
         }
@@ -318,14 +332,31 @@ fn warn_of_failure(input: &Input) {
         // Told when it begins and when it ends.
         Input::Renewed { .. } => {}
         Input::Registered(Err(error)) => {
-            tracing::error!(%error, "no new generation could be registered; trying again");
+            tracing::error!(
+                %error,
+                runbook = "docs/RUNBOOK.md#store-fails",
+                "no new generation could be registered; trying again",
+            );
         }
-        Input::Leases(Err(error)) => tracing::warn!(%error, "the leases could not be listed"),
+        Input::Leases(Err(error)) => tracing::warn!(
+            %error,
+            runbook = "docs/RUNBOOK.md#store-fails",
+            "the leases could not be listed",
+        ),
         Input::Reaped { owner, answer: Err(error) } => {
-            tracing::warn!(%error, %owner, "a lease could not be reaped");
+            tracing::warn!(
+                %error,
+                %owner,
+                runbook = "docs/RUNBOOK.md#store-fails",
+                "a lease could not be reaped",
+            );
         }
         Input::Readopted { answer: Err(error), .. } => {
-            tracing::warn!(%error, "claims without memory could not be taken up");
+            tracing::warn!(
+                %error,
+                runbook = "docs/RUNBOOK.md#store-fails",
+                "claims without memory could not be taken up",
+            );
         }
         _ => {}
     }

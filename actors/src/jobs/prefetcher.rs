@@ -212,7 +212,11 @@ impl Handler<Answered> for Prefetcher {
         let input = match answered {
             Answered::Claimed { generation, answer } => {
                 let answer = answer.map_err(|error| {
-                    tracing::warn!(%error, "no jobs could be claimed");
+                    tracing::warn!(
+                        %error,
+                        runbook = "docs/RUNBOOK.md#store-fails",
+                        "no jobs could be claimed",
+                    );
                     ClaimFailed
                 });
                 Input::Claimed { generation, answer }

@@ -99,7 +99,12 @@ pub(super) fn service(metrics: &Metrics, change: ServiceChange) -> JobEvent {
     match change {
         ServiceChange::Unserved(handler, waiting) => {
             unserved.increment();
-            tracing::warn!(%handler, waiting, "no node runs this handler: its jobs wait for one");
+            tracing::warn!(
+                %handler,
+                waiting,
+                runbook = "docs/RUNBOOK.md#no-handler",
+                "no node runs this handler: its jobs wait for one",
+            );
             JobEvent::Unserved { handler, waiting }
         }
         ServiceChange::Served(handler) => {

@@ -255,7 +255,11 @@ impl Handler<LookedUp> for ResultCollector {
 
     fn handle(&mut self, LookedUp { asked, answer }: LookedUp, ctx: &mut Self::Context) {
         if let Err(error) = &answer {
-            tracing::warn!(%error, "outcomes could not be looked up");
+            tracing::warn!(
+                %error,
+                runbook = "docs/RUNBOOK.md#store-fails",
+                "outcomes could not be looked up",
+            );
         }
         self.input(Input::LookedUp { asked, answer }, ctx);
     }

@@ -28,6 +28,11 @@ impl Extensions {
         Self::new(values)
     }
 
+    /// Whether there is a value of this type.
+    pub fn has(&self, of: TypeId) -> bool {
+        self.0.contains_key(&of)
+    }
+
     /// The value of type `T`.
     pub fn get<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
         self.0.get(&TypeId::of::<T>())?.clone().downcast().ok()

@@ -292,7 +292,12 @@ impl Handler<Answered> for Stealer {
         let input = match answered {
             Answered::Transferred { victim, offer, answer } => {
                 let moved = answer.map_err(|error| {
-                    tracing::warn!(%error, %victim, "offered jobs could not be transferred");
+                    tracing::warn!(
+                        %error,
+                        %victim,
+                        runbook = "docs/RUNBOOK.md#store-fails",
+                        "offered jobs could not be transferred",
+                    );
                     transfer_error(&error)
                 });
                 Input::Transferred { victim, offer, moved }

@@ -237,6 +237,7 @@ impl TenantExecutor {
                 tenant = %job.spec.tenant,
                 shard,
                 untold,
+                runbook = "docs/RUNBOOK.md#blocked-thread",
                 "a handler keeps its thread without an await: others begin elsewhere",
             );
         }
@@ -260,11 +261,19 @@ fn start_answers(serials: Vec<Serial>, answer: StoreResult<Vec<bool>>) -> Vec<In
     let may_run = match answer {
         Ok(may_run) => may_run,
         Err(error) if error.is_retryable() => {
-            tracing::warn!(%error, "jobs are not started yet");
+            tracing::warn!(
+                %error,
+                runbook = "docs/RUNBOOK.md#store-fails",
+                "jobs are not started yet",
+            );
             return serials.into_iter().map(|serial| Input::StartFailed { serial }).collect();
         }
         Err(error) => {
-            tracing::warn!(%error, "jobs could not be started");
+            tracing::warn!(
+                %error,
+                runbook = "docs/RUNBOOK.md#store-refuses",
+                "jobs could not be started",
+            );
             Vec::new()
         }
     };
@@ -280,16 +289,27 @@ fn finish_outcomes(answer: StoreResult<Vec<bool>>) -> Box<dyn Iterator<Item = Fi
                 if recorded {
                     return FinishOutcome::Recorded;
                 }
-                tracing::warn!("an attempt's end came too late: the job has a new owner");
+                tracing::warn!(
+                    runbook = "docs/RUNBOOK.md#lease-lost",
+                    "an attempt's end came too late: the job has a new owner",
+                );
                 FinishOutcome::TooLate
             }));
         }
         Err(error) if error.is_retryable() => {
-            tracing::warn!(%error, "attempts' ends are not recorded yet");
+            tracing::warn!(
+                %error,
+                runbook = "docs/RUNBOOK.md#store-fails",
+                "attempts' ends are not recorded yet",
+            );
             FinishOutcome::NotYet
         }
         Err(error) => {
-            tracing::error!(%error, "attempts' ends cannot be recorded");
+            tracing::error!(
+                %error,
+                runbook = "docs/RUNBOOK.md#store-refuses",
+                "attempts' ends cannot be recorded",
+            );
             FinishOutcome::Never
         }
     };
@@ -362,7 +382,11 @@ impl Carrier for TenantExecutor {
                 actix_rt::spawn(async move {
                     let answer = unstart.await;
                     if let Err(error) = &answer {
-                        tracing::warn!(%error, "a start could not be taken back");
+                        tracing::warn!(
+                            %error,
+                            runbook = "docs/RUNBOOK.md#store-fails",
+                            "a start could not be taken back",
+                        );
                     }
                     // What the store will never do ends with the lease.
                     let is_done = answer.map_or_else(|error| !error.is_retryable(), |_| true);

@@ -118,6 +118,7 @@ impl TenantShard {
                     tenant = %spec.tenant,
                     polled_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
                     untold,
+                    runbook = "docs/RUNBOOK.md#blocked-thread",
                     "a handler kept its thread for longer than {LONG_POLL:?} without an await: long \
                      computations belong in job_blocking",
                 );

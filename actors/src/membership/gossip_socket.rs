@@ -194,7 +194,11 @@ async fn receive(udp: &UdpSocket, buffer: &mut [u8]) -> Arrived {
                 if is_of_a_send(&error) {
                     tracing::debug!(%error, "an earlier datagram was refused");
                 } else {
-                    tracing::warn!(%error, "no datagram can be received");
+                    tracing::warn!(
+                        %error,
+                        runbook = "docs/RUNBOOK.md#system-limits",
+                        "no datagram can be received",
+                    );
                 }
                 sleep(RECEIVE_PAUSE).await;
             }

@@ -51,7 +51,10 @@ impl Story {
         let (me, id) = (&members.me().id, &member.id);
         if id == me {
             match change {
-                Change::Isolated => tracing::warn!("isolated: no member answers this node"),
+                Change::Isolated => tracing::warn!(
+                    runbook = "docs/RUNBOOK.md#cannot-join",
+                    "isolated: no member answers this node",
+                ),
                 Change::Reconnected => tracing::info!("members answer this node again"),
                 _ => {}
             }

@@ -96,7 +96,11 @@ impl Handler<StopWorkers> for PassWorker {
             let joined =
                 actix_rt::task::spawn_blocking(|| threads.into_iter().for_each(WorkerThread::join));
             if let Err(error) = joined.await {
-                tracing::error!(%error, "the workers cannot be waited for");
+                tracing::error!(
+                    %error,
+                    runbook = "docs/RUNBOOK.md#system-limits",
+                    "the workers cannot be waited for",
+                );
             }
         })
     }

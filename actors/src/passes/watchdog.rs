@@ -73,8 +73,9 @@ impl Watchdog {
             self.file_is_removed = true;
             tracing::error!(
                 file = %file.path().display(),
+                runbook = "docs/RUNBOOK.md#pass-files",
                 "the pass file was removed: a process that opens the directory now is not among \
-                 its users; restart every process of it"
+                 its users; restart every process of it",
             );
         }
     }
@@ -103,7 +104,11 @@ impl Watchdog {
                 self.awaited.insert(process, ctx.spawn(wait.into_actor(self)));
             }
             // Its heartbeat will tell.
-            Some(Err(error)) => tracing::warn!(%error, "the end of a process cannot be awaited"),
+            Some(Err(error)) => tracing::warn!(
+                %error,
+                runbook = "docs/RUNBOOK.md#system-limits",
+                "the end of a process cannot be awaited",
+            ),
             None => {}
         }
     }
@@ -139,7 +144,11 @@ impl Carrier for Watchdog {
             _ => {}
         }
         if let Err(error) = self.reclaimer.carry(effect, &mut self.report) {
-            tracing::error!(%error, "the lock file of the passes cannot be used");
+            tracing::error!(
+                %error,
+                runbook = "docs/RUNBOOK.md#pass-files",
+                "the lock file of the passes cannot be used",
+            );
             self.error.get_or_insert(error);
         }
     }

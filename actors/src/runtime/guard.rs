@@ -22,7 +22,11 @@ pub fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
 /// Drops `value`, and logs the panic if that makes one.
 pub fn drop_guarded<T>(value: T) {
     if let Err(reason) = guarded(|| drop(value)) {
-        tracing::error!(reason, "a value panicked when it was dropped");
+        tracing::error!(
+            reason,
+            runbook = "docs/RUNBOOK.md#panic",
+            "a value panicked when it was dropped",
+        );
     }
 }
 

@@ -151,9 +151,19 @@ impl Handler<NodeNotice> for Overseer {
             }),
             NodeNotice::SeedUnreachable { seed, reason, refused } => {
                 if refused {
-                    tracing::warn!(seed, reason, "a seed is of another mesh; it is tried again");
+                    tracing::warn!(
+                        seed,
+                        reason,
+                        runbook = "docs/RUNBOOK.md#cannot-join",
+                        "a seed is of another mesh; it is tried again",
+                    );
                 } else {
-                    tracing::warn!(seed, reason, "a seed cannot be joined; it is tried again");
+                    tracing::warn!(
+                        seed,
+                        reason,
+                        runbook = "docs/RUNBOOK.md#cannot-join",
+                        "a seed cannot be joined; it is tried again",
+                    );
                 }
                 self.joining.send_modify(|joining| {
                     let Joining { unreachable, refused: others, .. } = joining;

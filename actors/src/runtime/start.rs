@@ -169,7 +169,7 @@ impl Deaths {
             tracing::debug!(actor, reason, "an actor ended with its node");
             return;
         }
-        tracing::error!(actor, reason, "an actor ended");
+        tracing::error!(actor, reason, runbook = "docs/RUNBOOK.md#node-stops", "an actor ended");
         // A node that is already gone needs no report.
         let _ = self.sender.send(Death { actor, reason });
     }

@@ -141,7 +141,11 @@ async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
             // The peer gave up before its turn: the next one has no part in it.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
-                tracing::warn!(%error, "no stream can be accepted");
+                tracing::warn!(
+                    %error,
+                    runbook = "docs/RUNBOOK.md#system-limits",
+                    "no stream can be accepted",
+                );
                 sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -24,6 +24,12 @@ impl Refusals {
             return;
         }
         self.quiet_until.set(now + REFUSALS_WARN_EVERY);
-        tracing::warn!(%from, %reason, not_logged = self.left_out.take(), "{what} was refused");
+        tracing::warn!(
+            %from,
+            %reason,
+            not_logged = self.left_out.take(),
+            runbook = "docs/RUNBOOK.md#peer-refused",
+            "{what} was refused",
+        );
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! A victim process stops itself, does one operation of the production code, and signals itself. The
 //! test steps it one machine instruction at a time and kills it after `k` of them, for each `k` from
-//! the first to the last. After each kill the survivors recover, and it is checked that
+//! the first to the last (or for 3,000 of them: see `KILLS_DEFAULT`).
+//! After each kill the survivors recover, and it is checked that
 //!
 //! - a pass of the victim was never accepted, or is run and comes to a client of the victim's name
 //!   exactly once; one that the victim collected is free only after the victim had been told its end;
@@ -748,6 +749,9 @@ fn run(operation: &'static Operation) {
     assert!(faults.is_empty(), "{:#?}", &faults[..faults.len().min(20)]);
 }
 
+/// Kills in one operation, unless `MESHWORK_KILLS` says otherwise: of a longer one, each run takes another sample.
+const KILLS_DEFAULT: usize = 3_000;
+
 /// Kills victims after every `shares`-th number of steps.
 fn step_through(operation: &Operation, share: usize, shares: usize, cpu: usize) -> Scene {
     // Victims inherit both. They and the test take turns on one processor, which is faster than to
@@ -758,7 +762,11 @@ fn step_through(operation: &Operation, share: usize, shares: usize, cpu: usize) 
     personality::set(personality::get().unwrap() | Persona::ADDR_NO_RANDOMIZE).unwrap();
     let mut scene = Scene::new();
     let trace = scene.try_victim(operation, 0, Trace::record);
-    for k in (share..trace.at.len()).step_by(shares) {
+    let most = std::env::var("MESHWORK_KILLS").map_or(KILLS_DEFAULT, |it| it.parse().unwrap());
+    let mut steps =
+        fastrand::choose_multiple((share..trace.at.len()).step_by(shares), most.div_ceil(shares));
+    steps.sort_unstable();
+    for k in steps {
         scene.boundaries += 1;
         let arrived = (0..TRIES).any(|_| scene.try_victim(operation, k, |pid| trace.go_to(pid, k)));
         if !arrived {

@@ -404,11 +404,7 @@ impl Executor {
             _ if held.is_cancelled && !has_result => Disposition::Cancelled,
             Some(end) => {
                 let of_handler = self.config.policies.get(&spec.handler).copied();
-                let policy = spec.overrides.retry.or(of_handler).unwrap_or_default();
-                match policy.decide(&spec.id, held.job.attempt, spec.max_attempts, end) {
-                    Disposition::GivenUp { delay, error } => spec.cut_off(error, delay),
-                    disposition => disposition,
-                }
+                held.job.disposition(of_handler.unwrap_or_default(), end)
             }
             // Unless another node has the job by now.
             None => spec.cut_off("the lease of its node ran out".to_owned(), LAPSE_PAUSE),

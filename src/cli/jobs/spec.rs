@@ -125,9 +125,12 @@ impl Maker {
         let handler = handler.ok_or("handler: neither the line nor the command names one")?;
         let accepted = UntypedEnqueue::new(handler.as_str(), arguments.unwrap_or(RawValue::NULL));
         let accepted = accepted.map_err(|e| e.to_string())?;
-        let mut keys = [&flags.key, &flags.unique, &flags.serial].into_iter().flatten();
-        if let Some(key) = keys.find(|key| key.len() > KEY_BYTES_MAX) {
-            return Err(EnqueueError::KeyTooLong(key.len()).to_string());
+        for (what, key) in
+            [("--key", &flags.key), ("--unique", &flags.unique), ("--serial", &flags.serial)]
+        {
+            if let Some(bytes) = key.as_ref().map(String::len).filter(|n| *n > KEY_BYTES_MAX) {
+                return Err(EnqueueError::KeyTooLong { what, bytes }.to_string());
+            }
         }
         if flags.max_attempts == Some(0) {
             return Err(EnqueueError::NoAttempts.to_string());

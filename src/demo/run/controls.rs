@@ -1,12 +1,12 @@
 //! What is done to a run from outside: by `--kill`, and by the buttons of the page.
 
 use meshwork::JobId;
+use meshwork::control::protocol::{Arrangement, Peer, Request};
+use meshwork::control::service::now_us;
 use meshwork_protocol::store::{Cancel, Replay, StoreResult};
 
 use super::{KillAt, Life, Node, Run, Stop};
 use crate::cli::args::JOBS_MAX;
-use crate::cli::protocol::{Arrangement, Peer, Request};
-use crate::cli::service::now_us;
 use crate::demo::page::Pressed;
 use crate::demo::plan;
 use crate::demo::report::{counted, grouped};
@@ -102,6 +102,7 @@ impl Run {
         let next = others.find(|other| self.nodes[*other].life == Life::Up);
         let next = next.ok_or("the last node stays: its jobs would have nobody to run them")?;
         self.parts.fleet.kill(node);
+        self.parts.ledger.nodes[node].was_killed = true;
         self.nodes[node].life = Life::Ending;
         (self.killed, self.untold) = (Some(node), Some(node));
         if self.observer == node {

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::Instant;
+use meshwork::control::protocol::{Change, Request};
 use meshwork::web::source::{MemberView, Reading};
 use meshwork::{HashRing, MemberState, NodeId};
 use meshwork_protocol::membership::hash_ring::VIRTUAL_NODES;
 use serde_json::json;
 
 use super::{Life, Run};
-use crate::cli::protocol::{Change, Request};
 use crate::demo::regions;
 
 /// How often each of up to [`NODES_READ`] nodes is asked for its figures; more nodes are asked less often.
@@ -53,7 +53,7 @@ impl Run {
             "totals": {
                 "enqueued": ledger.nodes.iter().map(|node| node.enqueued).sum::<u64>(),
                 "started": ledger.starts,
-                "done": ledger.done,
+                "done": ledger.succeeded,
                 "stolen": ledger.stolen,
             },
             "regions": regions::REGIONS,

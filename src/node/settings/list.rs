@@ -158,8 +158,8 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "front_age_max",
         Field::Time(|c| &mut c.front_age_max, Duration::ZERO..=Duration::MAX),
-        "A job this old is the next of its priority; until then the newest is, whose data is still warm. \
-         With 0s the order is first in, first out.",
+        "With 0s, jobs of one priority begin first in, first out. With more, the newest is next, whose data is \
+         still warm, until the oldest has waited this long.",
     ),
     Setting::new(
         "stealing",

@@ -89,7 +89,9 @@ impl Setting {
         match &self.field {
             Field::Name(_) => "1 to 64 bytes of visible text".into(),
             Field::Text(_) => "any text".into(),
-            Field::Address(_) | Field::OtherAddress(_) => "an IP address with a port".into(),
+            Field::Address(_) | Field::OtherAddress(_) => {
+                "an IP address or localhost, with a port".into()
+            }
             Field::Path(_) => "a path".into(),
             Field::Keys(_) => format!("up to {KEYS_MAX} keys, each 32 bytes in base64"),
             Field::Encryption(_) => "accept, send or require".into(),

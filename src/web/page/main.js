@@ -45,13 +45,19 @@ function route() {
   draw();
 }
 
+/** Points of the flow that went by unseen. */
+function catchUp() {
+  if (state && view === flow && !document.hidden) flow.load();
+}
+
 function onState(newest, event) {
   const isFirst = !state;
   [state, heard] = [newest, Date.now()];
   missed += event.missed ?? 0;
   document.body.classList.toggle("cut-off", false);
   say("connection", missed ? `Live; ${count(missed)} updates were left out` : "Live");
-  if (event.state) view.load?.();
+  if (isFirst) view.load?.();
+  else if (event.state) catchUp();
   draw(event.moved);
   if (isFirst) requestAnimationFrame(() => performance.mark("drawn"));
 }
@@ -69,7 +75,7 @@ byId("sign-in").onsubmit = (event) => {
 };
 addEventListener("hashchange", route);
 addEventListener("resize", () => draw());
-document.addEventListener("visibilitychange", route);
+document.addEventListener("visibilitychange", catchUp);
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => draw());
 route();
 follow(onState, onCut);

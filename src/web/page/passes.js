@@ -29,7 +29,7 @@ const showWorkers = table("workers", keyOf, [
   ...PROCESS,
   {
     title: "Heartbeat",
-    text: (it) => (it.silent_us < SILENT_US ? "beats" : `none for ${duration(it.silent_us / 1000)}`),
+    text: (it) => (it.silent_us < SILENT_US ? (it.hasBeaten ? "beats" : "–") : `none for ${duration(it.silent_us / 1000)}`),
     style: (it) => (it.silent_us < SILENT_US ? "" : "red"),
   },
   { title: "Finished", number: true, text: (it) => count(it.finished) },
@@ -47,16 +47,17 @@ const showClients = table("clients", (it) => String(it.client), [
 
 let workers = new Map();
 
-export function draw({ passes }) {
+export function draw({ passes, demo }) {
   for (const id of ["workers", "clients"]) byId(id).parentElement.hidden = !passes?.workers;
   if (!passes?.workers) {
     const none = "There are none here. A node shows its own, or those of the directory that --http-passes names.";
-    return say("passes-summary", passes?.error ?? none);
+    return say("passes-summary", passes?.error ?? (demo ? "The demo has no passes: its jobs run in its nodes." : none));
   }
   workers = new Map(passes.workers.map((worker) => {
     const before = workers.get(keyOf(worker));
     const beat_us = before?.beat === worker.beat ? before.beat_us : passes.taken_us;
-    return [keyOf(worker), { ...worker, beat_us, silent_us: passes.taken_us - beat_us }];
+    const hasBeaten = before && (before.hasBeaten || before.beat !== worker.beat);
+    return [keyOf(worker), { ...worker, hasBeaten, beat_us, silent_us: passes.taken_us - beat_us }];
   }));
   const { in_flight: { ready, claimed, done }, counters: { requeued, poisoned } } = passes;
   const figures = { waiting: ready, running: claimed, "to be collected": done, "run again after a death": requeued, "given up": poisoned };

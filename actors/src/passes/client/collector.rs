@@ -76,6 +76,10 @@ fn collect_forever(weak: &Weak<Shared>, ring: &PassRing, client: ClientIndex, sp
 /// A sink that panics has had its ends, and is told of the next.
 fn collect(shared: &Shared) {
     if let Err(reason) = guarded(|| shared.collect_routed()) {
-        tracing::error!(reason, "the sink of a pass client panicked");
+        tracing::error!(
+            reason,
+            runbook = "docs/RUNBOOK.md#panic",
+            "the sink of a pass client panicked",
+        );
     }
 }

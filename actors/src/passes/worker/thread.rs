@@ -168,14 +168,19 @@ fn advertise(ring: &PassRing, worker: WorkerIndex, registry: &PassRegistry) {
                 // Another worker may have taken the row, and not have written the name yet.
                 if !known.is_empty() && known != NameField::cut(&closure.name) {
                     tracing::error!(
-                        closure = %closure.name, %known, %id,
-                        "two names of closures have one id: rename one, or passes of either run both"
+                        closure = %closure.name,
+                        %known,
+                        %id,
+                        runbook = "docs/RUNBOOK.md#pass-closures",
+                        "two names of closures have one id: rename one, or passes of either run both",
                     );
                 }
             }
             None => tracing::error!(
-                closure = %closure.name, %id,
-                "{PASS_CLOSURES_MAX} closures are known in this directory already: clients will think that nobody runs this one"
+                closure = %closure.name,
+                %id,
+                runbook = "docs/RUNBOOK.md#pass-closures",
+                "{PASS_CLOSURES_MAX} closures are known in this directory already: clients will think that nobody runs this one",
             ),
         }
     }

@@ -164,7 +164,12 @@ impl<K: TenantKey> FairExecutor<K> {
         let name = tenant.clone();
         let future = Box::pin(async move {
             if let Err(reason) = Guarded::new(future).await {
-                tracing::error!(tenant = ?name, reason, "a future panicked");
+                tracing::error!(
+                    tenant = ?name,
+                    reason,
+                    runbook = "docs/RUNBOOK.md#panic",
+                    "a future panicked",
+                );
             }
         });
         spawned.futures.push((tenant, future));

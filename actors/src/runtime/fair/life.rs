@@ -128,7 +128,12 @@ impl<A: Actor<Context = FairContext<A>>> Future for FairLife<A> {
             }
             Err(reason) if this.lives_again() => {
                 let actor = std::any::type_name::<A>();
-                tracing::error!(actor, reason, "an actor panicked, and begins again");
+                tracing::error!(
+                    actor,
+                    reason,
+                    runbook = "docs/RUNBOOK.md#panic",
+                    "an actor panicked, and begins again",
+                );
                 defer(cx);
                 Poll::Pending
             }

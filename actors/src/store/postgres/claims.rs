@@ -546,7 +546,12 @@ async fn take(
 async fn set_aside(tx: &mut Tx<'_>, jobs: Vec<(Uuid, String)>) -> Result<(), Trouble> {
     if !jobs.is_empty() {
         for (id, error) in &jobs {
-            tracing::error!(%id, error, "a job cannot be read, and is dead");
+            tracing::error!(
+                %id,
+                error,
+                runbook = "docs/RUNBOOK.md#unreadable-job",
+                "a job cannot be read, and is dead",
+            );
         }
         let (ids, errors): (Vec<Uuid>, Vec<String>) = jobs.into_iter().unzip();
         let [ended] = tx.run([step!(SET_ASIDE, ids, errors)]).await?;

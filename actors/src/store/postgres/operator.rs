@@ -117,7 +117,12 @@ impl Read for ListJobs {
             match summary(row, 3) {
                 Ok(job) => jobs.push(job),
                 // A claim says so of each that it meets, and sets it aside.
-                Err(error) => tracing::warn!(place, error, "not listed"),
+                Err(error) => tracing::warn!(
+                    place,
+                    error,
+                    runbook = "docs/RUNBOOK.md#unreadable-job",
+                    "not listed",
+                ),
             }
         }
         let looked_from =

@@ -308,7 +308,11 @@ impl Session {
     /// Asks until the server says what became of a transaction. By then the lease of its node is over, should
     /// it take long: what it would have been told is no longer worth anything, but that nothing is known.
     async fn fate(&mut self, Sent { id, backend, crashed }: Sent) -> StoreResult<bool> {
-        tracing::warn!(database = %self.place.options(), "the connection broke in a commit");
+        tracing::warn!(
+            database = %self.place.options(),
+            runbook = "docs/RUNBOOK.md#store-fails",
+            "the connection broke in a commit",
+        );
         let deadline = Instant::now() + 6 * self.place.options().busy_wait;
         while Instant::now() < deadline {
             self.connected(deadline).await?;
@@ -386,7 +390,7 @@ impl Session {
     /// Waits before the next connection; where that would be too late, this error is the answer.
     async fn pause(&mut self, error: StoreError, deadline: Instant) -> StoreResult<()> {
         if self.failures == 0 {
-            tracing::warn!("{error}; trying again");
+            tracing::warn!(runbook = "docs/RUNBOOK.md#store-fails", "{error}; trying again");
         }
         let pause = backoff(RECONNECT_PAUSE, self.failures, RECONNECT_PAUSE_MAX);
         self.failures = self.failures.saturating_add(1);

@@ -103,6 +103,10 @@ async fn settle_all(tx: &mut Tx<'_>, ended: Vec<Uuid>) -> Result<(), Trouble> {
 
 fn tell(settled: StoreResult<()>) {
     if let Err(error) = settled {
-        tracing::warn!(%error, "jobs that wait for others, or have expired, are seen to later");
+        tracing::warn!(
+            %error,
+            runbook = "docs/RUNBOOK.md#store-fails",
+            "jobs that wait for others, or have expired, are seen to later",
+        );
     }
 }

@@ -62,7 +62,11 @@ impl Starts {
         };
         if let Ok(jobs) = session.transact(take_back).await {
             self.in_doubt.borrow_mut().drain(..doubts.len());
-            tracing::warn!(jobs, "starts that a lost connection had left behind were taken back");
+            tracing::warn!(
+                jobs,
+                runbook = "docs/RUNBOOK.md#claims-recovered",
+                "starts that a lost connection had left behind were taken back",
+            );
         }
     }
 }

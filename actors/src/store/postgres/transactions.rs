@@ -101,7 +101,11 @@ impl Transactions {
         outage.since.get_or_insert(now);
         if outage.logged.is_none_or(|logged| now - logged >= OUTAGE_PAUSE_MAX) {
             outage.logged = Some(now);
-            tracing::warn!(error, "a handler has no transaction, and is begun later");
+            tracing::warn!(
+                error,
+                runbook = "docs/RUNBOOK.md#no-transaction",
+                "a handler has no transaction, and is begun later",
+            );
         }
     }
 }

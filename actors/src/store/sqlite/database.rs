@@ -184,7 +184,13 @@ impl Database {
         self.last_failure.set(Some(Instant::now()));
         self.untold_failures.set(0);
         let path = self.path.display();
-        tracing::warn!(%path, requests, untold, "batch failed: {error}");
+        tracing::warn!(
+            %path,
+            requests,
+            untold,
+            runbook = "docs/RUNBOOK.md#store-fails",
+            "batch failed: {error}",
+        );
     }
 
     /// Nothing that is written now would be found again, or fit what was written before.

@@ -173,7 +173,12 @@ pub(super) fn is_of_the_row(e: &rusqlite::Error) -> bool {
 
 /// A job that cannot be read is dead, and stands in nobody's way.
 pub(super) fn set_aside(tx: &Tx<'_>, seq: i64, e: &rusqlite::Error) -> rusqlite::Result<()> {
-    tracing::error!(seq, error = %e, "a job cannot be read, and is dead");
+    tracing::error!(
+        seq,
+        error = %e,
+        runbook = "docs/RUNBOOK.md#unreadable-job",
+        "a job cannot be read, and is dead",
+    );
     let error = format!("its row cannot be read: {e}");
     tx.connection
         .prepare_cached(

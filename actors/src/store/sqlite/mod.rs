@@ -34,6 +34,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::runtime::fair::FairContext;
+use crate::runtime::filesystem::{Filesystem, Medium};
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
 use meshwork_protocol::machine::Machine;
@@ -77,6 +78,14 @@ impl SqliteStore {
     /// [`OpenError`], which says what to do about it; the file is as it was.
     pub fn open(path: impl AsRef<Path>, options: &SqliteOptions) -> Result<Self, OpenError> {
         let database = Database::open(path.as_ref(), options)?;
+        if let Ok(Filesystem { medium: Medium::Network(kind), .. }) = Filesystem::of(path.as_ref())
+        {
+            tracing::warn!(
+                kind,
+                runbook = "docs/RUNBOOK.md#network-filesystem",
+                "the database is on a network filesystem, and may be damaged",
+            );
+        }
         Ok(Self { database: Some(database), batcher: Arc::default() })
     }
 

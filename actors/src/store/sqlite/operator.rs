@@ -121,7 +121,12 @@ impl Operation for ListJobs {
             match summary(tx, row) {
                 Ok(job) => jobs.push(job),
                 // A claim says so of each that it meets, and sets it aside.
-                Err(e) if is_of_the_row(&e) => tracing::warn!(seq = last, error = %e, "not listed"),
+                Err(e) if is_of_the_row(&e) => tracing::warn!(
+                    seq = last,
+                    error = %e,
+                    runbook = "docs/RUNBOOK.md#unreadable-job",
+                    "not listed",
+                ),
                 Err(e) => return Err(e),
             }
         }

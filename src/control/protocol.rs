@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 
-use meshwork::web::source::{MemberView, Reading};
-use meshwork::{Encryption, Keyring, TenantMetrics};
+#[cfg(feature = "web")]
+use crate::web::source::{MemberView, Reading};
+use crate::{Encryption, Keyring, TenantMetrics};
 use meshwork_protocol::id::{Generation, JobId, NodeId, Tenant};
 use meshwork_protocol::job::Recorded;
 use meshwork_protocol::load::Load;
@@ -20,18 +21,18 @@ use serde_json::Value;
 
 /// A line to a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct RequestLine {
+pub struct RequestLine {
     /// Comes back with the answer.
     #[serde(default)]
-    pub(crate) id: u64,
+    pub id: u64,
     #[serde(flatten)]
-    pub(crate) request: Request,
+    pub request: Request,
 }
 
 /// What a node can be asked.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "request", rename_all = "snake_case")]
-pub(crate) enum Request {
+pub enum Request {
     /// Accept these jobs, all or none.
     Enqueue { jobs: Vec<JobRequest> },
     /// What the node sees and does.
@@ -41,6 +42,7 @@ pub(crate) enum Request {
     /// Read the settings again, and take their keys.
     Reload,
     /// Its figures, and how it sees the members, for the page of the demo.
+    #[cfg(feature = "web")]
     Read { members: bool },
     /// For a node of the demo: at its start, and whenever any of it changes.
     Arrange(Arrangement),
@@ -48,45 +50,47 @@ pub(crate) enum Request {
 
 /// Where the other nodes of the demo are, and how a node deals with them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Arrangement {
-    pub(crate) peers: Vec<Peer>,
+pub struct Arrangement {
+    pub peers: Vec<Peer>,
     /// Those that it joins now.
-    pub(crate) seeds: Vec<String>,
-    pub(crate) latency: bool,
-    pub(crate) stealing: bool,
+    pub seeds: Vec<String>,
+    pub latency: bool,
+    pub stealing: bool,
 }
 
 /// A job to accept.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct JobRequest {
+pub struct JobRequest {
     /// Made by the caller, so that a repeated request stores nothing twice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) id: Option<JobId>,
-    pub(crate) handler: String,
-    pub(crate) arguments: Value,
+    pub id: Option<JobId>,
+    pub handler: String,
+    pub arguments: Value,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) tenant: Option<Tenant>,
+    pub tenant: Option<Tenant>,
 }
 
 /// A node of the demo, and the region that it stands for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Peer {
-    pub(crate) region: String,
-    pub(crate) gossip: SocketAddr,
-    pub(crate) steal: SocketAddr,
+pub struct Peer {
+    pub region: String,
+    pub gossip: SocketAddr,
+    pub steal: SocketAddr,
 }
 
 /// A line from a node: the response to a request, or an event that is watched.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "say", rename_all = "snake_case")]
-pub(crate) enum Response {
+pub enum Response {
     /// A demo node has its sockets and its store, and waits for `arrange`.
-    Ready { id: NodeId, gossip: SocketAddr, steal: SocketAddr },
+    /// `requeued` are the jobs that its last process had left.
+    Ready { id: NodeId, gossip: SocketAddr, steal: SocketAddr, requeued: u64 },
     /// Answers `arrange`.
     Arranged { re: u64 },
     /// Answers `read`.
+    #[cfg(feature = "web")]
     Read { re: u64, reading: Box<Reading>, members: BTreeMap<NodeId, MemberView> },
     /// Answers `enqueue`: all are stored.
     Enqueued { re: u64, accepted: u32, duplicates: u32 },
@@ -111,7 +115,7 @@ pub(crate) enum Response {
 /// A change of the membership, as one node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Change {
+pub enum Change {
     Snapshot,
     Joined,
     Updated,
@@ -123,23 +127,23 @@ pub(crate) enum Change {
     Reconnected,
 }
 
-impl From<meshwork::Change> for Change {
-    fn from(change: meshwork::Change) -> Self {
+impl From<crate::Change> for Change {
+    fn from(change: crate::Change) -> Self {
         match change {
-            meshwork::Change::Joined => Self::Joined,
-            meshwork::Change::Suspected => Self::Suspected,
-            meshwork::Change::Recovered => Self::Recovered,
-            meshwork::Change::Died => Self::Died,
-            meshwork::Change::Left => Self::Left,
-            meshwork::Change::Isolated => Self::Isolated,
-            meshwork::Change::Reconnected => Self::Reconnected,
+            crate::Change::Joined => Self::Joined,
+            crate::Change::Suspected => Self::Suspected,
+            crate::Change::Recovered => Self::Recovered,
+            crate::Change::Died => Self::Died,
+            crate::Change::Left => Self::Left,
+            crate::Change::Isolated => Self::Isolated,
+            crate::Change::Reconnected => Self::Reconnected,
             // A newer kind of change is none that this protocol knows.
             _ => Self::Updated,
         }
     }
 }
 
-impl From<Change> for meshwork::Change {
+impl From<Change> for crate::Change {
     fn from(change: Change) -> Self {
         match change {
             Change::Joined => Self::Joined,
@@ -157,7 +161,7 @@ impl From<Change> for meshwork::Change {
 /// Something that happened to jobs on a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
-pub(crate) enum JobNews {
+pub enum JobNews {
     Started {
         at_us: u64,
         job: JobId,
@@ -189,48 +193,48 @@ pub(crate) enum JobNews {
 
 /// What a node sees and does.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Status {
-    pub(crate) id: NodeId,
-    pub(crate) generation: Generation,
-    pub(crate) gossip: SocketAddr,
-    pub(crate) steal: SocketAddr,
+pub struct Status {
+    pub id: NodeId,
+    pub generation: Generation,
+    pub gossip: SocketAddr,
+    pub steal: SocketAddr,
     /// Dead members and those that left included, while they are remembered.
-    pub(crate) members: Vec<Member>,
+    pub members: Vec<Member>,
     /// How long members take to answer, by name.
     #[serde(default)]
-    pub(crate) round_trips_us: BTreeMap<NodeId, u64>,
+    pub round_trips_us: BTreeMap<NodeId, u64>,
     #[serde(default)]
-    pub(crate) health: LocalHealth,
+    pub health: LocalHealth,
     #[serde(default)]
-    pub(crate) keys: Keys,
+    pub keys: Keys,
     /// Whether other machines can join without a key.
     #[serde(default)]
-    pub(crate) insecure: bool,
-    pub(crate) load: Load,
-    pub(crate) counters: BTreeMap<String, u64>,
+    pub insecure: bool,
+    pub load: Load,
+    pub counters: BTreeMap<String, u64>,
     /// The jobs of the store by state; none when the store does not answer.
-    pub(crate) store: Option<BTreeMap<String, u64>>,
+    pub store: Option<BTreeMap<String, u64>>,
     /// Waiting jobs that no present node runs, by handler.
     #[serde(default)]
-    pub(crate) unserved: BTreeMap<String, u64>,
+    pub unserved: BTreeMap<String, u64>,
     /// Who used most first.
     #[serde(default)]
-    pub(crate) tenants: Vec<TenantMetrics>,
+    pub tenants: Vec<TenantMetrics>,
 }
 
 /// What may be told of a keyring.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Keys {
+pub struct Keys {
     /// The primary first.
-    pub(crate) ids: Vec<String>,
+    pub ids: Vec<String>,
     /// None without keys.
-    pub(crate) encryption: Option<Encryption>,
+    pub encryption: Option<Encryption>,
     /// Both in words.
-    pub(crate) summary: String,
+    pub summary: String,
 }
 
 impl Keys {
-    pub(crate) fn of(keyring: &Keyring) -> Self {
+    pub fn of(keyring: &Keyring) -> Self {
         let ids = keyring.ids().map(|id| id.to_string()).collect();
         Self { ids, encryption: keyring.encryption(), summary: keyring.to_string() }
     }
@@ -238,11 +242,11 @@ impl Keys {
 
 /// What a reload has done.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Reloaded {
+pub struct Reloaded {
     /// The keyring from now on, in words.
-    pub(crate) keys: String,
+    pub keys: String,
     /// Settings that have changed since the start, and were not taken.
-    pub(crate) need_restart: BTreeSet<String>,
+    pub need_restart: BTreeSet<String>,
 }
 
 impl fmt::Display for Reloaded {
@@ -308,6 +312,7 @@ mod tests {
     fn responses_read_as_they_are_written() {
         both_ways(
             &Response::Ready {
+                requeued: 0,
                 id: NodeId::new("a").unwrap(),
                 gossip: "127.0.0.1:1".parse().unwrap(),
                 steal: "[::1]:2".parse().unwrap(),

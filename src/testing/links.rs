@@ -1,24 +1,4 @@
 //! Networks that are not as they should be, between nodes on one machine: far, lossy, cut.
-//!
-//! What stands here is between a node and its sockets, and nothing of the node knows of it. So a program's own tests can
-//! cut a node off and see what becomes of its jobs:
-//!
-//! ```no_run
-//! # use meshwork::prelude::*;
-//! use std::sync::Arc;
-//!
-//! use meshwork::testing::{Link, LinkTable};
-//!
-//! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
-//! let links = LinkTable::default();
-//! let a = Mesh::builder("a").start().await?;
-//! let b = Mesh::builder("b").seed(a.gossip_addr().to_string()).links(Arc::new(links.clone()));
-//! let b = b.start().await?;
-//! // What b sends to a is lost from now on, and what a would answer.
-//! links.set(a.gossip_addr(), Link::CUT);
-//! # Ok(())
-//! # }
-//! ```
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -77,6 +57,26 @@ impl Default for Link {
 /// The links of a node to others, by the address that it sends to: [`MeshBuilder::links`](crate::MeshBuilder::links)
 /// takes it. A node has two addresses, one for gossip and one for thieves. Clones are the same table, which may change
 /// at any time.
+///
+/// What stands here is between a node and its sockets, and nothing of the node knows of it. So a program's own tests can
+/// cut a node off and see what becomes of its jobs:
+///
+/// ```no_run
+/// # use meshwork::prelude::*;
+/// use std::sync::Arc;
+///
+/// use meshwork::testing::{Link, LinkTable};
+///
+/// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// let links = LinkTable::default();
+/// let a = Mesh::builder("a").start().await?;
+/// let b = Mesh::builder("b").seed(a.gossip_addr().to_string()).links(Arc::new(links.clone()));
+/// let b = b.start().await?;
+/// // What b sends to a is lost from now on, and what a would answer.
+/// links.set(a.gossip_addr(), Link::CUT);
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug, Default)]
 pub struct LinkTable(Arc<watch::Sender<HashMap<SocketAddr, Link>>>);
 

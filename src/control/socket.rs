@@ -10,18 +10,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix_rt::time::timeout;
-use meshwork::NodeId;
+use meshwork_protocol::id::NodeId;
 use tokio::io::BufReader;
 use tokio::net::{UnixListener, UnixSocket, UnixStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::cli::ndjson::{read_line, write_line};
-use crate::cli::service::Service;
+use crate::control::ndjson::{read_line, write_line};
+use crate::control::service::Service;
+use crate::node::handle::Mesh;
 
 /// Longest path of a node's socket, in bytes: the system's limit of 107, less what the name is longer
 /// by before it is in place (a process id instead of `sock`).
-pub(crate) const SOCKET_PATH_BYTES_MAX: usize = 100;
+pub const SOCKET_PATH_BYTES_MAX: usize = 100;
 /// Connections served at once. Past it one that has asked nothing yet makes room; if all have, the new
 /// one is closed.
 const CONNECTIONS_MAX: usize = 32;
@@ -34,22 +35,20 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
 /// Why a node has no socket.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SocketError {
-    #[error(
-        "--socket: {path} has {bytes} bytes, a socket's path has at most {SOCKET_PATH_BYTES_MAX}"
-    )]
+pub enum SocketError {
+    #[error("{path} has {bytes} bytes, a socket's path has at most {SOCKET_PATH_BYTES_MAX}")]
     PathTooLong { path: PathBuf, bytes: usize },
-    #[error("--socket: a running node answers at {0}")]
+    #[error("a running node answers at {0}")]
     Taken(PathBuf),
-    #[error("--socket: {0} is there and is no socket")]
+    #[error("{0} is there and is no socket")]
     NotASocket(PathBuf),
     #[error(
-        "{path}: it is not a folder of this user alone (mode 0700); set XDG_RUNTIME_DIR, or give --socket"
+        "{path}: it is not a folder of this user alone (mode 0700); set XDG_RUNTIME_DIR, or name another path"
     )]
     UnsafeFolder { path: PathBuf },
     #[error(
         "the node's socket, by which `meshwork status` asks it, cannot be made at {path}: {error}; set \
-         XDG_RUNTIME_DIR to a folder that is there, or give --socket"
+         XDG_RUNTIME_DIR to a folder that is there, or name another path"
     )]
     Io { path: PathBuf, error: io::Error },
 }
@@ -61,7 +60,7 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> SocketError {
 
 /// The folder of this user's sockets: `$XDG_RUNTIME_DIR/meshwork`, or a folder of the user's own
 /// among the temporary files.
-pub(crate) fn runtime_folder() -> PathBuf {
+pub fn runtime_folder() -> PathBuf {
     match std::env::var_os("XDG_RUNTIME_DIR") {
         Some(folder) if Path::new(&folder).is_absolute() => Path::new(&folder).join("meshwork"),
         _ => {
@@ -74,7 +73,7 @@ pub(crate) fn runtime_folder() -> PathBuf {
 /// Where the node called `id` has its socket. Characters of the name that a file name had better
 /// not have are written as their bytes in hex; where that makes too long a path, a hash of the name
 /// stands for it.
-pub(crate) fn default_path(id: &NodeId) -> PathBuf {
+pub fn default_path(id: &NodeId) -> PathBuf {
     path_in(&runtime_folder(), id.as_str())
 }
 
@@ -100,7 +99,7 @@ fn file_name(id: &str) -> String {
 
 /// A socket that is removed when it is dropped.
 #[derive(Debug)]
-pub(crate) struct BoundSocket {
+pub struct BoundSocket {
     listener: UnixListener,
     path: PathBuf,
     /// Device and inode: the path may be another's by the time it is removed.
@@ -108,7 +107,7 @@ pub(crate) struct BoundSocket {
 }
 
 impl BoundSocket {
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 }
@@ -129,7 +128,7 @@ impl Drop for BoundSocket {
 ///
 /// # Errors
 /// [`SocketError`]; nothing was changed.
-pub(crate) async fn bind(path: &Path) -> Result<BoundSocket, SocketError> {
+pub async fn bind(path: &Path) -> Result<BoundSocket, SocketError> {
     let bytes = path.as_os_str().len();
     if bytes > SOCKET_PATH_BYTES_MAX {
         return Err(SocketError::PathTooLong { path: path.into(), bytes });
@@ -190,14 +189,35 @@ fn make_runtime_folder() -> Result<(), SocketError> {
     }
 }
 
+/// Serves an embedded node at `path` until it stops. Where that cannot be, the node goes on without.
+pub(crate) async fn attach(mesh: &Mesh, path: &Path) {
+    let socket = match bind(path).await {
+        Ok(socket) => socket,
+        Err(error) => {
+            return tracing::info!(%error, "`meshwork status` will not see this node: see MeshBuilder::status_socket");
+        }
+    };
+    let mesh = mesh.clone();
+    actix_rt::spawn(async move {
+        tokio::select! {
+            () = serve(socket, Service::new(mesh.clone(), None)) => {}
+            _ = mesh.stopped() => {}
+        }
+    });
+}
+
 /// Serves the socket until the future is dropped.
-pub(crate) async fn serve(socket: BoundSocket, service: Service) {
+pub async fn serve(socket: BoundSocket, service: Service) {
     let mut connections: VecDeque<Connection> = VecDeque::new();
     loop {
         let stream = match socket.listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%error, "a connection to the socket could not be accepted");
+                tracing::warn!(
+                    %error,
+                    runbook = "docs/RUNBOOK.md#system-limits",
+                    "a connection to the socket could not be accepted",
+                );
                 actix_rt::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -309,7 +329,7 @@ mod tests {
     async fn a_path_that_is_too_long_is_named() {
         let path = PathBuf::from(format!("/tmp/{}", "x".repeat(110)));
         let error = bind(&path).await.unwrap_err().to_string();
-        assert!(error.starts_with("--socket: /tmp/xxx"), "{error}");
+        assert!(error.starts_with("/tmp/xxx"), "{error}");
         assert!(error.ends_with("has 115 bytes, a socket's path has at most 100"), "{error}");
     }
 }

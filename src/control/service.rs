@@ -1,4 +1,4 @@
-//! Answers the requests of [`protocol`](crate::cli::protocol) for a running node, whichever way they
+//! Answers the requests of [`protocol`](crate::control::protocol) for a running node, whichever way they
 //! come.
 
 use std::collections::BTreeMap;
@@ -6,20 +6,21 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use actix_rt::time::{Instant, timeout};
-use futures_util::StreamExt;
-use futures_util::future::LocalBoxFuture;
-use meshwork::web::source::{MemberView, Reading};
-use meshwork::{
+#[cfg(feature = "web")]
+use crate::web::source::{MemberView, Reading};
+use crate::{
     Batch, Delivery, EnqueueError, JobDelivery, JobEvent, JobId, JobState, Mesh, StoreError,
     UntypedEnqueue,
 };
+use actix_rt::time::{Instant, timeout};
+use futures_util::StreamExt;
+use futures_util::future::LocalBoxFuture;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_protocol::time::micros;
 use tokio::sync::mpsc;
 use tokio::time::timeout_at;
 
-use crate::cli::protocol::{
+use crate::control::protocol::{
     Arrangement, Change, JobNews, JobRequest, Keys, Reloaded, Request, RequestLine, Response,
     Status,
 };
@@ -36,17 +37,17 @@ const COUNT_LIMIT: Duration = Duration::from_secs(2);
 const JOBS_MAX: usize = 10_000;
 
 /// What one who asks is told. A bounded channel: a watcher that does not read waits there.
-pub(crate) type Outlet = mpsc::Sender<Response>;
+pub type Outlet = mpsc::Sender<Response>;
 
 /// What a demo node does when it is told where the others are.
-pub(crate) type Start = Rc<dyn Fn(Arrangement)>;
+pub type Start = Rc<dyn Fn(Arrangement)>;
 
 /// What a node of its own settings does when it is told to read them again.
-pub(crate) type Reload = Rc<dyn Fn() -> LocalBoxFuture<'static, Result<Reloaded, String>>>;
+pub type Reload = Rc<dyn Fn() -> LocalBoxFuture<'static, Result<Reloaded, String>>>;
 
 /// A node, to be asked.
 #[derive(Clone)]
-pub(crate) struct Service {
+pub struct Service {
     mesh: Mesh,
     start: Option<Start>,
     reload: Option<Reload>,
@@ -54,17 +55,17 @@ pub(crate) struct Service {
 
 impl Service {
     /// A node that has started.
-    pub(crate) fn new(mesh: Mesh, reload: Reload) -> Self {
-        Self { mesh, start: None, reload: Some(reload) }
+    pub fn new(mesh: Mesh, reload: Option<Reload>) -> Self {
+        Self { mesh, start: None, reload }
     }
 
     /// A node that joins its mesh when it is told to.
-    pub(crate) fn with_start(mesh: Mesh, start: Start) -> Self {
+    pub fn with_start(mesh: Mesh, start: Start) -> Self {
         Self { mesh, start: Some(start), reload: None }
     }
 
     /// Reads a request and answers it.
-    pub(crate) async fn answer_line(&self, line: &[u8], outlet: &Outlet) {
+    pub async fn answer_line(&self, line: &[u8], outlet: &Outlet) {
         match serde_json::from_slice(line) {
             Ok(asked) => self.answer(asked, outlet).await,
             Err(e) => {
@@ -75,11 +76,7 @@ impl Service {
     }
 
     /// Answers a request. Watching goes on until the outlet closes.
-    pub(crate) async fn answer(
-        &self,
-        RequestLine { id: re, request }: RequestLine,
-        outlet: &Outlet,
-    ) {
+    pub async fn answer(&self, RequestLine { id: re, request }: RequestLine, outlet: &Outlet) {
         let said = match request {
             Request::Enqueue { jobs } => match self.enqueue(jobs).await {
                 Ok((accepted, duplicates)) => Response::Enqueued { re, accepted, duplicates },
@@ -95,13 +92,14 @@ impl Service {
             Request::Reload => {
                 let reloaded = match &self.reload {
                     Some(reload) => reload().await,
-                    None => Err("a node of the demo has no settings to read".into()),
+                    None => Err("this node is part of a program, which changes its keys by Mesh::set_keyring".into()),
                 };
                 match reloaded {
                     Ok(reloaded) => Response::Reloaded { re, reloaded },
                     Err(message) => Response::Error { re, message, retryable: false },
                 }
             }
+            #[cfg(feature = "web")]
             Request::Read { members } => {
                 let members =
                     if members { MemberView::all(&self.mesh).await } else { BTreeMap::new() };
@@ -185,7 +183,7 @@ fn refusal(error: &EnqueueError) -> (String, bool) {
 }
 
 /// Where the node is, for `ready`.
-pub(crate) fn addresses(mesh: &Mesh) -> (SocketAddr, SocketAddr) {
+pub fn addresses(mesh: &Mesh) -> (SocketAddr, SocketAddr) {
     (mesh.gossip_addr(), mesh.steal_addr())
 }
 
@@ -215,8 +213,8 @@ async fn tell_membership(mesh: Mesh, outlet: Outlet) {
             Delivery::Missed(_) => continue,
             Delivery::Event(event) => {
                 match event.change {
-                    meshwork::Change::Joined => present += 1,
-                    meshwork::Change::Died | meshwork::Change::Left => {
+                    crate::Change::Joined => present += 1,
+                    crate::Change::Died | crate::Change::Left => {
                         present = present.saturating_sub(1);
                     }
                     _ => {}
@@ -285,6 +283,6 @@ fn take(delivery: JobDelivery, news: &mut Vec<JobNews>) -> u64 {
 }
 
 /// Microseconds since the machine started, which all its processes share.
-pub(crate) fn now_us() -> u64 {
+pub fn now_us() -> u64 {
     Clock.now().as_micros()
 }

@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Longest line, in bytes, its end included: a batch of jobs with a path each, or a batch of ended
 /// jobs with an error of at most 4 KiB each, fits several times over.
-pub(crate) const LINE_BYTES_MAX: usize = 4 << 20;
+pub const LINE_BYTES_MAX: usize = 4 << 20;
 
 /// Reads a line without its end; `None` when the stream has ended, a last line without an end
 /// included.
@@ -15,7 +15,7 @@ pub(crate) const LINE_BYTES_MAX: usize = 4 << 20;
 /// # Errors
 /// The stream's, and `InvalidData` for a line over [`LINE_BYTES_MAX`]; the stream is then of no
 /// more use.
-pub(crate) async fn read_line<R>(reader: &mut R, line: &mut Vec<u8>) -> io::Result<Option<()>>
+pub async fn read_line<R>(reader: &mut R, line: &mut Vec<u8>) -> io::Result<Option<()>>
 where
     R: AsyncBufRead + Unpin,
 {
@@ -37,7 +37,7 @@ where
 ///
 /// # Errors
 /// As [`read_line`].
-pub(crate) fn read_line_blocking<R>(reader: &mut R, line: &mut Vec<u8>) -> io::Result<Option<()>>
+pub fn read_line_blocking<R>(reader: &mut R, line: &mut Vec<u8>) -> io::Result<Option<()>>
 where
     R: io::BufRead,
 {
@@ -71,7 +71,7 @@ fn take(available: &[u8], line: &mut Vec<u8>) -> io::Result<(usize, bool)> {
 }
 
 /// A value as a line.
-pub(crate) fn to_line<T: Serialize>(value: &T) -> Vec<u8> {
+pub fn to_line<T: Serialize>(value: &T) -> Vec<u8> {
     let mut line = serde_json::to_vec(value).expect("the protocol's types are JSON");
     line.push(b'\n');
     line
@@ -81,7 +81,7 @@ pub(crate) fn to_line<T: Serialize>(value: &T) -> Vec<u8> {
 ///
 /// # Errors
 /// The stream's.
-pub(crate) async fn write_line<W, T>(writer: &mut W, value: &T) -> io::Result<()>
+pub async fn write_line<W, T>(writer: &mut W, value: &T) -> io::Result<()>
 where
     W: AsyncWrite + Unpin,
     T: Serialize,

@@ -1,0 +1,43 @@
+//! `meshwork doctor`: what would stand in the way of a node with these settings.
+
+use std::process::ExitCode;
+
+use actix_rt::System;
+use meshwork::control::ndjson::to_line;
+use meshwork::{Finding, Severity};
+
+use crate::cli::args::DoctorArgs;
+use crate::cli::{output, settings, text};
+
+pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
+    let builder = match settings::configure("doctor", args.config.as_deref(), &args.settings) {
+        Ok(builder) => builder,
+        Err(error) => {
+            output::err(&format!("error: {error}"));
+            return ExitCode::from(2);
+        }
+    };
+    #[cfg(target_os = "linux")]
+    let builder = match &args.passes {
+        Some(directory) => builder.passes(meshwork::Passes::builder(directory)),
+        None => builder,
+    };
+    let found = System::new().block_on(builder.diagnose());
+    let line = |it: &Finding| if args.json { to_line(it) } else { for_people(it).into_bytes() };
+    let printed = text::print(&found.iter().flat_map(line).collect::<Vec<_>>());
+    output::exit_code(printed.and(
+        match found.iter().filter(|it| it.severity == Severity::Error).count() {
+            0 => Ok(()),
+            errors => Err(format!("{errors} of {} checks failed", found.len())),
+        },
+    ))
+}
+
+fn for_people(Finding { severity, topic, text, .. }: &Finding) -> String {
+    let (word, text) = match severity {
+        Severity::Ok => ("ok", text.clone()),
+        Severity::Warning => ("warning", text.clone()),
+        Severity::Error => ("ERROR", settings::with_flag(text)),
+    };
+    format!("{word:<7}  {topic:<8}  {text}\n")
+}

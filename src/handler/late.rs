@@ -1,0 +1,59 @@
+//! What handlers share, where it is made after the start of their node.
+
+use std::any::TypeId;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use meshwork_actors::jobs::attempt::timed;
+use meshwork_actors::jobs::runner::{Attempt, Extensions, Runner};
+use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
+use tokio::sync::watch;
+
+use super::not_begun::not_begun;
+
+/// How long an attempt keeps its slot while it waits for a value.
+const WAIT: Duration = Duration::from_secs(5);
+
+/// The values that were provided so far.
+#[derive(Default)]
+pub(crate) struct LateData(pub(crate) watch::Sender<Extensions>);
+
+/// A handler that begins when a value is there. Its time limit begins then, too.
+pub(crate) struct Awaiting {
+    pub(crate) runner: Arc<dyn Runner>,
+    pub(crate) value: (TypeId, &'static str),
+}
+
+impl Runner for Awaiting {
+    fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
+        let (runner, (id, name)) = (self.runner.clone(), self.value);
+        Box::pin(async move {
+            let late = attempt.extensions.get::<LateData>().unwrap_or_default();
+            let mut provided = late.0.subscribe();
+            if actix_rt::time::timeout(WAIT, provided.wait_for(|it| it.has(id))).await.is_err() {
+                tracing::warn!(
+                    data = name,
+                    runbook = "docs/RUNBOOK.md#data-not-provided",
+                    "jobs wait for a value that was not provided",
+                );
+                let reason = format!("Mesh::provide was not given a {name} yet");
+                return not_begun(attempt.job.spec.terms.at_most_once, reason);
+            }
+            timed(runner.timeout(&attempt.job.spec), runner.run(attempt).map(Ok)).await
+        })
+    }
+
+    fn timeout(&self, _: &JobSpec) -> Option<Duration> {
+        None
+    }
+
+    fn retry_policy(&self) -> RetryPolicy {
+        self.runner.retry_policy()
+    }
+
+    fn backoff(&self, attempt: u32) -> Option<Duration> {
+        self.runner.backoff(attempt)
+    }
+}

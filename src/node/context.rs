@@ -1,0 +1,35 @@
+//! What a handler has of its node: the node itself, and values that it is given while it runs.
+
+use std::sync::OnceLock;
+
+use crate::handler::{JobContext, JobError};
+use crate::node::handle::Mesh;
+
+/// Set right after the actors are started, with no await in between.
+#[derive(Default)]
+pub(crate) struct OwnMesh(pub(crate) OnceLock<Mesh>);
+
+impl JobContext {
+    /// The node that runs this attempt: for batches, look-ups, passes, and code that takes a [`Mesh`].
+    ///
+    /// For a further job prefer [`enqueue`](Self::enqueue), which also works while the node shuts down. Do not await
+    /// the outcome of another job: that keeps a slot, which the other may need. [`Enqueue::after`](crate::Enqueue::after)
+    /// keeps none.
+    ///
+    /// # Errors
+    /// Only of a context that [`testing::context`](crate::testing::context) has made, which has no node.
+    pub fn mesh(&self) -> Result<Mesh, JobError> {
+        let none = || JobError::permanent("this JobContext has no node: use TestMesh::context");
+        Ok(self.0.extensions.get::<OwnMesh>().ok_or_else(none)?.0.wait().clone())
+    }
+}
+
+impl Mesh {
+    /// Gives handlers a value that [`data_later`](crate::MeshBuilder::data_later) has announced. A second one of a type
+    /// replaces the first, for attempts that begin later; one that was given by [`data`](crate::MeshBuilder::data) stays.
+    pub fn provide<T: Send + Sync + 'static>(&self, value: T) {
+        if let Some(late) = self.0.late.upgrade() {
+            late.0.send_modify(|values| *values = values.with(value));
+        }
+    }
+}

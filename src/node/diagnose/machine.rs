@@ -1,0 +1,142 @@
+//! The machine: its clock, its limits, its filesystems.
+
+use std::path::Path;
+
+use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_actors::runtime::filesystem::{Filesystem, Medium};
+use rustix::fs::{Access, access};
+use rustix::process::{Resource, getrlimit};
+
+use super::finding::{Finding, Severity};
+
+/// The beginning of 2025: a clock before it was never set.
+const PLAUSIBLE_FROM_MS: u64 = 1_735_689_600_000;
+/// Open files for the node itself, with streams to some hundred peers or readers of its page.
+const OWN_FILES: u64 = 768;
+/// Those of a handler that runs a command.
+const FILES_A_SLOT: u64 = 6;
+
+pub(super) fn clock() -> Finding {
+    if unix_ms() >= PLAUSIBLE_FROM_MS {
+        return Severity::Ok.of("clock", "it is set; leases and delays do not depend on it");
+    }
+    Severity::Warning
+        .of("clock", "it is years behind, and jobs at a time of day will be late: run NTP")
+}
+
+pub(super) fn open_files(slots: usize) -> Finding {
+    let needed = FILES_A_SLOT.saturating_mul(slots as u64).saturating_add(OWN_FILES);
+    match getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) {
+        limit if limit >= needed => Severity::Ok.of("files", format!("{limit} may be open")),
+        limit => Severity::Warning.of(
+            "files",
+            format!("{limit} may be open, and {needed} may be needed: raise `ulimit -n`, or LimitNOFILE of systemd"),
+        ),
+    }
+}
+
+/// The filesystem of a folder that this user can write, and that has room for `bytes`; else why it is of no use.
+pub(super) fn usable(folder: &Path, bytes: u64) -> Result<Filesystem, String> {
+    let writable = access(folder, Access::WRITE_OK | Access::EXEC_OK).map_err(std::io::Error::from);
+    let found = writable.and_then(|()| Filesystem::of(folder));
+    let found = found.map_err(|e| format!("{e}; make that folder, and let this user write it"));
+    found
+        .and_then(|it| judge(it, bytes))
+        .map_err(|reason| format!("{}: {reason}", folder.display()))
+}
+
+fn judge(filesystem: Filesystem, bytes: u64) -> Result<Filesystem, String> {
+    match filesystem {
+        Filesystem { medium: Medium::Network(kind), .. } => Err(format!(
+            "it is on {kind}, where locks and shared memory may not hold and data may be damaged: use a local filesystem"
+        )),
+        Filesystem { free_bytes, .. } if free_bytes < bytes => Err(format!(
+            "{} KiB are free, and {} are needed: make room",
+            free_bytes >> 10,
+            bytes >> 10
+        )),
+        _ => Ok(filesystem),
+    }
+}
+
+#[cfg(target_os = "linux")]
+pub(super) fn passes(
+    (directory, geometry): (&Path, Option<crate::passes::Geometry>),
+) -> Vec<Finding> {
+    let examined = examine_passes(directory, geometry.unwrap_or_default());
+    examined.unwrap_or_else(|error| vec![Severity::Error.of("passes", error)])
+}
+
+#[cfg(target_os = "linux")]
+fn examine_passes(
+    directory: &Path,
+    geometry: crate::passes::Geometry,
+) -> Result<Vec<Finding>, String> {
+    use meshwork_protocol::passes::layout::Layout;
+
+    use crate::passes::{OpenError, PassHost};
+
+    let seen = match PassHost::look(directory) {
+        Ok(seen) => Some(seen),
+        Err(OpenError::Nothing { .. }) => None,
+        Err(_) if !directory.exists() => None,
+        Err(error) => return Err(error.to_string()),
+    };
+    let layout =
+        Layout::new(seen.as_ref().map_or(geometry, |it| it.geometry)).map_err(|e| e.to_string())?;
+    let folder = directory.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."));
+    let filesystem = usable(folder, if seen.is_some() { 0 } else { layout.fixed_bytes as u64 })?;
+    let state = seen.map_or("it can be made".into(), |it| format!("{} workers", it.workers.len()));
+    let mut found = vec![Severity::Ok.of("passes", format!("{}: {state}", directory.display()))];
+    if filesystem.is_noexec {
+        found.push(Severity::Ok.of(
+            "passes",
+            "mounted noexec, which passes bear; keep the workers' programs elsewhere",
+        ));
+    }
+    if filesystem.medium != Medium::Memory {
+        found.push(
+            Severity::Warning.of(
+                "passes",
+                "not in memory, so passes may wait for the disk: use /dev/shm or /run",
+            ),
+        );
+    }
+    let of_a_client = layout.file_bytes as u64 / u64::from(layout.geometry.clients);
+    for (what, bytes) in [("space", Some(filesystem.free_bytes)), ("memory", available_memory())] {
+        if let Some(bytes) = bytes.filter(|bytes| *bytes < of_a_client) {
+            let (free, needed) = (bytes >> 20, of_a_client.div_ceil(1 << 20));
+            let text = format!(
+                "{free} MiB of {what} are free, and each client with large passes takes up to {needed}: \
+                give it more (--shm-size of a container), or a smaller Geometry"
+            );
+            found.push(Severity::Warning.of("passes", text));
+        }
+    }
+    Ok(found)
+}
+
+#[cfg(target_os = "linux")]
+fn available_memory() -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let kib: u64 = text.split_once("MemAvailable:")?.1.split_whitespace().next()?.parse().ok()?;
+    Some(kib << 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filesystem_of_the_network_or_without_room_is_of_no_use() {
+        let with = |magic, free_bytes| {
+            judge(
+                Filesystem { medium: Medium::of_magic(magic), free_bytes, is_noexec: false },
+                2_048,
+            )
+        };
+        assert!(with(0x6969, 1 << 40).unwrap_err().starts_with("it is on NFS"));
+        assert_eq!(with(0xef53, 1_024).unwrap_err(), "1 KiB are free, and 2 are needed: make room");
+        assert!(with(0xef53, 2_048).is_ok());
+    }
+}

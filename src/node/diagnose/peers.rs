@@ -1,0 +1,94 @@
+//! The network: own ports, keys, and a handshake with each peer, which compares versions, keys, stores and settings.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use actix_rt::time::timeout;
+use futures_util::{StreamExt, stream};
+use meshwork_actors::transport::channel::Endpoint;
+use meshwork_actors::transport::links::LinkError;
+use meshwork_protocol::id::{Generation, NodeId, StoreId};
+use meshwork_protocol::transport::handshake::Port;
+use meshwork_protocol::wire::datagram::{MeshIdentity, Sender, VERSION};
+use tokio::net::TcpStream;
+
+use super::finding::{Finding, Severity};
+use super::store::Known;
+use crate::node::check::Checked;
+use crate::node::config::Config;
+use crate::node::start::Ports;
+
+/// Time to resolve a name and to connect.
+const CONNECT_LIMIT: Duration = Duration::from_secs(3);
+/// Peers that are greeted at a time.
+const GREETINGS_MAX: usize = 32;
+
+pub(super) fn keys(Checked { keyring, exposure, .. }: &Checked) -> Finding {
+    match exposure.open_at(keyring) {
+        Some((_, addr)) => Severity::Warning.of(
+            "keys",
+            format!("any process that reaches {addr} can join: require a key (`meshwork keygen`)"),
+        ),
+        None => Severity::Ok.of("keys", keyring),
+    }
+}
+
+pub(super) async fn examine(
+    config: &Config,
+    checked: &Checked,
+    known: Option<Known>,
+) -> Vec<Finding> {
+    let leases = known.iter().flat_map(|known| &known.leases).filter(|lease| !lease.reaped);
+    let of_leases = leases.filter_map(|lease| Some(lease.gossip?.to_string()));
+    let addresses: BTreeSet<String> = of_leases.chain(config.seeds.clone()).collect();
+    // No peer can have a store that is not there yet, and each will say so.
+    let of_new = || MeshIdentity::new(&config.mesh_name, StoreId(0), config.virtual_nodes);
+    let mesh = known.map_or_else(|| of_new().with_lease_term(config.lease_term), |it| it.mesh);
+    let me = Sender { node: checked.id.clone(), generation: Generation::default() };
+    let me = Endpoint::without_lease(mesh, me, checked.bind, checked.keyring.clone());
+
+    let own = checked.advertise.unwrap_or(checked.bind).to_string();
+    let mut found = vec![match Ports::bind(checked).map(drop) {
+        Ok(()) => Severity::Ok
+            .of("ports", format!("{} and {} can be bound", checked.bind, checked.steal_bind)),
+        Err(_) if greet(&me, &own).await.is_ok_and(|node| node == checked.id) => {
+            Severity::Ok.of("ports", format!("{own} is in use by this node, which runs"))
+        }
+        Err(error) => Severity::Error.of("ports", error),
+    }];
+    let judge = async |address: &String| match greet(&me, address).await {
+        Ok(node) if node == checked.id => Severity::Warning.of(
+            "peers",
+            format!("{address}: `{node}` runs already; a further node needs another id"),
+        ),
+        Ok(node) => Severity::Ok.of(
+            "peers",
+            format!(
+                "{address}: `{node}` answers by TCP; wire version {VERSION}, keys and store agree"
+            ),
+        ),
+        Err(LinkError::Stream(error)) => Severity::Error.of("peers", format!("{address}: {error}")),
+        Err(error) => Severity::Warning.of(
+            "peers",
+            format!("{address}: {error}; start that node, or open its port for UDP and TCP"),
+        ),
+    };
+    let others: Vec<_> = addresses.iter().filter(|address| **address != own).collect();
+    if config.seeds.is_empty() {
+        found.push(match others.len() {
+            0 => Severity::Ok.of("peers", "no seeds: this node is the first, or alone"),
+            _ => Severity::Warning.of(
+                "peers",
+                "no seeds, and other nodes use this store: name one of them as a seed",
+            ),
+        });
+    }
+    found.extend(stream::iter(others).map(judge).buffered(GREETINGS_MAX).collect::<Vec<_>>().await);
+    found
+}
+
+async fn greet(me: &Endpoint, address: &str) -> Result<NodeId, LinkError> {
+    let stream = timeout(CONNECT_LIMIT, TcpStream::connect(address)).await;
+    let stream = stream.map_err(std::io::Error::from)??;
+    Ok(me.initiate(Port::Gossip, Box::new(stream)).await?.1.node)
+}

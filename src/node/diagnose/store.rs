@@ -1,0 +1,150 @@
+//! The store: whether it can be opened or made, and whom it knows.
+
+#[cfg(any(feature = "sqlite", feature = "postgres"))]
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::store::{LeaseRow, Leases};
+use meshwork_protocol::wire::datagram::MeshIdentity;
+
+use super::finding::{Finding, Severity};
+use crate::node::config::Config;
+use crate::node::start;
+use crate::node::store::Kind;
+
+#[cfg(any(feature = "sqlite", feature = "postgres"))]
+const OLDER: &str = "its tables are of an older meshwork; this node would upgrade them, which older nodes do not \
+    outlast: back it up and stop them first";
+
+/// What a store that is there says of its mesh.
+pub(super) struct Known {
+    pub(super) mesh: MeshIdentity,
+    pub(super) leases: Vec<LeaseRow>,
+}
+
+pub(super) async fn examine(config: &Config, found: &mut Vec<Finding>) -> Option<Known> {
+    let opened: Result<Option<StoreHandle>, String> = match &config.store.0 {
+        Kind::Memory(_) => {
+            let text =
+                "in memory: jobs end with the process, and no other can join; name a database";
+            found.push(Severity::Warning.of("store", text));
+            Ok(None)
+        }
+        Kind::Shared(handle) => Ok(Some(StoreHandle::clone(handle))),
+        #[cfg(feature = "sqlite")]
+        Kind::Sqlite { path, options } => sqlite(path, options, found),
+        #[cfg(feature = "postgres")]
+        Kind::Postgres(options) => postgres(options, found).await,
+    };
+    let store =
+        opened.inspect_err(|error| found.push(Severity::Error.of("store", error))).ok()??;
+    let known = async {
+        let mesh = start::identify(&store, config).await.map_err(|e| e.to_string())?;
+        store.call(Leases).await.map(|leases| Known { mesh, leases }).map_err(|e| e.to_string())
+    };
+    let known = known.await;
+    if !matches!(config.store.0, Kind::Shared(_)) {
+        store.close().await;
+    }
+    found.push(match &known {
+        Ok(_) => Severity::Ok.of("store", "its tables are of this version, and of this mesh"),
+        Err(error) => Severity::Error.of("store", error),
+    });
+    known.ok()
+}
+
+#[cfg(feature = "sqlite")]
+fn sqlite(
+    path: &std::path::Path,
+    options: &meshwork_actors::store::sqlite::SqliteOptions,
+    found: &mut Vec<Finding>,
+) -> Result<Option<StoreHandle>, String> {
+    use meshwork_actors::runtime::filesystem::Medium;
+    use meshwork_actors::store::sqlite::{OpenError, SqliteOptions, SqliteStore};
+
+    let path =
+        path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(|e| e.to_string())?;
+    let filesystem = super::machine::usable(path.parent().unwrap_or(&path), 1 << 20)?;
+    let (shown, free_mib) = (path.display(), filesystem.free_bytes >> 20);
+    found.push(match filesystem.medium {
+        Medium::Memory => Severity::Warning.of(
+            "store",
+            format!("{shown} is in memory, and gone when the machine restarts: use a disk"),
+        ),
+        _ if free_mib < 256 => Severity::Warning
+            .of("store", format!("{shown}: only {free_mib} MiB are free: make room")),
+        _ => Severity::Ok.of("store", format!("{shown}: a local filesystem, {free_mib} MiB free")),
+    });
+    if !path.metadata().is_ok_and(|it| it.is_dir() || it.len() > 0) {
+        found.push(Severity::Ok.of("store", "there is none yet; the first node makes it"));
+        return Ok(None);
+    }
+    match SqliteStore::open(&path, &SqliteOptions { upgrade: false, ..options.clone() }) {
+        Ok(store) => return Ok(Some(StoreHandle::of(&store.start_fair().into_addr()))),
+        Err(OpenError::Older { .. }) => found.push(Severity::Warning.of("store", OLDER)),
+        Err(error) => return Err(error.to_string()),
+    }
+    Ok(None)
+}
+
+#[cfg(feature = "postgres")]
+async fn postgres(
+    options: &meshwork_actors::store::postgres::PostgresOptions,
+    found: &mut Vec<Finding>,
+) -> Result<Option<StoreHandle>, String> {
+    use meshwork_actors::store::postgres::{ConnectError, PostgresStore, ServerFacts};
+
+    /// Lanes, readers and the listener of one node.
+    const OWN_CONNECTIONS: usize = 10;
+
+    let mut options = options.clone();
+    options.upgrade = false;
+    let opened = match PostgresStore::open(options.clone()).await {
+        Ok(store) => Ok(store),
+        Err(ConnectError::Older { found: version, .. }) => Err(version),
+        Err(error) => return Err(error.to_string()),
+    };
+    let ServerFacts {
+        version,
+        clock_offset,
+        free_connections,
+        is_durable,
+        is_read_only,
+        may_create,
+    } = ServerFacts::ask(&options).await?;
+    if is_read_only {
+        return Err(format!("{options} takes no writes: name the primary"));
+    }
+    found.push(match clock_offset.as_secs() {
+        0 => Severity::Ok.of("clock", "within a second of the database's"),
+        off => Severity::Warning.of(
+            "clock",
+            format!("{off} s from the database's, by which jobs are due: run NTP on both"),
+        ),
+    });
+    found.push(Severity::Ok.of("store", format!("{options}: version {version}")));
+    let needed = OWN_CONNECTIONS + options.connections;
+    if free_connections < needed as i64 {
+        let text = format!(
+            "{free_connections} connections are free, and a node may take {needed}: raise max_connections"
+        );
+        found.push(Severity::Warning.of("store", text));
+    }
+    if !is_durable {
+        found.push(
+            Severity::Warning.of(
+                "store",
+                "a crash may undo accepted jobs: turn fsync and synchronous_commit on",
+            ),
+        );
+    }
+    found.push(match opened {
+        Ok(store) => return Ok(Some(StoreHandle::of(&store.start_fair().into_addr()))),
+        Err(0) if may_create => {
+            Severity::Ok.of("store", "no tables yet; the first node makes them")
+        }
+        Err(0) => Severity::Error
+            .of("store", "no tables, and this role may make none: GRANT CREATE ON DATABASE to it"),
+        Err(_) => Severity::Warning.of("store", OLDER),
+    });
+    Ok(None)
+}

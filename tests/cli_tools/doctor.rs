@@ -1,0 +1,71 @@
+//! `meshwork doctor`, on what is really wrong.
+
+use crate::place::Place;
+use crate::postgres_server::Server;
+
+const DOCTOR: &str = "meshwork doctor --bind localhost:0";
+
+#[test]
+fn it_makes_nothing_and_names_what_the_machine_lacks() {
+    let place = Place::new();
+    place.says(0, &format!("{DOCTOR} --passes a/b --json"), r#"{"severity":"ok","topic":"passes""#);
+    assert_eq!(place.run(0, "ls -A"), "");
+    place.says(0, &format!("ulimit -n 100; {DOCTOR}"), "raise `ulimit -n`");
+    place.says(0, &format!("{DOCTOR} --db /dev/shm/none.db"), "gone when the machine restarts");
+    place.says(1, &format!("{DOCTOR} --db no/jobs.db"), "make that folder");
+    place.says(1, &format!("seq 999 >text; {DOCTOR} --db text"), "not a SQLite database");
+    place.says(1, &format!("{DOCTOR} --passes text"), "ERROR    passes");
+    place.says(
+        1,
+        &format!("chmod 644 text; {DOCTOR} --key-file text"),
+        "--key-file: text: other users",
+    );
+}
+
+#[test]
+fn it_says_in_what_a_peer_differs() {
+    let place = Place::new();
+    place.run(0, "meshwork keygen --out key && meshwork keygen --out other");
+    let _node = place.node("--key-file key");
+    let status = || {
+        serde_json::from_str::<serde_json::Value>(&place.run(0, "meshwork status --json")).unwrap()
+    };
+    let gossip = &status()["gossip"];
+    for (status, flags, words) in [
+        (0, "--key-file key", "`a` answers"),
+        (0, "--key-file key --id a", "needs another id"),
+        (0, "--key-file key --seed 127.0.0.1:1", "start that node"),
+        (1, "--key-file other", "give both the same keys"),
+        (1, "", "requires encryption"),
+        (1, "--key-file key --lease-term 9s", "lease_term"),
+        (1, "--key-file key --db other.db", "ERROR    peers"),
+        (1, "--key-file key --mesh other", "ERROR    store"),
+    ] {
+        place.says(status, &format!("{DOCTOR} --seed {gossip} {flags}"), words);
+    }
+    place.says(
+        0,
+        &format!("meshwork doctor --key-file key --bind {gossip} --id a"),
+        "by this node",
+    );
+    place.says(
+        1,
+        &format!("meshwork doctor --key-file key --bind {gossip}"),
+        "choose another port",
+    );
+    assert_eq!(status()["members"].as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn it_asks_a_server_of_postgresql() {
+    let (place, server) = (Place::new(), Server::start(false));
+    let db = format!("--db '{}'", server.url("postgres"));
+    for words in ["within a second", "turn fsync", "no tables yet"] {
+        place.says(0, &format!("{DOCTOR} {db}"), words);
+    }
+    place.says(0, &format!("{DOCTOR} {db} --connections 1000"), "raise max_connections");
+    let _node = place.node(&db);
+    place.says(0, &format!("{DOCTOR} {db}"), "`a` answers");
+    server.stop(false);
+    place.says(1, &format!("{DOCTOR} {db}"), "ERROR    store");
+}

@@ -1,0 +1,33 @@
+//! Handlers that must not compile, each with what the compiler has to say. `tests/newcomer.sh` builds it.
+
+use meshwork::prelude::*;
+use shop::{Mailer, Remind};
+
+async fn bare(_: Remind, _: JobContext, _: Mailer) -> Result<(), JobError> {
+    Ok(())
+}
+
+async fn swapped(_: JobContext, _: Data<Mailer>) -> Result<(), JobError> {
+    Ok(())
+}
+
+async fn other_result(_: Remind) -> Result<u8, JobError> {
+    Ok(0)
+}
+
+fn not_async(_: Remind) -> Result<(), JobError> {
+    Ok(())
+}
+
+fn blocking(_: Remind, _: String) -> Result<(), JobError> {
+    Ok(())
+}
+
+fn main() {
+    let node = || Mesh::builder("a");
+    let _ = node().job(bare); // error: a handler cannot take `Mailer` after its job
+    let _ = node().job(swapped); // error: JobContext` is not a job
+    let _ = node().job(other_result); // error: but it resolves to `Result<u8, JobError>`
+    let _ = node().job(not_async); // error: is not a future
+    let _ = node().job_blocking(blocking); // error: a handler cannot take `String` after its job
+}
