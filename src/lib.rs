@@ -104,8 +104,6 @@ pub mod fair {
     };
     pub use meshwork_protocol::fair::{Ledger, Usage};
 }
-#[doc(hidden)]
-pub mod control;
 mod handler;
 mod links;
 #[cfg(feature = "metrics")]
@@ -121,13 +119,14 @@ pub mod testing;
 pub mod web;
 mod wiring;
 
+pub use handler::asynchronous::JobHandler;
 pub use handler::blocking::BlockingHandler;
 pub use handler::hook::AttemptHook;
 pub use handler::options::JobOptions;
 pub use handler::prerequisites::{EndedJob, Prerequisites};
 #[cfg(feature = "postgres")]
 pub use handler::transaction::PgTransaction;
-pub use handler::{Data, DataType, FromAttempt, JobContext, JobError, JobHandler};
+pub use handler::{Data, DataType, FromAttempt, JobContext, JobError};
 pub use links::{Connecting, Connector, DirectLinks, Links, Stream, TcpConnector, Transmit};
 pub use meshwork_actors::jobs::batch::{Batch, Place, Tickets};
 pub use meshwork_actors::jobs::enqueue::{
@@ -174,6 +173,8 @@ pub use meshwork_protocol::transport::keyring::{Encryption, Key, KeyError, Keyri
 pub use meshwork_protocol::wire::datagram::Addressee;
 pub use node::builder::MeshBuilder;
 pub use node::config::ConfigError;
+#[doc(hidden)]
+pub use node::control;
 pub use node::diagnose::finding::{Finding, Severity};
 pub use node::drain::ShutdownReport;
 pub use node::error::StartError;

@@ -23,9 +23,19 @@ fn main() -> ExitCode {
         return logged(LogFormat::Text, false, || demo::child::run(&setup.to_string_lossy()));
     }
     let Cli { command, log_format } =
-        Cli::try_parse().unwrap_or_else(|e| without_secrets(e).exit());
+        Cli::try_parse().unwrap_or_else(|e| refuse(&without_secrets(e)));
     let command = command.unwrap_or_else(Command::default_demo);
     logged(log_format, matches!(command, Command::Node(_)), || run(command))
+}
+
+/// Help fits its terminal by itself; errors do not.
+fn refuse(error: &clap::Error) -> ! {
+    if !error.use_stderr() {
+        error.exit();
+    }
+    output::err(error.to_string().trim_end());
+    output::flush();
+    std::process::exit(error.exit_code())
 }
 
 fn logged(format: LogFormat, is_node: bool, run: impl FnOnce() -> ExitCode) -> ExitCode {

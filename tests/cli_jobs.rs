@@ -134,15 +134,16 @@ fn manage_jobs(db: &[&str]) {
         assert!(job["accepted_ms"].take().is_u64());
         job["due_in_ms"].take();
     }
-    let job = |id, state, handler, tenant, max_attempts| {
+    let job = |id, state, handler, tenant, max_attempts, key: Option<&str>, priority| {
         json!({
             "id": id, "state": state, "handler": handler, "tenant": tenant, "attempts": 0,
             "max_attempts": max_attempts, "accepted_ms": null, "due_in_ms": null,
-            "finished_ms": null, "owner": null, "error": null,
+            "finished_ms": null, "owner": null, "error": null, "key": key, "priority": priority,
         })
     };
-    let scheduled = job(OTHER, "scheduled", "report", "default", 5);
-    assert_eq!(listed, [scheduled, job(ID, "queued", "resize", "acme", 2)]);
+    let scheduled = job(OTHER, "scheduled", "report", "default", 5, None, 0);
+    assert_eq!(listed, [scheduled, job(ID, "queued", "resize", "acme", 2, Some("k"), -3)]);
+    assert_eq!(ids(&["--key", "k"]), [ID]);
     assert_eq!(ids(&["--state", "queued,running"]), [ID]);
     assert_eq!(ids(&["--handler", "report"]), [OTHER]);
     assert_eq!(ids(&["--tenant", "acme", "--since", "1h"]), [ID]);

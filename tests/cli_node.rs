@@ -161,7 +161,9 @@ fn a_node_runs_jobs_is_looked_at_and_leaves_in_order() {
 
     client.send("dance");
     client.send(r#"{"id":3,"request":"enqueue","jobs":[{"handler":"mine","arguments":1}]}"#);
-    client.send(r#"{"id":4,"request":"start","peers":[],"seeds":[]}"#);
+    client.send(
+        r#"{"id":4,"request":"arrange","peers":[],"seeds":[],"latency":true,"stealing":true}"#,
+    );
     let mut refused = Vec::new();
     while refused.len() < 3 {
         let said = client.hear();
@@ -340,7 +342,7 @@ fn help_and_version_are_for_people() {
     for (args, says) in [
         (&["--version"][..], "meshwork 0.1.0"),
         (&["--help"], "Examples:"),
-        (&["--help"], "Run one node until it is interrupted"),
+        (&["--help"], "Run a node whose jobs are commands"),
         (&["demo", "--help"], "--kill <NODE[@PERCENT]>"),
         (&["demo", "--help"], "Runs nodes on this machine, each a process"),
         (&["node", "--help"], "--seeds <VALUE>"),
@@ -437,9 +439,9 @@ fn a_key_that_is_given_wrongly_is_refused_with_what_to_do_and_is_not_shown() {
         (
             &["--key-file", "open"][..],
             None,
-            "key_file: open: other users have access to it (mode 0640)",
+            "--key-file: open: other users have access to it (mode 0640)",
         ),
-        (&["--key-file", "cut"], None, "key_file: cut: line 2: these 40 characters are no key"),
+        (&["--key-file", "cut"], None, "--key-file: cut: line 2: these 40 characters are no key"),
         (&["--key-file", "twice"], None, "is there twice"),
         (&["--key-file", "empty"], None, "there is no key"),
         (&["--key-file", "gone"], None, "there is no such file"),

@@ -242,7 +242,7 @@ fn a_wrong_variable_or_flag_is_named() {
     // What only two settings together are wrong in.
     let said =
         print_config(temp.path(), &["--id", "a", "--buffer", "4", "--steal-threshold", "5"], &[]);
-    assert_eq!(said, Err("1error: steal_threshold is 5, must be 0 to 4\n".into()));
+    assert_eq!(said, Err("1error: --steal-threshold is 5, must be 0 to 4\n".into()));
     let says = "2error: the node has no name: give it one by --id, MESHWORK_ID, or `id` in the file of \
                 --config\n";
     assert_eq!(print_config(temp.path(), &[], &[]), Err(says.into()));

@@ -139,3 +139,18 @@ async fn an_assertion_that_fails_says_what_was_enqueued_instead() {
     testing::run(step, &Step(3), &test.context().build()).await.unwrap();
     test.assert_enqueued(&Step(7)).await;
 }
+
+#[cfg(all(target_os = "linux", feature = "postgres"))]
+#[actix::test]
+async fn a_test_takes_the_builder_of_production_and_touches_nothing_of_that() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = || Mesh::builder("a").passes(meshwork::Passes::builder(folder.path()));
+    let transacted = async |_: Step, _: meshwork::PgTransaction| Ok(0);
+    for node in [node().job(transacted), node().job_in_workers::<Step>(JobOptions::new())] {
+        let test = TestMesh::start(node).await.unwrap();
+        test.mesh().enqueue(Enqueue::new(&Step(0))).await.unwrap();
+        test.drain().await;
+        assert_eq!(test.assert_enqueued(&Step(0)).await.attempts, 0);
+    }
+    assert_eq!(folder.path().read_dir().unwrap().count(), 0);
+}

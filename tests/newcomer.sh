@@ -50,14 +50,16 @@ start one 'PORT=8081'; one=$!
 await "$(line 'meshwork status')" healthy
 start two 'PORT=8082'; two=$!
 await "$(line 'meshwork status')" shop-2
-await 'curl -s localhost:8082/jobs/00000000-0000-0000-0000-000000000000' null
+for port in 8081 8082; do await "curl -s localhost:$port/jobs/00000000-0000-0000-0000-000000000000" null; done
 ID=$(eval "$(line 'curl -s -X POST')")
+await "$(line 'curl -s localhost')" '"attempts":1,'
 
 echo 'Ctrl-C, while a job runs'
 kill -INT $one
 wait $one || fail 'the first process did not end well'
 has "$(cat "$scratch/one.log")" 'finished: true'
 await "$(line 'curl -s localhost')" '"state":"succeeded","attempts":1,'
+has "$(eval "$(line 'curl -s localhost')")" 'by shop-1'
 
 echo 'the next version, beside the old one'
 sed -i 's/sent to/mailed to/' src/lib.rs

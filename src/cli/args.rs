@@ -252,7 +252,7 @@ pub(crate) struct NodeArgs {
     pub(crate) run: Vec<RunSpec>,
 
     /// Time that such a command has, unless its job says otherwise [default: 15m]
-    #[arg(long, value_name = "TIME", requires = "run", value_parser = parse_limit)]
+    #[arg(long, value_name = "TIME", requires = "run", allow_hyphen_values = true, value_parser = parse_limit)]
     pub(crate) run_timeout: Option<Duration>,
 
     /// A file of settings, in TOML; MESHWORK_CONFIG may name it too

@@ -1,7 +1,7 @@
 //! `meshwork node --run`: a command as the handler of a kind of job.
 //!
 //! Invariant: no process of an attempt's group outlives the attempt, however that or the node ends. What leaves the
-//! group, by `setsid`, is on its own, and holds nobody up.
+//! group, by `setsid` or `setpgid`, is on its own, and holds nobody up.
 
 use std::io;
 use std::process::{ExitStatus, Stdio};
@@ -24,6 +24,8 @@ const EXIT_PERMANENT: i32 = 65;
 const STDERR_BYTES: usize = 3 << 10;
 /// How long output is read after the command has ended, where a process that has left its group keeps the pipes open.
 const LINGER: Duration = Duration::from_secs(1);
+/// After which a job is begun again for which there was no process.
+const SPAWN_PAUSE: Duration = Duration::from_secs(5);
 /// Leads the group, and kills it when its stdin ends: also when the node is killed, and can do nothing itself.
 const KEEPER: &str = "trap '' TERM INT HUP; echo; read _; kill -KILL 0";
 
@@ -119,7 +121,11 @@ async fn attempt(
     cx: JobContext,
 ) -> Result<Box<RawValue>, JobError> {
     let spawned = spawn(&command, &cx).await;
-    let (group, mut child) = spawned.map_err(|e| format!("the command cannot be started: {e}"))?;
+    let (group, mut child) = spawned.map_err(|error| {
+// The machine's fault, not the job's.
+tracing::warn!(%error, runbook = "docs/RUNBOOK.md#system-limits", "no command can be started");
+JobError::snooze(SPAWN_PAUSE, format!("the command cannot be started: {error}"))
+})?;
     let pipes = child.stdin.take().zip(child.stdout.take()).zip(child.stderr.take());
     let ((mut stdin, stdout), stderr) = pipes.expect("they are piped");
     let (mut result, mut complaint) = (Vec::new(), Vec::new());
@@ -189,7 +195,7 @@ async fn read_end(mut pipe: impl AsyncRead + Unpin, end: &mut Vec<u8>) -> Result
 
 fn outcome(status: ExitStatus, stdout: Vec<u8>, stderr: &[u8]) -> Result<Box<RawValue>, JobError> {
     if !status.success() {
-        let error = match String::from_utf8_lossy(stderr).replace('\0', " ").trim() {
+        let error = match String::from_utf8_lossy(stderr).replace(['\0', '\u{fffd}'], "?").trim() {
             "" => status.to_string(),
             said => format!("{status}: {said}"),
         };

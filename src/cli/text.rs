@@ -63,6 +63,12 @@ pub(crate) fn align(table: &mut Table, numbers: &[usize]) {
     }
 }
 
+/// Whether each row fits into a line of stdout.
+pub(crate) fn has_room_for(table: &Table) -> bool {
+    let columns = table.column_max_content_widths().into_iter();
+    columns.map(|it| usize::from(it) + 2).sum::<usize>() <= width(io::stdout())
+}
+
 /// Adds a table to a text. Columns that the terminal has no room for go on in a further line of each row.
 pub(crate) fn push(text: &mut String, table: &Table) {
     let (width, mut used, mut offset, mut breaks) = (width(io::stdout()), 0, 0, Vec::new());

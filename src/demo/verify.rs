@@ -246,11 +246,9 @@ mod tests {
     #[test]
     fn a_wrong_digest_is_a_problem() {
         let mut case = Case::new();
-        case.direct.answers[1] = case.direct.answers[1].clone().map(|mut a| {
-            a.bytes += 1;
-            a
-        });
-        std::fs::write(case.dir.path().join("y"), "other").unwrap();
+        let file = case.dir.path().join("y");
+        std::fs::write(&file, "other").unwrap();
+        case.direct.answers[1] = direct(&file);
         let findings = case.verify();
         assert_eq!((findings.problem_count, findings.verified()), (2, false));
         assert!(findings.problems[0].starts_with("job 1 ("), "{findings:?}");

@@ -23,7 +23,6 @@ use meshwork_protocol::membership::hash_ring::HashRing;
 
 use tokio::sync::watch;
 
-use crate::control::socket;
 use crate::handler::blocking::Threads;
 use crate::handler::late::LateData;
 use crate::handler::options::JobOptions;
@@ -34,6 +33,7 @@ use crate::node::config::Config;
 #[cfg(target_os = "linux")]
 use crate::node::config::PassSettings;
 use crate::node::context::OwnMesh;
+use crate::node::control::socket;
 use crate::node::error::StartError;
 use crate::node::handle::{Mesh, Started};
 use crate::node::machines;
@@ -61,7 +61,7 @@ pub struct MeshBuilder {
     pub(super) handlers: Registrations,
     pub(super) hooks: Vec<Box<dyn Hook>>,
     #[cfg(feature = "periodic")]
-    pub(crate) periodic: Vec<Periodic>,
+    pub(super) periodic: Vec<Periodic>,
     /// Made when the threads are known that they run in.
     pub(super) blocking: Vec<Box<dyn FnOnce(Threads) -> Registration + Send>>,
     #[cfg(target_os = "linux")]
@@ -106,7 +106,7 @@ impl MeshBuilder {
 
     /// Where `meshwork status` finds this node: a Unix socket for this user alone, or with `None` nowhere. Default:
     /// `ID.sock` in `$XDG_RUNTIME_DIR/meshwork`, or in a folder among the temporary files. Where it cannot be made, that
-    /// is logged, and the node goes on.
+    /// is logged, and the node goes on. Processes of this user can also watch jobs by it, and enqueue some.
     pub fn status_socket(mut self, path: Option<&Path>) -> Self {
         self.status_socket = Some(path.map(Into::into));
         self

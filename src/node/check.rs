@@ -139,7 +139,7 @@ mod tests {
             c.bind = "0.0.0.0:1".into();
             c.insecure = true;
         };
-        assert!(check(open).contains("`advertise`"));
+        assert!(check(open).starts_with("advertise: "));
         assert_eq!(
             check(|c| {
                 open(c);

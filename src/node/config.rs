@@ -87,7 +87,7 @@ impl Config {
             slots: std::thread::available_parallelism().map_or(4, usize::from),
             buffer: deque.capacity,
             front_every: deque.front_every,
-            front_age_max: Duration::ZERO,
+            front_age_max: deque.front_age_max,
             steal_threshold: deque.steal_threshold,
             max_steal_batch: deque.max_steal_batch,
             steal_rate_limit: 10,

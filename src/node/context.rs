@@ -29,6 +29,8 @@ impl Mesh {
     /// replaces the first, for attempts that begin later; one that was given by [`data`](crate::MeshBuilder::data) stays.
     pub fn provide<T: Send + Sync + 'static>(&self, value: T) {
         if let Some(late) = self.0.late.upgrade() {
+            // What it replaces is dropped outside of the lock.
+            let _before = late.0.borrow().clone();
             late.0.send_modify(|values| *values = values.with(value));
         }
     }

@@ -9,10 +9,10 @@ use std::time::SystemTime;
 use meshwork_actors::jobs::enqueue::Enqueue;
 use meshwork_actors::jobs::enqueue::Job;
 
+use crate::handler::asynchronous::{JobHandler, TypedRunner};
 use crate::handler::blocking::{BlockingHandler, BlockingRunner};
 use crate::handler::hook::{AttemptHook, UserHook};
 use crate::handler::options::JobOptions;
-use crate::handler::{JobHandler, TypedRunner};
 use crate::node::builder::MeshBuilder;
 #[cfg(target_os = "linux")]
 use crate::node::config::PassSettings;
@@ -154,10 +154,31 @@ impl MeshBuilder {
     }
 
     /// Jobs of this kind may be enqueued here; other nodes run them. They wait in the store while no
-    /// present node has a handler for them, at nobody's cost.
+    /// present node has a handler for them, at nobody's cost. Attempts are fixed where a job is accepted: these have 5,
+    /// unless their `Enqueue` says otherwise.
     pub fn job_elsewhere<J: Job>(mut self) -> Self {
         self.handlers.elsewhere.insert(J::NAME.into());
         self
+    }
+
+    /// Without all that reaches beyond the process or acts by itself. Jobs that need that can still be enqueued.
+    pub(crate) fn isolated(mut self) -> Self {
+        #[cfg(feature = "periodic")]
+        self.periodic.clear();
+        #[cfg(target_os = "linux")]
+        {
+            self.passes = None;
+            self.handlers.elsewhere.extend(self.in_workers.drain(..).map(|(name, _)| name.into()));
+        }
+        #[cfg(feature = "postgres")]
+        for job in self
+            .handlers
+            .here
+            .extract_if(.., |job| job.needs.contains(&crate::handler::TRANSACTIONS))
+        {
+            self.handlers.elsewhere.insert(job.name);
+        }
+        self.status_socket(None)
     }
 
     /// Is told when attempts of jobs begin and end here, for tracing and metrics. May be given several times: the

@@ -4,6 +4,7 @@ pub(crate) mod builder;
 mod check;
 pub(crate) mod config;
 mod context;
+pub mod control;
 pub(crate) mod diagnose;
 pub(crate) mod drain;
 pub(crate) mod error;
@@ -19,6 +20,8 @@ pub(crate) mod periodic;
 mod progress;
 mod pulse;
 pub(crate) mod queues;
+#[cfg(feature = "web")]
+pub(crate) mod reading;
 mod registrations;
 mod retention;
 pub(crate) mod sample;

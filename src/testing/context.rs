@@ -10,9 +10,10 @@ use meshwork_protocol::job::{ClaimedJob, JobSpec};
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
 
+use crate::handler::asynchronous::JobHandler;
 use crate::handler::blocking::BlockingHandler;
 use crate::handler::shutdown::ShutdownRequested;
-use crate::handler::{JobContext, JobError, JobHandler};
+use crate::handler::{JobContext, JobError};
 
 /// The first of 5 attempts of a job with a fresh id, on no node. For a handler that enqueues, begin with
 /// [`TestMesh::context`](super::TestMesh::context) instead.

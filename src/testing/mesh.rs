@@ -35,8 +35,9 @@ const DRAIN_ATTEMPTS_MAX: usize = 100_000;
 /// [advanced](Self::advance). It works under `#[actix::test]` and `#[tokio::test]`, and ends when it is dropped.
 ///
 /// Of its builder it takes the handlers, their options and their data. Whatever else that says, it has a store in
-/// memory and joins nobody; so no handler may take a `PgTransaction`. Periodic jobs, hooks, and limits of rate and
-/// concurrency do not apply. Its methods panic where the node was shut down.
+/// memory and joins nobody. Jobs that take a `PgTransaction` or run in workers can be enqueued, and stay waiting.
+/// Periodic jobs, hooks, and limits of rate and concurrency do not apply, and a handler that runs is not told of a
+/// cancellation. Its methods panic where the node was shut down.
 ///
 /// ```
 /// use std::time::Duration;
@@ -110,10 +111,7 @@ impl TestMesh {
         };
         let kept = &mut builder.config.retention;
         (kept.succeeded, kept.cancelled, kept.dead) = (None, None, None);
-        #[cfg(feature = "periodic")]
-        builder.periodic.clear();
-        let builder =
-            builder.status_socket(None).placement(Placement::default().tenant_arbiters(1));
+        let builder = builder.isolated().placement(Placement::default().tenant_arbiters(1));
         let (mesh, runners) = builder.launch_on_own_thread().await?;
         let node = NodeId::new("TestMesh::drain").expect("a name");
         let register = Register {
@@ -146,7 +144,7 @@ impl TestMesh {
     }
 
     /// Moves that clock, in whole milliseconds: for delays, backoffs and expiry. Time limits of attempts, and clocks
-    /// that handlers read, stay real.
+    /// that handlers read, stay real; so does that of [`JobError::retry_at`](crate::JobError::retry_at).
     pub fn advance(&self, by: Duration) {
         let by = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
         self.now_ms.update(Ordering::SeqCst, Ordering::SeqCst, |now| now.saturating_add(by));

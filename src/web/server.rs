@@ -1,24 +1,27 @@
 //! A server for the page alone. Whatever its clients do, they take one thread and a bounded number of files from the node.
 
 use std::any::Any;
+use std::cell::Cell;
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
+use std::rc::Rc;
 use std::time::Duration;
 
-use actix_web::dev::{Extensions, ServerHandle};
+use actix_web::body::MessageBody;
+use actix_web::dev::{Extensions, ServerHandle, ServiceRequest, ServiceResponse};
 use actix_web::http::KeepAlive;
+use actix_web::middleware::{Next, from_fn};
 use actix_web::{App, HttpServer};
 use rustix::net::{Shutdown, sockopt};
 use tokio::net::TcpStream;
-use tokio::sync::oneshot;
 
 use crate::web::access::{Access, WebError};
 use crate::web::dashboard::Dashboard;
 use crate::web::feed::READERS_MAX;
 use crate::web::routes::scope;
 
-/// Connections at a time, each with up to two of the 1,024 files that a process usually may have.
+/// Connections at a time, each with two of the 1,024 files that a process usually may have.
 /// Others wait in the kernel.
 const CONNECTIONS_MAX: usize = READERS_MAX + 64;
 /// Those that wait there.
@@ -94,34 +97,62 @@ impl Drop for Serving {
 /// [`WebError::Io`].
 ///
 /// # Panics
-/// Outside of a runtime of actix or tokio.
+/// Outside of an actix `System` or a tokio `LocalSet`.
 pub fn serve(dashboard: &Dashboard, Listener(listener): Listener) -> Result<Serving, WebError> {
     let (address, page) = (listener.local_addr()?, dashboard.clone());
-    let server = HttpServer::new(move || App::new().service(scope("", &page)))
-        .workers(1)
-        .on_connect(stop_reading_soon)
-        .disable_signals()
-        .max_connections(CONNECTIONS_MAX)
-        .keep_alive(KeepAlive::Disabled)
-        .client_request_timeout(REQUEST_LIMIT)
-        .listen(listener)?
-        .run();
+    let server =
+        HttpServer::new(move || App::new().wrap(from_fn(answer_once)).service(scope("", &page)))
+            .workers(1)
+            .on_connect(stop_reading_soon)
+            .disable_signals()
+            .max_connections(CONNECTIONS_MAX)
+            .keep_alive(KeepAlive::Disabled)
+            .client_request_timeout(REQUEST_LIMIT)
+            .listen(listener)?
+            .run();
     let serving = Serving { address, dashboard: dashboard.clone(), server: server.handle() };
-    tokio::spawn(server);
+    actix_rt::spawn(server);
     Ok(serving)
 }
 
+/// A second handle of a socket, for limits that the server does not have.
+struct Connection {
+    socket: OwnedFd,
+    has_asked: Cell<bool>,
+}
+
+impl Connection {
+    fn shut(&self, how: Shutdown) {
+        // The client may have gone.
+        let _ = rustix::net::shutdown(&self.socket, how);
+    }
+}
+
 /// The server's own limit is for the head of a request alone: it would wait for the rest of a chunked body as long as
-/// the client likes. So the socket is closed for reading soon after, by a second handle; an answer goes on.
-fn stop_reading_soon(connection: &dyn Any, data: &mut Extensions) {
-    let socket = connection.downcast_ref::<TcpStream>();
-    let Some(Ok(socket)) = socket.map(|it| it.as_fd().try_clone_to_owned()) else { return };
-    let (open, closed) = oneshot::channel::<()>();
-    data.insert(open);
+/// the client likes. So the socket is closed for reading soon after; an answer goes on.
+fn stop_reading_soon(stream: &dyn Any, data: &mut Extensions) {
+    let stream = stream.downcast_ref::<TcpStream>();
+    let Some(Ok(socket)) = stream.map(|it| it.as_fd().try_clone_to_owned()) else { return };
+    let connection = Rc::new(Connection { socket, has_asked: Cell::new(false) });
+    let open = Rc::downgrade(&connection);
+    data.insert(connection);
     actix_rt::spawn(async move {
-        if actix_rt::time::timeout(REQUEST_LIMIT * 3 / 2, closed).await.is_err() {
-            // The client may have gone.
-            let _ = rustix::net::shutdown(socket, Shutdown::Read);
-        }
+        actix_rt::time::sleep(REQUEST_LIMIT * 3 / 2).await;
+        open.upgrade().inspect(|it| it.shut(Shutdown::Read));
     });
+}
+
+/// Even without keep-alive the server answers all requests that came in one piece, and keeps the answers for a client
+/// that reads slowly. A second request ends its connection.
+async fn answer_once(
+    request: ServiceRequest,
+    next: Next<impl MessageBody>,
+) -> actix_web::Result<ServiceResponse<impl MessageBody>> {
+    if let Some(connection) = request.conn_data::<Rc<Connection>>()
+        && connection.has_asked.replace(true)
+    {
+        connection.shut(Shutdown::Both);
+        return Err(actix_web::error::ErrorBadRequest(""));
+    }
+    next.call(request).await
 }

@@ -3,31 +3,23 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
-use actix_rt::time::timeout;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use meshwork_actors::membership::messages::MembershipDelivery;
 use meshwork_actors::runtime::subscribers::Delivery;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::activity::ByName;
 use meshwork_protocol::id::{JobId, NodeId};
-use meshwork_protocol::load::Load;
-use meshwork_protocol::member::MemberState;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::StoreResult;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::node::handle::Mesh;
 use crate::node::health::HealthReport;
+pub use crate::node::reading::{MemberView, Reading};
 use crate::node::sample::Sample;
-
-/// Time for an actor to answer. The page of a node that is stuck goes on without.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
 /// What a page asks.
 pub trait Source: Send + Sync + 'static {
@@ -68,48 +60,6 @@ pub struct Observation {
     pub passes: Option<Value>,
     /// The regions and switches of a demo.
     pub demo: Option<Value>,
-}
-
-/// A member, as another sees it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct MemberView {
-    /// Whether it is thought to live.
-    pub state: MemberState,
-    /// What it has said last.
-    pub load: Option<Load>,
-    /// Smoothed.
-    pub round_trip_ms: Option<f64>,
-}
-
-impl MemberView {
-    /// All members, as this node sees them.
-    pub async fn all(mesh: &Mesh) -> BTreeMap<NodeId, Self> {
-        let asked = async { tokio::join!(mesh.loads(), mesh.round_trips()) };
-        let (loads, round_trips) = timeout(ANSWER_LIMIT, asked).await.unwrap_or_default();
-        let view = |member: &meshwork_protocol::member::Member| {
-            let round_trip_ms = round_trips.get(&member.id).map(|it| it.as_micros() as f64 / 1e3);
-            let load = loads.get(&member.id).copied();
-            (member.id.clone(), Self { state: member.state, load, round_trip_ms })
-        };
-        mesh.members().members.iter().map(view).collect()
-    }
-}
-
-/// What a node tells of itself.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reading {
-    /// By [`Mesh::sample`].
-    pub sample: Sample,
-    /// By [`Mesh::depths`].
-    pub depths: ByName<u64>,
-}
-
-impl Reading {
-    /// Of this node, now.
-    pub async fn of(mesh: &Mesh) -> Self {
-        let depths = timeout(ANSWER_LIMIT, mesh.depths()).await.unwrap_or_default();
-        Self { sample: mesh.sample(), depths }
-    }
 }
 
 /// One node.

@@ -44,7 +44,13 @@ fn each_warning_links_to_an_entry_of_the_runbook_that_quotes_it() {
             let entry =
                 entry.unwrap_or_else(|| panic!("{path}: {link:?} is no entry of the runbook"));
             assert!(
-                entry.contains(message.split(['{', '\\']).next().unwrap()),
+                entry.contains(
+                    message
+                        .split(['{', '\\'])
+                        .filter_map(|it| it.rsplit('}').next())
+                        .find(|it| !it.is_empty())
+                        .unwrap_or_default()
+                ),
                 "{path}: {message}"
             );
             warnings += 1;

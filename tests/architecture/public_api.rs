@@ -55,7 +55,8 @@ impl Libraries {
             return Some((module, name.clone()));
         }
         let mut uses = exports(module.file);
-        uses.retain(|(as_name, _)| as_name == name || as_name == "*");
+        // A name alone is another crate.
+        uses.retain(|(as_name, to)| as_name == name && to.len() > 1 || as_name == "*");
         uses.into_iter().find_map(|(as_name, mut path)| {
             if as_name == "*" {
                 path.push(name.clone());

@@ -20,6 +20,15 @@ fn it_makes_nothing_and_names_what_the_machine_lacks() {
         &format!("chmod 644 text; {DOCTOR} --key-file text"),
         "--key-file: text: other users",
     );
+    place.says(1, &format!("mkdir -m 777 open; {DOCTOR} --passes open"), "chmod 700");
+    place.says(1, &format!("{DOCTOR} --db /dev/null"), "ERROR    store");
+    place.says(0, &format!("XDG_RUNTIME_DIR=/no/such {DOCTOR}"), "set XDG_RUNTIME_DIR");
+
+    // A database that is nobody's yet stays so.
+    let empty = rusqlite::Connection::open(place.0.path().join("meshwork.db")).unwrap();
+    empty.execute_batch("PRAGMA journal_mode = wal").unwrap();
+    place.says(0, &format!("{DOCTOR} --mesh misspelled"), "there is none yet");
+    place.node("");
 }
 
 #[test]

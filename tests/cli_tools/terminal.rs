@@ -24,7 +24,7 @@ fn nothing_is_wider_than_a_terminal_of_80_columns() {
         "node --id b --bind 192.0.2.1:1",
         "demo log --tenants --jobs 102 --headless",
     ] {
-        let said = place.run(0, &format!("script -qc 'stty cols 80 rows 24; NO_COLOR=1 RUST_LOG=off meshwork {command}' /dev/null"));
+        let said = place.run(command.starts_with("node --id").into(), &format!("script -eqc 'stty cols 80 rows 24; NO_COLOR=1 RUST_LOG=off meshwork {command}' /dev/null"));
         println!("{said}");
         assert!(
             !said.is_empty() && said.lines().all(|line| line.chars().count() <= 80),
@@ -56,7 +56,7 @@ fn completions_and_manuals_have_the_commands_for_people_and_no_others() {
         "meshwork completions bash >complete && bash -n complete && grep -e --run-timeout complete",
     );
     place.says(0, "meshwork man man && cat man/meshwork-node.1", "KIND=COMMAND");
-    place.run(1, "meshwork demo-nod 2>suggested; grep -r 'demo.\\{1,2\\}node' .");
+    place.run(1, "meshwork demo-nod 2>suggested; grep -r 'demo.\\?-node' .");
     place.says(0, "meshwork runbook 'docs/RUNBOOK.md#lease-lost'", "raise `lease_term`");
 }
 

@@ -135,6 +135,12 @@ async fn a_thousand_connections_and_readers_that_do_not_read_hold_nothing() {
             status(streams.last_mut().unwrap()).await;
         }
     }
+    let mut pipelined = TcpStream::connect(node.address).await.unwrap();
+    pipelined
+        .write_all(&b"GET /map.js HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(500))
+        .await
+        .unwrap();
+    assert!(tokio::io::copy(&mut pipelined, &mut tokio::io::sink()).await.unwrap_or(0) < 20_000);
     until("no body is waited for", async || node.open_files() <= files).await;
 
     streams.clear();

@@ -51,14 +51,14 @@ impl Polling {
     }
 }
 
-/// Tells of long polls, and of few of them where there are many.
+/// Lets few lines into the log where there would be many.
 #[derive(Debug, Default)]
-pub(super) struct LongPolls {
+pub(super) struct Throttle {
     not_before: Cell<Instant>,
     untold: Cell<u64>,
 }
 
-impl LongPolls {
+impl Throttle {
     /// How many were not told since the last, if this one is to be.
     pub(super) fn tell(&self, now: Instant) -> Option<u64> {
         if now < self.not_before.get() {

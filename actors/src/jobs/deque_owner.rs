@@ -431,8 +431,8 @@ impl Handler<AcquireToClaim> for DequeOwner {
 impl Handler<SpillDrained> for DequeOwner {
     type Result = ();
 
-    fn handle(&mut self, _: SpillDrained, ctx: &mut Self::Context) {
-        self.input(Input::SpillDrained, ctx);
+    fn handle(&mut self, SpillDrained { asked_at }: SpillDrained, ctx: &mut Self::Context) {
+        self.input(Input::SpillDrained(asked_at), ctx);
     }
 }
 

@@ -52,8 +52,9 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
 ///
 /// **Order.** On a node, higher priorities begin first, tenants take turns, and equals begin first in, first out; those
 /// that arrive together, as a batch does, in the order in which they were made. With several slots or nodes jobs run
-/// side by side, and one that is stolen or tried again joins a queue at its end. Where one must end before the next
-/// begins, use [`serial`](Self::serial): a [`key`](Self::key) promises no order.
+/// side by side, and one that is stolen or tried again joins a queue at its end. A new job that finds room on its
+/// node does not wait for a look at the store, so it may pass those that other processes have left there. Where one
+/// must end before the next begins, use [`serial`](Self::serial): a [`key`](Self::key) promises no order.
 ///
 /// What its methods are given is checked when it is sent:
 ///
@@ -63,7 +64,7 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
 /// | `key`, `unique`, `serial` | 256 bytes | none | `KeyTooLong` |
 /// | `tenant`, `queue` | 1 to 64 bytes of visible text | `default` | `BadName` |
 /// | `priority` | any `i16` | 0 | |
-/// | `max_attempts` | 1 or more | the handler's: 5 | `NoAttempts` |
+/// | `max_attempts` | 1 or more | that of the accepting node's handler: 5 | `NoAttempts` |
 /// | `timeout` | 1 ms or more | the handler's: 15 minutes | `NoTime` |
 /// | jobs of one batch | 65,536 | | `BatchTooLarge` |
 /// | `after`, over a batch | 131,072 jobs | none | `TooManyPrerequisites` |

@@ -68,7 +68,10 @@ pub struct Room {
 /// None of this node's jobs waits in the store, for `DequeOwner`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct SpillDrained;
+pub struct SpillDrained {
+    /// When that claim was asked for.
+    pub asked_at: meshwork_protocol::time::Instant,
+}
 
 /// The number of queued jobs at or below which `DequeOwner` looks for more.
 #[derive(Message)]

@@ -142,7 +142,9 @@ impl Carrier for Prefetcher {
                 Some(find_work) => find_work.do_send(FindWork { permits }),
                 None => release.do_send(ReleasePermits(permits)),
             },
-            Effect::Drained => drained.do_send(SpillDrained),
+            Effect::Drained => {
+                drained.do_send(SpillDrained { asked_at: self.driver.machine().asked_at() });
+            }
             Effect::Look => {
                 let node = self.setup.identity.node.clone();
                 let next_due = store.next_due.call(NextDue { node });

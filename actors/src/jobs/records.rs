@@ -8,9 +8,11 @@ use meshwork_protocol::job::{ClaimedJob, JobSpec, Recorded};
 use meshwork_protocol::jobs::deque::{Plan, ServiceChange};
 use meshwork_protocol::store::Inserted;
 
+use crate::jobs::attempt::Throttle;
 use crate::jobs::enqueue::UntypedEnqueue;
 use crate::jobs::messages::JobEvent;
 use crate::jobs::runner::Attempt;
+use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::traces::{self, OpenSpan};
 
@@ -91,6 +93,35 @@ pub(super) fn ended(
     let runs = activity.handlers.row(job.handler.as_str());
     runs.times.observe(ran);
     runs.failed += u64::from(has_failed);
+}
+
+/// Logs attempts that failed: a line a second at most for those that are the last of their job, and one for the others.
+#[derive(Default)]
+pub(super) struct Failures {
+    dead: Throttle,
+    retried: Throttle,
+}
+
+impl Failures {
+    pub(super) fn tell(&self, job: &ClaimedJob, error: Option<&str>, again_in: Option<Duration>) {
+        let (id, handler, attempt) = (job.spec.id, &job.spec.handler, job.attempt);
+        let throttle = if again_in.is_some() { &self.retried } else { &self.dead };
+        let Some(untold) = throttle.tell(Clock.now()) else { return };
+        match again_in {
+            Some(again_in) => {
+                tracing::info!(job = %id, %handler, attempt, error, ?again_in, untold, "an attempt failed");
+            }
+            None => tracing::warn!(
+                job = %id,
+                %handler,
+                attempt,
+                error,
+                untold,
+                runbook = "docs/RUNBOOK.md#dead-job",
+                "a job has failed for good",
+            ),
+        }
+    }
 }
 
 /// A change of who runs a handler, as it is counted, logged and told.

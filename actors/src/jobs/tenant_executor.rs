@@ -26,7 +26,7 @@ use meshwork_protocol::limits::LOOK_FOR_LONG_POLLS;
 use meshwork_protocol::store::{Ended, Finish, Release, Start, StoreResult, Unstart};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::jobs::attempt::{LongPolls, Polling};
+use crate::jobs::attempt::{Polling, Throttle};
 use crate::jobs::messages::{
     Answered, AwaitIdle, Begin, CancelAll, CancelClaims, Credit, JobEvent, JobEvents, NewHandler,
     NextJob, Run,
@@ -122,7 +122,8 @@ pub struct TenantExecutor {
     /// Ends when the handlers are dropped that were cancelled so far: one that blocks its thread takes its time.
     cancelled: Shared<LocalBoxFuture<'static, ()>>,
     is_looking: bool,
-    long_polls: LongPolls,
+    long_polls: Throttle,
+    failures: records::Failures,
     gathered: Gathered,
     is_gathering: bool,
     idle_waiters: Vec<oneshot::Sender<()>>,
@@ -147,7 +148,8 @@ impl TenantExecutor {
             all_dropped,
             cancelled: FutureExt::boxed_local(ready(())).shared(),
             is_looking: false,
-            long_polls: LongPolls::default(),
+            long_polls: Throttle::default(),
+            failures: records::Failures::default(),
             gathered: Gathered { begins: begins.collect(), ..Gathered::default() },
             is_gathering: false,
             idle_waiters: Vec::new(),
@@ -402,6 +404,9 @@ impl Carrier for TenantExecutor {
             }
             Effect::Ended { job, stolen, ran, recorded, again_in, error, failed } => {
                 records::ended(&self.setup.metrics, &job.spec, recorded.as_ref(), failed, ran);
+                if failed {
+                    self.failures.tell(&job, error.as_deref(), again_in);
+                }
                 if let Some(due_in) = again_in {
                     let priority = job.spec.priority;
                     self.recipients.nudged.do_send(Nudged(Nudge { priority, due_in }));

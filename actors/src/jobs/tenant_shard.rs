@@ -19,7 +19,7 @@ use meshwork_protocol::limits::LONG_POLL;
 use meshwork_protocol::trace::TraceContext;
 use tracing::Instrument;
 
-use crate::jobs::attempt::{Leased, LongPolls, Polling, attempted};
+use crate::jobs::attempt::{Leased, Polling, Throttle, attempted};
 use crate::jobs::hooks::{AttemptResult, Hooked, Hooks};
 use crate::jobs::messages::{Answered, Begin, NewHandler};
 use crate::jobs::runner::Handlers;
@@ -54,7 +54,7 @@ pub struct TenantShard {
     setup: Setup,
     executor: FairExecutor,
     answers: Answers,
-    warnings: Rc<LongPolls>,
+    warnings: Rc<Throttle>,
 }
 
 impl TenantShard {

@@ -165,7 +165,7 @@ pub enum Effect {
         /// Their number, at least 1.
         permits: usize,
     },
-    /// A claim came back short: nothing that is due waits in the store.
+    /// A claim came back short: nothing that was due at [`Prefetcher::asked_at`] waits in the store.
     Drained,
 }
 
@@ -188,6 +188,7 @@ pub struct Prefetcher {
     ahead: usize,
     /// What the claim in flight asked for.
     asked: Option<usize>,
+    asked_at: Instant,
     /// A nudge came while that claim was in flight, so its answer may be older than the nudge.
     nudged: bool,
     /// The highest priority that a nudge told of, since permits were asked for last.
@@ -230,6 +231,7 @@ impl Prefetcher {
             except: Arc::default(),
             ahead: 0,
             asked: None,
+            asked_at: Instant::ZERO,
             nudged: false,
             urgent: None,
             claiming: None,
@@ -245,6 +247,11 @@ impl Prefetcher {
             has_missed: false,
             effects: VecDeque::new(),
         }
+    }
+
+    /// When the last claim was asked for.
+    pub fn asked_at(&self) -> Instant {
+        self.asked_at
     }
 
     fn membership(&mut self, MembershipEvent { member, .. }: &MembershipEvent) {
@@ -403,7 +410,7 @@ impl Prefetcher {
             // Nobody else would have begun much sooner what runs here soon.
             let size = adaptive_prefetch_size(self.capacity, peers).max(self.ahead / 2);
             let max = self.permits.min(size);
-            self.asked = Some(max);
+            (self.asked, self.asked_at) = (Some(max), now);
             self.nudged = false;
             let (generation, except) = (self.generation, self.except.clone());
             let start = self.starts.min(max);

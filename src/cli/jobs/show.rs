@@ -7,7 +7,7 @@ use meshwork::{JobId, JobState, Recorded};
 use meshwork_protocol::store::{AttemptError, JobRecord, JobSummary};
 use serde::Serialize;
 
-use crate::cli::text::{new_table, push};
+use crate::cli::text::{has_room_for, new_table, push};
 
 /// An error in a table has no more characters.
 const ERROR_CHARS_MAX: usize = 72;
@@ -56,7 +56,7 @@ pub(super) fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("names, numbers and texts are JSON")
 }
 
-/// A job a line.
+/// A job a line; on a narrow terminal with the rest below it, in words.
 pub(super) fn table(jobs: &[JobSummary], now_ms: u64) -> String {
     let mut table = new_table();
     table
@@ -73,9 +73,23 @@ pub(super) fn table(jobs: &[JobSummary], now_ms: u64) -> String {
             job.error.as_deref().map(in_a_line).unwrap_or_default(),
         ]);
     }
+    if !has_room_for(&table) {
+        return jobs.iter().map(|job| paragraph(job, now_ms)).collect();
+    }
     let mut text = String::new();
     push(&mut text, &table);
     text
+}
+
+fn paragraph(job: &JobSummary, now_ms: u64) -> String {
+    let JobSummary { id, state, handler, tenant, attempts, max_attempts, .. } = job;
+    let (accepted, then) = (age(now_ms, job.accepted_ms), then(job, now_ms));
+    let more = format!(
+        "tenant {tenant}, attempts {attempts}/{max_attempts}, accepted {accepted} ago, {then}"
+    );
+    let error =
+        job.error.as_deref().map(|it| format!("    {}\n", in_a_line(it))).unwrap_or_default();
+    format!("{id}  {:<9}  {handler}\n    {}\n{error}", state.name(), more.trim_end_matches(", "))
 }
 
 /// What comes next for a job, or came last.
@@ -124,7 +138,7 @@ pub(super) fn record(
     rows.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value?))));
     let mut text = format!("{}\n", spec.id);
     for (name, value) in rows {
-        text.push_str(&format!("  {name:<10} {value}\n"));
+        text.push_str(&format!("  {name:<10} {}\n", value.replace('\n', "\n             ")));
     }
     if !after.is_empty() {
         text.push_str("\nafter these jobs, the first ones\n");

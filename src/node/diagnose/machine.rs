@@ -8,6 +8,7 @@ use rustix::fs::{Access, access};
 use rustix::process::{Resource, getrlimit};
 
 use super::finding::{Finding, Severity};
+use crate::node::control::socket::runtime_folder;
 
 /// The beginning of 2025: a clock before it was never set.
 const PLAUSIBLE_FROM_MS: u64 = 1_735_689_600_000;
@@ -33,6 +34,19 @@ pub(super) fn open_files(slots: usize) -> Finding {
             format!("{limit} may be open, and {needed} may be needed: raise `ulimit -n`, or LimitNOFILE of systemd"),
         ),
     }
+}
+
+/// What is wrong with the folder of the sockets, if anything is.
+pub(super) fn status_socket() -> Option<Finding> {
+    let folder = runtime_folder();
+    let there = if folder.exists() { &folder } else { folder.parent()? };
+    let reason = usable(there, 0).err()?;
+    Some(
+        Severity::Warning.of(
+            "files",
+            format!("no socket for `meshwork status`: {reason}, or set XDG_RUNTIME_DIR"),
+        ),
+    )
 }
 
 /// The filesystem of a folder that this user can write, and that has room for `bytes`; else why it is of no use.
@@ -76,6 +90,9 @@ fn examine_passes(
 
     use crate::passes::{OpenError, PassHost};
 
+    if directory.metadata().is_ok_and(|it| std::os::unix::fs::MetadataExt::mode(&it) & 0o022 != 0) {
+        return Err(format!("{}: others may write there: `chmod 700` it", directory.display()));
+    }
     let seen = match PassHost::look(directory) {
         Ok(seen) => Some(seen),
         Err(OpenError::Nothing { .. }) => None,

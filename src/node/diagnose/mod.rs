@@ -24,11 +24,16 @@ impl MeshBuilder {
         let checked = config.check();
         let mut found = match &checked {
             Ok(checked) => {
-                vec![Severity::Ok.of("settings", "all are usable"), peers::keys(checked)]
+                vec![
+                    Severity::Ok
+                        .of("settings", format!("usable, for a node called `{}`", checked.id)),
+                    peers::keys(checked),
+                ]
             }
             Err(error) => vec![Severity::Error.of("settings", error)],
         };
         found.extend([machine::clock(), machine::open_files(config.slots)]);
+        found.extend(machine::status_socket());
         #[cfg(target_os = "linux")]
         found.extend(self.passes.iter().flat_map(|it| machine::passes(it.directory())));
         let known = store::examine(&config, &mut found).await;

@@ -1,6 +1,5 @@
 //! The network: own ports, keys, and a handshake with each peer, which compares versions, keys, stores and settings.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use actix_rt::time::timeout;
@@ -10,13 +9,14 @@ use meshwork_actors::transport::links::LinkError;
 use meshwork_protocol::id::{Generation, NodeId, StoreId};
 use meshwork_protocol::transport::handshake::Port;
 use meshwork_protocol::wire::datagram::{MeshIdentity, Sender, VERSION};
+use meshwork_protocol::wire::stream::StreamError;
 use tokio::net::TcpStream;
 
 use super::finding::{Finding, Severity};
 use super::store::Known;
 use crate::node::check::Checked;
 use crate::node::config::Config;
-use crate::node::start::Ports;
+use crate::node::start::{Ports, leave_out_itself};
 
 /// Time to resolve a name and to connect.
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
@@ -40,23 +40,32 @@ pub(super) async fn examine(
 ) -> Vec<Finding> {
     let leases = known.iter().flat_map(|known| &known.leases).filter(|lease| !lease.reaped);
     let of_leases = leases.filter_map(|lease| Some(lease.gossip?.to_string()));
-    let addresses: BTreeSet<String> = of_leases.chain(config.seeds.clone()).collect();
+    let mut others: Vec<String> = of_leases.chain(config.seeds.clone()).collect();
+    let own = checked.advertise.unwrap_or(checked.bind);
+    leave_out_itself(&mut others, own).await;
     // No peer can have a store that is not there yet, and each will say so.
     let of_new = || MeshIdentity::new(&config.mesh_name, StoreId(0), config.virtual_nodes);
     let mesh = known.map_or_else(|| of_new().with_lease_term(config.lease_term), |it| it.mesh);
     let me = Sender { node: checked.id.clone(), generation: Generation::default() };
     let me = Endpoint::without_lease(mesh, me, checked.bind, checked.keyring.clone());
 
-    let own = checked.advertise.unwrap_or(checked.bind).to_string();
     let mut found = vec![match Ports::bind(checked).map(drop) {
         Ok(()) => Severity::Ok
             .of("ports", format!("{} and {} can be bound", checked.bind, checked.steal_bind)),
-        Err(_) if greet(&me, &own).await.is_ok_and(|node| node == checked.id) => {
-            Severity::Ok.of("ports", format!("{own} is in use by this node, which runs"))
-        }
-        Err(error) => Severity::Error.of("ports", error),
+        Err(error) => match greet(&me, &own.to_string()).await {
+            Ok(node) if node == checked.id => {
+                Severity::Ok.of("ports", format!("{own} is in use by this node, which runs"))
+            }
+            Err(LinkError::Stream(differs))
+                if !matches!(differs, StreamError::Foreign | StreamError::TooLong(_)) =>
+            {
+                Severity::Error.of("ports", format!("{own} is in use by a node: {differs}"))
+            }
+            _ => Severity::Error.of("ports", error),
+        },
     }];
-    let judge = async |address: &String| match greet(&me, address).await {
+    let judge = async |address: &String| {
+        match greet(&me, address).await {
         Ok(node) if node == checked.id => Severity::Warning.of(
             "peers",
             format!("{address}: `{node}` runs already; a further node needs another id"),
@@ -70,10 +79,10 @@ pub(super) async fn examine(
         Err(LinkError::Stream(error)) => Severity::Error.of("peers", format!("{address}: {error}")),
         Err(error) => Severity::Warning.of(
             "peers",
-            format!("{address}: {error}; start that node, or open its port for UDP and TCP"),
+            format!("{address}: {error}; check the name, start that node, or open its port for UDP and TCP"),
         ),
+    }
     };
-    let others: Vec<_> = addresses.iter().filter(|address| **address != own).collect();
     if config.seeds.is_empty() {
         found.push(match others.len() {
             0 => Severity::Ok.of("peers", "no seeds: this node is the first, or alone"),
@@ -83,7 +92,8 @@ pub(super) async fn examine(
             ),
         });
     }
-    found.extend(stream::iter(others).map(judge).buffered(GREETINGS_MAX).collect::<Vec<_>>().await);
+    found
+        .extend(stream::iter(&others).map(judge).buffered(GREETINGS_MAX).collect::<Vec<_>>().await);
     found
 }
 

@@ -38,18 +38,24 @@ pub(super) async fn examine(config: &Config, found: &mut Vec<Finding>) -> Option
     let store =
         opened.inspect_err(|error| found.push(Severity::Error.of("store", error))).ok()??;
     let known = async {
-        let mesh = start::identify(&store, config).await.map_err(|e| e.to_string())?;
-        store.call(Leases).await.map(|leases| Known { mesh, leases }).map_err(|e| e.to_string())
+        let leases = store.call(Leases).await.map_err(|e| e.to_string())?;
+        if leases.is_empty() {
+            // To ask whose it is would make it this mesh's, if it is nobody's yet.
+            return Ok(None);
+        }
+        let mesh = start::identify(&store, config).await;
+        mesh.map(|mesh| Some(Known { mesh, leases })).map_err(|e| e.to_string())
     };
     let known = known.await;
     if !matches!(config.store.0, Kind::Shared(_)) {
         store.close().await;
     }
     found.push(match &known {
+        Ok(None) => Severity::Ok.of("store", "its tables are of this version; no node runs on it"),
         Ok(_) => Severity::Ok.of("store", "its tables are of this version, and of this mesh"),
         Err(error) => Severity::Error.of("store", error),
     });
-    known.ok()
+    known.ok()?
 }
 
 #[cfg(feature = "sqlite")]
@@ -74,12 +80,17 @@ fn sqlite(
             .of("store", format!("{shown}: only {free_mib} MiB are free: make room")),
         _ => Severity::Ok.of("store", format!("{shown}: a local filesystem, {free_mib} MiB free")),
     });
-    if !path.metadata().is_ok_and(|it| it.is_dir() || it.len() > 0) {
-        found.push(Severity::Ok.of("store", "there is none yet; the first node makes it"));
+    if path.exists() && !path.is_file() || path.to_string_lossy().ends_with('/') {
+        return Err(format!("{shown} is no regular file: name one, such as jobs.db"));
+    }
+    let none_yet = Severity::Ok.of("store", "there is none yet; the first node makes it");
+    if !path.metadata().is_ok_and(|it| it.len() > 0) {
+        found.push(none_yet);
         return Ok(None);
     }
     match SqliteStore::open(&path, &SqliteOptions { upgrade: false, ..options.clone() }) {
         Ok(store) => return Ok(Some(StoreHandle::of(&store.start_fair().into_addr()))),
+        Err(OpenError::Older { found: 0, .. }) => found.push(none_yet),
         Err(OpenError::Older { .. }) => found.push(Severity::Warning.of("store", OLDER)),
         Err(error) => return Err(error.to_string()),
     }

@@ -223,7 +223,7 @@ async fn every_read_uses_its_own_index_whatever_the_tables_hold() {
         let filter = JobFilter { states: states.to_vec(), ..JobFilter::default() };
         ListJobs { filter, before: None, max: 9 }.sql()
     };
-    let page = "(20000, 9223372036854775807, 255, NULL, NULL, 0, 9223372036854775807, 9)";
+    let page = "(20000, 9223372036854775807, 255, NULL, NULL, 0, 9223372036854775807, 9, NULL)";
     let reads: &[(&str, &str, &[&str])] = &[
         (CLAIMS_OF, "('a', 1)", &["held: owner =", "sorted by s.seq"]),
         (LOOKUP, "(ARRAY[md5('1')::uuid])", &[state]),

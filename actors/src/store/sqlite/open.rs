@@ -260,7 +260,7 @@ fn migrate(path: &Path, connection: &mut Connection, upgrade: bool) -> Result<()
     if found == known {
         return Ok(());
     }
-    if found > 0 && !upgrade {
+    if !upgrade {
         return Err(Trouble::Known(OpenError::Older { path: path.to_owned(), found, known }));
     }
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;

@@ -77,7 +77,7 @@ impl Default for DequeConfig {
             steal_threshold: 2,
             max_steal_batch: 16,
             front_every: 8,
-            front_age_max: Duration::from_secs(1),
+            front_age_max: Duration::ZERO,
             offer_expiry: OFFER_EXPIRY,
             lifelines_max: LIFELINES_MAX,
         }
@@ -527,7 +527,7 @@ impl Machine for Dispatcher {
                 self.ask_when_low();
             }
             // The claim has left out who is at a limit.
-            Input::SpillDrained => self.spilled.keep(|tenant| !self.deque.is_open_to(tenant)),
+            Input::SpillDrained(at) => self.spilled.keep(at, |of| !self.deque.is_open_to(of)),
             Input::LowWater(jobs) => {
                 self.low_water = jobs;
                 self.ask_when_low();

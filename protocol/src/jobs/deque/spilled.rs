@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::id::Tenant;
 use crate::limits::SPILLED_TENANTS_MAX;
+use crate::time::Instant;
 
 /// The highest priority of each tenant that waits there for this node: a later job of the tenant goes there
 /// too, and does not overtake it. Those of other tenants have turns of their own.
@@ -12,6 +13,8 @@ pub(super) struct Spilled {
     by_tenant: BTreeMap<Tenant, i16>,
     /// Of tenants that there was no room to remember, which are taken for one.
     of_others: Option<i16>,
+    /// When the last insert was answered that left a job there.
+    pub(super) stored_at: Instant,
 }
 
 impl Spilled {
@@ -25,8 +28,12 @@ impl Spilled {
         }
     }
 
-    /// Nothing waits there any more but of tenants that this says.
-    pub(super) fn keep(&mut self, waits: impl Fn(&Tenant) -> bool) {
+    /// Nothing that was there `at` that time still is, but of tenants that this says.
+    pub(super) fn keep(&mut self, at: Instant, waits: impl Fn(&Tenant) -> bool) {
+        if at < self.stored_at {
+            // The nudge for it causes another claim.
+            return;
+        }
         self.by_tenant.retain(|tenant, _| waits(tenant));
         self.of_others = None;
     }

@@ -56,7 +56,8 @@ impl Jobs {
                     self.ask(Call::NextDue(NextDue { node }));
                 }
                 Effect::Drained => {
-                    let drained = ToDeque::Input(ToDispatcher::SpillDrained);
+                    let drained =
+                        ToDeque::Input(ToDispatcher::SpillDrained(self.prefetcher.asked_at()));
                     self.post(Part::Prefetcher, Message::Deque(drained));
                 }
             }

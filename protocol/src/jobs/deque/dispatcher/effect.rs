@@ -105,9 +105,8 @@ pub enum Input {
     Release(usize),
     /// A claim for this node's own jobs came back short: none of them waits in the store.
     ///
-    /// An insert that spilled after that claim was made is forgotten with the rest. It loses its
-    /// place to later ones, no more: it was nudged for.
-    SpillDrained,
+    /// With the time at which it was asked for: it says nothing of an insert that was answered later.
+    SpillDrained(Instant),
     /// The number of queued jobs at or below which to look for more, so that the deque does not run
     /// dry during a round trip. Never over half of the capacity, nor below the steal threshold.
     LowWater(usize),

@@ -12,13 +12,18 @@ use crate::jobs::placement::RunsAt;
 use crate::membership::hash_ring::HashRing;
 use crate::store::{Inserted, UnservedHandler};
 
+/// With both ends in use, a test can tell from which one a job was taken.
+fn newest_first(capacity: usize) -> DequeConfig {
+    DequeConfig { capacity, front_age_max: Duration::from_secs(1), ..DequeConfig::default() }
+}
+
 fn new(config: DequeConfig) -> Dispatcher {
     Dispatcher::new(node("a"), config, handlers(&["digest"]), digest_here(), Sharing::default(), 1)
 }
 
 /// The deque of "a", whose first permits, `capacity / 2` of them, have come back.
 fn dispatcher(capacity: usize) -> Dispatcher {
-    let mut it = new(DequeConfig { capacity, ..DequeConfig::default() });
+    let mut it = new(newest_first(capacity));
     assert_eq!(effects(&mut it), [Effect::Idle { permits: capacity.div_ceil(2), starts: 0 }]);
     release(&mut it, capacity.div_ceil(2));
     it.handle(at_ms(0), Input::Ring(ring()));
@@ -137,9 +142,20 @@ fn a_job_never_overtakes_one_of_its_priority_that_waits_in_the_store() {
     assert_eq!([plans[0].claim, plans[1].claim], [true, false], "2 spills");
     inserted(&mut it, at_ms(0), plans, [Inserted::Duplicate, Inserted::Unclaimed]);
     assert_eq!(claims(&mut it, &[with(3, 2), with(4, 3), with(5, 4)]), [false, false, true]);
-    it.handle(at_ms(0), Input::SpillDrained);
+    it.handle(at_ms(0), Input::SpillDrained(at_ms(0)));
     it.handle(at_ms(0), Input::LeaseLost);
     assert_eq!(claims(&mut it, &[with(6, 0)]), [false], "a permit is still reserved for 5");
+}
+
+#[test]
+fn a_claim_from_before_an_insert_does_not_say_that_its_job_has_left_the_store() {
+    let mut it = dispatcher(1);
+    let plans = planned(&mut it, 0, &[spec(1), spec(2)]);
+    inserted(&mut it, at_ms(5), plans, [Inserted::Duplicate, Inserted::Unclaimed]);
+    for (asked_ms, may_pass) in [(4, false), (5, true)] {
+        it.handle(at_ms(6), Input::SpillDrained(at_ms(asked_ms)));
+        assert_eq!(planned(&mut it, 6, &[spec(asked_ms)])[0].claim, may_pass);
+    }
 }
 
 #[test]
@@ -585,7 +601,7 @@ fn limited(capacity: usize, slots: usize, tenant: TenantOptions, handler: Limits
     let tenants = Tenants { named, ..Tenants::default() };
     let handlers_of = [(spec(0).handler, handler)].into();
     let sharing = Sharing { tenants, handlers: handlers_of };
-    let config = DequeConfig { capacity, ..DequeConfig::default() };
+    let config = newest_first(capacity);
     let here = handlers(&["digest"]);
     let mut it = Dispatcher::new(node("a"), config, here, digest_here(), sharing, 1);
     release(&mut it, capacity.div_ceil(2));

@@ -1,4 +1,4 @@
-//! Answers the requests of [`protocol`](crate::control::protocol) for a running node, whichever way they
+//! Answers the requests of [`protocol`](crate::node::control::protocol) for a running node, whichever way they
 //! come.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 #[cfg(feature = "web")]
-use crate::web::source::{MemberView, Reading};
+use crate::node::reading::{MemberView, Reading};
 use crate::{
     Batch, Delivery, EnqueueError, JobDelivery, JobEvent, JobId, JobState, Mesh, StoreError,
     UntypedEnqueue,
@@ -20,7 +20,7 @@ use meshwork_protocol::time::micros;
 use tokio::sync::mpsc;
 use tokio::time::timeout_at;
 
-use crate::control::protocol::{
+use crate::node::control::protocol::{
     Arrangement, Change, JobNews, JobRequest, Keys, Reloaded, Request, RequestLine, Response,
     Status,
 };

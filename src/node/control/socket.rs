@@ -16,8 +16,8 @@ use tokio::net::{UnixListener, UnixSocket, UnixStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::control::ndjson::{read_line, write_line};
-use crate::control::service::Service;
+use crate::node::control::ndjson::{read_line, write_line};
+use crate::node::control::service::Service;
 use crate::node::handle::Mesh;
 
 /// Longest path of a node's socket, in bytes: the system's limit of 107, less what the name is longer

@@ -9,7 +9,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 #[cfg(feature = "web")]
-use crate::web::source::{MemberView, Reading};
+use crate::node::reading::{MemberView, Reading};
 use crate::{Encryption, Keyring, TenantMetrics};
 use meshwork_protocol::id::{Generation, JobId, NodeId, Tenant};
 use meshwork_protocol::job::Recorded;
@@ -302,7 +302,7 @@ mod tests {
                     stealing: false,
                 }),
             },
-            r#"{"id":2,"request":"start","peers":[{"region":"us-east-1","gossip":"127.0.0.1:1","steal":"127.0.0.1:2"}],"seeds":["127.0.0.1:1"]}"#,
+            r#"{"id":2,"request":"arrange","peers":[{"region":"us-east-1","gossip":"127.0.0.1:1","steal":"127.0.0.1:2"}],"seeds":["127.0.0.1:1"],"latency":true,"stealing":false}"#,
         );
         let by_hand: RequestLine = serde_json::from_str(r#"{"request":"watch"}"#).unwrap();
         assert_eq!(by_hand, RequestLine { id: 0, request: Request::Watch });
@@ -317,7 +317,7 @@ mod tests {
                 gossip: "127.0.0.1:1".parse().unwrap(),
                 steal: "[::1]:2".parse().unwrap(),
             },
-            r#"{"say":"ready","id":"a","gossip":"127.0.0.1:1","steal":"[::1]:2"}"#,
+            r#"{"say":"ready","id":"a","gossip":"127.0.0.1:1","steal":"[::1]:2","requeued":0}"#,
         );
         both_ways(
             &Response::Membership {
