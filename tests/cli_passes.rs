@@ -79,6 +79,7 @@ fn a_live_directory_is_shown_to_people_and_to_programs() {
         assert!(value.as_u64() > Some(0), "{volatile}: {value}");
         *value = json!("some");
     }
+    let beat = said["workers"][0]["beat"].as_u64().unwrap();
     let slot = &said["workers"][0]["running"]["pass"]["slot"];
     let generation = &said["workers"][0]["running"]["pass"]["generation"];
     let expected = json!({
@@ -88,7 +89,7 @@ fn a_live_directory_is_shown_to_people_and_to_programs() {
             {"clients": 16, "slots_per_client": 512, "workers": 64, "payload_bytes": 65_536},
         "workers": [{
             "worker": 0, "epoch": 1, "name": "w", "pid": pid, "state": "alive", "up_us": "some",
-            "finished": 5, "runs": ["echo", "hold"],
+            "beat": beat, "finished": 5, "runs": ["echo", "hold"],
             "running": {
                 "pass": {"slot": slot, "generation": generation},
                 "closure": "hold", "attempt": 0, "left_us": null, "progress": null,
