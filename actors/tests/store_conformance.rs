@@ -110,6 +110,7 @@ conformance! {
     a_replayed_job_keeps_to_its_keys,
     progress_is_noted_of_jobs_that_run_by_the_claim,
     a_job_is_due_once_all_that_it_waits_for_has_ended,
+    a_clock_that_is_ahead_when_a_prerequisite_ends_holds_no_job_back,
     whatever_ends_a_job_lets_those_follow_that_wait_for_it,
     however_many_wait_for_a_job_all_hear_of_its_end,
     what_depends_on_a_job_that_fails_ends_and_so_does_what_depends_on_that,
@@ -1233,6 +1234,21 @@ fn after(n: u64, others: &[(u64, bool)]) -> JobSpec {
 
 fn ended(n: u64, disposition: Disposition) -> Ended {
     Ended { claim: claim(n, 1), disposition }
+}
+
+async fn a_clock_that_is_ahead_when_a_prerequisite_ends_holds_no_job_back(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let dues = [Due::AtOnce, Due::After { ms: 5 }, at(5), at(7_200_000)];
+    let waiting =
+        (2..).zip(dues).map(|(n, due)| unclaimed(JobSpec { due, ..after(n, &[(1, true)]) }, "a"));
+    insert(&t.store, &a, [claimed(1, &a)].into_iter().chain(waiting).collect()).await;
+    start(&t.store, &a, vec![claim(1, 1)]).await;
+    t.clock.advance(Duration::from_secs(1));
+    t.clock.set_time_of_day(3_600_000);
+    finish(&t.store, vec![succeeded(1, 1)]).await;
+    t.clock.set_time_of_day(-3_600_000);
+    assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [2, 3, 4].map(|n| (id(n), 1, 1)));
+    assert_eq!(due_in(&t).await, Some(Duration::from_secs(7_199)));
 }
 
 async fn a_job_is_due_once_all_that_it_waits_for_has_ended(t: Subject) {

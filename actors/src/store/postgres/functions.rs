@@ -143,9 +143,11 @@ BEGIN
                 state = CASE WHEN e.fails THEN 7 ELSE 0 END,
                 cause = CASE WHEN e.fails THEN 3 ELSE 0 END,
                 finished_ms = CASE WHEN e.fails THEN c.unix_ms END,
-                due_by = s.due_by - CASE WHEN s.waits_for = e.n THEN 4 ELSE 0 END,
-                due_ms = CASE WHEN s.waits_for > e.n THEN s.due_ms ELSE
-                    greatest(s.due_ms, CASE s.due_by & 1 WHEN 0 THEN c.unix_ms ELSE c.steady_ms END) END
+                due_by = CASE WHEN s.waits_for > e.n THEN s.due_by
+                    WHEN s.due_ms > c.unix_ms THEN s.due_by - 4 ELSE (s.due_by - 4) | 1 END,
+                due_ms = CASE WHEN s.waits_for > e.n
+                    OR s.due_ms > CASE s.due_by & 1 WHEN 0 THEN c.unix_ms ELSE c.steady_ms END
+                    THEN s.due_ms ELSE c.steady_ms END
             FROM ends e CROSS JOIN meshwork.clock() c
             WHERE s.id = ANY (ARRAY(SELECT job FROM ends)) AND s.id = e.job AND s.state + 0 = 0 AND s.due_by >= 4
             RETURNING s.id, s.state, s.waits_for, s.priority,

@@ -32,10 +32,11 @@ pub(super) const AWAITED_BY: &str = "
     WHERE e.seq = ?1 AND e.state IN (4, 6, 7) AND p.has_ended = 0 LIMIT ?2";
 pub(super) const NOTE_END: &str =
     "UPDATE prerequisites SET has_ended = 1 WHERE job = ?1 AND nth = ?2";
-/// Where nothing is left that a job waits for, it is due by its own time, but not since longer than now.
+/// Where nothing is left that a job waits for, it is due by its own time; if that has passed, from now by the steady clock.
 pub(super) const MAKE_DUE: &str = "
     UPDATE job_states
-    SET due_by = due_by - 4, due_ms = max(due_ms, iif(due_by & 1, ?3, ?2))
+    SET due_by = (due_by - 4) | (due_ms <= iif(due_by & 1, ?3, ?2)),
+        due_ms = iif(due_ms <= iif(due_by & 1, ?3, ?2), ?3, due_ms)
     WHERE seq = ?1 AND state = 0 AND due_by >= 4 AND NOT EXISTS (
         SELECT 1 FROM prerequisites INDEXED BY not_ended WHERE job = ?1 AND has_ended = 0
     ) RETURNING priority";

@@ -116,7 +116,10 @@ impl JobTable {
     fn release(&mut self, now: StoreTime, seq: u64) {
         let priority = self.change(seq, |row| {
             row.is_after = false;
-            row.due.ms = row.due.ms.max(now.by(row.due.clock));
+            // By the steady clock: a time of day that is ahead, and then set right, would hold the job back.
+            if now.until(row.due) == 0 {
+                row.due = now.after(0);
+            }
             row.spec.priority
         });
         self.edges.released = self.edges.released.max(priority);
