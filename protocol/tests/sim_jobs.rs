@@ -50,6 +50,14 @@ fn whatever_happens_no_accepted_job_is_lost_and_none_has_two_owners() {
 }
 
 #[test]
+fn runs_beyond_the_default_that_have_failed_once() {
+    // The store's clock is ahead when a prerequisite ends; one claim expires a job and starts what waited for it.
+    for seed in [3_667, 8_870] {
+        settle(&mut chaos(seed, |_| ()));
+    }
+}
+
+#[test]
 fn the_job_of_a_tick_runs_once_although_each_node_submits_it() {
     for_seeds(20, |seed| {
         let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 3);

@@ -53,14 +53,14 @@ impl Invariant for Prerequisites {
             let awaited = plan.spec.terms.prerequisites().iter().copied().filter(is_there);
             self.awaited.insert(plan.spec.id, awaited.collect());
         }
-        for change in &applied.changes {
-            let Some(after) = &change.after else { continue };
-            if after.state.is_final() {
-                self.ended.entry(change.job).or_insert(after.state);
-            } else if after.state == JobState::Running {
-                self.check_start(&change.job)?;
-            }
+        // Ends first: one claim may expire a job and start what waited for it, and its changes have no order.
+        let states =
+            applied.changes.iter().filter_map(|it| Some((it.job, it.after.as_ref()?.state)));
+        for (job, state) in states.clone().filter(|(_, state)| state.is_final()) {
+            self.ended.entry(job).or_insert(state);
         }
-        Ok(())
+        states
+            .filter(|(_, state)| *state == JobState::Running)
+            .try_for_each(|(job, _)| self.check_start(&job))
     }
 }
