@@ -1,4 +1,4 @@
-//! Spans of OpenTelemetry, linked across nodes and processes by the [`TraceContext`] of a job or a pass.
+//! Spans of OpenTelemetry, linked across nodes and processes by the trace context of a job or a pass.
 //!
 //! Where code of the user runs, the span is one of `tracing`, which [`adopt`] gives its parent. What lies between,
 //! such as a wait, is known only afterwards, and `tracing` cannot begin a span in the past: [`begin`] makes these.
