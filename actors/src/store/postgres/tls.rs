@@ -17,7 +17,7 @@ use super::options::Verify;
 /// # Errors
 /// What is wrong with the certificates that are to be believed.
 pub(super) fn connector(verify: Option<&Verify>) -> Result<MakeRustlsConnect, String> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(|e| e.to_string())?;
