@@ -12,8 +12,6 @@ mod bare;
 #[path = "../common/median.rs"]
 mod median;
 mod memory;
-#[path = "../../actors/tests/postgres_server/mod.rs"]
-mod postgres_server;
 #[path = "../common/report.rs"]
 mod report;
 mod soon;

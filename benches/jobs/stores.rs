@@ -11,9 +11,8 @@ use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::PostgresStore;
 use meshwork_actors::store::sqlite::SqliteStore;
+use meshwork_test_support::postgres::Server;
 use tempfile::TempDir;
-
-use crate::postgres_server::Server;
 
 /// A kind of store, with what its commits promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

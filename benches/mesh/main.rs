@@ -7,8 +7,6 @@
 #[path = "../common/median.rs"]
 mod median;
 mod nap;
-#[path = "../../actors/tests/postgres_server/mod.rs"]
-mod postgres_server;
 #[path = "../common/report.rs"]
 mod report;
 mod statements;
@@ -264,7 +262,7 @@ async fn first_steals() -> Vec<f64> {
 /// The median efficiency that the demo reports.
 fn demo(flags: &[&str]) -> f64 {
     let runs = (0..DEMO_RUNS).map(|_| {
-        let output = Command::new(env!("CARGO_BIN_EXE_meshwork"))
+        let output = meshwork_test_support::program::meshwork()
             .args(["demo", "--headless", "--json", "--no-page"])
             .args(flags)
             .output()

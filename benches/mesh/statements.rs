@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use meshwork::Histogram;
 use meshwork::prelude::*;
+use meshwork_test_support::postgres::Server;
 
 use crate::nap::{Nap, nap, sees};
-use crate::postgres_server::Server;
 
 const BATCHES: usize = 60;
 const BATCH_JOBS: usize = 60;

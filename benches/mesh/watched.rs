@@ -25,7 +25,7 @@ pub(crate) fn ratios(flags: &[&str]) -> [f64; 2] {
 }
 
 fn elapsed_ms(flags: &[&str], readers: usize) -> f64 {
-    let mut demo = Command::new(env!("CARGO_BIN_EXE_meshwork"));
+    let mut demo = meshwork_test_support::program::meshwork();
     demo.args(["demo", "--headless", "--json"])
         .args(flags)
         .args((readers == 0).then_some("--no-page"));

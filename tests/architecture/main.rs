@@ -1,5 +1,5 @@
-//! Holds what ARCHITECTURE.md says of the code, and what its readers may rely on: the actor table is
-//! the wiring, imports have no circles, retired words do not come back, long files have a reason.
+//! Checks the documentation and the structure against the code: actor tables, links, settings, the public API and
+//! import cycles.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod actors;
@@ -7,13 +7,12 @@ mod circles;
 mod docs;
 mod flows;
 mod imports;
-mod lengths;
+mod pass_layout;
 mod public_api;
 mod recipients;
 mod runtime;
 mod settings;
 mod sources;
-mod words;
 
 use std::io::Write;
 

@@ -20,7 +20,6 @@ pub(crate) struct SourceFile {
     pub(crate) path: String,
     /// From the root of its crate.
     pub(crate) module: Vec<String>,
-    pub(crate) lines: usize,
     pub(crate) syntax: syn::File,
 }
 
@@ -48,12 +47,7 @@ fn read_module(path: &Path, module: &[String], files: &mut Vec<SourceFile>) {
             _ => None,
         })
         .collect();
-    files.push(SourceFile {
-        path: path.display().to_string(),
-        module: module.to_vec(),
-        lines: text.lines().count(),
-        syntax,
-    });
+    files.push(SourceFile { path: path.display().to_string(), module: module.to_vec(), syntax });
     let folder = match path.file_stem().and_then(|stem| stem.to_str()) {
         Some("lib" | "main" | "mod") => path.parent().unwrap().to_owned(),
         _ => path.with_extension(""),
@@ -104,6 +98,6 @@ fn read(path: &Path) -> String {
     fs::read_to_string(workspace().join(path)).unwrap_or_else(|error| panic!("{path:?}: {error}"))
 }
 
-fn workspace() -> PathBuf {
+pub(crate) fn workspace() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }

@@ -6,20 +6,18 @@ mod flexiq;
 mod graphile;
 #[path = "../../common/median.rs"]
 mod median;
-#[path = "../../../actors/tests/postgres_server/mod.rs"]
-mod postgres_server;
 mod scenario;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use meshwork_test_support::postgres::Server;
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
 use self::median::median;
-use self::postgres_server::Server;
 
 /// How to run the comparison.
 #[derive(Args)]

@@ -1,10 +1,12 @@
 //! The plans of the statements that a busy store runs: each must find its rows by the key or index that is meant for
 //! it, and sort nothing that grows, whatever is in the tables and whatever the server has counted there.
+#![cfg(feature = "server-tests")]
 
 use std::collections::BTreeSet;
 
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::{JobFilter, ListJobs};
+use meshwork_test_support::postgres::Server;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::PostgresOptions;
@@ -21,9 +23,6 @@ use super::statements::{
     INSERT_JOBS, INSERT_STATES, LIVE, NOTE_ERRORS, NOTE_PROGRESS, PRUNE, RELEASE, REPLAY, START,
     UNSTART, WHOLE,
 };
-
-#[path = "../../../tests/postgres_server/mod.rs"]
-mod postgres_server;
 
 /// Jobs that ask for nothing, so that the server counts none that do.
 const PLAIN: &str = "
@@ -114,7 +113,7 @@ fn set(ways: &[&str]) -> BTreeSet<String> {
 /// What is done on a connection of the store's own, as that is set up.
 #[actix::test]
 async fn every_change_uses_its_own_index_whatever_the_tables_hold() {
-    let server = postgres_server::Server::start(false);
+    let server = Server::start(false);
     let place = Place::open(PostgresOptions::new(&server.url("postgres")).unwrap()).await.unwrap();
     let client = place.connect().await.unwrap();
     let (state, body) = ("job_states_pkey: id =", "jobs_pkey: id =");
@@ -215,7 +214,7 @@ async fn every_change_uses_its_own_index_whatever_the_tables_hold() {
 /// What is done on a connection of the pool. That has other settings, and plans for the values at hand.
 #[actix::test]
 async fn every_read_uses_its_own_index_whatever_the_tables_hold() {
-    let server = postgres_server::Server::start(false);
+    let server = Server::start(false);
     let place = Place::open(PostgresOptions::new(&server.url("postgres")).unwrap()).await.unwrap();
     let client = place.pool().get().await.unwrap();
     let (state, body) = ("job_states_pkey: id =", "jobs_pkey: id =");

@@ -17,6 +17,10 @@ use super::options::Verify;
 /// # Errors
 /// What is wrong with the certificates that are to be believed.
 pub(super) fn connector(verify: Option<&Verify>) -> Result<MakeRustlsConnect, String> {
+    #[allow(
+        deprecated,
+        reason = "ring has no post-quantum key exchange; aws-lc would be a second C library"
+    )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()

@@ -1,0 +1,395 @@
+//! Turns that end: what is counted is messages, polls and turns, never time.
+
+use std::cell::Cell;
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context as TaskContext, Poll};
+use std::time::Duration;
+
+use actix::prelude::*;
+use futures_util::FutureExt;
+use futures_util::stream::{self, FuturesUnordered, StreamExt};
+use meshwork_actors::runtime::fair::{
+    Budget, ChargedExt, FairContext, Restarts, StartFair, TenantSet, give_way,
+};
+use tokio::sync::{Notify, mpsc};
+use tokio::task::yield_now;
+
+/// Turns that end by their steps alone, so that every run is the same.
+const COUNTED: Budget = Budget { steps: 64, time: Duration::MAX };
+
+/// What actors and their bystanders count.
+#[derive(Clone, Default)]
+struct Count(Rc<Cell<usize>>);
+
+impl Count {
+    fn add(&self) {
+        self.0.set(self.0.get() + 1);
+    }
+
+    fn get(&self) -> usize {
+        self.0.get()
+    }
+}
+
+/// Of what `count` counts, the most that came between two turns of a bystander, until `all` have come.
+async fn most_between_turns(count: &Count, all: usize) -> usize {
+    let (mut most, mut before) = (0, count.get());
+    while count.get() < all {
+        yield_now().await;
+        most = most.max(count.get() - before);
+        before = count.get();
+    }
+    most
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Add;
+
+struct Plain(Count);
+
+impl Actor for Plain {
+    type Context = Context<Self>;
+}
+
+impl Handler<Add> for Plain {
+    type Result = ();
+
+    fn handle(&mut self, _: Add, _: &mut Self::Context) {
+        self.0.add();
+    }
+}
+
+struct Courteous(Count);
+
+impl Actor for Courteous {
+    type Context = Context<Self>;
+}
+
+impl Handler<Add> for Courteous {
+    type Result = ();
+
+    fn handle(&mut self, _: Add, ctx: &mut Self::Context) {
+        give_way(ctx);
+        self.0.add();
+    }
+}
+
+#[derive(Default)]
+struct Fair {
+    count: Count,
+    ticks: Count,
+    ticked: Rc<Notify>,
+}
+
+impl Actor for Fair {
+    type Context = FairContext<Self>;
+}
+
+impl Handler<Add> for Fair {
+    type Result = ();
+
+    fn handle(&mut self, _: Add, _: &mut Self::Context) {
+        self.count.add();
+    }
+}
+
+#[actix::test]
+async fn a_flood_of_messages_leaves_others_their_turns() {
+    const FLOOD: usize = 10_000;
+    let count = Count::default();
+    let plain = Plain(count.clone()).start();
+    (0..FLOOD).for_each(|_| plain.do_send(Add));
+    assert_eq!(most_between_turns(&count, FLOOD).await, FLOOD, "that is what actix does");
+
+    let count = Count::default();
+    let courteous = Courteous(count.clone()).start();
+    (0..FLOOD).for_each(|_| courteous.do_send(Add));
+    assert_eq!(most_between_turns(&count, FLOOD).await, 32);
+
+    let count = Count::default();
+    let fair = Fair { count: count.clone(), ..Fair::default() };
+    let fair = Fair::create_fair(COUNTED, |_| fair);
+    (0..FLOOD).for_each(|_| fair.do_send(Add));
+    assert_eq!(most_between_turns(&count, FLOOD).await, 64);
+    fair.ping().await.unwrap();
+    let turns = fair.turns();
+    assert_eq!((turns.messages, turns.messages_max), (FLOOD as u64, 64));
+    assert_eq!(turns.spent, FLOOD as u64 / 64);
+}
+
+#[actix::test]
+async fn what_an_actor_was_sent_before_its_last_address_went_is_handled() {
+    let count = Count::default();
+    let fair = Fair { count: count.clone(), ..Fair::default() };
+    let fair = Fair::create_fair(COUNTED, |_| fair);
+    (0..1_000).for_each(|_| fair.do_send(Add));
+    let ended = Rc::downgrade(&count.0);
+    drop(fair);
+    for _ in 0..100 {
+        yield_now().await;
+    }
+    assert_eq!((count.get(), ended.strong_count()), (1_000, 1), "and then the actor ends");
+}
+
+/// What keeps an actor busy without an end.
+#[derive(Clone, Copy, Debug)]
+enum Greed {
+    Messages,
+    Notices,
+    Stream,
+    Future,
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Again(Greed);
+
+impl Handler<Again> for Fair {
+    type Result = ();
+
+    fn handle(&mut self, Again(greed): Again, ctx: &mut Self::Context) {
+        self.count.add();
+        match greed {
+            Greed::Messages => ctx.address().do_send(Again(greed)),
+            Greed::Notices => ctx.notify(Again(greed)),
+            Greed::Stream => drop(ctx.add_stream(stream::repeat(()))),
+            Greed::Future => {
+                // Always woken, and takes all that there is of the cooperative budget.
+                let greedy = poll_fn(|cx| {
+                    while let Poll::Ready(unit) = tokio::task::coop::poll_proceed(cx) {
+                        unit.made_progress();
+                    }
+                    Poll::<()>::Pending
+                });
+                ctx.spawn(fut::wrap_future(greedy));
+            }
+        }
+    }
+}
+
+impl StreamHandler<()> for Fair {
+    fn handle(&mut self, (): (), _: &mut Self::Context) {
+        self.count.add();
+    }
+}
+
+#[actix::test]
+async fn timers_go_off_and_others_have_turns_whatever_an_actor_does_without_an_end() {
+    for greed in [Greed::Messages, Greed::Notices, Greed::Stream, Greed::Future] {
+        let ticked = Rc::new(Notify::new());
+        let fair = Fair { ticked: ticked.clone(), ..Fair::default() };
+        let fair = Fair::create_fair(Budget::default(), |ctx| {
+            ctx.run_interval(Duration::from_millis(2), |fair: &mut Fair, _| {
+                fair.ticks.add();
+                if fair.ticks.get() == 10 {
+                    fair.ticked.notify_one();
+                }
+            });
+            fair
+        });
+        fair.do_send(Again(greed));
+        // With actix's own context this test would never have a turn again.
+        ticked.notified().await;
+        fair.ping().await.unwrap();
+        fair.stop();
+        while fair.connected() {
+            yield_now().await;
+        }
+        println!("{greed:?}: {:?}", fair.turns());
+    }
+}
+
+#[actix::test]
+async fn it_is_reached_past_a_full_mailbox_and_serves_nobody_who_has_given_up() {
+    let count = Count::default();
+    let fair = Fair { count: count.clone(), ..Fair::default() };
+    let fair = Fair::create_fair(COUNTED, |_| fair);
+    let mut given_up = Box::pin(fair.send(Add));
+    assert!(given_up.as_mut().now_or_never().is_none());
+    drop(given_up);
+    (0..10_000).for_each(|_| fair.do_send(Add));
+    fair.ping().await.unwrap();
+    assert!(count.get() <= 128, "{} messages went first", count.get());
+    fair.stop();
+    while fair.connected() {
+        yield_now().await;
+    }
+    assert!(count.get() <= 192, "{} messages were handled", count.get());
+    fair.ping().await.unwrap_err();
+}
+
+/// Panics at every odd message; counts its lives.
+struct Unlucky {
+    lives: Count,
+    handled: u32,
+}
+
+impl Actor for Unlucky {
+    type Context = FairContext<Self>;
+
+    fn started(&mut self, _: &mut Self::Context) {
+        self.lives.add();
+    }
+}
+
+impl Supervised for Unlucky {
+    fn restarting(&mut self, _: &mut Self::Context) {
+        *self = Self { lives: self.lives.clone(), handled: 0 };
+    }
+}
+
+#[derive(Message)]
+#[rtype(result = "u32")]
+struct Try(u32);
+
+impl Handler<Try> for Unlucky {
+    type Result = u32;
+
+    fn handle(&mut self, Try(n): Try, _: &mut Self::Context) -> u32 {
+        self.handled += 1;
+        assert_eq!(n % 2, 0, "no luck");
+        self.handled
+    }
+}
+
+#[actix::test]
+async fn a_supervised_actor_lives_again_after_a_panic_with_its_address_and_its_mail() {
+    let lives = Count::default();
+    let unlucky = Unlucky { lives: lives.clone(), handled: 0 };
+    let within = Duration::from_secs(600);
+    let addr = unlucky.start_fair_supervised(Restarts { max: 3, within });
+    let answers = futures_util::future::join_all((0..6).map(|n| addr.send(Try(n)))).await;
+    let answers: Vec<Option<u32>> = answers.into_iter().map(Result::ok).collect();
+    // Whom it panicked at gets no answer, and all others get theirs.
+    assert_eq!(answers, [Some(1), None, Some(1), None, Some(1), None]);
+    assert_eq!(addr.send(Try(6)).await.unwrap(), 1);
+    assert_eq!(lives.get(), 4);
+    // The fourth panic is one too many.
+    addr.send(Try(7)).await.unwrap_err();
+    addr.ping().await.unwrap_err();
+}
+
+/// Polls of a crowd of futures, each with a message ready in a channel, by what polls them.
+async fn polls_of<S: Stream<Item = ()> + Unpin + 'static>(
+    futures: usize,
+    crowd: impl FnOnce(Vec<Pin<Box<dyn Future<Output = ()>>>>) -> S,
+) -> (usize, usize) {
+    let (polls, done) = (Count::default(), Count::default());
+    let future = |_| {
+        let (sender, mut receiver) = mpsc::unbounded_channel();
+        sender.send(()).unwrap();
+        let polls = polls.clone();
+        let receive = poll_fn(move |cx| {
+            polls.add();
+            receiver.poll_recv(cx).map(|_| ())
+        });
+        Box::pin(receive) as Pin<Box<dyn Future<Output = ()>>>
+    };
+    let mut crowd = crowd((0..futures).map(future).collect());
+    let counted = done.clone();
+    let work = async move {
+        while crowd.next().await.is_some() {
+            counted.add();
+        }
+    };
+    actix_rt::spawn(work);
+    let most = most_between_turns(&done, futures).await;
+    (polls.get(), most)
+}
+
+#[actix::test]
+async fn a_set_polls_each_future_once_and_ends_its_turn_where_the_budget_does() {
+    const CROWD: usize = 10_000;
+    let (polls, _) = polls_of(CROWD, FuturesUnordered::from_iter).await;
+    assert!(polls > 2 * CROWD, "FuturesUnordered does not see that the budget is gone: {polls}");
+    let counted = |futures: Vec<_>| {
+        let mut set = TenantSet::with_budget(COUNTED);
+        set.extend(futures);
+        set
+    };
+    let (polls, most) = polls_of(CROWD, counted).await;
+    assert_eq!(most, 64);
+    assert!(polls <= CROWD + CROWD / 10, "{polls} polls for {CROWD} messages");
+}
+
+/// Wakes itself when it is polled, and when it is dropped.
+struct Restless {
+    polls_left: u32,
+    waker: Option<std::task::Waker>,
+}
+
+impl Future for Restless {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<()> {
+        self.waker = Some(cx.waker().clone());
+        cx.waker().wake_by_ref();
+        if self.polls_left == 0 {
+            return Poll::Ready(());
+        }
+        self.polls_left -= 1;
+        Poll::Pending
+    }
+}
+
+impl Drop for Restless {
+    fn drop(&mut self) {
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+}
+
+#[actix::test]
+async fn futures_that_wake_themselves_take_turns_and_leave_nothing_behind() {
+    let mut set = TenantSet::with_budget(COUNTED);
+    let restless = |polls_left| Restless { polls_left, waker: None };
+    // One without an end, beside others that come to theirs.
+    set.push(restless(u32::MAX));
+    set.extend((0..100).map(|_| restless(3)));
+    for left in (1..=100).rev() {
+        assert_eq!(set.len(), left + 1);
+        set.next().await.unwrap();
+    }
+    // The places of those that ended are used again, and their wakers wake nobody else.
+    set.push(restless(0));
+    set.next().await.unwrap();
+    assert_eq!(set.len(), 1);
+    drop(set);
+    assert!(TenantSet::<Restless>::new().next().await.is_none());
+}
+
+#[actix::test]
+async fn what_is_charged_ends_its_task_s_turn_sooner() {
+    let most_of = async |cost| {
+        let count = Count::default();
+        let counted = count.clone();
+        let items = stream::iter(0..1_000).charged(cost);
+        actix_rt::spawn(items.for_each(move |_| {
+            counted.add();
+            std::future::ready(())
+        }));
+        most_between_turns(&count, 1_000).await
+    };
+    assert_eq!(most_of(0).await, 1_000, "a stream without a socket is free");
+    assert_eq!(most_of(16).await, 8, "of 128 units");
+}
+
+#[actix::test]
+async fn a_set_whose_futures_wake_themselves_has_one_turn_at_a_time() {
+    const POLLS: usize = 10_000;
+    let count = Count::default();
+    let counted = count.clone();
+    let greedy = poll_fn(move |cx| {
+        counted.add();
+        cx.waker().wake_by_ref();
+        if counted.get() < POLLS { Poll::Pending } else { Poll::Ready(()) }
+    });
+    let mut set = TenantSet::with_budget(COUNTED);
+    set.push(greedy);
+    actix_rt::spawn(async move { set.next().await });
+    assert_eq!(most_between_turns(&count, POLLS).await, 64);
+}

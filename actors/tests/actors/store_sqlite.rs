@@ -1,0 +1,546 @@
+//! What is particular to the SQLite store: the files that it opens and refuses, batches that fail in
+//! part or as a whole, and what other programs read.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::messages::{Close, StoreHandle};
+use meshwork_actors::store::sqlite::{Durability, OpenError, SqliteOptions, SqliteStore};
+use meshwork_protocol::id::{FencingToken, Generation, QueueName};
+use meshwork_protocol::job::{Disposition, JobSpec, JobState, Overrides, Terms};
+use meshwork_protocol::store::limits::LIST_LOOK_MAX;
+use meshwork_protocol::store::*;
+use rusqlite::Connection;
+
+use meshwork_test_support::stores::*;
+
+fn refused(path: &Path) -> OpenError {
+    let options =
+        SqliteOptions { busy_wait: Duration::from_millis(20), ..SqliteOptions::default() };
+    SqliteStore::open(path, &options).expect_err("it must not be opened")
+}
+
+#[test]
+fn a_new_or_empty_file_becomes_a_database_and_opens_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let new = folder.path().join("new.db");
+    let empty = folder.path().join("empty ü?mode=ro&.db");
+    fs::write(&empty, b"").unwrap();
+    for path in [&new, &empty, &new, &empty] {
+        SqliteStore::open(path, &SqliteOptions::default()).unwrap();
+    }
+    assert_eq!(&fs::read(&empty).unwrap()[..15], b"SQLite format 3");
+}
+
+#[test]
+fn what_is_no_sqlite_database_is_refused_and_kept() {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, content) in [
+        ("short", b"hello".to_vec()),
+        ("text", b"some notes\n".repeat(1_000)),
+        ("zeros", vec![0; 8_192]),
+        ("cut", b"SQLite format 3\0".repeat(64)),
+    ] {
+        let path = folder.path().join(name);
+        fs::write(&path, &content).unwrap();
+        let error = refused(&path);
+        assert_eq!(error, OpenError::NotSqlite(path.clone()), "{name}");
+        assert_eq!(fs::read(&path).unwrap(), content, "{name} is as it was");
+    }
+}
+
+#[test]
+fn a_database_of_another_program_is_refused_and_kept() {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, sql) in [
+        ("tables", "CREATE TABLE t (x)"),
+        ("application", "PRAGMA application_id = 77; CREATE TABLE t (x); DROP TABLE t"),
+        ("version", "PRAGMA user_version = 3; CREATE TABLE t (x); DROP TABLE t"),
+    ] {
+        let path = folder.path().join(name);
+        Connection::open(&path).unwrap().execute_batch(sql).unwrap();
+        let before = fs::read(&path).unwrap();
+        let error = refused(&path);
+        assert_eq!(error, OpenError::NotMeshwork(path.clone()), "{name}");
+        assert_eq!(fs::read(&path).unwrap(), before, "{name} is as it was");
+    }
+}
+
+/// A job of version 1 of the tables has nothing in place of its handler's options.
+#[actix::test]
+async fn a_database_of_an_older_version_is_taken_over_with_its_jobs() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    let (store, arbiter) = start_sqlite(&path, &SqliteOptions::default());
+    let [a] = register(&store, ["a"]).await;
+    insert(&store, &a, vec![unclaimed(spec(1), "a"), claimed(3, &a)]).await;
+    start(&store, &a, vec![claim(3, 1)]).await;
+    let disposition = Disposition::Dead("no".into());
+    finish(&store, vec![Ended { claim: claim(3, 1), disposition }]).await;
+    store.close.send(Close).await.unwrap();
+    arbiter.stop();
+    let old = "DROP TABLE attempt_errors; DROP TABLE prerequisites; DROP TABLE untold; DROP INDEX set_aside; DROP INDEX ended;
+        DROP INDEX behind; DROP INDEX serial_keys; DROP INDEX unique_keys;
+        DROP INDEX expiring; DROP INDEX cancelling;
+        ALTER TABLE jobs DROP COLUMN at_most_once; ALTER TABLE jobs DROP COLUMN expires_at_ms;
+        ALTER TABLE jobs DROP COLUMN expires_after_ms; ALTER TABLE job_states DROP COLUMN cause;
+        ALTER TABLE job_states DROP COLUMN expires_ms; ALTER TABLE job_states DROP COLUMN expires_by;
+        ALTER TABLE job_states DROP COLUMN serial_key; ALTER TABLE job_states DROP COLUMN cancelled;
+        ALTER TABLE job_states DROP COLUMN unique_key; ALTER TABLE job_states DROP COLUMN unique_of;
+        ALTER TABLE jobs DROP COLUMN trace; ALTER TABLE job_states DROP COLUMN progress;
+        ALTER TABLE job_states DROP COLUMN suspect; ALTER TABLE jobs DROP COLUMN queue;
+        DROP INDEX due_of; DROP INDEX due; DROP INDEX later;
+        DROP TABLE handlers; DROP TABLE handler_sets; DROP TABLE paused; DROP TABLE store;
+        ALTER TABLE nodes DROP COLUMN handlers; ALTER TABLE nodes DROP COLUMN slots;
+        ALTER TABLE nodes DROP COLUMN process; ALTER TABLE job_states DROP COLUMN lapses;
+        ALTER TABLE job_states DROP COLUMN handler; ALTER TABLE job_states DROP COLUMN started;
+        ALTER TABLE job_states DROP COLUMN tenant; ALTER TABLE job_states DROP COLUMN due_by;
+        ALTER TABLE jobs DROP COLUMN delay_ms; ALTER TABLE nodes DROP COLUMN foretold;
+        CREATE INDEX due_of ON job_states (affinity, priority DESC, due_ms) WHERE state = 1;
+        CREATE INDEX due ON job_states (priority DESC, due_ms) WHERE state = 1;
+        CREATE INDEX later ON job_states (due_ms) WHERE state IN (0, 5);
+        ALTER TABLE jobs DROP COLUMN timeout_ms; ALTER TABLE jobs DROP COLUMN backoff_ms;
+        ALTER TABLE jobs DROP COLUMN backoff_max_ms; PRAGMA user_version = 1";
+    Connection::open(&path).unwrap().execute_batch(old).unwrap();
+    let keep = SqliteOptions { upgrade: false, ..SqliteOptions::default() };
+    let error = SqliteStore::open(&path, &keep).unwrap_err();
+    assert_eq!(error, OpenError::Older { path: path.clone(), found: 1, known: 6 });
+
+    let (store, _arbiter) = start_sqlite(&path, &SqliteOptions::default());
+    assert_eq!(claim_due(&store, &a, 1).await, [], "what its node runs was not on record");
+    let [_] = register(&store, ["a"]).await;
+    let a = owner("a", 2);
+    let claimed = claim_due(&store, &a, 1).await;
+    assert_eq!(*claimed[0].spec, spec(1));
+    let overrides = Overrides { retry: None, timeout: Some(Duration::from_secs(2)) };
+    let tuned = JobSpec { overrides, ..spec(2) };
+    insert(&store, &a, vec![unclaimed(tuned.clone(), "a")]).await;
+    assert_eq!(*claim_due(&store, &a, 1).await[0].spec, tuned);
+    // One that had ended has a tenant now, by which it is listed and claimed.
+    let filter = JobFilter { tenant: Some(spec(3).tenant), ..JobFilter::default() };
+    let listed = ask(&store, ListJobs { filter, before: None, max: 1 }).await.unwrap();
+    assert_eq!(listed.jobs[0].id, id(2));
+    assert_eq!(ask(&store, Replay { jobs: vec![id(3)] }).await, Ok(vec![id(3)]));
+    assert_eq!(*claim_due(&store, &a, 1).await[0].spec, spec(3));
+}
+
+#[actix::test]
+async fn what_another_process_does_to_queues_counts_from_its_commit_on() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    let [(one, _first), (other, _second)] =
+        [(); 2].map(|()| start_sqlite(&path, &SqliteOptions::default()));
+    let [a] = register(&one, ["a"]).await;
+    assert_eq!(claim_due(&one, &a, 9).await, [], "it knows what its node runs");
+    let queue: QueueName = "mail".parse().unwrap();
+    let terms = Terms { queue: Some(queue.clone()), ..Terms::default() };
+    let mail = |n| unclaimed(JobSpec { terms: terms.clone(), ..spec(n) }, "a");
+    insert(&other, &a, vec![mail(1), mail(2)]).await;
+    assert_eq!(brief(&claim_due(&one, &a, 1).await), [(id(1), 1, 1)]);
+    let set_paused =
+        async |is_paused| ask(&other, SetPaused { queue: queue.clone(), is_paused }).await.unwrap();
+    assert!(set_paused(true).await);
+    assert_eq!(start(&one, &a, vec![claim(1, 1)]).await, [false]);
+    assert_eq!(claim_due(&one, &a, 9).await, []);
+    assert!(set_paused(false).await);
+    assert_eq!(brief(&claim_due(&one, &a, 9).await), [(id(1), 3, 1), (id(2), 1, 1)]);
+}
+
+#[test]
+fn a_database_of_a_newer_version_is_refused_and_kept() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    SqliteStore::open(&path, &SqliteOptions::default()).unwrap();
+    Connection::open(&path).unwrap().execute_batch("PRAGMA user_version = 9").unwrap();
+    let error = refused(&path);
+    assert_eq!(error, OpenError::Newer { path: path.clone(), found: 9, known: 6 });
+    assert_eq!(
+        error.to_string(),
+        format!(
+            "{} has version 9 of the tables, and this meshwork knows up to 6; \
+             use the newer meshwork that wrote it",
+            path.display()
+        )
+    );
+}
+
+#[actix::test]
+async fn nothing_more_is_written_to_a_database_that_a_newer_version_has_taken_over() {
+    let t = Subject::sqlite();
+    let [a] = register(&t.store, ["a"]).await;
+    let file = Connection::open(t.path()).unwrap();
+    file.execute_batch("PRAGMA user_version = 9").unwrap();
+    t.clock.advance(Duration::from_secs(1));
+    let insert = Insert { owner: a, jobs: vec![unclaimed(spec(1), "a")] };
+    for _ in 0..2 {
+        let inserted = ask(&t.store, insert.clone()).await;
+        assert!(matches!(&inserted, Err(StoreError::Gone(reason)) if reason.contains("newer")));
+    }
+    let jobs: i64 = file.query_row("SELECT count(*) FROM jobs", [], |row| row.get(0)).unwrap();
+    assert_eq!(jobs, 0);
+}
+
+#[test]
+fn a_path_that_cannot_be_a_file_is_explained() {
+    let folder = tempfile::tempdir().unwrap();
+    assert_eq!(refused(folder.path()), OpenError::Folder(folder.path().to_owned()));
+    let missing = folder.path().join("missing");
+    let path = missing.join("jobs.db");
+    assert_eq!(refused(&path), OpenError::NoFolder { path, folder: missing });
+    let file = folder.path().join("file");
+    fs::write(&file, b"").unwrap();
+    let beneath = file.join("jobs.db");
+    let error = refused(&beneath);
+    assert!(matches!(&error, OpenError::Failed { path, .. } if *path == beneath), "{error:?}");
+}
+
+#[cfg(unix)]
+#[test]
+fn a_file_that_may_not_be_written_is_refused() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let folder = tempfile::tempdir().unwrap();
+    let mut path = folder.path().join("jobs.db");
+    SqliteStore::open(&path, &SqliteOptions::default()).unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o444)).unwrap();
+    if fs::OpenOptions::new().write(true).open(&path).is_ok() {
+        // A privileged user may write anything but what the kernel itself keeps.
+        path = "/sys/kernel/jobs.db".into();
+    }
+    assert_eq!(refused(&path), OpenError::PermissionDenied(path));
+}
+
+#[test]
+fn a_database_that_another_program_keeps_locked_is_reported() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    let other = Connection::open(&path).unwrap();
+    other.execute_batch("BEGIN EXCLUSIVE").unwrap();
+    let waited = Duration::from_millis(20);
+    assert_eq!(refused(&path), OpenError::Locked { path, waited });
+}
+
+/// The second of two tries, one in a batch that fails in part.
+#[actix::test]
+async fn a_request_that_fails_takes_no_other_with_it() {
+    let t = Subject::sqlite();
+    let [a] = register(&t.store, ["a"]).await;
+    poison(&t.path());
+    let poisoned = JobSpec { arguments: "\"poison\"".into(), ..spec(2) };
+    let new_node = unclaimed(spec(5), "first-named-in-this-batch");
+    let inserts = [
+        vec![new_node],
+        vec![claimed(1, &a)],
+        vec![unclaimed(spec(3), "also-new"), unclaimed(poisoned, "also-new")],
+        vec![unclaimed(spec(4), "also-new")],
+    ];
+    let inserts = inserts.map(|jobs| t.store.call(Insert { owner: a.clone(), jobs }));
+    let answers: Vec<_> = join_all(inserts).await;
+    assert_eq!(answers[0], Ok(vec![Inserted::Unclaimed]));
+    assert_eq!(answers[1], Ok(vec![Inserted::Claimed(FencingToken(1))]));
+    assert_eq!(answers[2], Err(StoreError::Failed(format!("{}: poison", t.path().display()))));
+    assert_eq!(answers[3], Ok(vec![Inserted::Unclaimed]));
+    let jobs = (1..=5).map(id).collect();
+    let rows = ask(&t.store, Lookup { jobs }).await.unwrap();
+    let found: Vec<_> = rows.iter().map(|row| (row.id, row.state)).collect();
+    assert_eq!(
+        found,
+        [(id(1), JobState::Claimed), (id(4), JobState::Queued), (id(5), JobState::Queued)],
+        "of the failed request nothing is left"
+    );
+    let affinities: i64 = Connection::open(t.path())
+        .unwrap()
+        .query_row("SELECT count(*) FROM job WHERE affinity = 'also-new'", [], |row| row.get(0))
+        .unwrap();
+    assert_eq!(affinities, 1, "the name was made again after the failed request was undone");
+}
+
+fn poison(path: &Path) {
+    Connection::open(path)
+        .unwrap()
+        .execute_batch(
+            "CREATE TRIGGER poison BEFORE INSERT ON jobs WHEN NEW.arguments = '\"poison\"'
+             BEGIN SELECT RAISE(ABORT, 'poison'); END",
+        )
+        .unwrap();
+}
+
+#[actix::test]
+async fn a_transaction_that_fails_changes_nothing_and_says_why() {
+    let clock = TestClock::new();
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    let options = SqliteOptions {
+        clock: clock.source(),
+        busy_wait: Duration::from_millis(1),
+        ..SqliteOptions::default()
+    };
+    let (store, arbiter) = start_sqlite(&path, &options);
+    let [a] = register(&store, ["a"]).await;
+
+    let other = Connection::open(&path).unwrap();
+    other.execute_batch("BEGIN IMMEDIATE").unwrap();
+    let inserts =
+        (1..=3).map(|n| store.call(Insert { owner: a.clone(), jobs: vec![claimed(n, &a)] }));
+    for answer in join_all(inserts).await {
+        let error = answer.unwrap_err();
+        assert_eq!(
+            error,
+            StoreError::Failed(format!(
+                "{}: no turn to write among other processes: database is locked",
+                path.display()
+            ))
+        );
+        assert!(error.is_retryable());
+    }
+    assert_eq!(ask(&store, CountJobs).await.unwrap().total(), 0, "reading goes on");
+    other.execute_batch("ROLLBACK").unwrap();
+    assert_eq!(
+        insert(&store, &a, vec![claimed(1, &a)]).await,
+        [Inserted::Claimed(FencingToken(1))]
+    );
+    store.close().await;
+    arbiter.stop();
+}
+
+/// What waits is bounded, every request is answered, and a lease operation behind the crowd is not
+/// refused.
+#[actix::test]
+async fn a_flood_is_refused_at_a_bound_and_lease_operations_pass_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = SqliteStore::open(folder.path().join("jobs.db"), &SqliteOptions::default());
+    // On this thread: the store sees no message before all have been sent.
+    let store = StoreHandle::of(&store.unwrap().start_fair().into_addr());
+    let [a] = register(&store, ["a"]).await;
+    let text: Arc<str> = format!("\"{}\"", "x".repeat(1 << 20)).into();
+    let big = |n| {
+        let spec = JobSpec { arguments: text.clone(), ..spec(n) };
+        Insert { owner: a.clone(), jobs: vec![unclaimed(spec, "a")] }
+    };
+    let inserts = join_all((0..200).map(|n| store.call(big(n))));
+    let renew = store.call(Renew { owner: a.clone() });
+    let (answers, renewed) = join(inserts, renew).await;
+    assert_eq!(renewed, Ok(vec![]));
+    let (inserted, refused): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
+    // Each is of 1,025 units. 64 of them fill the bound; then a batch of 4 is committed at once, and
+    // makes room for 4.
+    assert_eq!((inserted.len(), refused.len()), (68, 132));
+    assert_eq!(refused[0], Err(StoreError::Busy("64 requests wait".into())));
+    let total = ask(&store, CountJobs).await.unwrap().total();
+    assert_eq!(total, 68, "what was refused is not there");
+    store.close().await;
+}
+
+#[actix::test]
+async fn people_and_other_programs_read_the_view() {
+    let t = Subject::sqlite();
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    let keyed = JobSpec { key: Some("k".into()), due: at(9), ..spec(3) };
+    insert(&t.store, &a, vec![claimed(1, &a), claimed(2, &a), unclaimed(keyed, "b")]).await;
+    start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
+    let error = Disposition::Dead("no such file".into());
+    let dead = Ended { claim: claim(2, 1), disposition: error };
+    finish(&t.store, vec![succeeded(1, 1), dead]).await;
+    drop(b);
+
+    let connection = Connection::open(t.path()).unwrap();
+    let mut statement = connection
+        .prepare(
+            "SELECT json_array(id, state, handler, json(arguments), json(result), error, key, tenant,
+                 affinity, owner, attempts, finished_ms) FROM job ORDER BY id",
+        )
+        .unwrap();
+    let rows: Vec<String> =
+        statement.query_map([], |row| row.get(0)).unwrap().map(Result::unwrap).collect();
+    assert_eq!(
+        rows,
+        [
+            format!(
+                r#"["{}","succeeded","digest",{{"n":1}},1,null,null,"default","a","a",1,{START_MS}]"#,
+                id(1)
+            ),
+            format!(
+                r#"["{}","dead","digest",{{"n":2}},null,"no such file",null,"default","a","a",1,{START_MS}]"#,
+                id(2)
+            ),
+            format!(
+                r#"["{}","scheduled","digest",{{"n":3}},null,null,"k","default","b",null,0,null]"#,
+                id(3)
+            ),
+        ]
+    );
+    let states: Vec<JobState> = JobState::ALL.to_vec();
+    for state in states {
+        let named: String = connection
+            .query_row(
+                &format!(
+                    "SELECT state FROM (SELECT {} AS n) JOIN (
+                         SELECT CASE {} {} END AS state)",
+                    state.number(),
+                    state.number(),
+                    cases(&connection)
+                ),
+                [],
+                |row| row.get(0),
+            )
+            .unwrap();
+        assert_eq!(named, state.name());
+    }
+}
+
+/// The `WHEN`s of the view, as the file has them.
+fn cases(connection: &Connection) -> String {
+    let sql: String = connection
+        .query_row("SELECT sql FROM sqlite_schema WHERE name = 'job'", [], |row| row.get(0))
+        .unwrap();
+    let from = sql.find("WHEN").unwrap();
+    let to = sql.find("END AS state").unwrap();
+    sql[from..to].to_owned()
+}
+
+#[actix::test]
+async fn a_lease_outlives_the_process_and_tokens_go_on() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    let options = SqliteOptions::default();
+    let (store, arbiter) = start_sqlite(&path, &options);
+    let [a] = register(&store, ["a"]).await;
+    insert(&store, &a, vec![claimed(1, &a)]).await;
+    store.close().await;
+    arbiter.stop();
+    assert!(!path.with_extension("db-wal").exists(), "a closed store leaves one file");
+
+    let (store, arbiter) = start_sqlite(&path, &options);
+    let register = Register {
+        node: node("a"),
+        at_least: Generation(0),
+        gossip: None,
+        over: None,
+        ended: true,
+        process: None,
+        slots: 2,
+        handlers: handlers(),
+    };
+    let expected = Registered { generation: Generation(2), requeued: vec![id(1)], dead: vec![] };
+    assert_eq!(ask(&store, register).await, Ok(expected));
+    assert_eq!(brief(&claim_due(&store, &owner("a", 2), 1).await), [(id(1), 3, 1)]);
+    drop(store);
+    arbiter.stop();
+}
+
+#[actix::test]
+async fn a_row_that_cannot_be_read_is_set_aside_and_the_rest_is_claimed() {
+    let t = Subject::sqlite();
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, (1..=3).map(|n| unclaimed(spec(n), "a")).collect()).await;
+    let database = Connection::open(t.path()).unwrap();
+    database.execute("UPDATE jobs SET tenant = 'not a name' WHERE seq = 1", []).unwrap();
+    assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(2), 1, 1), (id(3), 1, 1)]);
+    let said: (String, String) = database
+        .query_row(
+            "SELECT state, error FROM job WHERE attempts = 0 AND state = 'dead'",
+            [],
+            |row| Ok((row.get(0)?, row.get(1)?)),
+        )
+        .unwrap();
+    assert!(said.1.starts_with("its row cannot be read"), "{said:?}");
+
+    insert(&t.store, &a, (4..=6).map(|n| unclaimed(spec(n), "a")).collect()).await;
+    let unnamed = "UPDATE job_states SET tenant = 'not a name' WHERE seq = 4 OR seq = 6";
+    assert_eq!(database.execute(unnamed, []).unwrap(), 2);
+    assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(5), 1, 1)]);
+}
+
+#[actix::test]
+async fn a_list_looks_at_a_bounded_number_of_jobs_a_request() {
+    let t = Subject::sqlite();
+    let [a] = register(&t.store, ["a"]).await;
+    let rare = JobSpec { handler: handler("rare"), ..spec(0) };
+    insert(&t.store, &a, vec![unclaimed(rare, "a")]).await;
+    insert(&t.store, &a, (1..=2 * LIST_LOOK_MAX).map(|n| unclaimed(spec(n), "a")).collect()).await;
+    let pages = async || {
+        let (mut before, mut pages) = (None, Vec::new());
+        loop {
+            let filter = JobFilter { handler: Some(handler("rare")), ..JobFilter::default() };
+            let page = ask(&t.store, ListJobs { filter, before, max: 9 }).await.unwrap();
+            pages.push(page.jobs.iter().map(|job| job.id).collect::<Vec<_>>());
+            match page.next {
+                Some(next) => before = Some(next),
+                None => return pages,
+            }
+        }
+    };
+    assert_eq!(pages().await, [vec![], vec![], vec![id(0)]]);
+    // Where jobs were removed there is nothing to look at.
+    let gap = "DELETE FROM job_states WHERE seq BETWEEN 2 AND 30000";
+    Connection::open(t.path()).unwrap().execute_batch(gap).unwrap();
+    assert_eq!(pages().await, [vec![], vec![id(0)]]);
+}
+
+#[actix::test]
+async fn a_job_that_comes_alone_costs_two_commits_of_a_few_small_pages() {
+    let t = Subject::sqlite();
+    let [a] = register(&t.store, ["a"]).await;
+    let empty = "PRAGMA wal_checkpoint(TRUNCATE)";
+    Connection::open(t.path()).unwrap().query_row(empty, [], |_| Ok(())).unwrap();
+    let jobs = 30;
+    for n in 0..jobs {
+        let arguments = "x".repeat(256).into();
+        let spec = JobSpec { arguments, ..spec(n) };
+        let job = NewJob { spec: spec.into(), start: true, ..claimed(n, &a) };
+        assert_eq!(insert(&t.store, &a, vec![job]).await, [Inserted::Started(FencingToken(1))]);
+        assert_eq!(finish(&t.store, vec![succeeded(n, 1)]).await, [true]);
+    }
+    let bytes = fs::metadata(t.path().with_extension("db-wal")).unwrap().len() / jobs;
+    assert!((6_000..18_000).contains(&bytes), "{bytes} bytes of the log a job");
+}
+
+/// The commits that a log holds: the last frame of each says how large the database is then.
+fn commits(log: &Path) -> usize {
+    let log = fs::read(log).unwrap();
+    let page_bytes = u32::from_be_bytes(log[8..12].try_into().unwrap()) as usize;
+    log[32..].chunks_exact(24 + page_bytes).filter(|frame| frame[4..8] != [0; 4]).count()
+}
+
+#[actix::test]
+async fn callers_at_once_share_a_few_commits() {
+    const CALLERS: usize = 512;
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    let store = SqliteStore::open(&path, &SqliteOptions::default()).unwrap();
+    // On this thread: the store sees no message before all have been sent.
+    let store = StoreHandle::of(&store.start_fair().into_addr());
+    let [a] = register(&store, ["a"]).await;
+    let empty = "PRAGMA wal_checkpoint(TRUNCATE)";
+    Connection::open(&path).unwrap().query_row(empty, [], |_| Ok(())).unwrap();
+    let insert = |n| store.call(Insert { owner: a.clone(), jobs: vec![unclaimed(spec(n), "a")] });
+    let inserted = join_all((0..CALLERS as u64).map(insert)).await;
+    assert_eq!(inserted, vec![Ok(vec![Inserted::Unclaimed]); CALLERS]);
+    let commits = commits(&path.with_extension("db-wal"));
+    assert!((1..=4).contains(&commits), "{commits} commits for {CALLERS} callers");
+    store.close().await;
+}
+
+/// SQLite begins the log again when 16 MB of it are in the database. These jobs write 60 MB.
+#[actix::test]
+async fn the_log_stays_short_through_a_hundred_thousand_jobs() {
+    const LOG_BYTES_MAX: u64 = 32 << 20;
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    // No commit waits for the disk, but for those that move the log.
+    let options = SqliteOptions { durability: Durability::Normal, ..SqliteOptions::default() };
+    let (store, arbiter) = start_sqlite(&path, &options);
+    let [a] = register(&store, ["a"]).await;
+    for from in (0..100_000).step_by(100) {
+        let jobs = (from..from + 100).map(|n| unclaimed(spec(n), "a"));
+        insert(&store, &a, jobs.collect()).await;
+        let bytes = fs::metadata(path.with_extension("db-wal")).unwrap().len();
+        assert!(bytes < LOG_BYTES_MAX, "{bytes} bytes after {from} jobs");
+    }
+    store.close().await;
+    arbiter.stop();
+}

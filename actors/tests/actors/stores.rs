@@ -1,0 +1,16 @@
+//! Runs the suites that every store must pass on the memory store and on SQLite.
+
+mod memory {
+    meshwork_test_support::conformance_tests!(Subject::memory());
+}
+
+mod sqlite {
+    use meshwork_test_support::stores::model;
+
+    meshwork_test_support::conformance_tests!(Subject::sqlite());
+
+    #[test]
+    fn answers_as_the_model() {
+        model::check(async |rule| Subject::sqlite_with(rule));
+    }
+}

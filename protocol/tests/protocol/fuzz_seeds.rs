@@ -1,0 +1,152 @@
+//! The fuzz targets of `fuzz/`, on their seeds, and on damaged ones.
+//!
+//! `MESHWORK_BLESS=1` writes the seeds again, after a change of the wire.
+
+use std::fs;
+use std::path::PathBuf;
+
+use meshwork_protocol::handlers::HandlersDigest;
+use meshwork_protocol::id::{Generation, Incarnation, NodeId};
+use meshwork_protocol::load::Load;
+use meshwork_protocol::member::{Member, MemberState};
+use meshwork_protocol::tags::Tags;
+use meshwork_protocol::transport::keyring::Encryption;
+use meshwork_protocol::wire::datagram::{Body, MeshId, Sender, Writer, from_clear, to_clear};
+use meshwork_protocol::wire::stream::{
+    GossipFrame, Request, Response, StealFrame, encode_frame, request_frames, response_frames,
+};
+use proptest::prelude::*;
+
+#[path = "../../fuzz/check.rs"]
+mod check;
+
+fn node(name: &str) -> NodeId {
+    NodeId::new(name).unwrap()
+}
+
+fn member(name: &str, state: MemberState) -> Member {
+    Member {
+        id: node(name),
+        generation: Generation(3),
+        incarnation: Incarnation(1),
+        state,
+        gossip: "127.0.0.1:7946".parse().unwrap(),
+        steal: "[::1]:7947".parse().unwrap(),
+        handlers: HandlersDigest(7),
+        accusers: [node("e"), node("f")].into_iter().collect(),
+        tags: Tags::new([("zone", "eu")]).unwrap(),
+    }
+}
+
+/// Each seed by its name.
+fn seeds(of: &str) -> Vec<(&'static str, Vec<u8>)> {
+    let sender = || Sender { node: node("a"), generation: Generation(2) };
+    if of == "handshake" {
+        let clear = ["clear_opening", "clear_reply", "clear_confirmation", "clear_frame"];
+        let mut seeds = Vec::new();
+        for (stage, names) in [(0, clear), (2, ["opening", "reply", "confirmation", "frame"])] {
+            assert!(check::shake(Encryption::ALL[usize::from(stage)], |step, payload| {
+                seeds.push((names[usize::from(step)], [&[4 * stage + step], payload].concat()));
+                payload.to_vec()
+            }));
+        }
+        return seeds;
+    }
+    if of == "datagram" {
+        let bodies = [
+            ("ping", Body::Ping { seq: 7, to: node("b") }),
+            ("ack", Body::Ack { seq: 300 }),
+            (
+                "ping_req",
+                Body::PingReq { seq: 7, target: node("b"), addr: "10.0.0.1:1".parse().unwrap() },
+            ),
+            ("ack_relay", Body::AckRelay { seq: 7, target: sender() }),
+            ("updates", Body::Updates),
+            ("nudge", Body::Nudge { priority: -1, due_in_ms: 70_000 }),
+        ];
+        return bodies
+            .map(|(name, body)| {
+                let mut writer = Writer::new(sender(), body);
+                writer.update(&member("c", MemberState::Suspect));
+                writer.update(&member("d", MemberState::Left));
+                (name, to_clear(MeshId(1), &writer.finish()))
+            })
+            .into();
+    }
+    let frames = |frames: Vec<GossipFrame>| {
+        frames.iter().flat_map(|frame| encode_frame(frame).unwrap()).collect()
+    };
+    let members = || vec![member("a", MemberState::Alive), member("b", MemberState::Dead)];
+    vec![
+        ("join", frames(request_frames(&Request::Join { me: member("a", MemberState::Alive) }))),
+        ("sync", frames(request_frames(&Request::Sync { digest: u64::MAX / 3 }))),
+        ("tell", frames(request_frames(&Request::Tell { members: members() }))),
+        (
+            "state",
+            frames(response_frames(&Response::State {
+                members: members(),
+                highest: Some(Generation(9)),
+            })),
+        ),
+        (
+            "steal",
+            encode_frame(&StealFrame::Request { seq: 1, max: 16, load: Load::default() }).unwrap(),
+        ),
+    ]
+}
+
+fn folder(of: &str) -> PathBuf {
+    [env!("CARGO_MANIFEST_DIR"), "fuzz", "seeds", of].iter().collect()
+}
+
+#[test]
+fn each_seed_is_as_the_wire_has_it_now() {
+    for of in ["datagram", "frame", "handshake"] {
+        for (name, bytes) in seeds(of) {
+            let path = folder(of).join(name);
+            if std::env::var_os("MESHWORK_BLESS").is_some() {
+                fs::write(&path, &bytes).unwrap();
+            }
+            assert_eq!(fs::read(&path).ok().as_ref(), Some(&bytes), "{}: bless it", path.display());
+            if of == "datagram" {
+                from_clear(MeshId(1), &bytes).unwrap();
+            }
+        }
+        assert_eq!(fs::read_dir(folder(of)).unwrap().count(), seeds(of).len());
+    }
+}
+
+fn damaged(of: &'static str) -> impl Strategy<Value = Vec<u8>> {
+    let damage = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4);
+    (prop::sample::select(seeds(of)), damage, any::<prop::sample::Index>(), any::<bool>()).prop_map(
+        |((_, mut bytes), damage, end, cuts)| {
+            for (at, byte) in damage {
+                let at = at.index(bytes.len());
+                bytes[at] = byte;
+            }
+            if cuts {
+                bytes.truncate(end.index(bytes.len()));
+            }
+            bytes
+        },
+    )
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 4_000, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_damaged_datagram_is_refused_or_another_one(bytes in damaged("datagram")) {
+        check::datagram(&bytes);
+    }
+
+    #[test]
+    fn a_damaged_handshake_fails_where_it_is_sealed(bytes in damaged("handshake")) {
+        check::handshake(&bytes);
+    }
+
+    #[test]
+    fn damaged_frames_are_refused_or_others(bytes in damaged("frame")) {
+        check::frames(&bytes);
+    }
+}

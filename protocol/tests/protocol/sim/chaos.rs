@@ -1,0 +1,135 @@
+//! A scenario in which everything happens to a mesh with jobs.
+
+use std::time::Duration;
+
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::{Due, Prerequisite, Terms};
+use meshwork_protocol::sim::jobs::{Act, JobsConfig, Kind, Play};
+use meshwork_protocol::sim::{Faults, Order, StoreFaults, World};
+
+use super::jobs_common::{TERM, calm, mail, ms, small, swim};
+
+/// Any job.
+fn order(rng: &mut fastrand::Rng) -> Order {
+    let tenant = ["one", "slow", "patient"][rng.usize(..3)];
+    let attempts = (0..rng.usize(1..4)).map(|_| {
+        let takes = if rng.u32(0..10) == 0 { ms(rng.u64(100..800)) } else { ms(rng.u64(0..60)) };
+        let act = match rng.u32(0..20) {
+            0 | 1 => Act::Retry,
+            2 => Act::TimeOut,
+            3 => Act::Fail,
+            4 => Act::Block,
+            _ => Act::Succeed,
+        };
+        (takes, act)
+    });
+    Order {
+        tenant: tenant.parse().expect("a valid name"),
+        play: Play { attempts: attempts.collect() },
+        key: (rng.u32(0..3) == 0).then(|| rng.u32(0..5).to_string()),
+        priority: i16::try_from(rng.u32(0..3)).expect("a small number"),
+        due_after: if rng.u32(0..6) == 0 { ms(rng.u64(0..3_000)) } else { Duration::ZERO },
+        by_time_of_day: rng.u32(0..4) == 0,
+        max_attempts: rng.u32(1..4),
+        pinned: rng.u32(0..10) == 0,
+        kind: if rng.u32(0..10) == 0 { Kind::Rare } else { Kind::Common },
+        terms: Terms {
+            at_most_once: rng.u32(0..6) == 0,
+            unique: (rng.u32(0..5) == 0).then(|| "one".into()),
+            expires: (rng.u32(0..8) == 0).then(|| Due::After { ms: rng.u64(0..2_000) }),
+            queue: (rng.u32(0..4) == 0).then(mail),
+            serial: (rng.u32(0..6) == 0).then(|| ["x", "y"][rng.usize(..2)].into()),
+            ..Terms::default()
+        },
+    }
+}
+
+fn after(job: JobId, must_succeed: bool) -> Prerequisite {
+    Prerequisite { job, must_succeed }
+}
+
+/// A mesh with jobs to which everything happened, and to which nothing happens any more: its jobs are
+/// still to end. `prepare` changes it before anything happens.
+pub(crate) fn chaos(seed: u64, prepare: impl FnOnce(&mut World)) -> World {
+    chaos_with(small(), seed, prepare)
+}
+
+/// The same with nodes that are configured so.
+pub(crate) fn chaos_with(config: JobsConfig, seed: u64, prepare: impl FnOnce(&mut World)) -> World {
+    let mut rng = fastrand::Rng::with_seed(seed ^ 0x10b5);
+    let nodes = rng.usize(3..=6);
+    let faults = Faults::lossy(rng.f64() * 0.3);
+    let mut world = World::mesh_with_jobs(seed, swim(), config, faults, nodes);
+    world.allow_false_deaths();
+    prepare(&mut world);
+    world.run_for(ms(rng.u64(0..2_000)));
+    if rng.bool() {
+        *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.1);
+    }
+    let mut jobs = Vec::new();
+    for _ in 0..rng.usize(8..30) {
+        let host = rng.usize(0..nodes);
+        let up = world.hosts()[host].machines.is_some();
+        match rng.u32(0..20) {
+            0..=4 if up => {
+                let others = jobs.len();
+                for _ in 0..rng.usize(1..12) {
+                    let mut order = order(&mut rng);
+                    if !jobs.is_empty() && rng.u32(0..6) == 0 {
+                        // On any: whether that is stored by then, nobody knows.
+                        order.terms.after =
+                            Some([after(jobs[rng.usize(..jobs.len())], true)].into());
+                    }
+                    jobs.push(world.submit(host, order));
+                }
+                if rng.u32(0..3) == 0 {
+                    let mut callback = order(&mut rng);
+                    let group = jobs[others..].iter().map(|job| after(*job, false));
+                    callback.terms.after = Some(group.collect());
+                    jobs.push(world.submit(host, callback));
+                }
+            }
+            5 if up => world.crash(host),
+            6 if up && !world.is_paused(host) => world.pause(host),
+            7 if world.is_paused(host) => world.resume(host),
+            8 => {
+                let other = rng.usize(0..nodes);
+                world.cut(host, other);
+            }
+            9 => {
+                let (left, right): (Vec<_>, Vec<_>) = (0..nodes).partition(|_| rng.bool());
+                world.partition(&left, &right);
+            }
+            10 => world.network.unblock_all(),
+            11 => world.set_store_reachable(host, false),
+            12 => (0..nodes).for_each(|host| world.set_store_reachable(host, rng.u32(0..4) > 0)),
+            13 => {
+                world.set_time_of_day(host, rng.i64(-5_000..5_000));
+                world.set_store_time_of_day(rng.i64(-3_600_000..3_600_000));
+            }
+            14 => world.set_paused(mail(), rng.bool()),
+            15 if !jobs.is_empty() => world.cancel(jobs[rng.usize(..jobs.len())]),
+            16 => jobs.push(world.tick(order(&mut rng))),
+            17 => {
+                // The server is away for everybody, for less than a lease's term or for longer.
+                (0..nodes).for_each(|host| world.set_store_reachable(host, false));
+                world.run_for(TERM.mul_f64(3.0 * rng.f64()));
+                (0..nodes).for_each(|host| world.set_store_reachable(host, true));
+            }
+            _ if !up => {
+                world.set_store_reachable(host, true);
+                world.start(host);
+            }
+            _ => {}
+        }
+        world.run_for(ms(rng.u64(0..1_000)));
+    }
+    calm(&mut world);
+    for host in 0..nodes {
+        // Without its seed a newcomer has nobody to join by.
+        if world.hosts()[host].machines.is_none() && (host == 0 || rng.bool()) {
+            world.start(host);
+        }
+    }
+    world
+}

@@ -1,0 +1,131 @@
+//! A rolling deployment on virtual time: hosts restart one after the other with another version of
+//! the application, which has other kinds of job, while jobs of all kinds are submitted everywhere.
+//!
+//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as the default.
+
+use std::time::Duration;
+
+use meshwork_protocol::job::Recorded;
+use meshwork_protocol::jobs::deque::ServiceChange;
+use meshwork_protocol::sim::jobs::{Act, Kind, Play};
+use meshwork_protocol::sim::{Faults, HostIx, Order, World, for_seeds};
+use meshwork_protocol::time::Instant;
+
+use super::jobs_common::{ms, settle, small, swim};
+
+const HOSTS: usize = 6;
+
+/// What the old and the new version of the application run.
+const OLD: &[Kind] = &[Kind::Common, Kind::Rare];
+const NEW: &[Kind] = &[Kind::Rare, Kind::New];
+
+/// A poll interval and its jitter: what a lost nudge costs at most.
+const WAITS_AT_MOST: Duration = Duration::from_millis(1_200);
+
+fn old_mesh(seed: u64) -> World {
+    let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 0);
+    for host in 0..HOSTS {
+        world.add(&format!("n{host}"), &["10.0.0.1:7946"]);
+        world.deploy(host, OLD);
+        world.start(host);
+    }
+    world.run_for(Duration::from_secs(3));
+    world
+}
+
+fn upgrade(world: &mut World, host: HostIx) {
+    world.crash(host);
+    world.deploy(host, NEW);
+    world.start(host);
+}
+
+fn submit(world: &mut World, rng: &mut fastrand::Rng, kind: Kind) {
+    let key = (rng.u32(0..3) == 0).then(|| format!("k{}", rng.u32(..)));
+    let play = Play { attempts: vec![(ms(rng.u64(1..10)), Act::Succeed)] };
+    let order = Order { kind, key, play, ..Order::default() };
+    world.submit(rng.usize(0..HOSTS), order);
+}
+
+/// The longest that a job waited for its first poll, from its acceptance, or from `served` on.
+fn longest_wait(world: &World, kind: Kind, served: Instant) -> Duration {
+    let jobs = world.wanted().filter(|(_, wanted)| wanted.order.kind == kind);
+    let waits = jobs.map(|(job, wanted)| {
+        let from = wanted.accepted.expect("it was accepted").max(served);
+        let begun = wanted.begun.unwrap_or_else(|| panic!("{job} never began"));
+        assert!(matches!(wanted.outcome, Some(Recorded::Succeeded(_))), "{wanted:?}");
+        begun.saturating_since(from)
+    });
+    waits.max().unwrap_or_default()
+}
+
+#[test]
+fn a_rolling_deployment_loses_no_job_and_none_waits_longer_than_for_its_node() {
+    let mut longest = Duration::ZERO;
+    for_seeds(100, |seed| {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut world = old_mesh(seed);
+        let mut new_runs = None;
+        for host in 0..HOSTS {
+            for _ in 0..12 {
+                // The last old host is about to go: nobody makes old jobs any more.
+                if host + 1 < HOSTS {
+                    submit(&mut world, &mut rng, Kind::Common);
+                }
+                submit(&mut world, &mut rng, Kind::Rare);
+                submit(&mut world, &mut rng, Kind::New);
+                world.run_for(ms(rng.u64(10..60)));
+            }
+            if host + 1 == HOSTS {
+                world.run_for(WAITS_AT_MOST);
+            }
+            if host == 0 {
+                let told = (0..HOSTS).any(|host| !world.service_changes(host).is_empty());
+                assert!(told, "nobody has said that nobody runs the new jobs");
+            }
+            upgrade(&mut world, host);
+            new_runs.get_or_insert(world.now());
+        }
+        settle(&mut world);
+        let from = new_runs.expect("the first upgrade");
+        let waits = [
+            longest_wait(&world, Kind::Common, Instant::ZERO),
+            longest_wait(&world, Kind::Rare, Instant::ZERO),
+            longest_wait(&world, Kind::New, from),
+        ];
+        assert!(waits.iter().all(|wait| *wait <= WAITS_AT_MOST), "{waits:?}");
+        longest = longest.max(waits.into_iter().max().unwrap_or_default());
+    });
+    println!("the longest wait: {longest:?}");
+}
+
+#[test]
+fn jobs_that_nobody_runs_cost_nobody_anything_and_start_when_somebody_can() {
+    for_seeds(20, |seed| {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut world = old_mesh(seed);
+        for _ in 0..60 {
+            submit(&mut world, &mut rng, Kind::New);
+            submit(&mut world, &mut rng, Kind::Common);
+        }
+        world.run_for(Duration::from_secs(10));
+        let waiting = world.wanted().filter(|(_, wanted)| wanted.outcome.is_none());
+        let waiting: Vec<_> = waiting.map(|(job, wanted)| (*job, wanted.order.kind)).collect();
+        assert_eq!(waiting.len(), 60, "the others are done");
+        for (job, kind) in waiting {
+            let token = world.standing_of(&job).expect("it is in the store").token.0;
+            assert_eq!((kind, token), (Kind::New, 0), "nobody has ever claimed it");
+        }
+        upgrade(&mut world, 3);
+        let arrived = world.now();
+        settle(&mut world);
+        let first = world.wanted().filter(|(_, wanted)| wanted.order.kind == Kind::New);
+        let first = first.filter_map(|(_, wanted)| wanted.begun).min().expect("all have begun");
+        assert!(first.saturating_since(arrived) <= ms(100), "{first:?}");
+        let told = world.service_changes(0);
+        let [ServiceChange::Unserved(unserved, _), ServiceChange::Served(served)] = &told[..]
+        else {
+            panic!("told {told:?}");
+        };
+        assert_eq!(unserved, served);
+    });
+}

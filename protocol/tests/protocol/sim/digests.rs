@@ -1,0 +1,52 @@
+//! Golden digests of the simulator: one for each of 200 seeds, of membership alone and of the whole
+//! mesh with jobs, over everything that was sent in a chaotic run, and when.
+//!
+//! A change that only moves code changes none of them. A change that alters what the machines do, or
+//! how the simulator draws from its seed, rewrites the files, and says why:
+//! `MESHWORK_BLESS=1 cargo test -p meshwork-protocol --features sim sim::digests`.
+
+use std::fmt::Write;
+use std::path::Path;
+use std::time::Duration;
+
+use meshwork_protocol::sim::World;
+
+const SEEDS: u64 = 200;
+
+/// Runs each seed and holds its digest against `golden`, a file of `tests/golden`.
+fn hold(golden: &str, mut run: impl FnMut(u64) -> World) {
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(golden);
+    let mut digests = String::new();
+    for seed in 1..=SEEDS {
+        let world = run(seed);
+        let (digest, datagrams) = (world.digest(), world.datagrams());
+        writeln!(digests, "{seed} {digest:016x} {datagrams}").expect("a string takes all");
+    }
+    if std::env::var_os("MESHWORK_BLESS").is_some() {
+        std::fs::write(&golden, &digests).expect("the golden file can be written");
+    }
+    let golden = std::fs::read_to_string(&golden).expect("the golden file is there");
+    let differs = |(was, is): &(&str, &str)| was != is;
+    let changed = golden.lines().zip(digests.lines()).filter(differs).count();
+    let first = golden.lines().zip(digests.lines()).find(differs);
+    assert!(changed == 0, "{changed} of {SEEDS} runs differ; the first (was, is): {first:?}");
+    assert_eq!(golden.lines().count(), digests.lines().count());
+}
+
+#[test]
+fn the_runs_of_200_seeds_are_as_they_were() {
+    hold("sim_digests.txt", |seed| {
+        let mut world = super::common::chaos(seed);
+        world.run_for(Duration::from_secs(5));
+        world
+    });
+}
+
+#[test]
+fn the_runs_of_200_seeds_with_jobs_are_as_they_were() {
+    hold("sim_jobs_digests.txt", |seed| {
+        let mut world = super::chaos::chaos(seed, |_| ());
+        super::jobs_common::settle(&mut world);
+        world
+    });
+}

@@ -1,0 +1,83 @@
+//! What the tests of the simulator with jobs have in common.
+
+use std::time::Duration;
+
+use meshwork_protocol::fair::Sharing;
+use meshwork_protocol::id::QueueName;
+use meshwork_protocol::job::RetryPolicy;
+use meshwork_protocol::jobs::deque::DequeConfig;
+use meshwork_protocol::jobs::lease::LeaseConfig;
+use meshwork_protocol::jobs::prefetch::PrefetchConfig;
+use meshwork_protocol::jobs::steal::StealConfig;
+use meshwork_protocol::membership::SwimConfig;
+use meshwork_protocol::sim::invariants::settled;
+use meshwork_protocol::sim::jobs::JobsConfig;
+use meshwork_protocol::sim::{StoreFaults, World};
+
+/// The protocol period of [`swim`].
+const PERIOD: Duration = Duration::from_millis(250);
+
+/// The term of every lease.
+pub(crate) const TERM: Duration = Duration::from_secs(3);
+
+pub(crate) fn ms(n: u64) -> Duration {
+    Duration::from_millis(n)
+}
+
+/// A membership that notices a death within a few seconds.
+pub(crate) fn swim() -> SwimConfig {
+    SwimConfig {
+        protocol_period: PERIOD,
+        sync_interval: Duration::from_secs(5),
+        redial_interval_max: Duration::from_secs(5),
+        ..SwimConfig::default()
+    }
+}
+
+/// Nodes with little room and two slots each, so that a few jobs are many.
+pub(crate) fn small() -> JobsConfig {
+    JobsConfig {
+        deque: DequeConfig { capacity: 12, ..DequeConfig::default() },
+        steal: StealConfig::default(),
+        prefetch: PrefetchConfig { protocol_period: PERIOD, ..PrefetchConfig::default() },
+        lease: LeaseConfig::with_term(TERM).expect("a valid term"),
+        steal_rate: 10,
+        slots: 2,
+        shards: 2,
+        sharing: Sharing::default(),
+        retry: RetryPolicy { backoff: ms(200), backoff_max: ms(1_000) },
+        drift_ppm: 1_000,
+    }
+}
+
+/// The longest that anything takes to end once no fault is left: the dead are reaped within two
+/// terms and a scan, three times over if the job's nodes die one after the other; what is due later
+/// is due within 8 s; a client looks again each 2 s.
+const SETTLES_WITHIN: Duration = Duration::from_secs(60);
+
+/// Lets time pass until every job has ended and its client knows.
+pub(crate) fn settle(world: &mut World) {
+    let start = world.now();
+    while let Err(unsettled) = settled(world) {
+        let waited = world.now().saturating_since(start);
+        assert!(waited < SETTLES_WITHIN, "after {waited:?}: {unsettled}");
+        world.run_for(ms(250));
+    }
+}
+
+/// A queue that is paused now and then.
+pub(crate) fn mail() -> QueueName {
+    "mail".parse().expect("a valid name")
+}
+
+/// Ends every fault.
+pub(crate) fn calm(world: &mut World) {
+    world.calm();
+    *world.store_faults() = StoreFaults::none();
+    for host in 0..world.hosts().len() {
+        world.set_store_reachable(host, true);
+        world.set_time_of_day(host, 0);
+    }
+    world.set_store_time_of_day(0);
+    world.set_paused(mail(), false);
+}

@@ -1,0 +1,12 @@
+//! Whole meshes in the simulator, on virtual time.
+
+mod chaos;
+mod common;
+mod deploys;
+mod digests;
+mod jobs;
+mod jobs_common;
+mod lifeguard;
+mod membership;
+mod scenarios;
+mod steals;

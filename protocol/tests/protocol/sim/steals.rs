@@ -1,0 +1,166 @@
+//! What happens to a steal when, after each of its steps, either side dies, restarts, stands still or
+//! cannot be reached: every job ends once, and its client is told so.
+//!
+//! The table in `jobs/steal/thief.rs` says what follows from each; the invariants of the simulator are
+//! looked at after every step. `MESHWORK_SEEDS=20000` runs twenty times as many seeds as the default.
+
+use std::time::Duration;
+
+use meshwork_protocol::job::Recorded;
+use meshwork_protocol::sim::{Faults, HostIx, Order, StealStep, World, for_seeds};
+
+use super::jobs_common::{TERM, calm, ms, settle, small, swim};
+
+/// The victim has all jobs; the thief has none.
+const VICTIM: HostIx = 0;
+const THIEF: HostIx = 1;
+
+/// What happens to one side.
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    /// It dies, and does not come back.
+    Dies(HostIx),
+    /// It dies, and its next generation starts after this time.
+    Restarts(HostIx, Duration),
+    /// Its process stands still for this time.
+    StandsStill(HostIx, Duration),
+    /// It cannot be reached, and reaches nobody, for this time.
+    IsCutOff(Duration),
+    /// It does not reach the store for this time.
+    LosesTheStore(HostIx, Duration),
+}
+
+fn faults() -> Vec<Fault> {
+    let mut faults = vec![Fault::IsCutOff(ms(600)), Fault::IsCutOff(3 * TERM)];
+    for side in [VICTIM, THIEF] {
+        faults.extend([
+            Fault::Dies(side),
+            // Before its peer has noticed, before its lease is reaped, after it.
+            Fault::Restarts(side, Duration::ZERO),
+            Fault::Restarts(side, ms(700)),
+            Fault::Restarts(side, 3 * TERM),
+            Fault::StandsStill(side, ms(700)),
+            Fault::StandsStill(side, 3 * TERM),
+            Fault::LosesTheStore(side, ms(700)),
+            Fault::LosesTheStore(side, 3 * TERM),
+        ]);
+    }
+    faults
+}
+
+fn strike(world: &mut World, fault: Fault) {
+    match fault {
+        Fault::Dies(side) => world.crash(side),
+        Fault::Restarts(side, after) => {
+            world.crash(side);
+            world.run_for(after);
+            world.start(side);
+        }
+        Fault::StandsStill(side, time) => {
+            world.pause(side);
+            world.run_for(time);
+            world.resume(side);
+        }
+        Fault::IsCutOff(time) => {
+            world.partition(&[VICTIM], &[THIEF]);
+            world.run_for(time);
+            world.network.unblock_all();
+        }
+        Fault::LosesTheStore(side, time) => {
+            world.set_store_reachable(side, false);
+            world.run_for(time);
+            world.set_store_reachable(side, true);
+        }
+    }
+}
+
+/// A victim with more jobs than it can run, and a thief that has just taken `step`.
+fn stopped_at(seed: u64, step: StealStep) -> World {
+    let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 2);
+    world.allow_false_deaths();
+    world.run_for(Duration::from_secs(2));
+    let limit = Duration::from_secs(20);
+    let mut reach = |step| {
+        // A thief whose poll comes in between has what it wants from the store.
+        let by = (0..10).find_map(|_| {
+            for _ in 0..12 {
+                world.submit(VICTIM, Order::default());
+            }
+            world.run_to_step(limit / 10, step, 1)
+        });
+        assert!(by.is_some(), "seed {seed}: {step:?} did not come to pass");
+    };
+    match step {
+        // They follow from a loss.
+        StealStep::RetakeSent | StealStep::RetakeApplied => {
+            reach(StealStep::OfferSent);
+            world.partition(&[VICTIM], &[THIEF]);
+            assert!(world.run_to_step(limit, step, 1).is_some(), "seed {seed}: no retake");
+            world.network.unblock_all();
+        }
+        StealStep::ReadBackSent => {
+            reach(StealStep::TransferSent);
+            world.store_faults().losing = 1.0;
+            assert!(world.run_to_step(limit, step, 1).is_some(), "seed {seed}: no reading back");
+            world.store_faults().losing = 0.0;
+        }
+        step => reach(step),
+    }
+    world
+}
+
+/// Each job has succeeded, and its client was told so once.
+fn assert_all_done(world: &World, seed: u64, step: StealStep, fault: Fault) {
+    for (job, wanted) in world.wanted() {
+        let succeeded = matches!(wanted.outcome, Some(Recorded::Succeeded(_)));
+        assert!(succeeded, "seed {seed}, {step:?}, {fault:?}: {job} is {wanted:?}");
+        assert_eq!(wanted.told, 1, "seed {seed}, {step:?}, {fault:?}: {job}");
+    }
+}
+
+fn at_each_fault_after(step: StealStep) {
+    for fault in faults() {
+        for_seeds(2, |seed| {
+            let mut world = stopped_at(seed, step);
+            strike(&mut world, fault);
+            calm(&mut world);
+            settle(&mut world);
+            assert_all_done(&world, seed, step, fault);
+        });
+    }
+}
+
+macro_rules! each_step {
+    ($($name:ident: $step:ident,)*) => {
+        $(
+            #[test]
+            fn $name() {
+                at_each_fault_after(StealStep::$step);
+            }
+        )*
+
+        /// A step that is not in the list does not compile.
+        #[test]
+        fn every_step_has_its_test() {
+            let all = [$(StealStep::$step),*];
+            for step in all {
+                match step {
+                    $(StealStep::$step => {})*
+                }
+            }
+        }
+    };
+}
+
+each_step! {
+    after_the_request_is_sent: RequestSent,
+    after_the_request_has_arrived: RequestArrived,
+    after_the_offer_is_sent: OfferSent,
+    after_the_transfer_is_asked_for: TransferSent,
+    after_the_transfer_is_applied: TransferApplied,
+    after_the_settlement_is_sent: SettleSent,
+    after_the_settlement_has_arrived: SettleArrived,
+    after_the_retake_is_asked_for: RetakeSent,
+    after_the_retake_is_applied: RetakeApplied,
+    after_the_reading_back_is_asked_for: ReadBackSent,
+}

@@ -1,0 +1,343 @@
+//! Keys, sealed datagrams and handshakes, without a socket. `tests/hostile` of the root crate attacks real nodes.
+
+use std::net::SocketAddr;
+
+use meshwork_protocol::id::{Generation, StoreId};
+use meshwork_protocol::limits::{
+    DATAGRAM_BODY_BYTES_MAX, DATAGRAM_BYTES_MAX, MACHINE_RATE_MAX, NAME_BYTES_MAX, SOURCE_RATE_MAX,
+    STALE_PINGS_RATE_MAX,
+};
+use meshwork_protocol::time::Instant;
+use meshwork_protocol::transport::datagrams::Datagrams;
+use meshwork_protocol::transport::handshake::{
+    Cipher, Initiator, Local, Port, Responder, handshake_len, refusal,
+};
+use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring, KeyringError, key_text};
+use meshwork_protocol::wire::datagram::{
+    Addressee, Body, Datagram, DatagramError, MeshIdentity, Sender, VERSION,
+};
+use meshwork_protocol::wire::stream::StreamError;
+
+use meshwork_test_support::specimens::{
+    bodies, damaged, key, keyring, lookalike, member, message, sender,
+};
+
+fn mesh() -> MeshIdentity {
+    MeshIdentity::new("meshwork", StoreId(9), 150)
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+struct Node {
+    local: Local,
+    datagrams: Datagrams,
+}
+
+impl Node {
+    fn new(name: &str, keyring: Keyring) -> Self {
+        Self::of(sender(name), keyring)
+    }
+
+    fn of(me: Sender, keyring: Keyring) -> Self {
+        let datagrams = Datagrams::new(mesh().mark(), me.clone());
+        Self { local: Local { port: Port::Steal, mesh: mesh(), me, keyring }, datagrams }
+    }
+
+    fn seal(&mut self, to: &Self, message: &[u8]) -> Vec<u8> {
+        let Sender { node, generation } = to.local.me.clone();
+        let to = Addressee { node, generation };
+        self.datagrams.outgoing(&self.local.keyring, &to, message, || [7; 16])
+    }
+
+    fn send(&mut self, to: &Self, body: Body) -> Vec<u8> {
+        self.seal(to, &message(&self.local.me, body, &[member("c")]))
+    }
+
+    fn receive(&mut self, bytes: &[u8]) -> Result<Datagram, DatagramError> {
+        self.receive_from(([10, 0, 0, 1], 1).into(), bytes)
+    }
+
+    fn receive_from(&mut self, from: SocketAddr, bytes: &[u8]) -> Result<Datagram, DatagramError> {
+        let keyring = &self.local.keyring;
+        Ok(self.datagrams.incoming(Instant::ZERO, keyring, from, &mut bytes.to_vec())?.0)
+    }
+}
+
+fn pair() -> [Node; 2] {
+    ["a", "b"].map(|name| Node::new(name, keyring(&[1])))
+}
+
+/// A whole handshake; `path` sees the payload of each of its three frames, and may change it. A refusal reaches `a`.
+fn handshake_over(
+    a: &Local,
+    b: &Local,
+    mut path: impl FnMut(usize, &mut Vec<u8>),
+) -> Result<[Cipher; 2], StreamError> {
+    let mut carry = |step, frame: Vec<u8>| {
+        let (header, payload) = frame.split_first_chunk().unwrap();
+        assert_eq!(handshake_len(*header), Ok(payload.len()));
+        let mut payload = payload.to_vec();
+        path(step, &mut payload);
+        payload
+    };
+    let (initiator, opening) = Initiator::open(a, &[3; 32].into());
+    let (unconfirmed, reply) = match Responder::read(b, &[4; 32].into(), &carry(0, opening)) {
+        Ok(responder) => responder.reply(b),
+        Err(error) => {
+            return Err(initiator.finish(&carry(1, refusal(&error).ok_or(error)?)).unwrap_err());
+        }
+    };
+    let (of_b, near, confirmation) = initiator.finish(&carry(1, reply))?;
+    let (of_a, far) = unconfirmed.confirm(&carry(2, confirmation))?;
+    assert_eq!([a.accept(of_b)?, b.accept(of_a)?], [b.me.clone(), a.me.clone()]);
+    Ok([near, far])
+}
+
+fn handshake(a: &Node, b: &Node) -> Result<[Cipher; 2], StreamError> {
+    handshake_over(&a.local, &b.local, |_, _| {})
+}
+
+fn recording(a: &Node, b: &Node) -> Vec<Vec<u8>> {
+    let mut frames = Vec::new();
+    handshake_over(&a.local, &b.local, |_, payload| frames.push(payload.clone())).unwrap();
+    frames
+}
+
+/// The bytes were computed by other implementations: libsodium, and Python's `hmac` and `noiseprotocol`.
+#[test]
+fn golden_bytes() {
+    assert_eq!(key(1).id().to_string(), "9bed24fb");
+    let [mut a, b] = pair();
+    assert_eq!(
+        hex(&a.seal(&b, b"hello")),
+        "6d77059b48c7461707070707070707070707070707070707\
+         315caf3455c96a6f53fff034d41522c201f1375abe1eb5613000b1401a8de13d81"
+    );
+    assert_eq!(
+        recording(&a, &b).iter().map(|payload| hex(payload)).collect::<Vec<_>>(),
+        [
+            "6d77059b5dfedd3b6bd47f6fa28ee15d969d5bb0ea53774d488bdaf9df1c6e0124b3ef22\
+             f5a478ca2fe17824a130fab21861ef67209c800430fdaa196e5026ce012beb6a03d3cb",
+            "6d77059bac01b2209e86354fb853237b5de0f4fab13c7fcbf433a61c019369617fecf10b\
+             68d1b725935b3c04bfce207c872e1acabea0fe9a29fd111954846fea4ad1c6f1c1ed18",
+            "d7915560f20e22c72ab84be721d6d9e7",
+        ]
+    );
+    let [mut near, _] = handshake(&a, &b).unwrap();
+    assert_eq!(hex(&near.seal(&7_u8).unwrap()), "00000011819513e353385188980a9ed871a0b99632");
+}
+
+#[test]
+fn a_key_is_read_from_base64_and_shown_by_its_id_alone() {
+    let text = key_text(&[1; 32]);
+    assert_eq!(*text, "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=");
+    let read: Key = format!(" {}\r\n", *text).parse().unwrap();
+    let keyring = Keyring::new([read]).unwrap();
+    assert_eq!(format!("{keyring:?}"), "Keyring { keys: [Key(9bed24fb)], encryption: Require }");
+    assert_eq!(keyring.to_string(), "sends with key 9bed24fb, accepts 9bed24fb");
+    for wrong in ["", &text[..43], &text[4..], &format!("AQEB{}", *text), &text.replace('=', "!")] {
+        let error = wrong.parse::<Key>().unwrap_err();
+        assert!(!format!("{error} {error:?}").contains("AQEB"), "{error}");
+    }
+    assert_eq!(Keyring::new([]).unwrap_err(), KeyringError::Empty);
+    assert_eq!(Keyring::new((0..9).map(key)).unwrap_err(), KeyringError::TooMany);
+    assert_eq!(Keyring::new([1, 2, 1].map(key)).unwrap_err(), KeyringError::Twice(key(1).id()));
+}
+
+/// serf 579. The second key has the first one's byte in headers, as one of 255 has.
+#[test]
+fn nodes_one_stage_apart_understand_each_other_and_a_skipped_stage_fails_the_handshake() {
+    let (old, new) = (key(1), lookalike(&key(1)));
+    let of = |keys: &[&Key]| Keyring::new(keys.iter().copied().cloned()).unwrap();
+    let [accept, send, require] = Encryption::ALL.map(|it| of(&[&old]).with_encryption(it));
+    let roll_out = [Keyring::default(), accept, send, require];
+    let rotation = [of(&[&old]), of(&[&old, &new]), of(&[&new, &old]), of(&[&new])];
+    for stages in [roll_out, rotation] {
+        for (i, j) in (0..4_usize).flat_map(|i| (0..4).map(move |j| (i, j))) {
+            let (mut a, mut b) =
+                (Node::new("a", stages[i].clone()), Node::new("b", stages[j].clone()));
+            let (there, back) = (a.send(&b, Body::Updates), b.send(&a, Body::Updates));
+            let understood =
+                [b.receive(&there).is_ok() && a.receive(&back).is_ok(), handshake(&a, &b).is_ok()];
+            assert_eq!(understood, [i.abs_diff(j) <= 1; 2], "{} and {}", stages[i], stages[j]);
+        }
+    }
+}
+
+#[test]
+fn the_side_that_connects_is_told_which_key_is_missing_where() {
+    for (ours, theirs, error) in [
+        (Keyring::default(), keyring(&[1]), StreamError::KeyRequired),
+        (keyring(&[1]), Keyring::default(), StreamError::KeyRefused(key(1).id())),
+        (keyring(&[1, 2]), keyring(&[2]), StreamError::KeyRefused(key(1).id())),
+        (keyring(&[1]), keyring(&[2, 1]), StreamError::KeyMissing(key(2).id())),
+        (keyring(&[1]), keyring(&[1]).with_encryption(Encryption::Accept), StreamError::NotSealed),
+    ] {
+        assert_eq!(handshake(&Node::new("a", ours), &Node::new("b", theirs)).unwrap_err(), error);
+    }
+}
+
+#[test]
+fn a_peer_of_another_kind_is_refused_at_the_greeting() {
+    let [a, mut b] = pair();
+    let with = |at: usize, byte| {
+        let change =
+            |step, reply: &mut Vec<u8>| reply[at] = if step == 1 { byte } else { reply[at] };
+        handshake_over(&a.local, &b.local, change).unwrap_err()
+    };
+    assert_eq!(with(1, 0), StreamError::Foreign);
+    assert_eq!(with(2, VERSION + 1), StreamError::Version(VERSION + 1));
+    for (name, store, points, said) in [
+        ("another", 9, 150, "another name"),
+        ("meshwork", 2, 150, "another store (0000000000000002; this node: 0000000000000009)"),
+        ("meshwork", 9, 7, "virtual_nodes 7, this node 150"),
+    ] {
+        b.local.mesh = MeshIdentity::new(name, StoreId(store), points);
+        let error = handshake(&a, &b).unwrap_err();
+        assert!(matches!(error, StreamError::OtherMesh(_)) && error.to_string().contains(said));
+        assert_ne!(mesh().mark(), b.local.mesh.mark(), "its datagrams are dropped");
+    }
+}
+
+#[test]
+fn the_largest_messages_fit_and_show_no_name() {
+    let name = "n".repeat(NAME_BYTES_MAX);
+    let me = Sender { generation: Generation(u64::MAX), ..sender(&name) };
+    let [mut a, b] = [(); 2].map(|()| Node::of(me.clone(), keyring(&[1])));
+    let full = a.seal(&b, &[b'n'; DATAGRAM_BODY_BYTES_MAX]);
+    assert_eq!(full.len(), DATAGRAM_BYTES_MAX);
+    for bytes in recording(&a, &b).into_iter().chain([full]) {
+        assert!(!bytes.windows(4).any(|part| part == b"nnnn"));
+    }
+}
+
+#[test]
+fn a_datagram_counts_whole_at_one_node_once() {
+    let [mut a, mut b] = pair();
+    let mut c = Node::new("c", keyring(&[1]));
+    for body in bodies(&b.local.me.node) {
+        let bytes = a.send(&b, body.clone());
+        assert!(damaged(&bytes).all(|damaged| b.receive(&damaged).is_err()));
+        assert_eq!(a.receive(&bytes), Err(DatagramError::Unauthentic), "reflected");
+        assert_eq!(c.receive(&bytes), Err(DatagramError::Unauthentic), "led elsewhere");
+        assert_eq!(
+            b.receive(&bytes).map(|it| (it.body, it.updates)),
+            Ok((body, vec![member("c")]))
+        );
+        assert_eq!(b.receive(&bytes), Err(DatagramError::Replayed));
+    }
+}
+
+#[test]
+fn of_what_was_for_its_last_generation_a_node_takes_bare_pings_once() {
+    let [mut a, b] = pair();
+    let mut restarted =
+        Node::of(Sender { generation: Generation(3), ..sender("b") }, keyring(&[1]));
+    for body in bodies(&b.local.me.node) {
+        let bytes = a.send(&b, body.clone());
+        let is_ping = matches!(body, Body::Ping { .. });
+        let bare = Datagram { from: sender("a"), body, updates: Vec::new(), loads: Vec::new() };
+        assert_eq!(restarted.receive(&bytes).ok(), is_ping.then_some(bare));
+        assert_eq!(restarted.receive(&bytes), Err(DatagramError::Replayed));
+    }
+    let pings =
+        (0..2 * SOURCE_RATE_MAX).map(|seq| a.send(&b, Body::Ping { seq, to: sender("b").node }));
+    let answered = pings.filter(|ping| restarted.receive(ping).is_ok()).count();
+    assert_eq!(1 + answered, STALE_PINGS_RATE_MAX as usize);
+    restarted.receive(&a.send(&restarted, Body::Updates)).expect("its rate is untouched");
+}
+
+#[test]
+fn what_is_forged_or_replayed_from_a_members_address_uses_none_of_its_rate() {
+    let [mut a, mut b] = pair();
+    let seen = a.send(&b, Body::Updates);
+    b.receive(&seen).unwrap();
+    let clear = Node::new("a", Keyring::default()).send(&b, Body::Updates);
+    for bytes in [&seen[..], &seen[..seen.len() - 1], &clear] {
+        assert!((0..2 * SOURCE_RATE_MAX).all(|_| b.receive(bytes).is_err()));
+    }
+    b.receive(&a.send(&b, Body::Updates)).unwrap();
+}
+
+#[test]
+fn neither_new_names_nor_new_addresses_pass_the_rate() {
+    let passed = |sent: u32, name: fn(u32) -> u32, addr: fn(u32) -> (u32, u32)| {
+        let [mut a, mut b] = pair();
+        let passes = |n: &u32| {
+            a.local.me = sender(&name(*n).to_string());
+            let (ip, port) = addr(*n);
+            b.receive_from((ip.to_be_bytes(), port as u16).into(), &a.send(&b, Body::Leave)).is_ok()
+        };
+        (0..sent).filter(passes).count() as u32
+    };
+    assert_eq!(passed(2 * SOURCE_RATE_MAX, |n| n, |_| (1, 1)), SOURCE_RATE_MAX);
+    assert_eq!(passed(2 * SOURCE_RATE_MAX, |_| 1, |n| (n, 1)), SOURCE_RATE_MAX);
+    // A share is counted in whole microseconds.
+    let of_machine = 1_000_000 / (1_000_000 / MACHINE_RATE_MAX);
+    assert_eq!(passed(of_machine + 1_000, |n| n % 99, |n| (1, n % 99)), of_machine);
+}
+
+#[test]
+fn no_handshake_survives_a_change_of_any_frame() {
+    let [a, b] = pair();
+    let in_the_clear = ["a", "b"].map(|name| Node::new(name, Keyring::default()));
+    let in_the_clear = recording(&in_the_clear[0], &in_the_clear[1]);
+    for (at, payload) in recording(&a, &b).iter().enumerate() {
+        for changed in damaged(payload).chain([in_the_clear[at].clone()]) {
+            let change = |step, payload: &mut Vec<u8>| {
+                if step == at {
+                    payload.clone_from(&changed);
+                }
+            };
+            assert!(handshake_over(&a.local, &b.local, change).is_err(), "frame {at}: {changed:?}");
+        }
+    }
+}
+
+#[test]
+fn a_recorded_handshake_convinces_neither_side_nor_the_other_port() {
+    let [a, mut b] = pair();
+    let recorded = recording(&a, &b);
+    let responder = Responder::read(&b.local, &[50; 32].into(), &recorded[0]).unwrap();
+    let confirmed = responder.reply(&b.local).0.confirm(&recorded[2]);
+    assert_eq!(confirmed.unwrap_err(), StreamError::Unauthentic);
+    let finished = Initiator::open(&a.local, &[60; 32].into()).0.finish(&recorded[1]);
+    assert_eq!(finished.unwrap_err(), StreamError::Unauthentic);
+    b.local.port = Port::Gossip;
+    assert!(handshake(&a, &b).is_err());
+}
+
+#[test]
+fn frames_of_any_length_open_whole_in_order_once() {
+    let [a, b] = pair();
+    // Around the ends of the first two records: a text's length takes 3 bytes, then 5.
+    for length in [0, 1, 65_515, 65_516, 65_517, 131_032, 131_033, 131_034, 1_000_000] {
+        let [mut near, mut far] = handshake(&a, &b).unwrap();
+        let text = "x".repeat(length);
+        let [first, second] = [(); 2].map(|()| near.seal(&text).unwrap().split_off(4));
+        let refused = Err(StreamError::Unauthentic);
+        assert_eq!(far.open::<String>(&second), refused, "out of order");
+        assert_eq!(near.open::<String>(&first), refused, "reflected");
+        assert_eq!(far.open::<String>(&first[..first.len() / 65_535 * 65_535]), refused, "cut");
+        assert_eq!(far.open(&first), Ok(text.clone()));
+        assert_eq!(far.open::<String>(&first), refused, "again");
+        assert_eq!(far.open(&second), Ok(text));
+    }
+}
+
+#[test]
+fn a_damaged_frame_of_any_kind_fails_at_its_seal() {
+    let [a, b] = pair();
+    let [mut near, mut far] = handshake(&a, &b).unwrap();
+    let mut frames: Vec<_> = meshwork_test_support::specimens::gossip_frames("a")
+        .iter()
+        .map(|it| near.seal(it))
+        .collect();
+    frames.extend(meshwork_test_support::specimens::steal_frames().iter().map(|it| near.seal(it)));
+    for payload in frames.into_iter().map(|frame| frame.unwrap().split_off(4)) {
+        assert!(damaged(&payload).all(|it| far.open::<()>(&it) == Err(StreamError::Unauthentic)));
+        assert!(matches!(far.open::<()>(&payload), Err(StreamError::Decode(_))), "whole, it opens");
+    }
+}

@@ -1,0 +1,113 @@
+//! `meshwork node --run`.
+
+use serde_json::{Value, json};
+
+use meshwork_test_support::cli::place::{Node, Place};
+
+/// A node that runs this script for the kind `it`.
+struct Script {
+    node: Node,
+    place: Place,
+}
+
+impl Script {
+    fn new(text: &str, flags: &str) -> Self {
+        let place = Place::new();
+        std::fs::write(place.0.path().join("text"), text).unwrap();
+        // By another process: a file that a fork of this one has open for writing cannot be run.
+        place.run(0, "install text script");
+        Self { node: place.node(&format!("--run it=./script {flags}")), place }
+    }
+
+    fn enqueue(&self, words: &str) -> String {
+        self.place.run(0, &format!("meshwork enqueue it {words}")).trim().into()
+    }
+
+    fn ended(&self, id: &str) -> Value {
+        self.place.until(&format!(r#"meshwork jobs {id} --json | grep '"outcome":"'"#));
+        serde_json::from_str(&self.place.run(0, &format!("meshwork jobs {id} --json"))).unwrap()
+    }
+
+    fn run(&self, words: &str) -> Value {
+        self.ended(&self.enqueue(words))
+    }
+}
+
+/// Holds when the process whose number is in the file `pid` has ended.
+const GONE: &str = "test -s pid && ! grep 'State:.[^Z]' /proc/$(cat pid)/status";
+const HANGS: &str = "#!/bin/sh\ntrap '' TERM\nsleep 100 & echo $! >pid\nwait";
+
+#[test]
+fn a_shell_script_tells_its_outcome_by_its_status() {
+    let text = r#"#!/bin/sh
+        read -r status
+        echo "$JOB_KIND of $JOB_TENANT"
+        echo "attempt $JOB_ATTEMPT" >&2
+        exit $status"#;
+    let script = Script::new(text, "");
+    assert_eq!(script.run("0 --tenant acme")["result"], "it of acme");
+    assert_eq!(script.run("65")["error"], "exit status: 65: attempt 1");
+    script.place.until("grep 'WARN.*failed for good.*exit status: 65.*#dead-job' log");
+    assert_eq!(
+        script.run("3 --max-attempts 2")["error"],
+        "exit status: 3: attempt 2 (attempt 2 of 2)"
+    );
+}
+
+#[test]
+fn a_python_script_takes_json_and_gives_json() {
+    let text = "#!/usr/bin/env python3\nimport json, sys\nprint(json.dumps({'sum': sum(json.load(sys.stdin))}))";
+    let script = Script::new(text, "");
+    assert_eq!(script.run("[1,18446744073709551614]")["result"], json!({ "sum": u64::MAX }));
+    assert!(script.run("7 --max-attempts 1")["error"].as_str().unwrap().contains("TypeError"));
+}
+
+#[test]
+fn one_that_hangs_is_killed_with_its_children_at_its_time_limit() {
+    let script = Script::new(HANGS, "--run-timeout 2s");
+    assert_eq!(script.run("--max-attempts 1")["error"], "handler timed out after 2s");
+    script.place.until(GONE);
+}
+
+#[test]
+fn none_outlives_a_node_that_is_killed() {
+    let script = Script::new(HANGS, "");
+    script.enqueue("");
+    script.place.until("test -s pid");
+    drop(script.node);
+    script.place.until(GONE);
+}
+
+#[test]
+fn one_that_is_cancelled_may_clean_up() {
+    let text =
+        "#!/bin/sh\ntrap 'sleep 0.3; touch clean; exit 1' TERM\nsleep 100 & echo $! >pid\nwait";
+    let script = Script::new(text, "");
+    let id = script.enqueue("");
+    script.place.until(&format!("test -s pid && meshwork cancel {id}"));
+    assert_eq!(script.ended(&id)["outcome"], "cancelled");
+    script.place.run(0, "test -e clean");
+}
+
+#[test]
+fn a_flood_of_stdout_ends_the_job_and_of_stderr_the_end_is_kept() {
+    let text = "#!/bin/sh\nread -r fd\necho $$ >pid\n[ $fd = 1 ] && exec yes\nyes | head -c 20000000 >&2\necho last >&2\nexit 65";
+    let script = Script::new(text, "");
+    assert_eq!(
+        script.run("1")["error"],
+        "the command wrote more than 1048576 bytes to stdout, and was killed"
+    );
+    script.place.until(GONE);
+    assert!(script.run("2")["error"].as_str().unwrap().ends_with("y\nlast"));
+}
+
+#[test]
+fn one_that_forks_and_leaves_holds_nobody_up() {
+    // It reads no arguments; one child stays in its group, and one leaves it with the pipes.
+    let text = "#!/bin/sh\nsleep 100 & echo $! >pid\nsetsid sh -c 'echo $$ >left; exec sleep 100' &\n\
+                until [ -s left ]; do sleep 0.01; done\necho 7";
+    let script = Script::new(text, "");
+    assert_eq!(script.run(&format!("'\"{}\"'", "x".repeat(100_000)))["result"], 7);
+    script.place.until(GONE);
+    script.place.run(0, "kill $(cat left)");
+}

@@ -1,0 +1,65 @@
+//! `meshwork doctor`, on what is really wrong.
+
+use meshwork_test_support::cli::place::Place;
+
+const DOCTOR: &str = "meshwork doctor --bind localhost:0";
+
+#[test]
+fn it_makes_nothing_and_names_what_the_machine_lacks() {
+    let place = Place::new();
+    place.says(0, &format!("{DOCTOR} --passes a/b --json"), r#"{"severity":"ok","topic":"passes""#);
+    assert_eq!(place.run(0, "ls -A"), "");
+    place.says(0, &format!("ulimit -n 100; {DOCTOR}"), "raise `ulimit -n`");
+    place.says(0, &format!("{DOCTOR} --db /dev/shm/none.db"), "gone when the machine restarts");
+    place.says(1, &format!("{DOCTOR} --db no/jobs.db"), "make that folder");
+    place.says(1, &format!("seq 999 >text; {DOCTOR} --db text"), "not a SQLite database");
+    place.says(1, &format!("{DOCTOR} --passes text"), "ERROR    passes");
+    place.says(
+        1,
+        &format!("chmod 644 text; {DOCTOR} --key-file text"),
+        "--key-file: text: other users",
+    );
+    place.says(1, &format!("mkdir -m 777 open; {DOCTOR} --passes open"), "chmod 700");
+    place.says(1, &format!("{DOCTOR} --db /dev/null"), "ERROR    store");
+    place.says(0, &format!("XDG_RUNTIME_DIR=/no/such {DOCTOR}"), "set XDG_RUNTIME_DIR");
+
+    // A database that is nobody's yet stays so.
+    let empty = rusqlite::Connection::open(place.0.path().join("meshwork.db")).unwrap();
+    empty.execute_batch("PRAGMA journal_mode = wal").unwrap();
+    place.says(0, &format!("{DOCTOR} --mesh misspelled"), "there is none yet");
+    place.node("");
+}
+
+#[test]
+fn it_says_in_what_a_peer_differs() {
+    let place = Place::new();
+    place.run(0, "meshwork keygen --out key && meshwork keygen --out other");
+    let _node = place.node("--key-file key");
+    let status = || {
+        serde_json::from_str::<serde_json::Value>(&place.run(0, "meshwork status --json")).unwrap()
+    };
+    let gossip = &status()["gossip"];
+    for (status, flags, words) in [
+        (0, "--key-file key", "`a` answers"),
+        (0, "--key-file key --id a", "needs another id"),
+        (0, "--key-file key --seed 127.0.0.1:1", "start that node"),
+        (1, "--key-file other", "give both the same keys"),
+        (1, "", "requires encryption"),
+        (1, "--key-file key --lease-term 9s", "lease_term"),
+        (1, "--key-file key --db other.db", "ERROR    peers"),
+        (1, "--key-file key --mesh other", "ERROR    store"),
+    ] {
+        place.says(status, &format!("{DOCTOR} --seed {gossip} {flags}"), words);
+    }
+    place.says(
+        0,
+        &format!("meshwork doctor --key-file key --bind {gossip} --id a"),
+        "by this node",
+    );
+    place.says(
+        1,
+        &format!("meshwork doctor --key-file key --bind {gossip}"),
+        "choose another port",
+    );
+    assert_eq!(status()["members"].as_array().unwrap().len(), 1);
+}

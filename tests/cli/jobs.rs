@@ -1,0 +1,310 @@
+//! The commands that work on the jobs of a store, by real processes on a real file.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::path::Path;
+use std::process::{Child, ChildStderr, Command, Output, Stdio};
+use std::time::Duration;
+
+use meshwork_test_support::cli::jobs::*;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+#[test]
+fn jobs_are_stored_listed_cancelled_retried_and_removed_without_a_node() {
+    manage_jobs(&[]);
+}
+
+#[test]
+fn of_a_unique_key_one_job_is_there_and_no_retry_brings_a_second() {
+    let temp = database();
+    let temp = temp.path();
+    let enqueue = ["enqueue", "report", "--unique", "u", "--serial", "s", "--id"];
+    tell(temp, &[&enqueue[..], &[ID]].concat());
+    let (stdout, stderr, status) = run(temp, &[&enqueue[..], &[OTHER]].concat());
+    assert_eq!((stdout, status), (format!("{ID}\n"), Some(0)));
+    assert_eq!(stderr, "a job of this unique key was there before; nothing was stored\n");
+    let shown = tell(temp, &["jobs", ID]);
+    assert!(shown.contains("\n  unique     u\n  serial     s\n"), "{shown}");
+    tell(temp, &["cancel", ID]);
+    assert_eq!(tell(temp, &[&enqueue[..], &[OTHER]].concat()), format!("{OTHER}\n"));
+    let (stdout, stderr, status) = run(temp, &["retry", ID]);
+    assert_eq!((&*stdout, status), ("queued: 0\n", Some(1)));
+    assert_eq!(stderr, format!("{ID} is cancelled: another job has its unique key\n"));
+    let line =
+        "{\"handler\":\"report\",\"unique\":\"u\"}\n{\"handler\":\"report\",\"unique\":\"v\"}\n";
+    fs::write(temp.join("jobs.ndjson"), line).expect("a file");
+    let stored = tell(temp, &["enqueue", "--from", "jobs.ndjson"]);
+    assert_eq!(stored, "stored: 1, there before: 1\n");
+}
+
+#[test]
+fn the_database_is_that_of_the_nodes_of_the_same_shell() {
+    let temp = database();
+    let elsewhere = temp.path().join("elsewhere");
+    fs::create_dir(&elsewhere).expect("a folder");
+    let run = |args: &[&str], store: &str| {
+        let mut command = meshwork(&elsewhere, args);
+        said(&command.env("MESHWORK_STORE", store).output().expect("the binary runs"))
+    };
+    assert_eq!(run(&["jobs"], "../meshwork.db"), ("no jobs\n".into(), String::new(), Some(0)));
+    let (_, stderr, status) = run(&["jobs", "--db", "other.db"], "../meshwork.db");
+    assert_eq!(status, Some(1));
+    assert!(stderr.starts_with("error: --db: there is no database other.db; "), "{stderr}");
+    let (_, stderr, status) = run(&["jobs"], "memory");
+    assert_eq!(status, Some(2));
+    assert!(stderr.starts_with("error: MESHWORK_STORE: the jobs in a node's memory "), "{stderr}");
+}
+
+#[test]
+fn queues_are_paused_and_resumed_without_a_node() {
+    let temp = database();
+    let temp = temp.path();
+    assert_eq!(tell(temp, &["queues"]), "no queue is paused, and none has jobs that wait\n");
+    tell(temp, &["enqueue", "welcome", "--queue", "mail", "--id", ID]);
+    tell(temp, &["enqueue", "report", "--queue", "default"]);
+    assert_eq!(tell(temp, &["pause", "mail"]), "mail is paused\n");
+    assert_eq!(tell(temp, &["pause", "mail"]), "mail is paused, as before\n");
+    let mut queues = lines(&tell(temp, &["queues", "--json"]));
+    assert!(queues[1]["paused_ms"].take().is_u64());
+    let status = |queue, waiting| json!({ "queue": queue, "paused_ms": null, "waiting": waiting });
+    assert_eq!(queues, [status("default", 1), status("mail", 1)]);
+    let table = tell(temp, &["queues"]);
+    let rows: Vec<Vec<&str>> =
+        table.lines().map(|line| line.split_whitespace().take(2).collect()).collect();
+    assert_eq!(rows, [["queue", "waiting"], ["default", "1"], ["mail", "1"]]);
+    assert!(tell(temp, &["jobs", ID]).contains("\n  queue      mail\n"));
+    let resumed = json!({ "queue": "mail", "paused": false, "changed": true });
+    assert_eq!(lines(&tell(temp, &["resume", "mail", "--json"])), [resumed]);
+}
+
+#[test]
+fn a_file_of_jobs_is_stored_once_and_its_bad_lines_are_named() {
+    let temp = database();
+    let temp = temp.path();
+    let job = |n: u32| format!("{{\"id\":\"019b2a5e-3c1f-7000-8000-{n:012}\",\"arguments\":{n}}}");
+    let mut text: String = (0..2_500).map(|n| job(n) + "\n").collect();
+    text.push_str("\nnot a job\n{\"handler\":\"two words\"}\n");
+    // The last line has no end.
+    text.push_str("{\"handler\":\"other\",\"id\":\"019b2a5e-3c1f-7000-8000-999999999999\"}");
+    fs::write(temp.join("jobs.ndjson"), text).expect("a file");
+    let enqueue = ["enqueue", "resize", "--from", "jobs.ndjson"];
+    let (stdout, stderr, status) = run(temp, &enqueue);
+    assert_eq!((&*stdout, status), ("stored: 2501, left out: 2\n", Some(1)));
+    let named: Vec<&str> = stderr.lines().filter_map(|line| line.split(':').next()).collect();
+    assert_eq!(named, ["line 2502", "line 2503"], "{stderr}");
+    let (stdout, ..) = run(temp, &[&enqueue[..], &["--json"]].concat());
+    let told = json!({"stored": 0, "duplicates": 2_501, "left_out": 2, "lines": 2_504});
+    assert_eq!(lines(&stdout), [told]);
+    let all = ids(temp, &["--limit", "0"]);
+    assert_eq!((all.len(), &*all[1]), (2_501, "019b2a5e-3c1f-7000-8000-000000002499"));
+    assert_eq!(ids(temp, &["--handler", "other"]), [&*all[0]]);
+
+    fs::write(temp.join("letter"), "Dear database,\n".repeat(300)).expect("a file");
+    let (stdout, stderr, status) = run(temp, &["enqueue", "--from", "letter"]);
+    assert_eq!((stdout.starts_with("stored: 0, left out: "), status), (true, Some(1)), "{stdout}");
+    let last = "error: more than 100 lines are no jobs; go on after line 101";
+    assert_eq!((stderr.lines().count(), stderr.lines().next_back()), (102, Some(last)));
+}
+
+#[test]
+fn a_line_that_is_too_long_is_left_out_and_those_after_it_are_stored() {
+    let temp = database();
+    let temp = temp.path();
+    let long = format!("{{\"arguments\":\"{}\"}}\n", "n".repeat(5 << 20));
+    fs::write(temp.join("jobs.ndjson"), ["{}\n", &long, "null\n", "{}\n"].concat())
+        .expect("a file");
+    let (stdout, stderr, status) = run(temp, &["enqueue", "resize", "--from", "jobs.ndjson"]);
+    assert_eq!((&*stdout, status), ("stored: 2, left out: 2\n", Some(1)));
+    let named = "line 2: it is longer than 2097152 bytes\n\
+                 line 3: invalid type: null, expected an object, at column 4\n";
+    assert_eq!(stderr, named);
+}
+
+#[test]
+fn a_line_may_wait_for_those_before_it() {
+    let temp = database();
+    let temp = temp.path();
+    let text = format!(
+        "{{\"handler\":\"a\",\"id\":\"{ID}\"}}\n\
+         {{\"handler\":\"b\",\"id\":\"{OTHER}\",\"after\":[\"{ID}\"]}}\n"
+    );
+    fs::write(temp.join("jobs.ndjson"), text).expect("a file");
+    assert_eq!(tell(temp, &["enqueue", "--from", "jobs.ndjson"]), "stored: 2\n");
+    let last = tell(temp, &["enqueue", "c", "--after", &format!("{ID},{OTHER}")]);
+    let shown = tell(temp, &["jobs", last.trim_end()]);
+    let after = format!("\nafter these jobs, the first ones\n  {ID} queued\n  {OTHER} scheduled\n");
+    assert!(shown.ends_with(&after), "{shown}");
+    assert_eq!(tell(temp, &["cancel", ID]), "cancelled: 1\n");
+    let other = lines(&tell(temp, &["jobs", OTHER, "--json"])).remove(0);
+    let after = json!([{ "id": ID, "state": "cancelled" }]);
+    assert_eq!((&other["state"], &other["after"]), (&"cancelled".into(), &after));
+    assert_eq!(other["outcome"], "dependency_failed", "nobody has cancelled it");
+    assert!(tell(temp, &["jobs", OTHER]).contains("\n  outcome    dependency failed\n"));
+}
+
+#[test]
+fn a_job_is_one_line_of_json_whatever_its_arguments_have() {
+    let temp = database();
+    let temp = temp.path();
+    let arguments = "{\r\n  \"text\": \"a\\nb\",\n  \"n\": 1.0\n}";
+    tell(temp, &["enqueue", "resize", arguments, "--id", ID]);
+    let shown = lines(&tell(temp, &["jobs", ID, "--json"]));
+    assert_eq!(shown.len(), 1);
+    assert_eq!(shown[0]["arguments"], json!({ "text": "a\nb", "n": 1.0 }));
+}
+
+#[test]
+fn who_is_interrupted_is_told_what_is_stored() {
+    let temp = database();
+    let temp = temp.path();
+    let mut enqueue = meshwork(temp, &["enqueue", "resize", "--from", "-"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("it runs");
+    // What has come is stored, though the rest of a line may follow.
+    let mut stdin = enqueue.stdin.take().expect("stdin is piped");
+    stdin.write_all(b"{}\n{}\n{}\n{\"key\"").expect("it reads");
+    while ids(temp, &[]).len() < 3 {}
+    kill_process(Pid::from_child(&enqueue), Signal::INT).expect("it is there");
+    let (stdout, stderr, status) = said(&enqueue.wait_with_output().expect("it ends"));
+    assert_eq!((&*stdout, status), ("stored: 3\n", Some(130)));
+    assert_eq!(stderr, "error: interrupted; go on after line 3\n");
+}
+
+/// An import of three jobs into a store that refuses them, and what it says of that.
+fn import_without_a_store(temp: &Path) -> (Child, BufReader<ChildStderr>, String) {
+    fs::write(temp.join("jobs.ndjson"), "{}\n{}\n{}\n").expect("a file");
+    let mut enqueue = meshwork(temp, &["enqueue", "resize", "--from", "jobs.ndjson"])
+        // The store has a log of its own, once a second.
+        .env("RUST_LOG", "off")
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("it runs");
+    let mut stderr = BufReader::new(enqueue.stderr.take().expect("stderr is piped"));
+    let mut line = String::new();
+    stderr.read_line(&mut line).expect("stderr is text");
+    (enqueue, stderr, line)
+}
+
+#[test]
+fn an_import_outlives_an_outage_of_its_store() {
+    let temp = database();
+    let temp = temp.path();
+    let other = rusqlite::Connection::open(temp.join("meshwork.db")).expect("it is there");
+    other.busy_timeout(Duration::from_secs(10)).expect("it is idle");
+    let away =
+        "CREATE TRIGGER away BEFORE INSERT ON jobs BEGIN SELECT RAISE(ABORT, 'no disk'); END";
+    let told = "the store failed: meshwork.db: no disk; this goes on by itself when the store answers \
+                again\n";
+
+    other.execute_batch(away).expect("it is no node's turn");
+    let (enqueue, mut stderr, line) = import_without_a_store(temp);
+    assert_eq!(line, told);
+    kill_process(Pid::from_child(&enqueue), Signal::INT).expect("it is there");
+    let mut rest = String::new();
+    stderr.read_to_string(&mut rest).expect("stderr is text");
+    assert_eq!(rest, "error: interrupted; go on after line 0; lines 1 to 3 may be stored\n");
+    let (stdout, _, status) = said(&enqueue.wait_with_output().expect("it ends"));
+    assert_eq!((&*stdout, status), ("stored: 0\n", Some(130)));
+
+    let (enqueue, mut stderr, line) = import_without_a_store(temp);
+    assert_eq!(line, told);
+    other.execute_batch("DROP TRIGGER away").expect("it is no node's turn");
+    rest.clear();
+    stderr.read_to_string(&mut rest).expect("stderr is text");
+    let (stdout, _, status) = said(&enqueue.wait_with_output().expect("it ends"));
+    assert_eq!((&*stdout, &*rest, status), ("stored: 3\n", "", Some(0)), "it is told once");
+    assert_eq!(ids(temp, &[]).len(), 3);
+}
+
+#[test]
+fn a_running_node_finds_what_is_enqueued_and_the_dead_live_again() {
+    let temp = tempfile::Builder::new().prefix("mw").tempdir_in("/tmp").expect("a folder");
+    let temp = temp.path();
+    let _node = Node::start(temp);
+    let ended = |id: &str| loop {
+        let job = lines(&tell(temp, &["jobs", id, "--json"])).remove(0);
+        if !job["finished_ms"].is_null() {
+            break job;
+        }
+    };
+    let enqueue = |path: &str| {
+        let arguments = json!({ "path": path }).to_string();
+        let args = ["enqueue", "digest", &arguments, "--max-attempts", "1"];
+        tell(temp, &args).trim_end().to_owned()
+    };
+    let [one, two] = ["file-1", "file-2"].map(enqueue);
+    assert_eq!((&ended(&two)["state"], &ended(&one)["state"]), (&"dead".into(), &"dead".into()));
+    let causes = lines(&tell(temp, &["dead", "--json"]));
+    assert_eq!(causes.len(), 1, "{causes:?}");
+    assert_eq!((&causes[0]["handler"], &causes[0]["jobs"]), (&"digest".into(), &2.into()));
+    let errors = &ended(&one)["errors"];
+    assert_eq!((&errors[0]["attempt"], &errors[0]["node"]), (&1.into(), &"a".into()));
+    assert_eq!(errors[1], Value::Null);
+
+    fs::write(temp.join("file-1"), "one\n").expect("a file");
+    fs::write(temp.join("file-2"), "two\n").expect("a file");
+    assert_eq!(tell(temp, &["retry", "--dead", "--handler", "other"]), "queued: 0\n");
+    assert_eq!(tell(temp, &["retry", "--dead", "--handler", "digest"]), "queued: 2\n");
+    for id in [&one, &two] {
+        let job = ended(id);
+        assert_eq!((&job["state"], &job["result"]["bytes"]), (&"succeeded".into(), &4.into()));
+        assert_eq!(job["errors"].as_array().map(Vec::len), Some(1), "its past is on record");
+    }
+
+    let unique = ["enqueue", "digest", "--max-attempts", "1", "--unique", "u"];
+    let dead = tell(temp, &unique);
+    assert_eq!(ended(dead.trim_end())["state"], "dead");
+    tell(temp, &[&unique[..], &["--delay", "1h"]].concat());
+    let (stdout, stderr, status) = run(temp, &["retry", "--dead", "--json"]);
+    assert_eq!((&*stdout, status), ("{\"left\":1,\"queued\":0}\n", Some(1)));
+    assert_eq!(stderr, "1 stay dead: other jobs have their unique keys\n");
+}
+
+#[test]
+fn what_cannot_be_done_is_told_with_what_to_do() {
+    let temp = database();
+    let temp = temp.path();
+    fs::write(temp.join("letter"), "Dear database, ".repeat(100)).expect("a file");
+    for (args, code, says) in [
+        (&["jobs", "--db", "typo.db"][..], 1, "--db: there is no database typo.db; name the one"),
+        (&["jobs", "--db", "mysql://host/jobs"], 2, "keeps no jobs in mysql databases"),
+        (&["jobs", "--db", "letter"], 1, "--db: letter is not a SQLite database"),
+        (&["jobs", "7"], 2, "[ID]"),
+        (&["jobs", ID], 1, "the store has no job 019b2a5e"),
+        (&["jobs", ID, "--state", "dead"], 2, "cannot be used with"),
+        (&["jobs", "--state", "asleep"], 2, "it is one of scheduled, queued, claimed, running"),
+        (&["jobs", "--since", "yesterday"], 2, "'--since <AGE>'"),
+        (&["enqueue"], 2, "<HANDLER>"),
+        (&["enqueue", "two words"], 2, "[HANDLER]"),
+        (&["enqueue", "a", "{"], 1, "ARGUMENTS: not JSON"),
+        (&["enqueue", "a", "--delay", "7"], 2, "'--delay <TIME>'"),
+        (&["enqueue", "a", "--at", "noon"], 2, "'--at <TIME>'"),
+        (&["enqueue", "a", "--at", "2100-01-01T00:00:00Z", "--delay", "1s"], 2, "cannot be used"),
+        (&["enqueue", "a", "--max-attempts", "0"], 2, "'--max-attempts <N>'"),
+        (&["enqueue", "a", "--timeout", "0s"], 1, "timeout is less than 1 ms"),
+        (&["enqueue", "--from", "a", "--unique", "b"], 2, "cannot be used with"),
+        (&["enqueue", "a", "--from", "gone.ndjson"], 1, "--from: cannot read gone.ndjson"),
+        (&["retry"], 2, "<IDS>..."),
+        (&["retry", ID, "--handler", "a"], 2, "cannot be used with"),
+        (&["retry", "--handler", "a"], 2, "--dead"),
+        (&["cancel"], 2, "<IDS>..."),
+        (&["prune"], 2, "--older-than <AGE>"),
+        (&["prune", "--older-than", "1d", "--state", "queued"], 2, "succeeded, cancelled, dead"),
+    ] {
+        let (stdout, stderr, status) = run(temp, args);
+        assert_eq!((&*stdout, status), ("", Some(code)), "{args:?}: {stderr}");
+        assert!(stderr.contains(says), "{args:?}: {stderr}");
+    }
+    assert!(!temp.join("typo.db").exists());
+    for command in
+        ["enqueue", "jobs", "dead", "retry", "cancel", "prune", "queues", "pause", "resume"]
+    {
+        assert!(tell(temp, &[command, "--help"]).contains("Examples:"), "{command}");
+    }
+    assert!(tell(temp, &["retry", "--help"]).contains("The exit status is 1 when a job"));
+}

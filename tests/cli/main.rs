@@ -1,0 +1,16 @@
+//! Tests of the `meshwork` binary, through real processes and a SQLite file.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+#[cfg(target_os = "linux")]
+mod commands;
+mod demo;
+#[cfg(target_os = "linux")]
+mod doctor;
+mod jobs;
+mod node;
+mod passes;
+mod secrets;
+mod settings;
+mod sim;
+#[cfg(target_os = "linux")]
+mod terminal;

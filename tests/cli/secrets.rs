@@ -1,0 +1,57 @@
+//! What other users of the machine must not get from the binary: its files, and the database's password.
+#![cfg(target_os = "linux")]
+
+use std::fs::{self, File, Permissions};
+use std::io::{BufRead, BufReader};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use meshwork_test_support::cli::secrets::{Running, mode, run};
+use rustix::process::{Pid, Signal, kill_process};
+
+fn database_modes(folder: &Path) -> [String; 3] {
+    ["jobs.db", "jobs.db-wal", "jobs.db-shm"].map(|name| mode(&folder.join(name)))
+}
+
+#[test]
+fn the_files_of_a_node_are_for_its_user_alone() {
+    for db in ["jobs.db", "link.db"] {
+        let temp = tempfile::tempdir().unwrap();
+        symlink("jobs.db", temp.path().join("link.db")).unwrap();
+        let _node = Running::node(temp.path(), db);
+        assert_eq!(database_modes(temp.path()), ["600"; 3], "{db}");
+        assert_eq!(mode(&temp.path().join("meshwork")), "700");
+        assert_eq!(mode(&temp.path().join("meshwork/a.sock")), "600");
+    }
+}
+
+#[test]
+fn a_database_that_is_there_keeps_its_mode() {
+    let temp = tempfile::tempdir().unwrap();
+    let file = File::create(temp.path().join("jobs.db")).unwrap();
+    file.set_permissions(Permissions::from_mode(0o660)).unwrap();
+    let _node = Running::node(temp.path(), "jobs.db");
+    assert_eq!(database_modes(temp.path()), ["660"; 3]);
+}
+
+#[test]
+fn a_password_that_is_not_escaped_or_out_of_place_is_refused_and_not_shown() {
+    let temp = tempfile::tempdir().unwrap();
+    for db in [
+        "postgres://me:s3cret?s3cret@127.0.0.1:1/jobs",
+        "postgres://me:a@s3cret?s3cret=@127.0.0.1:1/jobs",
+        "postgres://127.0.0.1/jobs?password=s3cret@127.0.0.1:1",
+        "postgres://127.0.0.1:1/jobs?password=a&s3cret=b",
+        "postgres://127.0.0.1:1/jobs?pass%77ord=s3cret",
+        "postgres://127.0.0.1:1/jobs&password=s3cret",
+        "postgres://127.0.0.1:1/jobs?user=me?password=s3cret",
+        "postgres://me:s3cret/jobs",
+        "host=db password = s3cret",
+        "Host=db;Password=s3cret",
+    ] {
+        assert!(!run(temp.path(), &["node", "--id=a", "--print-config", "--db", db]), "{db}");
+        assert!(!run(temp.path(), &["jobs", "--db", db]), "{db}");
+    }
+}

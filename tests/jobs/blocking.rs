@@ -1,0 +1,138 @@
+//! Handlers that do not await, and what it costs others: nothing.
+
+use std::collections::BTreeSet;
+use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Barrier, Mutex};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use meshwork::TenantMetrics;
+use meshwork::prelude::*;
+use serde::{Deserialize, Serialize};
+
+macro_rules! job {
+    ($name:ident, $text:literal, $output:ty) => {
+        #[derive(Serialize, Deserialize)]
+        struct $name;
+
+        impl Job for $name {
+            const NAME: &'static str = $text;
+            type Output = $output;
+        }
+    };
+}
+
+job!(Stuck, "stuck", ());
+job!(Brief, "brief", String);
+job!(Meets, "meets", String);
+job!(Unlucky, "unlucky", ());
+job!(Nap, "nap", ());
+
+/// Keeps its thread until the test drops the sender.
+async fn stuck(_: Stuck, held: Data<Mutex<Receiver<()>>>) -> Result<(), JobError> {
+    assert!(held.lock().unwrap().recv().is_err());
+    Ok(())
+}
+
+async fn brief(_: Brief, cx: JobContext) -> Result<String, JobError> {
+    tokio::task::yield_now().await;
+    Ok(cx.tenant().to_string())
+}
+
+async fn all<J: Job>(mesh: &Mesh, tickets: &[Ticket<J>]) -> Vec<J::Output> {
+    let ended = join_all(tickets.iter().map(|ticket| mesh.outcome(ticket))).await;
+    ended.into_iter().map(|outcome| outcome.unwrap().into_result().unwrap()).collect()
+}
+
+#[actix::test]
+async fn a_handler_that_blocks_its_thread_holds_up_its_own_kind_alone() {
+    let (release, held) = channel::<()>();
+    let placement = Placement::default().tenant_arbiters(3);
+    let mesh = Mesh::builder("worker-1").placement(placement).slots(4).data(Mutex::new(held));
+    let mesh = mesh.job(stuck).job(brief).start().await.unwrap();
+    // The first blocks its arbiter, and what is sent there with it stands still until that is seen.
+    let loud = |n: usize| (0..n).map(|_| Enqueue::new(&Stuck).tenant("loud"));
+    let stuck = mesh.enqueue_all(loud(50)).await.unwrap();
+    // Some of these tenants have the arbiter that is blocked, and one is the same.
+    let names: Vec<String> = (0..20).map(|n| format!("t{n}")).chain(["loud".into()]).collect();
+    let others = names.iter().map(|name| Enqueue::new(&Brief).tenant(name));
+    let others = mesh.enqueue_all(others).await.unwrap();
+    assert_eq!(all(&mesh, &others).await, names);
+    // Those that come later too, while more of the loud ones wait than there are slots.
+    for _ in 0..10 {
+        let quiet = mesh.enqueue(Enqueue::new(&Brief).tenant("quiet")).await.unwrap();
+        all(&mesh, &[quiet]).await;
+    }
+    drop(release);
+    all(&mesh, &stuck).await;
+    let report = mesh.shutdown(Duration::from_secs(10)).await;
+    assert!(report.finished && report.retired, "{report:?}");
+}
+
+/// Returns when another is there too: each has a thread.
+#[allow(clippy::needless_pass_by_value, reason = "handlers take what is made for them")]
+fn meets(_: Meets, barrier: Data<Barrier>, cx: JobContext) -> Result<String, JobError> {
+    barrier.wait();
+    Ok(cx.id().to_string())
+}
+
+fn unlucky(_: Unlucky) -> Result<(), JobError> {
+    panic!("thirteen");
+}
+
+#[actix::test]
+async fn an_ordinary_function_runs_in_a_thread_as_long_as_it_takes() {
+    let mesh = Mesh::builder("worker-1").slots(2).blocking_threads(2);
+    let mesh = mesh.data(Barrier::new(2)).job_blocking(meets).job_blocking(unlucky);
+    let mesh = mesh.start().await.unwrap();
+    let tickets = mesh.enqueue_all((0..6).map(|_| Enqueue::new(&Meets))).await.unwrap();
+    let ids: Vec<String> = tickets.iter().map(|ticket| ticket.id().to_string()).collect();
+    assert_eq!(all(&mesh, &tickets).await, ids);
+    let ticket = mesh.enqueue(Enqueue::new(&Unlucky)).await.unwrap();
+    let error = mesh.outcome(&ticket).await.unwrap().into_result().unwrap_err().to_string();
+    assert!(error.contains("thirteen"), "{error}");
+    mesh.shutdown(Duration::from_secs(10)).await;
+}
+
+#[actix::test]
+async fn a_function_that_waits_for_a_thread_has_its_time_still() {
+    let mesh = Mesh::builder("worker-1").slots(4).blocking_threads(1);
+    let short = JobOptions::new().timeout(Duration::from_millis(400)).max_attempts(1);
+    let nap = |_: Nap| {
+        std::thread::sleep(Duration::from_millis(150));
+        Ok::<_, JobError>(())
+    };
+    let mesh = mesh.job_blocking_with(nap, short).start().await.unwrap();
+    let tickets = mesh.enqueue_all((0..4).map(|_| Enqueue::new(&Nap))).await.unwrap();
+    // One after another, the last begins after 450 ms.
+    assert_eq!(all(&mesh, &tickets).await, [(); 4]);
+    mesh.shutdown(Duration::from_secs(10)).await;
+}
+
+#[actix::test]
+async fn a_function_whose_data_was_not_given_is_named_at_the_start() {
+    let error = Mesh::builder("worker-1").job_blocking(meets).start().await.unwrap_err();
+    assert!(error.to_string().contains("Barrier"), "{error}");
+}
+
+#[actix::test]
+async fn a_tenant_for_each_job_leaves_a_short_table() {
+    const JOBS: usize = 1_000;
+    let mesh = Mesh::builder("worker-1").job(brief).start().await.unwrap();
+    let jobs = (0..JOBS).map(|n| Enqueue::new(&Brief).tenant(format!("t{n}")));
+    let tickets = mesh.enqueue_all(jobs).await.unwrap();
+    let ran: BTreeSet<String> = all(&mesh, &tickets).await.into_iter().collect();
+    assert_eq!(ran.len(), JOBS);
+    // What is used is told a little later.
+    let sum = |count: fn(&TenantMetrics) -> u64| -> u64 {
+        mesh.metrics().tenants.iter().map(count).sum()
+    };
+    while sum(|row| row.attempts) < JOBS as u64 {
+        tokio::task::yield_now().await;
+    }
+    let tenants = mesh.metrics().tenants;
+    assert_eq!((tenants.len(), tenants.last().unwrap().tenant.is_none()), (65, true));
+    let (polls, wakes) = (sum(|row| row.polls), sum(|row| row.wakes));
+    assert!(polls >= 2 * JOBS as u64 && wakes >= polls, "{polls} polls, {wakes} wake-ups");
+    mesh.shutdown(Duration::from_secs(10)).await;
+}

@@ -1,0 +1,15 @@
+//! The example of a fair actor, as its reader runs it.
+
+use std::process::Command;
+
+use meshwork_test_support::program::example;
+
+#[test]
+fn a_fair_actor_ends_its_turns() {
+    let output = Command::new(example("fair_actor")).output().unwrap();
+    let said = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{said}");
+    assert!(said.contains("beside a million messages"), "{said}");
+    let most = said.split("messages_max: ").nth(1).unwrap().split(',').next().unwrap();
+    assert!(most.parse::<u64>().unwrap() <= 64, "{said}");
+}

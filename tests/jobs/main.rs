@@ -1,0 +1,16 @@
+//! Tests of the library on one node or a few: jobs, handlers, passes and the examples.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+mod blocking;
+mod context;
+mod embed;
+mod fair_actor;
+mod groups;
+mod handlers;
+mod node;
+#[cfg(target_os = "linux")]
+mod passes;
+mod periodic;
+mod queues;
+mod tenants;
+mod terms;

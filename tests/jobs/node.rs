@@ -1,0 +1,381 @@
+//! One node and its user: jobs, outcomes, and what goes wrong.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use meshwork::prelude::*;
+use meshwork::{
+    Await, DataType, FromAttempt, JobFailed, JobId, JobState, OutcomeError, SqliteOptions,
+    StoreClock,
+};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+struct Add(u64, u64);
+
+impl Job for Add {
+    const NAME: &'static str = "add";
+    type Output = u64;
+}
+
+struct Offset(u64);
+
+async fn add(Add(a, b): Add, offset: Data<Offset>, cx: JobContext) -> Result<u64, JobError> {
+    assert_eq!(cx.node().as_str(), "worker-1");
+    // A handler's future need not be Send.
+    let sum = Rc::new(Cell::new(a + b));
+    tokio::task::yield_now().await;
+    Ok(sum.get() + offset.0)
+}
+
+#[derive(Serialize, Deserialize)]
+struct Misbehave(String);
+
+impl Job for Misbehave {
+    const NAME: &'static str = "misbehave";
+    type Output = String;
+}
+
+async fn misbehave(Misbehave(how): Misbehave, cx: JobContext) -> Result<String, JobError> {
+    match how.as_str() {
+        "panic" => panic!("as asked"),
+        "permanent" => Err(JobError::permanent("no use")),
+        "retry" if cx.attempt() < 3 => Err(JobError::retry("not yet")),
+        "question mark" if cx.attempt() == 1 => {
+            let n: u32 = "x".parse()?;
+            Ok(n.to_string())
+        }
+        "hang" => std::future::pending().await,
+        how => Ok(format!("{how} on attempt {}", cx.attempt())),
+    }
+}
+
+fn worker() -> meshwork::MeshBuilder {
+    let quick = JobOptions::new()
+        .timeout(Duration::from_millis(50))
+        .backoff(Duration::from_millis(1), Duration::from_millis(5));
+    Mesh::builder("worker-1").slots(4).data(Offset(100)).job(add).job_with(misbehave, quick)
+}
+
+async fn outcome_of(mesh: &Mesh, how: &str) -> Outcome<String> {
+    let ticket = mesh.enqueue(Enqueue::new(&Misbehave(how.into()))).await.unwrap();
+    mesh.outcome(&ticket).await.unwrap()
+}
+
+fn failed(error: &str, attempts: u32) -> Outcome<String> {
+    Outcome::Failed { error: error.into(), attempts }
+}
+
+#[actix::test]
+async fn a_job_comes_to_its_outcome_by_either_way_in() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = Store::sqlite(folder.path().join("jobs.db"));
+    let mesh = worker().store(store).start().await.unwrap();
+    let ticket = mesh.enqueue(Enqueue::new(&Add(1, 2))).await.unwrap();
+    assert_eq!(mesh.outcome(&ticket).await.unwrap(), Outcome::Succeeded(103));
+    let ticket = mesh.deque().send(Enqueue::new(&Add(3, 4)).key("k")).await.unwrap().unwrap();
+    assert_eq!(mesh.outcome(&ticket).await.unwrap(), Outcome::Succeeded(107));
+    let late = Ticket::<Add>::of(ticket.id());
+    assert_eq!(
+        mesh.outcome(&late).await.unwrap(),
+        Outcome::Succeeded(107),
+        "an outcome can be asked again"
+    );
+    let recorded = mesh.outcomes().send(Await(ticket.id())).await.unwrap().unwrap();
+    assert_eq!(Outcome::try_from(recorded), Ok(Outcome::Succeeded(107_u64)), "by a message");
+    assert_eq!(mesh.counts().await.unwrap().of(JobState::Succeeded), 2);
+    let report = mesh.shutdown(Duration::from_secs(5)).await;
+    assert!(report.finished && report.retired, "{report:?}");
+    assert_eq!(mesh.stopped().await, StopReason::ShutDown);
+    assert!(matches!(mesh.enqueue(Enqueue::new(&Add(1, 1))).await, Err(EnqueueError::Stopping)));
+}
+
+#[actix::test]
+async fn failures_are_final_or_repeated_as_the_handler_says() {
+    let mesh = worker().start().await.unwrap();
+    assert_eq!(outcome_of(&mesh, "panic").await, failed("handler panicked: as asked", 1));
+    assert_eq!(outcome_of(&mesh, "permanent").await, failed("no use", 1));
+    assert_eq!(
+        outcome_of(&mesh, "retry").await,
+        Outcome::Succeeded("retry on attempt 3".into()),
+        "the node lives on after a panic"
+    );
+    assert_eq!(
+        outcome_of(&mesh, "question mark").await,
+        Outcome::Succeeded("question mark on attempt 2".into())
+    );
+    let hang = Enqueue::new(&Misbehave("hang".into())).max_attempts(2);
+    let ticket = mesh.enqueue(hang).await.unwrap();
+    assert_eq!(
+        mesh.outcome(&ticket).await.unwrap(),
+        failed("handler timed out after 50ms (attempt 2 of 2)", 2)
+    );
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[derive(Serialize, Deserialize)]
+struct AddText(String);
+
+impl Job for AddText {
+    const NAME: &'static str = Add::NAME;
+    type Output = u64;
+}
+
+#[derive(Serialize, Deserialize)]
+struct Unheard;
+
+impl Job for Unheard {
+    const NAME: &'static str = "unheard";
+    type Output = ();
+}
+
+#[actix::test]
+async fn what_cannot_run_is_refused_or_fails_without_a_retry() {
+    let mesh = worker().start().await.unwrap();
+    let error = mesh.enqueue(Enqueue::new(&Unheard)).await.unwrap_err();
+    assert!(error.to_string().contains("no handler `unheard`"), "{error}");
+    assert!(!error.is_retryable());
+    let ticket = mesh.enqueue(Enqueue::new(&AddText("one".into()))).await.unwrap();
+    let outcome = mesh.outcome(&ticket).await.unwrap();
+    let Outcome::Failed { error, attempts: 1 } = outcome else {
+        panic!("bad arguments fail at the first attempt: {outcome:?}");
+    };
+    assert!(error.starts_with("arguments do not decode: "), "{error}");
+    let nobody = Ticket::<Add>::of(JobId::from_bytes([7; 16]));
+    assert_eq!(mesh.outcome(&nobody).await, Err(OutcomeError::NoSuchJob(nobody.id())));
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn the_same_enqueue_sent_twice_stores_one_job() {
+    let mesh = worker().start().await.unwrap();
+    let enqueue = Enqueue::new(&Add(1, 1));
+    let first = mesh.enqueue(enqueue.clone()).await.unwrap();
+    let second = mesh.enqueue(enqueue).await.unwrap();
+    assert_eq!(first.id(), second.id());
+    assert!(!first.is_duplicate() && second.is_duplicate());
+    assert_eq!(mesh.outcome(&second).await.unwrap(), Outcome::Succeeded(102));
+    assert_eq!(mesh.counts().await.unwrap().total(), 1);
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn a_scheduled_job_runs_when_it_is_due_and_not_before() {
+    let mesh = worker().start().await.unwrap();
+    let before = std::time::Instant::now();
+    let delay = Duration::from_millis(120);
+    let ticket = mesh.enqueue(Enqueue::new(&Add(0, 0)).run_after(delay)).await.unwrap();
+    assert_eq!(mesh.outcome(&ticket).await.unwrap(), Outcome::Succeeded(100));
+    assert!(before.elapsed() >= delay - Duration::from_millis(1));
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn old_jobs_are_removed_while_a_node_lives() {
+    let folder = tempfile::tempdir().unwrap();
+    let days = Arc::new(AtomicU64::new(0));
+    let clock = {
+        let days = days.clone();
+        let uptime_ms = move || days.load(Ordering::Relaxed) * 86_400_000;
+        let up = uptime_ms.clone();
+        StoreClock::new(move || 1_700_000_000_000 + up(), uptime_ms)
+    };
+    let start = async || {
+        let options = SqliteOptions { clock: clock.clone(), ..SqliteOptions::default() };
+        let store = Store::sqlite_with(folder.path().join("jobs.db"), options);
+        worker().store(store).start().await.unwrap()
+    };
+    let mesh = start().await;
+    let ticket = mesh.enqueue(Enqueue::new(&Add(1, 2))).await.unwrap();
+    assert_eq!(mesh.outcome(&ticket).await.unwrap(), Outcome::Succeeded(103));
+    assert_eq!(outcome_of(&mesh, "permanent").await, failed("no use", 1));
+    mesh.shutdown(Duration::from_secs(5)).await;
+
+    days.store(8, Ordering::Relaxed);
+    let mesh = start().await;
+    while mesh.counts().await.unwrap().of(JobState::Succeeded) > 0 {
+        actix_rt::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert!(mesh.lookup(vec![ticket.id()]).await.unwrap().is_empty());
+    assert_eq!(mesh.counts().await.unwrap().of(JobState::Dead), 1, "it is kept for longer");
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn a_flood_is_done_to_the_last_job() {
+    let folder = tempfile::tempdir().unwrap();
+    let mesh = worker().store(Store::sqlite(folder.path().join("jobs.db"))).start().await.unwrap();
+    let tickets = mesh.enqueue_all((0..2_000).map(|n| Enqueue::new(&Add(n, 0)))).await.unwrap();
+    for (n, ticket) in tickets.iter().enumerate() {
+        assert_eq!(mesh.outcome(ticket).await.unwrap(), Outcome::Succeeded(n as u64 + 100));
+    }
+    let counts = mesh.counts().await.unwrap();
+    assert_eq!((counts.of(JobState::Succeeded), counts.total()), (2_000, 2_000));
+    assert_eq!(mesh.metrics().jobs_started, 2_000);
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn a_handler_without_its_data_is_found_when_the_node_starts() {
+    let error = Mesh::builder("worker-1").job(add).start().await.unwrap_err();
+    assert!(error.to_string().contains("takes Data<node::Offset>"), "{error}");
+    let error = worker().job(add).start().await.unwrap_err();
+    assert_eq!(error.to_string(), "handler `add` is registered twice");
+}
+
+#[test]
+fn starting_without_a_system_says_what_to_do() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let error = runtime.block_on(worker().start()).unwrap_err();
+    assert!(matches!(error, StartError::NoSystem), "{error}");
+    let outcome = runtime.block_on(async {
+        let mesh = worker().start_on_own_thread().await.unwrap();
+        let ticket = mesh.enqueue(Enqueue::new(&Add(1, 2))).await.unwrap();
+        let outcome = mesh.outcome(&ticket).await.unwrap();
+        mesh.shutdown(Duration::from_secs(5)).await;
+        outcome
+    });
+    assert_eq!(outcome, Outcome::Succeeded(103));
+}
+
+#[actix::test]
+async fn starting_on_a_worker_thread_of_the_system_says_what_to_do() {
+    let arbiter = actix::Arbiter::new();
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    arbiter.spawn_fn(move || {
+        actix::spawn(async move {
+            let error = worker().start().await.unwrap_err();
+            sender.send(error.to_string()).unwrap();
+        });
+    });
+    let error = receiver.await.unwrap();
+    assert!(error.contains("HttpServer::new"), "{error}");
+}
+
+#[actix::test]
+async fn a_port_in_use_is_named() {
+    let mesh = worker().start().await.unwrap();
+    let taken = mesh.gossip_addr();
+    let error =
+        Mesh::builder("worker-2").bind(taken.to_string()).start().await.unwrap_err().to_string();
+    assert!(error.starts_with(&format!("bind {taken}: the address is in use")), "{error}");
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn a_batch_takes_jobs_of_any_kinds_and_gives_each_its_ticket() {
+    let mesh = worker().start().await.unwrap();
+    let mut batch = Batch::new();
+    let sum = batch.push(Enqueue::new(&Add(1, 2)));
+    let text = batch.push(Enqueue::new(&Misbehave("not".into())).key("k"));
+    let tickets = mesh.enqueue_batch(batch.clone()).await.unwrap();
+    let sum = tickets.get(&sum).unwrap();
+    assert_eq!(mesh.outcome(&sum).await, Ok(Outcome::Succeeded(103)));
+    let text = mesh.outcome(&tickets.get(&text).unwrap()).await.unwrap();
+    assert_eq!(text.into_result().unwrap(), "not on attempt 1");
+    let again = mesh.deque().send(batch).await.unwrap().unwrap();
+    assert!(again.accepted().iter().all(|job| job.duplicate), "by a message, and stored once");
+
+    let unknown = Batch::new().with(Enqueue::new(&Add(1, 1))).with(Enqueue::new(&Unheard));
+    let error = mesh.enqueue_batch(unknown).await.unwrap_err();
+    assert!(matches!(error, EnqueueError::UnknownHandler(_)), "{error}");
+    assert_eq!(mesh.counts().await.unwrap().total(), 2, "all are stored, or none");
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn a_job_that_no_node_has_claimed_can_be_cancelled() {
+    let mesh = worker().start().await.unwrap();
+    let later = Enqueue::new(&Add(1, 2)).run_after(Duration::from_secs(3_600));
+    let ticket = mesh.enqueue(later).await.unwrap();
+    assert_eq!(mesh.cancel(&ticket).await, Ok(true));
+    assert_eq!(mesh.cancel(&ticket).await, Ok(false), "it was");
+    let outcome = mesh.outcome(&ticket).await.unwrap();
+    assert_eq!(outcome.into_result(), Err(JobFailed::Cancelled));
+    assert_eq!(mesh.cancel(&Ticket::<Add>::of(JobId::new())).await, Ok(false), "no such job");
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+/// Never ends by itself.
+async fn endless(_: Unheard) -> Result<(), JobError> {
+    std::future::pending().await
+}
+
+#[actix::test]
+async fn a_timeout_and_a_backoff_of_the_job_stand_in_place_of_its_handlers() {
+    let hour = Duration::from_secs(3_600);
+    let options = JobOptions::new().max_attempts(2).timeout(hour).backoff(hour, hour);
+    let mesh = Mesh::builder("worker").job_with(endless, options).start().await.unwrap();
+    let ms = Duration::from_millis;
+    let hurried = Enqueue::new(&Unheard).timeout(ms(30)).backoff(ms(10), ms(10));
+    let ticket = mesh.enqueue(hurried).await.unwrap();
+    let Outcome::Failed { error, attempts } = mesh.outcome(&ticket).await.unwrap() else {
+        panic!("it never ends by itself")
+    };
+    assert_eq!(attempts, 2, "{error}");
+    assert!(error.contains("30ms"), "{error}");
+    let none = mesh.enqueue(Enqueue::new(&Unheard).timeout(Duration::from_micros(999))).await;
+    assert_eq!(none.err(), Some(EnqueueError::NoTime));
+    mesh.shutdown(Duration::ZERO).await;
+}
+
+async fn again(_: Unheard, cx: JobContext) -> Result<(), JobError> {
+    Err(JobError::retry(format!("{} of {}", cx.attempt(), cx.max_attempts())))
+}
+
+#[actix::test]
+async fn attempts_are_those_of_the_job_or_else_of_its_options_and_at_least_one() {
+    let options = JobOptions::new().max_attempts(2).backoff(Duration::ZERO, Duration::ZERO);
+    let mesh = Mesh::builder("worker-1").job_with(again, options).start().await.unwrap();
+    let by_options = mesh.enqueue(Enqueue::new(&Unheard)).await.unwrap();
+    let by_job = mesh.enqueue(Enqueue::new(&Unheard).max_attempts(3)).await.unwrap();
+    for (ticket, attempts) in [(by_options, 2), (by_job, 3)] {
+        let outcome = mesh.outcome(&ticket).await.unwrap();
+        let error = format!("{attempts} of {attempts} (attempt {attempts} of {attempts})");
+        assert_eq!(outcome, Outcome::Failed { error, attempts });
+    }
+    let none = mesh.enqueue(Enqueue::new(&Unheard).max_attempts(0)).await.unwrap_err();
+    assert_eq!(none, EnqueueError::NoAttempts);
+    mesh.shutdown(Duration::from_secs(5)).await;
+
+    let none = JobOptions::new().max_attempts(0);
+    let error = Mesh::builder("worker-1").job_with(again, none).start().await.unwrap_err();
+    assert!(matches!(&error, StartError::NoAttempts(name) if name == "unheard"), "{error}");
+}
+
+/// What a user's own extractor may be.
+struct Greeting(String);
+
+impl FromAttempt for Greeting {
+    fn needs() -> Vec<DataType> {
+        vec![DataType::of::<Offset>()]
+    }
+
+    fn from_attempt(cx: &JobContext) -> Result<Self, JobError> {
+        let Some(offset) = cx.data::<Offset>() else { return Err(JobError::permanent("none")) };
+        match offset.0 {
+            0 => Err(JobError::permanent("nothing to add")),
+            n => Ok(Self(format!("{n} on {}", cx.node()))),
+        }
+    }
+}
+
+async fn extracted(_: Misbehave, greeting: Greeting) -> Result<String, JobError> {
+    Ok(greeting.0)
+}
+
+#[actix::test]
+async fn an_extractor_of_the_user_takes_what_a_context_has() {
+    let node = |offset| Mesh::builder("worker-1").data(Offset(offset)).job(extracted);
+    let mesh = node(7).start().await.unwrap();
+    assert_eq!(outcome_of(&mesh, "").await, Outcome::Succeeded("7 on worker-1".into()));
+    mesh.shutdown(Duration::from_secs(5)).await;
+    let mesh = node(0).start().await.unwrap();
+    assert_eq!(outcome_of(&mesh, "").await, failed("nothing to add", 1));
+    mesh.shutdown(Duration::from_secs(5)).await;
+    let error = Mesh::builder("worker-1").job(extracted).start().await.unwrap_err();
+    assert!(matches!(error, StartError::MissingData { .. }), "{error}");
+}

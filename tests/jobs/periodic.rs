@@ -1,0 +1,77 @@
+//! Periodic jobs: each tick once, however many nodes know of it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
+
+use meshwork::Schedule;
+use meshwork::prelude::*;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+
+/// Tells its second.
+#[derive(Serialize, Deserialize)]
+struct Tick(u64);
+
+impl Job for Tick {
+    const NAME: &'static str = "tick";
+    type Output = ();
+}
+
+async fn tick(Tick(second): Tick, ticks: Data<mpsc::UnboundedSender<u64>>) -> Result<(), JobError> {
+    ticks.send(second).map_err(JobError::permanent)
+}
+
+/// The job of a tick.
+fn at(time: SystemTime) -> Enqueue<Tick> {
+    Enqueue::new(&Tick(time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs()))
+}
+
+fn every_second() -> Schedule {
+    Schedule::cron("* * * * * *").unwrap()
+}
+
+#[actix::test]
+async fn each_tick_has_one_job_over_the_whole_mesh() {
+    let folder = tempfile::tempdir().unwrap();
+    let (sender, mut ticks) = mpsc::unbounded_channel();
+    let mut nodes: Vec<Mesh> = Vec::new();
+    for name in ["a", "b", "c"] {
+        let seed = nodes.first().map(|first| first.gossip_addr().to_string());
+        let node =
+            Mesh::builder(name).bind("127.0.0.1:0").seeds(seed).data(sender.clone()).job(tick);
+        let node = node.store(Store::sqlite(folder.path().join("jobs.db")));
+        nodes.push(node.periodic("tick", every_second(), at).start().await.unwrap());
+    }
+    let mut seen = Vec::new();
+    while seen.len() < 4 {
+        seen.push(ticks.recv().await.unwrap());
+    }
+    let expected: Vec<u64> = (seen[0]..).take(4).collect();
+    assert_eq!(seen, expected);
+    for node in nodes {
+        node.shutdown(Duration::from_secs(5)).await;
+    }
+}
+
+#[actix::test]
+async fn a_tick_whose_job_cannot_be_made_is_left_out_and_the_next_is_not() {
+    let (sender, mut ticks) = mpsc::unbounded_channel::<u64>();
+    let has_panicked = AtomicBool::new(false);
+    let make = move |time| {
+        assert!(has_panicked.swap(true, Ordering::Relaxed), "no report on the first day");
+        at(time)
+    };
+    let node = Mesh::builder("a").data(sender).job(tick).periodic("tick", every_second(), make);
+    let node = node.start().await.unwrap();
+    ticks.recv().await.unwrap();
+    node.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn each_periodic_job_of_a_node_has_a_name_of_its_own() {
+    let node = Mesh::builder("a").job_elsewhere::<Tick>().periodic("tick", every_second(), at);
+    let started = node.periodic("tick", every_second(), at).start().await;
+    let error = started.err().map(|error| error.to_string());
+    let says = "periodic job `tick` is given twice: each needs a name of its own";
+    assert_eq!(error.as_deref(), Some(says));
+}

@@ -1,0 +1,119 @@
+//! Queues that are paused and resumed over the whole mesh.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use meshwork::prelude::*;
+use meshwork::{MeshBuilder, QueueError};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+#[derive(Serialize, Deserialize)]
+struct Deliver;
+
+impl Job for Deliver {
+    const NAME: &'static str = "mail";
+    const QUEUE: &'static str = "mail";
+    type Output = String;
+}
+
+/// In the default queue, unless it says otherwise.
+#[derive(Serialize, Deserialize)]
+struct Report;
+
+impl Job for Report {
+    const NAME: &'static str = "report";
+    type Output = String;
+}
+
+/// What the handlers of all nodes share.
+struct Gate {
+    begun: AtomicUsize,
+    open: Semaphore,
+}
+
+async fn mail(_: Deliver, gate: Data<Arc<Gate>>, cx: JobContext) -> Result<String, JobError> {
+    gate.begun.fetch_add(1, Ordering::SeqCst);
+    gate.open.acquire().await?.forget();
+    Ok(cx.queue().to_owned())
+}
+
+async fn report(_: Report, cx: JobContext) -> Result<String, JobError> {
+    Ok(cx.queue().to_owned())
+}
+
+fn node(name: &str, folder: &Path, gate: &Arc<Gate>) -> MeshBuilder {
+    Mesh::builder(name)
+        .store(Store::sqlite(folder.join("jobs.db")))
+        .slots(2)
+        .protocol_period(Duration::from_millis(100))
+        .poll_interval(Duration::from_millis(100))
+        .data(gate.clone())
+        .job(mail)
+        .job(report)
+}
+
+/// The value of each job.
+async fn values<J: Job<Output = String>>(mesh: &Mesh, tickets: &[Ticket<J>]) -> Vec<String> {
+    let outcomes = join_all(tickets.iter().map(|ticket| mesh.outcome(ticket))).await;
+    outcomes.into_iter().map(|outcome| outcome.unwrap().into_result().unwrap()).collect()
+}
+
+#[actix::test]
+async fn a_paused_queue_stands_still_on_every_node_and_across_restarts() {
+    let folder = tempfile::tempdir().unwrap();
+    let gate = Arc::new(Gate { begun: AtomicUsize::new(0), open: Semaphore::new(0) });
+    let a = node("a", folder.path(), &gate).start().await.unwrap();
+    let seed = a.gossip_addr().to_string();
+    let b = node("b", folder.path(), &gate).seed(seed).start().await.unwrap();
+    let runs = a.enqueue(Enqueue::new(&Deliver)).await.unwrap();
+    while gate.begun.load(Ordering::SeqCst) == 0 {
+        tokio::task::yield_now().await;
+    }
+    assert!(b.pause_queue("mail").await.unwrap());
+    assert!(!a.pause_queue("mail").await.unwrap(), "it is");
+
+    let mut waits = a.enqueue_all((0..5).map(|_| Enqueue::new(&Deliver))).await.unwrap();
+    waits.extend(b.enqueue_all((0..5).map(|_| Enqueue::new(&Deliver))).await.unwrap());
+    // Both nodes have looked for work since, and found some.
+    let reports = || (0..20).map(|_| Enqueue::new(&Report));
+    for mesh in [&a, &b] {
+        let reports = mesh.enqueue_all(reports()).await.unwrap();
+        assert_eq!(values(mesh, &reports).await, ["default"; 20]);
+    }
+    gate.open.add_permits(11);
+    assert_eq!(values(&a, &[runs]).await, ["mail"], "what runs goes on");
+    for mesh in [a, b] {
+        assert!(mesh.shutdown(Duration::from_secs(10)).await.retired);
+    }
+
+    let c = node("c", folder.path(), &gate).start().await.unwrap();
+    let reports = c.enqueue_all(reports()).await.unwrap();
+    values(&c, &reports).await;
+    assert_eq!(gate.begun.load(Ordering::SeqCst), 1);
+    let queues = c.queues().await.unwrap();
+    let [mail] = &queues[..] else { panic!("{queues:?}") };
+    assert_eq!((mail.queue.as_str(), mail.paused_ms.is_some(), mail.waiting), ("mail", true, 10));
+    assert!(c.resume_queue("mail").await.unwrap());
+    assert_eq!(values(&c, &waits).await, ["mail"; 10]);
+    assert_eq!(c.queues().await.unwrap(), []);
+    assert!(c.shutdown(Duration::from_secs(10)).await.retired);
+}
+
+#[actix::test]
+async fn a_job_names_its_queue_and_a_bad_name_is_told() {
+    let folder = tempfile::tempdir().unwrap();
+    let gate = Arc::new(Gate { begun: AtomicUsize::new(0), open: Semaphore::new(2) });
+    let mesh = node("a", folder.path(), &gate).start().await.unwrap();
+    let urgent = mesh.enqueue(Enqueue::new(&Report).queue("urgent")).await.unwrap();
+    assert_eq!(values(&mesh, &[urgent]).await, ["urgent"]);
+    let elsewhere = mesh.enqueue(Enqueue::new(&Deliver).queue("default")).await.unwrap();
+    assert_eq!(values(&mesh, &[elsewhere]).await, ["default"]);
+    let refused = mesh.enqueue(Enqueue::new(&Report).queue("two words")).await;
+    assert!(matches!(refused, Err(EnqueueError::BadName { what: "queue", .. })));
+    assert!(matches!(mesh.pause_queue("").await, Err(QueueError::BadName(_))));
+    mesh.shutdown(Duration::ZERO).await;
+}

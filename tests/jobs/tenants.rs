@@ -1,0 +1,173 @@
+//! What tenants and handlers get of a node, as its user sees it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use meshwork::TenantOptions;
+use meshwork::prelude::*;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+/// Runs until it is let go.
+#[derive(Serialize, Deserialize)]
+struct Held;
+
+impl Job for Held {
+    const NAME: &'static str = "held";
+    type Output = ();
+}
+
+/// Runs to its end at once.
+#[derive(Serialize, Deserialize)]
+struct Brief;
+
+impl Job for Brief {
+    const NAME: &'static str = "brief";
+    type Output = ();
+}
+
+/// Of each tenant and kind: how many run now, the most that ever did, and how many began.
+#[derive(Default)]
+struct Seen {
+    counts: Mutex<BTreeMap<String, [usize; 3]>>,
+}
+
+impl Seen {
+    fn change(&self, what: &str, change: impl FnOnce(&mut [usize; 3])) {
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        change(counts.entry(what.into()).or_default());
+    }
+
+    fn begin(&self, what: &str) {
+        self.change(what, |[now, most, begun]| {
+            *now += 1;
+            *most = (*most).max(*now);
+            *begun += 1;
+        });
+    }
+
+    fn end(&self, what: &str) {
+        self.change(what, |[now, ..]| *now -= 1);
+    }
+
+    fn of(&self, what: &str) -> [usize; 3] {
+        self.counts.lock().unwrap().get(what).copied().unwrap_or_default()
+    }
+}
+
+async fn held(
+    _: Held,
+    seen: Data<Arc<Seen>>,
+    gate: Data<Arc<Semaphore>>,
+    cx: JobContext,
+) -> Result<(), JobError> {
+    seen.begin(cx.tenant().as_str());
+    gate.acquire().await?.forget();
+    seen.end(cx.tenant().as_str());
+    Ok(())
+}
+
+async fn brief(_: Brief, seen: Data<Arc<Seen>>, cx: JobContext) -> Result<(), JobError> {
+    seen.begin(cx.tenant().as_str());
+    tokio::task::yield_now().await;
+    seen.end(cx.tenant().as_str());
+    Ok(())
+}
+
+async fn all_succeed<J: Job<Output = ()>>(mesh: &Mesh, tickets: &[Ticket<J>]) {
+    for outcome in join_all(tickets.iter().map(|ticket| mesh.outcome(ticket))).await {
+        assert_eq!(outcome.unwrap(), Outcome::Succeeded(()));
+    }
+}
+
+/// A node with these values for its handlers, still without any.
+fn node(seen: &Arc<Seen>, gate: &Arc<Semaphore>) -> meshwork::MeshBuilder {
+    Mesh::builder("worker-1").slots(4).data(seen.clone()).data(gate.clone())
+}
+
+#[actix::test]
+async fn a_tenant_at_its_limit_runs_one_at_a_time_and_holds_nobody_up() {
+    let folder = tempfile::tempdir().unwrap();
+    let (seen, gate) = (Arc::<Seen>::default(), Arc::new(Semaphore::new(0)));
+    let mesh = node(&seen, &gate)
+        .store(Store::sqlite(folder.path().join("jobs.db")))
+        .buffer(8)
+        .tenant("one", TenantOptions::new().concurrency(1));
+    let mesh = mesh.job(held).job(brief).start().await.unwrap();
+    // More than the buffer holds, and more urgent than the others.
+    let flood = (0..40).map(|_| Enqueue::new(&Held).tenant("one").priority(5));
+    let flood = mesh.enqueue_all(flood).await.unwrap();
+    let others = (0..40).map(|_| Enqueue::new(&Brief).tenant("other"));
+    let others = mesh.enqueue_all(others).await.unwrap();
+    all_succeed(&mesh, &others).await;
+    assert_eq!(seen.of("one"), [1, 1, 1], "the first still runs");
+    gate.add_permits(40);
+    all_succeed(&mesh, &flood).await;
+    assert_eq!(seen.of("one"), [0, 1, 40]);
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn a_handler_begins_no_more_than_its_rate_and_others_go_on() {
+    let (seen, gate) = (Arc::<Seen>::default(), Arc::new(Semaphore::new(40)));
+    let rare = JobOptions::new().rate(2, Duration::from_secs(3_600));
+    let mesh = node(&seen, &gate).job(held).job_with(brief, rare).start().await.unwrap();
+    let flood = (0..9).map(|_| Enqueue::new(&Brief).tenant("brief").priority(5));
+    let flood = mesh.enqueue_all(flood).await.unwrap();
+    let mut ends: FuturesUnordered<_> = flood.iter().map(|ticket| mesh.outcome(ticket)).collect();
+    for _ in 0..2 {
+        assert_eq!(ends.next().await.unwrap().unwrap(), Outcome::Succeeded(()));
+    }
+    let others = (0..40).map(|_| Enqueue::new(&Held).tenant("held"));
+    let others = mesh.enqueue_all(others).await.unwrap();
+    all_succeed(&mesh, &others).await;
+    assert_eq!((seen.of("brief")[2], seen.of("held")[2]), (2, 40));
+    drop(ends);
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+/// Holds a slot for two milliseconds.
+#[derive(Serialize, Deserialize)]
+struct Slow;
+
+impl Job for Slow {
+    const NAME: &'static str = "slow";
+    type Output = ();
+}
+
+async fn slow(_: Slow) -> Result<(), JobError> {
+    tokio::time::sleep(Duration::from_millis(2)).await;
+    Ok(())
+}
+
+#[actix::test]
+async fn a_tenant_whose_jobs_wait_too_long_is_refused_and_others_are_not() {
+    let impatient = TenantOptions::new().wait_max(Duration::from_millis(1));
+    let mesh = Mesh::builder("worker-1").slots(1).tenant("impatient", impatient).job(slow);
+    let mesh = mesh.start().await.unwrap();
+    let job = |tenant| Enqueue::new(&Slow).tenant(tenant);
+    let backlog = mesh.enqueue_all((0..300).map(|_| job("impatient"))).await.unwrap();
+    let mut ends: FuturesUnordered<_> = backlog.iter().map(|ticket| mesh.outcome(ticket)).collect();
+    for _ in 0..200 {
+        ends.next().await.unwrap().unwrap();
+    }
+    let refused = mesh.enqueue(job("impatient")).await.unwrap_err();
+    assert!(refused.is_retryable());
+    let EnqueueError::Overloaded { tenant, waited } = refused else { panic!("{refused:?}") };
+    assert_eq!(tenant.as_str(), "impatient");
+    assert!(waited > Duration::from_millis(1));
+    assert_eq!(mesh.metrics().jobs_shed, 1);
+    let other = mesh.enqueue(job("other")).await.unwrap();
+    all_succeed(&mesh, &[other]).await;
+    while ends.next().await.is_some() {}
+    // All that was accepted has run. Jobs of another tenant pass the time until it may send again.
+    while mesh.enqueue(job("impatient")).await.is_err() {
+        let other = mesh.enqueue(job("other")).await.unwrap();
+        all_succeed(&mesh, &[other]).await;
+    }
+    mesh.shutdown(Duration::from_secs(5)).await;
+}

@@ -1,0 +1,270 @@
+//! The scenarios of `protocol/src/sim/scenario.rs`, played by real, sealed nodes over real sockets on loopback. The simulator
+//! plays the same list, from many seeds.
+
+use std::cell::RefCell;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use actix::clock::{sleep, timeout};
+use actix::{Arbiter, System};
+use meshwork::prelude::*;
+use meshwork::testing::{Link, LinkTable};
+use meshwork::{Change, MetricsSnapshot, SubscribeMembership};
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::memory::MemoryStore;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::sim::scenario::{Act, Scenario, Seen, View, all};
+use meshwork_test_support::wait::within_ticks;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+use crate::saturation::{Saturation, processors};
+
+/// A machine that is busy with other tests may take this many times as long; who waits for less than that is told how
+/// long it took.
+const SLOWER: u32 = 5;
+
+struct Node {
+    mesh: Mesh,
+    links: LinkTable,
+    /// The thread that its membership runs on.
+    control: Arbiter,
+    /// While it stands still, what lets it go on.
+    stopped: Option<Sender<()>>,
+    is_killed: bool,
+    events: Rc<RefCell<Vec<MembershipEvent>>>,
+}
+
+struct Cluster {
+    scenario: Scenario,
+    nodes: Vec<Node>,
+    /// Told of each event of each node.
+    changed: Rc<Notify>,
+}
+
+impl Cluster {
+    /// Starts all nodes, and tells them of each other when the links are as they should be.
+    async fn start(scenario: Scenario) -> Self {
+        let store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
+        let shared = Arbiter::current();
+        let changed = Rc::<Notify>::default();
+        let mut nodes = Vec::new();
+        for number in 0..scenario.members {
+            let (control, links) = (Arbiter::new(), LinkTable::default());
+            let placement = Placement::default().control(control.handle());
+            let placement = placement.work(shared.clone()).tenant(shared.clone());
+            let mesh = Mesh::builder(format!("n{number}"))
+                .store(Store::shared(store.clone()))
+                .keys([meshwork::Key::from_bytes(&[1; 32])])
+                .swim(scenario.swim())
+                .lease_term(Duration::from_secs(120))
+                .poll_interval(Duration::from_secs(60))
+                .slots(1)
+                .job(nap)
+                .links(Arc::new(links.clone()))
+                .placement(placement.store(shared.clone()))
+                .start()
+                .await
+                .unwrap();
+            let events = Rc::<RefCell<Vec<_>>>::default();
+            actix::spawn(note_events(mesh.clone(), events.clone(), changed.clone()));
+            nodes.push(Node { mesh, links, control, stopped: None, is_killed: false, events });
+        }
+        let cluster = Self { scenario, nodes, changed };
+        cluster.link(|_, _| true);
+        let seed = cluster.nodes[0].mesh.gossip_addr().to_string();
+        for node in &cluster.nodes[1..] {
+            node.mesh.join(vec![seed.clone()]).unwrap();
+        }
+        cluster
+    }
+
+    /// Sets each link between two nodes; `passes` says whether what the first sends to the second arrives.
+    fn link(&self, passes: impl Fn(usize, usize) -> bool) {
+        let network = self.scenario.network;
+        for (from, node) in self.nodes.iter().enumerate() {
+            for (to, other) in self.nodes.iter().enumerate().filter(|(to, _)| *to != from) {
+                let (sends, receives) = (passes(from, to), passes(to, from));
+                let link = Link { one_way: network.one_way, loss: network.loss, sends, receives };
+                node.links.set(other.mesh.gossip_addr(), link);
+                node.links.set(other.mesh.steal_addr(), link);
+            }
+        }
+    }
+
+    async fn act(&mut self, act: &Act) {
+        let period = self.scenario.period;
+        let nodes = |who: &Range<usize>| who.clone();
+        match act {
+            Act::Pass(periods) => sleep(*periods * period).await,
+            Act::Deafen(of) => self.link(|_, to| to != *of),
+            Act::Mute(of) => self.link(|from, _| from != *of),
+            Act::Heal => self.link(|_, _| true),
+            Act::Stop(who) => {
+                for node in &mut self.nodes[nodes(who)] {
+                    let (go_on, waits) = channel();
+                    node.stopped = Some(go_on);
+                    node.control.spawn_fn(move || {
+                        let _ = waits.recv();
+                    });
+                }
+            }
+            Act::Continue(who) => {
+                self.nodes[nodes(who)].iter_mut().for_each(|node| drop(node.stopped.take()));
+            }
+            Act::Kill(who) => {
+                for node in &mut self.nodes[nodes(who)] {
+                    node.control.stop();
+                    node.is_killed = true;
+                }
+            }
+            Act::Await(seen, periods) => self.wait(seen, *periods).await,
+            // Whether a machine that is shared is never slow is not the mesh's to say; the simulator asserts it.
+            Act::Calm(periods) => {
+                let suspected = |node: &Node| {
+                    let events = node.events.borrow();
+                    events.iter().filter(|event| event.change == Change::Suspected).count()
+                };
+                let count = || self.nodes.iter().map(suspected).sum::<usize>();
+                let before = count();
+                sleep(*periods * period).await;
+                let (name, count) = (self.scenario.name, count() - before);
+                println!("{name}: {count} suspicions in {periods} periods");
+            }
+        }
+    }
+
+    async fn wait(&self, seen: &Seen, periods: u32) {
+        let (begun, period, name) = (Instant::now(), self.scenario.period, self.scenario.name);
+        let limit = SLOWER * periods;
+        let is_so = async {
+            while !seen.is_so(&self.views()) {
+                self.changed.notified().await;
+            }
+        };
+        let is_so = within_ticks(limit, period, is_so).await;
+        let took = begun.elapsed().div_duration_f64(period);
+        println!("{name}: {seen:?} after {took:.1} periods");
+        assert!(is_so.is_some(), "{name}: {seen:?} not within {limit} periods");
+    }
+
+    /// What the nodes that were not killed see, as a scenario asks for it.
+    fn views(&self) -> Vec<View> {
+        let living = self.nodes.iter().enumerate().filter(|(_, node)| !node.is_killed);
+        let seen = living.map(|(number, Node { mesh, .. })| {
+            let members = mesh.members();
+            let present = members.present().map(|member| (member.id.to_string(), member.state));
+            View { number, present: present.collect(), is_isolated: mesh.health().is_isolated }
+        });
+        seen.collect()
+    }
+}
+
+async fn note_events(mesh: Mesh, events: Rc<RefCell<Vec<MembershipEvent>>>, changed: Rc<Notify>) {
+    let (subscribe, mut deliveries) = SubscribeMembership::channel(100_000);
+    mesh.membership().do_send(subscribe);
+    while let Some(delivery) = std::future::poll_fn(|cx| deliveries.poll_recv(cx)).await {
+        match delivery {
+            Delivery::Event(event) => events.borrow_mut().push(event),
+            Delivery::Snapshot(_) => {}
+            missed => panic!("the test reads all: {missed:?}"),
+        }
+        changed.notify_one();
+    }
+}
+
+fn scenario(name: &str) -> Scenario {
+    all().into_iter().find(|scenario| scenario.name.starts_with(name)).unwrap()
+}
+
+async fn play(name: &str) {
+    let scenario = scenario(name);
+    let acts = scenario.acts.clone();
+    let mut cluster = Cluster::start(scenario).await;
+    let is_crowd = cluster.nodes.len() > 30;
+    let _busy = is_crowd.then(Saturation::start);
+    for act in &acts {
+        cluster.act(act).await;
+    }
+    for (by, node) in cluster.nodes.iter().enumerate() {
+        for event in node.events.borrow().iter() {
+            cluster.scenario.judge(by, event).unwrap();
+        }
+    }
+    // The nodes end with the test's System.
+}
+
+/// Takes a while, and is worth a long way.
+#[derive(Serialize, Deserialize)]
+struct Nap;
+
+impl Job for Nap {
+    const NAME: &'static str = "nap";
+    type Output = ();
+}
+
+async fn nap(_: Nap) -> Result<(), JobError> {
+    sleep(Duration::from_millis(300)).await;
+    Ok(())
+}
+
+/// A steal takes three ways, and a connection two; what is lost of it comes 200 ms late.
+async fn steal_over(name: &str) {
+    let cluster = Cluster::start(scenario(name)).await;
+    cluster.wait(&Seen::Everybody, 200).await;
+    let [busy, others @ ..] = &cluster.nodes[..] else { panic!("there are several") };
+    let jobs = busy.mesh.enqueue_all((0..60).map(|_| Enqueue::new(&Nap))).await.unwrap();
+    for job in &jobs {
+        assert_eq!(busy.mesh.outcome(job).await, Ok(Outcome::Succeeded(())));
+    }
+    let sum = |of: fn(&MetricsSnapshot) -> u64| -> u64 {
+        others.iter().map(|node| of(&node.mesh.metrics())).sum()
+    };
+    let [begun, succeeded, jobs] =
+        [sum(|m| m.steals_initiated), sum(|m| m.steals_succeeded), sum(|m| m.jobs_stolen_in)];
+    println!("{name}: {succeeded} of {begun} steals brought work, {jobs} jobs in all");
+    // Without steals the busy node does all of it; those that bring nothing come when it has little left.
+    assert!(jobs >= 20, "{jobs} jobs were stolen, by {succeeded} of {begun} steals");
+}
+
+/// Each scenario has a System of its own, so that the time which they wait passes for all at once.
+#[test]
+fn what_befalls_some_costs_nobody_else_its_life() {
+    let _processors = processors();
+    let names = [
+        "one of 30 is cut off",
+        "one of 6 hears nothing",
+        "one of 10 hears nothing",
+        "one of 20 hears nothing",
+        "one of 8 is not heard",
+        "half of 8 stand still",
+        "each way takes 300 ms",
+        "three of ten datagrams",
+    ];
+    let mut played = Vec::new();
+    for name in names {
+        played.push((name, std::thread::spawn(move || System::new().block_on(play(name)))));
+    }
+    for name in names.into_iter().skip(6) {
+        played.push((name, std::thread::spawn(move || System::new().block_on(steal_over(name)))));
+    }
+    let failed = played.into_iter();
+    let failed = failed.filter_map(|(name, played)| played.join().is_err().then_some(name));
+    assert_eq!(failed.collect::<Vec<_>>(), [""; 0], "what went wrong is told above");
+}
+
+#[test]
+fn of_64_nodes_48_agree_that_16_were_killed_while_every_processor_is_busy() {
+    let _processors = processors();
+    System::new().block_on(play("16 of 64 are killed"));
+}
+
+#[test]
+fn the_list_stands_in_architecture() {
+    let text = include_str!("../../ARCHITECTURE.md");
+    let missing = all().into_iter().filter(|scenario| !text.contains(scenario.name));
+    assert_eq!(missing.map(|scenario| scenario.name).collect::<Vec<_>>(), [""; 0]);
+}

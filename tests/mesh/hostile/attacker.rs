@@ -1,0 +1,129 @@
+//! A peer that speaks the wire by itself. With the mesh's key it stands for a member whose bytes somebody on the path
+//! records or changes.
+
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use actix::clock::{sleep, timeout};
+use meshwork::{Addressee, Keyring, Member, Mesh};
+use meshwork_actors::transport::entropy::random;
+use meshwork_protocol::transport::datagrams::Datagrams;
+use meshwork_protocol::transport::handshake::{Cipher, Initiator, Local, Port};
+use meshwork_protocol::wire::datagram::{Body, MeshIdentity, Sender};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpSocket, TcpStream};
+
+use meshwork_test_support::specimens::{message, sender};
+
+pub(crate) struct Attacker {
+    pub(crate) target: Mesh,
+    /// Who it says that it is.
+    pub(crate) me: Sender,
+    pub(crate) udp: UdpSocket,
+    /// It connects from this number of addresses in turn, none of them the members'.
+    pub(crate) sources: u32,
+    connections: u32,
+    mesh: MeshIdentity,
+    keyring: Keyring,
+    datagrams: Datagrams,
+}
+
+impl Attacker {
+    pub(crate) fn new(target: Mesh, mesh: MeshIdentity, keyring: Keyring) -> Self {
+        let (me, udp) = (sender("stranger"), UdpSocket::bind("127.0.0.1:0").unwrap());
+        udp.connect(target.gossip_addr()).unwrap();
+        udp.set_nonblocking(true).unwrap();
+        let datagrams = Datagrams::new(mesh.mark(), me.clone());
+        Self { target, me, udp, sources: 1_000, connections: 0, mesh, keyring, datagrams }
+    }
+
+    pub(crate) fn datagram(&mut self, body: Body, updates: &[Member]) -> Vec<u8> {
+        let to = Addressee { node: self.target.id().clone(), generation: self.target.generation() };
+        self.datagrams.outgoing(&self.keyring, &to, &message(&self.me, body, updates), || *random())
+    }
+
+    pub(crate) fn ping(&mut self) -> Vec<u8> {
+        self.datagram(Body::Ping { seq: 1, to: self.target.id().clone() }, &[])
+    }
+
+    /// Datagrams that the target has refused, for any reason.
+    pub(crate) fn refused(&self) -> u64 {
+        let it = self.target.metrics();
+        let by_seal = it.datagrams_wrong_key + it.datagrams_unauthentic + it.datagrams_replayed;
+        by_seal + it.datagrams_foreign + it.datagrams_of_other_mesh
+    }
+
+    /// Sends datagrams, and sees the target refuse every one.
+    pub(crate) async fn is_refused(&self, datagrams: impl IntoIterator<Item = Vec<u8>>) {
+        let mut expected = self.refused();
+        // In small parts: what overflows the socket's buffer is never seen by the node.
+        for part in datagrams.into_iter().collect::<Vec<_>>().chunks(32) {
+            part.iter().for_each(|bytes| assert_eq!(self.udp.send(bytes).unwrap(), bytes.len()));
+            expected += part.len() as u64;
+            let counted = async {
+                while self.refused() < expected {
+                    sleep(Duration::ZERO).await;
+                }
+            };
+            assert!(timeout(LIMIT, counted).await.is_ok(), "one of these was taken: {part:?}");
+        }
+    }
+
+    /// How many datagrams have come back since the last call.
+    pub(crate) fn answers(&self) -> usize {
+        std::iter::from_fn(|| self.udp.recv(&mut [0; 2_000]).ok()).count()
+    }
+
+    pub(crate) async fn connect(&mut self, port: Port) -> TcpStream {
+        self.connections += 1;
+        let source = Ipv4Addr::new(127, 1, 0, 1).to_bits() + self.connections % self.sources;
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(SocketAddr::new(Ipv4Addr::from_bits(source).into(), 0)).unwrap();
+        socket.set_nodelay(true).unwrap();
+        let to = match port {
+            Port::Gossip => self.target.gossip_addr(),
+            Port::Steal => self.target.steal_addr(),
+        };
+        socket.connect(to).await.unwrap()
+    }
+
+    pub(crate) fn opening(&self, port: Port) -> (Initiator, Vec<u8>) {
+        let local =
+            Local { port, mesh: self.mesh, me: self.me.clone(), keyring: self.keyring.clone() };
+        Initiator::open(&local, &random())
+    }
+
+    /// A handshake, but for its confirmation, which is still to be sent.
+    pub(crate) async fn handshake(&mut self, port: Port) -> Handshake {
+        let (mut stream, (initiator, opening)) = (self.connect(port).await, self.opening(port));
+        stream.write_all(&opening).await.unwrap();
+        let mut reply = vec![0; stream.read_u32().await.unwrap() as usize];
+        stream.read_exact(&mut reply).await.unwrap();
+        let (_, cipher, confirmation) = initiator.finish(&reply).unwrap();
+        Handshake { stream, cipher, opening, confirmation }
+    }
+}
+
+pub(crate) struct Handshake {
+    pub(crate) stream: TcpStream,
+    pub(crate) cipher: Cipher,
+    pub(crate) opening: Vec<u8>,
+    pub(crate) confirmation: Vec<u8>,
+}
+
+const LIMIT: Duration = Duration::from_secs(20);
+
+/// Sends these bytes and no more; returns what the node says until it hangs up.
+pub(crate) async fn answer_to(mut stream: TcpStream, parts: &[&[u8]]) -> Vec<u8> {
+    // The node may hang up before all is written.
+    let _ = stream.write_all(&parts.concat()).await;
+    let _ = stream.shutdown().await;
+    until_closed(&mut stream).await
+}
+
+pub(crate) async fn until_closed(stream: &mut TcpStream) -> Vec<u8> {
+    let mut answer = Vec::new();
+    // A reset is an end too.
+    let _ = timeout(LIMIT, stream.read_to_end(&mut answer)).await.expect("the node hangs up");
+    answer
+}

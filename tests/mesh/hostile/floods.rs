@@ -1,0 +1,164 @@
+//! What strangers can cost a sealed mesh that works: no member, and bounded memory, descriptors and processor time.
+
+use std::collections::VecDeque;
+
+use actix::clock::sleep;
+use futures_util::future::join_all;
+use meshwork::Keyring;
+use meshwork_protocol::limits::{
+    HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX,
+};
+use meshwork_protocol::transport::handshake::Port;
+use meshwork_test_support::role;
+use meshwork_test_support::wait::eventually;
+use tokio::io::AsyncWriteExt;
+
+use super::attacker::{answer_to, until_closed};
+use super::cluster::{Cluster, thread_time};
+use meshwork_test_support::specimens::keyring;
+
+/// Less than 20 bytes for each of a million datagrams, with the jobs that are done meanwhile.
+const GROWTH_KB_MAX: u64 = 16 << 10;
+
+fn resident_kb() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    status.split("RssAnon:").nth(1).unwrap().split_whitespace().next().unwrap().parse().unwrap()
+}
+
+fn descriptors() -> usize {
+    std::fs::read_dir("/proc/self/fd").unwrap().count()
+}
+
+#[test]
+fn a_million_random_datagrams_cost_no_member_and_no_memory() {
+    role::isolated(|| actix::System::new().block_on(flood_with_datagrams()));
+}
+
+async fn flood_with_datagrams() {
+    const READ: u64 = 1_000_000;
+    let cluster = Cluster::start(4, &[1]).await;
+    let mut attacker = cluster.attacker(keyring(&[1]));
+    let good = attacker.ping();
+    let (memory, time) = (resident_kb(), cluster.control_time().await);
+    let flood = tokio::task::spawn_blocking(move || {
+        let (mut random, mut bytes, began) =
+            (fastrand::Rng::with_seed(1), [0; 1_400], thread_time());
+        for sent in 1..20 * READ as u32 {
+            // What the system drops is made up for.
+            if sent.is_multiple_of(10_000) && attacker.refused() >= READ {
+                return (attacker, sent, (thread_time() - began) / sent);
+            }
+            let len = random.usize(..=bytes.len());
+            random.fill(&mut bytes[..len]);
+            // Every other one has the header that is seen on the path, and costs a tag.
+            if random.bool() {
+                bytes[..8].copy_from_slice(&good[..8]);
+            }
+            attacker.udp.send(&bytes[..len]).unwrap();
+        }
+        panic!("the node has read {} of them", attacker.refused())
+    });
+    let (attacker, sent, to_send) = cluster.working(flood).await.unwrap();
+    let (read, grown) = (attacker.refused(), resident_kb().saturating_sub(memory));
+    let to_drop = (cluster.control_time().await - time) / read as u32;
+    println!(
+        "{read} of {sent} were read, {to_drop:?} each ({to_send:?} to send); memory grew by {grown} KB; {} jobs were \
+         done, {} probes failed",
+        cluster.sum(|it| it.jobs_succeeded),
+        cluster.sum(|it| it.probes_failed),
+    );
+    assert!(grown < GROWTH_KB_MAX && to_drop < 20 * to_send);
+    assert!(cluster.sum(|it| it.steals_succeeded) > 0);
+    assert_eq!(attacker.answers(), 0);
+    cluster.end_unharmed().await;
+}
+
+#[actix::test]
+async fn a_peer_that_trickles_or_says_too_much_is_cut_off() {
+    let cluster = Cluster::start(2, &[1]).await;
+    let mut attacker = cluster.attacker(keyring(&[1]));
+    let mut streams = Vec::new();
+    for port in [Port::Gossip, Port::Steal].repeat(20) {
+        streams.push((attacker.connect(port).await, attacker.opening(port).1));
+        let handshake = attacker.handshake(port).await;
+        streams.push((handshake.stream, handshake.confirmation));
+    }
+    // Each byte comes well within the time, and all of them would pass.
+    let trickles = streams.into_iter().map(async |(mut stream, bytes)| {
+        for byte in bytes {
+            stream.write_u8(byte).await?;
+            sleep(HANDSHAKE_TIMEOUT / 5).await;
+        }
+        std::io::Result::Ok(())
+    });
+    assert!(cluster.working(join_all(trickles)).await.iter().all(Result::is_err));
+
+    let mut silent = attacker.connect(Port::Gossip).await;
+    let mut long = attacker.connect(Port::Gossip).await;
+    long.write_u32(HANDSHAKE_BYTES_MAX as u32 + 1).await.unwrap();
+    tokio::select! {
+        biased;
+        _ = until_closed(&mut silent) => panic!("what was announced was waited for"),
+        said = until_closed(&mut long) => assert_eq!(said, b""),
+    }
+    cluster.end_unharmed().await;
+}
+
+#[test]
+fn while_connections_flood_both_ports_a_node_joins_and_steals() {
+    role::isolated(|| actix::System::new().block_on(flood_with_connections()));
+}
+
+async fn flood_with_connections() {
+    /// What the attacker keeps open: more than there are places.
+    const HELD: usize = 3 * HANDSHAKES_MAX;
+    for (sources, places) in [(1, HANDSHAKES_OF_SOURCE_MAX), (1_000, HANDSHAKES_MAX)] {
+        let mut cluster = Cluster::start(1, &[1]).await;
+        let newcomer = cluster.builder("n1", &[1]).start().await.unwrap();
+        let mut attacker = cluster.attacker(Keyring::default());
+        attacker.sources = sources;
+        let (memory, before, mut most, mut held) =
+            (resident_kb(), descriptors(), 0, VecDeque::new());
+        let flood = async {
+            for round in 0..1_000 {
+                for port in [Port::Gossip, Port::Steal].repeat(25) {
+                    held.push_front(attacker.connect(port).await);
+                    held.truncate(HELD);
+                }
+                most = most.max(descriptors().saturating_sub(before + held.len()));
+                if round == 20 {
+                    newcomer.join(vec![cluster.target().gossip_addr().to_string()]).unwrap();
+                }
+                if round >= 200 && newcomer.metrics().steals_succeeded > 0 {
+                    return;
+                }
+            }
+            panic!("the newcomer was kept out: {:?}", newcomer.joining());
+        };
+        cluster.working(flood).await;
+        let (grown, displaced) =
+            (resident_kb().saturating_sub(memory), cluster.sum(|it| it.streams_displaced));
+        println!(
+            "from {sources} addresses: {displaced} displaced, at most {most} descriptors, {grown} KB more"
+        );
+        // Some are of the two nodes' own streams, and some are counted twice while they are listed.
+        assert!(most <= 2 * places + 64 && grown < GROWTH_KB_MAX && displaced > 0);
+        drop(held);
+        eventually("all are closed", async || descriptors() <= before + 8).await;
+        cluster.events.borrow_mut().retain(|event| event.change != meshwork::Change::Joined);
+        cluster.nodes.push(newcomer);
+        cluster.end_unharmed().await;
+    }
+}
+
+#[actix::test]
+async fn a_recorded_opening_is_answered_once_from_however_many_addresses() {
+    let cluster = Cluster::start(2, &[1]).await;
+    let mut attacker = cluster.attacker(keyring(&[1]));
+    let (_, recorded) = attacker.opening(Port::Gossip);
+    for sent in 0..2_000 {
+        let reply = answer_to(attacker.connect(Port::Gossip).await, &[&recorded]).await;
+        assert_eq!(reply.is_empty(), sent > 0);
+    }
+    cluster.end_unharmed().await;
+}

@@ -1,0 +1,255 @@
+//! What is made up, changed or played again changes nothing in a sealed mesh.
+
+use std::time::Duration;
+
+use meshwork::{Generation, Keyring, Member, MemberState, StartError};
+use meshwork_protocol::store::Register;
+use meshwork_protocol::transport::handshake::Port;
+use meshwork_protocol::wire::codec::encoded_len;
+use meshwork_protocol::wire::datagram::{Body, Sender};
+use meshwork_protocol::wire::stream::{GossipFrame, StealFrame, encode_frame};
+use meshwork_test_support::wait::eventually;
+use serde::Serialize;
+use tokio::io::{AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::attacker::{Attacker, Handshake, answer_to, until_closed};
+use super::cluster::Cluster;
+use meshwork_test_support::specimens::{
+    bodies, damage, damaged, damages, gossip_frames, key, keyring, lookalike, member, steal_frames,
+};
+
+/// A length, and a prefix without a key: all that a stranger ever gets.
+const REFUSAL: &[u8] = b"\0\0\0\x04mw\x05\0";
+
+#[actix::test]
+async fn a_node_with_a_wrong_key_or_none_stays_out_and_is_told_why() {
+    let cluster = Cluster::start(2, &[1]).await;
+    let wrong = format!("the peer does not have key {}", key(2).id());
+    for (keys, why) in [(&[2][..], wrong.as_str()), (&[], "the peer requires encryption")] {
+        let node = cluster.joiner("outsider", keys).start().await.unwrap();
+        let joining = node.joining();
+        assert!(!joining.joined && joining.unreachable[0].1.starts_with(why), "{joining:?}");
+        assert_eq!(node.members().members.len(), 1, "it has learnt of nobody");
+        node.shutdown(Duration::ZERO).await;
+        let twin = cluster.joiner("n1", keys).start().await;
+        assert!(matches!(twin, Err(StartError::IdInUse { .. })), "{twin:?}");
+    }
+    cluster.end_unharmed().await;
+}
+
+#[actix::test]
+async fn forged_member_updates_change_nothing_and_with_the_key_they_would() {
+    let cluster = Cluster::start(3, &[1]).await;
+    let table = cluster.target().members();
+    let [target, second, third] = [0, 1, 2].map(|n| table.members[n].clone());
+    let forged = [
+        Member { generation: Generation(1_000), ..target },
+        Member { state: MemberState::Left, ..second.clone() },
+        Member { state: MemberState::Dead, ..third },
+        member("stranger"),
+    ];
+    let chunk = GossipFrame::Chunk { members: forged.to_vec(), last: true };
+    let tell = [encode_frame(&()), encode_frame(&GossipFrame::Tell), encode_frame(&chunk)];
+    let tell = tell.map(Result::unwrap).concat();
+    for keys in [Keyring::default(), keyring(&[2]), Keyring::new([lookalike(&key(1))]).unwrap()] {
+        let mut attacker = cluster.attacker(keys);
+        attacker.me = Sender { node: second.id.clone(), generation: second.generation };
+        for body in bodies(cluster.target().id()) {
+            let datagram = attacker.datagram(body, &forged);
+            attacker.is_refused([datagram]).await;
+        }
+        for port in [Port::Gossip, Port::Steal] {
+            let (stream, (_, opening)) = (attacker.connect(port).await, attacker.opening(port));
+            assert_eq!(answer_to(stream, &[&opening, &tell]).await, REFUSAL);
+        }
+        assert_eq!(attacker.answers(), 0);
+    }
+    assert_eq!(cluster.target().members().members, table.members);
+    assert_eq!(cluster.events.take(), []);
+
+    let mut member = cluster.attacker(keyring(&[1]));
+    let datagram = member.datagram(Body::Updates, &forged[3..]);
+    member.udp.send(&datagram).unwrap();
+    eventually("it is believed", async || cluster.target().members().members.len() == 4).await;
+    cluster.end().await;
+}
+
+#[actix::test]
+async fn no_datagram_is_taken_with_a_bit_flipped_or_cut_short() {
+    let cluster = Cluster::start(3, &[1]).await;
+    let mut attacker = cluster.attacker(keyring(&[1]));
+    for body in bodies(cluster.target().id()) {
+        let datagram = attacker.datagram(body, &[member("stranger")]);
+        attacker.is_refused(damaged(&datagram)).await;
+    }
+    println!("{} damaged datagrams were refused", attacker.refused());
+    assert_eq!(attacker.answers(), 0);
+    cluster.end_unharmed().await;
+}
+
+/// Sends each damage of a frame after a handshake of its own; returns how many there were.
+async fn damage_frame(attacker: &mut Attacker, port: Port, frame: &impl Serialize) -> usize {
+    let ways = damages(4 + encoded_len(frame) + 16);
+    for way in ways.clone() {
+        let Handshake { stream, mut cipher, confirmation, .. } = attacker.handshake(port).await;
+        let damaged = damage(&cipher.seal(frame).unwrap(), way);
+        assert_eq!(answer_to(stream, &[&confirmation, &damaged]).await, b"");
+    }
+    ways.len()
+}
+
+#[actix::test]
+async fn no_frame_is_taken_with_a_bit_flipped_or_cut_short() {
+    let cluster = Cluster::start(3, &[1]).await;
+    let (mut attacker, mut sent) = (cluster.attacker(keyring(&[1])), 0);
+    for port in [Port::Gossip, Port::Steal] {
+        for opening in damaged(&attacker.opening(port).1) {
+            assert!(
+                REFUSAL.starts_with(&answer_to(attacker.connect(port).await, &[&opening]).await)
+            );
+            sent += 1;
+        }
+    }
+    for way in damages(4 + 16) {
+        let Handshake { stream, mut cipher, confirmation, .. } =
+            attacker.handshake(Port::Gossip).await;
+        let join = cipher.seal(&GossipFrame::Join(member("stranger"))).unwrap();
+        assert_eq!(answer_to(stream, &[&damage(&confirmation, way), &join]).await, b"");
+        sent += 1;
+    }
+    for frame in gossip_frames("stranger") {
+        sent += damage_frame(&mut attacker, Port::Gossip, &frame).await;
+    }
+    for frame in steal_frames() {
+        sent += damage_frame(&mut attacker, Port::Steal, &frame).await;
+    }
+    eventually("every one is counted", async || {
+        cluster.target().metrics().streams_refused >= sent as u64
+    })
+    .await;
+    println!("{sent} damaged frames were refused");
+    cluster.end_unharmed().await;
+}
+
+#[actix::test]
+async fn a_replay_is_not_answered_here_or_at_another_node() {
+    let cluster = Cluster::start(2, &[1]).await;
+    let mut attacker = cluster.attacker(keyring(&[1]));
+    let recorded = bodies(cluster.target().id()).into_iter().map(|it| attacker.datagram(it, &[]));
+    let recorded: Vec<_> = recorded.collect();
+    recorded.iter().for_each(|bytes| drop(attacker.udp.send(bytes)));
+    eventually("the ping is answered", async || attacker.answers() == 1).await;
+    let elsewhere = Attacker::new(cluster.nodes[1].clone(), cluster.identity, Keyring::default());
+    for attacker in [&attacker, &elsewhere] {
+        attacker.is_refused(recorded.iter().cloned().cycle().take(1_000)).await;
+        assert_eq!(attacker.answers(), 0);
+    }
+
+    let Handshake { stream, mut cipher, opening, confirmation } =
+        attacker.handshake(Port::Gossip).await;
+    let sync = cipher.seal(&GossipFrame::Sync { digest: 0 }).unwrap();
+    assert_ne!(answer_to(stream, &[&confirmation, &sync]).await, b"", "the table");
+    let again =
+        answer_to(attacker.connect(Port::Gossip).await, &[&opening, &confirmation, &sync]).await;
+    assert_eq!(again, b"");
+    cluster.end_unharmed().await;
+}
+
+/// Precedence would not keep the zombie out: the new process remembers no tombstone.
+#[actix::test]
+async fn a_replay_to_a_restarted_node_brings_nobody_back() {
+    let mut cluster = Cluster::start(1, &[1]).await;
+    let mut attacker = cluster.attacker(keyring(&[1]));
+    let recorded = bodies(cluster.target().id()).into_iter();
+    let recorded: Vec<_> = recorded.map(|it| attacker.datagram(it, &[member("zombie")])).collect();
+    cluster.target().shutdown(Duration::ZERO).await;
+    cluster.nodes[0] = cluster.builder("n0", &[1]).start().await.unwrap();
+    let attacker = cluster.attacker(Keyring::default());
+    attacker.udp.send(&recorded[0]).unwrap();
+    eventually("the ping is answered", async || attacker.answers() == 1).await;
+    attacker.is_refused(recorded).await;
+    assert_eq!(cluster.target().members().members.len(), 1);
+    cluster.end().await;
+}
+
+#[actix::test]
+async fn a_thief_with_the_key_gets_nothing_unless_its_handshake_names_a_member() {
+    let cluster = Cluster::start(2, &[1]).await;
+    let (node, generation) = (cluster.nodes[1].id().clone(), cluster.nodes[1].generation());
+    let mut attacker = cluster.attacker(keyring(&[1]));
+    for (me, is_served) in [
+        (attacker.me.clone(), false),
+        (Sender { node: node.clone(), generation: generation.next() }, false),
+        (Sender { node, generation }, true),
+    ] {
+        attacker.me = me;
+        let Handshake { stream, mut cipher, confirmation, .. } =
+            attacker.handshake(Port::Steal).await;
+        let answer =
+            answer_to(stream, &[&confirmation, &cipher.seal(&steal_frames()[0]).unwrap()]).await;
+        let Ok(StealFrame::Offer(offer)) = cipher.open(&answer[4..]) else { panic!("{answer:?}") };
+        // An offer that the deque has made tells its load.
+        assert_eq!((offer.jobs.len(), offer.load.is_some()), (0, is_served));
+    }
+    cluster.end_unharmed().await;
+}
+
+#[actix::test]
+async fn a_stranger_at_the_address_of_a_seed_learns_nothing_and_stops_no_start() {
+    let cluster = Cluster::start(0, &[]).await;
+    let in_the_clear = b"\0\0\0\x05mw\x05\0\0".to_vec();
+    let forged = [&b"\0\0\0\x47mw\x05\x9b"[..], &[7; 0x43]].concat();
+    for (reply, why) in [
+        (Vec::new(), "no answer in time"),
+        (vec![0, 1, 0, 0], "does not speak meshwork"),
+        (in_the_clear, "forged"),
+        (forged, "forged"),
+    ] {
+        let seed = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let node =
+            cluster.builder("secret-name", &[1]).seed(seed.local_addr().unwrap().to_string());
+        let stranger = async {
+            let (mut stream, _) = seed.accept().await.unwrap();
+            stream.write_all(&reply).await.unwrap();
+            until_closed(&mut stream).await
+        };
+        let (node, heard) = tokio::join!(node.start(), stranger);
+        assert_eq!(heard.len(), 4 + usize::from(heard[3]), "the opening, and no more");
+        assert!(!String::from_utf8_lossy(&heard).contains("secret"));
+        let node = node.unwrap();
+        eventually(why, async || {
+            node.joining().unreachable.iter().any(|(_, said)| said.contains(why))
+        })
+        .await;
+        node.shutdown(Duration::ZERO).await;
+    }
+    cluster.end().await;
+}
+
+#[actix::test]
+async fn a_node_whose_old_address_leads_to_its_new_one_does_not_take_itself_for_a_rival() {
+    let cluster = Cluster::start(0, &[]).await;
+    let old = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let new = TcpListener::bind("127.0.0.2:0").await.unwrap().local_addr().unwrap();
+    // What a process of another machine has left.
+    let register = Register {
+        node: member("a").id,
+        at_least: Generation(1),
+        gossip: Some(old.local_addr().unwrap()),
+        over: None,
+        ended: true,
+        process: None,
+        slots: 1,
+        handlers: Default::default(),
+    };
+    cluster.store.call(register).await.unwrap();
+    let relay = async {
+        let (mut asks, _) = old.accept().await.unwrap();
+        // It may end by a reset.
+        let _ = copy_bidirectional(&mut asks, &mut TcpStream::connect(new).await.unwrap()).await;
+    };
+    let (node, ()) = tokio::join!(cluster.builder("a", &[1]).bind(new.to_string()).start(), relay);
+    node.unwrap().shutdown(Duration::ZERO).await;
+    cluster.end().await;
+}

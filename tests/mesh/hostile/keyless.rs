@@ -1,0 +1,101 @@
+//! A mesh without a key keeps nobody out, but outlives bytes that are not its own.
+
+use meshwork::Keyring;
+use meshwork_protocol::id::StoreId;
+use meshwork_protocol::limits::FRAME_BYTES_MAX;
+use meshwork_protocol::transport::handshake::Port;
+use meshwork_protocol::wire::datagram::MeshIdentity;
+use meshwork_protocol::wire::stream::{GossipFrame, encode_frame};
+use meshwork_test_support::wait::eventually;
+
+use super::attacker::{Attacker, answer_to};
+use super::cluster::Cluster;
+use meshwork_test_support::specimens::{damaged, keyring};
+
+fn of_another_mesh(cluster: &Cluster) -> Attacker {
+    let mesh = MeshIdentity::new("another mesh", StoreId(1), 150);
+    Attacker::new(cluster.target().clone(), mesh, Keyring::default())
+}
+
+#[actix::test]
+async fn datagrams_that_are_not_its_meshs_are_counted_and_dropped() {
+    let cluster = Cluster::start(1, &[]).await;
+    let mut attacker = cluster.attacker(Keyring::default());
+    let (good, mut random) = (attacker.ping(), fastrand::Rng::with_seed(7));
+    let mut rubbish = vec![
+        Vec::new(),
+        b"GET / HTTP/1.1\r\n\r\n".to_vec(),
+        of_another_mesh(&cluster).ping(),
+        cluster.attacker(keyring(&[1])).ping(),
+        vec![0x6d; 60_000],
+    ];
+    rubbish.extend((1..good.len()).map(|len| good[..len].to_vec()));
+    // Each bit of the header.
+    rubbish.extend(damaged(&good).take(64));
+    rubbish.extend((0..100).map(|_| (0..random.usize(0..1_400)).map(|_| random.u8(..)).collect()));
+    attacker.is_refused(rubbish).await;
+    cluster.end_unharmed().await;
+}
+
+/// A datagram of the mesh costs the time to read it, so that there may not be any number of them from one address.
+#[actix::test]
+async fn a_flood_from_one_address_is_dropped_before_it_is_read() {
+    let cluster = Cluster::start(1, &[]).await;
+    let [mut flood, other] = [(); 2].map(|()| cluster.attacker(Keyring::default()));
+    let good = flood.ping();
+    eventually("it is over its rate", async || {
+        (0..200).for_each(|_| drop(flood.udp.send(&good)));
+        cluster.sum(|it| it.datagrams_over_rate) > 0
+    })
+    .await;
+    let received = cluster.sum(|it| it.datagrams_received);
+    assert!(received < 60_000, "{received} were read");
+    // Answers to strangers have a bound each period, and what the flood had sent is still being answered.
+    eventually("others are heard", async || other.udp.send(&good).is_ok() && other.answers() > 0)
+        .await;
+    cluster.end_unharmed().await;
+}
+
+#[actix::test]
+async fn frames_that_are_not_its_meshs_end_their_stream_and_nothing_else() {
+    let cluster = Cluster::start(1, &[]).await;
+    let mut attacker = cluster.attacker(Keyring::default());
+    let greeting =
+        |by: &Attacker| [by.opening(Port::Gossip).1, encode_frame(&()).unwrap()].concat();
+    let (good, too_long) = (greeting(&attacker), (FRAME_BYTES_MAX as u32 + 1).to_be_bytes());
+    let after = |frame: &[u8]| [&good, frame].concat();
+    let mut cases = vec![
+        b"GET / HTTP/1.1\r\n\r\n".to_vec(),
+        too_long.to_vec(),
+        u32::MAX.to_be_bytes().to_vec(),
+        greeting(&of_another_mesh(&cluster)),
+        // Announced and never sent.
+        after(&[0, 1, 0, 0]),
+        after(&too_long),
+        after(&[0, 0, 0, 3, 0xff, 0xff, 0xff]),
+        after(&encode_frame(&GossipFrame::Pong).unwrap()),
+    ];
+    cases.extend((1..good.len()).map(|len| good[..len].to_vec()));
+    for case in &cases {
+        for port in [Port::Gossip, Port::Steal] {
+            answer_to(attacker.connect(port).await, &[case]).await;
+        }
+    }
+    let count = 2 * cases.len() as u64;
+    eventually("every one is counted", async || cluster.sum(|it| it.streams_refused) == count)
+        .await;
+    cluster.end_unharmed().await;
+}
+
+#[actix::test]
+async fn a_flood_of_rubbish_makes_no_healthy_node_look_dead() {
+    let cluster = Cluster::start(2, &[]).await;
+    let socket = cluster.attacker(Keyring::default()).udp;
+    let flood = move || (0..50_000).for_each(|_| drop(socket.send(&[0x6d; 600])));
+    tokio::task::spawn_blocking(flood).await.unwrap();
+    assert!(cluster.sum(|it| it.datagrams_foreign) > 0);
+    let heard = cluster.sum(|it| it.datagrams_received);
+    eventually("both probe again", async || cluster.sum(|it| it.datagrams_received) >= heard + 8)
+        .await;
+    cluster.end_unharmed().await;
+}

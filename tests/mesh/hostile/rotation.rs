@@ -1,0 +1,94 @@
+//! A mesh gets its first key, and changes it, while it works (serf 579).
+
+use std::time::Duration;
+
+use meshwork::{ConfigError, Encryption, Keyring};
+use meshwork_protocol::transport::handshake::Port;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::attacker::{Handshake, answer_to};
+use super::cluster::Cluster;
+use meshwork_test_support::specimens::{key, keyring, steal_frames};
+
+#[actix::test]
+async fn eight_nodes_under_load_get_a_key_and_change_it_without_a_suspicion_or_a_failed_steal() {
+    let cluster = Cluster::start(8, &[]).await;
+    let roll_out = Encryption::ALL.map(|stage| keyring(&[1]).with_encryption(stage));
+    let stages = async {
+        for stage in roll_out.into_iter().chain([keyring(&[1, 2]), keyring(&[2, 1]), keyring(&[2])])
+        {
+            let before = cluster.sum(|it| it.steals_succeeded);
+            for (n, node) in cluster.nodes.iter().enumerate() {
+                node.set_keyring(stage.clone()).await.unwrap();
+                cluster.burst(n).await;
+            }
+            let steals = cluster.sum(|it| it.steals_succeeded) - before;
+            println!("{stage}: {steals} steals");
+            assert!(steals > 0);
+        }
+    };
+    cluster.working(stages).await;
+    assert_eq!(cluster.events.take(), []);
+    assert_eq!(cluster.sum(|it| it.steals_failed), 0);
+    assert_eq!(
+        cluster.sum(|it| it.streams_refused + it.datagrams_wrong_key + it.datagrams_unauthentic),
+        0
+    );
+    assert!(cluster.sum(|it| it.datagrams_other_stage) > 0);
+    cluster.end_unharmed().await;
+}
+
+#[actix::test]
+async fn a_node_that_was_down_meanwhile_names_the_key_and_joins_once_it_has_the_new_one() {
+    let mut cluster = Cluster::start(3, &[1]).await;
+    cluster.nodes.pop().unwrap().shutdown(Duration::ZERO).await;
+    for stage in [&[1, 2][..], &[2, 1], &[2]] {
+        for node in &cluster.nodes {
+            node.set_keyring(keyring(stage)).await.unwrap();
+        }
+    }
+    let late = cluster.joiner("n2", &[1]).start().await.unwrap();
+    let (_, why) = &late.joining().unreachable[0];
+    assert!(why.contains(&key(1).id().to_string()), "{why}");
+    late.set_keyring(keyring(&[2])).await.unwrap();
+    cluster.nodes.push(late);
+    cluster.all_see_all().await;
+    cluster.end().await;
+}
+
+#[actix::test]
+async fn a_key_that_was_dropped_is_of_no_use_even_on_an_open_stream() {
+    let cluster = Cluster::start(1, &[2, 1]).await;
+    let mut attacker = cluster.attacker(keyring(&[1]));
+    let Handshake { mut stream, mut cipher, confirmation, .. } =
+        attacker.handshake(Port::Steal).await;
+    let mut request = || cipher.seal(&steal_frames()[0]).unwrap();
+    stream.write_all(&[confirmation, request()].concat()).await.unwrap();
+    let mut offer = vec![0; stream.read_u32().await.unwrap() as usize];
+    stream.read_exact(&mut offer).await.unwrap();
+    cluster.target().set_keyring(keyring(&[2])).await.unwrap();
+    assert_eq!(answer_to(stream, &[&request()]).await, b"");
+    let ping = attacker.ping();
+    attacker.is_refused([ping]).await;
+    cluster.end_unharmed().await;
+}
+
+#[actix::test]
+async fn an_address_beyond_loopback_needs_a_key_that_is_required() {
+    let cluster = Cluster::start(0, &[]).await;
+    for stage in [Encryption::Accept, Encryption::Send] {
+        // Refused before anything is bound.
+        let started =
+            cluster.builder("a", &[1]).encryption(stage).bind("192.0.2.1:7946").start().await;
+        assert!(matches!(
+            started,
+            Err(meshwork::StartError::Config(ConfigError::NotLoopback { .. }))
+        ));
+    }
+    // On loopback any keyring will do.
+    let node = cluster.builder("a", &[1]).start().await.unwrap();
+    node.set_keyring(Keyring::default()).await.unwrap();
+    assert!(!node.is_insecure());
+    node.shutdown(Duration::ZERO).await;
+    cluster.end().await;
+}

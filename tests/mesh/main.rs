@@ -1,0 +1,8 @@
+//! Tests of whole nodes: clusters, hostile peers, failures, and what a node serves over HTTP.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+mod cluster;
+mod hostile;
+mod outlive;
+mod spans;
+mod web;

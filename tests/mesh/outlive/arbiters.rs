@@ -1,0 +1,207 @@
+//! Arbiters that stop, or are blocked, under a node.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::Arbiter;
+use meshwork::prelude::*;
+use meshwork::{Placement, StopReason};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Barrier;
+
+use super::common::{join, node, shut_down, values, within};
+
+/// A job that does this on the first node, and returns at once on the second.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+enum Act {
+    Wait,
+    StopArbiter,
+    Block,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Trouble(Act);
+
+impl Job for Trouble {
+    const NAME: &'static str = "trouble";
+    type Output = String;
+}
+
+async fn trouble(Trouble(act): Trouble, cx: JobContext) -> Result<String, JobError> {
+    if cx.node().as_str() == "one" {
+        match act {
+            Act::Wait => std::future::pending::<()>().await,
+            Act::StopArbiter => {
+                assert!(Arbiter::current().stop());
+                std::future::pending::<()>().await;
+            }
+            // Ends with the process, as a handler that hangs would.
+            Act::Block => std::thread::sleep(Duration::from_secs(8)),
+        }
+    }
+    Ok(cx.node().to_string())
+}
+
+fn of(id: &str, folder: &Path) -> meshwork::MeshBuilder {
+    let node = node(id, folder).job(trouble).lease_term(Duration::from_secs(2));
+    // What a node leaves behind is found by the others' next poll.
+    node.stealing(false).poll_interval(Duration::from_millis(100))
+}
+
+/// The node "one" gets `jobs`, of which it runs two and holds the others; `strike` ends it, and all
+/// of them are done by the node "two".
+async fn ends_and_its_jobs_go_on(
+    jobs: &[Act],
+    placement: Placement,
+    strike: impl FnOnce(),
+) -> StopReason {
+    let folder = tempfile::tempdir().unwrap();
+    let one = of("one", folder.path()).placement(placement).start().await.unwrap();
+    let two = join(of("two", folder.path()), &one).await;
+    let tickets = enqueue_in_order(&one, jobs).await;
+    strike();
+    let reason = within(one.stopped()).await;
+    assert_eq!(values(&two, &tickets).await, vec!["two"; tickets.len()]);
+    shut_down(&two).await;
+    reason
+}
+
+/// One by one: of jobs that come together the newest is begun first.
+async fn enqueue_in_order(mesh: &Mesh, jobs: &[Act]) -> Vec<Ticket<Trouble>> {
+    let mut tickets = Vec::new();
+    for act in jobs {
+        tickets.push(mesh.enqueue(Enqueue::new(&Trouble(*act))).await.unwrap());
+    }
+    tickets
+}
+
+fn died(reason: StopReason) -> String {
+    match reason {
+        StopReason::ActorDied { actor, .. } => actor,
+        other => panic!("it stopped because {other}"),
+    }
+}
+
+#[actix::test]
+async fn a_handler_that_stops_its_arbiter_ends_its_node_and_the_jobs_go_on_elsewhere() {
+    let jobs = [Act::Wait, Act::StopArbiter];
+    let reason = ends_and_its_jobs_go_on(&jobs, Placement::default(), || {}).await;
+    assert_eq!(died(reason), "TenantShard");
+}
+
+#[actix::test]
+async fn each_arbiter_that_stops_ends_its_node_by_name() {
+    type Place = fn(Placement, actix_rt::ArbiterHandle) -> Placement;
+    let places: [(Place, &[&str]); 4] = [
+        (Placement::control, &["Overseer"]),
+        (Placement::work, &["DequeOwner", "ResultCollector", "Stealer", "Prefetcher"]),
+        (Placement::tenant, &["TenantShard"]),
+        (Placement::store, &["SqliteStore"]),
+    ];
+    for (place, actors) in places {
+        let arbiter = Arbiter::new();
+        let placement = place(Placement::default(), arbiter.handle());
+        let strike = || assert!(arbiter.stop());
+        let reason = ends_and_its_jobs_go_on(&[Act::Wait; 4], placement, strike).await;
+        let actor = died(reason);
+        assert!(actors.contains(&actor.as_str()), "{actor} ended, of {actors:?}");
+    }
+}
+
+#[actix::test]
+async fn a_handler_that_blocks_its_arbiter_for_too_long_ends_its_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let one = of("one", folder.path()).stall_limit(Duration::from_millis(500));
+    let one = one.start().await.unwrap();
+    let two = join(of("two", folder.path()), &one).await;
+    let tickets = enqueue_in_order(&one, &[Act::Block, Act::Wait, Act::Wait]).await;
+    let reason = within(one.stopped()).await;
+    assert!(
+        matches!(&reason, StopReason::ArbiterBlocked { arbiter } if arbiter.starts_with("tenant-")),
+        "{reason}"
+    );
+    assert_eq!(values(&two, &tickets).await, vec!["two"; 3]);
+    shut_down(&two).await;
+}
+
+#[actix::test]
+async fn a_job_that_ends_its_node_wherever_it_runs_is_dead_after_three_of_them() {
+    #[derive(Serialize, Deserialize)]
+    struct Poison;
+
+    impl Job for Poison {
+        const NAME: &'static str = "poison";
+        type Output = ();
+    }
+
+    async fn poison(_: Poison) -> Result<(), JobError> {
+        assert!(Arbiter::current().stop());
+        std::future::pending().await
+    }
+
+    let folder = tempfile::tempdir().unwrap();
+    let front = node("front", folder.path()).slots(0).job_elsewhere::<Poison>();
+    let front = front.start().await.unwrap();
+    let ticket = front.enqueue(Enqueue::new(&Poison).max_attempts(50)).await.unwrap();
+    let of_poison = |id| node(id, folder.path()).job(poison).start();
+    for id in ["one", "two", "three"] {
+        assert_eq!(died(within(of_poison(id).await.unwrap().stopped()).await), "TenantShard");
+    }
+    let outcome = within(front.outcome(&ticket)).await.unwrap().into_result();
+    let error = outcome.unwrap_err().to_string();
+    assert!(error.contains("interrupted by the crash of its node 3 times"), "{error}");
+    let four = of_poison("four").await.unwrap();
+    shut_down(&four).await;
+    shut_down(&front).await;
+}
+
+#[actix::test]
+async fn those_beside_a_job_that_ends_its_nodes_are_begun_again_once_and_not_charged() {
+    #[derive(Serialize, Deserialize)]
+    struct Neighbour {
+        is_poison: bool,
+    }
+
+    impl Job for Neighbour {
+        const NAME: &'static str = "neighbour";
+        type Output = u32;
+    }
+
+    /// On the first node all of them have begun before one ends it.
+    async fn neighbour(
+        job: Neighbour,
+        all: Data<Arc<Barrier>>,
+        cx: JobContext,
+    ) -> Result<u32, JobError> {
+        if cx.attempt() == 1 {
+            all.wait().await;
+        }
+        if job.is_poison {
+            assert!(Arbiter::current().stop());
+        }
+        if job.is_poison || cx.attempt() == 1 {
+            std::future::pending::<()>().await;
+        }
+        Ok(cx.attempt())
+    }
+
+    let folder = tempfile::tempdir().unwrap();
+    let front = node("front", folder.path()).slots(0).job_elsewhere::<Neighbour>();
+    let front = front.start().await.unwrap();
+    let job = |is_poison| Enqueue::new(&Neighbour { is_poison }).max_attempts(50);
+    let others = front.enqueue_all([job(false), job(false), job(false)]).await.unwrap();
+    let poison = front.enqueue(job(true)).await.unwrap();
+    let all = Arc::new(Barrier::new(4));
+    let of_all = |id| node(id, folder.path()).slots(4).data(all.clone()).job(neighbour).start();
+    for id in ["one", "two", "three", "four"] {
+        assert_eq!(died(within(of_all(id).await.unwrap().stopped()).await), "TenantShard");
+    }
+    let outcome = within(front.outcome(&poison)).await.unwrap().into_result();
+    let error = outcome.unwrap_err().to_string();
+    assert!(error.contains("interrupted by the crash of its node 3 times"), "{error}");
+    let five = of_all("five").await.unwrap();
+    assert_eq!(values(&front, &others).await, [2; 3]);
+    shut_down(&five).await;
+    shut_down(&front).await;
+}

@@ -1,0 +1,127 @@
+//! A store that is away for several leases, and comes back.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use meshwork::prelude::*;
+use serde::{Deserialize, Serialize};
+
+use super::common::{node, shut_down, values, within};
+
+/// Longer than the store is away for one that has it in the middle of its run.
+#[derive(Serialize, Deserialize)]
+struct Counted {
+    ms: u64,
+}
+
+impl Job for Counted {
+    const NAME: &'static str = "counted";
+    type Output = u32;
+}
+
+/// Returns the attempt, and counts how many began.
+async fn counted(
+    Counted { ms }: Counted,
+    begun: Data<Arc<AtomicU32>>,
+    cx: JobContext,
+) -> Result<u32, JobError> {
+    begun.fetch_add(1, Ordering::Relaxed);
+    tokio::time::sleep(Duration::from_millis(ms)).await;
+    Ok(cx.attempt())
+}
+
+#[actix::test]
+async fn nothing_begins_while_the_store_is_away_and_no_attempt_is_counted_for_it() {
+    const SLOTS: usize = 4;
+    const JOBS: u32 = 60;
+    let folder = tempfile::tempdir().unwrap();
+    let begun = Arc::new(AtomicU32::default());
+    let mesh = node("one", folder.path())
+        .slots(SLOTS)
+        .lease_term(Duration::from_secs(1))
+        .poll_interval(Duration::from_millis(50))
+        .data(begun.clone())
+        .job(counted)
+        .start()
+        .await
+        .unwrap();
+    let jobs = (0..JOBS).map(|_| Enqueue::new(&Counted { ms: 30 }).max_attempts(1));
+    let tickets = mesh.enqueue_all(jobs).await.unwrap();
+    within(async {
+        while begun.load(Ordering::Relaxed) < 8 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    })
+    .await;
+
+    let other = rusqlite::Connection::open(folder.path().join("jobs.db")).unwrap();
+    other.busy_timeout(Duration::from_secs(10)).unwrap();
+    other.execute_batch("BEGIN IMMEDIATE").unwrap();
+    within(async {
+        while mesh.metrics().leases_lost < 1 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    let at_loss = begun.load(Ordering::Relaxed);
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(begun.load(Ordering::Relaxed), at_loss, "no handler begins without a lease");
+    other.execute_batch("COMMIT").unwrap();
+
+    // Each of one attempt at most: what the lease has cut off was none.
+    assert_eq!(values(&mesh, &tickets).await, [1; JOBS as usize]);
+    let again = begun.load(Ordering::Relaxed) - JOBS;
+    println!("{again} of {JOBS} jobs began twice, on {SLOTS} slots");
+    assert!(again <= 2 * SLOTS as u32, "{again} began again");
+    shut_down(&mesh).await;
+}
+
+/// Its arguments have as many bytes as they may.
+#[derive(Serialize, Deserialize)]
+struct Large(String);
+
+impl Job for Large {
+    const NAME: &'static str = "large";
+    type Output = ();
+}
+
+#[actix::test]
+async fn while_the_store_stands_still_a_bounded_number_waits_for_it_and_the_others_are_refused() {
+    const CALLERS: usize = 100;
+    // 64 MiB of arguments.
+    const WAITING: usize = 64;
+    let folder = tempfile::tempdir().unwrap();
+    // No request gives up while the store stands still.
+    let mesh = node("one", folder.path())
+        .lease_term(Duration::from_secs(90))
+        .busy_wait(Duration::from_secs(30))
+        .job_elsewhere::<Large>()
+        .start()
+        .await
+        .unwrap();
+    let other = rusqlite::Connection::open(folder.path().join("jobs.db")).unwrap();
+    other.busy_timeout(Duration::from_secs(10)).unwrap();
+    other.execute_batch("BEGIN IMMEDIATE").unwrap();
+
+    let job = Large("l".repeat((1 << 20) - 2));
+    let callers = (0..CALLERS).map(|_| mesh.enqueue(Enqueue::new(&job)));
+    let mut callers: FuturesUnordered<_> = callers.collect();
+    for _ in WAITING..CALLERS {
+        let refused = within(callers.next()).await.unwrap().unwrap_err();
+        assert!(matches!(refused, EnqueueError::Busy { waiting: WAITING, .. }), "{refused}");
+        assert!(refused.retry_after() > Some(Duration::ZERO), "{refused}");
+    }
+    other.execute_batch("COMMIT").unwrap();
+
+    let accepted = callers.map(|accepted| accepted.unwrap().id().to_string());
+    let mut accepted: Vec<String> = within(accepted.collect()).await;
+    accepted.sort();
+    let mut stored = other.prepare("SELECT id FROM job ORDER BY id").unwrap();
+    let stored = stored.query_map([], |row| row.get(0)).unwrap();
+    assert_eq!(stored.collect::<Result<Vec<String>, _>>().unwrap(), accepted);
+    assert_eq!(accepted.len(), WAITING);
+    shut_down(&mesh).await;
+}

@@ -1,0 +1,200 @@
+//! A database that is taken away under its nodes.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use meshwork::prelude::*;
+use meshwork::{EnqueueError, SqliteOptions, StopReason, StoreClock, StoreError};
+use rusqlite::backup::Progress;
+use rusqlite::{Connection, MAIN_DB};
+use serde::{Deserialize, Serialize};
+
+use super::common::{node, shut_down, values, within};
+
+#[derive(Serialize, Deserialize)]
+struct Work;
+
+impl Job for Work {
+    const NAME: &'static str = "work";
+    type Output = ();
+}
+
+async fn work(_: Work) -> Result<(), JobError> {
+    Ok(())
+}
+
+/// In a folder of its own.
+async fn stops_after(strike: impl FnOnce(&Path)) -> String {
+    let outer = tempfile::tempdir().unwrap();
+    let folder = outer.path().join("of-the-mesh");
+    fs::create_dir(&folder).unwrap();
+    stops_in(&folder, &[], strike).await
+}
+
+/// After `strike` nothing is accepted any more, and the node stops and says why. Some of its time and
+/// some jobs pass after each step of `before`.
+async fn stops_in(folder: &Path, before: &[&dyn Fn(&Path)], strike: impl FnOnce(&Path)) -> String {
+    // A thousand times as fast as others: what is done now and then is done between two jobs.
+    let began = Instant::now();
+    let uptime_ms = move || 3_600_000 + u64::try_from(began.elapsed().as_micros()).unwrap();
+    let clock = StoreClock::new(|| 1_000_000_000_000, uptime_ms);
+    let options = SqliteOptions { clock, ..SqliteOptions::default() };
+    let store = Store::sqlite_with(folder.join("jobs.db"), options);
+    let mesh = node("one", folder).store(store).job(work).lease_term(Duration::from_secs(2));
+    let mesh = mesh.start().await.unwrap();
+    let run = async || {
+        for _ in 0..3 {
+            let ticket = mesh.enqueue(Enqueue::new(&Work)).await.unwrap();
+            values(&mesh, &[ticket]).await;
+            tokio::time::sleep(Duration::from_millis(11)).await;
+        }
+    };
+    run().await;
+    for step in before {
+        step(folder);
+        run().await;
+    }
+    strike(folder);
+    // Not one job is acknowledged into a file that has no name.
+    let refused = mesh.enqueue(Enqueue::new(&Work)).await.unwrap_err();
+    assert!(matches!(refused, EnqueueError::Store(StoreError::Gone(_))), "{refused}");
+    match within(mesh.stopped()).await {
+        StopReason::StoreGone { reason } => reason,
+        other => panic!("it stopped because {other}"),
+    }
+}
+
+#[actix::test]
+async fn a_node_whose_database_is_taken_away_refuses_jobs_and_stops() {
+    let deleted = stops_after(|folder| fs::remove_file(folder.join("jobs.db")).unwrap()).await;
+    assert!(deleted.contains("jobs.db was taken away"), "{deleted}");
+    let moved =
+        |folder: &Path| fs::rename(folder.join("jobs.db"), folder.join("other.db")).unwrap();
+    assert!(stops_after(moved).await.contains("taken away"));
+    let replaced = |folder: &Path| {
+        fs::copy(folder.join("jobs.db"), folder.join("backup")).unwrap();
+        fs::rename(folder.join("backup"), folder.join("jobs.db")).unwrap();
+    };
+    assert!(stops_after(replaced).await.contains("replaced by another file"));
+    let log = |folder: &Path| fs::remove_file(folder.join("jobs.db-wal")).unwrap();
+    assert!(stops_after(log).await.contains("jobs.db-wal was taken away"));
+    let index = |folder: &Path| fs::remove_file(folder.join("jobs.db-shm")).unwrap();
+    assert!(stops_after(index).await.contains("jobs.db-shm was taken away"));
+    let all = |folder: &Path| fs::rename(folder, folder.with_file_name("elsewhere")).unwrap();
+    assert!(stops_after(all).await.contains("taken away"));
+}
+
+/// Moves what is in the log to the database's file, as any process of a mesh does now and then.
+fn checkpoint(folder: &Path) {
+    let database = Connection::open(folder.join("jobs.db")).unwrap();
+    database.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(())).unwrap();
+}
+
+/// Copies as people do: a file that is there is written over, and stays the same one. By a process of
+/// its own, since a file that this one closes loses the locks on it.
+fn cp(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg(from).arg(to).status().unwrap().success());
+}
+
+fn write_over(path: &Path, bytes: &[u8]) {
+    let source = path.with_extension("bytes");
+    fs::write(&source, bytes).unwrap();
+    cp(&source, path);
+}
+
+#[actix::test]
+async fn a_node_whose_database_is_written_over_refuses_jobs_and_stops() {
+    let over = "was written over while it was in use";
+    let emptied = stops_after(|folder| write_over(&folder.join("jobs.db"), b"")).await;
+    assert!(emptied.contains(over) && emptied.contains("jobs.db"), "{emptied}");
+    let garbage = |folder: &Path| write_over(&folder.join("jobs.db"), &[b'?'; 1 << 16]);
+    assert!(stops_after(garbage).await.contains(over));
+    let log = |folder: &Path| write_over(&folder.join("jobs.db-wal"), &[0; 1 << 16]);
+    assert!(stops_after(log).await.contains("jobs.db-wal was written over"));
+
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("backup");
+    let copy = |folder: &Path| {
+        checkpoint(folder);
+        cp(&folder.join("jobs.db"), &backup);
+    };
+    let restore = |folder: &Path| cp(&backup, &folder.join("jobs.db"));
+    let reason = stops_in(folder.path(), &[&copy, &checkpoint], restore).await;
+    assert!(reason.contains(over), "{reason}");
+}
+
+#[actix::test]
+async fn a_node_under_which_a_backup_is_restored_refuses_jobs_and_stops() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("backup");
+    let copy = |folder: &Path| {
+        let database = Connection::open(folder.join("jobs.db")).unwrap();
+        database.backup(MAIN_DB, &backup, None::<fn(Progress)>).unwrap();
+    };
+    let restore = |folder: &Path| {
+        let mut database = Connection::open(folder.join("jobs.db")).unwrap();
+        database.busy_timeout(Duration::from_secs(10)).unwrap();
+        database.restore(MAIN_DB, &backup, None::<fn(Progress)>).unwrap();
+    };
+    let reason = stops_in(folder.path(), &[&copy], restore).await;
+    assert!(reason.contains("was restored from an older copy"), "{reason}");
+    // The next one goes on from the copy.
+    let mesh = node("one", folder.path()).job(work).start().await.unwrap();
+    let ticket = mesh.enqueue(Enqueue::new(&Work)).await.unwrap();
+    values(&mesh, &[ticket]).await;
+    shut_down(&mesh).await;
+}
+
+#[cfg(target_os = "linux")]
+#[actix::test]
+async fn a_node_whose_file_system_is_unmounted_refuses_jobs_and_stops() {
+    use nix::mount::{MntFlags, MsFlags, mount, umount2};
+
+    let folder = tempfile::tempdir().unwrap();
+    let mounted = mount(Some("none"), folder.path(), Some("tmpfs"), MsFlags::empty(), None::<&str>);
+    if let Err(error) = mounted {
+        meshwork_test_support::skip(format_args!("mounting a tmpfs needs root: {error}"));
+        return;
+    }
+    // Lazily: a file system in use is not unmounted otherwise.
+    let unmount = |folder: &Path| umount2(folder, MntFlags::MNT_DETACH).unwrap();
+    let reason = stops_in(folder.path(), &[], unmount).await;
+    assert!(reason.contains("jobs.db was taken away"), "{reason}");
+}
+
+#[actix::test]
+async fn a_new_database_on_the_old_path_never_joins_the_mesh_of_the_old_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let one = node("one", folder.path()).job(work).start().await.unwrap();
+    for file in ["jobs.db", "jobs.db-wal", "jobs.db-shm"] {
+        fs::remove_file(folder.path().join(file)).unwrap();
+    }
+    let seed = one.gossip_addr().to_string();
+    // Refused, or alone: the old node stops as soon as it looks.
+    match node("two", folder.path()).seed(seed).start().await {
+        Err(error) => assert!(error.to_string().contains("another store"), "{error}"),
+        Ok(two) => {
+            assert!(!two.joining().joined);
+            assert_eq!(two.members().present().count(), 1);
+            shut_down(&two).await;
+        }
+    }
+    assert!(matches!(within(one.stopped()).await, StopReason::StoreGone { .. }));
+}
+
+#[actix::test]
+async fn what_is_no_database_is_said_to_be_none() {
+    let folder = tempfile::tempdir().unwrap();
+    let fresh = node("one", folder.path()).start().await.unwrap();
+    shut_down(&fresh).await;
+    let path = folder.path().join("jobs.db");
+    let database = Connection::open(&path).unwrap();
+    database.execute_batch("PRAGMA user_version = 0").unwrap();
+    drop(database);
+    let error = node("one", folder.path()).start().await.unwrap_err().to_string();
+    assert!(error.contains("its version is 0") && !error.contains("CREATE TABLE"), "{error}");
+    let null = Mesh::builder("one").store(Store::sqlite("/dev/null")).start().await.unwrap_err();
+    assert!(null.to_string().contains("no regular file"), "{null}");
+}

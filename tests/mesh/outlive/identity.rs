@@ -1,0 +1,150 @@
+//! Nodes that are set up for different meshes, and meet.
+
+use std::path::Path;
+
+use meshwork::MeshBuilder;
+use meshwork::prelude::*;
+#[cfg(target_os = "linux")]
+use meshwork_protocol::limits::RESPONSE_TIMEOUT;
+
+use super::common::{node, shut_down, within};
+
+fn folders() -> [tempfile::TempDir; 2] {
+    [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()]
+}
+
+fn of(id: &str, folder: &Path) -> MeshBuilder {
+    node(id, folder)
+}
+
+async fn refused(builder: MeshBuilder) -> String {
+    within(builder.start()).await.unwrap_err().to_string()
+}
+
+#[actix::test]
+async fn a_node_of_another_store_name_or_ring_is_refused_and_told_why() {
+    let [a, b] = folders();
+    let one = of("one", a.path()).start().await.unwrap();
+    let seed = one.gossip_addr().to_string();
+    let other_store = refused(of("two", b.path()).seed(&seed)).await;
+    assert!(other_store.contains(&seed) && other_store.contains("another store"), "{other_store}");
+    let memory = refused(Mesh::builder("two").seed(&seed)).await;
+    assert!(memory.contains("another store"), "{memory}");
+    let other_name = refused(of("two", a.path()).mesh_name("another").seed(&seed)).await;
+    assert!(other_name.contains("the mesh `meshwork`"), "the store says so: {other_name}");
+    let of_another = Mesh::builder("two").mesh_name("another").seed(&seed);
+    let other_name = refused(of_another).await;
+    assert!(other_name.contains("another name"), "the seed says so: {other_name}");
+    let points = refused(of("two", a.path()).virtual_nodes(7).seed(&seed)).await;
+    assert!(points.contains("virtual_nodes 150, this node 7"), "{points}");
+    assert_eq!(one.members().present().count(), 1, "none of them was a member for a moment");
+    let two = of("two", a.path()).seed(&seed).start().await.unwrap();
+    assert!(two.joining().joined);
+    shut_down(&two).await;
+    shut_down(&one).await;
+}
+
+#[actix::test]
+async fn nodes_of_one_name_in_two_meshes_do_not_hear_of_each_other() {
+    let [a, b] = folders();
+    // Two meshes of the default name, with the same names in each.
+    let one = of("x", a.path()).start().await.unwrap();
+    let other = of("x", b.path()).start().await.unwrap();
+    let seeds = [&one, &other].map(|mesh| mesh.gossip_addr().to_string());
+    // Some of the seeds are wrong, and one is right.
+    let both = of("y", a.path()).seeds(seeds).start().await.unwrap();
+    assert!(both.joining().joined);
+    let members = both.members();
+    let x = members.present().find(|member| member.id == *one.id()).unwrap();
+    assert_eq!(x.gossip, one.gossip_addr());
+    // A node that was to stop would have a second to do so.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    for mesh in [&one, &other, &both] {
+        assert!(tokio::time::timeout(std::time::Duration::ZERO, mesh.stopped()).await.is_err());
+    }
+    for mesh in [both, one, other] {
+        shut_down(&mesh).await;
+    }
+}
+
+/// The old address of a node that was killed accepts, and says nothing: another service has it.
+#[cfg(target_os = "linux")]
+#[actix::test]
+async fn an_old_address_that_is_silent_delays_no_start() {
+    use std::net::TcpListener;
+
+    use super::child::{ChildNode, play_child};
+
+    play_child();
+    let folder = tempfile::tempdir().unwrap();
+    let child = ChildNode::start(folder.path(), 1, 0);
+    child.kill();
+    let database = rusqlite::Connection::open(folder.path().join("jobs.db")).unwrap();
+    let address: String =
+        database.query_row("SELECT gossip FROM nodes", [], |row| row.get(0)).unwrap();
+    let silent = TcpListener::bind(&address).unwrap();
+    silent.set_nonblocking(true).unwrap();
+    let mesh = of("child", folder.path()).start().await.unwrap();
+    assert!(silent.accept().is_err(), "it connected to a process that it knows to be dead");
+    shut_down(&mesh).await;
+}
+
+/// As in containers, where nobody can say whether the process of a lease has ended.
+#[cfg(target_os = "linux")]
+#[actix::test]
+async fn two_that_come_back_on_each_others_address_do_not_wait_for_each_other() {
+    use meshwork_test_support::folder_in_memory;
+    use meshwork_test_support::wait::within_ticks;
+
+    let folder = folder_in_memory();
+    let x = of("x", folder.path()).start().await.unwrap();
+    let y = of("y", folder.path()).start().await.unwrap();
+    let addresses = [&x, &y].map(|mesh| mesh.gossip_addr().to_string());
+    for mesh in [x, y] {
+        shut_down(&mesh).await;
+    }
+    let database = rusqlite::Connection::open(folder.path().join("jobs.db")).unwrap();
+    let crashed = "UPDATE nodes SET reaped = 0, process = NULL";
+    assert_eq!(database.execute(crashed, []).unwrap(), 2);
+    drop(database);
+    let [of_x, of_y] = addresses;
+    let x = of("x", folder.path()).bind(of_y).start();
+    let y = of("y", folder.path()).bind(of_x).start();
+    // The ticks are a little short of the timeout that two waiting nodes would run into.
+    let started = within_ticks(180, RESPONSE_TIMEOUT / 250, futures_util::future::join(x, y));
+    let (x, y) = started.await.expect("each waited for the other's answer");
+    for mesh in [x.unwrap(), y.unwrap()] {
+        shut_down(&mesh).await;
+    }
+}
+
+#[actix::test]
+async fn a_start_that_is_given_up_leaves_no_node_behind() {
+    use std::time::Duration;
+
+    let folder = tempfile::tempdir().unwrap();
+    // Accepts, and says nothing.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let seed = silent.local_addr().unwrap().to_string();
+    let start = of("one", folder.path()).seed(seed).start();
+    tokio::time::timeout(Duration::from_millis(500), start).await.unwrap_err();
+    within(async {
+        // Refused for as long as the other lives.
+        while let Err(error) = of("one", folder.path()).start().await {
+            assert!(error.to_string().contains("in use"), "{error}");
+        }
+    })
+    .await;
+}
+
+#[actix::test]
+async fn nodes_of_different_lease_terms_do_not_take_each_other_for_dead() {
+    use std::time::Duration;
+
+    let folder = tempfile::tempdir().unwrap();
+    let one = of("one", folder.path()).start().await.unwrap();
+    let short = of("two", folder.path()).lease_term(Duration::from_secs(1));
+    let error = refused(short.seed(one.gossip_addr().to_string())).await;
+    assert!(error.contains("lease_term of 15000 ms, this node of 1000 ms"), "{error}");
+    shut_down(&one).await;
+}

@@ -1,0 +1,21 @@
+//! What a node outlives: one module a kind of trouble.
+
+mod arbiters;
+mod away;
+#[cfg(target_os = "linux")]
+mod child;
+mod clock;
+mod common;
+mod elsewhere;
+#[cfg(unix)]
+mod files;
+mod identity;
+#[cfg(target_os = "linux")]
+mod output;
+mod panics;
+#[cfg(target_os = "linux")]
+mod signals;
+#[cfg(target_os = "linux")]
+mod starts;
+#[cfg(target_os = "linux")]
+mod terms;

@@ -1,0 +1,224 @@
+//! Handlers that panic wherever their code runs.
+
+use std::fmt;
+use std::panic::panic_any;
+use std::time::Duration;
+
+use meshwork::prelude::*;
+use meshwork::{FromAttempt, JobState};
+use serde::de::Error as _;
+use serde::{Deserialize, Serialize, Serializer};
+
+use super::common::{node, shut_down, within};
+
+/// Panics when it is dropped, with another of its kind.
+struct Bomb;
+
+impl Drop for Bomb {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            panic_any(Bomb);
+        }
+    }
+}
+
+/// Where the attempt panics.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+enum Place {
+    Nowhere,
+    Call,
+    Poll,
+    Payload,
+    DropAtReturn,
+    DropAtTimeout,
+    Error,
+    Serialize,
+    DropOfResult,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Mine(Place);
+
+/// A result that panics where the job says.
+struct Trap(Place);
+
+impl Serialize for Trap {
+    fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
+        assert_ne!(self.0, Place::Serialize, "in Serialize");
+        s.serialize_str("fine")
+    }
+}
+
+impl<'de> Deserialize<'de> for Trap {
+    fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
+        match String::deserialize(d)?.as_str() {
+            "fine" => Ok(Self(Place::Nowhere)),
+            other => Err(D::Error::custom(other)),
+        }
+    }
+}
+
+impl Drop for Trap {
+    fn drop(&mut self) {
+        if self.0 == Place::DropOfResult {
+            panic_any(Bomb);
+        }
+    }
+}
+
+impl Job for Mine {
+    const NAME: &'static str = "mine";
+    type Output = Trap;
+}
+
+#[derive(Debug)]
+struct Unprintable;
+
+impl fmt::Display for Unprintable {
+    fn fmt(&self, _: &mut fmt::Formatter<'_>) -> fmt::Result {
+        panic!("in Display")
+    }
+}
+
+impl std::error::Error for Unprintable {}
+
+/// Its future is made by a call that may panic before there is any.
+fn mine(Mine(place): Mine) -> impl Future<Output = Result<Trap, JobError>> {
+    assert_ne!(place, Place::Call, "before the first poll");
+    async move {
+        match place {
+            Place::Poll => panic!("in poll"),
+            Place::Payload => panic_any(Bomb),
+            Place::DropAtReturn => {
+                let _bomb = Bomb;
+            }
+            Place::DropAtTimeout => {
+                let _bomb = Bomb;
+                std::future::pending::<()>().await;
+            }
+            Place::Error => Err(Unprintable)?,
+            _ => {}
+        }
+        Ok(Trap(place))
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Extracting;
+
+impl Job for Extracting {
+    const NAME: &'static str = "extracting";
+    type Output = ();
+}
+
+struct Extractor;
+
+impl FromAttempt for Extractor {
+    fn from_attempt(_: &JobContext) -> Result<Self, JobError> {
+        panic_any(Bomb)
+    }
+}
+
+async fn extracting(_: Extracting, _: Extractor) -> Result<(), JobError> {
+    Ok(())
+}
+
+#[actix::test]
+async fn an_attempt_that_panics_anywhere_ends_and_its_slot_comes_back() {
+    let folder = tempfile::tempdir().unwrap();
+    let short = JobOptions::new().max_attempts(1).timeout(Duration::from_millis(200));
+    let builder = node("one", folder.path()).slots(1);
+    let builder = builder.job_with(mine, short.clone()).job_with(extracting, short);
+    let mesh = builder.start().await.unwrap();
+    let none = "a panic without a text";
+    let cases = [
+        (Place::Call, "before the first poll"),
+        (Place::Poll, "in poll"),
+        (Place::Payload, none),
+        (Place::DropAtReturn, none),
+        (Place::DropAtTimeout, "timed out after 200ms"),
+        (Place::Error, "in Display"),
+        (Place::Serialize, "in Serialize"),
+        (Place::DropOfResult, none),
+    ];
+    for (place, said) in cases {
+        let ticket = mesh.enqueue(Enqueue::new(&Mine(place))).await.unwrap();
+        let outcome = within(mesh.outcome(&ticket)).await.unwrap();
+        let error = outcome.into_result().map(|_| ()).unwrap_err().to_string();
+        assert!(error.contains(said), "{place:?}: {error}");
+    }
+    let ticket = mesh.enqueue(Enqueue::new(&Extracting)).await.unwrap();
+    let outcome = within(mesh.outcome(&ticket)).await.unwrap();
+    assert!(outcome.into_result().unwrap_err().to_string().contains(none));
+    // The one slot is there for the next.
+    let ticket = mesh.enqueue(Enqueue::new(&Mine(Place::Nowhere))).await.unwrap();
+    within(mesh.outcome(&ticket)).await.unwrap().into_result().unwrap();
+
+    // A drain drops what does not return in time.
+    let endless = Enqueue::new(&Mine(Place::DropAtTimeout)).timeout(Duration::from_secs(600));
+    let ticket = mesh.enqueue(endless).await.unwrap();
+    within(async {
+        while mesh.lookup(vec![ticket.id()]).await.unwrap()[0].state != JobState::Running {}
+    })
+    .await;
+    let report = within(mesh.shutdown(Duration::ZERO)).await;
+    assert!(report.retired, "{report:?}");
+}
+
+#[cfg(target_os = "linux")]
+#[actix::test]
+async fn a_closure_that_panics_anywhere_gives_an_end_and_its_worker_goes_on() {
+    use meshwork::passes::{Pass, PassRegistry, Passes};
+
+    struct Bytes(bool);
+
+    impl AsRef<[u8]> for Bytes {
+        fn as_ref(&self) -> &[u8] {
+            assert!(!self.0, "in as_ref");
+            b"fine"
+        }
+    }
+
+    let folder = tempfile::tempdir().unwrap();
+    let registry = PassRegistry::new();
+    let run = |call: &meshwork::passes::PassCall<'_>| match call.args {
+        b"payload" => panic_any(Bomb),
+        b"drop" => {
+            let _bomb = Bomb;
+            Ok(Bytes(false))
+        }
+        b"error" => Err(Unprintable),
+        b"result" => Ok(Bytes(true)),
+        _ => Ok(Bytes(false)),
+    };
+    registry.register("mine", run).unwrap();
+    let passes = Passes::builder(folder.path()).registry(registry).workers(1);
+    let passes = passes.start().await.unwrap();
+    for case in ["payload", "drop", "error", "result"] {
+        let end = within(passes.call(Pass::named("mine", case.as_bytes()))).await.unwrap();
+        let error = end.outcome.into_result().unwrap_err().to_string();
+        assert!(error.contains("panic") || error.contains("in "), "{case}: {error}");
+    }
+    let end = within(passes.call(Pass::named("mine", b"fine".as_slice()))).await.unwrap();
+    assert_eq!(end.outcome.into_result().unwrap(), b"fine");
+    within(passes.shutdown(Duration::from_secs(5))).await;
+}
+
+#[actix::test]
+async fn nothing_is_left_behind_by_a_node_of_panicking_handlers() {
+    let folder = tempfile::tempdir().unwrap();
+    let mesh = node("one", folder.path()).slots(4).job(mine).start().await.unwrap();
+    let jobs = (0..200).map(|n| {
+        let place = if n % 2 == 0 { Place::Payload } else { Place::Nowhere };
+        Enqueue::new(&Mine(place)).max_attempts(1)
+    });
+    let tickets = mesh.enqueue_all(jobs).await.unwrap();
+    let outcomes = tickets.iter().map(|ticket| mesh.outcome(ticket));
+    let outcomes = within(futures_util::future::join_all(outcomes)).await;
+    let fine = outcomes.into_iter().filter(|outcome| {
+        let outcome = outcome.as_ref().unwrap();
+        matches!(outcome, Outcome::Succeeded(_))
+    });
+    assert_eq!(fine.count(), 100);
+    shut_down(&mesh).await;
+}

@@ -1,0 +1,127 @@
+//! A program that is asked to end: a node beside a server, by real signals.
+
+use std::io::{BufRead, BufReader, Read};
+use std::path::Path;
+use std::process::{Child, ChildStdout, Stdio};
+use std::time::Duration;
+
+use actix_web::{App, HttpServer};
+use futures_util::future::join;
+
+use meshwork::prelude::*;
+use meshwork_test_support::role;
+use meshwork_test_support::wait::{LIMIT, until};
+use rustix::process::{Pid, Signal, kill_process};
+use serde::{Deserialize, Serialize};
+
+use super::common::node;
+
+#[derive(Serialize, Deserialize)]
+struct Slow {
+    ms: u64,
+}
+
+impl Job for Slow {
+    const NAME: &'static str = "slow";
+    type Output = ();
+}
+
+async fn slow(Slow { ms }: Slow) -> Result<(), JobError> {
+    println!("begun");
+    tokio::time::sleep(Duration::from_millis(ms)).await;
+    println!("ended");
+    Ok(())
+}
+
+/// The main function of the process that receives the signals.
+fn program_with_a_server(arguments: &[&str]) {
+    let [folder, way, ms] = *arguments else { panic!("{arguments:?}") };
+    actix::System::new().block_on(async {
+        let mesh = node("server", Path::new(folder)).job(slow).start().await.unwrap();
+        mesh.enqueue(Enqueue::new(&Slow { ms: ms.parse().unwrap() })).await.unwrap();
+        let server = HttpServer::new(App::new).workers(1).bind("127.0.0.1:0").unwrap();
+        // Longer than the test waits for the process to exit.
+        let deadline = 2 * LIMIT;
+        if way == "serve" {
+            let server = server.disable_signals().run();
+            let handle = server.handle();
+            let stop = move || handle.stop(true);
+            let served = join(mesh.serve(server, stop, deadline), say_ready()).await.0;
+            let (served, report) = served.unwrap();
+            println!("{served:?} {} {}", report.finished, report.retired);
+        } else {
+            tracing_subscriber::fmt().with_writer(std::io::stdout).with_ansi(false).init();
+            join(server.run(), say_ready()).await.0.unwrap();
+            let report = mesh.shutdown(deadline).await;
+            println!("{} {}", report.finished, report.retired);
+        }
+    });
+}
+
+/// Joined to what waits for signals, it comes after the first poll of that.
+async fn say_ready() {
+    println!("ready");
+}
+
+/// Starts it, and returns what it has said by the time that its job has begun.
+fn start(folder: &Path, way: &str, ms: u64) -> (Child, BufReader<ChildStdout>, String) {
+    let mut process = role::command("server", &[folder.to_str().unwrap(), way, &ms.to_string()])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut stdout = BufReader::new(process.stdout.take().unwrap());
+    let mut said = String::new();
+    while !(said.contains("begun\n") && said.contains("ready\n")) {
+        assert_ne!(stdout.read_line(&mut said).unwrap(), 0, "it has ended");
+    }
+    (process, stdout, said)
+}
+
+fn signal(process: &Child, signal: Signal) {
+    kill_process(Pid::from_child(process), signal).unwrap();
+}
+
+/// All that it has said, when it has ended.
+fn rest((mut process, mut stdout, mut said): (Child, BufReader<ChildStdout>, String)) -> String {
+    until("the process exits", || process.try_wait().unwrap().is_some());
+    stdout.read_to_string(&mut said).unwrap();
+    assert!(process.wait().unwrap().success(), "{said}");
+    said
+}
+
+#[test]
+fn a_signal_ends_the_server_and_then_the_node_with_its_handlers() {
+    role::play("server", program_with_a_server);
+    for sent in [Signal::INT, Signal::TERM] {
+        let folder = tempfile::tempdir().unwrap();
+        let started = start(folder.path(), "serve", 300);
+        signal(&started.0, sent);
+        let said = rest(started);
+        assert!(said.contains("ended\n") && said.contains("Some(Ok(())) true true"), "{said}");
+    }
+}
+
+#[test]
+fn a_second_signal_ends_it_at_once() {
+    role::play("server", program_with_a_server);
+    let folder = tempfile::tempdir().unwrap();
+    let started = start(folder.path(), "serve", 600_000);
+    signal(&started.0, Signal::INT);
+    // Two that wait are one to the process: the second comes when the first has been taken.
+    std::thread::sleep(Duration::from_millis(300));
+    signal(&started.0, Signal::TERM);
+    let said = rest(started);
+    assert!(said.contains("Some(Ok(())) false true"), "{said}");
+}
+
+/// The program that everybody writes first: the server ends the `System`, and the node with it.
+#[test]
+fn a_server_that_ends_the_system_first_is_told_of() {
+    role::play("server", program_with_a_server);
+    let folder = tempfile::tempdir().unwrap();
+    let started = start(folder.path(), "run", 600_000);
+    signal(&started.0, Signal::INT);
+    let said = rest(started);
+    assert!(said.contains("the System ended before the node did"), "{said}");
+    assert!(said.contains("false false"), "{said}");
+}

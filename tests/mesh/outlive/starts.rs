@@ -1,0 +1,316 @@
+//! What counts as begun, what a crash is, and who goes first.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use meshwork::prelude::*;
+use meshwork::{JobState, MeshBuilder};
+use rustix::process::Signal;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+use super::child::{ChildNode, Stuck, TERM, play_child, stuck};
+use super::common::{join, node, shut_down, values, within};
+
+/// What the jobs of one test share: how they are let go, and which have begun, in order.
+struct Gate {
+    open: Semaphore,
+    begun: Mutex<Vec<(u64, Instant)>>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Gated {
+    nth: u64,
+    ms: u64,
+}
+
+impl Job for Gated {
+    const NAME: &'static str = "gated";
+    type Output = u32;
+}
+
+/// Waits for the gate, or its time.
+async fn gated(job: Gated, gate: Data<Arc<Gate>>, cx: JobContext) -> Result<u32, JobError> {
+    gate.begun.lock().unwrap().push((job.nth, Instant::now()));
+    if job.ms == 0 {
+        gate.open.acquire().await?.forget();
+    } else {
+        tokio::time::sleep(Duration::from_millis(job.ms)).await;
+    }
+    Ok(cx.attempt())
+}
+
+fn gate() -> Arc<Gate> {
+    Arc::new(Gate { open: Semaphore::new(0), begun: Mutex::default() })
+}
+
+impl Gate {
+    fn begun(&self) -> Vec<u64> {
+        self.begun.lock().unwrap().iter().map(|(nth, _)| *nth).collect()
+    }
+
+    async fn until_begun(&self, count: usize) {
+        within(async {
+            while self.begun().len() < count {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        })
+        .await;
+    }
+}
+
+fn with(builder: MeshBuilder, gate: &Arc<Gate>) -> MeshBuilder {
+    builder.data(Arc::clone(gate)).job(gated)
+}
+
+fn jobs(count: u64, ms: u64) -> Vec<Enqueue<Gated>> {
+    (0..count).map(|nth| Enqueue::new(&Gated { nth, ms })).collect()
+}
+
+/// The attempts that the store counts, of running jobs and of all others.
+async fn attempts(mesh: &Mesh, tickets: &[Ticket<Gated>]) -> (Vec<u32>, Vec<u32>) {
+    let rows = mesh.lookup(tickets.iter().map(Ticket::id).collect()).await.unwrap();
+    let of = |running: bool| {
+        let rows = rows.iter().filter(|row| (row.state == JobState::Running) == running);
+        rows.map(|row| row.attempts).collect()
+    };
+    (of(true), of(false))
+}
+
+#[actix::test]
+async fn one_slot_runs_one_job_and_a_drain_starts_none_and_takes_no_attempt() {
+    let folder = tempfile::tempdir().unwrap();
+    let first = gate();
+    let mesh = with(node("one", folder.path()).slots(1), &first).start().await.unwrap();
+    let tickets = mesh.enqueue_all(jobs(5, 0)).await.unwrap();
+    first.until_begun(1).await;
+    assert_eq!(attempts(&mesh, &tickets).await, (vec![1], vec![0; 4]));
+    // The drain waits for the one, which returns then.
+    let drain = mesh.shutdown(Duration::from_secs(30));
+    let open = async {
+        tokio::task::yield_now().await;
+        first.open.add_permits(5);
+    };
+    let (report, ()) = within(futures_util::future::join(drain, open)).await;
+    assert!(report.finished && report.retired, "{report:?}");
+    assert_eq!((first.begun().len(), report.released), (1, 4));
+
+    let second = gate();
+    second.open.add_permits(5);
+    let mesh = with(node("one", folder.path()), &second).start().await.unwrap();
+    assert_eq!(values(&mesh, &tickets).await, [1; 5], "each has had one attempt");
+    shut_down(&mesh).await;
+}
+
+#[actix::test]
+async fn a_drain_takes_back_what_was_started_ahead() {
+    let folder = tempfile::tempdir().unwrap();
+    let first = gate();
+    let mesh = with(node("one", folder.path()).slots(1), &first).start().await.unwrap();
+    // Jobs that take no time are started ahead.
+    let warm = mesh.enqueue_all(jobs(50, 1)).await.unwrap();
+    values(&mesh, &warm).await;
+    let tickets = mesh.enqueue_all(jobs(5, 0)).await.unwrap();
+    first.until_begun(51).await;
+    let report = within(mesh.shutdown(Duration::from_millis(100))).await;
+    assert!(!report.finished && report.retired, "{report:?}");
+    assert_eq!(first.begun().len(), 51, "a drain begins nothing");
+
+    let second = gate();
+    second.open.add_permits(5);
+    let mesh = with(node("one", folder.path()), &second).start().await.unwrap();
+    assert_eq!(values(&mesh, &tickets).await, [1; 5], "the one that was cut off has not failed");
+    shut_down(&mesh).await;
+}
+
+#[actix::test]
+async fn a_kill_costs_an_attempt_of_what_had_begun_and_of_nothing_else() {
+    play_child();
+    let folder = tempfile::tempdir().unwrap();
+    let front = node("front", folder.path()).slots(0).lease_term(TERM).job_elsewhere::<Stuck>();
+    let front = front.start().await.unwrap();
+    let tickets = front.enqueue_all((0..5).map(|_| Enqueue::new(&Stuck))).await.unwrap();
+    ChildNode::start(folder.path(), 1, 1).kill();
+    let two = node("two", folder.path()).lease_term(TERM).job(stuck);
+    let two = two.poll_interval(Duration::from_millis(50)).start().await.unwrap();
+    let mut attempts = values(&front, &tickets).await;
+    attempts.sort_unstable();
+    assert_eq!(attempts, [1, 1, 1, 1, 2]);
+    shut_down(&two).await;
+    shut_down(&front).await;
+}
+
+#[actix::test]
+async fn a_killed_attempt_that_was_the_only_one_is_told_from_a_failure() {
+    play_child();
+    let folder = tempfile::tempdir().unwrap();
+    let front = node("front", folder.path()).slots(0).lease_term(TERM).job_elsewhere::<Stuck>();
+    let front = front.start().await.unwrap();
+    let jobs = [Enqueue::new(&Stuck).at_most_once(), Enqueue::new(&Stuck).max_attempts(1)];
+    let tickets = front.enqueue_all(jobs).await.unwrap();
+    ChildNode::start(folder.path(), 2, 2).kill();
+    let two = node("two", folder.path()).lease_term(TERM).job(stuck).start().await.unwrap();
+    for ticket in &tickets {
+        let Outcome::Interrupted { error, attempts: 1 } =
+            within(front.outcome(ticket)).await.unwrap()
+        else {
+            panic!("it was begun again");
+        };
+        assert_eq!(error, "interrupted by the crash of its node, and has no attempt left");
+    }
+    shut_down(&two).await;
+    shut_down(&front).await;
+}
+
+/// Stops a node while it does not hold the lock of its database: nobody could write until it goes on.
+pub(crate) fn stop_between_writes(child: &ChildNode, database: &Path) {
+    let database = rusqlite::Connection::open(database).unwrap();
+    loop {
+        child.signal(Signal::STOP);
+        match database.execute_batch("BEGIN IMMEDIATE; ROLLBACK") {
+            Ok(()) => return,
+            Err(_) => child.signal(Signal::CONT),
+        }
+    }
+}
+
+#[actix::test]
+async fn a_job_that_runs_for_many_terms_of_its_lease_is_begun_once() {
+    let (folder, gate) = (tempfile::tempdir().unwrap(), gate());
+    let start = |name| with(node(name, folder.path()), &gate).lease_term(TERM);
+    let one = start("one").start().await.unwrap();
+    let two = join(start("two"), &one).await;
+    let tickets = one.enqueue_all(jobs(1, 0)).await.unwrap();
+    gate.until_begun(1).await;
+    // Both renew three times a term, and look whether the other does.
+    let database = rusqlite::Connection::open(folder.path().join("jobs.db")).unwrap();
+    let renewals = || -> i64 {
+        let least = "SELECT min(renewals) FROM nodes WHERE generation > 0";
+        database.query_row(least, [], |row| row.get(0)).unwrap()
+    };
+    let until = renewals() + 12;
+    within(async {
+        while renewals() < until {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    })
+    .await;
+    gate.open.add_permits(1);
+    assert_eq!(values(&one, &tickets).await, [1]);
+    assert_eq!(gate.begun(), [0]);
+    for mesh in [two, one] {
+        shut_down(&mesh).await;
+    }
+}
+
+#[actix::test]
+async fn a_stopped_process_is_no_crash_and_a_killed_one_is() {
+    play_child();
+    let folder = tempfile::tempdir().unwrap();
+    // It reaps, and runs nothing.
+    let front = node("front", folder.path()).slots(0).lease_term(TERM).job_elsewhere::<Stuck>();
+    let front = front.start().await.unwrap();
+    let job = Enqueue::new(&Stuck).max_attempts(50);
+    let ticket = front.enqueue(job).await.unwrap();
+    let last_error = async || front.lookup(vec![ticket.id()]).await.unwrap()[0].last_error.clone();
+    let mut child = ChildNode::start(folder.path(), 1, 1);
+    for _ in 0..4 {
+        stop_between_writes(&child, &folder.path().join("jobs.db"));
+        within(async {
+            while front.lookup(vec![ticket.id()]).await.unwrap()[0].state == JobState::Running {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
+        let said = last_error().await.unwrap();
+        assert_eq!(said, "its node's lease ran out while it ran");
+        child.signal(Signal::CONT);
+        child.await_line("begun ");
+    }
+    for deaths in 1..=3 {
+        child.kill();
+        within(async {
+            while front.lookup(vec![ticket.id()]).await.unwrap()[0].state == JobState::Running {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
+        child = ChildNode::start(folder.path(), 1, usize::from(deaths < 3));
+    }
+    let outcome = within(front.outcome(&ticket)).await.unwrap();
+    let error = outcome.into_result().unwrap_err().to_string();
+    assert!(error.contains("interrupted by the crash of its node 3 times"), "{error}");
+    child.kill();
+    shut_down(&front).await;
+}
+
+/// How many jobs begin after `urgent` is accepted and before it does.
+async fn begun_before(gate: &Gate, front: &Mesh, nth: u64) -> usize {
+    let job = Enqueue::new(&Gated { nth, ms: 1 }).priority(100);
+    let urgent = front.enqueue(job).await.unwrap();
+    let accepted = gate.begun().len();
+    values(front, &[urgent]).await;
+    let at = gate.begun().iter().position(|begun| *begun == nth).unwrap();
+    at.saturating_sub(accepted)
+}
+
+#[actix::test]
+async fn the_next_free_slot_takes_the_highest_priority_of_any_backlog() {
+    let folder = tempfile::tempdir().unwrap();
+    let gate = gate();
+    let mesh = with(node("one", folder.path()).slots(2), &gate).start().await.unwrap();
+    let front = node("front", folder.path()).slots(0).job_elsewhere::<Gated>();
+    let front = join(front, &mesh).await;
+    let tickets = mesh.enqueue_all(jobs(500, 20)).await.unwrap();
+    gate.until_begun(10).await;
+    let own = begun_before(&gate, &mesh, 1_000).await;
+    let others = begun_before(&gate, &front, 1_001).await;
+    println!("begun before an urgent job: {own} of the same node, {others} of another node");
+    // Two slots may fill while it is on its way, and as many are started ahead.
+    assert!(own <= 6 && others <= 6, "{own} and {others} of 500");
+    front.shutdown(Duration::ZERO).await;
+    assert!(mesh.cancel_all(tickets.iter().map(Ticket::id).collect()).await.unwrap().len() > 300);
+    shut_down(&mesh).await;
+}
+
+#[actix::test]
+async fn a_short_delay_is_waited_for_and_not_polled_for() {
+    let folder = tempfile::tempdir().unwrap();
+    let gate = gate();
+    gate.open.add_permits(9);
+    let mesh = with(node("one", folder.path()), &gate).start().await.unwrap();
+    let delay = Duration::from_millis(50);
+    let mut worst = Duration::ZERO;
+    for nth in 0..5 {
+        let enqueued = Instant::now();
+        let job = Enqueue::new(&Gated { nth, ms: 1 }).run_after(delay);
+        let ticket = mesh.enqueue(job).await.unwrap();
+        let accepted = Instant::now();
+        within(mesh.outcome(&ticket)).await.unwrap().into_result().unwrap();
+        let (_, begun) = *gate.begun.lock().unwrap().last().unwrap();
+        assert!(begun - enqueued >= delay, "{:?}", begun - enqueued);
+        worst = worst.max((begun - accepted).saturating_sub(delay));
+    }
+    println!("begun {worst:?} after its time at the latest");
+
+    #[derive(Serialize, Deserialize)]
+    struct Flaky;
+    impl Job for Flaky {
+        const NAME: &'static str = "flaky";
+        type Output = u32;
+    }
+    async fn flaky(_: Flaky, cx: JobContext) -> Result<u32, JobError> {
+        if cx.attempt() < 3 { Err(JobError::retry("not yet")) } else { Ok(cx.attempt()) }
+    }
+    let two = node("two", folder.path()).job(flaky);
+    let two = join(two, &mesh).await;
+    let began = Instant::now();
+    let backoff = Duration::from_millis(100);
+    let job = Enqueue::new(&Flaky).backoff(backoff, backoff);
+    let ticket = two.enqueue(job).await.unwrap();
+    assert_eq!(values(&two, &[ticket]).await, [3]);
+    println!("three attempts and two pauses of 100 ms took {:?}", began.elapsed());
+    shut_down(&two).await;
+    shut_down(&mesh).await;
+}

@@ -1,0 +1,35 @@
+//! The event stream behind the page.
+
+use meshwork_test_support::wait::LIMIT;
+use meshwork_test_support::web::{crowd, send};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy, sink};
+use tokio::net::TcpSocket;
+use tokio::time::timeout;
+
+/// Twice what the socket buffers and the server's write buffer hold together.
+const OVERFLOW_BYTES: u64 = 256 << 10;
+
+#[actix::test]
+async fn a_stalled_reader_is_sent_a_gap_instead_of_a_backlog() {
+    let page = crowd::serve().await;
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(4 << 10).unwrap();
+    let mut stalled = socket.connect(page.address()).await.unwrap();
+    stalled.write_all(b"GET /api/events HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+    stalled.peek(&mut [0]).await.unwrap();
+
+    let mut steady = send(page.address(), "GET /api/events", &[]).await.take(OVERFLOW_BYTES);
+    let read = timeout(LIMIT, copy(&mut steady, &mut sink())).await.unwrap().unwrap();
+    assert_eq!(read, OVERFLOW_BYTES);
+
+    let mut lines = BufReader::new(stalled).lines();
+    let gap = async {
+        loop {
+            let line = lines.next_line().await.unwrap().expect("the stream closed without a gap");
+            if line.strip_prefix("data: {\"missed\":").is_some_and(|it| !it.starts_with('0')) {
+                return;
+            }
+        }
+    };
+    timeout(LIMIT, gap).await.expect("the server kept every event for the stalled reader");
+}

@@ -1,0 +1,61 @@
+//! Each way in which a node is not well, and what it says then.
+
+use actix_rt::Arbiter;
+use meshwork::prelude::*;
+use meshwork::web::Serving;
+use meshwork_test_support::wait::{LIMIT, eventually};
+use meshwork_test_support::web::{Script, ask, serve};
+use tokio::sync::Notify;
+
+async fn says(page: &Serving, path: &str, status: u16, words: &str) {
+    let is_said = |said: (u16, String)| said.0 == status && said.1.contains(words);
+    eventually(words, async || is_said(ask(page.address(), &format!("GET {path}"), &[]).await))
+        .await;
+}
+
+#[actix::test]
+async fn a_blocked_thread_is_named_and_a_silent_store_costs_only_readiness() {
+    let [work, tenant, other, store] = [(); 4].map(|()| Arbiter::new().handle());
+    let placement = Placement::default()
+        .work(work.clone())
+        .tenant(tenant.clone())
+        .tenant(other)
+        .store(store.clone());
+    let mesh = Mesh::builder("a").placement(placement).start().await.unwrap();
+    let page = serve(&mesh);
+    says(&page, "/readyz", 200, "was given no seed").await;
+    for (arbiter, live, words, ready) in [
+        (tenant, 200, ": tenant-0", 200),
+        (work, 503, ": work", 503),
+        (store, 200, "all 4 answer", 503),
+    ] {
+        let (_release, held) = std::sync::mpsc::channel::<()>();
+        arbiter.spawn_fn(move || assert!(held.recv().is_err()));
+        says(&page, "/healthz", live, words).await;
+        says(&page, "/readyz", ready, "store").await;
+    }
+}
+
+#[actix::test]
+async fn a_node_is_ready_from_its_join_until_it_drains() {
+    static RELEASE: Notify = Notify::const_new();
+    let hold = async |_: Script| {
+        RELEASE.notified().await;
+        Ok(())
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let node = |name| Mesh::builder(name).store(Store::sqlite(folder.path().join("jobs.db")));
+    let mesh = node("a").seed("127.0.0.1:1").job(hold).start().await.unwrap();
+    let page = serve(&mesh);
+    says(&page, "/readyz", 503, "no seed has answered").await;
+    let _other = node("b").seed(mesh.gossip_addr().to_string()).start().await.unwrap();
+    says(&page, "/readyz", 200, "joined").await;
+    mesh.enqueue(Enqueue::new(&Script(None, 0))).await.unwrap();
+    says(&page, "/metrics", 200, "meshwork_jobs_started_total{node=\"a\"} 1").await;
+    tokio::join!(mesh.shutdown(LIMIT), async {
+        says(&page, "/readyz", 503, "draining").await;
+        says(&page, "/healthz", 200, "answer").await;
+        RELEASE.notify_one();
+    });
+    says(&page, "/healthz", 503, "stopped").await;
+}

@@ -1,0 +1,164 @@
+//! Runs the commands that work on the jobs of a store.
+
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, Output, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+pub const ID: &str = "019b2a5e-3c1f-7000-8000-000000000001";
+
+pub const OTHER: &str = "019b2a5e-3c1f-7000-8000-000000000002";
+
+/// The binary, whose database is in `temp`.
+pub fn meshwork(temp: &Path, args: &[&str]) -> Command {
+    let mut command = crate::program::meshwork();
+    command
+        .args(args)
+        .current_dir(temp)
+        .env("XDG_RUNTIME_DIR", temp)
+        .env_remove("RUST_LOG")
+        .stdin(Stdio::null());
+    command
+}
+
+/// What a command says on stdout and on stderr, and its exit status.
+pub fn run(temp: &Path, args: &[&str]) -> (String, String, Option<i32>) {
+    said(&meshwork(temp, args).output().expect("the binary runs"))
+}
+
+pub fn said(output: &Output) -> (String, String, Option<i32>) {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    (text(&output.stdout), text(&output.stderr), output.status.code())
+}
+
+/// What a command says that has nothing to complain of.
+pub fn tell(temp: &Path, args: &[&str]) -> String {
+    let (stdout, stderr, status) = run(temp, args);
+    assert_eq!((&*stderr, status), ("", Some(0)), "{args:?}: {stdout}");
+    stdout
+}
+
+pub fn lines(text: &str) -> Vec<Value> {
+    text.lines().map(|line| serde_json::from_str(line).expect("a line is JSON")).collect()
+}
+
+/// The ids of the jobs that a list has.
+pub fn ids(temp: &Path, args: &[&str]) -> Vec<String> {
+    let listed = tell(temp, &[&["jobs", "--json"], args].concat());
+    lines(&listed).iter().map(|job| job["id"].as_str().expect("an id").into()).collect()
+}
+
+/// A node that has started.
+pub struct Node(pub Child);
+
+impl Node {
+    pub fn start(temp: &Path) -> Self {
+        Self::start_on(temp, &[])
+    }
+
+    /// On the database that these flags name.
+    pub fn start_on(temp: &Path, db: &[&str]) -> Self {
+        let args = [&["node", "--id", "a", "--bind", "127.0.0.1:0"], db].concat();
+        let mut node = meshwork(temp, &args).stdout(Stdio::piped()).spawn().expect("it runs");
+        let stdout = node.stdout.as_mut().expect("stdout is piped");
+        BufReader::new(stdout).read_line(&mut String::new()).expect("it says that it runs");
+        Self(node)
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// A folder with a database that no node uses.
+pub fn database() -> tempfile::TempDir {
+    database_at(&[])
+}
+
+/// The same, where these flags name the database.
+pub fn database_at(db: &[&str]) -> tempfile::TempDir {
+    let temp = tempfile::Builder::new().prefix("mw").tempdir_in("/tmp").expect("a folder");
+    let mut node = Node::start_on(temp.path(), db);
+    kill_process(Pid::from_child(&node.0), Signal::TERM).expect("it is there");
+    assert!(node.0.wait().expect("it ends").success());
+    temp
+}
+
+/// Stores, lists, cancels, retries and prunes jobs in the new database that the flags `db` name.
+pub fn manage_jobs(db: &[&str]) {
+    let temp = database_at(db);
+    let run = |args: &[&str]| run(temp.path(), &[args, db].concat());
+    let tell = |args: &[&str]| tell(temp.path(), &[args, db].concat());
+    let ids = |args: &[&str]| ids(temp.path(), &[args, db].concat());
+    assert_eq!(tell(&["jobs"]), "no jobs\n");
+    assert_eq!(tell(&["dead"]), "no dead jobs\n");
+    let flags = ["--key", "k", "--tenant", "acme", "--priority", "-3", "--max-attempts", "2"];
+    let args = [&["enqueue", "resize", "{\"b\": 1, \"a\": 2}", "--id", ID], &flags[..]].concat();
+    assert_eq!(tell(&args), format!("{ID}\n"));
+    let (stdout, stderr, status) = run(&args);
+    assert_eq!((&*stdout, status), (&*format!("{ID}\n"), Some(0)));
+    assert_eq!(stderr, "a job of this id was there before; nothing was stored\n");
+    let later = ["enqueue", "report", "--at", "2100-01-01T00:00:00Z", "--json", "--id", OTHER];
+    assert_eq!(tell(&later), format!("{{\"duplicate\":false,\"id\":\"{OTHER}\"}}\n"));
+
+    let mut listed = lines(&tell(&["jobs", "--json"]));
+    assert!(listed[0]["due_in_ms"].as_u64().is_some_and(|ms| ms > 1 << 40), "{listed:?}");
+    for job in &mut listed {
+        assert!(job["accepted_ms"].take().is_u64());
+        job["due_in_ms"].take();
+    }
+    let job = |id, state, handler, tenant, max_attempts, key: Option<&str>, priority| {
+        json!({
+            "id": id, "state": state, "handler": handler, "tenant": tenant, "attempts": 0,
+            "max_attempts": max_attempts, "accepted_ms": null, "due_in_ms": null,
+            "finished_ms": null, "owner": null, "error": null, "key": key, "priority": priority,
+        })
+    };
+    let scheduled = job(OTHER, "scheduled", "report", "default", 5, None, 0);
+    assert_eq!(listed, [scheduled, job(ID, "queued", "resize", "acme", 2, Some("k"), -3)]);
+    assert_eq!(ids(&["--key", "k"]), [ID]);
+    assert_eq!(ids(&["--state", "queued,running"]), [ID]);
+    assert_eq!(ids(&["--handler", "report"]), [OTHER]);
+    assert_eq!(ids(&["--tenant", "acme", "--since", "1h"]), [ID]);
+    assert_eq!(ids(&["--older-than", "1h"]), [""; 0]);
+    let (_, stderr, _) = run(&["jobs", "--limit", "1"]);
+    assert_eq!(stderr, "there are more than 1; --limit 0 lists all\n");
+
+    let shown = tell(&["jobs", ID]);
+    let shown: Vec<&str> = shown.lines().filter(|line| !line.contains("accepted")).collect();
+    assert_eq!(
+        shown,
+        [
+            ID,
+            "  state      queued",
+            "  handler    resize",
+            "  tenant     acme",
+            "  attempts   0 of 2",
+            "  priority   -3",
+            "  key        k",
+            "  arguments  {\"b\": 1, \"a\": 2}",
+        ]
+    );
+
+    assert_eq!(tell(&["cancel", ID]), "cancelled: 1\n");
+    let (stdout, stderr, status) = run(&["cancel", OTHER, ID, "--json"]);
+    let told = format!("{{\"cancelled\":1,\"ids\":[\"{OTHER}\"]}}\n");
+    assert_eq!((stdout, status), (told, Some(1)));
+    let why = "only jobs that have not ended are cancelled";
+    assert_eq!(stderr, format!("{ID} is cancelled: {why}\n"));
+    assert_eq!(tell(&["retry", ID]), "queued: 1\n");
+    let unknown = OTHER.replace('2', "3");
+    let (stdout, stderr, status) = run(&["retry", ID, &unknown]);
+    assert_eq!((&*stdout, status), ("queued: 0\n", Some(1)));
+    let why = "only dead and cancelled jobs are retried";
+    assert_eq!(stderr, format!("{ID} is queued: {why}\n{unknown} is unknown\n"));
+    assert_eq!(tell(&["prune", "--older-than", "1h"]), "removed: 0\n");
+    assert_eq!(tell(&["prune", "--older-than", "0s", "--state", "dead"]), "removed: 0\n");
+    assert_eq!(tell(&["prune", "--older-than", "0s"]), "removed: 1\n");
+    assert_eq!(ids(&[]), [ID]);
+}

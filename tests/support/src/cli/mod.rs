@@ -1,0 +1,5 @@
+//! Runs the `meshwork` binary as an operator would, on either database.
+
+pub mod jobs;
+pub mod place;
+pub mod secrets;

@@ -1,0 +1,69 @@
+//! A folder with a shell in it, which has the binary on its path.
+
+use std::process::{Child, Command, Stdio};
+
+use crate::program::meshwork_path;
+use crate::wait::until;
+
+pub struct Place(pub tempfile::TempDir);
+
+/// Killed when it is dropped.
+pub struct Node(Child);
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.0.kill().and_then(|()| self.0.wait()).unwrap();
+    }
+}
+
+impl Default for Place {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Place {
+    pub fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    fn shell(&self, line: &str) -> Command {
+        let binaries = meshwork_path().parent().unwrap().display();
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", line]).current_dir(&self.0).stdin(Stdio::null()).env_clear();
+        shell.env("PATH", format!("{binaries}:{}", std::env::var("PATH").unwrap()));
+        shell.env("XDG_RUNTIME_DIR", self.0.path());
+        shell
+    }
+
+    /// Stdout, then stderr, of a line that has to end with this status.
+    #[track_caller]
+    pub fn run(&self, status: i32, line: &str) -> String {
+        let output = self.shell(line).output().unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(status), "{line}: {said}");
+        said
+    }
+
+    #[track_caller]
+    pub fn says(&self, status: i32, line: &str, words: &str) {
+        let said = self.run(status, line);
+        assert!(said.contains(words), "{line}: no {words:?} in {said}");
+    }
+
+    /// Repeats a line until it succeeds: no event tells of other processes.
+    #[track_caller]
+    pub fn until(&self, line: &str) {
+        until(line, || self.shell(line).output().unwrap().status.success());
+    }
+
+    /// The node `a`.
+    pub fn node(&self, flags: &str) -> Node {
+        let line = format!(
+            "exec meshwork node --id a --bind localhost:0 --poll-interval 20ms {flags} >log 2>&1"
+        );
+        let node = Node(self.shell(&line).spawn().unwrap());
+        self.until("meshwork status a");
+        node
+    }
+}

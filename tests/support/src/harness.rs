@@ -1,0 +1,191 @@
+//! A test harness for tests that fork, trace or kill processes. It runs them one at a time on the main thread.
+//!
+//! A process that a test starts is the test program again, in a role that its environment names. It exchanges lines
+//! with the test, and dies with it.
+#![allow(clippy::zombie_processes, reason = "they are awaited by their number, with their status")]
+
+use std::io::{BufRead, BufReader, Write};
+use std::panic::catch_unwind;
+use std::process::{ChildStdin, Command, ExitCode, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::time::Instant;
+
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::Pid;
+
+use crate::role::ROLE;
+use crate::wait::LIMIT;
+
+/// A name and what is done under it.
+pub type Named<F> = (&'static str, F);
+
+/// What a process of a test does, with its arguments.
+pub type Role = fn(&[&str]);
+
+/// The main function of a test program: plays the role that the environment names, or runs the tests
+/// whose names hold one of the arguments, and prints what the standard harness would.
+pub fn main(tests: &[Named<fn()>], roles: &[Named<Role>]) -> ExitCode {
+    if let Ok(role) = std::env::var(ROLE) {
+        set_pdeathsig(Signal::SIGKILL).expect("the kernel ends a process with its parent");
+        let mut words = role.split('\n');
+        let name = words.next().unwrap_or_default();
+        let (_, play) = roles.iter().find(|(role, _)| *role == name).expect("a known role");
+        play(&words.collect::<Vec<_>>());
+        return ExitCode::SUCCESS;
+    }
+    let mut arguments = std::env::args().skip(1).peekable();
+    let (mut wanted, mut is_exact) = (Vec::new(), false);
+    while let Some(argument) = arguments.next() {
+        match argument.as_str() {
+            "--list" => {
+                tests.iter().for_each(|(name, _)| println!("{name}: test"));
+                return ExitCode::SUCCESS;
+            }
+            "--exact" => is_exact = true,
+            "--test-threads" | "--format" | "--color" => drop(arguments.next()),
+            // Another of the standard harness's, which changes nothing here.
+            option if option.starts_with('-') => {}
+            name => wanted.push(name.to_owned()),
+        }
+    }
+    let is_wanted = |name: &str| {
+        let fits = |word: &String| if is_exact { name == word } else { name.contains(word) };
+        wanted.is_empty() || wanted.iter().any(fits)
+    };
+    let chosen: Vec<_> = tests.iter().filter(|(name, _)| is_wanted(name)).collect();
+    println!("\nrunning {} tests", chosen.len());
+    let mut failed = Vec::new();
+    for (name, test) in &chosen {
+        let begun = Instant::now();
+        let is_ok = catch_unwind(test).is_ok();
+        let result = if is_ok { "ok" } else { "FAILED" };
+        println!("test {name} ... {result} ({:.1} s)", begun.elapsed().as_secs_f64());
+        if !is_ok {
+            failed.push(*name);
+        }
+    }
+    let result = if failed.is_empty() { "ok" } else { "FAILED" };
+    let (failed, filtered) = (failed.len(), tests.len() - chosen.len());
+    let passed = chosen.len() - failed;
+    println!(
+        "\ntest result: {result}. {passed} passed; {failed} failed; 0 ignored; 0 measured; {filtered} filtered out\n"
+    );
+    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// The test program in a role.
+pub fn command(role: &str, words: &[&str]) -> Command {
+    let mut command = Command::new(std::env::current_exe().expect("a program knows itself"));
+    command.env(ROLE, [&[role], words].concat().join("\n"));
+    command
+}
+
+/// Another process of the test. Killed when dropped.
+#[derive(Debug)]
+pub struct Process {
+    pid: Pid,
+    stdin: ChildStdin,
+    lines: Receiver<String>,
+    is_over: bool,
+}
+
+impl Process {
+    /// Starts the test program in a role.
+    pub fn start(role: &str, words: &[&str]) -> Self {
+        let mut command = command(role, words);
+        let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut started = started.expect("the test program starts");
+        let stdin = started.stdin.take().expect("it is piped");
+        let stdout = BufReader::new(started.stdout.take().expect("it is piped"));
+        let (sender, lines) = channel();
+        std::thread::spawn(move || {
+            for line in stdout.lines().map_while(Result::ok) {
+                if sender.send(line).is_err() {
+                    break;
+                }
+            }
+        });
+        Self { pid: Pid::from_raw(started.id() as i32), stdin, lines, is_over: false }
+    }
+
+    /// Its number.
+    pub fn pid(&self) -> Pid {
+        self.pid
+    }
+
+    /// The next line that it tells; `None` when it has closed its output.
+    pub fn next_line(&self) -> Option<String> {
+        match self.lines.recv_timeout(LIMIT) {
+            Ok(line) => Some(line),
+            Err(RecvTimeoutError::Disconnected) => None,
+            Err(RecvTimeoutError::Timeout) => panic!("{} has told nothing", self.pid),
+        }
+    }
+
+    /// Awaits that it tells exactly this.
+    #[track_caller]
+    pub fn expect(&self, line: &str) {
+        assert_eq!(self.next_line().as_deref(), Some(line));
+    }
+
+    /// The lines that it has told and that nobody has read.
+    pub fn lines(&self) -> impl Iterator<Item = String> + '_ {
+        self.lines.try_iter()
+    }
+
+    /// Tells it a line. One that has ended does not hear it.
+    pub fn tell(&mut self, line: &str) {
+        let _ = writeln!(self.stdin, "{line}");
+    }
+
+    /// Sends it a signal.
+    pub fn signal(&self, signal: Signal) {
+        if !self.is_over {
+            kill(self.pid, signal).expect("it was started here and not awaited yet");
+        }
+    }
+
+    /// Kills it, and awaits its end.
+    pub fn kill(&mut self) -> WaitStatus {
+        self.signal(Signal::SIGKILL);
+        self.wait()
+    }
+
+    /// Whether it has ended by itself, and how.
+    pub fn has_ended(&mut self) -> Option<WaitStatus> {
+        let status = waitpid(self.pid, Some(WaitPidFlag::WNOHANG)).ok();
+        let ended = status.filter(|status| *status != WaitStatus::StillAlive);
+        self.is_over |= ended.is_some();
+        ended
+    }
+
+    /// Awaits its end.
+    pub fn wait(&mut self) -> WaitStatus {
+        self.is_over = true;
+        waitpid(self.pid, None).expect("it was started here and not awaited yet")
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        if !self.is_over {
+            self.kill();
+        }
+    }
+}
+
+/// In a role: tells the test a line.
+pub fn tell(line: &str) {
+    // Without the lock of the standard output, which another thread may hold while this one forks.
+    // The reader may be gone; this process goes with it.
+    let _ = nix::unistd::write(std::io::stdout(), format!("{line}\n").as_bytes());
+}
+
+/// In a role: awaits a line of the test; `None` when there will be none.
+pub fn told() -> Option<String> {
+    let mut line = String::new();
+    let bytes = std::io::stdin().read_line(&mut line).ok()?;
+    (bytes > 0).then(|| line.trim_end().to_owned())
+}

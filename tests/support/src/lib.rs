@@ -1,0 +1,53 @@
+//! Fixtures that the tests and benchmarks of meshwork share: servers, child processes, stores and waiting.
+#![allow(
+    missing_docs,
+    reason = "only tests use these items, and most are named after what they build"
+)]
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+#[cfg(feature = "node")]
+pub mod cli;
+#[cfg(all(feature = "actors", target_os = "linux"))]
+pub mod harness;
+#[cfg(all(feature = "actors", target_os = "linux"))]
+pub mod passes;
+pub mod postgres;
+pub mod program;
+pub mod role;
+pub mod specimens;
+#[cfg(feature = "actors")]
+pub mod stores;
+pub mod wait;
+#[cfg(feature = "node")]
+pub mod web;
+#[cfg(all(feature = "node", target_os = "linux"))]
+pub mod workers;
+
+use std::io::Write;
+use std::path::Path;
+
+/// Returns the root of the repository.
+pub fn workspace() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap()
+}
+
+/// Reports that the calling test cannot run on this machine. The caller then returns.
+///
+/// # Panics
+/// If the environment variable `CI` is set: there, every test must run.
+#[track_caller]
+pub fn skip(reason: impl std::fmt::Display) {
+    let caller = std::panic::Location::caller();
+    let is_ci = std::env::var_os("CI").is_some_and(|value| !value.is_empty() && value != "false");
+    assert!(!is_ci, "a test must not be skipped in CI: {reason}");
+    // The test harness hides what `eprintln!` writes in a test that passes.
+    let _ = writeln!(std::io::stderr(), "SKIPPED at {caller}: {reason}");
+}
+
+/// Creates a temporary folder, in memory if possible: on a busy disk, one fsync can outlast a lease.
+pub fn folder_in_memory() -> tempfile::TempDir {
+    let memory = Path::new("/dev/shm");
+    // The prefix and the fallback are short, because the path of a Unix socket has at most 107 bytes.
+    let root = if memory.is_dir() { memory } else { Path::new("/tmp") };
+    tempfile::Builder::new().prefix("mw").tempdir_in(root).unwrap()
+}

@@ -1,0 +1,55 @@
+//! Finds the `meshwork` binary and the examples, and builds them if they are out of date.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
+
+/// The folder that cargo builds into, after it has brought the binary and the examples up to date.
+///
+/// Cargo does so by itself only when it builds all tests. The flags select the packages and features of `cargo test`
+/// or `./tests/run`, so after either of them there is nothing to compile.
+static BUILT: LazyLock<PathBuf> = LazyLock::new(|| {
+    let mut build = Command::new(env!("CARGO"));
+    build.args(["build", "--quiet", "--bins", "--examples"]).current_dir(crate::workspace());
+    if cfg!(feature = "system") {
+        build.args(["--workspace", "--all-features"]);
+    }
+    if !cfg!(debug_assertions) {
+        build.arg("--release");
+    }
+    // Build scripts watch some of the variables that cargo sets for a test, and would run again.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|it| name.to_string_lossy().starts_with(it))
+        {
+            build.env_remove(name);
+        }
+    }
+    assert!(build.status().expect("cargo runs").success(), "{build:?} failed");
+    std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned()
+});
+
+/// Returns the path of the `meshwork` binary.
+pub fn meshwork_path() -> &'static Path {
+    static PATH: LazyLock<PathBuf> = LazyLock::new(|| {
+        // Cargo sets this variable for the tests of the binary's own package.
+        std::env::var_os("CARGO_BIN_EXE_meshwork")
+            .map_or_else(|| BUILT.join("meshwork"), PathBuf::from)
+    });
+    &PATH
+}
+
+/// Returns a command that runs the `meshwork` binary, without the `MESHWORK_*` variables of this process.
+pub fn meshwork() -> Command {
+    let mut command = Command::new(meshwork_path());
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("MESHWORK_") {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
+/// Returns the path of an example program.
+pub fn example(name: &str) -> PathBuf {
+    BUILT.join("examples").join(name)
+}

@@ -1,0 +1,111 @@
+//! One message of every kind, for tests that damage them.
+
+use meshwork_protocol::handlers::HandlersDigest;
+use meshwork_protocol::id::{Generation, Incarnation, JobId, NodeId};
+use meshwork_protocol::load::Load;
+use meshwork_protocol::member::{Member, MemberState};
+use meshwork_protocol::transport::keyring::{Key, Keyring};
+use meshwork_protocol::wire::datagram::{Body, Sender, Writer};
+use meshwork_protocol::wire::stream::{GossipFrame, Offer, StealFrame};
+
+pub fn key(byte: u8) -> Key {
+    Key::from_bytes(&[byte; 32])
+}
+
+pub fn keyring(keys: &[u8]) -> Keyring {
+    Keyring::new(keys.iter().copied().map(key)).unwrap()
+}
+
+/// Another key, for which headers have the same byte as for `of`.
+pub fn lookalike(of: &Key) -> Key {
+    let keys = (0..=u16::MAX).map(|n| {
+        let mut bytes = [0xee; 32];
+        bytes[..2].copy_from_slice(&n.to_be_bytes());
+        Key::from_bytes(&bytes)
+    });
+    { keys }.find(|key| key.id().to_string()[..2] == of.id().to_string()[..2]).unwrap()
+}
+
+pub fn sender(name: &str) -> Sender {
+    Sender { node: NodeId::new(name).unwrap(), generation: Generation(2) }
+}
+
+pub fn member(name: &str) -> Member {
+    let Sender { node: id, generation } = sender(name);
+    Member {
+        id,
+        generation,
+        incarnation: Incarnation(1),
+        state: MemberState::Alive,
+        gossip: "127.0.0.1:9".parse().unwrap(),
+        steal: "127.0.0.1:9".parse().unwrap(),
+        handlers: HandlersDigest::default(),
+        accusers: Default::default(),
+        tags: Default::default(),
+    }
+}
+
+/// Every kind of datagram, the ping first.
+pub fn bodies(to: &NodeId) -> Vec<Body> {
+    vec![
+        Body::Ping { seq: 7, to: to.clone() },
+        Body::Ack { seq: 7 },
+        Body::Nack { seq: 7 },
+        Body::PingReq { seq: 7, target: sender("c").node, addr: member("c").gossip },
+        Body::AckRelay { seq: 7, target: sender("c") },
+        Body::Leave,
+        Body::Nudge { priority: 1, due_in_ms: 0 },
+        Body::SurplusHint { stealable: 9 },
+        Body::Finished { jobs: vec![JobId::from_bytes([1; 16])] },
+        Body::Cancelled,
+        Body::Updates,
+    ]
+}
+
+pub fn message(from: &Sender, body: Body, updates: &[Member]) -> Vec<u8> {
+    let mut writer = Writer::new(from.clone(), body);
+    assert!(updates.iter().all(|update| writer.update(update)));
+    writer.finish()
+}
+
+pub fn gossip_frames(from: &str) -> Vec<GossipFrame> {
+    vec![
+        GossipFrame::Join(member(from)),
+        GossipFrame::Tell,
+        GossipFrame::Chunk { members: vec![member("c")], last: true },
+        GossipFrame::End { highest: None },
+        GossipFrame::Refused { holder: member("c").gossip },
+        GossipFrame::Ping,
+        GossipFrame::Pong,
+        GossipFrame::Sync { digest: 1 },
+    ]
+}
+
+/// The request first.
+pub fn steal_frames() -> Vec<StealFrame> {
+    vec![
+        StealFrame::Request { seq: 9, max: 16, load: Load { slots: 64, ..Load::default() } },
+        StealFrame::Offer(Offer { seq: 9, offer: 1, expires_ms: 1, jobs: Vec::new(), load: None }),
+        StealFrame::Settle { offer: 1, taken: vec![JobId::from_bytes([1; 16])] },
+    ]
+}
+
+/// The ways in which [`damage`] changes bytes of this length.
+pub fn damages(len: usize) -> std::ops::Range<usize> {
+    0..9 * len - 1
+}
+
+/// `bytes` with one bit flipped, or cut short.
+pub fn damage(bytes: &[u8], way: usize) -> Vec<u8> {
+    let mut damaged = bytes.to_vec();
+    match way.checked_sub(8 * bytes.len()) {
+        None => damaged[way / 8] ^= 1 << (way % 8),
+        Some(last) => damaged.truncate(last + 1),
+    }
+    damaged
+}
+
+/// `bytes` with each single bit flipped, and cut at each length.
+pub fn damaged(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    damages(bytes.len()).map(|way| damage(bytes, way))
+}

@@ -1,0 +1,202 @@
+//! What a crash or a lease expiry costs a job.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_protocol::fair::{AtLimit, TenantOptions, Tenants};
+use meshwork_protocol::handlers::HandlersDigest;
+use meshwork_protocol::id::{FencingToken, Generation, JobId, Owner};
+use meshwork_protocol::job::{
+    Claim, ClaimedJob, Disposition, Due, JobSpec, JobState, Overrides, Prerequisite, Recorded,
+    RetryPolicy, Terms,
+};
+use meshwork_protocol::progress::Progress;
+use meshwork_protocol::store::limits::{ATTEMPT_ERRORS_MAX, CLAIM_MAX, PROMOTE_MAX, SETTLE_MAX};
+use meshwork_protocol::store::rules::{Charges, INTERRUPTED, LeaseEnd};
+use meshwork_protocol::store::*;
+use meshwork_protocol::trace::TraceContext;
+
+use crate::stores::*;
+
+use super::fixtures::*;
+
+pub(super) async fn a_start_is_taken_back_with_its_attempt(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
+    start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
+    let unstart = async |owner: &Owner, claims| {
+        ask(&t.store, Unstart { owner: owner.clone(), claims }).await.unwrap()
+    };
+    assert_eq!(unstart(&b, vec![claim(1, 1)]).await, 0, "it is another's");
+    assert_eq!(unstart(&a, vec![claim(1, 2), claim(3, 1)]).await, 0, "it is not so");
+    assert_eq!(unstart(&a, vec![claim(1, 1), claim(2, 1)]).await, 2);
+    assert_eq!(unstart(&a, vec![claim(1, 1)]).await, 0);
+    let again = claim_due(&t.store, &b, 9).await;
+    assert_eq!(brief(&again), [(id(1), 3, 1), (id(2), 3, 1)], "the first attempt still");
+}
+
+pub(super) async fn a_crash_costs_an_attempt_whatever_was_started(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    insert(&t.store, &a, (1..=4).map(|n| claimed(n, &a)).collect()).await;
+    start(&t.store, &a, vec![claim(3, 1), claim(1, 1)]).await;
+    start(&t.store, &a, vec![claim(2, 1)]).await;
+    let reap = Reap { owner: a, renewals: 0, ended: true };
+    let reaped = ask(&t.store, reap).await.unwrap().unwrap();
+    let sorted = |mut jobs: Vec<JobId>| {
+        jobs.sort_unstable();
+        jobs
+    };
+    assert_eq!(sorted(reaped.interrupted), [id(1), id(3)], "a node of two slots");
+    assert_eq!(sorted(reaped.buffered), [id(2), id(4)]);
+    let again = claim_due(&t.store, &b, 9).await;
+    let attempts: Vec<_> = again.iter().map(|job| (job.spec.id, job.attempt)).collect();
+    assert_eq!(attempts, [(id(1), 2), (id(2), 2), (id(3), 2), (id(4), 1)]);
+}
+
+pub(super) async fn a_crash_makes_suspects_and_is_charged_to_one_that_was_started_alone(
+    t: Subject,
+) {
+    let [a, b, c] = register(&t.store, ["a", "b", "c"]).await;
+    let crash = |owner| ask(&t.store, Reap { owner, renewals: 0, ended: true });
+    let suspects = async |owner: &Owner| {
+        let claimed = claim_due(&t.store, owner, 9).await;
+        let are: Vec<_> = claimed.iter().map(|job| (job.spec.id, job.is_suspect)).collect();
+        (claimed, are)
+    };
+    let crashes = async || {
+        let mut crashes = Vec::new();
+        for n in 1..=3 {
+            let job = ask(&t.store, ReadJob { job: id(n) }).await.unwrap().unwrap();
+            crashes.push(job.charges.crashes);
+        }
+        crashes
+    };
+    insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
+    start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
+    crash(a).await.unwrap();
+    assert_eq!(crashes().await, [0, 0, 0], "it may have been either");
+    let (claimed, are) = suspects(&b).await;
+    let two_of_three = [(id(1), true), (id(2), true), (id(3), false)];
+    assert_eq!(are, two_of_three);
+    start(&t.store, &b, vec![claimed[0].claim()]).await;
+    crash(b).await.unwrap();
+    assert_eq!(crashes().await, [1, 0, 0]);
+    let (claimed, are) = suspects(&c).await;
+    assert_eq!(are, two_of_three);
+    // The node lives that records an end: neither a failure nor a snooze has taken it down.
+    let claims: Vec<_> = claimed.iter().take(2).map(ClaimedJob::claim).collect();
+    start(&t.store, &c, claims.clone()).await;
+    let (delay, error) = (Duration::ZERO, String::new());
+    let failed = Disposition::RetryAfter { delay, error: error.clone() };
+    let given_up = Disposition::GivenUp { delay, error };
+    let ended = claims.into_iter().zip([failed, given_up]);
+    let ended = ended.map(|(claim, disposition)| Ended { claim, disposition }).collect();
+    assert_eq!(finish(&t.store, ended).await, [true, true]);
+    assert_eq!(suspects(&c).await.1, [(id(1), false), (id(2), false)]);
+}
+
+pub(super) async fn a_job_is_never_begun_more_often_than_it_has_attempts(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    let once = NewJob { spec: JobSpec { max_attempts: 1, ..spec(1) }.into(), ..claimed(1, &a) };
+    let twice = NewJob { spec: JobSpec { max_attempts: 2, ..spec(2) }.into(), ..claimed(2, &a) };
+    insert(&t.store, &a, vec![once, twice]).await;
+    start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
+    // A handler's own failure and a crash count alike.
+    let disposition = Disposition::RetryAfter { delay: Duration::ZERO, error: "io".into() };
+    finish(&t.store, vec![Ended { claim: claim(2, 1), disposition }]).await;
+    assert_eq!(brief(&claim_due(&t.store, &a, 1).await), [(id(2), 2, 2)]);
+    start(&t.store, &a, vec![claim(2, 2)]).await;
+    let reaped = ask(&t.store, Reap { owner: a, renewals: 0, ended: true }).await.unwrap().unwrap();
+    assert_eq!(reaped, Reaped { dead: vec![id(1), id(2)], ..Reaped::default() });
+    let crash = "interrupted by the crash of its node";
+    assert_eq!(recorded(&t, [1, 2]).await, [interrupted(crash, 1), interrupted(crash, 2)]);
+    assert_eq!(claim_due(&t.store, &b, 9).await, []);
+}
+
+pub(super) async fn what_runs_at_most_once_is_over_by_whatever_cuts_it_off(t: Subject) {
+    let [a, b, c] = register(&t.store, ["a", "b", "c"]).await;
+    let once = |n, owner: &Owner| {
+        let terms = Terms { at_most_once: true, ..Terms::default() };
+        NewJob { spec: JobSpec { terms, ..spec(n) }.into(), ..claimed(n, owner) }
+    };
+    insert(&t.store, &a, vec![once(1, &a), once(2, &a), once(3, &a), once(4, &a)]).await;
+    insert(&t.store, &b, vec![once(5, &b), once(6, &b)]).await;
+    start(&t.store, &a, vec![claim(1, 1), claim(2, 1), claim(3, 1)]).await;
+    start(&t.store, &b, vec![claim(5, 1)]).await;
+    let error = "too late".to_owned();
+    let ended = Ended { claim: claim(1, 1), disposition: Disposition::Interrupted(error.clone()) };
+    assert_eq!(finish(&t.store, vec![ended]).await, [true]);
+    // What was never begun may be begun again.
+    let unstart = Unstart { owner: a.clone(), claims: vec![claim(2, 1)] };
+    assert_eq!(ask(&t.store, unstart).await, Ok(1));
+    let reaped = Reap { owner: a, renewals: 0, ended: false };
+    let reaped = ask(&t.store, reaped).await.unwrap().unwrap();
+    assert_eq!((reaped.buffered, reaped.dead), (vec![id(4)], vec![id(3)]));
+    assert_eq!(ask(&t.store, Retire { owner: b }).await, Ok(1));
+    let [lapsed, stopped] =
+        ["its node's lease ran out while it ran", "cut off by the stop of its node"];
+    assert_eq!(
+        recorded(&t, [1, 3, 5]).await,
+        [
+            Some(Recorded::Interrupted { error, attempts: 1 }),
+            interrupted(lapsed, 1),
+            interrupted(stopped, 1)
+        ]
+    );
+    let mut left = brief(&claim_due(&t.store, &c, 9).await);
+    left.sort_unstable();
+    assert_eq!(left, [(id(2), 3, 1), (id(4), 3, 1), (id(6), 3, 1)]);
+}
+
+pub(super) async fn a_lapse_is_no_crash(t: Subject) {
+    let [mut a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, vec![claimed(1, &a)]).await;
+    let mut token = 1;
+    for lapses in 1..=5 {
+        start(&t.store, &a, vec![claim(1, token)]).await;
+        let reap = Reap { owner: a.clone(), renewals: 0, ended: false };
+        let reaped = ask(&t.store, reap).await.unwrap().unwrap();
+        assert_eq!(reaped.interrupted, [id(1)], "after {lapses}");
+        let [again] = register(&t.store, ["a"]).await;
+        a = Owner { generation: Generation(lapses + 1), ..again };
+        assert_eq!(claim_due(&t.store, &a, 1).await, [], "not before a moment has passed");
+        t.clock.advance(Duration::from_secs(1));
+        let job = &claim_due(&t.store, &a, 1).await[0];
+        assert_eq!(job.attempt, 1, "nothing has failed");
+        token = job.token.0;
+    }
+    let row = &ask(&t.store, Lookup { jobs: vec![id(1)] }).await.unwrap()[0];
+    assert_eq!(row.last_error.as_deref(), Some("its node's lease ran out while it ran"));
+}
+
+pub(super) async fn a_lease_ends_as_it_was_foretold(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    insert(&t.store, &a, vec![claimed(1, &a)]).await;
+    start(&t.store, &a, vec![claim(1, 1)]).await;
+    let foretell = |end| Foretell { owner: a.clone(), end };
+    // Killed while it drained: neither a crash, nor a lapse.
+    ask(&t.store, foretell(LeaseEnd::Stop)).await.unwrap();
+    let reap = Reap { owner: a.clone(), renewals: 0, ended: true };
+    assert_eq!(ask(&t.store, reap).await.unwrap().unwrap().interrupted, [id(1)]);
+    assert_eq!(brief(&claim_due(&t.store, &b, 1).await), [(id(1), 3, 1)]);
+    start(&t.store, &b, vec![claim(1, 3)]).await;
+    // Brought down by what ran there, and retired in order.
+    ask(&t.store, Foretell { owner: b.clone(), end: LeaseEnd::Crash }).await.unwrap();
+    ask(&t.store, Retire { owner: b }).await.unwrap();
+    let [c] = register(&t.store, ["c"]).await;
+    assert_eq!(brief(&claim_due(&t.store, &c, 1).await), [(id(1), 5, 2)]);
+    let row = &ask(&t.store, Lookup { jobs: vec![id(1)] }).await.unwrap()[0];
+    assert_eq!(row.last_error.as_deref(), Some("interrupted by the crash of its node"));
+}
+
+pub(super) async fn what_is_given_up_counts_no_attempt(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, vec![claimed(1, &a)]).await;
+    start(&t.store, &a, vec![claim(1, 1)]).await;
+    let (delay, error) = (Duration::from_secs(1), "it lapsed".to_owned());
+    let disposition = Disposition::GivenUp { delay, error };
+    assert_eq!(finish(&t.store, vec![Ended { claim: claim(1, 1), disposition }]).await, [true]);
+    assert_eq!(claim_due(&t.store, &a, 1).await, []);
+    t.clock.advance(delay);
+    assert_eq!(brief(&claim_due(&t.store, &a, 1).await), [(id(1), 2, 1)]);
+}

@@ -1,0 +1,87 @@
+//! Jobs and requests that the cases share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_protocol::fair::{AtLimit, TenantOptions, Tenants};
+use meshwork_protocol::handlers::HandlersDigest;
+use meshwork_protocol::id::{FencingToken, Generation, JobId, Owner};
+use meshwork_protocol::job::{
+    Claim, ClaimedJob, Disposition, Due, JobSpec, JobState, Overrides, Prerequisite, Recorded,
+    RetryPolicy, Terms,
+};
+use meshwork_protocol::progress::Progress;
+use meshwork_protocol::store::limits::{ATTEMPT_ERRORS_MAX, CLAIM_MAX, PROMOTE_MAX, SETTLE_MAX};
+use meshwork_protocol::store::rules::{Charges, INTERRUPTED, LeaseEnd};
+use meshwork_protocol::store::*;
+use meshwork_protocol::trace::TraceContext;
+
+use crate::stores::*;
+
+pub(super) fn unique(n: u64, key: &str) -> JobSpec {
+    JobSpec { terms: Terms { unique: Some(key.into()), ..Terms::default() }, ..spec(n) }
+}
+
+pub(super) fn transfer(from: &Owner, to: &Owner, claims: Vec<Claim>) -> Transfer {
+    Transfer { from: from.clone(), to: to.clone(), claims, fetch: vec![] }
+}
+
+/// How long it is until the next job of "a" is due.
+pub(super) async fn due_in(t: &Subject) -> Option<Duration> {
+    due_in_of(t, "a").await
+}
+
+pub(super) async fn due_in_of(t: &Subject, name: &str) -> Option<Duration> {
+    ask(&t.store, NextDue { node: node(name) }).await.unwrap().due_in
+}
+
+pub(super) async fn cancel<const N: usize>(t: &Subject, jobs: [u64; N]) -> Cancelled {
+    ask(&t.store, Cancel { jobs: jobs.map(id).into() }).await.unwrap()
+}
+
+pub(super) fn expiring(n: u64, expires: Due) -> JobSpec {
+    JobSpec { terms: Terms { expires: Some(expires), ..Terms::default() }, ..spec(n) }
+}
+
+pub(super) fn serial(n: u64, key: &str) -> JobSpec {
+    JobSpec { terms: Terms { serial: Some(key.into()), ..Terms::default() }, ..spec(n) }
+}
+
+/// A job that waits for others; it depends on those that are `true`.
+pub(super) fn after(n: u64, others: &[(u64, bool)]) -> JobSpec {
+    let others = others.iter().map(|&(n, must_succeed)| Prerequisite { job: id(n), must_succeed });
+    JobSpec { terms: Terms { after: Some(others.collect()), ..Terms::default() }, ..spec(n) }
+}
+
+pub(super) fn ended(n: u64, disposition: Disposition) -> Ended {
+    Ended { claim: claim(n, 1), disposition }
+}
+
+pub(super) fn in_queue(n: u64, queue: &str) -> JobSpec {
+    let queue = Some(queue.parse().unwrap());
+    JobSpec { terms: Terms { queue, ..Terms::default() }, ..spec(n) }
+}
+
+/// Whether it was otherwise before.
+pub(super) async fn set_paused(t: &Subject, queue: &str, is_paused: bool) -> bool {
+    ask(&t.store, SetPaused { queue: queue.parse().unwrap(), is_paused }).await.unwrap()
+}
+
+pub(super) fn interrupted(error: &str, attempts: u32) -> Option<Recorded> {
+    let error = format!("{error}, and has no attempt left");
+    Some(Recorded::Interrupted { error, attempts })
+}
+
+pub(super) async fn recorded<const N: usize>(t: &Subject, jobs: [u64; N]) -> [Option<Recorded>; N] {
+    let rows = ask(&t.store, Lookup { jobs: jobs.map(id).into() }).await.unwrap();
+    let rows: Vec<_> = rows.into_iter().map(|row| row.recorded).collect();
+    rows.try_into().unwrap()
+}
+
+pub(super) async fn list(t: &Subject, filter: JobFilter) -> Vec<JobId> {
+    let page = ask(&t.store, ListJobs { filter, before: None, max: 100 }).await.unwrap();
+    assert_eq!(page.next, None);
+    page.jobs.into_iter().map(|job| job.id).collect()
+}
+
+pub(super) const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";

@@ -1,0 +1,168 @@
+//! Inserts, duplicates and unique keys.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_protocol::fair::{AtLimit, TenantOptions, Tenants};
+use meshwork_protocol::handlers::HandlersDigest;
+use meshwork_protocol::id::{FencingToken, Generation, JobId, Owner};
+use meshwork_protocol::job::{
+    Claim, ClaimedJob, Disposition, Due, JobSpec, JobState, Overrides, Prerequisite, Recorded,
+    RetryPolicy, Terms,
+};
+use meshwork_protocol::progress::Progress;
+use meshwork_protocol::store::limits::{ATTEMPT_ERRORS_MAX, CLAIM_MAX, PROMOTE_MAX, SETTLE_MAX};
+use meshwork_protocol::store::rules::{Charges, INTERRUPTED, LeaseEnd};
+use meshwork_protocol::store::*;
+use meshwork_protocol::trace::TraceContext;
+
+use crate::stores::*;
+
+use super::fixtures::*;
+
+pub(super) async fn an_insert_sent_again_writes_nothing(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let jobs = vec![claimed(1, &a), unclaimed(spec(2), "a")];
+    assert_eq!(
+        insert(&t.store, &a, jobs.clone()).await,
+        [Inserted::Claimed(FencingToken(1)), Inserted::Unclaimed]
+    );
+    assert_eq!(insert(&t.store, &a, jobs).await, [Inserted::Duplicate, Inserted::Duplicate]);
+    assert_eq!(ask(&t.store, CountJobs).await.unwrap().total(), 2);
+    assert_eq!(start(&t.store, &a, vec![claim(1, 1)]).await, [true], "the first claim stands");
+}
+
+pub(super) async fn one_duplicate_does_not_stop_the_others(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, vec![unclaimed(spec(2), "a")]).await;
+    let mut other = spec(2);
+    other.arguments = "\"another\"".into();
+    let jobs = vec![
+        unclaimed(spec(1), "a"),
+        unclaimed(other, "a"),
+        unclaimed(spec(3), "a"),
+        unclaimed(spec(3), "a"),
+    ];
+    assert_eq!(
+        insert(&t.store, &a, jobs).await,
+        [Inserted::Unclaimed, Inserted::Duplicate, Inserted::Unclaimed, Inserted::Duplicate]
+    );
+    let claimed = claim_due(&t.store, &a, 10).await;
+    assert_eq!(brief(&claimed), [(id(2), 1, 1), (id(1), 1, 1), (id(3), 1, 1)]);
+    assert_eq!(claimed[0].spec.arguments, spec(2).arguments, "the first one is kept");
+}
+
+pub(super) async fn of_a_unique_key_one_job_is_there_until_it_has_ended(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    let elsewhere = JobSpec { handler: handler("archive"), ..unique(4, "k") };
+    let jobs = vec![
+        unclaimed(unique(1, "k"), "a"),
+        NewJob { claim: true, ..unclaimed(unique(2, "k"), "a") },
+        unclaimed(unique(3, "other"), "a"),
+        unclaimed(elsewhere, "a"),
+        unclaimed(spec(5), "a"),
+        unclaimed(unique(1, "k"), "a"),
+    ];
+    assert_eq!(
+        insert(&t.store, &a, jobs).await,
+        [
+            Inserted::Unclaimed,
+            Inserted::Another(id(1)),
+            Inserted::Unclaimed,
+            Inserted::Unclaimed,
+            Inserted::Unclaimed,
+            Inserted::Duplicate
+        ]
+    );
+    assert_eq!(ask(&t.store, Lookup { jobs: vec![id(2)] }).await, Ok(vec![]), "it is not there");
+    let again = || insert(&t.store, &b, vec![unclaimed(unique(6, "k"), "b")]);
+    let another = [Inserted::Another(id(1))];
+    assert_eq!(claim_due(&t.store, &a, 1).await[0].spec.terms.unique.as_deref(), Some("k"));
+    assert_eq!(again().await, another, "claimed");
+    start(&t.store, &a, vec![claim(1, 1)]).await;
+    assert_eq!(again().await, another, "running");
+    let disposition = Disposition::RetryAfter { delay: Duration::ZERO, error: "io".into() };
+    finish(&t.store, vec![Ended { claim: claim(1, 1), disposition }]).await;
+    assert_eq!(again().await, another, "to be tried again");
+    claim_due(&t.store, &a, 1).await;
+    start(&t.store, &a, vec![claim(1, 2)]).await;
+    ask(&t.store, Reap { owner: a, renewals: 0, ended: true }).await.unwrap().unwrap();
+    assert_eq!(again().await, another, "requeued");
+    ask(&t.store, Cancel { jobs: vec![id(1)] }).await.unwrap();
+    assert_eq!(again().await, [Inserted::Unclaimed]);
+    let old = insert(&t.store, &b, vec![unclaimed(unique(1, "k"), "b")]).await;
+    assert_eq!(old, [Inserted::Duplicate], "its id has an outcome, and another has the key");
+}
+
+pub(super) async fn a_unique_key_is_free_after_every_end(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let ends = [
+        Disposition::Succeeded("1".into()),
+        Disposition::Dead("no".into()),
+        Disposition::Interrupted("cut off".into()),
+    ];
+    for (n, disposition) in (0..).zip(ends) {
+        let job = NewJob { claim: true, ..unclaimed(unique(n, "k"), "a") };
+        assert_eq!(insert(&t.store, &a, vec![job]).await, [Inserted::Claimed(FencingToken(1))]);
+        start(&t.store, &a, vec![claim(n, 1)]).await;
+        finish(&t.store, vec![Ended { claim: claim(n, 1), disposition }]).await;
+    }
+}
+
+pub(super) async fn each_tenant_has_a_job_of_its_own_of_a_unique_key(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let of = |n, tenant: &str| {
+        unclaimed(JobSpec { tenant: tenant.parse().unwrap(), ..unique(n, "k") }, "a")
+    };
+    let jobs = vec![of(1, "x"), of(2, "y"), of(3, "x"), of(4, "y")];
+    assert_eq!(
+        insert(&t.store, &a, jobs).await,
+        [
+            Inserted::Unclaimed,
+            Inserted::Unclaimed,
+            Inserted::Another(id(1)),
+            Inserted::Another(id(2))
+        ]
+    );
+    cancel(&t, [1, 2]).await;
+    assert_eq!(insert(&t.store, &a, vec![of(5, "y")]).await, [Inserted::Unclaimed]);
+    let replay = Replay { jobs: vec![id(1), id(2)] };
+    assert_eq!(ask(&t.store, replay).await, Ok(vec![id(1)]), "only its own tenant has taken a key");
+}
+
+pub(super) async fn a_job_is_inserted_claimed_only_when_asked_and_due(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let mut later = claimed(2, &a);
+    later.spec = JobSpec { due: Due::At { unix_ms: START_MS + 1 }, ..spec(2) }.into();
+    let mut now = claimed(3, &a);
+    now.spec = JobSpec { due: Due::At { unix_ms: START_MS }, ..spec(3) }.into();
+    assert_eq!(
+        insert(&t.store, &a, vec![claimed(1, &a), later, now, unclaimed(spec(4), "a")]).await,
+        [
+            Inserted::Claimed(FencingToken(1)),
+            Inserted::Unclaimed,
+            Inserted::Claimed(FencingToken(1)),
+            Inserted::Unclaimed
+        ]
+    );
+    assert_eq!(state(&t.store, 1).await, JobState::Claimed);
+    assert_eq!(state(&t.store, 2).await, JobState::Scheduled);
+    assert_eq!(state(&t.store, 3).await, JobState::Claimed);
+    assert_eq!(state(&t.store, 4).await, JobState::Queued);
+}
+
+pub(super) async fn accepting_needs_no_lease_but_claiming_does(t: Subject) {
+    let stranger = owner("a", 1);
+    assert_eq!(
+        insert(&t.store, &stranger, vec![unclaimed(spec(1), "a")]).await,
+        [Inserted::Unclaimed]
+    );
+    let jobs = vec![unclaimed(spec(2), "a"), claimed(3, &stranger)];
+    assert_eq!(
+        ask(&t.store, Insert { owner: stranger.clone(), jobs }).await,
+        Err(StoreError::LeaseLost(stranger.clone()))
+    );
+    assert_eq!(ask(&t.store, CountJobs).await.unwrap().total(), 1, "all or none");
+    let claim = ClaimDue { owner: stranger.clone(), max: 1, start: 0, except: Arc::default() };
+    assert_eq!(ask(&t.store, claim).await, Err(StoreError::LeaseLost(stranger)));
+}

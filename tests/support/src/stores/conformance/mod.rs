@@ -1,0 +1,148 @@
+//! The conformance suite: every store gives the same answers to the same messages.
+//!
+//! [`conformance_tests!`](crate::conformance_tests) turns each case into a test of one store.
+
+mod cancellation;
+mod claims;
+mod crashes;
+mod fixtures;
+mod inserts;
+mod leases;
+mod prerequisites;
+mod queues;
+mod reads;
+mod schedules;
+mod serial;
+mod transfers;
+
+use futures_util::future::LocalBoxFuture;
+
+use super::subject::Subject;
+
+macro_rules! cases {
+    ($($module:ident { $($case:ident,)* })*) => {
+        // Boxed, so that each case is compiled once and not once per store.
+        $($(pub fn $case(subject: Subject) -> LocalBoxFuture<'static, ()> {
+            Box::pin($module::$case(subject))
+        })*)*
+
+        /// Defines one test per case. The argument is an expression that opens a new `Subject`, and may await.
+        #[macro_export]
+        macro_rules! conformance_tests {
+            ($subject:expr) => {
+                use $crate::stores::Subject;
+
+                $($(#[actix::test]
+                async fn $case() {
+                    $crate::stores::conformance::$case($subject).await;
+                })*)*
+            };
+        }
+    };
+}
+
+cases! {
+    inserts {
+        an_insert_sent_again_writes_nothing,
+        one_duplicate_does_not_stop_the_others,
+        of_a_unique_key_one_job_is_there_until_it_has_ended,
+        a_unique_key_is_free_after_every_end,
+        each_tenant_has_a_job_of_its_own_of_a_unique_key,
+        a_job_is_inserted_claimed_only_when_asked_and_due,
+        accepting_needs_no_lease_but_claiming_does,
+    }
+    claims {
+        the_most_urgent_are_claimed_first_and_of_equals_own_ones,
+        a_claim_returns_what_was_inserted,
+        a_claim_takes_no_more_than_is_asked_for,
+        a_claim_is_started_once,
+        a_job_is_inserted_as_started_where_it_is_claimed_and_has_no_terms,
+        a_claim_starts_as_many_of_its_first_jobs_as_it_is_asked_to,
+        a_finish_needs_the_token_of_the_run,
+        a_stale_owner_changes_nothing,
+        progress_is_noted_of_jobs_that_run_by_the_claim,
+        a_claim_leaves_out_who_is_at_a_limit,
+        a_claim_takes_jobs_of_tenants_by_their_weights,
+        a_claim_tells_how_long_its_jobs_were_due,
+        what_waits_is_told_by_priority,
+        a_claim_takes_only_what_its_node_runs,
+        what_nobody_runs_is_counted_and_sets_are_on_record,
+    }
+    transfers {
+        a_transfer_moves_an_unstarted_claim_under_a_new_token,
+        only_the_holder_of_the_right_token_gives_a_claim_away,
+        a_late_transfer_after_a_retake_fails,
+        a_retake_after_a_transfer_hits_no_row,
+        a_thief_without_a_lease_gets_nothing,
+        released_jobs_are_anyones_and_keep_their_age,
+    }
+    leases {
+        a_lease_is_reaped_only_if_it_did_not_move,
+        reaping_requeues_and_fences,
+        a_third_crash_ends_the_job_that_was_running,
+        buffered_jobs_are_never_charged,
+        each_registration_has_a_greater_generation,
+        registering_reaps_the_older_generation,
+        a_generation_that_cannot_be_stored_is_refused,
+        leases_are_listed_until_they_end,
+        retiring_requeues_without_a_charge,
+        hidden_claims_are_listed_and_readopted,
+        of_two_processes_started_at_once_one_is_told_of_the_other,
+    }
+    schedules {
+        scheduled_jobs_become_due,
+        the_time_of_day_moves_what_is_due_by_it_and_nothing_else,
+        a_job_at_a_time_of_day_comes_when_the_clock_shows_it,
+        failed_jobs_are_tried_again_at_their_time,
+    }
+    cancellation {
+        what_no_handler_has_begun_ends_when_it_is_cancelled,
+        what_runs_is_marked_and_its_node_hears_of_it_until_it_has_ended,
+        what_was_cancelled_never_waits_again,
+        what_no_handler_has_begun_in_time_has_expired_and_never_is,
+        a_job_expires_by_its_own_clock_and_not_once_it_has_begun,
+        what_has_begun_once_is_run_again_past_its_time_whatever_its_node_does,
+    }
+    serial {
+        jobs_of_a_serial_key_are_claimed_one_after_another_in_their_order,
+        whatever_ends_a_job_lets_the_next_of_its_serial_key_follow,
+        a_replayed_job_keeps_to_its_keys,
+    }
+    prerequisites {
+        a_clock_that_is_ahead_when_a_prerequisite_ends_holds_no_job_back,
+        a_job_is_due_once_all_that_it_waits_for_has_ended,
+        whatever_ends_a_job_lets_those_follow_that_wait_for_it,
+        however_many_wait_for_a_job_all_hear_of_its_end,
+        what_depends_on_a_job_that_fails_ends_and_so_does_what_depends_on_that,
+        what_has_ended_counts_at_once_and_what_is_unknown_has_failed,
+        nobody_waits_for_another_life_of_a_job,
+        what_others_have_waited_for_is_kept_and_read_in_its_order,
+    }
+    queues {
+        no_job_of_a_paused_queue_is_claimed_or_started,
+        jobs_that_became_due_elsewhere_hold_up_no_others,
+        jobs_that_name_no_queue_are_in_the_default_one,
+        what_is_of_a_handler_is_of_all_its_queues,
+    }
+    reads {
+        lookups_tell_the_outcome,
+        what_is_unknown_is_left_out,
+        a_closed_store_has_answered_what_was_sent_before,
+        jobs_are_listed_newest_first_in_pages,
+        a_list_has_what_its_filter_says,
+        a_summary_tells_how_a_job_stands,
+        a_job_is_read_whole_with_the_errors_of_its_last_attempts,
+        the_dead_are_replayed_from_the_beginning,
+        old_jobs_are_pruned_in_steps_by_the_time_of_their_end,
+    }
+    crashes {
+        a_start_is_taken_back_with_its_attempt,
+        a_crash_costs_an_attempt_whatever_was_started,
+        a_crash_makes_suspects_and_is_charged_to_one_that_was_started_alone,
+        a_job_is_never_begun_more_often_than_it_has_attempts,
+        what_runs_at_most_once_is_over_by_whatever_cuts_it_off,
+        a_lapse_is_no_crash,
+        a_lease_ends_as_it_was_foretold,
+        what_is_given_up_counts_no_attempt,
+    }
+}

@@ -1,0 +1,319 @@
+//! Lookups, lists and operator actions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_protocol::fair::{AtLimit, TenantOptions, Tenants};
+use meshwork_protocol::handlers::HandlersDigest;
+use meshwork_protocol::id::{FencingToken, Generation, JobId, Owner};
+use meshwork_protocol::job::{
+    Claim, ClaimedJob, Disposition, Due, JobSpec, JobState, Overrides, Prerequisite, Recorded,
+    RetryPolicy, Terms,
+};
+use meshwork_protocol::progress::Progress;
+use meshwork_protocol::store::limits::{ATTEMPT_ERRORS_MAX, CLAIM_MAX, PROMOTE_MAX, SETTLE_MAX};
+use meshwork_protocol::store::rules::{Charges, INTERRUPTED, LeaseEnd};
+use meshwork_protocol::store::*;
+use meshwork_protocol::trace::TraceContext;
+
+use crate::stores::*;
+
+use super::fixtures::*;
+
+pub(super) async fn lookups_tell_the_outcome(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
+    insert(&t.store, &a, vec![unclaimed(spec(4), "a")]).await;
+    start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
+    let dead = Ended { claim: claim(2, 1), disposition: Disposition::Dead("no such file".into()) };
+    finish(&t.store, vec![succeeded(1, 1), dead]).await;
+    let row = |n, state, attempts, recorded| JobRow {
+        id: id(n),
+        state,
+        attempts,
+        recorded,
+        last_error: None,
+        progress: None,
+    };
+    let dead = Recorded::Dead { error: "no such file".into(), attempts: 1 };
+    assert_eq!(
+        ask(&t.store, Lookup { jobs: vec![id(4), id(2), id(1), id(3)] }).await,
+        Ok(vec![
+            row(4, JobState::Queued, 0, None),
+            row(2, JobState::Dead, 1, Some(dead)),
+            row(1, JobState::Succeeded, 1, Some(Recorded::Succeeded("1".into()))),
+            row(3, JobState::Claimed, 0, None),
+        ])
+    );
+    let mut counts = Counts::default();
+    for state in [JobState::Queued, JobState::Dead, JobState::Succeeded, JobState::Claimed] {
+        counts.set(state, 1);
+    }
+    assert_eq!(ask(&t.store, CountJobs).await, Ok(counts));
+}
+
+pub(super) async fn what_is_unknown_is_left_out(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    assert_eq!(ask(&t.store, Lookup { jobs: vec![id(1)] }).await, Ok(vec![]));
+    assert_eq!(cancel(&t, [1]).await, Cancelled::default());
+    assert_eq!(finish(&t.store, vec![succeeded(1, 1)]).await, [false]);
+    assert_eq!(start(&t.store, &a, vec![claim(1, 1)]).await, [false]);
+    assert_eq!(insert(&t.store, &a, vec![]).await, []);
+    assert_eq!(ask(&t.store, ClaimsOf { owner: owner("nobody", 1) }).await, Ok(vec![]));
+    assert_eq!(ask(&t.store, Retire { owner: owner("nobody", 1) }).await, Ok(0));
+    let stranger = owner("nobody", 1);
+    assert_eq!(
+        ask(&t.store, Renew { owner: stranger.clone() }).await,
+        Err(StoreError::LeaseLost(stranger))
+    );
+}
+
+pub(super) async fn a_closed_store_has_answered_what_was_sent_before(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let insert = t.store.call(Insert { owner: a.clone(), jobs: vec![claimed(1, &a)] });
+    let (inserted, ()) = futures_util::future::join(insert, t.store.close()).await;
+    assert_eq!(inserted, Ok(vec![Inserted::Claimed(FencingToken(1))]));
+    assert_eq!(ask(&t.store, CountJobs).await, Err(StoreError::Stopped));
+}
+
+pub(super) async fn jobs_are_listed_newest_first_in_pages(t: Subject) {
+    let all = ListJobs { max: 2, ..ListJobs::default() };
+    assert_eq!(ask(&t.store, all.clone()).await, Ok(JobPage::default()));
+    let [a] = register(&t.store, ["a"]).await;
+    let jobs = [3, 1, 4, 5, 2].map(|n| unclaimed(spec(n), "a"));
+    insert(&t.store, &a, jobs.to_vec()).await;
+    let (mut before, mut pages) = (None, Vec::new());
+    loop {
+        let page = ask(&t.store, ListJobs { before, ..all.clone() }).await.unwrap();
+        pages.push(page.jobs.iter().map(|job| job.id).collect::<Vec<_>>());
+        // What comes meanwhile is newer than all that follows.
+        insert(&t.store, &a, vec![unclaimed(spec(10 + pages.len() as u64), "a")]).await;
+        before = page.next;
+        if before.is_none() {
+            break;
+        }
+    }
+    assert_eq!(pages, [vec![id(2), id(5)], vec![id(4), id(1)], vec![id(3)]]);
+    let none = ask(&t.store, ListJobs { max: 0, ..all }).await.unwrap();
+    assert_eq!(none.jobs.len(), 1, "a page has room for one");
+}
+
+pub(super) async fn a_list_has_what_its_filter_says(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let of = |n, name: &str, tenant: &str| {
+        let (handler, tenant) = (handler(name), tenant.parse().unwrap());
+        unclaimed(JobSpec { handler, tenant, enqueued_ms: START_MS + n, ..spec(n) }, "a")
+    };
+    let later = unclaimed(JobSpec { due: at(50), ..spec(7) }, "a");
+    let jobs = vec![
+        of(1, "digest", "x"),
+        of(2, "archive", "x"),
+        of(3, "archive", "y"),
+        of(4, "archive", "x"),
+        claimed(5, &a),
+        claimed(6, &a),
+        later,
+        claimed(8, &a),
+    ];
+    insert(&t.store, &a, jobs).await;
+    start(&t.store, &a, vec![claim(6, 1), claim(8, 1)]).await;
+    finish(
+        &t.store,
+        vec![Ended { claim: claim(8, 1), disposition: Disposition::Dead("no".into()) }],
+    )
+    .await;
+    ask(&t.store, Cancel { jobs: vec![id(2)] }).await.unwrap();
+
+    let states = |states: &[JobState]| JobFilter { states: states.to_vec(), ..Default::default() };
+    assert_eq!(list(&t, states(&[JobState::Queued])).await, [4, 3, 1].map(id));
+    assert_eq!(list(&t, states(&[JobState::Claimed])).await, [id(5)]);
+    assert_eq!(list(&t, states(&[JobState::Running, JobState::Claimed])).await, [6, 5].map(id));
+    assert_eq!(list(&t, states(&[JobState::Dead])).await, [id(8)]);
+    assert_eq!(list(&t, states(&[JobState::Cancelled, JobState::Dead])).await, [8, 2].map(id));
+    assert_eq!(list(&t, states(&[JobState::Dead, JobState::Scheduled])).await, [8, 7].map(id));
+    assert_eq!(list(&t, states(&[JobState::Succeeded])).await, []);
+
+    let archive = JobFilter { handler: Some(handler("archive")), ..Default::default() };
+    assert_eq!(list(&t, archive.clone()).await, [4, 3, 2].map(id));
+    let of_x = JobFilter { tenant: Some("x".parse().unwrap()), ..archive.clone() };
+    assert_eq!(list(&t, of_x.clone()).await, [4, 2].map(id));
+    let dead_of_x = JobFilter { states: vec![JobState::Cancelled], ..of_x };
+    assert_eq!(list(&t, dead_of_x).await, [id(2)]);
+    let unknown = JobFilter { handler: Some(handler("nobody")), ..Default::default() };
+    assert_eq!(list(&t, unknown).await, []);
+    let between = JobFilter {
+        accepted_from_ms: Some(START_MS + 2),
+        accepted_before_ms: Some(START_MS + 4),
+        ..JobFilter::default()
+    };
+    assert_eq!(list(&t, between).await, [3, 2].map(id));
+    let ever = JobFilter { accepted_before_ms: Some(u64::MAX), ..archive };
+    assert_eq!(list(&t, ever).await, [4, 3, 2].map(id));
+
+    let keyed =
+        |n, key: &str| unclaimed(JobSpec { key: Some(key.into()), priority: -3, ..spec(n) }, "a");
+    insert(&t.store, &a, vec![keyed(9, "ada"), keyed(10, "adam")]).await;
+    let filter = JobFilter { key: Some("ada".into()), ..JobFilter::default() };
+    let jobs = ask(&t.store, ListJobs { filter, before: None, max: 9 }).await.unwrap().jobs;
+    let told: Vec<_> = jobs.iter().map(|job| (job.id, job.key.as_deref(), job.priority)).collect();
+    assert_eq!(told, [(id(9), Some("ada"), -3)]);
+}
+
+pub(super) async fn a_summary_tells_how_a_job_stands(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let later = unclaimed(JobSpec { due: Due::After { ms: 500 }, ..spec(1) }, "a");
+    insert(&t.store, &a, vec![later, claimed(2, &a), claimed(3, &a)]).await;
+    start(&t.store, &a, vec![claim(2, 1), claim(3, 1)]).await;
+    t.clock.advance(Duration::from_millis(20));
+    let delay = Duration::from_millis(70);
+    let again = Disposition::RetryAfter { delay, error: "io".into() };
+    finish(&t.store, vec![Ended { claim: claim(2, 1), disposition: again }, succeeded(3, 1)]).await;
+    t.clock.advance(Duration::from_millis(10));
+    let jobs = ask(&t.store, ListJobs { max: 9, ..ListJobs::default() }).await.unwrap().jobs;
+    let of = |n| JobSummary {
+        id: id(n),
+        handler: handler("digest"),
+        tenant: "default".parse().unwrap(),
+        key: spec(n).key,
+        priority: 0,
+        state: JobState::Scheduled,
+        attempts: 0,
+        max_attempts: 3,
+        accepted_ms: START_MS,
+        due_in: None,
+        finished_ms: None,
+        owner: None,
+        error: None,
+    };
+    let ended = JobSummary {
+        state: JobState::Succeeded,
+        attempts: 1,
+        finished_ms: Some(START_MS + 20),
+        owner: Some(node("a")),
+        ..of(3)
+    };
+    let failed = JobSummary {
+        state: JobState::Failed,
+        attempts: 1,
+        due_in: Some(Duration::from_millis(60)),
+        error: Some("io".into()),
+        ..of(2)
+    };
+    let scheduled = JobSummary { due_in: Some(Duration::from_millis(470)), ..of(1) };
+    assert_eq!(jobs, [ended, failed, scheduled]);
+}
+
+pub(super) async fn a_job_is_read_whole_with_the_errors_of_its_last_attempts(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    assert_eq!(ask(&t.store, ReadJob { job: id(1) }).await, Ok(None));
+    let full = JobSpec { key: Some("k".into()), priority: 3, max_attempts: 99, ..spec(1) };
+    let read = async || ask(&t.store, ReadJob { job: id(1) }).await.unwrap().unwrap();
+    insert(&t.store, &a, vec![unclaimed(full.clone(), "b")]).await;
+    let new = read().await;
+    assert_eq!((&*new.spec, &new.affinity, new.errors), (&full, &node("b"), vec![]));
+    assert_eq!(
+        (new.result, new.charges, new.summary.state),
+        (None, Charges::default(), JobState::Queued)
+    );
+
+    let attempts = ATTEMPT_ERRORS_MAX as u64 + 2;
+    for n in 1..=attempts {
+        let claimed = claim_due(&t.store, &a, 1).await;
+        let claim = claimed[0].claim();
+        start(&t.store, &a, vec![claim]).await;
+        t.clock.advance(Duration::from_millis(1));
+        let (delay, error) = (Duration::ZERO, format!("no {n}"));
+        let disposition = if n == attempts {
+            // It does not count, and is attempt 12 all the same.
+            Disposition::GivenUp { delay, error }
+        } else {
+            Disposition::RetryAfter { delay, error }
+        };
+        assert_eq!(finish(&t.store, vec![Ended { claim, disposition }]).await, [true]);
+    }
+    let error = |n: u64| AttemptError {
+        at_ms: START_MS + n,
+        attempt: n as u32,
+        node: node("a"),
+        error: format!("no {n}"),
+    };
+    let failed = read().await;
+    assert_eq!(failed.errors, (3..=attempts).map(error).collect::<Vec<_>>());
+    assert_eq!(failed.summary.attempts, attempts as u32 - 1);
+
+    // A crash is an error too, and what is done to a stale claim is none.
+    let claim = claim_due(&t.store, &a, 1).await[0].claim();
+    start(&t.store, &a, vec![claim]).await;
+    let reap = Reap { owner: a.clone(), renewals: 0, ended: true };
+    assert!(ask(&t.store, reap).await.unwrap().is_some());
+    let disposition = Disposition::Dead("late".into());
+    assert_eq!(finish(&t.store, vec![Ended { claim, disposition }]).await, [false]);
+    let crashed = read().await;
+    let last = crashed.errors.last().unwrap();
+    assert_eq!((last.attempt, &*last.error), (attempts as u32, INTERRUPTED));
+    assert_eq!(crashed.charges, Charges { crashes: 1, lapses: 0 });
+    assert_eq!(crashed.errors.len(), ATTEMPT_ERRORS_MAX);
+}
+
+pub(super) async fn the_dead_are_replayed_from_the_beginning(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let jobs = vec![claimed(1, &a), unclaimed(spec(2), "a"), claimed(3, &a), claimed(4, &a)];
+    insert(&t.store, &a, jobs).await;
+    start(&t.store, &a, vec![claim(1, 1), claim(3, 1)]).await;
+    let dead = Ended { claim: claim(1, 1), disposition: Disposition::Dead("no".into()) };
+    finish(&t.store, vec![dead, succeeded(3, 1)]).await;
+    ask(&t.store, Cancel { jobs: vec![id(2)] }).await.unwrap();
+    t.clock.advance(Duration::from_millis(40));
+    let all = [2, 9, 3, 4, 1].map(id).to_vec();
+    let replay = Replay { jobs: all };
+    assert_eq!(ask(&t.store, replay.clone()).await, Ok(vec![id(2), id(1)]));
+    assert_eq!(ask(&t.store, replay).await, Ok(vec![]), "once");
+    let read = ask(&t.store, ReadJob { job: id(1) }).await.unwrap().unwrap();
+    let JobSummary { state, attempts, finished_ms, owner, error, .. } = read.summary;
+    assert_eq!((state, attempts, finished_ms), (JobState::Queued, 0, None));
+    assert_eq!((owner, error), (None, None));
+    assert_eq!(read.errors.len(), 1, "what went wrong stays on record");
+
+    t.clock.advance(Duration::from_millis(5));
+    let claimed = claim_due(&t.store, &a, 10).await;
+    assert_eq!(brief(&claimed), [(id(1), 3, 1), (id(2), 2, 1)]);
+    assert_eq!(claimed[0].due_for, Duration::from_millis(5), "due since it was replayed");
+    assert_eq!(finish(&t.store, vec![succeeded(1, 1)]).await, [false], "the first life is over");
+    start(&t.store, &a, vec![claim(1, 3)]).await;
+    assert_eq!(finish(&t.store, vec![succeeded(1, 3)]).await, [true]);
+    let counts = ask(&t.store, CountJobs).await.unwrap();
+    assert_eq!((counts.of(JobState::Succeeded), counts.of(JobState::Dead)), (2, 0));
+}
+
+pub(super) async fn old_jobs_are_pruned_in_steps_by_the_time_of_their_end(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, (1..=6).map(|n| claimed(n, &a)).collect()).await;
+    // They end in the order 3, 1, 2, 4, a second apart; 5 and 6 never do.
+    for n in [3, 1, 2, 4] {
+        start(&t.store, &a, vec![claim(n, 1)]).await;
+        let dead = Ended { claim: claim(n, 1), disposition: Disposition::Dead("no".into()) };
+        finish(&t.store, vec![if n == 1 { dead } else { succeeded(n, 1) }]).await;
+        t.clock.advance(Duration::from_secs(1));
+    }
+    let prune = async |state, age_s, max| {
+        ask(&t.store, Prune { state, age: Duration::from_secs(age_s), max }).await.unwrap()
+    };
+    let left = async || list(&t, JobFilter::default()).await;
+    assert_eq!(prune(JobState::Succeeded, 5, 10).await, 0);
+    t.clock.set_time_of_day(3_600_000);
+    assert_eq!(prune(JobState::Succeeded, 5, 10).await, 0, "a clock that is set ages nobody");
+    t.clock.set_time_of_day(-3_600_000);
+    assert_eq!(prune(JobState::Succeeded, u64::MAX, 10).await, 0);
+    assert_eq!(prune(JobState::Claimed, 0, 10).await, 0, "what has not ended stays");
+    assert_eq!(prune(JobState::Succeeded, 2, 1).await, 1);
+    assert_eq!(left().await, [6, 5, 4, 2, 1].map(id));
+    assert_eq!(prune(JobState::Succeeded, 2, 10).await, 1);
+    assert_eq!(left().await, [6, 5, 4, 1].map(id));
+    assert_eq!(prune(JobState::Dead, 3, 10).await, 1);
+    assert_eq!(ask(&t.store, ReadJob { job: id(1) }).await, Ok(None));
+    assert_eq!(ask(&t.store, CountJobs).await.unwrap().total(), 3);
+    // Its id is free, and it has no past.
+    assert_eq!(insert(&t.store, &a, vec![unclaimed(spec(1), "a")]).await, [Inserted::Unclaimed]);
+    let again = ask(&t.store, ReadJob { job: id(1) }).await.unwrap().unwrap();
+    assert_eq!((again.errors, again.summary.state), (vec![], JobState::Queued));
+}

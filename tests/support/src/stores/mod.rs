@@ -1,0 +1,9 @@
+//! Stores under test, and the two suites that every store must pass.
+
+pub mod conformance;
+pub mod model;
+mod requests;
+mod subject;
+
+pub use requests::*;
+pub use subject::*;

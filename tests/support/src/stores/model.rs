@@ -1,0 +1,457 @@
+//! Random conversations: each store answers as the memory store does, message by message, and
+//! what both say obeys the rules of tokens and owners.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::prelude::*;
+use meshwork_protocol::fair::AtLimit;
+use meshwork_protocol::handlers::HandlerSet;
+use meshwork_protocol::id::{Generation, JobId, Owner, Tenant};
+use meshwork_protocol::job::{
+    Claim, ClaimedJob, Disposition, Due, JobSpec, JobState, Prerequisite, Terms,
+};
+use meshwork_protocol::store::*;
+use proptest::prelude::*;
+use proptest::sample::{select, subsequence};
+use proptest::test_runner::TestRunner;
+
+use crate::stores::*;
+
+/// A message, or a turn of the clock. Nodes, jobs and tokens are few, so that they meet.
+#[derive(Clone, Debug)]
+enum Step {
+    Wait(u64),
+    SetTimeOfDay(i64),
+    Insert(Insert),
+    Claim(ClaimDue),
+    Start(Start),
+    Unstart(Unstart),
+    Finish(Finish),
+    Transfer(Transfer),
+    Retake(Retake),
+    Release(Release),
+    Register(Register),
+    Renew(Renew),
+    Reap(Reap),
+    Retire(Retire),
+    ClaimsOf(ClaimsOf),
+    Readopt(Readopt),
+    Cancel(Cancel),
+    Replay(Replay),
+    Prune(Prune),
+    SetPaused(SetPaused),
+    List(ListJobs),
+    LeaseOf(LeaseOf),
+    Unserved(HandlersOf, Unserved),
+}
+
+const JOBS: u64 = 12;
+
+fn some_owner() -> impl Strategy<Value = Owner> {
+    (select(vec!["a", "b", "c"]), prop_oneof![4 => Just(1), 2 => Just(2), 1 => Just(3)])
+        .prop_map(|(name, generation)| owner(name, generation))
+}
+
+fn some_claim() -> impl Strategy<Value = Claim> {
+    (0..JOBS, 0_u64..8).prop_map(|(n, token)| claim(n, token))
+}
+
+fn some_claims() -> impl Strategy<Value = Vec<Claim>> {
+    proptest::collection::vec(some_claim(), 0..8)
+}
+
+fn some_aim() -> impl Strategy<Value = Aim> {
+    prop_oneof![2 => Just(Aim::Wild), 5 => Just(Aim::True), 2 => Just(Aim::Stale)]
+}
+
+fn some_jobs() -> impl Strategy<Value = Vec<JobId>> {
+    proptest::collection::vec((0..=JOBS).prop_map(id), 0..4)
+}
+
+/// Mostly none.
+fn some_prerequisites() -> impl Strategy<Value = Vec<Prerequisite>> {
+    let one = (0..=JOBS, any::<bool>())
+        .prop_map(|(n, must_succeed)| Prerequisite { job: id(n), must_succeed });
+    prop_oneof![2 => Just(Vec::new()), 1 => proptest::collection::vec(one, 1..4)]
+}
+
+fn some_job() -> impl Strategy<Value = NewJob> {
+    let name = select(vec!["digest", "digest", "archive", "rare"]);
+    let affinity = select(vec!["a", "b", "d"]);
+    let due = select(vec![0, 0, 5, 20]);
+    (0..JOBS, name, -1_i16..2, due, affinity, any::<bool>(), some_prerequisites()).prop_map(
+        |(n, name, priority, later_ms, affinity, claim, after)| {
+            let due = match later_ms {
+                0 => Due::AtOnce,
+                ms if n % 2 == 0 => at(ms),
+                ms => Due::After { ms },
+            };
+            // A job of each tenant, now and then two of one.
+            let tenant = Tenant::new(["x", "y", "z", "x"][(n % 4) as usize]).unwrap();
+            // One key of two tenants.
+            let unique = (n % 4 > 1).then(|| "k".into());
+            let expires = match n % 7 {
+                0 => Some(Due::After { ms: n + 6 }),
+                1 => Some(at(n + 9)),
+                _ => None,
+            };
+            let serial = (n % 5 > 2).then(|| "s".into());
+            let after = (!after.is_empty()).then(|| after.into());
+            let queue = match n % 6 {
+                1 | 2 => Some("q".parse().unwrap()),
+                3 => Some("r".parse().unwrap()),
+                _ => None,
+            };
+            let terms = Terms {
+                at_most_once: n % 5 == 1,
+                unique,
+                expires,
+                serial,
+                after,
+                queue,
+                trace: None,
+            };
+            let max_attempts = 1 + (n % 3) as u32;
+            let handler = handler(name);
+            let spec = JobSpec { handler, priority, due, tenant, terms, max_attempts, ..spec(n) };
+            NewJob { claim, start: n % 2 == 0, ..unclaimed(spec, affinity) }
+        },
+    )
+}
+
+fn some_set() -> impl Strategy<Value = HandlerSet> {
+    let names = ["archive", "digest", "rare"];
+    subsequence(names.to_vec(), 0..=3).prop_map(|names| set(&names))
+}
+
+/// Mostly nobody.
+fn some_at_limit() -> impl Strategy<Value = AtLimit> {
+    let tenants = ["x", "y", "z"].map(|name| Tenant::new(name).unwrap());
+    let handlers = ["archive", "digest", "rare"].map(handler);
+    let kinds =
+        tenants.iter().flat_map(|tenant| handlers.iter().map(|of| (tenant.clone(), of.clone())));
+    let kinds: Vec<_> = kinds.collect();
+    let some = (
+        subsequence(tenants.to_vec(), 0..=2),
+        subsequence(handlers.to_vec(), 0..=1),
+        subsequence(kinds, 0..=3),
+    );
+    let some = some.prop_map(|(tenants, handlers, kinds)| AtLimit {
+        tenants: tenants.into_iter().collect(),
+        handlers: handlers.into_iter().collect(),
+        kinds: kinds.into_iter().collect(),
+        ..AtLimit::default()
+    });
+    prop_oneof![2 => Just(AtLimit::default()), 1 => some]
+}
+
+fn some_states() -> impl Strategy<Value = Vec<JobState>> {
+    subsequence(JobState::ALL.to_vec(), 0..=3)
+}
+
+fn some_end() -> impl Strategy<Value = Disposition> {
+    prop_oneof![
+        1 => Just(Disposition::Succeeded("1".into())),
+        1 => Just(Disposition::Dead("no".into())),
+        1 => Just(Disposition::Interrupted("cut off".into())),
+        1 => Just(Disposition::Cancelled),
+        3 => (0_u64..10).prop_map(|ms| Disposition::RetryAfter {
+            delay: Duration::from_millis(ms),
+            error: "io".into()
+        }),
+        1 => (0_u64..10).prop_map(|ms| Disposition::GivenUp {
+            delay: Duration::from_millis(ms),
+            error: "lapsed".into()
+        }),
+    ]
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        1 => (0_u64..12).prop_map(Step::Wait),
+        1 => (-20_i64..20).prop_map(Step::SetTimeOfDay),
+        4 => (some_owner(), proptest::collection::vec(some_job(), 0..4))
+            .prop_map(|(owner, jobs)| Step::Insert(Insert { owner, jobs })),
+        4 => (some_owner(), 0_usize..4, 0_usize..3, some_at_limit()).prop_map(
+            |(owner, max, start, except)| {
+                Step::Claim(ClaimDue { owner, max, start, except: Arc::new(except) })
+            }
+        ),
+        5 => (some_owner(), some_claims())
+            .prop_map(|(owner, claims)| Step::Start(Start { owner, claims })),
+        2 => (some_owner(), some_claims())
+            .prop_map(|(owner, claims)| Step::Unstart(Unstart { owner, claims })),
+        3 => (some_claims(), some_end()).prop_map(|(claims, disposition)| {
+            let ended = |claim| Ended { claim, disposition: disposition.clone() };
+            Step::Finish(Finish { ended: claims.into_iter().map(ended).collect() })
+        }),
+        3 => (some_owner(), some_owner(), some_claims(), some_jobs()).prop_map(
+            |(from, to, claims, fetch)| Step::Transfer(Transfer { from, to, claims, fetch })
+        ),
+        2 => (some_owner(), some_claims())
+            .prop_map(|(owner, claims)| Step::Retake(Retake { owner, claims })),
+        1 => (some_owner(), some_claims())
+            .prop_map(|(owner, claims)| Step::Release(Release { owner, claims })),
+        3 => (select(vec!["a", "b", "c"]), 0_u64..3, some_set()).prop_map(
+            |(name, at_least, handlers)| {
+                let (node, at_least) = (node(name), Generation(at_least));
+                Step::Register(Register { node, at_least, gossip: None, over: None, ended: at_least.0 > 0, process: None, slots: 2, handlers })
+            }
+        ),
+        1 => (some_set(), some_set()).prop_map(|(one, two)| {
+            let by = vec![one.digest(), two.digest()];
+            Step::Unserved(HandlersOf { digest: one.digest() }, Unserved { by })
+        }),
+        1 => some_owner().prop_map(|owner| Step::Renew(Renew { owner })),
+        1 => (some_owner(), 0_u64..2)
+            .prop_map(|(owner, renewals)| Step::Reap(Reap { owner, renewals, ended: renewals == 0 })),
+        1 => some_owner().prop_map(|owner| Step::Retire(Retire { owner })),
+        1 => some_owner().prop_map(|owner| Step::ClaimsOf(ClaimsOf { owner })),
+        1 => (some_owner(), some_claims())
+            .prop_map(|(owner, claims)| Step::Readopt(Readopt { owner, claims })),
+        1 => some_jobs().prop_map(|jobs| Step::Cancel(Cancel { jobs })),
+        1 => some_jobs().prop_map(|jobs| Step::Replay(Replay { jobs })),
+        2 => (select(vec!["q", "q", "r", "default"]), any::<bool>()).prop_map(
+            |(queue, is_paused)| Step::SetPaused(SetPaused { queue: queue.parse().unwrap(), is_paused })
+        ),
+        1 => (some_states(), 0_u64..40, 0_usize..3).prop_map(|(states, ms, max)| {
+            let state = states.first().copied().unwrap_or(JobState::Succeeded);
+            Step::Prune(Prune { state, age: Duration::from_millis(ms), max })
+        }),
+        1 => (some_states(), 1_usize..4).prop_map(|(states, max)| {
+            let filter = JobFilter { states, ..JobFilter::default() };
+            Step::List(ListJobs { filter, max, before: None })
+        }),
+        1 => select(vec!["a", "c", "d"]).prop_map(|name| Step::LeaseOf(LeaseOf { node: node(name) })),
+    ]
+}
+
+/// The claims that an answer gives, and to whom.
+type Given = Vec<(Claim, Owner)>;
+
+/// The newest claim of each job, and whose it is or was.
+type Newest = BTreeMap<JobId, (Claim, Owner)>;
+
+/// How the claims of a step are chosen.
+#[derive(Clone, Copy, Debug)]
+enum Aim {
+    /// At random.
+    Wild,
+    /// As they were given, with who got them. By chance alone hardly any job would come to its end.
+    True,
+    /// The same with an older token.
+    Stale,
+}
+
+fn aim(step: Step, how: Aim, newest: &Newest) -> Step {
+    let newest = match how {
+        Aim::Wild => return step,
+        Aim::True => newest.clone(),
+        Aim::Stale => {
+            let mut stale = newest.clone();
+            for (claim, _) in stale.values_mut() {
+                claim.token.0 = claim.token.0.saturating_sub(1);
+            }
+            stale
+        }
+    };
+    let given = |claims: &[Claim]| {
+        let jobs = claims.iter().filter_map(|claim| newest.get(&claim.job));
+        let owner = jobs.clone().next()?.1.clone();
+        Some((owner, jobs.map(|(claim, _)| *claim).collect::<Vec<_>>()))
+    };
+    match step {
+        Step::Start(Start { owner, claims }) => {
+            let (owner, claims) = given(&claims).unwrap_or((owner, claims));
+            Step::Start(Start { owner, claims })
+        }
+        Step::Unstart(Unstart { owner, claims }) => {
+            let (owner, claims) = given(&claims).unwrap_or((owner, claims));
+            Step::Unstart(Unstart { owner, claims })
+        }
+        Step::Retake(Retake { owner, claims }) => {
+            let (owner, claims) = given(&claims).unwrap_or((owner, claims));
+            Step::Retake(Retake { owner, claims })
+        }
+        Step::Release(Release { owner, claims, .. }) => {
+            let (owner, claims) = given(&claims).unwrap_or((owner, claims));
+            Step::Release(Release { owner, claims })
+        }
+        Step::Readopt(Readopt { owner, claims }) => {
+            let (owner, claims) = given(&claims).unwrap_or((owner, claims));
+            Step::Readopt(Readopt { owner, claims })
+        }
+        Step::Transfer(m) => {
+            let (from, claims) = given(&m.claims).unwrap_or((m.from, m.claims));
+            Step::Transfer(Transfer { from, claims, ..m })
+        }
+        Step::Finish(mut m) => {
+            for ended in &mut m.ended {
+                if let Some((claim, _)) = newest.get(&ended.claim.job) {
+                    ended.claim = *claim;
+                }
+            }
+            Step::Finish(m)
+        }
+        step => step,
+    }
+}
+
+fn given(claims: impl IntoIterator<Item = Claim>, owner: &Owner) -> Given {
+    claims.into_iter().map(|claim| (claim, owner.clone())).collect()
+}
+
+/// Asks both stores, holds their answers against each other, and returns the claims that were given.
+async fn take(model: &Subject, subject: &Subject, step: Step) -> Given {
+    macro_rules! both {
+        ($message:expr) => {{
+            let message = $message;
+            let expected = ask(&model.store, message.clone()).await;
+            assert_eq!(ask(&subject.store, message.clone()).await, expected, "to {message:?}");
+            expected
+        }};
+    }
+    macro_rules! gives_nothing {
+        ($message:expr) => {{
+            let _ = both!($message);
+            vec![]
+        }};
+    }
+    match step {
+        Step::Wait(ms) => {
+            model.clock.advance(Duration::from_millis(ms));
+            subject.clock.advance(Duration::from_millis(ms));
+            vec![]
+        }
+        Step::SetTimeOfDay(ms) => {
+            model.clock.set_time_of_day(ms);
+            subject.clock.set_time_of_day(ms);
+            vec![]
+        }
+        Step::Insert(m) => {
+            let ids = m.jobs.iter().map(|job| job.spec.id);
+            let inserted = both!(m.clone()).unwrap_or_default();
+            let claimed = ids.zip(inserted).filter_map(|(job, inserted)| match inserted {
+                Inserted::Claimed(token) | Inserted::Started(token) => Some(Claim { job, token }),
+                _ => None,
+            });
+            given(claimed, &m.owner)
+        }
+        Step::Claim(m) => given(both!(m.clone()).iter().flatten().map(ClaimedJob::claim), &m.owner),
+        Step::Start(m) => gives_nothing!(m),
+        Step::Finish(m) => gives_nothing!(m),
+        Step::Transfer(m) => {
+            given(both!(m.clone()).iter().flatten().map(|moved| moved.claim), &m.to)
+        }
+        Step::Retake(m) => given(both!(m.clone()).unwrap_or_default(), &m.owner),
+        Step::Release(m) => gives_nothing!(m),
+        Step::Register(m) => gives_nothing!(m),
+        Step::Renew(m) => {
+            assert_eq!(renew(&subject.store, &m.owner).await, renew(&model.store, &m.owner).await);
+            vec![]
+        }
+        Step::Reap(m) => gives_nothing!(m),
+        Step::Retire(m) => gives_nothing!(m),
+        Step::ClaimsOf(m) => gives_nothing!(m),
+        Step::Readopt(m) => {
+            given(both!(m.clone()).iter().flatten().map(ClaimedJob::claim), &m.owner)
+        }
+        Step::Unstart(m) => gives_nothing!(m),
+        Step::Cancel(m) => gives_nothing!(m),
+        Step::Replay(m) => gives_nothing!(m),
+        Step::Prune(m) => gives_nothing!(m),
+        Step::SetPaused(m) => gives_nothing!(m),
+        Step::List(m) => {
+            // A place in the list is the store's own: it is there or not.
+            let page = async |t: &Subject| {
+                let page = ask(&t.store, m.clone()).await.unwrap();
+                (page.jobs, page.next.is_some())
+            };
+            assert_eq!(page(subject).await, page(model).await, "to {m:?}");
+            vec![]
+        }
+        Step::LeaseOf(m) => gives_nothing!(m),
+        Step::Unserved(of, by) => {
+            let _set = both!(of);
+            gives_nothing!(by)
+        }
+    }
+}
+
+type Overview = (
+    Vec<JobRow>,
+    Counts,
+    Vec<LeaseRow>,
+    [Upcoming; 2],
+    Vec<(Option<JobRecord>, PrerequisitePage)>,
+    Vec<QueueStatus>,
+);
+
+/// What a store says of itself as a whole.
+async fn overview(t: &Subject) -> Overview {
+    let mut records = Vec::new();
+    for n in 0..JOBS {
+        let record = ask(&t.store, ReadJob { job: id(n) }).await.unwrap();
+        let awaited = ReadPrerequisites { job: id(n), from: 0, max: 2 };
+        records.push((record, ask(&t.store, awaited).await.unwrap()));
+    }
+    let next_due = async |name| ask(&t.store, NextDue { node: node(name) }).await.unwrap();
+    (
+        ask(&t.store, Lookup { jobs: (0..JOBS).map(id).collect() }).await.unwrap(),
+        ask(&t.store, CountJobs).await.unwrap(),
+        ask(&t.store, Leases).await.unwrap(),
+        [next_due("a").await, next_due("c").await],
+        records,
+        ask(&t.store, ListQueues).await.unwrap(),
+    )
+}
+
+/// One crash is forgiven, the second is not: both are met often.
+const CRASH_RULE: CrashRule = CrashRule { crash_budget: 2, lapse_budget: 2 };
+
+async fn converse(subject: Subject, steps: Vec<(Step, Aim)>) {
+    let model = Subject::memory_with(CRASH_RULE);
+    for t in [&model, &subject] {
+        register(&t.store, ["a", "b"]).await;
+    }
+    let mut newest = Newest::new();
+    for (step, how) in steps {
+        let step = aim(step, how, &newest);
+        for (claim, owner) in take(&model, &subject, step.clone()).await {
+            let before = newest.insert(claim.job, (claim, owner));
+            assert!(
+                before.is_none_or(|(before, _)| before.token < claim.token),
+                "{step:?} gave {claim:?} again"
+            );
+        }
+        let seen = overview(&model).await;
+        assert_eq!(overview(&subject).await, seen, "after {step:?}");
+        one_owner_a_claim(&model, &seen.0, &seen.2).await;
+    }
+}
+
+/// Each claimed job is in the list of one live owner, and of no other.
+async fn one_owner_a_claim(t: &Subject, rows: &[JobRow], leases: &[LeaseRow]) {
+    let mut listed = Vec::new();
+    for lease in leases {
+        let claims = ask(&t.store, ClaimsOf { owner: lease.owner.clone() }).await.unwrap();
+        listed.extend(claims.into_iter().map(|claim| claim.job));
+    }
+    listed.sort_unstable();
+    let claimed = rows.iter().filter(|row| row.state == JobState::Claimed).map(|row| row.id);
+    assert_eq!(listed, claimed.collect::<Vec<_>>());
+}
+
+/// Checks that the stores which `open` returns answer 96 random conversations as the memory store does.
+pub fn check(open: impl AsyncFn(CrashRule) -> Subject) {
+    let config =
+        ProptestConfig { cases: 96, source_file: Some(file!()), ..ProptestConfig::default() };
+    let conversations = proptest::collection::vec((step(), some_aim()), 1..80);
+    let checked = TestRunner::new(config).run(&conversations, |steps| {
+        System::new().block_on(async { converse(open(CRASH_RULE).await, steps).await });
+        Ok(())
+    });
+    checked.unwrap_or_else(|failure| panic!("{failure}"));
+}

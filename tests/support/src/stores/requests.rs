@@ -1,0 +1,142 @@
+//! Short ways to build jobs and to send requests to a store.
+
+use std::sync::Arc;
+
+use meshwork_actors::store::messages::{StoreHandle, StoreRequest};
+use meshwork_protocol::handlers::HandlerSet;
+use meshwork_protocol::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Tenant};
+use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, Due, JobSpec, JobState};
+use meshwork_protocol::store::*;
+
+use super::subject::START_MS;
+
+/// Asks, and waits for the answer.
+pub async fn ask<R: StoreRequest>(store: &StoreHandle, request: R) -> StoreResult<R::Response> {
+    store.call(request).await
+}
+
+pub fn node(name: &str) -> NodeId {
+    NodeId::new(name).unwrap()
+}
+
+pub fn owner(name: &str, generation: u64) -> Owner {
+    Owner { node: node(name), generation: Generation(generation) }
+}
+
+pub fn id(n: u64) -> JobId {
+    let mut random = [0; 10];
+    random[2..].copy_from_slice(&n.to_be_bytes());
+    JobId::from_parts(START_MS + n, random)
+}
+
+pub fn handler(name: &str) -> HandlerName {
+    HandlerName::new(name).unwrap()
+}
+
+pub fn set(names: &[&str]) -> HandlerSet {
+    HandlerSet::new(names.iter().map(|name| handler(name))).unwrap()
+}
+
+/// The handler of every [`spec`].
+pub fn handlers() -> HandlerSet {
+    set(&["digest"])
+}
+
+pub fn spec(n: u64) -> JobSpec {
+    JobSpec {
+        id: id(n),
+        handler: handler("digest"),
+        arguments: format!("{{\"n\":{n}}}").into(),
+        key: None,
+        tenant: Tenant::default_tenant(),
+        priority: 0,
+        due: Due::AtOnce,
+        max_attempts: 3,
+        pinned: false,
+        origin: node("a"),
+        enqueued_ms: START_MS,
+        overrides: Default::default(),
+        terms: Default::default(),
+    }
+}
+
+/// Due this long after the start of the test, by the time of day.
+pub fn at(ms: u64) -> Due {
+    Due::At { unix_ms: START_MS + ms }
+}
+
+/// A job of `affinity`, to be inserted unclaimed.
+pub fn unclaimed(spec: JobSpec, affinity: &str) -> NewJob {
+    NewJob { spec: spec.into(), affinity: node(affinity), claim: false, start: false }
+}
+
+/// A job to be inserted claimed, with the affinity of `owner`.
+pub fn claimed(n: u64, owner: &Owner) -> NewJob {
+    NewJob { spec: spec(n).into(), affinity: owner.node.clone(), claim: true, start: false }
+}
+
+pub fn claim(n: u64, token: u64) -> Claim {
+    Claim { job: id(n), token: FencingToken(token) }
+}
+
+pub fn succeeded(n: u64, token: u64) -> Ended {
+    Ended { claim: claim(n, token), disposition: Disposition::Succeeded(format!("{n}").into()) }
+}
+
+/// A job, the token of its claim, and the attempt that comes next.
+pub fn brief(jobs: &[ClaimedJob]) -> Vec<(JobId, u64, u32)> {
+    jobs.iter().map(|job| (job.spec.id, job.token.0, job.attempt)).collect()
+}
+
+/// Registers each node, and names their owners.
+pub async fn register<const N: usize>(store: &StoreHandle, names: [&str; N]) -> [Owner; N] {
+    for name in names {
+        let at_least = Generation(1);
+        ask(
+            store,
+            Register {
+                node: node(name),
+                at_least,
+                gossip: None,
+                over: None,
+                ended: true,
+                process: None,
+                slots: 2,
+                handlers: handlers(),
+            },
+        )
+        .await
+        .unwrap();
+    }
+    names.map(|name| owner(name, 1))
+}
+
+/// Renews a lease, and waits until the store has also done what it does with every renewal: the next request about
+/// leases comes after that.
+pub async fn renew(store: &StoreHandle, owner: &Owner) -> StoreResult<Vec<Claim>> {
+    let renewed = ask(store, Renew { owner: owner.clone() }).await;
+    ask(store, Leases).await?;
+    renewed
+}
+
+pub async fn insert(store: &StoreHandle, owner: &Owner, jobs: Vec<NewJob>) -> Vec<Inserted> {
+    ask(store, Insert { owner: owner.clone(), jobs }).await.unwrap()
+}
+
+pub async fn claim_due(store: &StoreHandle, owner: &Owner, max: usize) -> Vec<ClaimedJob> {
+    ask(store, ClaimDue { owner: owner.clone(), max, start: 0, except: Arc::default() })
+        .await
+        .unwrap()
+}
+
+pub async fn start(store: &StoreHandle, owner: &Owner, claims: Vec<Claim>) -> Vec<bool> {
+    ask(store, Start { owner: owner.clone(), claims }).await.unwrap()
+}
+
+pub async fn finish(store: &StoreHandle, ended: Vec<Ended>) -> Vec<bool> {
+    ask(store, Finish { ended }).await.unwrap()
+}
+
+pub async fn state(store: &StoreHandle, n: u64) -> JobState {
+    ask(store, Lookup { jobs: vec![id(n)] }).await.unwrap()[0].state
+}

@@ -1,0 +1,191 @@
+//! A store under test, with a clock that the test controls.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, OnceLock};
+use std::time::Duration;
+
+use actix::prelude::*;
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::StoreClock;
+use meshwork_actors::store::memory::MemoryStore;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::store::postgres::{PostgresOptions, PostgresStore};
+use meshwork_actors::store::sqlite::{SqliteOptions, SqliteStore};
+use meshwork_protocol::store::CrashRule;
+
+use crate::postgres::Server;
+
+/// When every test begins, in milliseconds since the Unix epoch.
+pub const START_MS: u64 = 1_700_000_000_000;
+
+/// Clocks that stand still until they are turned.
+#[derive(Clone, Debug)]
+pub struct TestClock {
+    unix_ms: Arc<AtomicU64>,
+    uptime_ms: Arc<AtomicU64>,
+    /// From which a server reads it.
+    file: Arc<OnceLock<PathBuf>>,
+}
+
+const UPTIME_MS: u64 = 5_000;
+
+impl Default for TestClock {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl TestClock {
+    pub fn new() -> Self {
+        let at = |ms| Arc::new(AtomicU64::new(ms));
+        Self { unix_ms: at(START_MS), uptime_ms: at(UPTIME_MS), file: Arc::default() }
+    }
+
+    /// Has it stand in a file from now on.
+    fn write_to(&self, path: PathBuf) {
+        self.file.set(path).unwrap();
+        self.write();
+    }
+
+    fn write(&self) {
+        if let Some(path) = self.file.get() {
+            let unix_ms = self.unix_ms.load(Ordering::Relaxed);
+            let steady_ms = START_MS + self.uptime_ms.load(Ordering::Relaxed) - UPTIME_MS;
+            fs::write(path, format!("{unix_ms} {steady_ms}")).unwrap();
+        }
+    }
+
+    /// Lets time pass.
+    pub fn advance(&self, by: Duration) {
+        self.uptime_ms.fetch_add(by.as_millis() as u64, Ordering::Relaxed);
+        self.unix_ms.fetch_add(by.as_millis() as u64, Ordering::Relaxed);
+        self.write();
+    }
+
+    /// Sets the time of day by this many milliseconds.
+    pub fn set_time_of_day(&self, by_ms: i64) {
+        let set = |unix_ms: u64| Some(unix_ms.saturating_add_signed(by_ms));
+        self.unix_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, set).unwrap();
+        self.write();
+    }
+
+    pub fn source(&self) -> StoreClock {
+        let Self { unix_ms, uptime_ms, .. } = self.clone();
+        let read = |clock: Arc<AtomicU64>| move || clock.load(Ordering::Relaxed);
+        StoreClock::new(read(unix_ms), read(uptime_ms))
+    }
+}
+
+/// A store under test.
+pub struct Subject {
+    pub store: StoreHandle,
+    pub clock: TestClock,
+    folder: Option<tempfile::TempDir>,
+    arbiter: Option<Arbiter>,
+}
+
+impl Subject {
+    pub fn memory() -> Self {
+        Self::memory_with(CrashRule::default())
+    }
+
+    pub fn memory_with(crash_rule: CrashRule) -> Self {
+        let clock = TestClock::new();
+        let store = MemoryStore::new(clock.source(), crash_rule).start_fair().into_addr();
+        Self { store: StoreHandle::of(&store), clock, folder: None, arbiter: None }
+    }
+
+    pub fn sqlite() -> Self {
+        Self::sqlite_with(CrashRule::default())
+    }
+
+    pub fn sqlite_with(crash_rule: CrashRule) -> Self {
+        let clock = TestClock::new();
+        let folder = tempfile::tempdir().unwrap();
+        let options =
+            SqliteOptions { clock: clock.source(), crash_rule, ..SqliteOptions::default() };
+        let (store, arbiter) = start_sqlite(&folder.path().join("jobs.db"), &options);
+        Self { store, clock, folder: Some(folder), arbiter: Some(arbiter) }
+    }
+
+    pub async fn postgres() -> Self {
+        Self::postgres_with(CrashRule::default()).await
+    }
+
+    pub async fn postgres_with(crash_rule: CrashRule) -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let database = format!("t{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        let server = postgres_template().await;
+        server.create(&database, Some(TEMPLATE));
+        let clock = TestClock::new();
+        clock.write_to(server.folder().join(&database));
+        let mut options = PostgresOptions::new(&server.url(&database)).unwrap();
+        options.crash_rule = crash_rule;
+        let store = PostgresStore::open(options).await.unwrap();
+        let store = StoreHandle::of(&store.start_fair().into_addr());
+        Self { store, clock, folder: None, arbiter: None }
+    }
+
+    /// The database of a store in PostgreSQL.
+    pub fn database(&self) -> String {
+        let path = self.clock.file.get().expect("a store in PostgreSQL");
+        path.file_name().unwrap().to_str().unwrap().to_owned()
+    }
+
+    /// The file of a store that has one.
+    pub fn path(&self) -> PathBuf {
+        self.folder.as_ref().expect("a store with a file").path().join("jobs.db")
+    }
+}
+
+impl Drop for Subject {
+    fn drop(&mut self) {
+        if let Some(arbiter) = self.arbiter.take() {
+            arbiter.stop();
+            let _ = arbiter.join();
+        }
+    }
+}
+
+/// The server of this test program.
+pub static SERVER: LazyLock<Server> = LazyLock::new(|| Server::start(false));
+
+const TEMPLATE: &str = "with_test_clock";
+
+/// The server, with a database to copy whose clock each test turns, by a file of the copy's name.
+async fn postgres_template() -> &'static Server {
+    static MADE: tokio::sync::OnceCell<()> = tokio::sync::OnceCell::const_new();
+    let server = &*SERVER;
+    let make = async || {
+        server.create(TEMPLATE, None);
+        let options = PostgresOptions::new(&server.url(TEMPLATE)).unwrap();
+        PostgresStore::open(options).await.unwrap();
+        let clock = format!(
+            "CREATE OR REPLACE FUNCTION meshwork.clock(OUT unix_ms bigint, OUT steady_ms bigint)
+             LANGUAGE sql VOLATILE AS $$
+                SELECT split_part(now, ' ', 1)::bigint, split_part(now, ' ', 2)::bigint
+                FROM pg_read_file('{}/' || current_database()) now
+             $$",
+            server.folder().display()
+        );
+        server.ask(TEMPLATE, &clock);
+        // Nobody may be in it while it is copied; connections that are closed take a moment to end.
+        server.ask("postgres", &format!("ALTER DATABASE {TEMPLATE} ALLOW_CONNECTIONS false"));
+        let there = format!(
+            "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datname = '{TEMPLATE}'"
+        );
+        assert!((0..1_000).any(|_| server.ask("postgres", &there) == "0"), "somebody stays");
+    };
+    MADE.get_or_init(make).await;
+    server
+}
+
+/// Starts a SQLite store on an arbiter of its own.
+pub fn start_sqlite(path: &Path, options: &SqliteOptions) -> (StoreHandle, Arbiter) {
+    let store = SqliteStore::open(path, options).unwrap();
+    let arbiter = Arbiter::new();
+    let store = SqliteStore::start_fair_in_arbiter(&arbiter.handle(), move |_| store).into_addr();
+    (StoreHandle::of(&store), arbiter)
+}

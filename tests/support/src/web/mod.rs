@@ -1,0 +1,109 @@
+//! The binary with its page, a node in an app of its own, and requests that are written by hand.
+
+pub mod crowd;
+pub mod metrics;
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Stdio;
+
+use meshwork::prelude::*;
+use meshwork::web::{Access, Dashboard, Listener, Serving};
+use rustix::process::{Pid, Signal, kill_process};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::process::{Child, ChildStdout, Command};
+use tokio::time::timeout;
+
+use crate::wait::LIMIT;
+
+pub const TOKEN: &str = "correct-horse-battery";
+
+pub fn meshwork(folder: &Path, args: &str) -> Command {
+    let mut command = Command::new(crate::program::meshwork_path());
+    command.args(args.split(' ')).current_dir(folder).env_clear().env("XDG_RUNTIME_DIR", folder);
+    command.kill_on_drop(true);
+    command
+}
+
+/// The binary, which has said where its page is.
+pub struct Running {
+    process: Child,
+    stdout: BufReader<ChildStdout>,
+    pub url: String,
+    pub address: SocketAddr,
+}
+
+impl Running {
+    pub async fn start(folder: &Path, args: &str) -> Self {
+        let mut process = meshwork(folder, args).stdout(Stdio::piped()).spawn().unwrap();
+        let (mut stdout, mut said) =
+            (BufReader::new(process.stdout.take().unwrap()), String::new());
+        while !said.contains("http://") {
+            assert!(
+                timeout(LIMIT, stdout.read_line(&mut said)).await.unwrap().unwrap() > 0,
+                "{said}"
+            );
+        }
+        let url = said.split_whitespace().last().unwrap().to_owned();
+        Self { process, stdout, address: url.split('/').nth(2).unwrap().parse().unwrap(), url }
+    }
+
+    pub fn open_files(&self) -> usize {
+        std::fs::read_dir(format!("/proc/{}/fd", self.process.id().unwrap())).unwrap().count()
+    }
+
+    /// Ctrl-C; returns what it says until it has ended well.
+    pub async fn interrupt(mut self) -> String {
+        kill_process(Pid::from_raw(self.process.id().unwrap() as i32).unwrap(), Signal::INT)
+            .unwrap();
+        let mut said = String::new();
+        timeout(LIMIT, self.stdout.read_to_string(&mut said)).await.unwrap().unwrap();
+        assert!(self.process.wait().await.unwrap().success(), "{said}");
+        said
+    }
+}
+
+pub fn serve(mesh: &Mesh) -> Serving {
+    let listener = Listener::bind("127.0.0.1:0", &Access::local()).unwrap();
+    meshwork::web::serve(&Dashboard::new(mesh, Access::local()).unwrap(), listener).unwrap()
+}
+
+/// Sends `METHOD /path` with these headers, and a `Host` where they have none.
+pub async fn send(to: SocketAddr, request: &str, headers: &[&str]) -> TcpStream {
+    let host = (!headers.iter().any(|it| it.starts_with("Host:"))).then_some("Host: localhost");
+    let headers: String = headers.iter().chain(&host).map(|it| format!("{it}\r\n")).collect();
+    let mut stream = TcpStream::connect(to).await.unwrap();
+    // What is too long is refused before all of it is sent.
+    let _ = stream.write_all(format!("{request} HTTP/1.1\r\n{headers}\r\n").as_bytes()).await;
+    stream
+}
+
+pub async fn status(stream: &mut TcpStream) -> u16 {
+    let mut start = *b"HTTP/1.1 000";
+    timeout(LIMIT, stream.read_exact(&mut start)).await.unwrap().unwrap();
+    str::from_utf8(&start[9..]).unwrap().parse().unwrap()
+}
+
+/// The status and the body.
+pub async fn ask(to: SocketAddr, request: &str, headers: &[&str]) -> (u16, String) {
+    let mut stream = send(to, request, headers).await;
+    let (status, mut rest) = (status(&mut stream).await, Vec::new());
+    // A reset is an end too.
+    let _ = timeout(LIMIT, stream.read_to_end(&mut rest)).await.unwrap();
+    (status, String::from_utf8(rest).unwrap().split_once("\r\n\r\n").unwrap().1.into())
+}
+
+/// Fails with this error, if it has one.
+#[derive(Serialize, Deserialize)]
+pub struct Script(pub Option<String>, pub u64);
+
+impl Job for Script {
+    const NAME: &'static str = "<script>";
+    type Output = ();
+}
+
+pub async fn script(Script(error, _): Script) -> Result<(), JobError> {
+    error.map_or(Ok(()), |error| Err(JobError::permanent(error)))
+}

@@ -1,0 +1,365 @@
+//! Kills, freezes and cuts off the nodes of a mesh and its database, and keeps a ledger of jobs beside it.
+//!
+//! Nodes, each a process, run jobs that write a line at their begin, at each of their steps and at their end;
+//! what they do beside that is in the database. They are this program in another role, for `meshwork node` has no
+//! handler that keeps a ledger; it is the same library that runs either. In the first part, the race, all of them
+//! want the same few jobs, while other threads take the processors from them. In the second one some jobs take
+//! longer than a lease, which is no reason to run them twice; nodes are killed, or stopped for longer than their
+//! lease, and
+//!
+//! - over PostgreSQL: its connections are cut or go silent, its sessions are ended again and again, and the
+//!   server itself crashes, or is stopped, and starts again;
+//! - over SQLite: another program keeps the file locked for longer than a lease, and its disk is full (skipped,
+//!   with a message, where this user may not mount a small one).
+//!
+//! Then, after a phase without faults:
+//!
+//! - every job that was accepted has ended: it has succeeded, or is dead for a reason that the faults give;
+//! - no run of a job has done anything after the next one had begun;
+//! - the outcome on record is that of the last run, whatever earlier ones tried to write;
+//! - a job that was begun again had lost its run before: the generation of its node is over, or an error is on
+//!   record;
+//! - over PostgreSQL, where the handler of short jobs counts in their transaction: each that has succeeded has
+//!   counted once, and no other at all.
+//!
+//! Knobs: `MESHWORK_TORTURE_S`, how long each part lasts over each database (5 s; the second one at least until
+//! each fault was there); `MESHWORK_SEED`, for the order of faults.
+
+mod database;
+mod ledger;
+mod node;
+mod proxy;
+
+use std::process::Child;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use std::{env, thread};
+
+use fastrand::Rng;
+use futures_util::future::join_all;
+use meshwork::prelude::*;
+use meshwork::{JobId, JobRow, JobState, Recorded};
+use meshwork_test_support::harness::{self, Named, Role};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use self::database::{Database, Fault, REFUSED};
+use self::ledger::{Run, Runs, overlap};
+use self::node::{LEASE, Long, Setup, Work};
+use meshwork_test_support::postgres::Server;
+
+const CALLERS: usize = 64;
+/// One job of this number outlasts a lease.
+const LONG_EVERY: usize = 50;
+/// How long the phase without faults may take. Each caller leaves a job to it at most; were all of them long ones,
+/// which are begun alone after a crash, it would take a third of this.
+const GRACE: Duration = Duration::from_secs(120);
+const FAULT_EVERY: Duration = Duration::from_millis(250);
+
+pub(crate) const TESTS: &[Named<fn()>] = &[
+    ("nodes_race_for_jobs_on_sqlite", || torture(Part::Race, Database::sqlite)),
+    ("nodes_race_for_jobs_on_postgres", || torture(Part::Race, Database::postgres)),
+    ("jobs_survive_faults_on_sqlite", || torture(Part::Torture, Database::sqlite)),
+    ("jobs_survive_faults_on_postgres", || torture(Part::Torture, Database::postgres)),
+];
+
+pub(crate) const ROLES: &[Named<Role>] = &[("node", |setup| node::run(setup[0]))];
+
+fn torture(part: Part, database: fn() -> Database) {
+    let seconds = env::var("MESHWORK_TORTURE_S").map_or(5, |text| text.parse().unwrap());
+    let seed =
+        env::var("MESHWORK_SEED").map_or_else(|_| fastrand::u64(..), |text| text.parse().unwrap());
+    println!("MESHWORK_SEED={seed} MESHWORK_TORTURE_S={seconds}");
+    let (rng, time) = (Rng::with_seed(seed), Duration::from_secs(seconds));
+    actix::System::new().block_on(run(part, database(), rng, time));
+}
+
+/// What the nodes have to bear.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Part {
+    /// Each other, and busy processors.
+    Race,
+    /// Faults.
+    Torture,
+}
+
+impl Part {
+    fn nodes(self) -> usize {
+        match self {
+            Self::Race => 5,
+            Self::Torture => 3,
+        }
+    }
+
+    fn slots(self) -> usize {
+        match self {
+            // More than there are jobs, so that all nodes look for some all the time.
+            Self::Race => CALLERS,
+            Self::Torture => 4,
+        }
+    }
+
+    fn work(self) -> Work {
+        Work { steps: if self == Self::Race { 0 } else { 3 } }
+    }
+}
+
+/// What became of the jobs.
+#[derive(Default)]
+struct Tally {
+    accepted: usize,
+    succeeded: usize,
+    dead: usize,
+    overlapping: usize,
+    runs: usize,
+}
+
+impl Tally {
+    fn text(&self, of: &str) -> String {
+        let Self { accepted, succeeded, dead, overlapping, runs } = self;
+        let lost = accepted - succeeded - dead;
+        format!(
+            "{of}: accepted {accepted}, succeeded {succeeded}, dead {dead}, lost {lost}, overlapping \
+             {overlapping}; {runs} runs"
+        )
+    }
+}
+
+/// A node's process, started again whenever it has ended.
+struct Process {
+    setup: String,
+    child: Child,
+}
+
+impl Process {
+    fn start(setup: &Setup) -> Self {
+        let setup = serde_json::to_string(setup).unwrap();
+        Self { child: spawn(&setup), setup }
+    }
+
+    fn keep_alive(&mut self) {
+        if self.child.try_wait().unwrap().is_some() {
+            self.child = spawn(&self.setup);
+        }
+    }
+
+    fn signal(&self, signal: Signal) {
+        let _ = kill(Pid::from_raw(self.child.id().cast_signed()), signal);
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn spawn(setup: &str) -> Child {
+    harness::command("node", &[setup]).spawn().unwrap()
+}
+
+async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
+    let database = Arc::new(database);
+    let setup = |name: String, seeds: Vec<String>| Setup {
+        name,
+        seeds,
+        slots: part.slots(),
+        database: database.address(),
+        ledger: database.ledger(),
+    };
+    // It only enqueues, and is in this process, which nothing happens to but to its database.
+    let front = setup("front".into(), vec![]).builder().slots(0).start().await.unwrap();
+    let seeds = vec![front.gossip_addr().to_string()];
+    let nodes = (0..part.nodes()).map(|n| Process::start(&setup(format!("n{n}"), seeds.clone())));
+    let (nodes, is_over) = (nodes.collect(), Arc::new(AtomicBool::new(false)));
+    let hardship = {
+        let (database, is_over) = (database.clone(), is_over.clone());
+        let until = Instant::now() + time;
+        actix_rt::task::spawn_blocking(move || {
+            let nodes = match part {
+                Part::Race => starve(nodes, until),
+                Part::Torture => hurt(nodes, &database, rng, until),
+            };
+            is_over.store(true, Ordering::Relaxed);
+            nodes
+        })
+    };
+    let callers = (0..CALLERS).map(|caller| enqueue(&front, part, caller, &is_over));
+    let accepted: Vec<JobId> = join_all(callers).await.concat();
+    let mut nodes = hardship.await.unwrap();
+    let of = format!("{}, {part:?}", database.name());
+    eprintln!("{of}: {} jobs accepted; no more faults", accepted.len());
+    let rows = settle(&front, &accepted, &mut nodes).await;
+    drop(nodes);
+    front.shutdown(Duration::ZERO).await;
+    let tally = check(&rows, &Runs::read(&database.ledger()), &database);
+    if let Database::Postgres { server, .. } = &*database {
+        counted_once(server, &rows);
+    }
+    println!("{}", tally.text(&of));
+}
+
+/// Keeps the processors busy with two threads each.
+fn starve(nodes: Vec<Process>, until: Instant) -> Vec<Process> {
+    let threads = 2 * thread::available_parallelism().map_or(1, usize::from);
+    thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(|| while Instant::now() < until {});
+        }
+    });
+    nodes
+}
+
+/// What is done to the nodes, or to their database.
+#[derive(Clone, Copy)]
+enum Blow {
+    Kill,
+    Freeze,
+    Database(Fault),
+}
+
+/// Faults, one after another, and the nodes as they are then.
+fn hurt(
+    mut nodes: Vec<Process>,
+    database: &Database,
+    mut rng: Rng,
+    until: Instant,
+) -> Vec<Process> {
+    let mut blows = vec![Blow::Kill, Blow::Kill, Blow::Kill, Blow::Freeze];
+    blows.extend(database.faults().into_iter().map(Blow::Database));
+    // At least once each.
+    let mut is_first = true;
+    while is_first || Instant::now() < until {
+        rng.shuffle(&mut blows);
+        for &blow in &blows {
+            if !is_first && Instant::now() >= until {
+                break;
+            }
+            nodes.iter_mut().for_each(Process::keep_alive);
+            let node = rng.choice(&nodes).unwrap();
+            match blow {
+                Blow::Kill => node.signal(Signal::SIGKILL),
+                Blow::Freeze => {
+                    node.signal(Signal::SIGSTOP);
+                    thread::sleep(LEASE.mul_f64(0.9 + rng.f64()));
+                    node.signal(Signal::SIGCONT);
+                }
+                Blow::Database(fault) => database.suffer(fault, &mut rng),
+            }
+            thread::sleep(FAULT_EVERY);
+        }
+        is_first = false;
+    }
+    nodes
+}
+
+/// Enqueues one job after another, until the faults are over.
+async fn enqueue(front: &Mesh, part: Part, caller: usize, is_over: &AtomicBool) -> Vec<JobId> {
+    let mut accepted = Vec::new();
+    while !is_over.load(Ordering::Relaxed) {
+        let nth = caller + accepted.len();
+        accepted.push(if part == Part::Torture && nth.is_multiple_of(LONG_EVERY) {
+            enqueue_one(front, Enqueue::new(&Long), is_over).await
+        } else {
+            enqueue_one(front, Enqueue::new(&part.work()), is_over).await
+        });
+    }
+    accepted
+}
+
+/// Enqueues a job until it is accepted, then waits until its outcome is told: or there would be more jobs than the
+/// nodes can do.
+async fn enqueue_one<J: Job>(front: &Mesh, job: Enqueue<J>, is_over: &AtomicBool) -> JobId {
+    let began = Instant::now();
+    let ticket = loop {
+        // With the same id at each try: none is stored twice.
+        match front.enqueue(job.clone()).await {
+            Ok(ticket) => break ticket,
+            Err(error) if error.is_retryable() && began.elapsed() < GRACE => {
+                if error.to_string().contains("disk is full") {
+                    REFUSED.fetch_add(1, Ordering::Relaxed);
+                }
+                actix_rt::time::sleep(Duration::from_millis(20)).await;
+            }
+            Err(error) => panic!("a job is refused for good: {error}"),
+        }
+    };
+    loop {
+        match front.outcome_within(&ticket, FAULT_EVERY).await {
+            Ok(None) if !is_over.load(Ordering::Relaxed) => {}
+            Ok(_) => return ticket.id(),
+            Err(error) => panic!("{:?} has no outcome: {error}", ticket.id()),
+        }
+    }
+}
+
+/// The rows of these jobs, once all have ended.
+async fn settle(front: &Mesh, jobs: &[JobId], nodes: &mut [Process]) -> Vec<JobRow> {
+    let until = Instant::now() + GRACE;
+    loop {
+        nodes.iter_mut().for_each(Process::keep_alive);
+        let mut rows = Vec::new();
+        for some in jobs.chunks(1_000) {
+            rows.extend(front.lookup(some.to_vec()).await.unwrap_or_default());
+        }
+        if rows.len() == jobs.len() && rows.iter().all(|row| row.state.is_final()) {
+            return rows;
+        }
+        let open: Vec<&JobRow> = rows.iter().filter(|row| !row.state.is_final()).take(10).collect();
+        let (found, all) = (rows.len(), jobs.len());
+        assert!(Instant::now() < until, "of {all} jobs {found} are there, and open: {open:?}");
+        actix_rt::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+fn check(rows: &[JobRow], runs: &Runs, database: &Database) -> Tally {
+    let mut tally = Tally { accepted: rows.len(), runs: runs.count(), ..Tally::default() };
+    for row in rows {
+        let runs = runs.of(row.id);
+        match &row.recorded {
+            Some(Recorded::Succeeded(claim)) => {
+                let run = runs.last().unwrap_or_else(|| panic!("{row:?} was never run"));
+                assert_eq!(
+                    format!("\"{}\"", run.claim),
+                    **claim,
+                    "{row:?} is of another: {runs:?}"
+                );
+                assert!(run.has_ended, "{row:?} was never run to its end");
+                tally.succeeded += 1;
+            }
+            Some(Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. }) => {
+                let reasons = ["interrupted by the crash", "its node's lease ran out"];
+                let is_stated = reasons.iter().any(|reason| error.starts_with(reason));
+                assert!(is_stated, "{row:?} is dead for no fault of its nodes");
+                tally.dead += 1;
+            }
+            _ => panic!("{row:?} has no outcome that anybody asked for"),
+        }
+        if let Some(runs) = overlap(runs) {
+            eprintln!("two runs of {} at once: {runs:?}", row.id);
+            tally.overlapping += 1;
+        }
+        for Run { claim, .. } in runs.iter().rev().skip(1) {
+            let is_lost = database.has_lost(row.id, claim);
+            assert!(is_lost, "{row:?} was begun again, though {claim} had it: {runs:?}");
+        }
+    }
+    assert_eq!(tally.overlapping, 0);
+    tally
+}
+
+/// What the handlers have counted in the transactions of their jobs. Long ones have none.
+fn counted_once(server: &Server, rows: &[JobRow]) {
+    let wrong = "
+        SELECT count(*) FROM meshwork.job j FULL JOIN counts c ON c.job = j.id
+        WHERE coalesce(c.count, 0) <>
+            CASE WHEN j.handler = 'work' AND j.state = 'succeeded' THEN 1 ELSE 0 END";
+    assert_eq!(server.ask("postgres", wrong), "0", "jobs that have not counted exactly once");
+    let succeeded = rows.iter().filter(|row| row.state == JobState::Succeeded).count();
+    let counted = "
+        SELECT (SELECT sum(count) FROM counts) + count(*) FROM meshwork.job
+        WHERE handler = 'long' AND state = 'succeeded'";
+    assert_eq!(server.ask("postgres", counted), succeeded.to_string());
+}

@@ -1,0 +1,113 @@
+//! A node of the torture: a process of its own, or the one that enqueues.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use meshwork::prelude::*;
+use meshwork::{MeshBuilder, PgTransaction};
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::Signal;
+use serde::{Deserialize, Serialize};
+use tokio::sync::SetOnce;
+
+use super::ledger::{Claim, Ledger, What};
+
+pub(crate) const LEASE: Duration = Duration::from_secs(2);
+const STEP: Duration = Duration::from_millis(10);
+/// A lease and a half.
+const LONG_STEPS: u32 = 300;
+
+/// The node of this process, once it has started.
+static NODE: SetOnce<Mesh> = SetOnce::const_new();
+
+/// Takes this number of steps, and tells under which claim.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Work {
+    pub(crate) steps: u32,
+}
+
+impl Job for Work {
+    const NAME: &'static str = "work";
+    type Output = String;
+}
+
+/// The same for longer than a lease, and without a transaction: over PostgreSQL hardly one would live as long.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Long;
+
+impl Job for Long {
+    const NAME: &'static str = "long";
+    type Output = String;
+}
+
+/// What a node is started with.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Setup {
+    pub(crate) name: String,
+    pub(crate) seeds: Vec<String>,
+    pub(crate) slots: usize,
+    pub(crate) database: String,
+    pub(crate) ledger: PathBuf,
+}
+
+impl Setup {
+    pub(crate) fn builder(&self) -> MeshBuilder {
+        let builder =
+            Mesh::builder(&self.name).bind("127.0.0.1:0").seeds(&self.seeds).lease_term(LEASE);
+        let builder = builder.protocol_period(Duration::from_millis(200));
+        let builder = builder.poll_interval(Duration::from_millis(200));
+        let builder = builder.data(Ledger::open(&self.ledger)).slots(self.slots).job(long);
+        if self.database.starts_with("postgres:") {
+            builder.store(Store::postgres(&self.database).expect("an address")).job(count)
+        } else {
+            builder.store(Store::sqlite(&self.database)).job(work)
+        }
+    }
+}
+
+async fn work(work: Work, cx: JobContext, ledger: Data<Ledger>) -> Result<String, JobError> {
+    let generation = NODE.wait().await.generation().0;
+    let claim = Claim { node: cx.node().to_string(), generation, token: cx.fencing_token() };
+    ledger.write(cx.id(), &claim, What::Begin);
+    for _ in 0..work.steps {
+        actix_rt::time::sleep(STEP).await;
+        ledger.write(cx.id(), &claim, What::Step);
+    }
+    ledger.write(cx.id(), &claim, What::End);
+    Ok(claim.to_string())
+}
+
+async fn long(_: Long, cx: JobContext, ledger: Data<Ledger>) -> Result<String, JobError> {
+    work(Work { steps: LONG_STEPS }, cx, ledger).await
+}
+
+/// Counts in the transaction of its job, before it does its work and again after it: none stands alone.
+async fn count(
+    job: Work,
+    cx: JobContext,
+    tx: PgTransaction,
+    ledger: Data<Ledger>,
+) -> Result<String, JobError> {
+    let id = cx.id().to_string();
+    tx.execute("INSERT INTO counts VALUES ($1::text::uuid, 0) ON CONFLICT DO NOTHING", &[&id])
+        .await?;
+    let claim = work(job, cx, ledger).await?;
+    tx.execute("UPDATE counts SET count = count + 1 WHERE job = $1::text::uuid", &[&id]).await?;
+    Ok(claim)
+}
+
+/// Lives as a node until it ends, or is ended.
+pub(crate) fn run(setup: &str) {
+    let setup: Setup = serde_json::from_str(setup).expect("a setup");
+    actix::System::new().block_on(async {
+        match setup.builder().start().await {
+            Ok(mesh) => {
+                assert!(NODE.set(mesh.clone()).is_ok(), "a process is one node");
+                eprintln!("{} has stopped: {}", setup.name, mesh.stopped().await);
+            }
+            // The database is away; the next process may find it.
+            Err(error) => eprintln!("{} does not start: {error}", setup.name),
+        }
+    });
+}

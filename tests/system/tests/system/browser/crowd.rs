@@ -1,0 +1,26 @@
+//! The page with 64 nodes and 1,000 steals a second. The figures are made up, for real nodes would take the processors
+//! that the browser is measured on; feed, server and page are the real ones. Times are printed, and not asserted.
+
+use meshwork_test_support::web::crowd;
+
+use super::tab::Tab;
+
+#[actix::test]
+async fn a_crowd_is_animated_unless_the_reader_wants_no_motion() {
+    const TIMES: &str = "(await import('./map.js')).frameTimes";
+    let (tab, page) = (Tab::new().await, crowd::serve().await);
+    tab.prefers("reduced-motion", "reduce").await;
+    tab.open(&page.url()).await;
+    tab.until("all('#members .alive').length == 64 && total('stolen') > 12000").await;
+    assert_eq!(tab.value(&format!("{TIMES}.length")).await, 0);
+
+    tab.prefers("reduced-motion", "no-preference").await;
+    tab.until(&format!("{TIMES}.length >= 400")).await;
+    let mut times: Vec<f64> = serde_json::from_value(tab.value(TIMES).await).unwrap();
+    times.sort_by(f64::total_cmp);
+    let drawn = tab.value("Math.round(performance.getEntriesByName('drawn')[0].startTime)").await;
+    let [median, p95] = [50, 95].map(|percent| times[times.len() * percent / 100]);
+    println!("64 nodes are drawn after {drawn} ms; frames: median {median:.1} ms, p95 {p95:.1} ms");
+    tab.screenshot("crowd").await;
+    tab.close().await;
+}

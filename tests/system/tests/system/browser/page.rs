@@ -1,0 +1,193 @@
+//! What a person sees and does.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use actix_web::{App, HttpServer};
+use meshwork::prelude::*;
+use meshwork::web::{Access, Dashboard};
+use meshwork_test_support::wait::eventually;
+use meshwork_test_support::web::{Running, Script, TOKEN, ask, script};
+
+use super::tab::Tab;
+
+#[actix::test]
+async fn the_demo_is_watched_and_played_with_and_still_verifies() {
+    let (mut tab, folder) = (Tab::new().await, tempfile::tempdir().unwrap());
+    std::fs::write(folder.path().join("file"), "text").unwrap();
+    let flags =
+        "demo file --page --headless --jobs 400 --work-ms 100 --report run.html --svg plots";
+    let demo = Running::start(folder.path(), flags).await;
+    tab.resize(1_440, 1_110).await;
+    tab.open(&demo.url).await;
+    tab.until("all('#members .alive').length == 5 && location.hash == ''").await;
+    tab.until("total('done') == 400 && total('stolen') > 0").await;
+    tab.press("summary").await;
+    tab.shows("#steals tbody", "us-east-1").await;
+    tab.press("summary").await;
+
+    // Without stealing a burst stays where it is.
+    let stolen = tab.value("total('stolen')").await;
+    tab.press("#stealing").await;
+    tab.until("$('#stealing').ariaChecked == 'false'").await;
+    tab.press("[aria-label='Add burst: eu-west-1']").await;
+    tab.until("total('enqueued') == 800 && total('done') > 460").await;
+    assert_eq!(tab.value("total('stolen')").await, stolen);
+    tab.press("#stealing").await;
+    tab.until(&format!("total('stolen') > {stolen} + 80")).await;
+    tab.value("$('#notice').textContent = ''").await;
+    tab.screenshot("demo").await;
+
+    // A region dies with a burst in its deque, of which the last job is cancelled meanwhile.
+    tab.until("total('done') == 800").await;
+    tab.press("#stealing").await;
+    tab.until("$('#stealing').ariaChecked == 'false'").await;
+    tab.press("[aria-label='Add burst: us-east-1']").await;
+    eventually("the burst is stored", async || {
+        let counts: BTreeMap<String, u64> =
+            serde_json::from_str(&ask(demo.address, "GET /api/counts", &[]).await.1).unwrap();
+        counts.values().sum::<u64>() == 1_200
+    })
+    .await;
+    let cancel = "async ({ get, post }) => post(`jobs/${(await get('jobs')).jobs[0].id}/cancel`)";
+    tab.value(&format!("import('./api.js').then({cancel})")).await;
+    tab.press("[aria-label='Kill: us-east-1']").await;
+    let killed = Instant::now();
+    tab.until("$('#members [data-key=us-east-1] .dead')").await;
+    println!("a killed region is grey after {:.1?}", killed.elapsed());
+    tab.shows("#log", "us-east-1suspected").await;
+    tab.shows("#log", "us-east-1died").await;
+    tab.prefers("color-scheme", "dark").await;
+    tab.screenshot("demo-killed").await;
+    tab.press("#stealing").await;
+    tab.press("[aria-label='Bring back: us-east-1']").await;
+    tab.until("all('#members .alive').length == 5").await;
+    tab.press("#latency").await;
+    tab.until("parseFloat(text('#members [data-key=ap-southeast-1] td:nth-child(5)')) < 140").await;
+
+    tab.until("total('done') == 1199").await;
+    tab.view("flow").await;
+    tab.shows("#tenants", "default").await;
+    tab.screenshot("demo-flow").await;
+    tab.fits_a_phone("demo").await;
+    tab.resize(3_840, 2_160).await;
+    tab.screenshot("demo-4k").await;
+    tab.open("about:blank").await;
+
+    let said = demo.interrupt().await;
+    for words in ["1,200 jobs: 1,199 succeeded", "800 added, 1 cancelled", "\nverified"] {
+        assert!(said.contains(words), "{said}");
+    }
+    let report = format!("file://{}/run.html", folder.path().display());
+    tab.resize(1_440, 900).await;
+    tab.open(&report).await;
+    tab.until("all('svg').length == 3 && all('.area').length == 5 && $('.bound')").await;
+    tab.screenshot("report").await;
+    assert_eq!(tab.complaints(), [report], "it loads nothing but itself");
+    assert_eq!(std::fs::read_dir(folder.path().join("plots")).unwrap().count(), 3);
+    tab.close().await;
+}
+
+#[actix::test]
+async fn in_an_app_it_asks_for_the_token_shows_names_as_text_and_reconnects() {
+    const ERROR: &str = "<img src=//example.invalid onerror=alert(1)>";
+    let mut tab = Tab::new().await;
+    let folder = tempfile::tempdir().unwrap();
+    let node = |name| Mesh::builder(name).store(Store::sqlite(folder.path().join("jobs.db")));
+    let mesh = node("__proto__").job(script).start().await.unwrap();
+    let other = node("<b>").seed(mesh.gossip_addr().to_string());
+    let _other = other.start().await.unwrap();
+    let app = |port| {
+        let dashboard = Dashboard::new(&mesh, Access::token(TOKEN).unwrap()).unwrap();
+        let page = dashboard.clone();
+        let server =
+            HttpServer::new(move || App::new().service(meshwork::web::scope("/a/mesh", &page)));
+        let server = server.workers(1).disable_signals().bind(("127.0.0.1", port)).unwrap();
+        let (port, server) = (server.addrs()[0].port(), server.run());
+        let handle = server.handle();
+        actix_rt::spawn(server);
+        (port, handle, dashboard)
+    };
+    let (port, server, dashboard) = app(0);
+    tab.open(&format!("http://127.0.0.1:{port}/a/mesh")).await;
+    tab.shows("#connection", "a token is needed").await;
+    tab.write("#sign-in input", "a-guess").await;
+    tab.shows("#connection", "the token is wrong").await;
+    tab.write("#sign-in input", TOKEN).await;
+    tab.until("all('#members .alive').length == 2").await;
+    let refusals = tab.complaints();
+    assert!(refusals.iter().any(|it| it.contains("401")), "the console is heard: {refusals:?}");
+    tab.write("#key", "ada").await;
+    tab.shows("#owner", mesh.hash_ring().owner_of("ada").unwrap().as_str()).await;
+    tab.screenshot("node").await;
+
+    tab.view("jobs").await;
+    tab.shows("#listed", "No such jobs").await;
+    let dead = Enqueue::new(&Script(Some(ERROR.into()), u64::MAX)).key("k").tenant("<i>");
+    let dead = mesh.enqueue(dead).await.unwrap();
+    mesh.outcome(&dead).await.unwrap();
+    mesh.enqueue(Enqueue::new(&Script(None, 0)).run_after(Duration::from_secs(999))).await.unwrap();
+    tab.press("#filter button").await;
+    tab.until("all('#listed tbody tr').length == 2").await;
+    tab.press("#listed button").await;
+    tab.press("#cancel").await;
+    tab.shows("#counts", "1 cancelled").await;
+    tab.write("#filter [name=key]", "k").await;
+    tab.until("all('#listed tbody tr').length == 1").await;
+    tab.shows("#listed", "dead<script><i>k").await;
+    tab.press("#listed button").await;
+    tab.shows("#job", &format!("attempt 1 on __proto__: {ERROR}")).await;
+    tab.shows("#job", &u64::MAX.to_string()).await;
+    tab.screenshot("job").await;
+    assert_eq!(
+        tab.value("all('script, img, i').length").await,
+        2,
+        "the page's own script and icon"
+    );
+    tab.press("#retry").await;
+    tab.until("total('failed') == 2").await;
+    tab.value("(window.confirm = () => true, $('#filter').state.value = 'dead')").await;
+    tab.press("#filter button").await;
+    tab.press("#replay").await;
+    eventually("a third life", async || {
+        mesh.job(dead.id()).await.unwrap().unwrap().errors.len() == 3
+    })
+    .await;
+    tab.fits_a_phone("node").await;
+    assert_eq!(tab.complaints(), [""; 0]);
+
+    dashboard.close();
+    server.stop(true).await;
+    tab.shows("#connection", "Cut off since").await;
+    let _again = app(port);
+    tab.shows("#connection", "Live").await;
+    tab.complaints();
+    tab.close().await;
+}
+
+#[cfg(target_os = "linux")]
+#[actix::test]
+async fn a_pass_is_seen_while_it_runs() {
+    use meshwork::passes::{Pass, PassRegistry, Passes};
+
+    let (tab, folder) = (Tab::new().await, tempfile::tempdir().unwrap());
+    let (registry, (release, held)) = (PassRegistry::new(), std::sync::mpsc::channel::<Vec<u8>>());
+    let held = std::sync::Mutex::new(held);
+    registry
+        .register("resize", move |_| held.lock().unwrap().recv().map_err(|e| e.to_string()))
+        .unwrap();
+    let passes = Passes::builder(folder.path()).registry(registry).workers(1);
+    let mesh = Mesh::builder("a").passes(passes).start().await.unwrap();
+    let page = meshwork_test_support::web::serve(&mesh);
+    tab.open(&format!("http://{}/#passes", page.address())).await;
+    let call = mesh.passes().unwrap().call(Pass::named("resize", b"".as_slice()));
+    let (called, ()) = tokio::join!(call, async {
+        tab.shows("#passes-summary", "1 running").await;
+        tab.shows("#workers", "beats0resize").await;
+        tab.screenshot("passes").await;
+        release.send(Vec::new()).unwrap();
+    });
+    called.unwrap();
+    tab.shows("#workers", "beats1nothing").await;
+    tab.close().await;
+}

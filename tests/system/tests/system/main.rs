@@ -1,0 +1,11 @@
+//! Tests that need another program: a PostgreSQL server, Chromium, `promtool` or `ip`.
+//!
+//! The test of traces is here too, because its OTLP dependencies would slow the default build.
+#![cfg(target_os = "linux")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+mod browser;
+mod namespaces;
+mod postgres;
+mod promtool;
+mod traces;

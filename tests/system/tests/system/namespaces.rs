@@ -1,0 +1,195 @@
+//! Machines that share nothing but a network: two nodes, and a PostgreSQL server, each in a network namespace
+//! that the test makes. Skipped, with a message, where it may make none.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use meshwork_test_support::postgres::Server;
+use meshwork_test_support::program::meshwork_path;
+use meshwork_test_support::skip;
+
+const JOBS: u32 = 1_000;
+
+/// Namespaces that are joined by a bridge, until this goes.
+struct Network(Vec<String>);
+
+impl Network {
+    /// One for each name, at `10.77.0.1` and on; none where this user may not.
+    fn new(names: &[&str]) -> Option<Self> {
+        let prefix = format!("mw{}{}", std::process::id(), names[0]);
+        let hub = format!("{prefix}-hub");
+        let mut network = Self(Vec::new());
+        network.add(&hub).then_some(())?;
+        ip(&["-n", &hub, "link", "add", "bridge", "type", "bridge"]);
+        ip(&["-n", &hub, "link", "set", "bridge", "up"]);
+        for (name, n) in names.iter().zip(1..) {
+            let (host, port) = (format!("{prefix}-{name}"), format!("port{n}"));
+            network.add(&host).then_some(())?;
+            let (address, peer) =
+                (format!("10.77.0.{n}/24"), ["peer", "name", &port, "netns", &hub]);
+            ip(&[&["-n", &host, "link", "add", "wire", "type", "veth"], &peer[..]].concat());
+            ip(&["-n", &hub, "link", "set", &port, "master", "bridge", "up"]);
+            ip(&["-n", &host, "address", "add", &address, "dev", "wire"]);
+            for device in ["lo", "wire"] {
+                ip(&["-n", &host, "link", "set", device, "up"]);
+            }
+        }
+        Some(network)
+    }
+
+    fn add(&mut self, name: &str) -> bool {
+        let added = Command::new("ip").args(["netns", "add", name]).output();
+        let is_added = added.is_ok_and(|added| added.status.success());
+        if is_added {
+            self.0.push(name.into());
+        }
+        is_added
+    }
+
+    /// The namespace of host number `n`.
+    fn host(&self, n: usize) -> &str {
+        &self.0[n]
+    }
+
+    /// Cuts the link of a host, or heals it.
+    fn link(&self, n: usize, state: &str) {
+        ip(&["-n", &self.0[0], "link", "set", &format!("port{n}"), state]);
+    }
+}
+
+impl Drop for Network {
+    fn drop(&mut self) {
+        for name in &self.0 {
+            let _ = Command::new("ip").args(["netns", "del", name]).output();
+        }
+    }
+}
+
+fn ip(args: &[&str]) {
+    let output = Command::new("ip").args(args).output().unwrap();
+    assert!(output.status.success(), "ip {args:?}: {}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// A node that has started, in a folder of its own.
+struct Node {
+    process: Child,
+    folder: tempfile::TempDir,
+}
+
+impl Node {
+    fn start(network: &Network, n: usize, port: u16) -> Self {
+        let store = format!("postgres://postgres@10.77.0.1:{port}/postgres");
+        Self::with(network, n, &store, "")
+    }
+
+    /// With the key of the mesh, and this file of settings.
+    fn with(network: &Network, n: usize, store: &str, settings: &str) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("node.toml"), settings).unwrap();
+        let log = fs::File::create(folder.path().join("log")).unwrap();
+        let mut node = Command::new("ip");
+        node.args(["netns", "exec", network.host(n)]).arg(meshwork_path()).arg("node");
+        node.args(["--id", &format!("n{n}"), "--bind", &format!("10.77.0.{n}:7946")]);
+        node.args(["--config", "node.toml"]);
+        node.args(["--seed", "10.77.0.2:7946", "--drain", "0s"]);
+        node.args(["--db", store]);
+        // Those of tests are no settings of a node.
+        for (name, _) in std::env::vars_os() {
+            if name.to_string_lossy().starts_with("MESHWORK_") {
+                node.env_remove(name);
+            }
+        }
+        node.env("MESHWORK_KEYS", "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=")
+            .env_remove("RUST_LOG");
+        node.current_dir(folder.path()).env("XDG_RUNTIME_DIR", folder.path());
+        let mut node =
+            node.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn().unwrap();
+        let mut says = String::new();
+        BufReader::new(node.stdout.as_mut().unwrap()).read_line(&mut says).unwrap();
+        assert!(says.contains("generation 1"), "{says}");
+        Self { process: node, folder }
+    }
+
+    /// What a command to this node prints, its errors included.
+    fn ask(&self, command: &str) -> String {
+        let mut meshwork = Command::new(meshwork_path());
+        let output =
+            meshwork.arg(command).env("XDG_RUNTIME_DIR", self.folder.path()).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    }
+
+    fn reload(&self, settings: &str) -> String {
+        fs::write(self.folder.path().join("node.toml"), settings).unwrap();
+        self.ask("reload")
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[test]
+fn machines_that_share_only_a_network_do_all_jobs_through_a_cut_link() {
+    let Some(network) = Network::new(&["db", "a", "b"]) else {
+        skip("making network namespaces needs root");
+        return;
+    };
+    let server = Server::start_in(true, Some((network.host(1), "10.77.0.1")));
+    let nodes = [2, 3].map(|n| Node::start(&network, n, server.port()));
+    let ask = |sql: &str| server.ask("postgres", sql);
+    let enqueue = "SELECT count(meshwork.enqueue('digest', '{\"path\": \"/proc/version\", \"wait_ms\": 20}'))";
+    assert_eq!(ask(&format!("{enqueue} FROM generate_series(1, {JOBS})")), JOBS.to_string());
+
+    let until = Instant::now() + Duration::from_secs(90);
+    let wait = |sql: &str| {
+        while ask(sql) != "t" {
+            let states = "SELECT string_agg(state || ' ' || count, ', ') FROM (
+                SELECT state, count(*) AS count FROM meshwork.job GROUP BY state) s";
+            assert!(Instant::now() < until, "{sql}: {}", ask(states));
+            thread::sleep(Duration::from_millis(20));
+        }
+    };
+    // Both are at it.
+    let ran = "SELECT count(*) > 20 FROM meshwork.job WHERE state = 'succeeded' AND owner = ";
+    ["'n2'", "'n3'"].iter().for_each(|node| wait(&format!("{ran}{node}")));
+    network.link(3, "down");
+    // What the one has that is cut off waits for it, or for its lease to end; the other does the rest.
+    wait("SELECT bool_and(owner = 'n3' OR state = 'succeeded') FROM meshwork.job");
+    network.link(3, "up");
+    wait("SELECT bool_and(state = 'succeeded') FROM meshwork.job");
+    let digest = fs::read("/proc/version").unwrap().len().to_string();
+    let results =
+        format!("SELECT count(*) FROM meshwork.job WHERE result::json ->> 'bytes' = '{digest}'");
+    assert_eq!(ask(&results), JOBS.to_string());
+    drop(nodes);
+}
+
+#[test]
+fn a_node_that_other_machines_reach_is_open_only_if_it_was_started_so_and_then_warns() {
+    let Some(network) = Network::new(&["open", "closed"]) else {
+        skip("making network namespaces needs root");
+        return;
+    };
+    let insecure = "insecure = true\nencryption = \"send\"";
+    let open = Node::with(&network, 1, "jobs.db", insecure);
+    assert!(open.ask("status").contains("warning: insecure"));
+    assert!(open.reload("").starts_with("reloaded: sends with key 9bed24fb, accepts 9bed24fb\n"));
+    assert!(!open.ask("status").contains("insecure"));
+
+    let closed = Node::with(&network, 2, "jobs.db", "");
+    assert!(
+        closed
+            .reload(insecure)
+            .contains("nothing was reloaded: bind: 10.77.0.2:7946 is not a loopback")
+    );
+    assert!(!closed.ask("status").contains("insecure"));
+    for (node, warns) in [(open, true), (closed, false)] {
+        let log = fs::read_to_string(node.folder.path().join("log")).unwrap();
+        assert_eq!(log.contains("insecure: any process that reaches this node"), warns, "{log}");
+    }
+}

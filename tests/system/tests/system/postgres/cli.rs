@@ -1,0 +1,83 @@
+//! The commands of the binary on a PostgreSQL server.
+
+use std::fs;
+use std::time::Duration;
+
+use meshwork_test_support::cli::jobs::manage_jobs;
+use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::secrets::{Running, SECRET, mode, run};
+use meshwork_test_support::postgres::Server;
+use meshwork_test_support::workspace;
+use serde_json::{Value, json};
+
+const DOCTOR: &str = "meshwork doctor --bind localhost:0";
+
+#[test]
+fn jobs_are_stored_listed_cancelled_retried_and_removed() {
+    let server = Server::start(false);
+    manage_jobs(&["--db", &server.url("postgres")]);
+}
+
+#[test]
+fn the_password_is_in_no_log_status_or_command_line_of_a_child() {
+    let server = Server::start(false);
+    let temp = tempfile::tempdir().unwrap();
+    let folder = temp.path();
+    let url = |db| format!("postgres://postgres:{SECRET}@127.0.0.1:{}/{db}", server.port());
+    let log = || fs::read_to_string(folder.join("log")).unwrap();
+    let db = url("postgres");
+
+    let node = Running::node(folder, &db);
+    assert!(run(folder, &["status"]) && run(folder, &["status", "--json"]));
+    assert!(run(folder, &["jobs", "--db", &db]));
+    assert!(!run(folder, &["jobs", "--db", &url("missing")]));
+    drop(node);
+    assert!(!log().contains(SECRET), "{}", log());
+
+    let files = workspace().join("docs");
+    let files = files.to_str().unwrap();
+    let mut demo = Running::start(folder, &["demo", "--headless", "--db", &db, files]);
+    let command_line = loop {
+        assert_eq!(demo.0.try_wait().unwrap(), None, "{}", log());
+        let processes = fs::read_dir("/proc").unwrap().flatten();
+        let mut lines = processes.flat_map(|it| fs::read_to_string(it.path().join("cmdline")));
+        match lines.find(|line| line.contains(folder.to_str().unwrap())) {
+            Some(line) => break line,
+            None => std::thread::sleep(Duration::from_millis(10)),
+        }
+    };
+    assert!(command_line.contains("postgres://postgres@"), "{command_line}");
+    assert!(!command_line.contains(SECRET), "{command_line}");
+    let made = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let modes: Vec<_> = made.filter(|path| path.is_dir()).map(|path| mode(&path)).collect();
+    assert_eq!(modes, ["700"; 2], "the folders of the node and of the demo");
+    drop(demo);
+    assert!(!log().contains(SECRET), "{}", log());
+}
+
+#[test]
+fn doctor_checks_the_server() {
+    let (place, server) = (Place::new(), Server::start(false));
+    let db = format!("--db '{}'", server.url("postgres"));
+    for words in ["within a second", "turn fsync", "no tables yet"] {
+        place.says(0, &format!("{DOCTOR} {db}"), words);
+    }
+    place.says(0, &format!("{DOCTOR} {db} --connections 1000"), "raise max_connections");
+    let _node = place.node(&db);
+    place.says(0, &format!("{DOCTOR} {db}"), "`a` answers");
+    server.stop(false);
+    place.says(1, &format!("{DOCTOR} {db}"), "ERROR    store");
+}
+
+#[test]
+fn demo_nodes_share_the_server() {
+    let (place, server) = (Place::new(), Server::start(false));
+    place.run(0, "mkdir -p files/sub && : >files/empty && seq 9 >files/a && seq 999 >files/sub/b");
+    let flags = format!("--nodes 2 --no-latency --jobs 200 --db {}", server.tcp_url("postgres"));
+    place.run(0, &format!("meshwork demo --headless --json {flags} files >report"));
+    let report: Value = serde_json::from_str(&place.run(0, "cat report")).unwrap();
+    let outcome = ["verified", "lost", "duplicates", "succeeded"].map(|key| &report[key]);
+    assert_eq!(json!(outcome), json!([true, 0, 0, 200]), "{report}");
+    let kept = "SELECT count(*) FROM meshwork.job WHERE state = 'succeeded'";
+    assert_eq!(server.ask("postgres", kept), "200");
+}

@@ -1,0 +1,16 @@
+//! The PostgreSQL store, on servers that the tests start themselves.
+
+mod cli;
+mod store;
+mod transactions;
+
+mod conformance {
+    use meshwork_test_support::stores::model;
+
+    meshwork_test_support::conformance_tests!(Subject::postgres().await);
+
+    #[test]
+    fn answers_as_the_model() {
+        model::check(Subject::postgres_with);
+    }
+}

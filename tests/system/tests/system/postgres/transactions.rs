@@ -1,0 +1,404 @@
+//! Jobs and their effects in one transaction of PostgreSQL: both are committed, once, or neither is.
+
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock, Mutex};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use meshwork::prelude::*;
+use meshwork::{JobEvent, JobId, PgTransaction, PostgresOptions, StartError};
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::store::postgres::PostgresStore;
+use meshwork_protocol::store::Identify;
+use meshwork_test_support::postgres::Server;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Semaphore, mpsc};
+use tokio_postgres::{Client, NoTls};
+
+static SERVER: LazyLock<Server> = LazyLock::new(|| Server::start(false));
+
+/// A database with a table of the application's own.
+fn database() -> String {
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    let name = format!("t{}", NEXT.fetch_add(1, Ordering::Relaxed));
+    SERVER.create(&name, None);
+    SERVER.ask(&name, "CREATE TABLE counts (name text PRIMARY KEY, count integer NOT NULL)");
+    name
+}
+
+fn count(database: &str, name: &str) -> String {
+    SERVER.ask(database, &format!("SELECT count FROM counts WHERE name = '{name}'"))
+}
+
+async fn client(database: &str) -> Client {
+    let (client, connection) = tokio_postgres::connect(&SERVER.url(database), NoTls).await.unwrap();
+    actix_rt::spawn(connection);
+    client
+}
+
+const ADD: &str = "
+    INSERT INTO counts VALUES ($1, 1) ON CONFLICT (name) DO UPDATE SET count = counts.count + 1";
+
+/// Counts its name; then fails as often as it says.
+#[derive(Clone, Serialize, Deserialize)]
+struct Add {
+    name: String,
+    failures: u32,
+}
+
+impl Job for Add {
+    const NAME: &'static str = "add";
+    type Output = u32;
+}
+
+async fn add(job: Add, tx: PgTransaction, cx: JobContext) -> Result<u32, JobError> {
+    tx.execute(ADD, &[&job.name]).await?;
+    if cx.attempt() <= job.failures {
+        return Err(JobError::retry("not yet"));
+    }
+    Ok(cx.attempt())
+}
+
+fn one(name: &str, failures: u32) -> Enqueue<Add> {
+    let soon = Duration::from_millis(1);
+    Enqueue::new(&Add { name: name.into(), failures }).backoff(soon, soon)
+}
+
+/// A node that looks for nothing by itself.
+fn node(database: &str) -> meshwork::MeshBuilder {
+    let store = Store::postgres(&SERVER.url(database)).unwrap();
+    Mesh::builder("a").bind("127.0.0.1:0").store(store).poll_interval(Duration::from_secs(3_600))
+}
+
+#[actix::test]
+async fn a_handlers_writes_are_there_once_however_often_it_failed() {
+    let database = database();
+    let mesh = node(&database).job(add).start().await.unwrap();
+    for (name, failures) in [("at once", 0), ("after two failures", 2)] {
+        let ticket = mesh.enqueue(one(name, failures)).await.unwrap();
+        assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(failures + 1)));
+        assert_eq!(count(&database, name), "1");
+        let of = format!("SELECT state, result FROM meshwork.job WHERE id = '{}'", ticket.id());
+        assert_eq!(SERVER.ask(&database, &of), format!("succeeded|{}", failures + 1));
+    }
+    let never = mesh.enqueue(one("never", 9).max_attempts(2)).await.unwrap();
+    assert!(matches!(mesh.outcome(&never).await, Ok(Outcome::Failed { .. })));
+    assert_eq!(count(&database, "never"), "");
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+/// Writes, tells that it has, and waits.
+#[derive(Serialize, Deserialize)]
+struct Slow;
+
+impl Job for Slow {
+    const NAME: &'static str = "slow";
+    type Output = u32;
+}
+
+struct Steps {
+    written: mpsc::UnboundedSender<u32>,
+    go_on: Semaphore,
+    runs: AtomicU32,
+}
+
+async fn slow(_: Slow, tx: PgTransaction, steps: Data<Arc<Steps>>) -> Result<u32, JobError> {
+    let run = steps.runs.fetch_add(1, Ordering::Relaxed) + 1;
+    tx.execute(ADD, &[&"slow"]).await?;
+    let _ = steps.written.send(run);
+    steps.go_on.acquire().await.unwrap().forget();
+    Ok(run)
+}
+
+/// Needs no transaction.
+#[derive(Serialize, Deserialize)]
+struct Plain;
+
+impl Job for Plain {
+    const NAME: &'static str = "plain";
+    type Output = ();
+}
+
+async fn plain(_: Plain) -> Result<(), JobError> {
+    Ok(())
+}
+
+#[actix::test]
+async fn a_run_that_has_lost_its_job_commits_nothing_and_holds_nobody_up() {
+    let database = database();
+    let (written, mut runs) = mpsc::unbounded_channel();
+    let steps = Arc::new(Steps { written, go_on: Semaphore::new(0), runs: AtomicU32::new(0) });
+    let mesh = node(&database).job(slow).data(steps.clone()).slots(2).start().await.unwrap();
+    let ticket = mesh.enqueue(Enqueue::new(&Slow)).await.unwrap();
+    assert_eq!(runs.recv().await, Some(1));
+    // What a reaper does, when a node is silent for too long. The first run still holds the row of its count.
+    let requeue = "
+        UPDATE meshwork.job_states SET state = 1, owner = NULL, started = NULL, token = token + 1;
+        SELECT pg_notify('meshwork', 'sql 0 0')";
+    SERVER.ask(&database, requeue);
+    assert_eq!(runs.recv().await, Some(2), "it writes, though the first has not ended");
+    steps.go_on.add_permits(2);
+    assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(2)));
+    assert_eq!(count(&database, "slow"), "1");
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn handlers_that_hold_every_connection_hold_up_no_lease_and_no_other_job() {
+    let database = database();
+    let (written, mut runs) = mpsc::unbounded_channel();
+    let steps = Arc::new(Steps { written, go_on: Semaphore::new(0), runs: AtomicU32::new(0) });
+    let builder = node(&database).connections(1).job(slow).job(plain).data(steps.clone()).slots(3);
+    let mesh = builder.lease_term(Duration::from_secs(1)).start().await.unwrap();
+    let first = mesh.enqueue(Enqueue::new(&Slow)).await.unwrap();
+    assert_eq!(runs.recv().await, Some(1));
+    // It waits for longer, and its time begins with its transaction.
+    let second = Enqueue::new(&Slow).timeout(Duration::from_secs(1)).max_attempts(1);
+    let second = mesh.enqueue(second).await.unwrap();
+    // Three renewals are a term.
+    let renewals = || SERVER.ask(&database, "SELECT renewals FROM meshwork.nodes WHERE id = 'a'");
+    let until = renewals().parse::<u64>().unwrap() + 6;
+    while renewals().parse::<u64>().unwrap() < until {
+        let ticket = mesh.enqueue(Enqueue::new(&Plain)).await.unwrap();
+        assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(())));
+    }
+    steps.go_on.add_permits(2);
+    for (ticket, run) in [first, second].iter().zip(1..) {
+        assert_eq!(mesh.outcome(ticket).await, Ok(Outcome::Succeeded(run)), "it was begun once");
+    }
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn a_handler_that_is_dropped_leaves_the_server_nothing_to_wait_for() {
+    let database = database();
+    let mesh = node(&database).job(add).cancel_grace(Duration::ZERO).start().await.unwrap();
+    let (holder, watcher) = (client(&database).await, client(&database).await);
+    holder.batch_execute("BEGIN; LOCK TABLE counts").await.unwrap();
+    let waiting = async |count: i64| {
+        let waits = "
+            SELECT count(*) FROM pg_stat_activity
+            WHERE datname = current_database() AND wait_event_type = 'Lock'";
+        let mut looks = 0;
+        while watcher.query_one(waits, &[]).await.unwrap().get::<_, i64>(0) != count {
+            looks += 1;
+            assert!(looks < 100_000, "there are never {count}");
+        }
+    };
+    let ticket = mesh.enqueue(one("locked", 0)).await.unwrap();
+    waiting(1).await;
+    assert_eq!(mesh.cancel(&ticket).await, Ok(true));
+    assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Cancelled));
+    waiting(0).await;
+    holder.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(count(&database, "locked"), "");
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn a_database_that_takes_no_further_connection_costs_no_attempt() {
+    let database = database();
+    let mesh = node(&database).job(add).job(plain).start().await.unwrap();
+    // From here on the store has its connections, and the handlers have none yet.
+    let ticket = mesh.enqueue(Enqueue::new(&Plain)).await.unwrap();
+    assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(())));
+    let take = |any| format!("ALTER DATABASE {database} ALLOW_CONNECTIONS {any}");
+    SERVER.ask("postgres", &take(false));
+    let mut events = mesh.job_events(64);
+    let ticket = mesh.enqueue(one("late", 0).max_attempts(1)).await.unwrap();
+    for _ in 0..2 {
+        let recorded = loop {
+            let Delivery::Event(event) = events.next().await.unwrap() else { continue };
+            let JobEvent::Ended { recorded, .. } = event else { continue };
+            break recorded;
+        };
+        assert_eq!(recorded, None, "its handler was not begun");
+    }
+    SERVER.ask("postgres", &take(true));
+    // The first pause is a second; the next is longer by the time for which there was no transaction.
+    let pause = format!(
+        "SELECT due_ms - (meshwork.clock()).steady_ms > 1000 FROM meshwork.job_states WHERE id = '{}'",
+        ticket.id()
+    );
+    assert_eq!(SERVER.ask(&database, &pause), "t");
+    assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(1)));
+    assert_eq!(count(&database, "late"), "1");
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn a_server_that_only_reads_is_connected_to_with_pauses() {
+    let database = database();
+    let mut options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
+    options.busy_wait = Duration::from_secs(1);
+    let store = PostgresStore::open(options).await.unwrap().start_fair().into_addr();
+    let store = StoreHandle::of(&store);
+    let identify = || store.call(Identify { mesh: "m".into() });
+    let only_read = |only| {
+        let set = format!("ALTER DATABASE {database} SET default_transaction_read_only = {only}");
+        SERVER.ask("postgres", &set);
+    };
+    let connections = || {
+        let of = format!("SELECT sessions FROM pg_stat_database WHERE datname = '{database}'");
+        SERVER.ask("postgres", &of).parse::<u32>().unwrap()
+    };
+    only_read(true);
+    let before = connections();
+    let error = identify().await.unwrap_err().to_string();
+    assert!(error.contains("cannot execute UPDATE in a read-only transaction"), "{error}");
+    // Pauses of 25 ms at least, which double: a second has room for 5. The server may count two late.
+    let made = connections() - before;
+    assert!(made <= 8, "{made} connections");
+    only_read(false);
+    assert!(identify().await.is_ok());
+}
+
+/// Leaves its context to others when it returns.
+#[derive(Serialize, Deserialize)]
+struct Share;
+
+impl Job for Share {
+    const NAME: &'static str = "share";
+    type Output = u32;
+}
+
+async fn share(
+    _: Share,
+    tx: PgTransaction,
+    kept: Data<Mutex<Vec<JobContext>>>,
+    cx: JobContext,
+) -> Result<u32, JobError> {
+    tx.execute(ADD, &[&"shared"]).await?;
+    let other = cx.clone();
+    if cx.attempt() == 1 {
+        kept.lock().unwrap().push(other);
+        return Err(JobError::retry("not yet"));
+    }
+    // It is dropped at its next turn, after this has returned.
+    actix_rt::spawn(async move { other.cancelled().await }).abort();
+    Ok(cx.attempt())
+}
+
+#[actix::test]
+async fn a_context_that_outlives_its_handler_changes_nothing_of_its_end() {
+    let database = database();
+    let kept = Mutex::new(Vec::<JobContext>::new());
+    let mesh = node(&database).job(share).data(kept).start().await.unwrap();
+    let soon = Duration::from_millis(1);
+    let ticket = mesh.enqueue(Enqueue::new(&Share).backoff(soon, soon)).await.unwrap();
+    assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(2)));
+    assert_eq!(count(&database, "shared"), "1");
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn a_job_is_there_when_the_transaction_that_enqueued_it_is_committed() {
+    let database = database();
+    let mesh = node(&database).job(add).start().await.unwrap();
+    let mut client = client(&database).await;
+    let undone = client.transaction().await.unwrap();
+    let never = mesh.enqueue_in(&undone, one("undone", 0)).await.unwrap();
+    undone.rollback().await.unwrap();
+
+    let tx = client.transaction().await.unwrap();
+    tx.execute(ADD, &[&"order"]).await.unwrap();
+    let ticket = mesh.enqueue_in(&tx, one("order", 0).key("k").priority(3)).await.unwrap();
+    assert_eq!(mesh.lookup(vec![ticket.id()]).await.unwrap(), [], "nobody sees it yet");
+    let unique = || one("unique", 0).unique("k").run_after(Duration::from_secs(3_600));
+    let first = mesh.enqueue_in(&tx, unique()).await.unwrap();
+    let second = mesh.enqueue_in(&tx, unique()).await.unwrap();
+    assert_eq!((second.id(), second.is_duplicate()), (first.id(), true));
+    assert!(!first.is_duplicate() && !ticket.is_duplicate());
+    tx.commit().await.unwrap();
+    assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(1)));
+    assert_eq!(count(&database, "order"), "2");
+    assert_eq!(mesh.lookup(vec![never.id()]).await.unwrap(), []);
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+/// Counts, and enqueues one that does, and fails the first time.
+#[derive(Serialize, Deserialize)]
+struct Chain;
+
+impl Job for Chain {
+    const NAME: &'static str = "chain";
+    type Output = JobId;
+}
+
+async fn chain(_: Chain, tx: PgTransaction, cx: JobContext) -> Result<JobId, JobError> {
+    tx.execute(ADD, &[&"first"]).await?;
+    let next = cx.enqueue(one("second", 0)).await?;
+    if cx.attempt() == 1 { Err(JobError::retry("not yet")) } else { Ok(next.id()) }
+}
+
+#[actix::test]
+async fn what_a_handler_enqueues_is_part_of_its_transaction() {
+    let database = database();
+    let mesh = node(&database).job(add).job(chain).start().await.unwrap();
+    let soon = Duration::from_millis(1);
+    let ticket = mesh.enqueue(Enqueue::new(&Chain).backoff(soon, soon)).await.unwrap();
+    let Ok(Outcome::Succeeded(next)) = mesh.outcome(&ticket).await else { panic!("it succeeds") };
+    let next = Ticket::<Add>::of(next);
+    assert_eq!(mesh.outcome(&next).await, Ok(Outcome::Succeeded(1)));
+    assert_eq!((count(&database, "first"), count(&database, "second")), ("1".into(), "1".into()));
+    assert_eq!(mesh.counts().await.unwrap().total(), 2, "that of the first attempt never was");
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn any_program_can_enqueue_by_a_statement() {
+    let database = database();
+    let mesh = node(&database).job(add).start().await.unwrap();
+    let enqueue = "SELECT meshwork.enqueue('add', '{\"name\": \"sql\", \"failures\": 0}')";
+    let id = SERVER.ask(&database, enqueue);
+    let id: JobId = serde_json::from_value(id.into()).unwrap();
+    assert_eq!(mesh.outcome(&Ticket::<Add>::of(id)).await, Ok(Outcome::Succeeded(1)));
+    assert_eq!(count(&database, "sql"), "1");
+    // What has passed is due at once.
+    let late =
+        "run_at => '1950-01-01', delay => interval '-1 hour', priority => 3, serial_key => 'k'";
+    let late = enqueue.replace("')", &format!("', {late})"));
+    let id: JobId = serde_json::from_value(SERVER.ask(&database, &late).into()).unwrap();
+    assert_eq!(mesh.outcome(&Ticket::<Add>::of(id)).await, Ok(Outcome::Succeeded(1)));
+    let after = format!("', after => ARRAY['{id}']::uuid[])");
+    let id: JobId =
+        serde_json::from_value(SERVER.ask(&database, &enqueue.replace("')", &after)).into())
+            .unwrap();
+    assert_eq!(mesh.outcome(&Ticket::<Add>::of(id)).await, Ok(Outcome::Succeeded(1)));
+    let role = "
+        CREATE ROLE clerk LOGIN; GRANT USAGE ON SCHEMA meshwork TO clerk; SET ROLE clerk;
+        SELECT count(meshwork.enqueue('add', '1', delay => interval '1 day'))";
+    assert_eq!(SERVER.ask(&database, role), "1", "who may use the schema may enqueue, and no more");
+    for (arguments, says) in [
+        ("'add', '{'", "invalid input syntax for type json"),
+        ("'two words', '1'", "'two words' is no name: a name is 1 to 64 bytes of visible text"),
+        ("'add', '1', max_attempts => 0", "a job has at least one attempt"),
+        ("'a\u{a0}b', '1'", "is no name"),
+        ("'add', '1', timeout_ms => -1", "a time-out at least a millisecond"),
+        ("'add', '1', key => repeat('k', 257)", "a key 256 bytes"),
+    ] {
+        let refused = SERVER.sql(&database, &format!("SELECT meshwork.enqueue({arguments})"));
+        let error = String::from_utf8(refused.stderr).unwrap();
+        assert!(error.contains(says), "{arguments}: {error}");
+    }
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn a_node_without_postgres_has_no_transactions_to_give() {
+    let started = Mesh::builder("a").bind("127.0.0.1:0").job(add).start().await;
+    let error = started.err().map(|error| error.to_string()).unwrap();
+    assert_eq!(
+        error,
+        "handler `add` takes a PgTransaction: give the builder .store(Store::postgres(..)?)"
+    );
+    assert!(matches!(StartError::NoTransactions("add".into()).to_string(), text if text == error));
+}
+
+#[actix::test]
+async fn a_handler_that_blocks_cannot_take_a_transaction() {
+    let blocks = |_: Add, _: PgTransaction| -> Result<u32, JobError> { Ok(0) };
+    let started = Mesh::builder("a").job_blocking(blocks).start().await;
+    assert!(matches!(started, Err(StartError::BlockingTransaction(name)) if name == "add"));
+}
