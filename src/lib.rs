@@ -171,26 +171,16 @@ pub use meshwork_protocol::tags::{Tags, TagsError};
 pub use meshwork_protocol::trace::TraceContext;
 pub use meshwork_protocol::transport::keyring::{Encryption, Key, KeyError, Keyring, KeyringError};
 pub use meshwork_protocol::wire::datagram::Addressee;
-pub use node::builder::MeshBuilder;
-pub use node::config::ConfigError;
 #[doc(hidden)]
 pub use node::control;
-pub use node::diagnose::finding::{Finding, Severity};
-pub use node::drain::ShutdownReport;
-pub use node::error::StartError;
-pub use node::handle::Mesh;
-pub use node::health::{HealthCheck, HealthReport};
-pub use node::keys::read_key_file;
+pub use node::{
+    ConfigError, Finding, HealthCheck, HealthReport, Mesh, MeshBuilder, QueueError, Sample,
+    Setting, Severity, ShutdownReport, StartError, Store, read_key_file,
+};
 #[cfg(feature = "periodic")]
-pub use node::periodic::{Schedule, ScheduleError};
-pub use node::queues::QueueError;
-pub use node::sample::Sample;
-pub use node::settings::Setting;
+pub use node::{Schedule, ScheduleError};
 #[cfg(feature = "settings")]
-pub use node::settings::parse_duration;
-#[cfg(feature = "settings")]
-pub use node::sources::SettingError;
-pub use node::store::Store;
+pub use node::{SettingError, parse_duration};
 pub use outcome::{JobFailed, Outcome};
 #[cfg(target_os = "linux")]
 pub use passes::{Passes, worker_main};

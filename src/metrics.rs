@@ -29,8 +29,7 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::node::handle::Mesh;
-use crate::node::sample::Sample;
+use crate::node::{Mesh, Sample};
 
 /// Upper bounds of buckets, in microseconds: those at which a [`Histogram`] is exact.
 const BUCKETS_US: [u64; 20] = [

@@ -32,16 +32,16 @@ use crate::links::{DirectLinks, Links};
 use crate::node::config::Config;
 #[cfg(target_os = "linux")]
 use crate::node::config::PassSettings;
-use crate::node::context::OwnMesh;
 use crate::node::control::socket;
-use crate::node::error::StartError;
-use crate::node::handle::{Mesh, Started};
-use crate::node::machines;
+use crate::node::handle::context::OwnMesh;
+use crate::node::handle::mesh::{Mesh, Started};
+use crate::node::lifecycle::error::StartError;
+use crate::node::lifecycle::machines;
+use crate::node::lifecycle::registrations::{Registered, Registration, Registrations};
+use crate::node::lifecycle::start::{self, Opened, Ports};
+use crate::node::lifecycle::system;
 #[cfg(feature = "periodic")]
-use crate::node::periodic::{Periodic, given_twice};
-use crate::node::registrations::{Registered, Registration, Registrations};
-use crate::node::start::{self, Opened, Ports};
-use crate::node::system;
+use crate::node::tasks::periodic::{Periodic, given_twice};
 #[cfg(target_os = "linux")]
 use crate::passes::{PassWorkers, Passes, PassesBuilder, WorkerRunner};
 use crate::wiring::node::{JobSetup, Parts, wire};

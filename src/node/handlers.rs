@@ -16,9 +16,9 @@ use crate::handler::options::JobOptions;
 use crate::node::builder::MeshBuilder;
 #[cfg(target_os = "linux")]
 use crate::node::config::PassSettings;
+use crate::node::lifecycle::registrations::Registration;
 #[cfg(feature = "periodic")]
-use crate::node::periodic::{Periodic, Schedule};
-use crate::node::registrations::Registration;
+use crate::node::tasks::periodic::{Periodic, Schedule};
 #[cfg(target_os = "linux")]
 use crate::passes::PassesBuilder;
 

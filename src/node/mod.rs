@@ -1,35 +1,46 @@
-//! One node: how it is configured, started, used and ended.
+//! A single node: how it is configured, started, used and stopped.
+//!
+//! Each module depends only on those above it in this list:
+//!
+//! - `config`: the settings, their sources and their validation.
+//! - `tasks`: background tasks that run beside the actors.
+//! - `lifecycle`: startup, graceful shutdown, and teardown after a fault.
+//! - `handle`: [`Mesh`], the handle to a running node.
+//! - `control`: the control socket that the command line connects to.
+//! - `diagnose`: the checks of `meshwork doctor`.
+//! - `builder`: [`MeshBuilder`], which collects the configuration and starts the node.
 
-pub(crate) mod builder;
-mod check;
-pub(crate) mod config;
-mod context;
+mod builder;
+mod config;
 pub mod control;
-pub(crate) mod diagnose;
-pub(crate) mod drain;
-pub(crate) mod error;
-pub(crate) mod handle;
+mod diagnose;
+mod handle;
 mod handlers;
-pub(crate) mod health;
-mod jobs;
-pub(crate) mod keys;
-mod machines;
-mod membership;
-#[cfg(feature = "periodic")]
-pub(crate) mod periodic;
-mod progress;
-mod pulse;
-pub(crate) mod queues;
-#[cfg(feature = "web")]
-pub(crate) mod reading;
-mod registrations;
-mod retention;
-pub(crate) mod sample;
-mod serve;
+mod lifecycle;
 mod set;
-pub(crate) mod settings;
+mod tasks;
+
+pub use builder::MeshBuilder;
+pub(crate) use builder::Runners;
+pub(crate) use config::Config;
+pub use config::ConfigError;
+pub use config::keys::read_key_file;
+#[cfg(feature = "web")]
+pub(crate) use config::keys::read_secret;
+pub use config::settings::Setting;
 #[cfg(feature = "settings")]
-pub(crate) mod sources;
-pub(crate) mod start;
-pub(crate) mod store;
-mod system;
+pub use config::settings::parse_duration;
+#[cfg(feature = "settings")]
+pub use config::sources::SettingError;
+pub use config::store::Store;
+pub use diagnose::finding::{Finding, Severity};
+pub use handle::health::{HealthCheck, HealthReport};
+pub use handle::mesh::Mesh;
+pub use handle::queues::QueueError;
+#[cfg(feature = "web")]
+pub use handle::reading::{MemberView, Reading};
+pub use handle::sample::Sample;
+pub use lifecycle::drain::ShutdownReport;
+pub use lifecycle::error::StartError;
+#[cfg(feature = "periodic")]
+pub use tasks::periodic::{Schedule, ScheduleError};

@@ -1,5 +1,5 @@
 //! What can be set of a node from its builder. Each method here is a setting in
-//! [`settings`](super::settings), or sets several at once.
+//! [`settings`](super::config::settings), or sets several at once.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring};
 
 use crate::node::builder::MeshBuilder;
 use crate::node::config::ConfigError;
-use crate::node::store::Store;
+use crate::node::config::store::Store;
 
 impl MeshBuilder {
     /// The node's name so far.
@@ -328,7 +328,7 @@ mod tests {
 
     use super::*;
     use crate::Mesh;
-    use crate::node::store::Kind;
+    use crate::node::config::store::Kind;
 
     #[test]
     fn of_what_is_said_of_a_database_the_last_counts() {

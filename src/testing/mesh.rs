@@ -20,10 +20,7 @@ use meshwork_protocol::store::{
     ClaimDue, Ended, Finish, JobFilter, JobSummary, ListJobs, Lookup, ReadJob, Register, Start,
 };
 
-use crate::node::builder::{MeshBuilder, Runners};
-use crate::node::config::Config;
-use crate::node::error::StartError;
-use crate::node::handle::Mesh;
+use crate::node::{Config, Mesh, MeshBuilder, Runners, StartError};
 use crate::outcome::Outcome;
 use crate::testing::context::{ContextBuilder, attempt};
 use crate::wiring::placement::Placement;

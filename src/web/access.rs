@@ -14,7 +14,7 @@ use meshwork_protocol::transport::rates::Rates;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-use crate::node::keys::read_secret;
+use crate::node::read_secret;
 use crate::web::refusal::Refusal;
 
 /// Wrong tokens a second that are compared for one machine. Past it no token of that machine is, a right one neither:

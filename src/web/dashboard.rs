@@ -13,8 +13,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::{Mutex, watch};
 
 use crate::metrics::register_samples;
-use crate::node::handle::Mesh;
-use crate::node::health::HealthReport;
+use crate::node::{HealthReport, Mesh};
 use crate::web::access::{Access, WebError};
 use crate::web::feed::{Feed, Started};
 use crate::web::refusal::Refusal;

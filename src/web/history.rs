@@ -7,7 +7,7 @@ use meshwork_protocol::activity::{ByName, Flow, Histogram};
 use meshwork_protocol::id::NodeId;
 use serde::Serialize;
 
-use crate::node::sample::Sample;
+use crate::node::Sample;
 use crate::web::source::Reading;
 
 /// Points of a series, one a second.

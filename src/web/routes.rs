@@ -11,7 +11,7 @@ use prometheus_client::encoding::{prometheus_text, text};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::node::health::HealthReport;
+use crate::node::HealthReport;
 use crate::web::assets::{ASSETS, Asset, POLICY};
 use crate::web::dashboard::{Anybody, Dashboard, Operator, Viewer};
 use crate::web::feed::{FindOwner, READERS_MAX, ReadPoints, Watch};

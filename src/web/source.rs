@@ -16,10 +16,9 @@ use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::StoreResult;
 use serde_json::Value;
 
-use crate::node::handle::Mesh;
-use crate::node::health::HealthReport;
-pub use crate::node::reading::{MemberView, Reading};
-use crate::node::sample::Sample;
+use crate::node::Sample;
+use crate::node::{HealthReport, Mesh};
+pub use crate::node::{MemberView, Reading};
 
 /// What a page asks.
 pub trait Source: Send + Sync + 'static {

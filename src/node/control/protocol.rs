@@ -9,7 +9,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 #[cfg(feature = "web")]
-use crate::node::reading::{MemberView, Reading};
+use crate::node::handle::reading::{MemberView, Reading};
 use crate::{Encryption, Keyring, TenantMetrics};
 use meshwork_protocol::id::{Generation, JobId, NodeId, Tenant};
 use meshwork_protocol::job::Recorded;

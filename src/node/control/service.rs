@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 #[cfg(feature = "web")]
-use crate::node::reading::{MemberView, Reading};
+use crate::node::handle::reading::{MemberView, Reading};
 use crate::{
     Batch, Delivery, EnqueueError, JobDelivery, JobEvent, JobId, JobState, Mesh, StoreError,
     UntypedEnqueue,

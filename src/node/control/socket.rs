@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 
 use crate::node::control::ndjson::{read_line, write_line};
 use crate::node::control::service::Service;
-use crate::node::handle::Mesh;
+use crate::node::handle::mesh::Mesh;
 
 /// Longest path of a node's socket, in bytes: the system's limit of 107, less what the name is longer
 /// by before it is in place (a process id instead of `sock`).

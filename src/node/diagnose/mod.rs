@@ -7,7 +7,7 @@ mod store;
 
 use self::finding::{Finding, Severity};
 use crate::node::builder::MeshBuilder;
-use crate::node::system;
+use crate::node::lifecycle::system;
 
 impl MeshBuilder {
     /// Looks at all that this node would use, as `meshwork doctor` does: settings, keys, clock, the limit of open files,

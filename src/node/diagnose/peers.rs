@@ -14,9 +14,9 @@ use tokio::net::TcpStream;
 
 use super::finding::{Finding, Severity};
 use super::store::Known;
-use crate::node::check::Checked;
 use crate::node::config::Config;
-use crate::node::start::{Ports, leave_out_itself};
+use crate::node::config::check::Checked;
+use crate::node::lifecycle::start::{Ports, leave_out_itself};
 
 /// Time to resolve a name and to connect.
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);

@@ -8,8 +8,8 @@ use meshwork_protocol::wire::datagram::MeshIdentity;
 
 use super::finding::{Finding, Severity};
 use crate::node::config::Config;
-use crate::node::start;
-use crate::node::store::Kind;
+use crate::node::config::store::Kind;
+use crate::node::lifecycle::start;
 
 #[cfg(any(feature = "sqlite", feature = "postgres"))]
 const OLDER: &str = "its tables are of an older meshwork; this node would upgrade them, which older nodes do not \

@@ -10,7 +10,7 @@ use meshwork_protocol::store::LeaseOf;
 use serde::Serialize;
 use tokio::sync::oneshot;
 
-use crate::node::handle::Mesh;
+use crate::node::handle::mesh::Mesh;
 
 /// Time for an arbiter, or the store, to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);

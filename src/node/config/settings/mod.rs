@@ -9,5 +9,5 @@ mod setting;
 #[cfg(feature = "settings")]
 pub use read::parse_duration;
 #[cfg(feature = "settings")]
-pub(super) use setting::NONE;
+pub(crate) use setting::NONE;
 pub use setting::Setting;

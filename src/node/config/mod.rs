@@ -1,5 +1,12 @@
 //! What a node is built from, and what can be wrong with it.
 
+pub(super) mod check;
+pub(super) mod keys;
+pub(super) mod settings;
+#[cfg(feature = "settings")]
+pub(super) mod sources;
+pub(super) mod store;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,7 +22,7 @@ use meshwork_protocol::store::retention::Retention;
 use meshwork_protocol::tags::{Tags, TagsError};
 use meshwork_protocol::transport::keyring::{Encryption, Key, KeyringError};
 
-use crate::node::store::{Store, StoreSettings};
+use crate::node::config::store::{Store, StoreSettings};
 
 /// Everything that can be set, with its defaults.
 #[derive(Clone)]
@@ -208,13 +215,13 @@ pub enum ConfigError {
 }
 
 /// What an error shows of a text that was refused: nothing where it may be a key, or a database's URL with its password.
-pub(super) fn shown(text: &str) -> String {
+pub(crate) fn shown(text: &str) -> String {
     let has_password = text.split_once('@').is_some_and(|(user, _)| user.contains(':'))
         || text.to_lowercase().contains("password") && text.contains('=');
     if has_password || text.parse::<Key>().is_ok() { "***" } else { text }.into()
 }
 
-pub(super) fn address(what: &'static str, text: &str) -> Result<SocketAddr, ConfigError> {
+pub(crate) fn address(what: &'static str, text: &str) -> Result<SocketAddr, ConfigError> {
     let local = text.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}"));
     local
         .as_deref()
@@ -224,7 +231,7 @@ pub(super) fn address(what: &'static str, text: &str) -> Result<SocketAddr, Conf
 }
 
 /// The tags of these keys and values.
-pub(super) fn tags_of(tags: &[(String, String)]) -> Result<Tags, ConfigError> {
+pub(crate) fn tags_of(tags: &[(String, String)]) -> Result<Tags, ConfigError> {
     Ok(Tags::new(tags.iter().cloned())?)
 }
 

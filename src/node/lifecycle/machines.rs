@@ -19,7 +19,7 @@ use crate::node::config::Config;
 use crate::wiring::node::{JobMachines, MembershipMachines};
 
 /// They start from the own record alone, and from the seeds.
-pub(super) fn membership(
+pub(crate) fn membership(
     config: &Config,
     identity: &Identity,
     [gossip, steal]: [SocketAddr; 2],
@@ -44,7 +44,7 @@ pub(super) fn membership(
 
 /// `handlers` are those that jobs may name; `leases` holds the lease that the registration granted;
 /// `sharing` is what tenants and handlers get.
-pub(super) fn jobs(
+pub(crate) fn jobs(
     config: &Config,
     identity: &Identity,
     handlers: KnownHandlers,

@@ -13,9 +13,9 @@ use toml::de::{DeTable, DeValue};
 use zeroize::Zeroizing;
 
 use crate::node::builder::MeshBuilder;
+use crate::node::config::keys::{check_private, read_text};
+use crate::node::config::settings::{NONE, Setting};
 use crate::node::config::{Config, ConfigError, shown};
-use crate::node::keys::{check_private, read_text};
-use crate::node::settings::{NONE, Setting};
 
 const PREFIX: &str = "MESHWORK_";
 /// Names the file of `meshwork node`.

@@ -10,8 +10,8 @@ use meshwork_protocol::load::Load;
 use meshwork_protocol::member::MemberState;
 use serde::{Deserialize, Serialize};
 
-use crate::node::handle::Mesh;
-use crate::node::sample::Sample;
+use crate::node::handle::mesh::Mesh;
+use crate::node::handle::sample::Sample;
 
 /// Time for an actor to answer. The page of a node that is stuck goes on without.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);

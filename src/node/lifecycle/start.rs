@@ -26,11 +26,11 @@ use meshwork_protocol::transport::handshake::Port;
 use meshwork_protocol::wire::datagram::{MeshIdentity, Sender};
 use meshwork_protocol::wire::stream::StreamError;
 
-use crate::node::check::Checked;
 use crate::node::config::Config;
-use crate::node::error::StartError;
-use crate::node::handle::Mesh;
-use crate::node::store::{Kind, Store};
+use crate::node::config::check::Checked;
+use crate::node::config::store::{Kind, Store};
+use crate::node::handle::mesh::Mesh;
+use crate::node::lifecycle::error::StartError;
 use crate::wiring::placement::Arbiters;
 use crate::wiring::record::STORE_BOUND;
 
@@ -47,15 +47,15 @@ const RESOLVE_LIMIT: Duration = Duration::from_millis(500);
 const HOLDER_WAIT: Duration = Duration::from_millis(500);
 
 /// The ports of a node, bound, and the addresses that others are told.
-pub(super) struct Ports {
-    pub(super) gossip: Bound,
-    pub(super) steal: TcpListener,
-    pub(super) advertised_gossip: SocketAddr,
-    pub(super) advertised_steal: SocketAddr,
+pub(crate) struct Ports {
+    pub(crate) gossip: Bound,
+    pub(crate) steal: TcpListener,
+    pub(crate) advertised_gossip: SocketAddr,
+    pub(crate) advertised_steal: SocketAddr,
 }
 
 impl Ports {
-    pub(super) fn bind(checked: &Checked) -> Result<Self, StartError> {
+    pub(crate) fn bind(checked: &Checked) -> Result<Self, StartError> {
         let failed = |what, addr| move |source| StartError::Bind { what, addr, source };
         let gossip = gossip_socket::bind(checked.bind).map_err(failed("bind", checked.bind))?;
         let steal_failed = failed("steal_bind", checked.steal_bind);
@@ -82,11 +82,11 @@ fn advertised(checked: &Checked, bound: SocketAddr, steal_port: u16) -> (SocketA
 }
 
 /// A store that a node can use.
-pub(super) struct Opened {
-    pub(super) handle: StoreHandle,
+pub(crate) struct Opened {
+    pub(crate) handle: StoreHandle,
     /// Its actor, where the node has started one of its own.
-    pub(super) own: Option<Running>,
-    pub(super) notices: Option<Notices>,
+    pub(crate) own: Option<Running>,
+    pub(crate) notices: Option<Notices>,
 }
 
 /// Opens the store, for the node called `id`.
@@ -94,7 +94,7 @@ pub(super) struct Opened {
     not(feature = "postgres"),
     allow(unused_variables, reason = "only a database is waited for, and told of its node")
 )]
-pub(super) async fn open(
+pub(crate) async fn open(
     config: &Config,
     arbiters: &Arbiters,
     deaths: &Deaths,
@@ -147,7 +147,7 @@ pub(super) async fn open(
 }
 
 /// What this node has in common with the others of its mesh; the store says which one it is, and whose.
-pub(super) async fn identify(
+pub(crate) async fn identify(
     store: &StoreHandle,
     config: &Config,
 ) -> Result<MeshIdentity, StartError> {
@@ -158,7 +158,7 @@ pub(super) async fn identify(
 
 /// Registers a new generation, unless the store's record of the last one answers; with the time before
 /// the request, from which the lease counts.
-pub(super) async fn register(
+pub(crate) async fn register(
     store: &StoreHandle,
     Checked { id, keyring, .. }: &Checked,
     mesh: MeshIdentity,
@@ -255,7 +255,7 @@ async fn answers_to(
 
 /// Leaves out what is named twice, and the seeds that stand for this node at `me` and no other: nobody
 /// would answer who has not joined.
-pub(super) async fn leave_out_itself(seeds: &mut Vec<String>, me: SocketAddr) {
+pub(crate) async fn leave_out_itself(seeds: &mut Vec<String>, me: SocketAddr) {
     seeds.sort();
     seeds.dedup();
     let are_itself = seeds.iter().map(|seed| async move {
@@ -277,7 +277,7 @@ pub(super) async fn leave_out_itself(seeds: &mut Vec<String>, me: SocketAddr) {
 }
 
 /// Waits until a seed has answered, or every seed is known to be down, or [`JOIN_LIMIT`] is over.
-pub(super) async fn join(mesh: &Mesh) -> Result<(), StartError> {
+pub(crate) async fn join(mesh: &Mesh) -> Result<(), StartError> {
     mesh.await_joined(JOIN_LIMIT).await.map_err(|reason| match reason {
         StopReason::IdInUse { holder } => StartError::IdInUse { id: mesh.id().clone(), holder },
         reason => StartError::Stopped(reason),

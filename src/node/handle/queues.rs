@@ -3,7 +3,7 @@
 use meshwork_protocol::id::{NameError, QueueName};
 use meshwork_protocol::store::{ListQueues, QueueStatus, SetPaused, StoreError};
 
-use crate::node::handle::Mesh;
+use crate::node::handle::mesh::Mesh;
 
 /// Why a queue was not paused or resumed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

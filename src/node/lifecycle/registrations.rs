@@ -12,7 +12,7 @@ use meshwork_protocol::jobs::placement::{KnownHandlers, RunsAt};
 
 use crate::handler::DataType;
 use crate::handler::late::Awaiting;
-use crate::node::error::StartError;
+use crate::node::lifecycle::error::StartError;
 
 pub(crate) struct Registration {
     pub(crate) name: String,

@@ -9,9 +9,9 @@ use meshwork_protocol::limits::SEEDS_MAX;
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Keyring;
 
+use crate::node::config::keys::Exposure;
+use crate::node::config::settings::Setting;
 use crate::node::config::{Config, ConfigError, address, check_seed, tags_of};
-use crate::node::keys::Exposure;
-use crate::node::settings::Setting;
 
 /// The parts of a configuration that were text.
 #[derive(Debug)]

@@ -10,8 +10,8 @@ use meshwork_protocol::fair::Rate;
 use meshwork_protocol::limits::{KEYS_MAX, TAGS_BYTES_MAX};
 use meshwork_protocol::transport::keyring::{Encryption, Key};
 
+use crate::node::config::store::Store;
 use crate::node::config::{Config, ConfigError};
-use crate::node::store::Store;
 
 /// Stands for an optional value that is not set.
 pub(in crate::node) const NONE: &str = "none";

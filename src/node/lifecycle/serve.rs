@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use meshwork_actors::runtime::clock::Clock;
 
-use crate::node::drain::ShutdownReport;
-use crate::node::handle::Mesh;
+use crate::node::handle::mesh::Mesh;
+use crate::node::lifecycle::drain::ShutdownReport;
 
 impl Mesh {
     /// Runs `server` beside the node until the program is asked to end, and ends both in order.

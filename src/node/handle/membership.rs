@@ -14,7 +14,7 @@ use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Keyring;
 
 use crate::node::config::ConfigError;
-use crate::node::handle::Mesh;
+use crate::node::handle::mesh::Mesh;
 
 impl Mesh {
     /// How well this node does, by its own judgement: whether it is slow, or cut off from all others.

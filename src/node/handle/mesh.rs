@@ -38,10 +38,10 @@ use tokio::sync::watch;
 use crate::handler::enqueuer::Enqueuer;
 use crate::handler::late::LateData;
 use crate::handler::progress::ProgressBoard;
+use crate::node::config::keys::Exposure;
 use crate::node::config::{ConfigError, check_seed};
-use crate::node::drain::{End, ShutdownReport, Stopped};
-use crate::node::keys::Exposure;
-use crate::node::{progress, retention};
+use crate::node::lifecycle::drain::{End, ShutdownReport, Stopped};
+use crate::node::tasks::{progress, retention};
 use crate::outcome::Outcome;
 use crate::wiring::node::Wired;
 use crate::wiring::placement::Arbiters;
@@ -55,39 +55,39 @@ const EVENTS_WAITING: usize = 256;
 ///
 /// Dropping it stops nothing: [`Mesh::shutdown`] ends a node, and so does the end of its `System`.
 #[derive(Clone)]
-pub struct Mesh(pub(super) Arc<Inner>);
+pub struct Mesh(pub(crate) Arc<Inner>);
 
-pub(super) struct Inner {
+pub(crate) struct Inner {
     #[cfg(target_os = "linux")]
     passes: Option<crate::passes::Passes>,
-    pub(super) identity: Arc<Identity>,
+    pub(crate) identity: Arc<Identity>,
     gossip: SocketAddr,
     steal: SocketAddr,
     store: StoreHandle,
     enqueuer: Enqueuer,
     seeds: usize,
     /// Weak, for a value may hold this handle.
-    pub(super) late: Weak<LateData>,
-    pub(super) started: Instant,
+    pub(crate) late: Weak<LateData>,
+    pub(crate) started: Instant,
     /// `control`, `work`, then those of handlers.
-    pub(super) arbiters: Vec<(String, ArbiterHandle)>,
+    pub(crate) arbiters: Vec<(String, ArbiterHandle)>,
     drain_limit: Duration,
-    pub(super) exposure: Exposure,
-    pub(super) wired: Handles,
+    pub(crate) exposure: Exposure,
+    pub(crate) wired: Handles,
     /// Until when handlers may return, by the earliest that was asked for.
-    pub(super) shutdown: watch::Sender<Option<Instant>>,
-    pub(super) stopped: watch::Receiver<Option<Stopped>>,
+    pub(crate) shutdown: watch::Sender<Option<Instant>>,
+    pub(crate) stopped: watch::Receiver<Option<Stopped>>,
 }
 
-pub(super) struct Handles {
-    pub(super) pause_stealer: Recipient<PauseStealer>,
+pub(crate) struct Handles {
+    pub(crate) pause_stealer: Recipient<PauseStealer>,
     record: WiringRecord,
-    pub(super) members: Addr<MembershipStore>,
-    pub(super) round_trips: Recipient<ReadRoundTrips>,
-    pub(super) set_keyring: Recipient<SetKeyring>,
-    pub(super) keyring: Arc<arc_swap::ArcSwap<Keyring>>,
+    pub(crate) members: Addr<MembershipStore>,
+    pub(crate) round_trips: Recipient<ReadRoundTrips>,
+    pub(crate) set_keyring: Recipient<SetKeyring>,
+    pub(crate) keyring: Arc<arc_swap::ArcSwap<Keyring>>,
     ring_keeper: Addr<RingKeeper>,
-    pub(super) deque: Addr<DequeOwner>,
+    pub(crate) deque: Addr<DequeOwner>,
     outcomes: Recipient<Await>,
     outcomes_within: Recipient<AwaitWithin>,
     cancel: Recipient<CancelJobs>,
@@ -95,8 +95,8 @@ pub(super) struct Handles {
     table: Arc<arc_swap::ArcSwap<MemberTable>>,
     ring: Arc<arc_swap::ArcSwap<HashRing>>,
     load: Arc<meshwork_actors::runtime::load_cell::LoadCell>,
-    pub(super) metrics: Arc<meshwork_actors::runtime::metrics::Metrics>,
-    pub(super) joining: watch::Receiver<Joining>,
+    pub(crate) metrics: Arc<meshwork_actors::runtime::metrics::Metrics>,
+    pub(crate) joining: watch::Receiver<Joining>,
     faults: watch::Receiver<Option<StopReason>>,
 }
 
@@ -208,7 +208,7 @@ impl Mesh {
 
     /// For what enqueues beside the user.
     #[cfg(feature = "periodic")]
-    pub(super) fn enqueuer(&self) -> Enqueuer {
+    pub(crate) fn enqueuer(&self) -> Enqueuer {
         self.0.enqueuer.clone()
     }
 

@@ -8,7 +8,7 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::load::Load;
 use serde::{Deserialize, Serialize};
 
-use crate::node::handle::Mesh;
+use crate::node::handle::mesh::Mesh;
 
 /// All figures of a node at about one moment. Rates are differences of two samples with the same `started_us`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -36,7 +36,7 @@ pub fn read_key_file(path: impl AsRef<Path>) -> Result<Keyring, ConfigError> {
 }
 
 /// The text of a file that may hold secrets, and the metadata of that same file.
-pub(super) fn read_text(path: &Path) -> io::Result<(Zeroizing<String>, Metadata)> {
+pub(crate) fn read_text(path: &Path) -> io::Result<(Zeroizing<String>, Metadata)> {
     let file = File::open(path)?;
     let metadata = file.metadata()?;
     // Room for all of it: a text that grows leaves copies behind.
@@ -64,7 +64,7 @@ pub(crate) fn read_secret(path: &Path, advice: &str) -> Result<Zeroizing<String>
 }
 
 /// Whether a file may hold keys; if not, what to do.
-pub(super) fn check_private(metadata: &Metadata) -> Result<(), String> {
+pub(crate) fn check_private(metadata: &Metadata) -> Result<(), String> {
     use std::os::unix::fs::MetadataExt;
     let mode = metadata.mode() & 0o777;
     // So systemd and Kubernetes provide secrets.
@@ -78,14 +78,14 @@ pub(super) fn check_private(metadata: &Metadata) -> Result<(), String> {
 }
 
 /// Refuses a key that was given in the place of something which errors and logs show.
-pub(super) fn refuse_key_in(what: &'static str, text: &str) -> Result<(), ConfigError> {
+pub(crate) fn refuse_key_in(what: &'static str, text: &str) -> Result<(), ConfigError> {
     let is_key = text.split([',', ' ', '\n']).any(|part| part.parse::<Key>().is_ok());
     if is_key { Err(ConfigError::MisplacedKey { what }) } else { Ok(()) }
 }
 
 impl Config {
     /// Reads the keys.
-    pub(super) fn keyring(&self) -> Result<Keyring, ConfigError> {
+    pub(crate) fn keyring(&self) -> Result<Keyring, ConfigError> {
         let keyring = match (&self.key_file, &self.keys) {
             (Some(_), Some(_)) => {
                 return Err(ConfigError::Other(
@@ -114,17 +114,17 @@ pub(crate) struct Exposure {
 }
 
 impl Exposure {
-    pub(super) fn new(binds: [(&'static str, SocketAddr); 2], insecure: bool) -> Self {
+    pub(crate) fn new(binds: [(&'static str, SocketAddr); 2], insecure: bool) -> Self {
         Self { reachable: binds.into_iter().find(|(_, addr)| !addr.ip().is_loopback()), insecure }
     }
 
     /// Where other machines could join without a key, given this keyring.
-    pub(super) fn open_at(&self, keyring: &Keyring) -> Option<(&'static str, SocketAddr)> {
+    pub(crate) fn open_at(&self, keyring: &Keyring) -> Option<(&'static str, SocketAddr)> {
         self.reachable.filter(|_| keyring.accepts(None))
     }
 
     /// Whether the node may run with this keyring.
-    pub(super) fn check(&self, keyring: &Keyring) -> Result<(), ConfigError> {
+    pub(crate) fn check(&self, keyring: &Keyring) -> Result<(), ConfigError> {
         match self.open_at(keyring) {
             Some((what, addr)) if !self.insecure => Err(ConfigError::NotLoopback { what, addr }),
             _ => Ok(()),
@@ -132,7 +132,7 @@ impl Exposure {
     }
 
     /// Logs what the node runs with from now on.
-    pub(super) fn log(&self, keyring: &Keyring) {
+    pub(crate) fn log(&self, keyring: &Keyring) {
         if let Some((_, addr)) = self.open_at(keyring) {
             let keys = keyring;
             tracing::warn!(

@@ -15,7 +15,7 @@ use crate::wiring::node::ProgressRecipients;
 const EVERY: Duration = Duration::from_secs(1);
 
 /// Runs until the store has stopped. What it does not take is lost: the next word of a handler says more.
-pub(super) async fn write(board: Arc<ProgressBoard>, recipients: ProgressRecipients) {
+pub(crate) async fn write(board: Arc<ProgressBoard>, recipients: ProgressRecipients) {
     loop {
         let progress = board.take().await;
         match recipients.note.call(NoteProgress { progress: progress.clone() }).await {

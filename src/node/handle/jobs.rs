@@ -7,7 +7,7 @@ use meshwork_protocol::store::{
     JobFilter, JobPage, JobRecord, ListJobs, ListPlace, ReadJob, Replay, StoreError,
 };
 
-use crate::node::handle::Mesh;
+use crate::node::handle::mesh::Mesh;
 
 impl Mesh {
     /// The jobs of the store that `filter` holds for, the last that was accepted first: a page of `max`, and of 1,000

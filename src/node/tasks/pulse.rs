@@ -33,7 +33,7 @@ impl Pulse {
 }
 
 /// The first of `arbiters` that does not turn for `limit`, by its name.
-pub(super) async fn first_blocked(
+pub(crate) async fn first_blocked(
     arbiters: Vec<(String, ArbiterHandle)>,
     limit: Duration,
 ) -> String {

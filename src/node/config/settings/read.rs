@@ -11,9 +11,9 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::transport::keyring::Encryption;
 
 use super::setting::{Field, NONE, Setting};
+use crate::node::config::keys::refuse_key_in;
+use crate::node::config::store::Store;
 use crate::node::config::{Config, ConfigError, address, check_seed, shown, tags_of};
-use crate::node::keys::refuse_key_in;
-use crate::node::store::Store;
 
 /// A length of time: `500ms`, `90s`, `1h 30m`, `7d`. A day has 24 hours.
 ///

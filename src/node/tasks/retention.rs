@@ -16,7 +16,7 @@ use crate::wiring::node::RetentionRecipients;
 const FIRST_AFTER: Duration = Duration::from_secs(1);
 
 /// Runs until the store has stopped, or nothing is ever removed.
-pub(super) async fn prune(retention: Retention, me: NodeId, recipients: RetentionRecipients) {
+pub(crate) async fn prune(retention: Retention, me: NodeId, recipients: RetentionRecipients) {
     let mut pruner = Pruner::new(retention);
     let mut pause = FIRST_AFTER;
     while let Some(step) = pruner.step() {

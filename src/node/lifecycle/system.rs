@@ -4,11 +4,11 @@ use std::thread::ThreadId;
 
 use actix_rt::{Arbiter, System};
 
-use crate::node::error::StartError;
+use crate::node::lifecycle::error::StartError;
 
 /// The `System`'s own arbiter is the one thread of which there is one, whatever the user's servers
 /// do.
-pub(super) async fn on_system_arbiter() -> Result<(), StartError> {
+pub(crate) async fn on_system_arbiter() -> Result<(), StartError> {
     Arbiter::try_current().ok_or(StartError::NoSystem)?;
     match system_thread().await {
         Some(thread) if thread == std::thread::current().id() => Ok(()),
@@ -19,7 +19,7 @@ pub(super) async fn on_system_arbiter() -> Result<(), StartError> {
 
 /// The thread of the `System`'s own arbiter; `None` where there is no `System`, or it has ended: what it
 /// blocks on may go on for a while.
-pub(super) async fn system_thread() -> Option<ThreadId> {
+pub(crate) async fn system_thread() -> Option<ThreadId> {
     let system = System::try_current()?;
     let (sender, thread) = tokio::sync::oneshot::channel();
     system.arbiter().spawn_fn(move || {

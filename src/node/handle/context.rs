@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use crate::handler::{JobContext, JobError};
-use crate::node::handle::Mesh;
+use crate::node::handle::mesh::Mesh;
 
 /// Set right after the actors are started, with no await in between.
 #[derive(Default)]

@@ -21,7 +21,8 @@ use meshwork_protocol::store::{Foretell, Release, Retire};
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
 
-use crate::node::{pulse, system};
+use crate::node::lifecycle::system;
+use crate::node::tasks::pulse;
 use crate::wiring::node::DrainRecipients;
 use crate::wiring::placement::Arbiters;
 

@@ -1,0 +1,11 @@
+//! The handle to a running node, [`Mesh`](mesh::Mesh), and the types that its methods return.
+
+pub(super) mod context;
+pub(super) mod health;
+mod jobs;
+mod membership;
+pub(super) mod mesh;
+pub(super) mod queues;
+#[cfg(feature = "web")]
+pub(super) mod reading;
+pub(super) mod sample;

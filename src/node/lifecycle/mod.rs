@@ -1,0 +1,9 @@
+//! Starts a node's actors and stops them again, either gracefully or after a fault.
+
+pub(super) mod drain;
+pub(super) mod error;
+pub(super) mod machines;
+pub(super) mod registrations;
+pub(super) mod serve;
+pub(super) mod start;
+pub(super) mod system;
