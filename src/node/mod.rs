@@ -15,13 +15,10 @@ mod config;
 pub mod control;
 mod diagnose;
 mod handle;
-mod handlers;
 mod lifecycle;
-mod set;
 mod tasks;
 
 pub use builder::MeshBuilder;
-pub(crate) use builder::Runners;
 pub(crate) use config::Config;
 pub use config::ConfigError;
 pub use config::keys::read_key_file;
@@ -40,7 +37,8 @@ pub use handle::queues::QueueError;
 #[cfg(feature = "web")]
 pub use handle::reading::{MemberView, Reading};
 pub use handle::sample::Sample;
-pub use lifecycle::drain::ShutdownReport;
 pub use lifecycle::error::StartError;
+pub(crate) use lifecycle::launch::Runners;
+pub use lifecycle::shutdown::ShutdownReport;
 #[cfg(feature = "periodic")]
 pub use tasks::periodic::{Schedule, ScheduleError};

@@ -16,8 +16,7 @@ use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::StoreResult;
 use serde_json::Value;
 
-use crate::node::Sample;
-use crate::node::{HealthReport, Mesh};
+use crate::node::{HealthReport, Mesh, Sample};
 pub use crate::node::{MemberView, Reading};
 
 /// What a page asks.

@@ -156,7 +156,7 @@ fn ends(setting: &Setting) -> Vec<String> {
 
 #[test]
 fn each_method_of_the_builder_says_its_range_and_its_default() {
-    let source = include_str!("../../src/node/set.rs");
+    let source = include_str!("../../src/node/builder.rs");
     for setting in
         Setting::all().iter().filter(|it| !ends(it).is_empty() && !it.key().contains('.'))
     {

@@ -9,7 +9,7 @@ use meshwork_protocol::limits::SEEDS_MAX;
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Keyring;
 
-use crate::node::config::keys::Exposure;
+use crate::node::config::keys::{self, Exposure};
 use crate::node::config::settings::Setting;
 use crate::node::config::{Config, ConfigError, address, check_seed, tags_of};
 
@@ -27,85 +27,63 @@ pub(crate) struct Checked {
     pub(crate) tags: Tags,
 }
 
-impl Config {
-    /// Checks everything that can be checked without the network.
-    pub(crate) fn check(&self) -> Result<Checked, ConfigError> {
-        let id = NodeId::new(&self.id).map_err(ConfigError::Id)?;
-        let bind = address("bind", &self.bind)?;
-        let steal_bind = match &self.steal_bind {
-            Some(text) => address("steal_bind", text)?,
-            None => SocketAddr::new(bind.ip(), 0),
-        };
-        let advertise =
-            self.advertise.as_deref().map(|text| address("advertise", text)).transpose()?;
-        let keyring = self.keyring()?;
-        let exposure = Exposure::new([("bind", bind), ("steal_bind", steal_bind)], self.insecure);
-        exposure.check(&keyring)?;
-        if bind.ip().is_unspecified() && advertise.is_none() {
-            return Err(ConfigError::NothingToAdvertise(bind));
-        }
-        if let Some(advertise) = advertise
-            && advertise.ip().is_unspecified()
-        {
-            return Err(ConfigError::NothingToAdvertise(advertise));
-        }
-        for seed in &self.seeds {
-            check_seed(seed)?;
-        }
-        let seeds = self.seeds.len();
-        if seeds > SEEDS_MAX {
-            return Err(out_of_range("the number of seeds", seeds, 0, SEEDS_MAX));
-        }
-        let mut config = self.clone();
-        for setting in Setting::all() {
-            setting.check(&mut config)?;
-        }
-        config.reconcile();
-        if config.steal_threshold > config.buffer {
-            return Err(out_of_range("steal_threshold", self.steal_threshold, 0, self.buffer));
-        }
-        let lease = LeaseConfig::with_term(self.lease_term)
-            .map_err(|e| ConfigError::Other(format!("lease_term: {e}")))?;
-        config.swim.validate().map_err(|e| ConfigError::Other(e.to_string()))?;
-        let (tenants, tags) = (self.check_tenants()?, tags_of(&self.tags)?);
-        Ok(Checked { id, bind, steal_bind, advertise, keyring, exposure, lease, tenants, tags })
+/// Checks everything that can be checked without the network.
+pub(crate) fn check(given: &Config) -> Result<Checked, ConfigError> {
+    let id = NodeId::new(&given.id).map_err(ConfigError::Id)?;
+    let bind = address("bind", &given.bind)?;
+    let steal_bind = match &given.steal_bind {
+        Some(text) => address("steal_bind", text)?,
+        None => SocketAddr::new(bind.ip(), 0),
+    };
+    let advertise =
+        given.advertise.as_deref().map(|text| address("advertise", text)).transpose()?;
+    let keyring = keys::keyring(given)?;
+    let exposure = Exposure::new([("bind", bind), ("steal_bind", steal_bind)], given.insecure);
+    exposure.check(&keyring)?;
+    if bind.ip().is_unspecified() && advertise.is_none() {
+        return Err(ConfigError::NothingToAdvertise(bind));
     }
+    if let Some(advertise) = advertise
+        && advertise.ip().is_unspecified()
+    {
+        return Err(ConfigError::NothingToAdvertise(advertise));
+    }
+    for seed in &given.seeds {
+        check_seed(seed)?;
+    }
+    let seeds = given.seeds.len();
+    if seeds > SEEDS_MAX {
+        return Err(out_of_range("the number of seeds", seeds, 0, SEEDS_MAX));
+    }
+    let mut config = given.clone();
+    for setting in Setting::all() {
+        setting.check(&mut config)?;
+    }
+    config.reconcile();
+    if config.steal_threshold > config.buffer {
+        return Err(out_of_range("steal_threshold", given.steal_threshold, 0, given.buffer));
+    }
+    let lease = LeaseConfig::with_term(given.lease_term)
+        .map_err(|e| ConfigError::Other(format!("lease_term: {e}")))?;
+    config.swim.validate().map_err(|e| ConfigError::Other(e.to_string()))?;
+    let (tenants, tags) = (check_tenants(given)?, tags_of(&given.tags)?);
+    Ok(Checked { id, bind, steal_bind, advertise, keyring, exposure, lease, tenants, tags })
+}
 
-    /// Where one setting bounds another, and only one of the two was changed, the bounded one follows: no setting
-    /// fails for the default of another. Two that were both changed are left to [`check`](Self::check).
-    pub(crate) fn reconcile(&mut self) {
-        let (default, given) = (Self::new(""), self.swim.clone());
-        if self.buffer == default.buffer || self.steal_threshold == default.steal_threshold {
-            self.steal_threshold = self.steal_threshold.min(self.buffer);
-        }
-        let (swim, default) = (&mut self.swim, default.swim);
-        let is_usual = given.protocol_period == default.protocol_period;
-        if is_usual || given.sync_interval == default.sync_interval {
-            swim.sync_interval = swim.sync_interval.max(swim.protocol_period);
-        }
-        if is_usual || given.redial_interval_max == default.redial_interval_max {
-            swim.redial_interval_max = swim.redial_interval_max.max(swim.protocol_period);
-        }
-        if given.sync_interval == default.sync_interval {
-            swim.tombstone_retention = swim.tombstone_retention.max(4 * swim.sync_interval);
-        }
+fn check_tenants(given: &Config) -> Result<Tenants, ConfigError> {
+    let wrong = |tenant: &str| {
+        let tenant = tenant.to_owned();
+        move |error| ConfigError::Tenant { tenant, error }
+    };
+    given.other_tenants.check().map_err(wrong("others"))?;
+    let mut tenants = Tenants { others: given.other_tenants, ..Tenants::default() };
+    for (name, options) in &given.tenants {
+        let tenant = Tenant::new(name)
+            .map_err(|error| ConfigError::TenantName { name: name.clone(), error })?;
+        options.check().map_err(wrong(name))?;
+        tenants.named.insert(tenant, *options);
     }
-
-    fn check_tenants(&self) -> Result<Tenants, ConfigError> {
-        let wrong = |tenant: &str| {
-            let tenant = tenant.to_owned();
-            move |error| ConfigError::Tenant { tenant, error }
-        };
-        self.other_tenants.check().map_err(wrong("others"))?;
-        let mut tenants = Tenants { others: self.other_tenants, ..Tenants::default() };
-        for (name, options) in &self.tenants {
-            let tenant = Tenant::new(name)
-                .map_err(|error| ConfigError::TenantName { name: name.clone(), error })?;
-            options.check().map_err(wrong(name))?;
-            tenants.named.insert(tenant, *options);
-        }
-        Ok(tenants)
-    }
+    Ok(tenants)
 }
 
 fn out_of_range(what: &'static str, value: usize, min: usize, max: usize) -> ConfigError {
@@ -123,7 +101,7 @@ mod tests {
     fn check(change: impl FnOnce(&mut Config)) -> String {
         let mut config = Config::new("a");
         change(&mut config);
-        config.check().map_or_else(|e| e.to_string(), |_| "fine".into())
+        super::check(&config).map_or_else(|e| e.to_string(), |_| "fine".into())
     }
 
     #[test]

@@ -83,26 +83,22 @@ pub(crate) fn refuse_key_in(what: &'static str, text: &str) -> Result<(), Config
     if is_key { Err(ConfigError::MisplacedKey { what }) } else { Ok(()) }
 }
 
-impl Config {
-    /// Reads the keys.
-    pub(crate) fn keyring(&self) -> Result<Keyring, ConfigError> {
-        let keyring = match (&self.key_file, &self.keys) {
-            (Some(_), Some(_)) => {
-                return Err(ConfigError::Other(
-                    "both key_file and keys are set: remove one".into(),
-                ));
-            }
-            (Some(path), None) => read_key_file(path)?,
-            (None, Some(keys)) => Keyring::new(keys.iter().cloned())?,
-            (None, None) if self.encryption.is_some() => {
-                return Err(ConfigError::Other(
-                    "encryption is set, and there is no key: set key_file or keys".into(),
-                ));
-            }
-            (None, None) => Keyring::default(),
-        };
-        Ok(keyring.with_encryption(self.encryption.unwrap_or_default()))
-    }
+/// Reads the keys.
+pub(crate) fn keyring(config: &Config) -> Result<Keyring, ConfigError> {
+    let keyring = match (&config.key_file, &config.keys) {
+        (Some(_), Some(_)) => {
+            return Err(ConfigError::Other("both key_file and keys are set: remove one".into()));
+        }
+        (Some(path), None) => read_key_file(path)?,
+        (None, Some(keys)) => Keyring::new(keys.iter().cloned())?,
+        (None, None) if config.encryption.is_some() => {
+            return Err(ConfigError::Other(
+                "encryption is set, and there is no key: set key_file or keys".into(),
+            ));
+        }
+        (None, None) => Keyring::default(),
+    };
+    Ok(keyring.with_encryption(config.encryption.unwrap_or_default()))
 }
 
 /// Whether other machines can reach a node, and whether they may without a key.

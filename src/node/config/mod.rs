@@ -116,6 +116,26 @@ impl Config {
             blocking_threads: std::thread::available_parallelism().map_or(4, usize::from),
         }
     }
+
+    /// Where one setting bounds another, and only one of the two was changed, the bounded one follows: no setting
+    /// fails for the default of another. Two that were both changed are left to [`check::check`].
+    pub(crate) fn reconcile(&mut self) {
+        let (default, given) = (Self::new(""), self.swim.clone());
+        if self.buffer == default.buffer || self.steal_threshold == default.steal_threshold {
+            self.steal_threshold = self.steal_threshold.min(self.buffer);
+        }
+        let (swim, default) = (&mut self.swim, default.swim);
+        let is_usual = given.protocol_period == default.protocol_period;
+        if is_usual || given.sync_interval == default.sync_interval {
+            swim.sync_interval = swim.sync_interval.max(swim.protocol_period);
+        }
+        if is_usual || given.redial_interval_max == default.redial_interval_max {
+            swim.redial_interval_max = swim.redial_interval_max.max(swim.protocol_period);
+        }
+        if given.sync_interval == default.sync_interval {
+            swim.tombstone_retention = swim.tombstone_retention.max(4 * swim.sync_interval);
+        }
+    }
 }
 
 /// What is wrong with a configuration. Nothing was started.

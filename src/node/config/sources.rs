@@ -12,7 +12,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use zeroize::Zeroizing;
 
-use crate::node::builder::MeshBuilder;
+use crate::node::config::check::check;
 use crate::node::config::keys::{check_private, read_text};
 use crate::node::config::settings::{NONE, Setting};
 use crate::node::config::{Config, ConfigError, shown};
@@ -49,106 +49,85 @@ struct Entry {
     at: Range<usize>,
 }
 
-impl MeshBuilder {
-    /// Takes the settings of a file in TOML, whose keys are the names of the methods of this builder:
-    /// `slots = 8`. `docs/SETTINGS.md` lists them. It has 1 MiB at most, and mode 0600 where it has `keys`.
-    ///
-    /// # Errors
-    /// [`SettingError`], which names the line.
-    pub fn settings_file(mut self, path: impl AsRef<Path>) -> Result<Self, SettingError> {
-        let path = path.as_ref();
-        let (text, metadata) = read_text(path).map_err(|error| {
-            SettingError::new(shown(&path.to_string_lossy()), error.to_string())
-        })?;
-        read_file(&mut self.config, &text, &metadata).map_err(|(at, reason)| {
-            let line = text.get(..at).unwrap_or(&text).matches('\n').count() + 1;
-            SettingError::new(format_args!("{}:{line}", path.display()), reason)
-        })?;
-        Ok(self)
-    }
+/// Applies the settings of a TOML file.
+pub(crate) fn apply_file(config: &mut Config, path: &Path) -> Result<(), SettingError> {
+    let (text, metadata) = read_text(path)
+        .map_err(|error| SettingError::new(shown(&path.to_string_lossy()), error.to_string()))?;
+    read_file(config, &text, &metadata).map_err(|(at, reason)| {
+        let line = text.get(..at).unwrap_or(&text).matches('\n').count() + 1;
+        SettingError::new(format_args!("{}:{line}", path.display()), reason)
+    })?;
+    Ok(())
+}
 
-    /// Takes the settings that the environment has: `MESHWORK_SLOTS=8`. Another variable that begins so is an
-    /// error, but for `MESHWORK_CONFIG`, and those that Kubernetes makes for a service of such a name.
-    ///
-    /// # Errors
-    /// [`SettingError`], which names the variable.
-    pub fn settings_env(mut self) -> Result<Self, SettingError> {
-        let named = env::vars_os().filter_map(|(name, value)| {
-            let name = name.into_string().ok()?;
-            name.starts_with(PREFIX).then_some((name, value))
-        });
-        let mut variables: Vec<_> = named.collect();
-        variables.sort();
-        for (name, value) in variables {
-            let Some(setting) = Setting::all().iter().find(|it| it.variable() == name) else {
-                if name == FILE_VARIABLE || name.contains("_SERVICE_") || name.contains("_PORT") {
-                    continue;
-                }
-                let key = name.trim_start_matches(PREFIX).to_lowercase();
-                let variables = Setting::all().iter().map(Setting::variable);
-                let meant = called(&key).map(Setting::variable);
-                let reason = match meant.or_else(|| nearest(&name, variables)) {
-                    Some(meant) => format!("it is no setting; did you mean {meant}?"),
-                    None => "it is no setting; docs/SETTINGS.md lists them".into(),
-                };
-                return Err(SettingError::new(name, reason));
+/// Applies the `MESHWORK_*` environment variables.
+pub(crate) fn apply_env(config: &mut Config) -> Result<(), SettingError> {
+    let named = env::vars_os().filter_map(|(name, value)| {
+        let name = name.into_string().ok()?;
+        name.starts_with(PREFIX).then_some((name, value))
+    });
+    let mut variables: Vec<_> = named.collect();
+    variables.sort();
+    for (name, value) in variables {
+        let Some(setting) = Setting::all().iter().find(|it| it.variable() == name) else {
+            if name == FILE_VARIABLE || name.contains("_SERVICE_") || name.contains("_PORT") {
+                continue;
+            }
+            let key = name.trim_start_matches(PREFIX).to_lowercase();
+            let variables = Setting::all().iter().map(Setting::variable);
+            let meant = called(&key).map(Setting::variable);
+            let reason = match meant.or_else(|| nearest(&name, variables)) {
+                Some(meant) => format!("it is no setting; did you mean {meant}?"),
+                None => "it is no setting; docs/SETTINGS.md lists them".into(),
             };
-            let value = value.into_string().map(Zeroizing::new);
-            let value = value.map_err(|_| SettingError::new(&name, "its value is no text"))?;
-            let read = setting.read(&mut self.config, &value);
-            read.map_err(|error| SettingError::new(name, error.to_string()))?;
-        }
-        Ok(self)
+            return Err(SettingError::new(name, reason));
+        };
+        let value = value.into_string().map(Zeroizing::new);
+        let value = value.map_err(|_| SettingError::new(&name, "its value is no text"))?;
+        let read = setting.read(config, &value);
+        read.map_err(|error| SettingError::new(name, error.to_string()))?;
     }
+    Ok(())
+}
 
-    /// Takes one setting as text, by its key in a file: `("slots", "8")`, `("tenant.acme.weight", "3")`. A
-    /// list has commas between its parts.
-    ///
-    /// # Errors
-    /// [`SettingError`], which names the setting.
-    pub fn setting(mut self, key: &str, text: &str) -> Result<Self, SettingError> {
-        set(&mut self.config, key, text)
-            .map_err(|reason| SettingError { place: String::new(), reason })?;
-        Ok(self)
-    }
+/// Applies one setting, given by its TOML key.
+pub(crate) fn apply_one(config: &mut Config, key: &str, text: &str) -> Result<(), SettingError> {
+    set(config, key, text).map_err(|reason| SettingError { place: String::new(), reason })
+}
 
-    /// All settings as a file has them, without keys and the database's password.
-    ///
-    /// # Errors
-    /// [`ConfigError`] where no node would start with them.
-    pub fn to_toml(&self) -> Result<String, ConfigError> {
-        let keyring = self.config.check()?.keyring;
-        let mut config = self.config.clone();
-        config.reconcile();
-        let mut text = String::new();
-        let mut table = "";
-        for setting in Setting::all() {
-            let (of, key) = setting.key().split_once('.').unwrap_or(("", setting.key()));
-            if of != table {
-                text.push_str(&format!("\n[{of}]\n"));
-                table = of;
-            }
-            match setting.show(&mut config) {
-                Some(value) => text.push_str(&format!("{key} = {value}\n")),
-                None if setting.is_secret() => {
-                    text.push_str(&format!("# {key}: not shown; the node {keyring}\n"));
-                }
-                None if key == "store" => {
-                    text.push_str("# store: one that the program has started\n");
-                }
-                None => text.push_str(&format!("# {key}: {}\n", setting.default())),
-            }
+/// Validates the settings and renders them as TOML, without secrets.
+pub(crate) fn to_toml(config: &Config) -> Result<String, ConfigError> {
+    let keyring = check(config)?.keyring;
+    let mut config = config.clone();
+    config.reconcile();
+    let mut text = String::new();
+    let mut table = "";
+    for setting in Setting::all() {
+        let (of, key) = setting.key().split_once('.').unwrap_or(("", setting.key()));
+        if of != table {
+            text.push_str(&format!("\n[{of}]\n"));
+            table = of;
         }
-        for (name, options) in std::mem::take(&mut config.tenants) {
-            text.push_str(&format!("\n[{TENANT}.{}]\n", serde_json::Value::from(name)));
-            config.other_tenants = options;
-            for (key, setting) in of_tenants() {
-                let value = setting.show(&mut config).unwrap_or_default();
-                text.push_str(&format!("{key} = {value}\n"));
+        match setting.show(&mut config) {
+            Some(value) => text.push_str(&format!("{key} = {value}\n")),
+            None if setting.is_secret() => {
+                text.push_str(&format!("# {key}: not shown; the node {keyring}\n"));
             }
+            None if key == "store" => {
+                text.push_str("# store: one that the program has started\n");
+            }
+            None => text.push_str(&format!("# {key}: {}\n", setting.default())),
         }
-        Ok(text)
     }
+    for (name, options) in std::mem::take(&mut config.tenants) {
+        text.push_str(&format!("\n[{TENANT}.{}]\n", serde_json::Value::from(name)));
+        config.other_tenants = options;
+        for (key, setting) in of_tenants() {
+            let value = setting.show(&mut config).unwrap_or_default();
+            text.push_str(&format!("{key} = {value}\n"));
+        }
+    }
+    Ok(text)
 }
 
 /// What can be set of a tenant, by the last part of its key.
@@ -299,7 +278,7 @@ fn scalar(value: &Spanned<DeValue<'_>>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Mesh;
+    use crate::{Mesh, MeshBuilder};
 
     /// A node that has every setting with a range at one end of it.
     fn at_the(end: fn(&str) -> &str) -> MeshBuilder {

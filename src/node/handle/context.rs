@@ -23,15 +23,3 @@ impl JobContext {
         Ok(self.0.extensions.get::<OwnMesh>().ok_or_else(none)?.0.wait().clone())
     }
 }
-
-impl Mesh {
-    /// Gives handlers a value that [`data_later`](crate::MeshBuilder::data_later) has announced. A second one of a type
-    /// replaces the first, for attempts that begin later; one that was given by [`data`](crate::MeshBuilder::data) stays.
-    pub fn provide<T: Send + Sync + 'static>(&self, value: T) {
-        if let Some(late) = self.0.late.upgrade() {
-            // What it replaces is dropped outside of the lock.
-            let _before = late.0.borrow().clone();
-            late.0.send_modify(|values| *values = values.with(value));
-        }
-    }
-}

@@ -2,8 +2,6 @@
 
 pub(super) mod context;
 pub(super) mod health;
-mod jobs;
-mod membership;
 pub(super) mod mesh;
 pub(super) mod queues;
 #[cfg(feature = "web")]

@@ -21,36 +21,11 @@ use meshwork_protocol::store::{Foretell, Release, Retire};
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
 
+use crate::node::lifecycle::shutdown::Stopped;
 use crate::node::lifecycle::system;
 use crate::node::tasks::pulse;
 use crate::wiring::node::DrainRecipients;
 use crate::wiring::placement::Arbiters;
-
-/// How a shutdown went; all is false and zero where the node died before it was done.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ShutdownReport {
-    /// Whether every handler that was running returned in time.
-    pub finished: bool,
-    /// Jobs given back to the store, for other nodes.
-    pub released: usize,
-    /// Whether the store has retired the lease. If not, the lease runs out, and the node's jobs are
-    /// requeued then.
-    pub retired: bool,
-}
-
-impl From<Report> for ShutdownReport {
-    fn from(Report { finished, released, retired }: Report) -> Self {
-        Self { finished, released, retired }
-    }
-}
-
-/// How a node ended.
-#[derive(Clone)]
-pub(crate) struct Stopped {
-    pub(crate) reason: StopReason,
-    pub(crate) shutdown: Option<ShutdownReport>,
-}
 
 /// Ends a node, whatever the cause. It is a task of its own, so that a caller who stops waiting leaves
 /// no node half ended; and it outlives the handles, so that dropping them ends nothing.

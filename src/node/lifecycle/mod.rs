@@ -2,8 +2,11 @@
 
 pub(super) mod drain;
 pub(super) mod error;
-pub(super) mod machines;
+pub(super) mod join;
+pub(super) mod launch;
+mod machines;
 pub(super) mod registrations;
 pub(super) mod serve;
+pub(super) mod shutdown;
 pub(super) mod start;
 pub(super) mod system;

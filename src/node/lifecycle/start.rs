@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use meshwork_actors::membership::gossip_socket::{self, Bound};
 use meshwork_actors::runtime::clock::{Clock, unix_ms};
-use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::runtime::process;
 use meshwork_actors::runtime::start::{Deaths, Running, Unstarted};
 use meshwork_actors::store::memory::MemoryStore;
@@ -29,14 +28,9 @@ use meshwork_protocol::wire::stream::StreamError;
 use crate::node::config::Config;
 use crate::node::config::check::Checked;
 use crate::node::config::store::{Kind, Store};
-use crate::node::handle::mesh::Mesh;
 use crate::node::lifecycle::error::StartError;
 use crate::wiring::placement::Arbiters;
 use crate::wiring::record::STORE_BOUND;
-
-/// How long a start waits for a seed to answer before it returns anyway: a seed that is down is not
-/// fatal, and is tried again.
-const JOIN_LIMIT: Duration = Duration::from_secs(3);
 
 /// How long the addresses of seeds are waited for to see whether they are this node's: a name that takes
 /// longer is dialled like any other.
@@ -274,22 +268,4 @@ pub(crate) async fn leave_out_itself(seeds: &mut Vec<String>, me: SocketAddr) {
         }
         !itself
     });
-}
-
-/// Waits until a seed has answered, or every seed is known to be down, or [`JOIN_LIMIT`] is over.
-pub(crate) async fn join(mesh: &Mesh) -> Result<(), StartError> {
-    mesh.await_joined(JOIN_LIMIT).await.map_err(|reason| match reason {
-        StopReason::IdInUse { holder } => StartError::IdInUse { id: mesh.id().clone(), holder },
-        reason => StartError::Stopped(reason),
-    })?;
-    let joining = mesh.joining();
-    let refused = joining.refused.len();
-    match joining.refused.into_iter().next() {
-        // One that is wrong does no harm beside one that is only late.
-        Some((seed, reason)) if !joining.joined && refused == mesh.seeds() => {
-            mesh.shutdown(Duration::ZERO).await;
-            Err(StartError::SeedRefused { seed, reason })
-        }
-        _ => Ok(()),
-    }
 }

@@ -1,0 +1,50 @@
+//! The last step of startup: waits for a seed to respond.
+
+use std::time::Duration;
+
+use meshwork_actors::runtime::overseer::{Joining, StopReason};
+use meshwork_protocol::id::NodeId;
+use tokio::sync::watch;
+
+use crate::node::lifecycle::error::StartError;
+use crate::node::lifecycle::shutdown::Shutdown;
+
+/// How long a start waits for a seed to answer before it returns anyway: a seed that is down is not
+/// fatal, and is tried again.
+const JOIN_LIMIT: Duration = Duration::from_secs(3);
+
+/// Waits until a seed has responded, all `seeds` are known to be down, or [`JOIN_LIMIT`] has passed.
+///
+/// Fails if the node stops in the meantime, or if every seed refuses it. The node has stopped by then.
+pub(crate) async fn wait(
+    id: &NodeId,
+    seeds: usize,
+    mut joining: watch::Receiver<Joining>,
+    mut faults: watch::Receiver<Option<StopReason>>,
+    shutdown: &Shutdown,
+) -> Result<(), StartError> {
+    let decided = |joining: &Joining| joining.joined || joining.unreachable.len() >= seeds;
+    tokio::select! {
+        biased;
+        _ = faults.wait_for(Option::is_some) => {}
+        _ = actix_rt::time::timeout(JOIN_LIMIT, joining.wait_for(decided)) => {}
+    }
+    let fault = faults.borrow().clone();
+    if let Some(fault) = fault {
+        shutdown.wait().await;
+        return Err(match fault {
+            StopReason::IdInUse { holder } => StartError::IdInUse { id: id.clone(), holder },
+            reason => StartError::Stopped(reason),
+        });
+    }
+    let joining = joining.borrow().clone();
+    let refused = joining.refused.len();
+    match joining.refused.into_iter().next() {
+        // One that is wrong does no harm beside one that is only late.
+        Some((seed, reason)) if !joining.joined && refused == seeds => {
+            shutdown.run(Duration::ZERO).await;
+            Err(StartError::SeedRefused { seed, reason })
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,305 @@
+//! Runs the steps of startup in order, from a configuration to running actors. A failed step releases
+//! what the earlier steps acquired.
+
+use std::any::{Any, TypeId};
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use meshwork_actors::jobs::hooks::Hook;
+use meshwork_actors::jobs::runner::{Extensions, Handlers};
+use meshwork_actors::runtime::clock::Clock;
+use meshwork_actors::runtime::fair::BlockingPool;
+use meshwork_actors::runtime::identity::{Identity, Lease};
+use meshwork_actors::runtime::metrics::Metrics;
+use meshwork_actors::runtime::overseer::StopReason;
+use meshwork_actors::runtime::start::{Deaths, Running};
+use meshwork_actors::store::messages::StoreHandle;
+#[cfg(feature = "postgres")]
+use meshwork_actors::store::postgres::Transactions;
+use meshwork_protocol::fair::Sharing;
+use meshwork_protocol::jobs::lease::LeaseHolder;
+use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::store::retention::Retention;
+use meshwork_protocol::time::Instant;
+use tokio::sync::watch;
+
+use crate::handler::blocking::Threads;
+use crate::handler::late::LateData;
+use crate::handler::options::JobOptions;
+use crate::handler::progress::ProgressBoard;
+use crate::handler::shutdown::ShutdownRequested;
+use crate::links::{DirectLinks, Links};
+use crate::node::config::Config;
+#[cfg(target_os = "linux")]
+use crate::node::config::PassSettings;
+use crate::node::config::check::check;
+use crate::node::config::keys::Exposure;
+use crate::node::lifecycle::error::StartError;
+use crate::node::lifecycle::machines;
+use crate::node::lifecycle::registrations::{Registered, Registration, Registrations};
+use crate::node::lifecycle::start::{self, Opened, Ports};
+use crate::node::lifecycle::system;
+#[cfg(target_os = "linux")]
+use crate::passes::{PassWorkers, Passes, PassesBuilder, WorkerRunner};
+use crate::wiring::node::{JobSetup, Parts, Wired, wire};
+#[cfg(target_os = "linux")]
+use crate::wiring::passes::PassParts;
+use crate::wiring::placement::{Arbiters, Placement};
+
+/// The code and values that the embedding program supplies, as opposed to its settings.
+pub(crate) struct Program {
+    pub(crate) placement: Placement,
+    pub(crate) links: Arc<dyn Links>,
+    pub(crate) data: HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
+    pub(crate) handlers: Registrations,
+    pub(crate) hooks: Vec<Box<dyn Hook>>,
+    /// Blocking handlers, which can be registered only once their thread pool exists.
+    pub(crate) blocking: Vec<Box<dyn FnOnce(Threads) -> Registration + Send>>,
+    #[cfg(target_os = "linux")]
+    pub(crate) passes: Option<PassesBuilder>,
+    #[cfg(target_os = "linux")]
+    pub(crate) in_workers: Vec<(&'static str, JobOptions)>,
+}
+
+impl Default for Program {
+    fn default() -> Self {
+        Self {
+            placement: Placement::default(),
+            links: Arc::new(DirectLinks),
+            data: HashMap::new(),
+            handlers: Registrations::default(),
+            hooks: Vec::new(),
+            blocking: Vec::new(),
+            #[cfg(target_os = "linux")]
+            passes: None,
+            #[cfg(target_os = "linux")]
+            in_workers: Vec::new(),
+        }
+    }
+}
+
+/// What it takes to run attempts beside a node, as tests do.
+pub(crate) struct Runners {
+    pub(crate) handlers: Arc<Handlers>,
+    pub(crate) extensions: Extensions,
+}
+
+/// A node whose actors are running, before it has a handle.
+pub(crate) struct Started {
+    pub(crate) late: Weak<LateData>,
+    /// By which it is told to shut down, and its handlers with it.
+    pub(crate) shutdown: watch::Sender<Option<Instant>>,
+    /// Where handlers say how far they are.
+    pub(crate) progress: Arc<ProgressBoard>,
+    #[cfg(target_os = "linux")]
+    pub(crate) passes: Option<crate::passes::Passes>,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) gossip: SocketAddr,
+    pub(crate) steal: SocketAddr,
+    pub(crate) store: StoreHandle,
+    /// The store, if this node started one of its own.
+    pub(crate) own_store: Option<Running>,
+    /// How many seeds were configured.
+    pub(crate) seeds: usize,
+    pub(crate) exposure: Exposure,
+    pub(crate) wired: Wired,
+    pub(crate) arbiters: Arbiters,
+    /// How long an arbiter may be blocked.
+    pub(crate) stall_limit: Duration,
+    /// How long ended jobs are kept.
+    pub(crate) retention: Retention,
+    /// What users of the handle are told.
+    pub(crate) drain_limit: Duration,
+    /// Where the reason of its end is told.
+    pub(crate) reason: watch::Sender<Option<StopReason>>,
+}
+
+/// Validates the configuration, acquires the ports, the store and a lease, and starts the actors.
+pub(crate) async fn start_actors(
+    mut config: Config,
+    mut program: Program,
+) -> Result<(Started, Runners), StartError> {
+    let checked = check(&config)?;
+    config.reconcile();
+    config.of_store.put_into(&mut config.store);
+    #[cfg(target_os = "linux")]
+    let passes = join_passes(&config, &mut program)?;
+    let (metrics, tenants) = (Arc::<Metrics>::default(), Arc::new(checked.tenants.clone()));
+    let pool = BlockingPool::new(config.blocking_threads, metrics.tenants.clone());
+    let threads = Threads { pool, tenants: tenants.clone() };
+    let blocking = std::mem::take(&mut program.blocking).into_iter();
+    program.handlers.add_blocking(blocking.map(|register| register(threads.clone())))?;
+    #[cfg(feature = "postgres")]
+    if let Some(transactions) = config.store.transactions()? {
+        program.data.insert(TypeId::of::<Transactions>(), Arc::new(transactions));
+    }
+    let progress = Arc::<ProgressBoard>::default();
+    program.data.insert(TypeId::of::<ProgressBoard>(), progress.clone());
+    let late = Arc::<LateData>::default();
+    program.data.insert(TypeId::of::<LateData>(), late.clone());
+    let (shutdown, requested) = watch::channel(None);
+    program.data.insert(TypeId::of::<ShutdownRequested>(), Arc::new(ShutdownRequested(requested)));
+    let Registered { handlers, here, known, max_attempts, limits } =
+        program.handlers.register(&program.data, config.slots)?;
+    let sharing = Sharing { tenants: (*tenants).clone(), handlers: limits };
+    let extensions = Extensions::new(std::mem::take(&mut program.data));
+    system::on_system_arbiter().await?;
+
+    if config.slots == 0 {
+        // A node that runs nothing claims nothing and steals nothing.
+        config.stealing = false;
+        config.buffer = 0;
+    }
+    let Ports { gossip, steal, advertised_gossip, advertised_steal } = Ports::bind(&checked)?;
+    checked.exposure.log(&checked.keyring);
+
+    let arbiters = Arbiters::new(&program.placement).map_err(StartError::Arbiter)?;
+    let (deaths, reports) = Deaths::new();
+    let opened = start::open(&config, &arbiters, &deaths, &checked.id).await;
+    let Opened { handle: store, own: own_store, notices } = match opened {
+        Ok(opened) => opened,
+        Err(error) => {
+            arbiters.stop();
+            return Err(error);
+        }
+    };
+    let slots = u32::try_from(config.slots).unwrap_or(u32::MAX);
+    let connector = program.links.connector();
+    let registered = async {
+        let mesh = start::identify(&store, &config).await?;
+        let registered = start::register(
+            &store,
+            &checked,
+            mesh,
+            (advertised_gossip, &gossip.tcp),
+            (here.clone(), slots),
+            connector.as_ref(),
+            &config.store,
+        );
+        registered.await.map(|(registered, at)| (mesh, registered, at))
+    };
+    let (mesh, registered, registered_at) = match registered.await {
+        Ok(registered) => registered,
+        Err(error) => {
+            if let Some(own_store) = own_store {
+                deaths.expect();
+                own_store.stop().await;
+            }
+            arbiters.stop();
+            return Err(error);
+        }
+    };
+
+    let deadline = registered_at + checked.lease.valid();
+    let lease = Lease { generation: registered.generation, deadline };
+    let identity =
+        Arc::new(Identity::new(mesh, checked.id.clone(), (here, slots), advertised_gossip, lease));
+    let leases = LeaseHolder::new(
+        checked.lease,
+        identity.node.clone(),
+        registered,
+        registered_at,
+        fastrand::u64(..),
+        Clock.now(),
+    );
+    start::leave_out_itself(&mut config.seeds, advertised_gossip).await;
+    let seeds = config.seeds.len();
+    #[cfg(target_os = "linux")]
+    let (client, registry) = passes
+        .as_ref()
+        .map(|passes| (passes.client.clone(), passes.registry.clone()))
+        .unwrap_or_default();
+    let parts = Parts {
+        #[cfg(target_os = "linux")]
+        passes,
+        identity: identity.clone(),
+        keyring: checked.keyring,
+        metrics,
+        store: store.clone(),
+        own_store: own_store.as_ref().map(Running::name),
+        links: program.links,
+        gossip,
+        ring: HashRing::new(config.virtual_nodes),
+        membership: machines::membership(
+            &config,
+            &identity,
+            [advertised_gossip, advertised_steal],
+            checked.tags,
+        ),
+        jobs: machines::jobs(&config, &identity, known, leases, &sharing),
+        setup: JobSetup {
+            slots: config.slots,
+            stealing: config.stealing,
+            steal,
+            handlers: handlers.clone(),
+            hooks: std::mem::take(&mut program.hooks).into(),
+            max_attempts,
+            extensions: extensions.clone(),
+            tenants,
+            cancel_grace: config.cancel_grace,
+            notices,
+        },
+        deaths,
+        reports,
+    };
+    let wired = match wire(parts, &arbiters) {
+        Ok(wired) => wired,
+        Err(error) => {
+            arbiters.stop();
+            return Err(error.into());
+        }
+    };
+    let (reason, stopped) = watch::channel(None);
+    #[cfg(not(target_os = "linux"))]
+    drop(stopped);
+    #[cfg(target_os = "linux")]
+    let passes = wired.passes.as_ref().and_then(|passes| {
+        let (worker, watchdog) = (passes.worker.clone(), passes.watchdog.clone());
+        let workers = PassWorkers::of_node(registry, worker, watchdog, stopped);
+        Some(Passes::new(client?, passes.submitter.clone()?, workers))
+    });
+    let runners = Runners { handlers, extensions: extensions.with(wired.enqueuer.clone()) };
+    let started = Started {
+        late: Arc::downgrade(&late),
+        shutdown,
+        progress,
+        reason,
+        #[cfg(target_os = "linux")]
+        passes,
+        identity,
+        gossip: advertised_gossip,
+        steal: advertised_steal,
+        store,
+        own_store,
+        seeds,
+        exposure: checked.exposure,
+        wired,
+        arbiters,
+        stall_limit: config.stall_limit,
+        retention: config.retention,
+        drain_limit: config.drain_limit,
+    };
+    Ok((started, runners))
+}
+
+/// Joins the passes, and registers the handlers that run by them.
+#[cfg(target_os = "linux")]
+fn join_passes(config: &Config, program: &mut Program) -> Result<Option<PassParts>, StartError> {
+    let PassSettings { no_worker_after, orphans_after } = config.of_passes;
+    let passes = program.passes.take().map(|passes| {
+        passes.no_worker_after(no_worker_after).orphans_after(orphans_after).join(true)
+    });
+    let passes = passes.transpose()?;
+    let passes = passes.map(|(parts, _)| parts);
+    for (name, options) in std::mem::take(&mut program.in_workers) {
+        let client = passes.as_ref().and_then(|passes| passes.client.clone());
+        let client = client.ok_or_else(|| StartError::NoPasses(name.into()))?;
+        let (max_attempts, limits) = (options.attempts(), options.limits());
+        let runner = Arc::new(WorkerRunner::new(name, options, client));
+        let (name, needs) = (name.into(), Vec::new());
+        program.handlers.here.push(Registration { name, runner, max_attempts, limits, needs });
+    }
+    Ok(passes)
+}

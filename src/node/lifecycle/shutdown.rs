@@ -1,0 +1,92 @@
+//! Requests a graceful shutdown and waits for the result. The task in [`drain`](super::drain) does the work.
+
+use std::time::Duration;
+
+use meshwork_actors::runtime::clock::Clock;
+use meshwork_actors::runtime::overseer::StopReason;
+use meshwork_protocol::jobs::drain::Report;
+use meshwork_protocol::time::Instant;
+use tokio::sync::watch;
+
+/// How a shutdown went; all is false and zero where the node died before it was done.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShutdownReport {
+    /// Whether every handler that was running returned in time.
+    pub finished: bool,
+    /// Jobs given back to the store, for other nodes.
+    pub released: usize,
+    /// Whether the store has retired the lease. If not, the lease runs out, and the node's jobs are
+    /// requeued then.
+    pub retired: bool,
+}
+
+impl From<Report> for ShutdownReport {
+    fn from(Report { finished, released, retired }: Report) -> Self {
+        Self { finished, released, retired }
+    }
+}
+
+/// How a node ended.
+#[derive(Clone)]
+pub(crate) struct Stopped {
+    pub(crate) reason: StopReason,
+    pub(crate) shutdown: Option<ShutdownReport>,
+}
+
+/// The channels to the task that stops the node.
+pub(crate) struct Shutdown {
+    /// The earliest deadline that any caller has requested for running handlers.
+    pub(crate) requested: watch::Sender<Option<Instant>>,
+    pub(crate) stopped: watch::Receiver<Option<Stopped>>,
+}
+
+impl Shutdown {
+    /// Requests a shutdown and waits until the node has stopped.
+    pub(crate) async fn run(&self, deadline: Duration) -> ShutdownReport {
+        self.request(deadline);
+        let Stopped { reason, shutdown } = self.wait().await;
+        match reason {
+            StopReason::ShutDown => {}
+            StopReason::SystemEnded => tracing::error!(
+                runbook = "docs/RUNBOOK.md#no-shutdown",
+                "the System ended before the node did: its handlers were cut off, and its lease runs \
+                 out; end the node first, as Mesh::serve does",
+            ),
+            reason => tracing::warn!(
+                %reason,
+                runbook = "docs/RUNBOOK.md#node-stops",
+                "there was nothing left to shut down",
+            ),
+        }
+        shutdown.unwrap_or_default()
+    }
+
+    /// Requests a shutdown without waiting for it.
+    pub(crate) fn request(&self, deadline: Duration) {
+        let deadline = Clock.now() + deadline;
+        self.requested.send_if_modified(|requested| {
+            let is_sooner = requested.is_none_or(|present| deadline < present);
+            if is_sooner {
+                *requested = Some(deadline);
+            }
+            is_sooner
+        });
+    }
+
+    /// Waits until the node has stopped, for any reason.
+    pub(crate) async fn wait(&self) -> Stopped {
+        let mut stopped = self.stopped.clone();
+        let stopped = stopped.wait_for(Option::is_some).await.ok().and_then(|s| s.clone());
+        // The task that says so went with the System.
+        stopped.unwrap_or(Stopped { reason: StopReason::SystemEnded, shutdown: None })
+    }
+
+    pub(crate) fn is_requested(&self) -> bool {
+        self.requested.borrow().is_some()
+    }
+
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.stopped.borrow().is_some()
+    }
+}
