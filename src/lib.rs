@@ -1,7 +1,10 @@
-//! An actor system that shares work between the nodes of a mesh, on actix.
+//! A distributed job queue and actor system for [actix](https://docs.rs/actix).
 //!
-//! A [`Mesh`] is one node: it finds others by gossip, places keyed jobs on a hash ring, steals from
-//! busier peers, and keeps a database as the source of truth.
+//! You embed a node in your program, register async functions as job handlers, and enqueue jobs.
+//! Nodes find each other by gossip, balance their load by work stealing, and keep every job in a
+//! shared SQLite or PostgreSQL database. If a node dies, the others take over its jobs.
+//!
+//! # Example
 //!
 //! ```no_run
 //! use meshwork::prelude::*;
@@ -29,25 +32,64 @@
 //! }
 //! ```
 //!
-//! [`Job`] says what follows from each way to fail, [`Enqueue`] has the limits and the order of jobs, [`MeshBuilder`]
-//! each setting, and [`testing`] what tests need. The guide is in the folder `docs` of this crate.
+//! # Concepts
 //!
-//! | feature | |
+//! - A **node** is one running instance of meshwork, usually one per process. [`MeshBuilder`]
+//!   configures and starts it, and [`Mesh`] is the handle to it.
+//! - A **mesh** is a cluster of nodes that share one store. A new node joins through a *seed*,
+//!   which is the address of any existing member. The nodes detect failures with the SWIM gossip
+//!   protocol.
+//! - A **job** is a serializable value whose type implements [`Job`]. [`Enqueue`] adds options such
+//!   as a priority, a delay or a key. A consistent hash ring assigns each job with a key to a node.
+//! - A **handler** is the function that runs the jobs of one type. Each run is an *attempt*, and
+//!   failed attempts are retried with backoff as [`JobOptions`] specifies. By default a job can run
+//!   more than once, so handlers should be idempotent.
+//! - A **ticket** ([`Ticket`]) is the typed handle to an enqueued job. Use it to await the job's
+//!   [`Outcome`] or to cancel the job.
+//! - A **slot** is one unit of concurrency. A node with eight [slots](MeshBuilder::slots) runs up
+//!   to eight jobs at once.
+//! - The **deque** is a node's local run queue. It holds the jobs that the node has claimed but not
+//!   yet started. Idle nodes steal jobs from the deques of busy ones.
+//! - A **lease** is a node's time-limited right to its claimed jobs. The node renews the lease in
+//!   the store. If the lease [expires](MeshBuilder::lease_term), the jobs are requeued for other
+//!   nodes.
+//! - The **store** ([`Store`]) is the database that holds all jobs and leases. SQLite serves the
+//!   nodes of one machine, and PostgreSQL serves many machines. The default store is in memory and
+//!   loses its jobs when the process exits.
+//! - A **pass** is a call through shared memory to a worker process on the same machine. Passes
+//!   isolate code that may crash or hang. They are optional and need Linux; see the `passes`
+//!   module.
+//!
+//! # Cargo features
+//!
+//! | Feature | What it adds |
 //! |---|---|
-//! | `sqlite`, `postgres` | the stores; without one, jobs live in memory |
-//! | `periodic` | jobs by cron expressions |
-//! | `settings` | settings from a TOML file and the environment |
-//! | `metrics`, `web`, `otel` | Prometheus; the live page and health checks; OpenTelemetry |
-//! | `cli`, the default | all that the binary needs: a library user says `default-features = false` |
+//! | `sqlite` | The SQLite store. |
+//! | `postgres` | The PostgreSQL store, and enqueueing or finishing jobs inside a transaction. |
+//! | `periodic` | Jobs on a cron schedule. |
+//! | `settings` | Settings from a TOML file and from environment variables. |
+//! | `metrics` | Prometheus metrics. |
+//! | `web` | The live dashboard and HTTP health checks. Enables `metrics`. |
+//! | `otel` | OpenTelemetry traces. |
+//! | `cli` (default) | The `meshwork` binary. Enables `sqlite`, `postgres`, `settings` and `web`. |
+//!
+//! To use meshwork as a library, set `default-features = false` and enable the features you need.
+//!
+//! # Further reading
+//!
+//! The guide is in the `docs` folder of this package. Start with `docs/guide/first-job.md`;
+//! `docs/SUMMARY.md` lists all pages. In this reference, [`Job`] explains what happens when a
+//! handler fails, [`Enqueue`] explains job limits and ordering, and [`testing`] has helpers for
+//! testing handlers.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 #![forbid(unsafe_code)]
 
-/// Compiles and runs the program of the README.
+/// Compiles and runs the examples in the README.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
 
-/// Compiles the programs of the guide that stand by themselves; `tests/newcomer.sh` builds and runs the others.
+/// Compiles the guide's self-contained examples. A test script builds and runs the others.
 #[cfg(all(doctest, target_os = "linux", feature = "postgres", feature = "settings"))]
 mod guide {
     #[doc = include_str!("../docs/guide/machines.md")]
@@ -62,40 +104,40 @@ mod guide {
     struct Deploying;
 }
 
-/// Compiles the program of the table of settings.
+/// Compiles the example on the settings page.
 #[cfg(all(doctest, feature = "settings"))]
 #[doc = include_str!("../docs/SETTINGS.md")]
 struct Settings;
 
-/// Compiles the program of the page on keys.
+/// Compiles the example on the security page.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/SECURITY.md")]
 struct SecurityPage;
 
-/// Compiles the programs of the page on jobs.
+/// Compiles the examples on the jobs page.
 #[cfg(all(doctest, feature = "periodic", feature = "postgres"))]
 #[doc = include_str!("../docs/JOBS.md")]
 struct JobsPage;
 
-/// Compiles the program of the page on watching.
+/// Compiles the example on the monitoring page.
 #[cfg(all(doctest, feature = "web"))]
 #[doc = include_str!("../docs/WATCHING.md")]
 struct WatchingPage;
 
-/// Compiles and runs those of the page on fair turns.
+/// Compiles and runs the examples on the fair scheduling page.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/FAIR.md")]
 struct FairPage;
 
-/// Compiles those of the page on passes.
+/// Compiles the examples on the passes page.
 #[cfg(all(doctest, target_os = "linux"))]
 #[doc = include_str!("../docs/PASSES.md")]
 struct PassesPage;
 
-/// Turns that end, for any actix program: one busy actor, or one crowd of futures, delays nobody else of
-/// its thread.
+/// Fair cooperative scheduling for any actix program.
 ///
-/// A node's own actors are built on it.
+/// These types limit how long an actor or a group of futures runs before it yields, so that one
+/// busy actor cannot starve the others on its thread. A node's own actors use them too.
 pub mod fair {
     pub use meshwork_actors::runtime::fair::{
         BlockingPool, Budget, Charged, ChargedExt, ExecutorOptions, FairContext, FairExecutor,
@@ -187,7 +229,7 @@ pub use passes::{Passes, worker_main};
 pub use wiring::placement::Placement;
 pub use wiring::record::{ActorRecord, Edge, Share, WiringRecord};
 
-/// What most programs need.
+/// Re-exports the types that most programs need. Import them with `use meshwork::prelude::*`.
 pub mod prelude {
     pub use crate::{
         Batch, Data, Delivery, Enqueue, EnqueueError, Job, JobContext, JobError, JobOptions,

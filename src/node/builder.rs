@@ -1,4 +1,4 @@
-//! From a configuration to a running node.
+//! [`MeshBuilder`], which collects a node's settings and handlers and starts the node.
 
 use std::any::TypeId;
 use std::path::{Path, PathBuf};
@@ -43,7 +43,41 @@ use crate::node::tasks::periodic::{Periodic, Schedule, given_twice};
 use crate::passes::PassesBuilder;
 use crate::wiring::placement::Placement;
 
-/// A node that is being configured.
+/// Configures and starts a node.
+///
+/// Create a builder with [`Mesh::builder`], register handlers with [`job`](Self::job), and call
+/// [`start`](Self::start). By default the node runs alone, listens on a free loopback port, and
+/// keeps its jobs in memory. Settings are validated when the node starts. The page
+/// `docs/SETTINGS.md` in this package lists them all.
+///
+/// # Examples
+///
+/// This node keeps its jobs in a database and joins a mesh that spans several machines:
+///
+/// ```no_run
+/// use meshwork::prelude::*;
+/// # #[derive(serde::Serialize, serde::Deserialize)]
+/// # struct SendMail;
+/// # impl Job for SendMail {
+/// #     const NAME: &'static str = "send_mail";
+/// #     type Output = ();
+/// # }
+/// # async fn send_mail(_: SendMail) -> Result<(), JobError> { Ok(()) }
+///
+/// # async fn run(store: Store) -> Result<(), StartError> {
+/// let mesh = Mesh::builder("worker-2")
+///     .store(store)
+///     .bind("0.0.0.0:7946")
+///     .advertise("10.0.0.2:7946")
+///     .key_file("/etc/meshwork/mesh.key")
+///     .seed("10.0.0.1:7946")
+///     .slots(16)
+///     .job_with(send_mail, JobOptions::new().max_attempts(3))
+///     .start()
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
 #[must_use = "a node runs only after start()"]
 pub struct MeshBuilder {
     pub(crate) config: Config,
@@ -56,8 +90,10 @@ pub struct MeshBuilder {
 
 // This method is here because the builder depends on the handle, and not the other way round.
 impl Mesh {
-    /// A node called `id`, to be configured and started. The name is 1 to 64 bytes of visible text,
-    /// and is checked at the start.
+    /// Returns a builder for a node named `id`.
+    ///
+    /// The name must be unique in the mesh and consist of 1 to 64 bytes of visible text without
+    /// spaces. It is validated when the node starts.
     pub fn builder(id: impl AsRef<str>) -> MeshBuilder {
         MeshBuilder::new(id.as_ref())
     }
@@ -76,22 +112,31 @@ impl MeshBuilder {
 
     // Handlers, and what they share.
 
-    /// A value that handlers take as [`Data`](crate::Data), one of each type: a second replaces the first, so
-    /// wrap two pools in types of their own. The start fails where a handler takes one that was not given.
+    /// Shares a value with all handlers, which receive it as a [`Data<T>`](crate::Data) argument.
+    ///
+    /// The node holds one value per type, and a second value replaces the first. To share two
+    /// connection pools, wrap each in its own type. Startup fails with [`StartError::MissingData`]
+    /// if a handler takes a type that was not supplied.
     pub fn data<T: Send + Sync + 'static>(mut self, value: T) -> Self {
         self.program.data.insert(TypeId::of::<T>(), Arc::new(value));
         self
     }
 
-    /// Announces a value that can only be made after the start, such as state with the [`Mesh`](crate::Mesh) in it:
-    /// [`Mesh::provide`](crate::Mesh::provide) gives it. A job whose handler takes it waits for 5 s in its slot, then in
-    /// the store; that counts as no attempt, unless it runs [at most once](crate::Enqueue::at_most_once).
+    /// Declares a shared value that [`Mesh::provide`] will supply after startup.
+    ///
+    /// Use this for state that cannot exist before the node does, such as a struct that contains
+    /// the [`Mesh`]. Until the value is provided, a job whose handler needs it waits in its slot
+    /// for 5 s and then returns to the store. This does not use up an attempt, unless the job runs
+    /// [at most once](crate::Enqueue::at_most_once).
     pub fn data_later<T: Send + Sync + 'static>(mut self) -> Self {
         self.program.handlers.later.insert(TypeId::of::<T>());
         self
     }
 
-    /// A handler, with default options: 5 attempts of 15 minutes. [`Job`] says what follows from each way to fail.
+    /// Registers an async handler with the default options: 5 attempts, each with a 15-minute
+    /// timeout.
+    ///
+    /// See [`Job`] for what happens when a handler fails.
     pub fn job<J, Args, H>(self, handler: H) -> Self
     where
         J: Job,
@@ -101,7 +146,7 @@ impl MeshBuilder {
         self.job_with(handler, JobOptions::default())
     }
 
-    /// A handler.
+    /// Registers an async handler with the given retry, timeout and concurrency options.
     pub fn job_with<J, Args, H>(self, handler: H, options: JobOptions) -> Self
     where
         J: Job,
@@ -111,8 +156,10 @@ impl MeshBuilder {
         self.job_named(J::NAME, handler, options)
     }
 
-    /// A handler for the jobs called `name`, whatever [`Job::NAME`] is: for the old name of a kind that was renamed,
-    /// and for kinds that are known only at run time.
+    /// Registers an async handler under `name` instead of [`Job::NAME`].
+    ///
+    /// Use this to keep serving the old name of a renamed job type, or for names that are known
+    /// only at run time.
     pub fn job_named<J, Args, H>(mut self, name: &str, handler: H, options: JobOptions) -> Self
     where
         J: Job,
@@ -132,8 +179,10 @@ impl MeshBuilder {
         self
     }
 
-    /// A handler that computes for long, or waits without an await, with default options: an ordinary
-    /// function, which runs in a thread beside the node's own.
+    /// Registers a synchronous handler with the default options.
+    ///
+    /// The handler runs on a separate thread pool, so it may do CPU-heavy work or blocking I/O. See
+    /// [`job_blocking_with`](Self::job_blocking_with) for details.
     pub fn job_blocking<J, Args, H>(self, handler: H) -> Self
     where
         J: Job,
@@ -143,11 +192,14 @@ impl MeshBuilder {
         self.job_blocking_with(handler, JobOptions::default())
     }
 
-    /// As [`job_blocking`](Self::job_blocking). There are as many such threads as
-    /// [`blocking_threads`](Self::blocking_threads) says, and tenants share them by the time that they use.
+    /// Registers a synchronous handler with the given options.
     ///
-    /// An attempt that runs into its time-out, or whose node loses its lease, has ended; its function cannot be
-    /// stopped, and runs on beside the attempt that replaces it.
+    /// The handler runs on a pool of [`blocking_threads`](Self::blocking_threads) threads, which
+    /// tenants share according to the time they use.
+    ///
+    /// A synchronous function cannot be interrupted. If an attempt times out or the node loses its
+    /// lease, the attempt counts as finished, but the function keeps running, possibly at the same
+    /// time as the next attempt.
     pub fn job_blocking_with<J, Args, H>(mut self, handler: H, options: JobOptions) -> Self
     where
         J: Job,
@@ -164,8 +216,10 @@ impl MeshBuilder {
         self
     }
 
-    /// Passes that this node's jobs, and its user, hand to worker processes of the machine. Their options take the
-    /// place of what settings said before.
+    /// Enables passes, which are shared-memory calls to worker processes on the same machine.
+    ///
+    /// Handlers and the rest of the program submit passes through [`Mesh::passes`]. The options in
+    /// `passes` replace any `passes.*` settings applied earlier.
     #[cfg(target_os = "linux")]
     pub fn passes(mut self, passes: PassesBuilder) -> Self {
         let (no_worker_after, orphans_after) = passes.bounds();
@@ -174,27 +228,36 @@ impl MeshBuilder {
         self
     }
 
-    /// Jobs of this kind run in worker processes, by the handler that
-    /// [`register_job`](crate::passes::RegisterJob::register_job) gives them: what crashes, leaks or
-    /// spins there does so outside of the node. A worker that dies ends the attempt, and the job's
-    /// retries are those of `options`; an attempt that runs into its time-out takes its worker's
-    /// process with it. An attempt whose node has died, or has lost its lease, runs on in the worker
-    /// beside the one that replaces it, until its time-out: what it writes is to be fenced, by
-    /// [`JobCall::fencing_token`](crate::passes::JobCall::fencing_token). Needs
-    /// [`passes`](Self::passes).
+    /// Runs jobs of type `J` in worker processes, so that a crash, leak or endless loop cannot harm
+    /// the node.
+    ///
+    /// The worker program registers the handler with
+    /// [`register_job`](crate::passes::RegisterJob::register_job), and the node needs
+    /// [`passes`](Self::passes). If a worker dies, the attempt fails and is retried according to
+    /// `options`. If an attempt times out, its worker process is terminated.
+    ///
+    /// If the node dies or loses its lease, the attempt keeps running in the worker until its
+    /// timeout, possibly at the same time as the next attempt. Guard its writes with
+    /// [`JobCall::fencing_token`](crate::passes::JobCall::fencing_token).
     #[cfg(target_os = "linux")]
     pub fn job_in_workers<J: Job>(mut self, options: JobOptions) -> Self {
         self.program.in_workers.push((J::NAME, options));
         self
     }
 
-    /// At each tick of the schedule a job, once over the whole mesh, however many nodes are given it: its id is
-    /// made of the tick, of `name` and of the kind of job. It is due at the tick, by the clock of the store. Ticks that
-    /// go by while no node runs, or its machine sleeps, are left out. `make` is given the time of the tick; an id of
-    /// its own is replaced, and where it panics, the tick has no job. Each periodic job of a node needs a name of its
-    /// own.
+    /// Enqueues a job at each tick of a cron schedule.
     ///
-    /// The clocks of nodes may differ by less than [retention](Self::retention) keeps a job.
+    /// Each tick creates one job in the whole mesh, however many nodes have the schedule, because
+    /// the job's id is derived from the tick, `name` and the job type. `name` must be unique among
+    /// this node's periodic jobs. The job is due at the time of the tick, measured by the store's
+    /// clock.
+    ///
+    /// `make` receives the time of the tick and returns the job. Any id that it sets is replaced. A
+    /// tick is skipped if `make` panics, or if all nodes are stopped or suspended at that time.
+    ///
+    /// To prevent duplicates, the nodes' wall clocks must differ by less than the
+    /// [retention](Self::retention) period of finished jobs.
+    #[doc(alias = "cron")]
     #[cfg(feature = "periodic")]
     pub fn periodic<J: Job>(
         mut self,
@@ -206,36 +269,49 @@ impl MeshBuilder {
         self
     }
 
-    /// Jobs of this kind may be enqueued here; other nodes run them. They wait in the store while no
-    /// present node has a handler for them, at nobody's cost. Attempts are fixed where a job is accepted: these have 5,
-    /// unless their `Enqueue` says otherwise.
+    /// Allows this node to enqueue jobs of type `J` without having a handler for them.
+    ///
+    /// Other nodes run the jobs. While no live node has the handler, the jobs wait in the store and
+    /// cost the nodes nothing. The attempt limit is fixed by the node that enqueues a job, so these
+    /// jobs get 5 attempts unless their [`Enqueue`](crate::Enqueue) sets another limit.
     pub fn job_elsewhere<J: Job>(mut self) -> Self {
         self.program.handlers.elsewhere.insert(J::NAME.into());
         self
     }
 
-    /// Is told when attempts of jobs begin and end here, for tracing and metrics. May be given several times: the
-    /// first is told first of a begin, and last of an end. Without one, attempts cost nothing more.
+    /// Adds a hook that is called when each attempt starts and finishes on this node, for tracing
+    /// or metrics.
+    ///
+    /// Hooks are called in the order they were added when an attempt starts, and in reverse order
+    /// when it finishes. A node without hooks has no overhead from them.
     pub fn hook(mut self, hook: impl AttemptHook) -> Self {
         self.program.hooks.push(Box::new(UserHook(hook)));
         self
     }
 
-    /// Which arbiters the node's actors run on.
+    /// Chooses the arbiters (threads) on which the node's actors and handlers run.
     pub fn placement(mut self, placement: Placement) -> Self {
         self.program.placement = placement;
         self
     }
 
-    /// What stands between the node and its network.
+    /// Replaces the layer through which the node sends datagrams and opens connections, for example
+    /// to simulate latency or packet loss. Defaults to [`DirectLinks`](crate::DirectLinks).
     pub fn links(mut self, links: Arc<dyn Links>) -> Self {
         self.program.links = links;
         self
     }
 
-    /// Where `meshwork status` finds this node: a Unix socket for this user alone, or with `None` nowhere. Default:
-    /// `ID.sock` in `$XDG_RUNTIME_DIR/meshwork`, or in a folder among the temporary files. Where it cannot be made, that
-    /// is logged, and the node goes on. Processes of this user can also watch jobs by it, and enqueue some.
+    /// Sets the path of the Unix socket that `meshwork status` connects to. `None` disables the
+    /// socket.
+    ///
+    /// Only the current user can open the socket. That user's processes can also use it to watch
+    /// and enqueue jobs. If the socket cannot be created, the node logs the error and runs without
+    /// it.
+    ///
+    /// Defaults to `<id>.sock` in `$XDG_RUNTIME_DIR/meshwork`, or in a private folder of the
+    /// temporary directory if that variable is not set.
+    #[doc(alias = "control_socket")]
     pub fn status_socket(mut self, path: Option<&Path>) -> Self {
         self.status_socket = Some(path.map(Into::into));
         self
@@ -267,85 +343,108 @@ impl MeshBuilder {
 
     // Settings. Each method sets one or several entries of the list in `config::settings`.
 
-    /// The node's name so far.
+    /// Returns the node name that is currently configured.
     pub fn node_id(&self) -> &str {
         &self.config.id
     }
 
-    /// The name of the mesh, which keeps meshes on one network apart. Default `meshwork`.
+    /// Sets the name of the mesh, which keeps different meshes on one network apart. It must be the
+    /// same on every node. Defaults to `meshwork`.
+    #[doc(alias = "cluster_name")]
     pub fn mesh_name(mut self, name: impl Into<String>) -> Self {
         self.config.mesh_name = name.into();
         self
     }
 
-    /// The address of the gossip port, UDP and TCP. Default `127.0.0.1:0`: any free port.
+    /// Sets the address on which the node listens for gossip, over both UDP and TCP. Defaults to
+    /// `127.0.0.1:0`, which picks a free port.
     pub fn bind(mut self, addr: impl Into<String>) -> Self {
         self.config.bind = addr.into();
         self
     }
 
-    /// The address of the steal port, TCP. Default: any free port of the bound address.
+    /// Sets the TCP address on which the node serves work-stealing requests. Defaults to a free
+    /// port on the IP address of [`bind`](Self::bind).
     pub fn steal_bind(mut self, addr: impl Into<String>) -> Self {
         self.config.steal_bind = Some(addr.into());
         self
     }
 
-    /// The gossip address that others are told, when it is not the bound one. A port of 0 stands for
-    /// the bound port. The steal port is told with the same IP address.
+    /// Sets the gossip address that other nodes use to reach this one, if it differs from
+    /// [`bind`](Self::bind).
+    ///
+    /// Port 0 stands for the port that was bound. The work-stealing port is advertised with the
+    /// same IP address.
     pub fn advertise(mut self, addr: impl Into<String>) -> Self {
         self.config.advertise = Some(addr.into());
         self
     }
 
-    /// The file of the mesh's keys, as [`read_key_file`](crate::read_key_file) has it; it is read at the start. With a
-    /// key, all that nodes send each other is encrypted and authenticated, and any address may be bound. Default: none.
+    /// Sets the file from which the node reads the mesh's keys at startup. See
+    /// [`read_key_file`](crate::read_key_file) for the format.
+    ///
+    /// With a key, all traffic between nodes is encrypted and authenticated, and the node may bind
+    /// any address. By default there is no key, and only loopback addresses are allowed.
     pub fn key_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.config.key_file = Some(path.into());
         self
     }
 
-    /// The mesh's keys, 1 to 8, in place of a [file](Self::key_file). The node sends with the first, and accepts all.
+    /// Sets the mesh's keys directly, as an alternative to [`key_file`](Self::key_file).
+    ///
+    /// Supply 1 to 8 keys. The node encrypts with the first key and accepts messages encrypted with
+    /// any of them.
     pub fn keys(mut self, keys: impl IntoIterator<Item = Key>) -> Self {
         self.config.keys = Some(keys.into_iter().collect());
         self
     }
 
-    /// The stage at which a running mesh is given its first key. Default: [`Encryption::Require`]. It is an error to set
-    /// it without a key.
+    /// Sets how strictly the node enforces encryption. Defaults to [`Encryption::Require`].
+    ///
+    /// The other stages let you introduce the first key to a running mesh. Startup fails if this is
+    /// set and the node has no key.
     pub fn encryption(mut self, encryption: Encryption) -> Self {
         self.config.encryption = Some(encryption);
         self
     }
 
-    /// The keyring that these settings stand for now, for [`Mesh::set_keyring`](crate::Mesh::set_keyring).
+    /// Builds the keyring that the current settings describe, reading the key file if one is set.
+    /// Pass the result to [`Mesh::set_keyring`] to rotate the keys of a running node.
     ///
     /// # Errors
-    /// [`ConfigError`] of the keys, or of their file.
+    ///
+    /// Returns [`ConfigError`] if the keys are invalid, the key file cannot be used, or the key
+    /// settings conflict.
     pub fn keyring(&self) -> Result<Keyring, ConfigError> {
         keys::keyring(&self.config)
     }
 
-    /// Allows addresses that others can reach, without a key: any process that reaches them can join.
+    /// Allows the node to bind a non-loopback address without a key. Any process that can reach the
+    /// address can then join the mesh.
     pub fn insecure(mut self) -> Self {
         self.config.insecure = true;
         self
     }
 
-    /// A node to join, `host:port`. Names are resolved each time they are tried.
+    /// Adds a seed: the `host:port` gossip address of a node through which this node joins the
+    /// mesh.
+    ///
+    /// Host names are resolved again at each connection attempt.
     pub fn seed(mut self, seed: impl Into<String>) -> Self {
         self.config.seeds.push(seed.into());
         self
     }
 
-    /// Nodes to join.
+    /// Adds several seeds. See [`seed`](Self::seed).
     pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.config.seeds.extend(seeds.into_iter().map(Into::into));
         self
     }
 
-    /// What the node says of itself, such as `("zone", "eu-1")`, for all members to see:
-    /// [`Member::tags`](crate::Member). They have 512 bytes at most, and may be changed by
-    /// [`Mesh::set_tags`](crate::Mesh::set_tags).
+    /// Adds key-value tags such as `("zone", "eu-1")`, which all members see in
+    /// [`Member::tags`](crate::Member::tags).
+    ///
+    /// All tags together may take at most 512 bytes. [`Mesh::set_tags`] changes them at run time.
     pub fn tags<K: Into<String>, V: Into<String>>(
         mut self,
         tags: impl IntoIterator<Item = (K, V)>,
@@ -355,217 +454,265 @@ impl MeshBuilder {
         self
     }
 
-    /// The source of truth. Default: this node's memory.
+    /// Sets the database that holds jobs and leases. Defaults to [`Store::memory`].
     ///
-    /// Its options take the place of what was said before by [`busy_wait`](Self::busy_wait) and the like.
+    /// The store's own options replace values set earlier with [`busy_wait`](Self::busy_wait) and
+    /// the other store settings, so call those methods after this one.
     pub fn store(mut self, store: Store) -> Self {
         self.config.of_store.take_from(&store);
         self.config.store = store;
         self
     }
 
-    /// When a commit to a SQLite file counts as done. Default: when it is on the disk.
+    /// Sets when a SQLite commit counts as complete. Defaults to [`Durability::Full`], which waits
+    /// for fsync.
     #[cfg(feature = "sqlite")]
     pub fn durability(mut self, durability: Durability) -> Self {
         self.config.of_store.durability = durability;
         self
     }
 
-    /// How long a request waits for the database, be it slow, away or locked by others, before it fails:
-    /// at most a third of the [`lease_term`](Self::lease_term). Default 10 s.
+    /// Sets how long a request waits for a slow, unavailable or locked database before it fails.
     ///
-    /// Range: 10ms to 1h; else the start fails with [`ConfigError::OutOfRange`].
+    /// The wait is capped at a third of [`lease_term`](Self::lease_term). Defaults to 10 s.
+    ///
+    /// Range: 10ms to 1h. Other values make startup fail with [`ConfigError::OutOfRange`].
     pub fn busy_wait(mut self, wait: Duration) -> Self {
         self.config.of_store.busy_wait = wait;
         self
     }
 
-    /// Handlers that may have a [`PgTransaction`](crate::PgTransaction) at once, each by a connection of its own;
-    /// the others wait. Default 8.
+    /// Limits how many handlers can hold a [`PgTransaction`](crate::PgTransaction) at once.
     ///
-    /// Range: 1 to 1024; else the start fails with [`ConfigError::OutOfRange`].
+    /// Each transaction uses its own database connection. Further handlers wait for a free one.
+    /// Defaults to 8.
+    ///
+    /// Range: 1 to 1024. Other values make startup fail with [`ConfigError::OutOfRange`].
+    #[doc(alias = "pool_size")]
     #[cfg(feature = "postgres")]
     pub fn connections(mut self, connections: usize) -> Self {
         self.config.of_store.connections = connections;
         self
     }
 
-    /// A job that was alone under this many crashes of its nodes is dead; the same on every node.
-    /// Default 3. Crashes count as attempts too, so one of fewer attempts is dead sooner.
+    /// Sets how many node crashes a job may cause before it is marked dead.
     ///
-    /// Range: 1 or more; else the start fails with [`ConfigError::OutOfRange`].
+    /// A crash is charged to a job only if no other job was running on that node. A crash also uses
+    /// up an attempt, so a job with few attempts may become dead sooner. Use the same value on
+    /// every node. Defaults to 3.
+    ///
+    /// Range: 1 or more. Other values make startup fail with [`ConfigError::OutOfRange`].
     pub fn crash_budget(mut self, crashes: u32) -> Self {
         self.config.of_store.crash_rule.crash_budget = crashes;
         self
     }
 
-    /// A job under which the lease of its node has run out this many times is dead; the same on every
-    /// node. Default 100.
+    /// Sets how many times a node's lease may expire while a job is running before that job is
+    /// marked dead.
     ///
-    /// Range: 1 or more; else the start fails with [`ConfigError::OutOfRange`].
+    /// Use the same value on every node. Defaults to 100.
+    ///
+    /// Range: 1 or more. Other values make startup fail with [`ConfigError::OutOfRange`].
+    #[doc(alias = "lease_expiry")]
     pub fn lapse_budget(mut self, lapses: u32) -> Self {
         self.config.of_store.crash_rule.lapse_budget = lapses;
         self
     }
 
-    /// Jobs that run here at once. Default: the number of processors. 0: this node only enqueues.
+    /// Sets how many jobs this node runs concurrently. Defaults to the number of CPUs.
     ///
-    /// Those do not count that stand still behind a handler which blocks their thread. What computes for long
-    /// belongs in [`job_blocking`](Self::job_blocking).
+    /// With 0, the node only enqueues jobs. Jobs that are stalled because another handler blocks
+    /// their thread do not count toward the limit. Register CPU-heavy handlers with
+    /// [`job_blocking`](Self::job_blocking).
     ///
-    /// Range: 0 to 65536; else the start fails with [`ConfigError::OutOfRange`].
+    /// Range: 0 to 65536. Other values make startup fail with [`ConfigError::OutOfRange`].
+    #[doc(alias = "concurrency")]
     pub fn slots(mut self, slots: usize) -> Self {
         self.config.slots = slots;
         self
     }
 
-    /// Threads for handlers given by [`job_blocking`](Self::job_blocking). They are started when
-    /// there is work. Default: the number of processors.
+    /// Sets the size of the thread pool for handlers registered with
+    /// [`job_blocking`](Self::job_blocking).
     ///
-    /// Range: 1 to 1024; else the start fails with [`ConfigError::OutOfRange`].
+    /// Threads are started on demand. Defaults to the number of CPUs.
+    ///
+    /// Range: 1 to 1024. Other values make startup fail with [`ConfigError::OutOfRange`].
     pub fn blocking_threads(mut self, threads: usize) -> Self {
         self.config.blocking_threads = threads;
         self
     }
 
-    /// What the tenant called `name` gets on this node, in place of what [`tenants`](Self::tenants) says.
-    /// The name is 1 to 64 bytes of visible text.
+    /// Sets the weight and limits of one tenant on this node, overriding
+    /// [`tenants`](Self::tenants).
+    ///
+    /// `name` must be 1 to 64 bytes of visible text.
     pub fn tenant(mut self, name: impl Into<String>, options: TenantOptions) -> Self {
         self.config.tenants.push((name.into(), options));
         self
     }
 
-    /// What each tenant gets on this node that has no options of its own. Default: equal shares, no limits.
+    /// Sets the weight and limits of every tenant that is not configured with
+    /// [`tenant`](Self::tenant). Defaults to equal weights and no limits.
     pub fn tenants(mut self, options: TenantOptions) -> Self {
         self.config.other_tenants = options;
         self
     }
 
-    /// Jobs that this node holds claimed and unstarted. Default 64.
+    /// Sets how many claimed jobs may wait in the node's deque (its local run queue). Defaults to
+    /// 64.
     ///
-    /// Range: 1 to 1048576; else the start fails with [`ConfigError::OutOfRange`].
+    /// Range: 1 to 1048576. Other values make startup fail with [`ConfigError::OutOfRange`].
+    #[doc(alias = "prefetch")]
     pub fn buffer(mut self, jobs: usize) -> Self {
         self.config.buffer = jobs;
         self
     }
 
-    /// Every start of this number that would pass by the oldest job takes it, whatever its priority, so
-    /// that low ones do not wait indefinitely. Default 8; 0: none does.
+    /// Sets how often the oldest queued job is started regardless of its priority, which prevents
+    /// starvation.
+    ///
+    /// With a value of `n`, every `n`th start that would skip the oldest job takes that job
+    /// instead. 0 disables this. Defaults to 8.
     ///
     /// Range: 0 or more.
+    #[doc(alias = "starvation")]
     pub fn front_every(mut self, starts: u32) -> Self {
         self.config.front_every = starts;
         self
     }
 
-    /// A job this old is the next of its priority; until then the newest is, whose data is still warm.
-    /// Default zero: first in, first out.
+    /// Sets how long newer jobs may overtake an older job of the same priority.
+    ///
+    /// The node starts the newest job first, because its data is likely to be cached, until the
+    /// oldest job has waited this long. Defaults to zero, which means first in, first out.
     ///
     /// Range: 0s or more.
+    #[doc(alias = "lifo")]
     pub fn front_age_max(mut self, age: Duration) -> Self {
         self.config.front_age_max = age;
         self
     }
 
-    /// At this number of queued jobs, or fewer, the node looks for more; at most [`buffer`](Self::buffer). Default 2.
+    /// Sets the number of queued jobs at or below which the node looks for more work.
     ///
-    /// Range: 0 to 1048576; else the start fails with [`ConfigError::OutOfRange`].
+    /// It must not exceed [`buffer`](Self::buffer). Defaults to 2.
+    ///
+    /// Range: 0 to 1048576. Other values make startup fail with [`ConfigError::OutOfRange`].
     pub fn steal_threshold(mut self, jobs: usize) -> Self {
         self.config.steal_threshold = jobs;
         self
     }
 
-    /// Most jobs in one steal. Default 16.
+    /// Limits how many jobs one steal transfers. Defaults to 16.
     ///
-    /// Range: 1 to 1024; else the start fails with [`ConfigError::OutOfRange`].
+    /// Range: 1 to 1024. Other values make startup fail with [`ConfigError::OutOfRange`].
     pub fn max_steal_batch(mut self, jobs: usize) -> Self {
         self.config.max_steal_batch = jobs;
         self
     }
 
-    /// Steal requests a second that one peer may make. Default 10; 0: no limit.
+    /// Limits how many steal requests per second this node accepts from each peer. 0 means no
+    /// limit. Defaults to 10.
     ///
-    /// Range: 0 to 1000; else the start fails with [`ConfigError::OutOfRange`].
+    /// Range: 0 to 1000. Other values make startup fail with [`ConfigError::OutOfRange`].
     pub fn steal_rate_limit(mut self, per_second: u32) -> Self {
         self.config.steal_rate_limit = per_second;
         self
     }
 
-    /// Whether this node steals, and is stolen from. Default yes.
+    /// Enables or disables work stealing, both by this node and from it. Defaults to `true`.
     pub fn stealing(mut self, steals: bool) -> Self {
         self.config.stealing = steals;
         self
     }
 
-    /// Points of each member on the hash ring; the same on every node. Default 150.
+    /// Sets how many points each member has on the consistent hash ring.
     ///
-    /// Range: 1 to 4096; else the start fails with [`ConfigError::OutOfRange`].
+    /// The value must be the same on every node. Defaults to 150.
+    ///
+    /// Range: 1 to 4096. Other values make startup fail with [`ConfigError::OutOfRange`].
     pub fn virtual_nodes(mut self, points: u32) -> Self {
         self.config.virtual_nodes = points;
         self
     }
 
-    /// How often an idle node asks the store for due jobs that nobody told it of. Default 1 s.
+    /// Sets how often an idle node polls the store for due jobs that it was not notified about.
+    /// Defaults to 1 s.
     ///
-    /// Range: 10ms or more; else the start fails with [`ConfigError::OutOfRange`].
+    /// Range: 10ms or more. Other values make startup fail with [`ConfigError::OutOfRange`].
     pub fn poll_interval(mut self, interval: Duration) -> Self {
         self.config.poll_interval = interval;
         self
     }
 
-    /// How long claims hold after the last renewal: also how long the jobs of a node that died wait.
-    /// The same on every node. Default 15 s.
+    /// Sets how long the node's lease, and with it the node's claim on its jobs, stays valid after
+    /// each renewal.
     ///
-    /// Range: 100ms to 1d; else the start fails with [`ConfigError::OutOfRange`].
+    /// This is also how long the jobs of a dead node may wait before they are requeued. The value
+    /// must be the same on every node. Defaults to 15 s.
+    ///
+    /// Range: 100ms to 1d. Other values make startup fail with [`ConfigError::OutOfRange`].
+    #[doc(alias = "lease_ttl")]
     pub fn lease_term(mut self, term: Duration) -> Self {
         self.config.lease_term = term;
         self
     }
 
-    /// How long a handler may block its arbiter, without an await, before the node stops and its jobs
-    /// go on elsewhere. Default 60 s.
+    /// Sets how long a handler may block its thread without yielding before the node stops.
     ///
-    /// Range: 100ms or more; else the start fails with [`ConfigError::OutOfRange`].
+    /// Other nodes then take over the node's jobs. Defaults to 60 s.
+    ///
+    /// Range: 100ms or more. Other values make startup fail with [`ConfigError::OutOfRange`].
     pub fn stall_limit(mut self, limit: Duration) -> Self {
         self.config.stall_limit = limit;
         self
     }
 
-    /// Time that a handler has to return once its job is [cancelled](crate::Mesh::cancel), before it is dropped
-    /// at its next await. Default 5 s.
+    /// Sets how long a handler has to return after its job is [cancelled](Mesh::cancel).
     ///
-    /// Range: 0s to 1d; else the start fails with [`ConfigError::OutOfRange`].
+    /// After this time the handler's future is dropped at its next `.await`. Defaults to 5 s.
+    ///
+    /// Range: 0s to 1d. Other values make startup fail with [`ConfigError::OutOfRange`].
     pub fn cancel_grace(mut self, grace: Duration) -> Self {
         self.config.cancel_grace = grace;
         self
     }
 
-    /// How long jobs are kept after their end: by default results for 7 days, dead letters for 30. One node of
-    /// the mesh, whose setting counts, removes the older ones, in small steps; give all of them the same.
+    /// Sets how long finished jobs stay in the store. Defaults to 7 days for succeeded and
+    /// cancelled jobs, and 30 days for dead jobs.
+    ///
+    /// One node deletes old jobs for the whole mesh, in small batches and according to its own
+    /// setting, so use the same value on every node.
     pub fn retention(mut self, retention: Retention) -> Self {
         self.config.retention = retention;
         self
     }
 
-    /// How long running jobs have to end when the program is told to stop: what
-    /// [`Mesh::drain_limit`](crate::Mesh::drain_limit) says, for [`Mesh::shutdown`](crate::Mesh::shutdown).
-    /// Default 30 s.
+    /// Sets how long running jobs have to finish during a graceful shutdown. Defaults to 30 s.
     ///
-    /// Range: 0s to 1d; else the start fails with [`ConfigError::OutOfRange`].
+    /// The node does not apply this value by itself. Read it with [`Mesh::drain_limit`] and pass it
+    /// to [`Mesh::shutdown`] or [`Mesh::serve`].
+    ///
+    /// Range: 0s to 1d. Other values make startup fail with [`ConfigError::OutOfRange`].
+    #[doc(alias = "shutdown_timeout")]
     pub fn drain_limit(mut self, limit: Duration) -> Self {
         self.config.drain_limit = limit;
         self
     }
 
-    /// How membership works, all of it. The defaults suit up to hundreds of nodes in one region.
+    /// Replaces all settings of the SWIM membership protocol, including
+    /// [`protocol_period`](Self::protocol_period). The defaults suit up to hundreds of nodes in one
+    /// region.
     pub fn swim(mut self, swim: SwimConfig) -> Self {
         self.config.swim = swim;
         self
     }
 
-    /// How often a node probes another. Default 500 ms.
+    /// Sets how often the node probes another member to detect failures. Defaults to 500 ms.
     ///
-    /// Range: 10ms to 1m; else the start fails with [`ConfigError::OutOfRange`].
+    /// Range: 10ms to 1m. Other values make startup fail with [`ConfigError::OutOfRange`].
+    #[doc(alias = "probe_interval")]
     pub fn protocol_period(mut self, period: Duration) -> Self {
         self.config.swim.protocol_period = period;
         self
@@ -573,43 +720,55 @@ impl MeshBuilder {
 
     // Settings as text.
 
-    /// Takes the settings of a file in TOML, whose keys are the names of the methods of this builder:
-    /// `slots = 8`. `docs/SETTINGS.md` lists them. It has 1 MiB at most, and mode 0600 where it has `keys`.
+    /// Applies the settings in a TOML file, overriding values that were set earlier.
+    ///
+    /// The keys are the names of this builder's methods, as in `slots = 8`. The page
+    /// `docs/SETTINGS.md` lists them. The file may be at most 1 MiB, and needs mode 0600 if it
+    /// contains `keys`.
     ///
     /// # Errors
-    /// [`SettingError`], which names the line.
+    ///
+    /// Returns [`SettingError`] if the file cannot be read, or if it has an unknown key or an
+    /// invalid value. The error names the file and the line.
     #[cfg(feature = "settings")]
     pub fn settings_file(mut self, path: impl AsRef<Path>) -> Result<Self, SettingError> {
         sources::apply_file(&mut self.config, path.as_ref())?;
         Ok(self)
     }
 
-    /// Takes the settings that the environment has: `MESHWORK_SLOTS=8`. Another variable that begins so is an
-    /// error, but for `MESHWORK_CONFIG`, and those that Kubernetes makes for a service of such a name.
+    /// Applies the settings in environment variables such as `MESHWORK_SLOTS=8`, overriding values
+    /// that were set earlier.
     ///
     /// # Errors
-    /// [`SettingError`], which names the variable.
+    ///
+    /// Returns [`SettingError`] if a value is invalid, or if a variable starts with `MESHWORK_` and
+    /// is not a setting. `MESHWORK_CONFIG` and the variables that Kubernetes creates for a service
+    /// named `meshwork` are ignored.
     #[cfg(feature = "settings")]
     pub fn settings_env(mut self) -> Result<Self, SettingError> {
         sources::apply_env(&mut self.config)?;
         Ok(self)
     }
 
-    /// Takes one setting as text, by its key in a file: `("slots", "8")`, `("tenant.acme.weight", "3")`. A
-    /// list has commas between its parts.
+    /// Applies one setting from text, such as `("slots", "8")` or `("tenant.acme.weight", "3")`.
+    ///
+    /// `key` is the setting's TOML key. Separate the items of a list with commas.
     ///
     /// # Errors
-    /// [`SettingError`], which names the setting.
+    ///
+    /// Returns [`SettingError`] if the key is unknown or the value is invalid.
     #[cfg(feature = "settings")]
     pub fn setting(mut self, key: &str, text: &str) -> Result<Self, SettingError> {
         sources::apply_one(&mut self.config, key, text)?;
         Ok(self)
     }
 
-    /// All settings as a file has them, without keys and the database's password.
+    /// Renders the effective settings as a TOML file, omitting encryption keys and the database
+    /// password.
     ///
     /// # Errors
-    /// [`ConfigError`] where no node would start with them.
+    ///
+    /// Returns [`ConfigError`] if the settings are invalid.
     #[cfg(feature = "settings")]
     pub fn to_toml(&self) -> Result<String, ConfigError> {
         sources::to_toml(&self.config)
@@ -617,22 +776,33 @@ impl MeshBuilder {
 
     // Starting.
 
-    /// Looks at all that this node would use, as `meshwork doctor` does: settings, keys, clock, the limit of open files,
-    /// the store and its filesystem, ports, passes; and it greets the seeds, and the nodes that the store knows.
+    /// Checks whether a node with this configuration could start and join its mesh, as
+    /// `meshwork doctor` does.
     ///
-    /// It makes no database, upgrades none, joins no mesh and runs no job, so it may be called beside the node. Ports
-    /// are bound for a moment. It needs a `System`, as [`start`](Self::start) does.
+    /// The checks cover the settings, keys, clock, open-file limit, store, filesystems, ports and
+    /// passes. They include a handshake with each seed and with each node that is registered in the
+    /// store.
+    ///
+    /// This method does not create or upgrade a database, join a mesh or run a job, so it is safe
+    /// to call while the node is running. It binds the node's ports briefly. Like
+    /// [`start`](Self::start), it must be called on the main thread of an actix `System`.
+    #[doc(alias = "doctor")]
     pub async fn diagnose(&self) -> Vec<Finding> {
         diagnose::run(&self.config, &self.program).await
     }
 
-    /// Starts the node on the present `System`.
+    /// Starts the node on the current actix `System`.
     ///
-    /// Returns when the node runs and a seed has answered; or, if none answers, after 3 seconds at
-    /// most: seeds that are down are tried again indefinitely.
+    /// If seeds are configured, this waits up to 3 s for one of them to respond. The node starts
+    /// even if none does, and keeps retrying them in the background.
+    ///
+    /// Call this on the `System`'s main thread. From any other thread or runtime, use
+    /// [`start_on_own_thread`](Self::start_on_own_thread).
     ///
     /// # Errors
-    /// [`StartError`]; nothing is left running.
+    ///
+    /// Returns [`StartError`] if, for example, the configuration is invalid, a port cannot be bound
+    /// or the store cannot be opened. Nothing is left running in that case.
     pub async fn start(self) -> Result<Mesh, StartError> {
         Ok(self.launch().await?.0)
     }
@@ -665,11 +835,14 @@ impl MeshBuilder {
         Ok((mesh, runners))
     }
 
-    /// Starts the node on a thread, and a `System`, of its own: for programs on plain tokio, and for
-    /// callers that are not on their `System`'s first thread.
+    /// Starts the node on a new thread with its own actix `System`.
+    ///
+    /// Use this in programs that run on plain tokio, or when the caller is not on the main thread
+    /// of its `System`.
     ///
     /// # Errors
-    /// As [`MeshBuilder::start`].
+    ///
+    /// Returns [`StartError`] as [`start`](Self::start) does, or if the thread cannot be spawned.
     pub async fn start_on_own_thread(self) -> Result<Mesh, StartError> {
         Ok(self.launch_on_own_thread().await?.0)
     }

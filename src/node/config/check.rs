@@ -1,4 +1,4 @@
-//! Whether a configuration can be used, before anything is started.
+//! Validates a configuration, and parses its text values, before anything is started.
 
 use std::net::SocketAddr;
 

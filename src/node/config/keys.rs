@@ -1,4 +1,4 @@
-//! Where a node's keys come from, and what it may do without any.
+//! Loads a node's encryption keys, and decides which addresses a node may bind without a key.
 
 use std::fs::{File, Metadata};
 use std::io::{self, Read};
@@ -11,11 +11,17 @@ use zeroize::Zeroizing;
 
 use crate::node::config::{Config, ConfigError, shown};
 
-/// Reads a file of keys, for [`Mesh::set_keyring`](crate::Mesh::set_keyring): one a line, the primary first; `#` begins
-/// a comment. It has mode 0600 or 0400; one that root provides to another user may be readable by its group too.
+/// Reads a keyring from a key file, for use with [`Mesh::set_keyring`](crate::Mesh::set_keyring).
+///
+/// The file has one key per line, with the primary key first. `#` starts a comment. The file must
+/// have mode 0600 or 0400. If root owns the file and the process runs as another user, the file may
+/// also be readable by its group.
 ///
 /// # Errors
-/// [`ConfigError::KeyFile`], which names the line and never quotes it.
+///
+/// Returns [`ConfigError::KeyFile`] if the file is unreadable, is accessible to other users, or has
+/// an invalid key. The error gives the line number but never quotes the line. Returns
+/// [`ConfigError::MisplacedKey`] if `path` is itself a key.
 pub fn read_key_file(path: impl AsRef<Path>) -> Result<Keyring, ConfigError> {
     let path = path.as_ref();
     refuse_key_in("key_file", &path.to_string_lossy())?;

@@ -1,4 +1,8 @@
-//! What a node is built from, and what can be wrong with it.
+//! A node's configuration: its values and defaults, and the errors that an invalid configuration
+//! causes.
+//!
+//! `settings` describes each setting, `sources` reads them from files and the environment, and
+//! `check` validates the result.
 
 pub(super) mod check;
 pub(super) mod keys;
@@ -138,98 +142,100 @@ impl Config {
     }
 }
 
-/// What is wrong with a configuration. Nothing was started.
+/// An error in a node's configuration. The rejected configuration has not been applied.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// The node id.
+    /// The node id is not a valid name.
     #[error("node id: {0}")]
     Id(NameError),
-    /// An address.
+    /// An address is not an IP address or `localhost` followed by a port.
     #[error("{what}: `{text}` is not an address with a port, like 127.0.0.1:7946 or [::1]:7946")]
     Address {
-        /// The setting.
+        /// The name of the setting.
         what: &'static str,
-        /// What was given.
+        /// The rejected text, or `***` if it may contain a secret.
         text: String,
     },
-    /// A seed.
+    /// A seed is not of the form `host:port`.
     #[error("seed: `{0}` is not a host with a port, like node-1:7946 or [::1]:7946")]
     Seed(String),
-    /// The node's tags.
+    /// The node's tags are invalid.
     #[error(transparent)]
     Tags(#[from] TagsError),
-    /// The keys that were given.
+    /// The supplied keys do not form a valid keyring.
     #[error("keys: {0}")]
     Keys(#[from] KeyringError),
-    /// The file of keys.
+    /// The key file is unreadable, is accessible to other users, or has invalid contents.
     #[error("key_file: {path}: {reason}")]
     KeyFile {
-        /// The file.
+        /// The path of the key file.
         path: PathBuf,
-        /// What is wrong with it, without any of its text.
+        /// A description of the problem. It never quotes the file's contents.
         reason: String,
     },
-    /// A key stands in the place of another setting. It is not kept.
+    /// An encryption key was given as the value of another setting. The error does not contain the
+    /// key.
     #[error(
         "{what}: that is a key itself; it belongs into the file that key_file names, or into MESHWORK_KEYS"
     )]
     MisplacedKey {
-        /// The setting.
+        /// The name of the setting.
         what: &'static str,
     },
-    /// An address that others can reach, where no key is required.
+    /// The node would listen on a non-loopback address without requiring a key.
     #[error(
         "{what}: {addr} is not a loopback address, and no key is required: any process that reaches it could \
          join; set key_file (`meshwork keygen --out FILE` makes one) and leave encryption at `require`, or, if \
          the network is trusted, call `.insecure()`"
     )]
     NotLoopback {
-        /// The setting.
+        /// The name of the setting.
         what: &'static str,
-        /// What was given.
+        /// The non-loopback address.
         addr: SocketAddr,
     },
-    /// Bound to every address, and none to tell others.
+    /// The address to advertise is a wildcard such as `0.0.0.0`, which other nodes cannot connect
+    /// to.
     #[error("advertise: {0} is no address that others can reach: say which one is")]
     NothingToAdvertise(SocketAddr),
-    /// A number, or a length of time.
+    /// A number or duration is outside its allowed range.
     #[error("{what} is {value}, must be {range}")]
     OutOfRange {
-        /// The setting.
+        /// The name of the setting.
         what: &'static str,
-        /// What was given.
+        /// The rejected value.
         value: String,
-        /// What it may be.
+        /// The allowed range.
         range: String,
     },
-    /// A text that does not read.
+    /// The value of a setting cannot be parsed.
     #[error("{what}: `{text}` is not {expected}")]
     Unreadable {
-        /// The setting.
+        /// The name of the setting.
         what: &'static str,
-        /// What was given.
+        /// The rejected text, or `***` if it may contain a secret.
         text: String,
-        /// What it should be.
+        /// A description of the expected format.
         expected: &'static str,
     },
-    /// The name of a tenant.
+    /// A tenant's name is invalid.
     #[error("tenant `{name}`: {error}")]
     TenantName {
-        /// What was given.
+        /// The rejected name.
         name: String,
-        /// What is wrong with it.
+        /// The reason why the name is invalid.
         error: NameError,
     },
-    /// The options of a tenant, or those of all others.
+    /// The options of a tenant, or the default options for all tenants, are invalid.
     #[error("tenant `{tenant}`: {error}")]
     Tenant {
-        /// Its name, or `others`.
+        /// The tenant's name, or `others` for the default options.
         tenant: String,
-        /// What is wrong with them.
+        /// The reason why the options are invalid.
         error: OptionsError,
     },
-    /// Something else, named in the text.
+    /// Another configuration error, described by the message.
     #[error("{0}")]
     Other(String),
 }

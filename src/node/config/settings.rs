@@ -29,8 +29,17 @@ use crate::node::config::{address, check_seed, keys::refuse_key_in, shown, tags_
 /// Stands for an optional value that is not set.
 pub(super) const NONE: &str = "none";
 
-/// One setting of a node. Its key is the name of the method of [`MeshBuilder`](crate::MeshBuilder) that
-/// sets it; where that takes several at once, `method.part`.
+/// Describes one setting of a node: its names, default, range and help text.
+///
+/// A setting's key is the name of the [`MeshBuilder`](crate::MeshBuilder) method that sets it. If
+/// one method sets several values, their keys have the form `method.part`.
+///
+/// # Examples
+///
+/// ```
+/// let slots = meshwork::Setting::all().iter().find(|setting| setting.key() == "slots").unwrap();
+/// assert_eq!(slots.variable(), "MESHWORK_SLOTS");
+/// ```
 #[derive(Debug)]
 pub struct Setting {
     key: &'static str,
@@ -66,7 +75,7 @@ enum Field {
 }
 
 impl Setting {
-    /// All settings of a node.
+    /// Returns all settings of a node.
     pub fn all() -> &'static [Self] {
         SETTINGS
     }
@@ -85,38 +94,39 @@ impl Setting {
         self
     }
 
-    /// Its key in a file of settings.
+    /// Returns the setting's key in a TOML file, such as `retention.dead`.
     pub fn key(&self) -> &'static str {
         self.key
     }
 
-    /// What people call it too: a shorter flag, and no key.
+    /// Returns the setting's alternative command-line flag, if it has one. An alias is not valid as
+    /// a TOML key.
     pub fn alias(&self) -> Option<&'static str> {
         self.alias
     }
 
-    /// What it is, and what more or less of it costs.
+    /// Returns the help text, which describes the setting and the trade-offs of changing it.
     pub fn about(&self) -> &'static str {
         self.about
     }
 
-    /// The environment's variable for it.
+    /// Returns the name of the setting's environment variable, such as `MESHWORK_SLOTS`.
     pub fn variable(&self) -> String {
         format!("MESHWORK_{}", self.key.replace('.', "_").to_uppercase())
     }
 
-    /// The flag of `meshwork node` for it, without its dashes.
+    /// Returns the setting's flag for `meshwork node`, without the leading dashes.
     pub fn flag(&self) -> String {
         self.key.replace(['.', '_'], "-")
     }
 
-    /// Its default, as it stands in a file; where that depends on something else, in words.
+    /// Returns the default as a TOML value, or a description if the default is not a fixed value.
     pub fn default(&self) -> String {
         let value = || self.show(&mut Config::new("")).unwrap_or_default();
         self.default.map_or_else(value, Into::into)
     }
 
-    /// What it may be, in a few words.
+    /// Returns a short description of the allowed values.
     pub fn range(&self) -> String {
         match &self.field {
             Field::Name(_) => "1 to 64 bytes of visible text".into(),
@@ -142,22 +152,24 @@ impl Setting {
         }
     }
 
-    /// Whether it is one that is on or off.
+    /// Returns `true` if the setting is a boolean.
     pub fn is_switch(&self) -> bool {
         matches!(self.field, Field::Switch(_))
     }
 
-    /// Whether it has several parts.
+    /// Returns `true` if the setting takes a list of values.
     pub fn is_list(&self) -> bool {
         matches!(self.field, Field::Seeds(_) | Field::Tags(_) | Field::Keys(_))
     }
 
-    /// Whether it is never shown, and never taken from a command line, which all users of a machine can read.
+    /// Returns `true` if the value is a secret. Secrets are never printed, and are not accepted on
+    /// the command line, which all users of a machine can read.
     pub fn is_secret(&self) -> bool {
         matches!(self.field, Field::Keys(_))
     }
 
-    /// The value as it stands in a file; `None` for a secret, for an `encryption` that is not set, and for a store that the program has started itself.
+    /// Returns the value as TOML. Returns `None` for a secret, for an unset `encryption`, and for a
+    /// store that the program started itself.
     pub(super) fn show(&self, config: &mut Config) -> Option<String> {
         self.field.show(config)
     }
@@ -304,10 +316,11 @@ impl Setting {
     }
 }
 
-/// A length of time: `500ms`, `90s`, `1h 30m`, `7d`. A day has 24 hours.
+/// Parses a duration such as `500ms`, `90s`, `1h 30m` or `7d`. A day is 24 hours.
 ///
 /// # Errors
-/// What it should be, in words, for any other text.
+///
+/// Returns a message that describes the expected format if `text` is not a valid duration.
 #[cfg(feature = "settings")]
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     duration(text).ok_or_else(|| format!("it is {A_TIME}"))

@@ -1,5 +1,7 @@
-//! Where settings are read from: a file, the environment, a text at a time. Each takes the place of what
-//! was set before, so the order of the calls is the order of precedence.
+//! Reads settings from a TOML file, the environment or a single key and value, and renders them as
+//! TOML.
+//!
+//! Each source overwrites earlier values, so the order of the calls is the order of precedence.
 
 use std::env;
 use std::fs::Metadata;
@@ -25,8 +27,11 @@ const TENANT: &str = "tenant";
 /// Where the options of all other tenants are.
 const TENANTS: &str = "tenants";
 
-/// A setting that cannot be taken: where it was given, and what is wrong with it. Keys, and a database's password,
-/// are in no such text.
+/// An unknown or invalid setting in a file, an environment variable or a call to
+/// [`MeshBuilder::setting`](crate::MeshBuilder::setting).
+///
+/// The message says where the setting came from and what is wrong with it. It never contains an
+/// encryption key or a database password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{place}{reason}")]
 pub struct SettingError {

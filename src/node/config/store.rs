@@ -1,4 +1,4 @@
-//! Which database is the source of truth.
+//! Selects the database in which a node keeps jobs and leases, and holds that database's options.
 
 #[cfg(feature = "sqlite")]
 use std::path::PathBuf;
@@ -16,7 +16,25 @@ use meshwork_protocol::store::CrashRule;
 #[cfg(feature = "postgres")]
 use meshwork_protocol::store::StoreError;
 
-/// Where a node keeps jobs and leases.
+/// The database in which a node keeps jobs and leases. All nodes of a mesh must use the same store.
+///
+/// Pass it to [`MeshBuilder::store`](crate::MeshBuilder::store). The database is opened when the
+/// node starts.
+///
+/// # Examples
+///
+/// ```
+/// # #[cfg(all(feature = "sqlite", feature = "postgres"))] {
+/// use meshwork::{Mesh, Store};
+///
+/// let one_machine = Mesh::builder("a").store(Store::sqlite("jobs.db"));
+///
+/// let postgres = Store::postgres("postgres://app@db.example.org/app").expect("a valid URL");
+/// let many_machines = Mesh::builder("b").store(postgres);
+/// # }
+/// ```
+#[doc(alias = "database")]
+#[doc(alias = "backend")]
 #[derive(Clone)]
 pub struct Store(pub(crate) Kind);
 
@@ -96,37 +114,43 @@ impl StoreSettings {
 }
 
 impl Store {
-    /// In this node's memory: for tests, and for jobs that may be lost with the process.
+    /// Keeps jobs in this node's memory, so they are lost when the process exits. Use it for tests
+    /// and for jobs that need no durability.
     pub fn memory() -> Self {
         Self(Kind::Memory(CrashRule::default()))
     }
 
-    /// In a SQLite file, which the nodes of one machine may share. It is made if it is not there, for
-    /// this user alone (mode 0600); one that is there keeps its mode.
+    /// Keeps jobs in a SQLite file, which all nodes on one machine can share.
+    ///
+    /// A missing file is created with mode 0600. An existing file keeps its mode.
     #[cfg(feature = "sqlite")]
     pub fn sqlite(path: impl Into<PathBuf>) -> Self {
         Self::sqlite_with(path, SqliteOptions::default())
     }
 
-    /// In a SQLite file, with other settings than the default.
+    /// Keeps jobs in a SQLite file, like [`sqlite`](Self::sqlite), with the given options.
     #[cfg(feature = "sqlite")]
     pub fn sqlite_with(path: impl Into<PathBuf>, options: SqliteOptions) -> Self {
         Self(Kind::Sqlite { path: path.into(), options: Box::new(options) })
     }
 
-    /// In a PostgreSQL database, which nodes of many machines may share, at
-    /// `postgres://user:password@host:port/database`. Its tables are made in a schema of their own,
-    /// `meshwork`, so an application's may stand beside them.
+    /// Keeps jobs in a PostgreSQL database, which nodes on many machines can share.
+    ///
+    /// The URL has the form `postgres://user:password@host:port/database`. The tables are created
+    /// in the schema `meshwork`, so the database can also hold your application's tables. No
+    /// connection is made until the node starts.
     ///
     /// # Errors
-    /// [`UrlError`], which does not repeat the URL. Whether there is such a database is seen at the start of
-    /// the node.
+    ///
+    /// Returns [`UrlError`] if the URL is invalid. The error does not include the URL, which may
+    /// contain a password.
     #[cfg(feature = "postgres")]
     pub fn postgres(url: &str) -> Result<Self, UrlError> {
         PostgresOptions::new(url).map(Self::postgres_with)
     }
 
-    /// In a PostgreSQL database, with other settings than the default.
+    /// Keeps jobs in a PostgreSQL database, like [`postgres`](Self::postgres), with the given
+    /// options.
     #[cfg(feature = "postgres")]
     pub fn postgres_with(options: PostgresOptions) -> Self {
         Self(Kind::Postgres(Box::new(options)))
@@ -152,15 +176,15 @@ impl Store {
         transactions.map(Some).map_err(|e| StoreError::Unusable(e.to_string()))
     }
 
-    /// A store that was started elsewhere, which the nodes of one process may share. The one that started
-    /// it closes it.
+    /// Uses a store that is already running, so that several nodes in one process can share it. The
+    /// code that started the store is responsible for closing it.
     pub fn shared(handle: StoreHandle) -> Self {
         Self(Kind::Shared(Box::new(handle)))
     }
 }
 
-/// A SQLite file, the URL of a PostgreSQL database, or `memory`. An error does not repeat the text, which may
-/// have a password.
+/// Parses a SQLite file path, a PostgreSQL URL, or `memory`. Errors do not include the input, which
+/// may contain a password.
 #[cfg(feature = "settings")]
 impl std::str::FromStr for Store {
     type Err = String;

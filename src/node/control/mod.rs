@@ -1,4 +1,5 @@
-//! How the commands of the binary talk to a node of this machine, embedded or not. Not part of the stable API.
+//! The control socket, through which the `meshwork` command talks to a standalone or embedded node
+//! on the same machine. This module is not part of the stable API.
 #![allow(missing_docs, reason = "public for the binary alone")]
 
 pub mod ndjson;

@@ -1,20 +1,22 @@
-//! Lines of JSON over a stream, each of bounded length.
+//! Reads and writes newline-delimited JSON, with a limit on the length of a line.
 
 use std::io;
 
 use serde::Serialize;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Longest line, in bytes, its end included: a batch of jobs with a path each, or a batch of ended
-/// jobs with an error of at most 4 KiB each, fits several times over.
+/// The maximum length of a line in bytes, including the newline. This is several times the size of
+/// a batch of jobs that each carry a path, or of a batch of finished jobs that each carry a 4 KiB
+/// error.
 pub const LINE_BYTES_MAX: usize = 4 << 20;
 
-/// Reads a line without its end; `None` when the stream has ended, a last line without an end
-/// included.
+/// Reads one line into `line`, without the newline. Returns `None` at the end of the stream, even
+/// if an unterminated line precedes it.
 ///
 /// # Errors
-/// The stream's, and `InvalidData` for a line over [`LINE_BYTES_MAX`]; the stream is then of no
-/// more use.
+///
+/// Returns the stream's error, or `InvalidData` if the line exceeds [`LINE_BYTES_MAX`]. The stream
+/// is unusable afterwards.
 pub async fn read_line<R>(reader: &mut R, line: &mut Vec<u8>) -> io::Result<Option<()>>
 where
     R: AsyncBufRead + Unpin,
@@ -33,10 +35,11 @@ where
     }
 }
 
-/// The same for a thread that may block.
+/// Reads one line like [`read_line`], but blocks the thread.
 ///
 /// # Errors
-/// As [`read_line`].
+///
+/// Returns the same errors as [`read_line`].
 pub fn read_line_blocking<R>(reader: &mut R, line: &mut Vec<u8>) -> io::Result<Option<()>>
 where
     R: io::BufRead,
@@ -70,17 +73,18 @@ fn take(available: &[u8], line: &mut Vec<u8>) -> io::Result<(usize, bool)> {
     Ok((length + usize::from(end.is_some()), end.is_some()))
 }
 
-/// A value as a line.
+/// Serializes a value as one line of JSON, including the newline.
 pub fn to_line<T: Serialize>(value: &T) -> Vec<u8> {
     let mut line = serde_json::to_vec(value).expect("the protocol's types are JSON");
     line.push(b'\n');
     line
 }
 
-/// Writes a value as a line.
+/// Writes a value as one line of JSON and flushes the stream.
 ///
 /// # Errors
-/// The stream's.
+///
+/// Returns the stream's error.
 pub async fn write_line<W, T>(writer: &mut W, value: &T) -> io::Result<()>
 where
     W: AsyncWrite + Unpin,

@@ -1,8 +1,9 @@
-//! The requests to a node and its responses, one JSON object a line: over a demo node's pipes, and over any
-//! node's Unix socket.
+//! The messages of the control protocol. They travel as one JSON object per line, over a node's
+//! Unix socket or a demo node's pipes.
 //!
-//! Each request is answered once, with its number; what a watcher is told has none. Times are
-//! microseconds since the machine started, which all its processes share.
+//! Each request gets one response, which carries the request's id in `re`. Events sent to a watcher
+//! carry no id. Times are microseconds since boot, from a monotonic clock that all processes on the
+//! machine share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,49 +20,50 @@ use meshwork_protocol::membership::LocalHealth;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A line to a node.
+/// A request together with its id.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RequestLine {
-    /// Comes back with the answer.
+    /// The id that the response repeats in `re`.
     #[serde(default)]
     pub id: u64,
     #[serde(flatten)]
     pub request: Request,
 }
 
-/// What a node can be asked.
+/// A request to a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "request", rename_all = "snake_case")]
 pub enum Request {
-    /// Accept these jobs, all or none.
+    /// Enqueues these jobs atomically.
     Enqueue { jobs: Vec<JobRequest> },
-    /// What the node sees and does.
+    /// Requests the node's [`Status`].
     Status,
-    /// Say what happens from now on.
+    /// Subscribes to membership and job events.
     Watch,
-    /// Read the settings again, and take their keys.
+    /// Rereads the settings and applies their encryption keys.
     Reload,
-    /// Its figures, and how it sees the members, for the page of the demo.
+    /// Requests the node's metrics, and optionally its view of the members, for the demo's
+    /// dashboard.
     #[cfg(feature = "web")]
     Read { members: bool },
-    /// For a node of the demo: at its start, and whenever any of it changes.
+    /// Sends a demo node its [`Arrangement`], at startup and after each change.
     Arrange(Arrangement),
 }
 
-/// Where the other nodes of the demo are, and how a node deals with them.
+/// The addresses of the other demo nodes, and whether latency and stealing are enabled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Arrangement {
     pub peers: Vec<Peer>,
-    /// Those that it joins now.
+    /// The seeds to join immediately.
     pub seeds: Vec<String>,
     pub latency: bool,
     pub stealing: bool,
 }
 
-/// A job to accept.
+/// A job to enqueue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct JobRequest {
-    /// Made by the caller, so that a repeated request stores nothing twice.
+    /// The job's id. A client that sets it can repeat the request without creating a duplicate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<JobId>,
     pub handler: String,
@@ -72,7 +74,7 @@ pub struct JobRequest {
     pub tenant: Option<Tenant>,
 }
 
-/// A node of the demo, and the region that it stands for.
+/// A demo node and the region that it simulates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     pub region: String,
@@ -80,12 +82,12 @@ pub struct Peer {
     pub steal: SocketAddr,
 }
 
-/// A line from a node: the response to a request, or an event that is watched.
+/// A message from a node: the response to a request, or an event for a watcher.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "say", rename_all = "snake_case")]
 pub enum Response {
-    /// A demo node has its sockets and its store, and waits for `arrange`.
-    /// `requeued` are the jobs that its last process had left.
+    /// A demo node has opened its sockets and its store, and is waiting for `arrange`. `requeued`
+    /// counts the jobs that were recovered from its previous process.
     Ready { id: NodeId, gossip: SocketAddr, steal: SocketAddr, requeued: u64 },
     /// Answers `arrange`.
     Arranged { re: u64 },
@@ -100,15 +102,15 @@ pub enum Response {
     Watching { re: u64 },
     /// Answers `reload`.
     Reloaded { re: u64, reloaded: Reloaded },
-    /// Answers what could not be done; nothing was.
+    /// The request failed.
     Error { re: u64, message: String, retryable: bool },
-    /// To a watcher: who is present now, and what changed.
+    /// A membership change, with the number of members that are present after it.
     Membership { at_us: u64, change: Change, member: Option<NodeId>, present: u32 },
-    /// To a watcher: what happened to jobs, in order.
+    /// A batch of job events, in order.
     Jobs { events: Vec<JobNews> },
-    /// To a watcher: it did not keep up, and this many events were left out.
+    /// The watcher fell behind, and this many events were dropped.
     Missed { events: u64 },
-    /// To a watcher: the node has stopped, for this reason.
+    /// The node has stopped for this reason.
     Stopped { reason: String },
 }
 
@@ -158,7 +160,7 @@ impl From<Change> for crate::Change {
     }
 }
 
-/// Something that happened to jobs on a node.
+/// A job event on one node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
 pub enum JobNews {
@@ -191,16 +193,16 @@ pub enum JobNews {
     },
 }
 
-/// What a node sees and does.
+/// A node's identity, members, load and counters, as `meshwork status` shows them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Status {
     pub id: NodeId,
     pub generation: Generation,
     pub gossip: SocketAddr,
     pub steal: SocketAddr,
-    /// Dead members and those that left included, while they are remembered.
+    /// All known members, including those that recently died or left.
     pub members: Vec<Member>,
-    /// How long members take to answer, by name.
+    /// The round-trip time to each member, in microseconds.
     #[serde(default)]
     pub round_trips_us: BTreeMap<NodeId, u64>,
     #[serde(default)]
@@ -212,24 +214,24 @@ pub struct Status {
     pub insecure: bool,
     pub load: Load,
     pub counters: BTreeMap<String, u64>,
-    /// The jobs of the store by state; none when the store does not answer.
+    /// The number of stored jobs in each state, or `None` if the store did not respond.
     pub store: Option<BTreeMap<String, u64>>,
-    /// Waiting jobs that no present node runs, by handler.
+    /// The number of waiting jobs for each handler that no live node runs.
     #[serde(default)]
     pub unserved: BTreeMap<String, u64>,
-    /// Who used most first.
+    /// The metrics of each tenant, with the heaviest user first.
     #[serde(default)]
     pub tenants: Vec<TenantMetrics>,
 }
 
-/// What may be told of a keyring.
+/// A description of a keyring that contains no secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Keys {
-    /// The primary first.
+    /// The key ids, with the primary key first.
     pub ids: Vec<String>,
-    /// None without keys.
+    /// The encryption stage, or `None` if there are no keys.
     pub encryption: Option<Encryption>,
-    /// Both in words.
+    /// A human-readable summary of the other two fields.
     pub summary: String,
 }
 
@@ -240,12 +242,12 @@ impl Keys {
     }
 }
 
-/// What a reload has done.
+/// The result of a reload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reloaded {
-    /// The keyring from now on, in words.
+    /// A human-readable summary of the new keyring.
     pub keys: String,
-    /// Settings that have changed since the start, and were not taken.
+    /// The settings that have changed since startup but take effect only after a restart.
     pub need_restart: BTreeSet<String>,
 }
 

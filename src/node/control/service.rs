@@ -1,5 +1,5 @@
-//! Answers the requests of [`protocol`](crate::node::control::protocol) for a running node, whichever way they
-//! come.
+//! Handles the requests of the control [`protocol`](crate::node::control::protocol) for a running
+//! node, whether they arrive over a socket or a pipe.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -36,16 +36,17 @@ const COUNT_LIMIT: Duration = Duration::from_secs(2);
 /// Most jobs in one request.
 const JOBS_MAX: usize = 10_000;
 
-/// What one who asks is told. A bounded channel: a watcher that does not read waits there.
+/// The channel for responses to one client. It is bounded, so a client that stops reading applies
+/// backpressure.
 pub type Outlet = mpsc::Sender<Response>;
 
-/// What a demo node does when it is told where the others are.
+/// The callback with which a demo node handles [`Request::Arrange`].
 pub type Start = Rc<dyn Fn(Arrangement)>;
 
-/// What a node of its own settings does when it is told to read them again.
+/// The callback with which a standalone node handles [`Request::Reload`].
 pub type Reload = Rc<dyn Fn() -> LocalBoxFuture<'static, Result<Reloaded, String>>>;
 
-/// A node, to be asked.
+/// Handles control requests for one node.
 #[derive(Clone)]
 pub struct Service {
     mesh: Mesh,
@@ -54,17 +55,18 @@ pub struct Service {
 }
 
 impl Service {
-    /// A node that has started.
+    /// Creates the service for a running node. Without `reload`, reload requests are refused.
     pub fn new(mesh: Mesh, reload: Option<Reload>) -> Self {
         Self { mesh, start: None, reload }
     }
 
-    /// A node that joins its mesh when it is told to.
+    /// Creates the service for a demo node, which joins its mesh when it receives
+    /// [`Request::Arrange`].
     pub fn with_start(mesh: Mesh, start: Start) -> Self {
         Self { mesh, start: Some(start), reload: None }
     }
 
-    /// Reads a request and answers it.
+    /// Parses one request line and sends the response to `outlet`.
     pub async fn answer_line(&self, line: &[u8], outlet: &Outlet) {
         match serde_json::from_slice(line) {
             Ok(asked) => self.answer(asked, outlet).await,
@@ -75,7 +77,8 @@ impl Service {
         }
     }
 
-    /// Answers a request. Watching goes on until the outlet closes.
+    /// Sends the response to a request to `outlet`. A watch request keeps sending events until
+    /// `outlet` closes.
     pub async fn answer(&self, RequestLine { id: re, request }: RequestLine, outlet: &Outlet) {
         let said = match request {
             Request::Enqueue { jobs } => match self.enqueue(jobs).await {
@@ -182,7 +185,7 @@ fn refusal(error: &EnqueueError) -> (String, bool) {
     (error.to_string(), lease_lost || error.is_retryable())
 }
 
-/// Where the node is, for `ready`.
+/// Returns the node's gossip and steal addresses, for [`Response::Ready`].
 pub fn addresses(mesh: &Mesh) -> (SocketAddr, SocketAddr) {
     (mesh.gossip_addr(), mesh.steal_addr())
 }
@@ -282,7 +285,8 @@ fn take(delivery: JobDelivery, news: &mut Vec<JobNews>) -> u64 {
     0
 }
 
-/// Microseconds since the machine started, which all its processes share.
+/// Returns the microseconds since boot, from a monotonic clock that all processes on the machine
+/// share.
 pub fn now_us() -> u64 {
     Clock.now().as_micros()
 }

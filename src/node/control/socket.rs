@@ -1,4 +1,4 @@
-//! A node's Unix socket: where it is, who may open it, and who serves it.
+//! Creates a node's Unix socket, restricts it to the current user, and serves its connections.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -20,8 +20,8 @@ use crate::node::control::ndjson::{read_line, write_line};
 use crate::node::control::service::Service;
 use crate::node::handle::mesh::Mesh;
 
-/// Longest path of a node's socket, in bytes: the system's limit of 107, less what the name is longer
-/// by before it is in place (a process id instead of `sock`).
+/// The maximum length of a socket path in bytes. The system allows 107, but the socket is first
+/// bound under a longer temporary name that ends in the process id.
 pub const SOCKET_PATH_BYTES_MAX: usize = 100;
 /// Connections served at once. Past it one that has asked nothing yet makes room; if all have, the new
 /// one is closed.
@@ -33,7 +33,7 @@ const LINES_MAX: usize = 64;
 /// Time for the process that holds a socket to accept a connection.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
-/// Why a node has no socket.
+/// The reason why a node's control socket could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
     #[error("{path} has {bytes} bytes, a socket's path has at most {SOCKET_PATH_BYTES_MAX}")]
@@ -58,8 +58,8 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> SocketError {
     |error| SocketError::Io { path, error }
 }
 
-/// The folder of this user's sockets: `$XDG_RUNTIME_DIR/meshwork`, or a folder of the user's own
-/// among the temporary files.
+/// Returns the folder for this user's sockets: `$XDG_RUNTIME_DIR/meshwork`, or a per-user folder in
+/// the temporary directory.
 pub fn runtime_folder() -> PathBuf {
     match std::env::var_os("XDG_RUNTIME_DIR") {
         Some(folder) if Path::new(&folder).is_absolute() => Path::new(&folder).join("meshwork"),
@@ -70,9 +70,8 @@ pub fn runtime_folder() -> PathBuf {
     }
 }
 
-/// Where the node called `id` has its socket. Characters of the name that a file name had better
-/// not have are written as their bytes in hex; where that makes too long a path, a hash of the name
-/// stands for it.
+/// Returns the default socket path of the node `id`. Characters that are unsafe in a file name are
+/// percent-encoded. If the path would be too long, a hash of the id is used instead.
 pub fn default_path(id: &NodeId) -> PathBuf {
     path_in(&runtime_folder(), id.as_str())
 }
@@ -97,7 +96,7 @@ fn file_name(id: &str) -> String {
     name + ".sock"
 }
 
-/// A socket that is removed when it is dropped.
+/// A listening socket whose file is removed on drop.
 #[derive(Debug)]
 pub struct BoundSocket {
     listener: UnixListener,
@@ -123,11 +122,12 @@ impl Drop for BoundSocket {
     }
 }
 
-/// Binds the socket, for this user alone. One that was left behind is replaced; one that answers is
-/// not.
+/// Binds a socket that only the current user can open. Replaces a stale socket file, but not one
+/// that a process is listening on.
 ///
 /// # Errors
-/// [`SocketError`]; nothing was changed.
+///
+/// Returns [`SocketError`] if the path is too long, in use or not writable.
 pub async fn bind(path: &Path) -> Result<BoundSocket, SocketError> {
     let bytes = path.as_os_str().len();
     if bytes > SOCKET_PATH_BYTES_MAX {

@@ -1,30 +1,31 @@
-//! What a diagnosis consists of.
+//! The result type of the diagnostic checks.
 
 use std::fmt::Display;
 
 use serde::Serialize;
 
-/// How much a [`Finding`] matters.
+/// How serious a [`Finding`] is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Nothing is to be done.
+    /// The check passed, and no action is needed.
     Ok,
-    /// The node runs, but not as well as it could.
+    /// The node can run, but something should be improved.
     Warning,
-    /// The node does not start, does not join, or may lose data.
+    /// The node would fail to start, fail to join its mesh, or risk losing data.
     Error,
 }
 
-/// One thing that [`MeshBuilder::diagnose`](crate::MeshBuilder::diagnose) has looked at.
+/// The result of one check by [`MeshBuilder::diagnose`](crate::MeshBuilder::diagnose).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Finding {
-    /// How much it matters.
+    /// How serious the finding is.
     pub severity: Severity,
-    /// `settings`, `keys`, `clock`, `files`, `store`, `ports`, `peers` or `passes`.
+    /// The area that was checked: `settings`, `keys`, `clock`, `files`, `store`, `ports`, `peers`
+    /// or `passes`.
     pub topic: &'static str,
-    /// What was found, and what to do.
+    /// A description of what was found and, for a problem, how to fix it.
     pub text: String,
 }
 

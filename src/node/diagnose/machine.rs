@@ -1,4 +1,4 @@
-//! The machine: its clock, its limits, its filesystems.
+//! Checks the local machine: its wall clock, its open-file limit and its filesystems.
 
 use std::path::Path;
 

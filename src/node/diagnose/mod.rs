@@ -1,4 +1,4 @@
-//! First aid: what would stand in the way of a node, found without starting it.
+//! The checks behind `meshwork doctor`, which find problems without starting a node.
 
 pub(crate) mod finding;
 mod machine;

@@ -1,4 +1,5 @@
-//! The network: own ports, keys, and a handshake with each peer, which compares versions, keys, stores and settings.
+//! Checks the node's ports and keys, and performs a handshake with each peer to compare versions,
+//! keys, stores and settings.
 
 use std::time::Duration;
 

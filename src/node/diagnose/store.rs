@@ -1,4 +1,4 @@
-//! The store: whether it can be opened or made, and whom it knows.
+//! Checks that the store can be opened or created, and reads the nodes that are registered in it.
 
 #[cfg(any(feature = "sqlite", feature = "postgres"))]
 use meshwork_actors::runtime::fair::StartFair;

@@ -1,4 +1,4 @@
-//! What a handler has of its node: the node itself, and values that it is given while it runs.
+//! Gives handlers access to the [`Mesh`] handle of the node that runs them.
 
 use std::sync::OnceLock;
 
@@ -10,14 +10,17 @@ use crate::node::handle::mesh::Mesh;
 pub(crate) struct OwnMesh(pub(crate) OnceLock<Mesh>);
 
 impl JobContext {
-    /// The node that runs this attempt: for batches, look-ups, passes, and code that takes a [`Mesh`].
+    /// Returns the handle of the node that runs this attempt, for batches, lookups, passes and
+    /// other code that needs a [`Mesh`].
     ///
-    /// For a further job prefer [`enqueue`](Self::enqueue), which also works while the node shuts down. Do not await
-    /// the outcome of another job: that keeps a slot, which the other may need. [`Enqueue::after`](crate::Enqueue::after)
-    /// keeps none.
+    /// To enqueue a follow-up job, prefer [`enqueue`](Self::enqueue), which also works during
+    /// shutdown. Do not await another job's outcome in a handler: the waiting handler occupies a
+    /// slot that the other job may need. Use [`Enqueue::after`](crate::Enqueue::after) instead.
     ///
     /// # Errors
-    /// Only of a context that [`testing::context`](crate::testing::context) has made, which has no node.
+    ///
+    /// Fails only for a context created by [`testing::context`](crate::testing::context), which has
+    /// no node.
     pub fn mesh(&self) -> Result<Mesh, JobError> {
         let none = || JobError::permanent("this JobContext has no node: use TestMesh::context");
         Ok(self.0.extensions.get::<OwnMesh>().ok_or_else(none)?.0.wait().clone())

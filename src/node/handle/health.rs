@@ -1,4 +1,4 @@
-//! Whether a node lives, and whether it should be sent work: what an orchestrator or a load balancer asks.
+//! The liveness and readiness checks that an orchestrator or a load balancer polls.
 
 use std::time::Duration;
 
@@ -17,24 +17,27 @@ use crate::node::lifecycle::shutdown::Shutdown;
 /// Time for an arbiter, or the store, to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
-/// What was checked of a node. It names no file, address or user, so anybody may be shown it.
+/// The result of [`Mesh::liveness`](crate::Mesh::liveness) or
+/// [`Mesh::readiness`](crate::Mesh::readiness).
+///
+/// The report contains no paths, addresses or user names, so it is safe to expose publicly.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct HealthReport {
-    /// Whether all checks hold.
+    /// `true` if every check passed.
     pub ok: bool,
-    /// Each of them.
+    /// The individual checks.
     pub checks: Vec<HealthCheck>,
 }
 
-/// One thing that was checked.
+/// The result of one check in a [`HealthReport`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct HealthCheck {
-    /// `arbiters`, `mesh`, `store` or `running`.
+    /// The name of the check: `arbiters`, `mesh`, `store` or `running`.
     pub name: &'static str,
-    /// Whether it holds.
+    /// `true` if the check passed.
     pub ok: bool,
-    /// What was found, for people.
+    /// A human-readable explanation of the result.
     pub reason: String,
 }
 

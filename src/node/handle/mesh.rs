@@ -1,4 +1,7 @@
-//! A running node, as its user holds it.
+//! [`Mesh`], the handle through which a program uses a running node.
+//!
+//! Dropping the last handle does not stop the node. In an actix program it is a matter of chance
+//! which clone is dropped last, and a shutdown has to be awaited.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -62,9 +65,31 @@ use crate::wiring::record::WiringRecord;
 /// snapshot.
 const EVENTS_WAITING: usize = 256;
 
-/// A node of a mesh. Cheap to clone, and usable from any thread.
+/// A handle to a running node, used to enqueue jobs, await their outcomes and observe the mesh.
 ///
-/// Dropping it stops nothing: [`Mesh::shutdown`] ends a node, and so does the end of its `System`.
+/// The handle is cheap to clone and can be used from any thread. Dropping it does not stop the
+/// node. The node runs until [`shutdown`](Self::shutdown) is called, its actix `System` stops, or
+/// it hits a fatal error (see [`stopped`](Self::stopped)).
+///
+/// # Examples
+///
+/// ```no_run
+/// use std::time::Duration;
+///
+/// use meshwork::prelude::*;
+///
+/// async fn run<J: Job>(mesh: Mesh, job: J) -> Result<(), Box<dyn std::error::Error>> {
+///     let ticket = mesh.enqueue(Enqueue::new(&job)).await?;
+///     if mesh.outcome_within(&ticket, Duration::from_secs(10)).await?.is_none() {
+///         mesh.cancel(&ticket).await?;
+///     }
+///     mesh.shutdown(mesh.drain_limit()).await;
+///     Ok(())
+/// }
+/// ```
+#[doc(alias = "node")]
+#[doc(alias = "cluster")]
+#[doc(alias = "client")]
 #[derive(Clone)]
 pub struct Mesh(Arc<Inner>);
 
@@ -204,40 +229,46 @@ impl Mesh {
 
     // Identity and settings.
 
-    /// The node's name.
+    /// Returns the node's name.
     pub fn id(&self) -> &NodeId {
         &self.0.identity.node
     }
 
-    /// The node's present generation.
+    /// Returns the node's current generation, which increases each time the node restarts or
+    /// registers a new lease.
     pub fn generation(&self) -> Generation {
         self.0.identity.generation()
     }
 
-    /// Where others find it: a seed for them.
+    /// Returns the advertised gossip address. Other nodes can use it as a seed.
     pub fn gossip_addr(&self) -> SocketAddr {
         self.0.gossip
     }
 
-    /// Where thieves find it.
+    /// Returns the advertised address on which this node serves work-stealing requests.
     pub fn steal_addr(&self) -> SocketAddr {
         self.0.steal
     }
 
-    /// How long running jobs have to end, as the node's settings have it: for [`shutdown`](Self::shutdown)
-    /// and [`serve`](Self::serve).
+    /// Returns the configured [`drain_limit`](crate::MeshBuilder::drain_limit), for use as the
+    /// deadline of [`shutdown`](Self::shutdown) or [`serve`](Self::serve).
     pub fn drain_limit(&self) -> Duration {
         self.0.drain_limit
     }
 
-    /// The node's passes, if it was given some. They end with it.
+    /// Returns the handle for submitting passes (shared-memory calls to worker processes), if the
+    /// node was started with [`MeshBuilder::passes`](crate::MeshBuilder::passes). The handle stops
+    /// working when the node stops.
     #[cfg(target_os = "linux")]
     pub fn passes(&self) -> Option<&crate::passes::Passes> {
         self.0.passes.as_ref()
     }
 
-    /// Gives handlers a value that [`data_later`](crate::MeshBuilder::data_later) has announced. A second one of a type
-    /// replaces the first, for attempts that begin later; one that was given by [`data`](crate::MeshBuilder::data) stays.
+    /// Supplies a shared value that was declared with
+    /// [`data_later`](crate::MeshBuilder::data_later).
+    ///
+    /// A second value of the same type replaces the first for attempts that start afterwards.
+    /// Values supplied with [`data`](crate::MeshBuilder::data) are never replaced.
     pub fn provide<T: Send + Sync + 'static>(&self, value: T) {
         if let Some(late) = self.0.late.upgrade() {
             // What it replaces is dropped outside of the lock.
@@ -248,10 +279,13 @@ impl Mesh {
 
     // Jobs and queues.
 
-    /// Accepts a job: it is stored when this returns.
+    /// Enqueues a job and returns its ticket. The job is in the store when this returns.
     ///
     /// # Errors
-    /// [`EnqueueError`]; where it is retryable, sending the same `Enqueue` again is safe.
+    ///
+    /// Returns [`EnqueueError`] if the job is rejected, the store fails or the node is stopping. If
+    /// the error [is retryable](EnqueueError::is_retryable), it is safe to send the same `Enqueue`
+    /// again.
     pub async fn enqueue<J: Job>(&self, job: Enqueue<J>) -> Result<Ticket<J>, EnqueueError> {
         if !self.0.wired.deque.connected() {
             return Err(EnqueueError::Stopping);
@@ -259,18 +293,21 @@ impl Mesh {
         self.0.enqueuer.enqueue(job).await
     }
 
-    /// Accepts a job in a transaction of the caller's: there is one if that is committed, together with
-    /// whatever else it writes. The database must be the node's store; any node may run the job, and is told
-    /// of it by the commit. Until then others who enqueue a
-    /// job with the same id or [unique key](Enqueue::unique) have to wait.
+    /// Enqueues a job inside the caller's PostgreSQL transaction, so that the job exists only if
+    /// the transaction commits.
     ///
-    /// `client` is a [`tokio_postgres`] transaction or client; the connection of a
-    /// [`PgTransaction`](crate::PgTransaction) is one. Programs in other languages, and other libraries, have
-    /// the same by `SELECT meshwork.enqueue(..)`.
+    /// The transaction must be on the database that the node uses as its store. The commit notifies
+    /// the nodes, and any of them may run the job. Until the transaction ends, other callers that
+    /// enqueue a job with the same id or [unique key](Enqueue::unique) have to wait.
+    ///
+    /// `client` is a [`tokio_postgres`] transaction or client, such as the connection of a
+    /// [`PgTransaction`](crate::PgTransaction). Other libraries and languages get the same
+    /// behaviour with `SELECT meshwork.enqueue(..)`.
     ///
     /// # Errors
-    /// [`EnqueueError`]; where it is of the store, PostgreSQL lets the transaction do nothing more but be
-    /// rolled back.
+    ///
+    /// Returns [`EnqueueError`] if the job is rejected or the statement fails. After a store error,
+    /// PostgreSQL only allows the transaction to be rolled back.
     #[cfg(feature = "postgres")]
     pub async fn enqueue_in<J: Job>(
         &self,
@@ -280,11 +317,14 @@ impl Mesh {
         self.0.enqueuer.enqueue_in(client, job).await
     }
 
-    /// Accepts jobs of one kind, at most 65,536: all are stored when this returns, or none. The
-    /// tickets are in the order of the jobs.
+    /// Atomically enqueues up to 65,536 jobs of one type, and returns their tickets in the same
+    /// order.
+    ///
+    /// Either all of the jobs are stored or none is.
     ///
     /// # Errors
-    /// As [`Mesh::enqueue`].
+    ///
+    /// Returns [`EnqueueError`] as [`enqueue`](Self::enqueue) does.
     pub async fn enqueue_all<J: Job>(
         &self,
         jobs: impl IntoIterator<Item = Enqueue<J>>,
@@ -293,10 +333,12 @@ impl Mesh {
         Ok(tickets.of_one_kind())
     }
 
-    /// Accepts jobs of any kinds: all are stored when this returns, or none.
+    /// Atomically enqueues a batch that may mix job types. Either all of the jobs are stored or
+    /// none is.
     ///
     /// # Errors
-    /// As [`Mesh::enqueue`].
+    ///
+    /// Returns [`EnqueueError`] as [`enqueue`](Self::enqueue) does.
     pub async fn enqueue_batch(&self, batch: Batch) -> Result<Tickets, EnqueueError> {
         if !self.0.wired.deque.connected() {
             return Err(EnqueueError::Stopping);
@@ -304,11 +346,15 @@ impl Mesh {
         self.0.wired.deque.send(batch).await.unwrap_or(Err(StoreError::Stopped.into()))
     }
 
-    /// Waits until the job has ended, wherever it runs, and returns its outcome. There is no time limit: a job that is
-    /// delayed, paused or run by no node is waited for as long. [`outcome_within`](Self::outcome_within) has one.
+    /// Waits until the job has finished, on any node, and returns its outcome.
+    ///
+    /// There is no timeout, even if the job is delayed, its queue is paused or no node has its
+    /// handler. Use [`outcome_within`](Self::outcome_within) to limit the wait.
     ///
     /// # Errors
-    /// [`OutcomeError`], when nothing can be said of it, or 131,072 callers wait already. The job is not touched.
+    ///
+    /// Returns [`OutcomeError`] if the outcome cannot be determined, or if 131,072 callers are
+    /// already waiting. The job itself is not affected.
     pub async fn outcome<J: Job>(
         &self,
         ticket: &Ticket<J>,
@@ -317,10 +363,13 @@ impl Mesh {
         recorded.unwrap_or(Err(OutcomeError::Stopped))?.try_into()
     }
 
-    /// The same, for as long as `limit` at most: `None` when the job has not ended by then. It goes on.
+    /// Waits up to `limit` for the job to finish and returns its outcome.
+    ///
+    /// Returns `None` on timeout. The timeout does not cancel the job.
     ///
     /// # Errors
-    /// As [`Mesh::outcome`].
+    ///
+    /// Returns [`OutcomeError`] as [`outcome`](Self::outcome) does.
     pub async fn outcome_within<J: Job>(
         &self,
         ticket: &Ticket<J>,
@@ -330,73 +379,101 @@ impl Mesh {
         recorded.unwrap_or(Err(OutcomeError::Stopped))?.map(TryInto::try_into).transpose()
     }
 
-    /// Cancels the job, wherever it is; returns whether there was anything to cancel: there is not when it has
-    /// ended, or when the store has no such job.
+    /// Cancels a job, whichever node holds it. Returns `false` if the job has already finished or
+    /// is not in the store.
     ///
-    /// A job that no handler has begun ends at once, and is never begun. A handler that runs is told
-    /// ([`JobContext::cancelled`]), and dropped when it does not return soon
-    /// ([`MeshBuilder::cancel_grace`]); the job is not tried again. If the handler returns a result all the
-    /// same, that is the job's outcome. Its node is told by datagram, and where that is lost, by the store
-    /// within a third of the lease's term.
+    /// A job that has not started is cancelled immediately and never runs. A running handler is
+    /// notified through [`JobContext::cancelled`], and is dropped if it does not return within
+    /// [`MeshBuilder::cancel_grace`]. The job is not retried. If the handler still returns a
+    /// result, that result becomes the job's outcome.
+    ///
+    /// The node that runs the job is notified by datagram. If the datagram is lost, that node
+    /// learns of the cancellation from the store within a third of the lease term.
     ///
     /// [`JobContext::cancelled`]: crate::JobContext::cancelled
     /// [`MeshBuilder::cancel_grace`]: crate::MeshBuilder::cancel_grace
     ///
     /// # Errors
-    /// [`StoreError`]; whether it is cancelled is not known then, and asking again is safe.
+    ///
+    /// Returns [`StoreError`] if the store request fails. The job may or may not have been
+    /// cancelled, and it is safe to call this again.
     pub async fn cancel<J: Job>(&self, ticket: &Ticket<J>) -> Result<bool, StoreError> {
         self.cancel_all(vec![ticket.id()]).await.map(|cancelled| !cancelled.is_empty())
     }
 
-    /// Cancels these jobs; returns those of them that had not ended.
+    /// Cancels several jobs as [`cancel`](Self::cancel) does, and returns the ids of those that had
+    /// not yet finished.
     ///
     /// # Errors
-    /// As [`Mesh::cancel`].
+    ///
+    /// Returns [`StoreError`] if the store request fails. It is safe to call this again.
     pub async fn cancel_all(&self, jobs: Vec<JobId>) -> Result<Vec<JobId>, StoreError> {
         let cancelled = self.0.wired.cancel.send(CancelJobs(jobs)).await;
         cancelled.unwrap_or(Err(StoreError::Stopped))
     }
 
-    /// Gives a dead or cancelled job another life: it is due now, and has all its attempts. Returns whether it has:
-    /// not where its state is another one, where the store does not know it, or where another job has its
-    /// [unique key](crate::Enqueue::unique) by now.
+    /// Requeues a dead or cancelled job. The job is due immediately and gets its full number of
+    /// attempts again.
     ///
-    /// An idle node finds it within its [`poll_interval`](crate::MeshBuilder::poll_interval). Its second end is told to
-    /// those who ask from now on; who has been told of the first hears no more.
+    /// Returns `false` if the job is in another state, is not in the store, or has a
+    /// [unique key](Enqueue::unique) that another job has taken in the meantime.
+    ///
+    /// An idle node picks the job up within its
+    /// [`poll_interval`](crate::MeshBuilder::poll_interval). Later calls to
+    /// [`outcome`](Self::outcome) return the new outcome. Callers that already received the old
+    /// outcome are not notified again.
     ///
     /// # Errors
-    /// [`StoreError`]; whether it was done is not known then, and asking again is safe.
+    ///
+    /// Returns [`StoreError`] if the store request fails. The job may or may not have been
+    /// requeued, and it is safe to call this again.
     pub async fn retry<J: Job>(&self, ticket: &Ticket<J>) -> Result<bool, StoreError> {
         self.retry_all(vec![ticket.id()]).await.map(|retried| !retried.is_empty())
     }
 
-    /// Does the same with these jobs; returns those of them that have another life.
+    /// Requeues several dead or cancelled jobs as [`retry`](Self::retry) does, and returns the ids
+    /// of those that were requeued.
     ///
     /// # Errors
-    /// As [`Mesh::retry`].
+    ///
+    /// Returns [`StoreError`] if the store request fails. It is safe to call this again.
     pub async fn retry_all(&self, jobs: Vec<JobId>) -> Result<Vec<JobId>, StoreError> {
         self.store().call(Replay { jobs }).await
     }
 
-    /// What the store has of these jobs; unknown ones are left out.
+    /// Reads the current state of several jobs from the store. Unknown ids are omitted from the
+    /// result.
     ///
     /// # Errors
-    /// [`StoreError`].
+    ///
+    /// Returns [`StoreError`] if the store request fails.
     pub async fn lookup(&self, jobs: Vec<JobId>) -> Result<Vec<JobRow>, StoreError> {
         self.0.store.call(Lookup { jobs }).await
     }
 
-    /// All that the store knows of a job, with its arguments, its result, and the errors of its last ten attempts that
-    /// did not succeed; `None` where it has no such job.
+    /// Returns a job's full record, or `None` if the job is not in the store.
+    ///
+    /// The record includes the arguments, the result, and the errors of the last ten unsuccessful
+    /// attempts.
     ///
     /// # Errors
-    /// [`StoreError`].
+    ///
+    /// Returns [`StoreError`] if the store request fails.
     pub async fn job(&self, job: JobId) -> Result<Option<JobRecord>, StoreError> {
         self.store().call(ReadJob { job }).await
     }
 
-    /// The jobs of the store that `filter` holds for, the last that was accepted first: a page of `max`, and of 1,000
-    /// at most. The next one begins at [`JobPage::next`]; it may come after a page that is short, or empty.
+    /// Lists one page of the jobs that match `filter`, newest first.
+    ///
+    /// A page holds at most `max` jobs, and never more than 1,000. Pass `None` as `before` to get
+    /// the first page, and [`JobPage::next`] to get the following one. A short or empty page is not
+    /// necessarily the last, so continue until `next` is `None`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError`] if the store request fails.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use meshwork::{JobFilter, JobState, Mesh, StoreError};
@@ -413,9 +490,6 @@ impl Mesh {
     ///     }
     /// }
     /// ```
-    ///
-    /// # Errors
-    /// [`StoreError`].
     pub async fn jobs(
         &self,
         filter: JobFilter,
@@ -425,40 +499,50 @@ impl Mesh {
         self.store().call(ListJobs { filter, before, max }).await
     }
 
-    /// How many jobs the store has, by state, all nodes together.
+    /// Counts the jobs of the whole mesh by state.
     ///
     /// # Errors
-    /// [`StoreError`].
+    ///
+    /// Returns [`StoreError`] if the store request fails.
     pub async fn counts(&self) -> Result<Counts, StoreError> {
         self.0.store.call(CountJobs).await
     }
 
-    /// The handlers with waiting jobs that no present node runs, by name. Such jobs wait in the store,
-    /// scheduled ones included, and start as soon as a node comes that can run them.
+    /// Lists the handlers that have waiting jobs but that no live node runs, sorted by name.
+    ///
+    /// These jobs, including scheduled ones, stay in the store until a node with the handler joins.
     ///
     /// # Errors
-    /// [`StoreError`].
+    ///
+    /// Returns [`StoreError`] if the store request fails.
+    #[doc(alias = "missing_handlers")]
     pub async fn unserved(&self) -> Result<Vec<UnservedHandler>, StoreError> {
         let asked = self.0.wired.deque.send(ReadUnserved).await;
         asked.unwrap_or(Err(StoreError::Stopped))
     }
 
-    /// Pauses a queue, over the whole mesh: none of its jobs begins on any node, until somebody
-    /// [resumes](Self::resume_queue) it, whatever restarts meanwhile. New ones are accepted and wait; what runs, or
-    /// was started and is about to, goes on. Returns whether it was not paused before. Jobs that name no queue are in `default`.
+    /// Pauses a queue on all nodes. Returns `false` if the queue was already paused.
+    ///
+    /// No further job of the queue starts until [`resume_queue`](Self::resume_queue) is called,
+    /// even if nodes restart. New jobs are still accepted. Jobs that are running, or are already
+    /// marked as started, continue. Jobs that were enqueued without a queue name belong to the
+    /// queue `default`.
     ///
     /// # Errors
-    /// [`QueueError`].
+    ///
+    /// Returns [`QueueError`] if the name is invalid or the store request fails.
     pub async fn pause_queue(&self, queue: impl AsRef<str>) -> Result<bool, QueueError> {
         self.set_paused(queue.as_ref(), true).await
     }
 
-    /// Lets the jobs of a queue begin again: those that are due at the next look of each node at the store, which is
-    /// within its [`poll_interval`](crate::MeshBuilder::poll_interval), and with PostgreSQL at once. Returns whether
-    /// it was paused.
+    /// Resumes a paused queue. Returns `false` if the queue was not paused.
+    ///
+    /// With PostgreSQL, nodes start the queue's due jobs immediately. With other stores, they do so
+    /// within their [`poll_interval`](crate::MeshBuilder::poll_interval).
     ///
     /// # Errors
-    /// [`QueueError`].
+    ///
+    /// Returns [`QueueError`] if the name is invalid or the store request fails.
     pub async fn resume_queue(&self, queue: impl AsRef<str>) -> Result<bool, QueueError> {
         self.set_paused(queue.as_ref(), false).await
     }
@@ -468,17 +552,21 @@ impl Mesh {
         Ok(self.store().call(SetPaused { queue, is_paused }).await?)
     }
 
-    /// The queues that are paused or have jobs which wait, by name.
+    /// Lists the queues that are paused or have waiting jobs, sorted by name.
     ///
     /// # Errors
-    /// [`StoreError`].
+    ///
+    /// Returns [`StoreError`] if the store request fails.
     pub async fn queues(&self) -> Result<Vec<QueueStatus>, StoreError> {
         self.store().call(ListQueues).await
     }
 
-    /// What happens to jobs on this node: a snapshot of its counters first, then each event in order.
-    /// A reader that lets `capacity` deliveries wait misses events, is told their number, and gets a
-    /// fresh snapshot. Ends when the node does.
+    /// Returns a stream of this node's job events, which begins with a snapshot of the node's
+    /// counters.
+    ///
+    /// Events arrive in order. A reader that falls `capacity` items behind misses events. It then
+    /// receives the number of missed events, followed by a new snapshot. The stream ends when the
+    /// node stops.
     pub fn job_events(
         &self,
         capacity: usize,
@@ -490,76 +578,92 @@ impl Mesh {
 
     // Membership and keys.
 
-    /// Tries these seeds too: `host:port` each.
+    /// Adds seeds, each given as `host:port`, and tries to join the mesh through them in the
+    /// background.
     ///
     /// # Errors
-    /// [`ConfigError::Seed`] when one is no such thing; none is tried then.
+    ///
+    /// Returns [`ConfigError::Seed`] if any seed is malformed. No seed is added in that case.
     pub fn join(&self, seeds: Vec<String>) -> Result<(), ConfigError> {
         seeds.iter().try_for_each(|seed| check_seed(seed))?;
         self.0.wired.members.do_send(JoinSeeds(seeds));
         Ok(())
     }
 
-    /// How far the node has come with its seeds.
+    /// Returns whether a seed has responded, and which seeds were unreachable or refused this node.
     pub fn joining(&self) -> Joining {
         self.0.wired.joining.borrow().clone()
     }
 
-    /// Membership events: a snapshot first, then each in order. A reader that lets 256 deliveries wait
-    /// misses events, is told their number, and gets a fresh snapshot. Ends when the node does.
+    /// Returns a stream of membership events, which begins with a snapshot of the members.
+    ///
+    /// Events arrive in order. A reader that falls 256 items behind misses events. It then receives
+    /// the number of missed events, followed by a new snapshot. The stream ends when the node
+    /// stops.
     pub fn events(&self) -> impl Stream<Item = MembershipDelivery> + Send + Unpin + use<> {
         let (subscribe, mut receiver) = SubscribeMembership::channel(EVENTS_WAITING);
         self.0.wired.members.do_send(subscribe);
         futures_util::stream::poll_fn(move |cx| receiver.poll_recv(cx))
     }
 
-    /// The member table as it is now.
+    /// Returns a snapshot of the mesh's members as this node sees them.
     pub fn members(&self) -> Arc<MemberTable> {
         self.0.wired.table.load_full()
     }
 
-    /// The hash ring as it is now.
+    /// Returns a snapshot of the consistent hash ring, which maps job keys to nodes.
     pub fn hash_ring(&self) -> Arc<HashRing> {
         self.0.wired.ring.load_full()
     }
 
-    /// Says something else of this node, in place of the [tags](crate::Member::tags) that it has. Other members see it within
-    /// some protocol periods, as [`Change::Updated`](crate::Change::Updated). Nothing comes of it on a node that has
-    /// stopped.
+    /// Replaces this node's [tags](crate::Member::tags).
+    ///
+    /// Other members see the change as [`Change::Updated`](crate::Change::Updated) within a few
+    /// protocol periods. Does nothing if the node has stopped.
     pub fn set_tags(&self, tags: Tags) {
         self.0.wired.members.do_send(SetTags(tags));
     }
 
-    /// How long each member takes to answer this node, smoothed. Who has not been asked yet is left out;
-    /// a node that has stopped tells of nobody.
+    /// Returns the smoothed round-trip time from this node to each member.
+    ///
+    /// Members that have not been probed yet are omitted. The map is empty if the node has stopped.
+    #[doc(alias = "rtt")]
     pub async fn round_trips(&self) -> BTreeMap<NodeId, Duration> {
         let round_trips = self.0.wired.round_trips.send(ReadRoundTrips).await;
         round_trips.unwrap_or_default().into_iter().collect()
     }
 
-    /// How busy the other members are, as gossip has brought it: some protocol periods old.
+    /// Returns the load that each other member last reported by gossip. The values may be several
+    /// protocol periods old.
     pub async fn loads(&self) -> BTreeMap<NodeId, Load> {
         let reports = self.0.wired.members.send(ReadLoads).await.unwrap_or_default();
         reports.into_iter().map(|report| (report.node, report.load)).collect()
     }
 
-    /// While `paused`, this node asks no other for jobs; others may still steal from it. A node that was started
-    /// [without stealing](crate::MeshBuilder::stealing) stays so.
+    /// Pauses or resumes work stealing by this node.
+    ///
+    /// Other nodes can still steal from this node while it is paused. This cannot enable stealing
+    /// on a node that was started with [`stealing(false)`](crate::MeshBuilder::stealing).
     pub fn pause_stealing(&self, paused: bool) {
         self.0.wired.pause_stealer.do_send(PauseStealer(paused));
     }
 
-    /// The keys that the node sends with and accepts now.
+    /// Returns the keys that the node currently uses to encrypt and decrypt traffic.
     pub fn keyring(&self) -> Arc<Keyring> {
         self.0.wired.keyring.load_full()
     }
 
-    /// Replaces the node's keys; they hold when this returns, for open streams too. [`Keyring`] has the stages by which a
-    /// mesh changes its key and loses no member. Nothing comes of it on a node that has stopped.
+    /// Replaces the node's keys. The new keys are in effect when this returns, including on open
+    /// connections.
+    ///
+    /// See [`Keyring`] for the steps that rotate a key without disconnecting any member. Does
+    /// nothing if the node has stopped.
     ///
     /// # Errors
-    /// [`ConfigError::NotLoopback`] where other machines could join without a key, and the node was not started as
-    /// [`insecure`](crate::MeshBuilder::insecure). It keeps its keys then.
+    ///
+    /// Returns [`ConfigError::NotLoopback`] if the new keyring would let other machines join
+    /// without a key and the node was not started as [`insecure`](crate::MeshBuilder::insecure).
+    /// The node keeps its old keys in that case.
     pub async fn set_keyring(&self, keyring: Keyring) -> Result<(), ConfigError> {
         self.0.exposure.check(&keyring)?;
         if self.0.wired.set_keyring.send(SetKeyring(keyring.clone())).await.is_ok() {
@@ -568,20 +672,25 @@ impl Mesh {
         Ok(())
     }
 
-    /// Whether other machines can join without a key, as [`insecure`](crate::MeshBuilder::insecure) allows.
+    /// Returns `true` if other machines can join through this node without a key, which
+    /// [`insecure`](crate::MeshBuilder::insecure) permits.
     pub fn is_insecure(&self) -> bool {
         self.0.exposure.open_at(&self.keyring()).is_some()
     }
 
     // Actor addresses.
 
-    /// The actor that takes [`Enqueue`], of one job, and [`Batch`], of many.
+    /// Returns the address of the actor that owns the deque (the node's local run queue). Send it
+    /// an [`Enqueue`] to enqueue one job, or a [`Batch`] to enqueue many.
+    #[doc(alias = "run_queue")]
     pub fn deque(&self) -> Addr<DequeOwner> {
         self.0.wired.deque.clone()
     }
 
-    /// The actor that takes [`Await`]: it answers when the job has ended, with what an [`Outcome`] is
-    /// read from.
+    /// Returns the recipient for [`Await`] messages. It replies when the job has finished, with a
+    /// value that converts into an [`Outcome`].
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use meshwork::{Await, prelude::*};
@@ -595,29 +704,33 @@ impl Mesh {
         self.0.wired.outcomes.clone()
     }
 
-    /// The actor that takes [`SubscribeMembership`].
+    /// Returns the address of the actor that handles [`SubscribeMembership`], so that your own
+    /// actors can receive membership events.
     pub fn membership(&self) -> Addr<MembershipStore> {
         self.0.wired.members.clone()
     }
 
-    /// The actor that takes [`OwnerOf`](crate::OwnerOf), and says which node a key belongs to.
+    /// Returns the address of the actor that handles [`OwnerOf`](crate::OwnerOf), which looks up
+    /// the node that owns a key on the hash ring.
     pub fn ring_keeper(&self) -> Addr<RingKeeper> {
         self.0.wired.ring_keeper.clone()
     }
 
     // Monitoring.
 
-    /// How busy this node is now.
+    /// Returns this node's current load.
     pub fn load(&self) -> Load {
         self.0.wired.load.load()
     }
 
-    /// The counters as they are now.
+    /// Returns a snapshot of this node's counters.
     pub fn metrics(&self) -> MetricsSnapshot {
         self.0.wired.metrics.snapshot()
     }
 
-    /// All figures of the node as they are now. No actor is asked, so it works on a node that is stuck, too.
+    /// Returns a snapshot of all of this node's metrics.
+    ///
+    /// This sends no actor message, so it also works when the node is stalled.
     pub fn sample(&self) -> Sample {
         Sample {
             node: self.id().clone(),
@@ -630,7 +743,11 @@ impl Mesh {
         }
     }
 
-    /// Jobs that wait in this node's deque, by tenant, under the names of a [`Sample`]. Empty on a node that has stopped.
+    /// Returns the number of jobs in this node's deque (its local run queue) for each tenant.
+    ///
+    /// Tenants have the same labels as in a [`Sample`]. The result is empty if the node has
+    /// stopped.
+    #[doc(alias = "queue_depth")]
     pub async fn depths(&self) -> ByName<u64> {
         let tenants = self.0.wired.deque.send(ReadDepths).await.unwrap_or_default();
         let (activity, mut depths) = (self.0.wired.metrics.jobs(), ByName::default());
@@ -640,23 +757,33 @@ impl Mesh {
         depths
     }
 
-    /// How well this node does, by its own judgement: whether it is slow, or cut off from all others.
+    /// Returns the failure detector's assessment of this node: whether it is slow, and whether it
+    /// is isolated from all other members.
     pub fn health(&self) -> LocalHealth {
         let metrics = &self.0.wired.metrics;
         let score = u32::try_from(metrics.health_score.value()).unwrap_or(u32::MAX);
         LocalHealth::new(score, metrics.isolated.value() > 0)
     }
 
-    /// Whether the node's threads answer within 2 s: those of its own actors, and at least one of those of handlers.
-    /// A node that fails this again and again should be restarted. The store is no part of it, for a restart does
-    /// not bring a database back.
+    /// Checks that the node's threads are responsive, for use as a liveness probe.
+    ///
+    /// The check passes if both threads of the node's own actors and at least one handler thread
+    /// respond within 2 s. Restart a node that fails it repeatedly. The store is not checked,
+    /// because restarting the node cannot fix a database outage.
     pub async fn liveness(&self) -> HealthReport {
         health::liveness(&self.0.arbiters, &self.0.shutdown).await
     }
 
-    /// Whether the node should be sent work: it has joined its mesh or was given no seed, its store answers within 2 s
-    /// and its lease holds, and it does not shut down. One that has lost all others later stays ready, and says so:
-    /// it may be the last one that works.
+    /// Checks whether the node should receive work, for use as a readiness probe.
+    ///
+    /// The node is ready if all of these conditions hold:
+    ///
+    /// - It has joined its mesh, or has no seeds.
+    /// - Its store responds within 2 s, and its lease is valid.
+    /// - It is not shutting down, and the thread that accepts jobs responds within 2 s.
+    ///
+    /// A node that later loses contact with all other members stays ready, because it may be the
+    /// last working node. The report mentions the isolation.
     pub async fn readiness(&self) -> HealthReport {
         let joined = self.0.wired.joining.borrow().joined || self.members().members.len() > 1;
         let mesh = health::membership(self.health().is_isolated, joined, self.0.seeds);
@@ -664,23 +791,37 @@ impl Mesh {
         health::readiness(mesh, store, identity, &arbiters[1].1, shutdown).await
     }
 
-    /// Who was started, and who sends what to whom.
+    /// Returns a description of the node's actors and of the messages that they send to each other.
     pub fn wiring(&self) -> &WiringRecord {
         &self.0.wired.record
     }
 
     // Shutdown.
 
-    /// Runs `server` beside the node until the program is asked to end, and ends both in order.
+    /// Runs `server` alongside the node until the process is asked to exit, then shuts both down
+    /// gracefully.
     ///
-    /// At SIGINT or SIGTERM, or when the node stops, `stop` asks the server to take no more and to
-    /// finish what it has, while the node still runs; then the node shuts down
-    /// ([`Mesh::shutdown`]). Both together have until `deadline`, of which the server may use one half: a
-    /// client that never hangs up must not cost the handlers their time. A second signal ends both at
-    /// once. When the server ends by itself, the node shuts down.
+    /// On SIGINT or SIGTERM, or when the node stops, this calls `stop`. That function should make
+    /// the server refuse new requests and finish the current ones, which can still use the node.
+    /// The node then [shuts down](Self::shutdown). The node also shuts down if the server exits by
+    /// itself.
     ///
-    /// The signals must be the node's alone: a server that handles them itself may end the `System`
-    /// first, and every handler with it. With actix-web:
+    /// `deadline` limits both steps together. The server may use at most half of it, so that a
+    /// client that never disconnects cannot use up the time of running jobs. A second signal stops
+    /// both immediately.
+    ///
+    /// Disable the server's own signal handling. Otherwise the server may stop the actix `System`
+    /// first, which aborts every running handler.
+    ///
+    /// Returns the server's output, or `None` if the server did not finish in time, together with
+    /// the shutdown report.
+    ///
+    /// # Errors
+    ///
+    /// Returns an I/O error if the signal handlers cannot be installed. In that case `server` has
+    /// not been polled and the node keeps running.
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -693,11 +834,6 @@ impl Mesh {
     /// # Ok(())
     /// # }
     /// ```
-    ///
-    /// Returns what the server returned, `None` if it did not end in time, and how the shutdown went.
-    ///
-    /// # Errors
-    /// The system's, when signals cannot be waited for. Nothing was begun then.
     pub async fn serve<S, F>(
         &self,
         server: S,
@@ -711,12 +847,16 @@ impl Mesh {
         serve::serve(&self.0.shutdown, server, stop, deadline).await
     }
 
-    /// Ends the node in order: accept nothing more, give back what has not started, let handlers
-    /// return until `deadline` from now, leave the mesh, retire the lease, stop. Jobs that those
-    /// handlers [enqueue](crate::JobContext::enqueue) meanwhile are stored, and run on other nodes.
+    /// Shuts the node down gracefully, giving running handlers up to `deadline` to finish.
     ///
-    /// It goes on when the caller does not wait for it. May be called more than once: the earliest
-    /// deadline counts, and every caller gets the same report.
+    /// The node stops accepting jobs, releases its unstarted jobs to the store, and waits for
+    /// running handlers. It then leaves the mesh, gives up its lease and stops. Jobs that handlers
+    /// [enqueue](crate::JobContext::enqueue) during this time are stored and run on other nodes.
+    ///
+    /// The shutdown continues even if the returned future is dropped after its first poll. If this
+    /// is called more than once, the earliest deadline applies and every caller receives the same
+    /// report.
+    #[doc(alias = "drain")]
     pub async fn shutdown(&self, deadline: Duration) -> ShutdownReport {
         self.0.shutdown.run(deadline).await
     }
@@ -726,7 +866,7 @@ impl Mesh {
         self.0.shutdown.request(deadline);
     }
 
-    /// Waits until the node has stopped, and says why it did.
+    /// Waits until the node has stopped and returns the reason.
     pub async fn stopped(&self) -> StopReason {
         self.0.shutdown.wait().await.reason
     }

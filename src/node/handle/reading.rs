@@ -1,4 +1,4 @@
-//! What a node tells a page: its own, or that of the demo.
+//! The data that a node supplies to the web dashboard, both its own and the demo's.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,19 +16,19 @@ use crate::node::handle::sample::Sample;
 /// Time for an actor to answer. The page of a node that is stuck goes on without.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
-/// A member, as another sees it.
+/// One member of the mesh, as another node sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// Whether it is thought to live.
+    /// Whether the member is considered alive, suspected or gone.
     pub state: MemberState,
-    /// What it has said last.
+    /// The load that the member last reported.
     pub load: Option<Load>,
-    /// Smoothed.
+    /// The smoothed round-trip time to the member, in milliseconds.
     pub round_trip_ms: Option<f64>,
 }
 
 impl MemberView {
-    /// All members, as this node sees them.
+    /// Returns all members as this node sees them.
     pub async fn all(mesh: &Mesh) -> BTreeMap<NodeId, Self> {
         let asked = async { tokio::join!(mesh.loads(), mesh.round_trips()) };
         let (loads, round_trips) = timeout(ANSWER_LIMIT, asked).await.unwrap_or_default();
@@ -41,17 +41,17 @@ impl MemberView {
     }
 }
 
-/// What a node tells of itself.
+/// A node's metrics and queue depths.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reading {
-    /// By [`Mesh::sample`].
+    /// The result of [`Mesh::sample`].
     pub sample: Sample,
-    /// By [`Mesh::depths`].
+    /// The result of [`Mesh::depths`].
     pub depths: ByName<u64>,
 }
 
 impl Reading {
-    /// Of this node, now.
+    /// Takes a reading of this node.
     pub async fn of(mesh: &Mesh) -> Self {
         let depths = timeout(ANSWER_LIMIT, mesh.depths()).await.unwrap_or_default();
         Self { sample: mesh.sample(), depths }

@@ -1,4 +1,4 @@
-//! All figures of a node at one moment.
+//! A snapshot of all metrics of a node.
 
 use meshwork_actors::runtime::metrics::MetricsSnapshot;
 use meshwork_protocol::activity::Activity;
@@ -6,22 +6,25 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::load::Load;
 use serde::{Deserialize, Serialize};
 
-/// All figures of a node at about one moment. Rates are differences of two samples with the same `started_us`.
+/// A snapshot of all metrics of a node, returned by [`Mesh::sample`](crate::Mesh::sample).
+///
+/// The values are read at nearly the same moment, but not atomically. To compute a rate, subtract
+/// two samples that have the same `started_us`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Sample {
-    /// The node.
+    /// The node's name.
     pub node: NodeId,
-    /// When it began to count, in microseconds since its machine started.
+    /// When the node started counting, in microseconds since its machine booted (monotonic clock).
     pub started_us: u64,
-    /// When this was taken, by the same clock.
+    /// When the sample was taken, in microseconds on the same clock as `started_us`.
     pub taken_us: u64,
-    /// Members that it takes to be present, itself included.
+    /// The number of members that the node considers present, including itself.
     pub members: usize,
-    /// How busy it is.
+    /// The node's current load.
     pub load: Load,
-    /// Its counters.
+    /// The node's counters.
     pub counters: MetricsSnapshot,
-    /// What it has done, by tenant, handler and peer, and how long that took.
+    /// Counts and durations of the node's work, by tenant, handler and peer.
     pub activity: Activity,
 }

@@ -1,4 +1,9 @@
-//! How a node ends: in order, whatever the cause. Carries [`Drain`], the order of a shutdown.
+//! Stops a node's actors in order, after either a shutdown request or a fault. Drives [`Drain`],
+//! the state machine that defines the steps of a graceful shutdown.
+//!
+//! This runs as its own task, so a caller that stops waiting cannot leave the node half stopped,
+//! and the node outlives its handles. A step that gets no reply counts as done. A second shutdown
+//! request can only shorten the deadline.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Why a node did not start.
+//! The error type for a node that fails to start.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,123 +14,128 @@ use crate::node::config::ConfigError;
 use crate::passes::PassesError;
 use crate::wiring::node::WireError;
 
-/// Why a node did not start. Nothing of it is left running.
+/// The reason why a node failed to start. No part of the node is left running.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// There is no actix `System` on this thread.
+    /// No actix `System` is running on the calling thread.
     #[error(
         "no actix System runs on this thread: start the node under #[actix::main] or \
          #[actix_web::main], or call start_on_own_thread()"
     )]
     NoSystem,
-    /// `start` was called on a thread of the `System` other than its first.
+    /// `start` was called on a worker thread instead of the `System`'s main thread.
     #[error(
         "start() was called on a worker thread of the System. In the factory of HttpServer::new it \
          would start one node for each worker: start the mesh before HttpServer::new, and move a \
          clone into the factory. Elsewhere, call start_on_own_thread()"
     )]
     NotOnSystemArbiter,
-    /// The configuration is wrong.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A handler's name is not a name.
+    /// A handler's name is invalid.
     #[error("handler `{name}`: {error}")]
     HandlerName {
-        /// What was given.
+        /// The rejected name.
         name: String,
-        /// What the system says.
+        /// The reason why the name is invalid.
         error: NameError,
     },
-    /// Two handlers have one name.
+    /// Two handlers have the same name.
     #[error("handler `{0}` is registered twice")]
     DuplicateHandler(String),
-    /// Two periodic jobs have one name.
+    /// Two periodic jobs have the same name.
     #[cfg(feature = "periodic")]
     #[error("periodic job `{0}` is given twice: each needs a name of its own")]
     DuplicatePeriodic(String),
-    /// More handlers than a node can have.
+    /// More handlers were registered than a node supports.
     #[error(transparent)]
     TooManyHandlers(#[from] TooManyHandlers),
-    /// The options of a handler give its jobs no attempt: `max_attempts(0)`.
+    /// A handler was registered with `max_attempts(0)`.
     #[error("handler `{0}`: max_attempts is 0, must be at least 1")]
     NoAttempts(String),
-    /// The limits of a handler cannot be met.
+    /// A handler's concurrency limit or rate limit is invalid.
     #[error("handler `{name}`: {error}")]
     HandlerLimits {
         /// The handler's name.
         name: String,
-        /// What is wrong with them.
+        /// The reason why the limit is invalid.
         error: OptionsError,
     },
-    /// A handler asks for data that was not given.
+    /// A handler takes a [`Data`](crate::Data) argument whose value was not supplied to the
+    /// builder.
     #[error("handler `{handler}` takes Data<{missing}>, which was not given with .data(..)")]
     MissingData {
-        /// Which handler.
+        /// The handler's name.
         handler: String,
-        /// Which type.
+        /// The name of the missing type.
         missing: &'static str,
     },
-    /// A handler takes a transaction of the store, and that has none.
+    /// A handler takes a [`PgTransaction`](crate::PgTransaction), but the store is not PostgreSQL.
     #[cfg(feature = "postgres")]
     #[error("handler `{0}` takes a PgTransaction: give the builder .store(Store::postgres(..)?)")]
     NoTransactions(String),
-    /// A handler that blocks takes a transaction.
+    /// A blocking handler takes a [`PgTransaction`](crate::PgTransaction), which only async
+    /// handlers can use.
     #[cfg(feature = "postgres")]
     #[error(
         "handler `{0}` takes a PgTransaction, which only async handlers can: register it with .job(..), not \
          with .job_blocking(..)"
     )]
     BlockingTransaction(String),
-    /// An address cannot be bound.
+    /// The node failed to bind one of its addresses.
     #[error("{what} {addr}: {}", bind_text(source))]
     Bind {
-        /// The name of it.
+        /// The name of the setting: `bind` or `steal_bind`.
         what: &'static str,
-        /// The address.
+        /// The address that could not be bound.
         addr: SocketAddr,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// A thread for the node's actors cannot be made.
+    /// A thread for the node's actors could not be spawned.
     #[error("a thread for the node's actors cannot be made: {0}")]
     Arbiter(io::Error),
-    /// The store cannot be opened or used.
+    /// The store could not be opened, or a request to it failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Another live node has this id.
+    /// Another running node has the same id.
     #[error(
         "node id `{id}` is in use: the node at {holder} answers to it; choose another id, or stop \
          that node first"
     )]
     IdInUse {
-        /// The id.
+        /// The duplicate node id.
         id: NodeId,
-        /// Where the other answers.
+        /// The gossip address of the other node.
         holder: SocketAddr,
     },
-    /// Every seed that answers is of another mesh.
+    /// Every seed refused this node because it belongs to a different mesh or has incompatible
+    /// settings.
     #[error("seed {seed}: {reason}")]
     SeedRefused {
-        /// The first of them.
+        /// The first seed that refused the node.
         seed: String,
-        /// What it has otherwise.
+        /// How the seed differs from this node.
         reason: String,
     },
-    /// The passes of the node cannot be used.
+    /// The node's passes (shared-memory calls to worker processes) could not be set up.
     #[cfg(target_os = "linux")]
     #[error(transparent)]
     Passes(#[from] PassesError),
-    /// A handler runs in worker processes, and the node has no passes to reach them.
+    /// A job type was registered with `job_in_workers`, but the node has no passes through which to
+    /// reach the workers.
     #[cfg(target_os = "linux")]
     #[error("handler `{0}` runs in worker processes: give the builder .passes(..) too")]
     NoPasses(String),
-    /// The node stopped while it started.
+    /// The node stopped before startup was complete.
     #[error("the node stopped while it started: {0}")]
     Stopped(StopReason),
 }
 
-/// Its text, for that is what `unwrap` and a `main` that returns it print.
+/// Prints the same message as `Display`, so that `unwrap` and an error returned from `main` are
+/// readable.
 impl std::fmt::Debug for StartError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{self}")

@@ -1,4 +1,4 @@
-//! The machines that the actors of a node carry, as its configuration has them.
+//! Builds the protocol state machines that a node's actors drive, from the node's configuration.
 
 use std::net::SocketAddr;
 

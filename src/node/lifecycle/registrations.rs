@@ -1,4 +1,4 @@
-//! The handlers that a builder was given, checked when the node starts.
+//! Collects the handlers that were registered with the builder, and validates them at startup.
 
 use std::any::{Any, TypeId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};

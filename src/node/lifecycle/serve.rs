@@ -1,4 +1,5 @@
-//! A node beside its user's server: who stops first.
+//! Runs the user's server alongside a node. On a signal, stops the server first and the node
+//! second.
 
 use std::future::Future;
 use std::io;

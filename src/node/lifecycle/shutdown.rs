@@ -8,16 +8,19 @@ use meshwork_protocol::jobs::drain::Report;
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
 
-/// How a shutdown went; all is false and zero where the node died before it was done.
+/// The result of [`Mesh::shutdown`](crate::Mesh::shutdown).
+///
+/// All fields are `false` or zero if the node stopped for another reason before the shutdown
+/// completed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShutdownReport {
-    /// Whether every handler that was running returned in time.
+    /// `true` if every running handler returned before the deadline.
     pub finished: bool,
-    /// Jobs given back to the store, for other nodes.
+    /// The number of jobs that were released to the store for other nodes to run.
     pub released: usize,
-    /// Whether the store has retired the lease. If not, the lease runs out, and the node's jobs are
-    /// requeued then.
+    /// `true` if the store recorded the end of the node's lease. Otherwise the node's remaining
+    /// jobs are requeued when the lease expires.
     pub retired: bool,
 }
 

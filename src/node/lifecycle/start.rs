@@ -1,5 +1,12 @@
-//! The protocol of a start: bind the ports, open the store, register over the generation on record
-//! unless that answers, join.
+//! The individual steps of startup: binding the ports, opening the store and registering a new
+//! lease.
+//!
+//! The store may hold an earlier lease under this node's name whose process is still alive. Before
+//! replacing that lease, the node connects to the recorded address and asks whether the name is
+//! still in use. Meanwhile it answers the same question from others, so two nodes that restart on
+//! each other's addresses do not wait for each other. A listener that accepts the connection but
+//! stays silent gets half a second plus four round trips, or longer if the earlier process is known
+//! to be alive.
 
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::time::Duration;

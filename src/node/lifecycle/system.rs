@@ -1,4 +1,7 @@
-//! The `System` that a node is started on.
+//! Checks that a node is started on the main thread of an actix `System`.
+//!
+//! This catches a call inside the factory of `HttpServer::new`, which would start one node per
+//! worker. Callers on other threads use `start_on_own_thread`.
 
 use std::thread::ThreadId;
 

@@ -1,8 +1,8 @@
-//! Jobs at the ticks of a clock, each tick once over the whole mesh.
+//! Enqueues periodic jobs on a cron schedule, once per tick for the whole mesh.
 //!
-//! Every node that was given a periodic job enqueues it at each tick, with an id that the tick and the name
-//! make: the store takes the first of them, and knows the others for duplicates. So no node has to be the one
-//! that does it, and none has to ask whether another has.
+//! Every node that has the schedule enqueues the job at each tick, with an id derived from the tick
+//! and the job's name. The store accepts the first copy and treats the others as duplicates, so the
+//! nodes need no leader and no coordination.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -27,14 +27,22 @@ const LOOK_EVERY: Duration = Duration::from_secs(30);
 /// The pause before a job that the store did not take is enqueued again.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// When something is to happen, as a cron expression says it.
+/// A cron schedule for [`MeshBuilder::periodic`](crate::MeshBuilder::periodic).
+///
+/// # Examples
+///
+/// ```no_run
+/// // At 03:00 Berlin time, Monday to Friday.
+/// let schedule = meshwork::Schedule::cron("0 3 * * MON-FRI")?.in_zone("Europe/Berlin")?;
+/// # Ok::<(), meshwork::ScheduleError>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct Schedule {
     cron: Cron,
     zone: TimeZone,
 }
 
-/// A text that is not a schedule.
+/// An invalid cron expression or an unknown time zone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is no schedule: {reason}")]
 pub struct ScheduleError {
@@ -43,11 +51,15 @@ pub struct ScheduleError {
 }
 
 impl Schedule {
-    /// By an expression of five fields (minute, hour, day of the month, month, day of the week) or six (a second
-    /// first), in UTC: `0 3 * * MON-FRI` is three o'clock on working days.
+    /// Parses a cron expression, which is evaluated in UTC by default.
+    ///
+    /// The five fields are minute, hour, day of the month, month and day of the week. An optional
+    /// sixth field at the start gives the second. For example, `0 3 * * MON-FRI` means 03:00 from
+    /// Monday to Friday.
     ///
     /// # Errors
-    /// [`ScheduleError`], also where no time ever fits.
+    ///
+    /// Returns [`ScheduleError`] if the expression is malformed or never matches any time.
     pub fn cron(expression: &str) -> Result<Self, ScheduleError> {
         let failed = |reason: String| ScheduleError { text: expression.to_owned(), reason };
         let cron = Cron::from_str(expression).map_err(|e| failed(e.to_string()))?;
@@ -58,11 +70,14 @@ impl Schedule {
         }
     }
 
-    /// In a time zone, by its IANA name such as `Europe/Berlin`. An hour that a change of the clocks leaves out has
-    /// its tick right after it.
+    /// Evaluates the schedule in the time zone with the given IANA name, such as `Europe/Berlin`.
+    ///
+    /// A tick that falls into the hour skipped by daylight saving time occurs right after that
+    /// hour.
     ///
     /// # Errors
-    /// [`ScheduleError`], where the system knows no such zone.
+    ///
+    /// Returns [`ScheduleError`] if the system does not know the time zone.
     pub fn in_zone(self, name: &str) -> Result<Self, ScheduleError> {
         let zone = TimeZone::get(name);
         let zone =

@@ -1,4 +1,9 @@
-//! Writes what handlers say of how far they are, of all of them together, while the node lives.
+//! Writes the progress reports of running handlers to the store.
+//!
+//! `JobContext::progress` puts a report into a table that all handlers of the node share, and
+//! returns. The first report wakes this task, which writes all pending reports in one request and
+//! then sleeps for a second. Frequent reports therefore cause at most one write per second, and the
+//! task is idle if there are none.
 
 use std::sync::Arc;
 use std::time::Duration;

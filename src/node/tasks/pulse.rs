@@ -1,8 +1,8 @@
-//! Whether the arbiters of a node still turn.
+//! Detects an arbiter thread that is blocked, for example by a handler that never yields.
 //!
-//! An arbiter that has stopped is seen by the end of its actors; one that is blocked, by a handler
-//! that never returns to it, is seen here. Turns are counted, not time: after a machine was suspended
-//! nobody is late.
+//! An arbiter that has exited is detected elsewhere, because its actors stop. This module counts
+//! unanswered probes instead of measuring elapsed time, so suspending the machine does not cause a
+//! false alarm.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -1,5 +1,7 @@
-//! Removes old jobs from the store, while the node lives and the hash ring says that it is this one's to do.
-//! Carries [`Pruner`], which says in what steps.
+//! Deletes finished jobs from the store when their retention period is over.
+//!
+//! Only the node that owns the retention key on the hash ring does this. It drives [`Pruner`],
+//! which deletes at most 512 jobs per step and uses at most a third of the store's time.
 
 use std::time::Duration;
 
