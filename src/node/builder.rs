@@ -273,7 +273,7 @@ impl MeshBuilder {
     ///
     /// Other nodes run the jobs. While no live node has the handler, the jobs wait in the store and
     /// cost the nodes nothing. The attempt limit is fixed by the node that enqueues a job, so these
-    /// jobs get 5 attempts unless their [`Enqueue`](crate::Enqueue) sets another limit.
+    /// jobs get 5 attempts unless their [options](crate::Enqueue) set another limit.
     pub fn job_elsewhere<J: Job>(mut self) -> Self {
         self.program.handlers.elsewhere.insert(J::NAME.into());
         self
@@ -938,7 +938,7 @@ mod tests {
     #[derive(Serialize, Deserialize)]
     struct Relay(bool);
 
-    impl crate::Job for Relay {
+    impl Job for Relay {
         const NAME: &'static str = "relay";
         type Output = ();
     }

@@ -29,7 +29,7 @@ pub fn read_key_file(path: impl AsRef<Path>) -> Result<Keyring, ConfigError> {
         path: shown(&path.to_string_lossy()).into(),
         reason,
     };
-    let advice = "copy it from a node of the mesh, or make a new mesh's by `meshwork keygen --out`";
+    let advice = "copy it from another node, or for a new mesh run `meshwork keygen --out FILE`";
     let text = read_secret(path, advice).map_err(wrong)?;
     let mut keys = Vec::new();
     for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
@@ -51,7 +51,7 @@ pub(crate) fn read_text(path: &Path) -> io::Result<(Zeroizing<String>, Metadata)
     if file.take(SETTINGS_FILE_BYTES_MAX + 1).read_to_string(&mut text)? as u64
         > SETTINGS_FILE_BYTES_MAX
     {
-        return Err(io::Error::other(format!("it has more than {SETTINGS_FILE_BYTES_MAX} bytes")));
+        return Err(io::Error::other(format!("the file exceeds {SETTINGS_FILE_BYTES_MAX} bytes")));
     }
     Ok((text, metadata))
 }
@@ -60,7 +60,7 @@ pub(crate) fn read_text(path: &Path) -> io::Result<(Zeroizing<String>, Metadata)
 pub(crate) fn read_secret(path: &Path, advice: &str) -> Result<Zeroizing<String>, String> {
     // To open a named pipe would wait for a writer.
     if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
-        return Err("it is no regular file".into());
+        return Err("the path is not a regular file".into());
     }
     let (text, metadata) = read_text(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => format!("there is no such file; {advice}"),
@@ -79,7 +79,8 @@ pub(crate) fn check_private(metadata: &Metadata) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "other users have access to it (mode {mode:04o}), and it holds keys: `chmod 600` it"
+        "other users have access to it (mode {mode:04o}), but it contains secrets; run `chmod \
+         600` on it"
     ))
 }
 
@@ -93,13 +94,15 @@ pub(crate) fn refuse_key_in(what: &'static str, text: &str) -> Result<(), Config
 pub(crate) fn keyring(config: &Config) -> Result<Keyring, ConfigError> {
     let keyring = match (&config.key_file, &config.keys) {
         (Some(_), Some(_)) => {
-            return Err(ConfigError::Other("both key_file and keys are set: remove one".into()));
+            return Err(ConfigError::Other(
+                "both key_file and keys are set; remove one of them".into(),
+            ));
         }
         (Some(path), None) => read_key_file(path)?,
         (None, Some(keys)) => Keyring::new(keys.iter().cloned())?,
         (None, None) if config.encryption.is_some() => {
             return Err(ConfigError::Other(
-                "encryption is set, and there is no key: set key_file or keys".into(),
+                "encryption is set, but there is no key; set key_file or keys".into(),
             ));
         }
         (None, None) => Keyring::default(),
@@ -141,7 +144,8 @@ impl Exposure {
                 %addr,
                 %keys,
                 runbook = "docs/RUNBOOK.md#insecure",
-                "insecure: any process that reaches this node can join, and read and take its jobs",
+                "insecure: any process that reaches this node can join the mesh, read jobs and \
+                 take them; configure a key to prevent this",
             );
         } else if keyring.encryption().is_some() {
             tracing::info!("the node {keyring}");

@@ -177,7 +177,8 @@ pub enum ConfigError {
     /// An encryption key was given as the value of another setting. The error does not contain the
     /// key.
     #[error(
-        "{what}: that is a key itself; it belongs into the file that key_file names, or into MESHWORK_KEYS"
+        "{what}: the value is an encryption key; put keys in the file named by key_file, or in \
+         MESHWORK_KEYS"
     )]
     MisplacedKey {
         /// The name of the setting.
@@ -185,9 +186,10 @@ pub enum ConfigError {
     },
     /// The node would listen on a non-loopback address without requiring a key.
     #[error(
-        "{what}: {addr} is not a loopback address, and no key is required: any process that reaches it could \
-         join; set key_file (`meshwork keygen --out FILE` makes one) and leave encryption at `require`, or, if \
-         the network is trusted, call `.insecure()`"
+        "{what}: {addr} is not a loopback address and the node does not require a key, so any \
+         process that reaches it could join; set key_file (create one with `meshwork keygen --out \
+         FILE`) and leave encryption at `require`, or, if the network is trusted, call \
+         `.insecure()`"
     )]
     NotLoopback {
         /// The name of the setting.
@@ -197,7 +199,10 @@ pub enum ConfigError {
     },
     /// The address to advertise is a wildcard such as `0.0.0.0`, which other nodes cannot connect
     /// to.
-    #[error("advertise: {0} is no address that others can reach: say which one is")]
+    #[error(
+        "advertise: {0} is a wildcard address that other nodes cannot connect to; set advertise \
+         to an address at which they can reach this node"
+    )]
     NothingToAdvertise(SocketAddr),
     /// A number or duration is outside its allowed range.
     #[error("{what} is {value}, must be {range}")]

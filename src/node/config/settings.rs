@@ -137,9 +137,9 @@ impl Setting {
             Field::Path(_) => "a path".into(),
             Field::Keys(_) => format!("up to {KEYS_MAX} keys, each 32 bytes in base64"),
             Field::Encryption(_) => "accept, send or require".into(),
-            Field::Seeds(_) => "hosts with ports".into(),
+            Field::Seeds(_) => "a list of host:port addresses".into(),
             Field::Tags(_) => {
-                format!("keys with values, such as zone=eu; {TAGS_BYTES_MAX} bytes in all")
+                format!("key=value pairs such as zone=eu, up to {TAGS_BYTES_MAX} bytes in total")
             }
             Field::Store(_) => "a SQLite file, `postgres://user@host/database`, or `memory`".into(),
             #[cfg(feature = "sqlite")]
@@ -147,7 +147,7 @@ impl Setting {
             Field::Switch(_) => "true or false".into(),
             Field::Count(_, range) => words(range),
             Field::Number(_, range) | Field::Limit(_, range) => words(range),
-            Field::Rate(_) => "jobs in a time of 1ms to 1h, such as 100/1s".into(),
+            Field::Rate(_) => "jobs per period, such as 100/1s, with a period of 1ms to 1h".into(),
             Field::Time(_, range) | Field::OptionalTime(_, range) => words(range),
         }
     }
@@ -249,7 +249,7 @@ impl Setting {
                 let tags = text.split(',').map(str::trim).filter(|tag| !tag.is_empty());
                 *at(config) = tags
                     .map(|tag| {
-                        let wrong = || self.unreadable(tag, "a key with a value, such as zone=eu");
+                        let wrong = || self.unreadable(tag, "a key=value pair, such as zone=eu");
                         let (key, value) = tag.split_once('=').ok_or_else(wrong)?;
                         Ok((key.trim().into(), value.trim().into()))
                     })
@@ -306,7 +306,7 @@ impl Setting {
     }
 
     fn rate(&self, text: &str) -> Result<Rate, ConfigError> {
-        let wrong = || self.unreadable(text, "a number of jobs in a time, such as 100/1s");
+        let wrong = || self.unreadable(text, "a rate in jobs per period, such as 100/1s");
         let (max, per) = text.split_once('/').ok_or_else(wrong)?;
         let max = max.trim().parse().map_err(|_| wrong())?;
         let rate = Rate { max, per: duration(per.trim()).ok_or_else(wrong)? };
@@ -323,7 +323,7 @@ impl Setting {
 /// Returns a message that describes the expected format if `text` is not a valid duration.
 #[cfg(feature = "settings")]
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    duration(text).ok_or_else(|| format!("it is {A_TIME}"))
+    duration(text).ok_or_else(|| format!("expected {A_TIME}"))
 }
 
 #[cfg(feature = "settings")]
@@ -447,281 +447,324 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "id",
         Field::Name(|c| &mut c.id),
-        "The node's name, unique in its mesh. A restarted node takes its old one up again.",
+        "The node's name, which must be unique in its mesh. Reuse the same name when the node \
+         restarts.",
     )
-    .by_default("it has to be given"),
+    .by_default("none (required)"),
     Setting::new(
         "mesh_name",
         Field::Text(|c| &mut c.mesh_name),
-        "The mesh's name, the same on every node. It keeps meshes on one network apart.",
+        "The name of the mesh, which must be the same on every node. It keeps different meshes on \
+         one network apart.",
     )
     .or("mesh"),
     Setting::new(
         "store",
         Field::Store(|c| &mut c.store),
-        "The database that the mesh shares. A PostgreSQL password may stand in PGPASSWORD instead.",
+        "The database that all nodes of the mesh share. A PostgreSQL password can be given in \
+         PGPASSWORD instead of the URL.",
     )
     .or("db"),
     #[cfg(feature = "sqlite")]
     Setting::new(
         "durability",
         Field::Durability(|c| &mut c.of_store.durability),
-        "When a commit to a SQLite file counts as done: `full` when it is on the disk, `normal` when the system \
-         has it. With `normal` jobs do not wait for the disk, and a power failure may undo the last commits.",
+        "When a SQLite commit counts as complete. `full` waits for fsync. `normal` only hands the \
+         data to the operating system, which is faster, but a power failure can lose the most \
+         recent commits.",
     ),
     Setting::new(
         "busy_wait",
         Field::Time(|c| &mut c.of_store.busy_wait, Duration::from_millis(10)..=HOUR),
-        "How long a request waits for the database, be it slow, away or locked by others, before it fails; at \
-         most a third of `lease_term`. Longer rides out more, and callers hear later of what does not pass.",
+        "How long a request waits for a slow, unavailable or locked database before it fails. The \
+         wait is capped at a third of `lease_term`. A higher value rides out longer outages but \
+         reports errors later.",
     ),
     #[cfg(feature = "postgres")]
     Setting::new(
         "connections",
         Field::Count(|c| &mut c.of_store.connections, 1..=1 << 10),
-        "Handlers that may have a transaction of PostgreSQL at once. Each has a connection, of which the server \
-         has to allow as many.",
+        "The maximum number of handlers that hold a PostgreSQL transaction at once. Each uses its \
+         own connection, so the server must allow that many.",
     ),
     Setting::new(
         "bind",
         Field::Address(|c| &mut c.bind),
-        "Where gossip is taken, UDP and TCP. Port 0 is any free one, which others cannot know as a seed.",
+        "The address on which the node listens for gossip, over UDP and TCP. Port 0 picks a free \
+         port, which makes the node unsuitable as a seed.",
     ),
     Setting::new(
         "steal_bind",
         Field::OtherAddress(|c| &mut c.steal_bind),
-        "Where thieves are answered, TCP. A fixed port is for firewalls.",
+        "The TCP address on which the node serves work-stealing requests. Set a fixed port if a \
+         firewall needs one.",
     )
-    .by_default("any free port of the address in `bind`"),
+    .by_default("a free port on the IP address of `bind`"),
     Setting::new(
         "advertise",
         Field::OtherAddress(|c| &mut c.advertise),
-        "Where others reach the gossip port, if not where it binds: behind NAT, in a container. Port 0 is \
-         the bound one.",
+        "The gossip address that other nodes use to reach this node. Set it if it differs from \
+         `bind`, for example behind NAT or in a container. Port 0 stands for the bound port.",
     )
     .by_default("the address in `bind`"),
     Setting::new(
         "key_file",
         Field::Path(|c| &mut c.key_file),
-        "The mesh's keys, one a line, in a file of mode 0600. The node sends with the first and accepts all; \
-         `meshwork keygen` makes one. Without a key only loopback addresses are bound.",
+        "The file that holds the mesh's encryption keys. It has one key per line and needs mode \
+         0600; create it with `meshwork keygen`. The node encrypts with the first key and accepts \
+         all of them. Without a key, the node binds only loopback addresses unless `insecure` is \
+         set.",
     ),
     Setting::new(
         "keys",
         Field::Keys(|c| &mut c.keys),
-        "The keys themselves, in place of `key_file`. A file of settings that has them needs mode 0600.",
+        "The encryption keys themselves, as an alternative to `key_file`. A settings file that \
+         contains keys needs mode 0600.",
     )
     .or("key"),
     Setting::new(
         "encryption",
         Field::Encryption(|c| &mut c.encryption),
-        "How far a node with keys insists on them. A running mesh gets its first key by `accept` (sends in the clear), \
-         `send` (still accepts the clear) and `require`; only the last keeps anybody out.",
-    ).by_default("`require`, where there is a key"),
+        "How strictly a node that has keys enforces encryption. To add the first key to a running \
+         mesh, move all nodes through three stages: `accept` (still sends plaintext), `send` \
+         (encrypts, but still accepts plaintext) and `require`. Only `require` keeps out processes \
+         without the key.",
+    )
+    .by_default("`require` if there is a key"),
     Setting::new(
         "insecure",
         Field::Switch(|c| &mut c.insecure),
-        "Allows addresses other than loopback although no key is required: any process that reaches them \
-         can join.",
+        "Allows binding a non-loopback address without requiring a key. Any process that can \
+         reach the address can then join the mesh.",
     ),
     Setting::new(
         "seeds",
         Field::Seeds(|c| &mut c.seeds),
-        "Nodes to join by. Two or three that are always there are enough; one that is down is tried again.",
+        "The gossip addresses of nodes through which to join the mesh. Two or three long-lived \
+         nodes are enough. Unreachable seeds are retried.",
     )
     .or("seed"),
     Setting::new(
         "tags",
         Field::Tags(|c| &mut c.tags),
-        "What the node says of itself, for all members to see: a zone, a role, a version. It can change while the node \
-         runs.",
+        "Key-value labels that all members can see, such as a zone, role or version. A program \
+         can change them while the node runs.",
     )
     .or("tag"),
     Setting::new(
         "slots",
         Field::Count(|c| &mut c.slots, 0..=1 << 16),
-        "Jobs that run here at once. More suit handlers that wait, fewer those that compute; with 0 the node \
-         only enqueues.",
+        "The number of jobs that this node runs concurrently. Use more for I/O-bound handlers and \
+         fewer for CPU-bound ones. With 0, the node only enqueues jobs.",
     )
-    .by_default("the number of processors"),
+    .by_default("the number of CPUs"),
     Setting::new(
         "blocking_threads",
         Field::Count(|c| &mut c.blocking_threads, 1..=1 << 10),
-        "Threads for handlers that block. Each costs memory while it has work.",
+        "The number of threads for blocking handlers. Each thread uses memory while it has work.",
     )
-    .by_default("the number of processors"),
+    .by_default("the number of CPUs"),
     Setting::new(
         "buffer",
         Field::Count(|c| &mut c.buffer, 1..=DEQUE_CAPACITY_MAX),
-        "Jobs that the node holds claimed and unstarted. More bridge a slow store; fewer leave more to nodes \
-         that are free sooner.",
+        "The maximum number of claimed jobs that wait in the node's local run queue. A larger \
+         buffer hides a slow store. A smaller one leaves more jobs for nodes that become free \
+         sooner.",
     ),
     Setting::new(
         "front_every",
         Field::Number(|c| &mut c.front_every, 0..=u32::MAX),
-        "Every start of this number that would pass by the oldest job takes it, whatever its priority. Fewer \
-         serve low priorities sooner; with 0 they may wait indefinitely.",
+        "How often the oldest queued job starts regardless of its priority. With a value of N, \
+         every Nth start that would skip the oldest job takes it instead. Lower values serve \
+         low-priority jobs sooner. With 0, they can starve.",
     ),
     Setting::new(
         "front_age_max",
         Field::Time(|c| &mut c.front_age_max, Duration::ZERO..=Duration::MAX),
-        "With 0s, jobs of one priority begin first in, first out. With more, the newest is next, whose data is \
-         still warm, until the oldest has waited this long.",
+        "How long newer jobs may overtake an older job of the same priority. With 0s, jobs start \
+         first in, first out. Otherwise the newest job starts first, because its data is likely to \
+         be cached, until the oldest has waited this long.",
     ),
     Setting::new(
         "stealing",
         Field::Switch(|c| &mut c.stealing),
-        "Whether the node steals, and is stolen from. Without it load is as even as keys are.",
+        "Enables work stealing, both by this node and from it. Without it, the load is only as \
+         even as the distribution of job keys.",
     ),
     Setting::new(
         "steal_threshold",
         Field::Count(|c| &mut c.steal_threshold, 0..=DEQUE_CAPACITY_MAX),
-        "At this number of queued jobs, or fewer, the node looks for more; at most `buffer`. More hide a slow \
-         network, and move jobs that would have run where they were.",
+        "The number of queued jobs at or below which the node looks for more work. It must not \
+         exceed `buffer`. A higher value hides network latency, but moves jobs that could have run \
+         where they were.",
     ),
     Setting::new(
         "max_steal_batch",
         Field::Count(|c| &mut c.max_steal_batch, 1..=STEAL_BATCH_MAX),
-        "Most jobs in one steal. More suit short jobs and long round trips.",
+        "The maximum number of jobs that one steal transfers. Use more for short jobs or long \
+         round trips.",
     ),
     Setting::new(
         "steal_rate_limit",
         Field::Number(|c| &mut c.steal_rate_limit, 0..=STEAL_RATE_MAX),
-        "Steal requests a second that one peer may make; 0: any number. Fewer cost a busy node less.",
+        "The maximum number of steal requests per second that this node accepts from each peer. 0 \
+         means no limit. A lower value reduces the overhead on a busy node.",
     ),
     Setting::new(
         "virtual_nodes",
         Field::Number(|c| &mut c.virtual_nodes, 1..=VIRTUAL_NODES_MAX),
-        "Points of each member on the hash ring, the same on every node. More spread keys more evenly, and \
-         cost memory.",
+        "The number of points that each member has on the consistent hash ring. It must be the \
+         same on every node. More points spread keys more evenly and use more memory.",
     ),
     Setting::new(
         "poll_interval",
         Field::Time(|c| &mut c.poll_interval, Duration::from_millis(10)..=Duration::MAX),
-        "How often an idle node asks the store for jobs that nobody told it of. Shorter finds them sooner, \
-         for more queries.",
+        "How often an idle node polls the store for jobs that it was not notified about. A \
+         shorter interval finds them sooner but causes more queries.",
     ),
     Setting::new(
         "lease_term",
         Field::Time(|c| &mut c.lease_term, Duration::from_millis(100)..=DAY),
-        "How long the jobs of a node that died wait, the same on every node. Shorter is sooner, costs a write \
-         each third of it, and forgives shorter outages of the store.",
+        "How long a node's lease stays valid after each renewal (the lease TTL). The jobs of a \
+         dead node wait up to this long, and the value must be the same on every node. The lease \
+         is renewed with one write every third of the term. A shorter term recovers jobs sooner \
+         but tolerates only shorter store outages.",
     ),
     Setting::new(
         "crash_budget",
         Field::Number(|c| &mut c.of_store.crash_rule.crash_budget, 1..=u32::MAX),
-        "A job that was alone under this many crashes of its nodes is dead. More forgive failing machines, and let \
-         a job that brings nodes down do so more often. The same on every node.",
+        "How many node crashes a job may cause before it is marked dead. A crash is charged to a \
+         job only if no other job was running on that node. A higher value tolerates unreliable \
+         machines, but lets a faulty job crash more nodes. Use the same value on every node.",
     ),
     Setting::new(
         "lapse_budget",
         Field::Number(|c| &mut c.of_store.crash_rule.lapse_budget, 1..=u32::MAX),
-        "A job under which its node's lease has run out this many times is dead. Fewer end sooner what takes its \
-         node down where nobody can tell; laptops that sleep need many. The same on every node.",
+        "How many times a node's lease may expire while a job is running before that job is \
+         marked dead. A lower value gives up sooner on a job that takes its node down without a \
+         detectable crash. Machines that are often suspended, such as laptops, need a high value. \
+         Use the same value on every node.",
     ),
     Setting::new(
         "stall_limit",
         Field::Time(|c| &mut c.stall_limit, Duration::from_millis(100)..=Duration::MAX),
-        "How long a handler may block its thread without an await before the node stops. Shorter is sooner; \
-         a busy machine may be taken for a blocked one.",
+        "How long a handler may block its thread without yielding before the node stops. A \
+         shorter limit detects a hang sooner, but may mistake an overloaded machine for one.",
     ),
     Setting::new(
         "cancel_grace",
         Field::Time(|c| &mut c.cancel_grace, Duration::ZERO..=DAY),
-        "How long a handler has to return once its job is cancelled, before it is dropped at its next await.",
+        "How long a handler has to return after its job is cancelled. After this time the handler \
+         is dropped at its next await.",
     ),
     Setting::new(
         "drain_limit",
         Field::Time(|c| &mut c.drain_limit, Duration::ZERO..=DAY),
-        "How long running jobs have to end when the program is told to stop. Keep it 15s below \
-         the time after which your supervisor kills: a database that is away may take them.",
+        "How long running jobs have to finish during a graceful shutdown. Keep it 15s below your \
+         supervisor's kill timeout, because the rest of the shutdown can take that long if the \
+         database is unavailable.",
     )
     .or("drain"),
     Setting::new(
         "protocol_period",
-        Field::Time(|c| &mut c.swim.protocol_period, Duration::from_millis(10)..=Duration::from_secs(60)),
-        "How often a node probes another. Shorter finds a death sooner, for more datagrams.",
+        Field::Time(
+            |c| &mut c.swim.protocol_period,
+            Duration::from_millis(10)..=Duration::from_secs(60),
+        ),
+        "How often the node probes another member to detect failures. A shorter period detects a \
+         dead node sooner but sends more datagrams.",
     ),
     Setting::new(
         "swim.indirect_ping_count",
         Field::Count(|c| &mut c.swim.indirect_ping_count, 0..=INDIRECT_PINGS_MAX),
-        "Others that are asked to ping a member that did not answer. More forgive more loss.",
+        "The number of members that are asked to ping a node that missed a direct ping. A higher \
+         value tolerates more packet loss.",
     ),
     Setting::new(
         "swim.suspicion_multiplier",
         Field::Number(|c| &mut c.swim.suspicion_multiplier, 1..=64),
-        "A suspicion lasts at least this many periods times `ln(N + 1)`. More give a slow member time to \
-         refute it; a dead one is noticed later.",
+        "Scales how long a member stays suspected before it is declared dead. With N members, the \
+         minimum is this value times `ln(N + 1)` protocol periods. A higher value gives a slow \
+         member more time to refute the suspicion, but detects a dead one later.",
     ),
     Setting::new(
         "swim.retransmit_multiplier",
         Field::Number(|c| &mut c.swim.retransmit_multiplier, 1..=64),
-        "An update is sent this many times `log2(N + 1)`. More reach everybody under more loss.",
+        "Scales how often each gossip update is sent. With N members, an update is sent this \
+         value times `log2(N + 1)` times. A higher value tolerates more packet loss.",
     ),
     Setting::new(
         "swim.sync_interval",
         Field::Time(|c| &mut c.swim.sync_interval, Duration::from_millis(10)..=HOUR),
-        "How often a node exchanges its whole table with another; at least `protocol_period`. Shorter mends \
-         sooner what was lost, for more traffic.",
+        "How often the node exchanges its full member table with another node. It must be at \
+         least `protocol_period`. A shorter interval repairs lost updates sooner but causes more \
+         traffic.",
     ),
     Setting::new(
         "swim.redial_interval_max",
         Field::Time(|c| &mut c.swim.redial_interval_max, Duration::from_millis(10)..=HOUR),
-        "The longest pause between two attempts to reach a dead member or a seed; at least \
-         `protocol_period`. Shorter heals a partition sooner.",
+        "The maximum backoff between attempts to reach a dead member or a seed. It must be at \
+         least `protocol_period`. A shorter backoff heals a network partition sooner.",
     ),
     Setting::new(
         "swim.tombstone_retention",
-        Field::Time(|c| &mut c.swim.tombstone_retention, Duration::from_millis(40)..=DAY.saturating_mul(365)),
-        "How long a dead member is remembered, and redialled; at least four `swim.sync_interval`. A partition \
-         that lasts longer is healed by seeds alone.",
+        Field::Time(
+            |c| &mut c.swim.tombstone_retention,
+            Duration::from_millis(40)..=DAY.saturating_mul(365),
+        ),
+        "How long the node remembers a dead member and keeps trying to reconnect to it. It must \
+         be at least four times `swim.sync_interval`. A partition that lasts longer can heal only \
+         through the seeds.",
     ),
     Setting::new(
         "retention.succeeded",
         Field::OptionalTime(|c| &mut c.retention.succeeded, RETENTION_MIN..=Duration::MAX),
-        "How long results are kept; `none`: indefinitely. The same on every node.",
+        "How long succeeded jobs and their results are kept. `none` keeps them indefinitely. Use \
+         the same value on every node.",
     ),
     Setting::new(
         "retention.cancelled",
         Field::OptionalTime(|c| &mut c.retention.cancelled, RETENTION_MIN..=Duration::MAX),
-        "How long cancelled jobs are kept; `none`: indefinitely.",
+        "How long cancelled jobs are kept. `none` keeps them indefinitely.",
     ),
     Setting::new(
         "retention.dead",
         Field::OptionalTime(|c| &mut c.retention.dead, RETENTION_MIN..=Duration::MAX),
-        "How long dead jobs are kept, to be looked at and tried again; `none`: indefinitely.",
+        "How long dead jobs are kept for inspection and retry. `none` keeps them indefinitely.",
     ),
     Setting::new(
         "passes.no_worker_after",
         Field::Time(|c| &mut c.of_passes.no_worker_after, Duration::ZERO..=Duration::MAX),
-        "How long a pass waits while no living worker has its closure. Longer gives workers time to start; the \
-         caller hears later that there is none.",
+        "How long a pass (a call to a worker process) waits if no live worker has registered its \
+         closure. A longer wait gives workers time to start but reports the error later.",
     ),
     Setting::new(
         "passes.orphans_after",
         Field::Time(|c| &mut c.of_passes.orphans_after, Duration::ZERO..=Duration::MAX),
-        "How long the replies of a dead client wait for one of its name. Longer gives it time to restart; until \
-         then its place is taken.",
+        "How long replies to a dead pass client are kept for a new client with the same name. A \
+         longer time lets the client restart, but its place in shared memory stays occupied until \
+         then.",
     ),
     Setting::new(
         "tenants.weight",
         Field::Number(|c| &mut c.other_tenants.weight, 1..=TENANT_WEIGHT_MAX),
-        "A tenant's share beside that of others, while all have work.",
+        "A tenant's share of the node, relative to the weights of the other tenants that have work.",
     ),
     Setting::new(
         "tenants.concurrency",
         Field::Limit(|c| &mut c.other_tenants.limits.concurrency, 1..=u32::MAX),
-        "Most jobs of a tenant that run here at once. A limit leaves slots idle that nobody else needs.",
+        "The maximum number of jobs that each tenant runs concurrently on this node. The limit \
+         applies even if other slots are idle.",
     ),
     Setting::new(
         "tenants.rate",
         Field::Rate(|c| &mut c.other_tenants.limits.rate),
-        "How many jobs of a tenant begin here in a time.",
+        "The maximum rate at which each tenant's jobs start on this node.",
     ),
     Setting::new(
         "tenants.wait_max",
         Field::OptionalTime(|c| &mut c.other_tenants.wait_max, MS..=Duration::MAX),
-        "Further jobs of a tenant are refused while its jobs wait for longer than this.",
+        "The queueing delay above which a tenant's new jobs are rejected.",
     ),
 ];
 

@@ -82,13 +82,13 @@ pub(crate) fn apply_env(config: &mut Config) -> Result<(), SettingError> {
             let variables = Setting::all().iter().map(Setting::variable);
             let meant = called(&key).map(Setting::variable);
             let reason = match meant.or_else(|| nearest(&name, variables)) {
-                Some(meant) => format!("it is no setting; did you mean {meant}?"),
-                None => "it is no setting; docs/SETTINGS.md lists them".into(),
+                Some(meant) => format!("unknown setting; did you mean {meant}?"),
+                None => "unknown setting; see docs/SETTINGS.md".into(),
             };
             return Err(SettingError::new(name, reason));
         };
         let value = value.into_string().map(Zeroizing::new);
-        let value = value.map_err(|_| SettingError::new(&name, "its value is no text"))?;
+        let value = value.map_err(|_| SettingError::new(&name, "the value is not valid UTF-8"))?;
         let read = setting.read(config, &value);
         read.map_err(|error| SettingError::new(name, error.to_string()))?;
     }
@@ -119,7 +119,7 @@ pub(crate) fn to_toml(config: &Config) -> Result<String, ConfigError> {
                 text.push_str(&format!("# {key}: not shown; the node {keyring}\n"));
             }
             None if key == "store" => {
-                text.push_str("# store: one that the program has started\n");
+                text.push_str("# store: started by the program, so it has no path or URL\n");
             }
             None => text.push_str(&format!("# {key}: {}\n", setting.default())),
         }
@@ -180,8 +180,8 @@ fn unknown(key: &str) -> String {
             .or_else(|| nearest(key, keys.map(Into::into))),
     };
     match meant {
-        Some(meant) => format!("`{key}` is no setting; did you mean `{meant}`?"),
-        None => format!("`{key}` is no setting; docs/SETTINGS.md lists them"),
+        Some(meant) => format!("`{key}` is not a setting; did you mean `{meant}`?"),
+        None => format!("`{key}` is not a setting; see docs/SETTINGS.md"),
     }
 }
 
@@ -223,7 +223,7 @@ fn read_file(config: &mut Config, text: &str, file: &Metadata) -> Result<(), (us
             Some(text) => set(config, &key, &text),
             None => Err(match Setting::all().iter().find(|setting| setting.key() == key) {
                 Some(setting) if setting.is_list() => {
-                    format!("{key} takes a list of texts without commas")
+                    format!("{key} takes a list of strings that contain no commas")
                 }
                 Some(_) => format!("{key} takes one value"),
                 None => unknown(&key),

@@ -190,7 +190,7 @@ impl std::str::FromStr for Store {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        const FORMS: &str = "name a SQLite file, such as jobs.db, or a PostgreSQL server as \
+        const FORMS: &str = "use a SQLite file such as jobs.db, or a PostgreSQL URL such as \
                              postgres://user@host/database";
         let scheme = text.split_once("://").map(|(scheme, _)| scheme);
         // A file would be called by the password, and each error of it would show that.
@@ -203,18 +203,19 @@ impl std::str::FromStr for Store {
                 Self::postgres(text).map_err(|error| error.to_string())
             }
             Some("sqlite" | "sqlite3" | "file") => {
-                Err("a SQLite database is named by its file alone, such as jobs.db".into())
+                Err("give a SQLite database as a plain file path, such as jobs.db, not as a URL"
+                    .into())
             }
             Some(kind) if kind.chars().all(char::is_alphanumeric) => {
-                Err(format!("this meshwork keeps no jobs in {kind} databases; {FORMS}"))
+                Err(format!("this build of meshwork does not support {kind} databases; {FORMS}"))
             }
             None if text == "memory" => Ok(Self::memory()),
-            None if text.is_empty() => Err(format!("no database is named; {FORMS}")),
+            None if text.is_empty() => Err(format!("the value is empty; {FORMS}")),
             #[cfg(feature = "sqlite")]
             None if !is_no_file => Ok(Self::sqlite(text)),
             #[cfg(not(feature = "sqlite"))]
             None if !is_no_file => Err("this program was built without SQLite".into()),
-            _ => Err(format!("this is neither a file nor a URL; {FORMS}")),
+            _ => Err(format!("the value is neither a file path nor a URL; {FORMS}")),
         }
     }
 }

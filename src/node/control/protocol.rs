@@ -256,7 +256,7 @@ impl fmt::Display for Reloaded {
         write!(f, "reloaded: {}", self.keys)?;
         self.need_restart
             .iter()
-            .try_for_each(|key| write!(f, "\n{key} has changed: that needs a restart"))
+            .try_for_each(|key| write!(f, "\n{key} has changed; restart the node to apply it"))
     }
 }
 

@@ -95,7 +95,10 @@ impl Service {
             Request::Reload => {
                 let reloaded = match &self.reload {
                     Some(reload) => reload().await,
-                    None => Err("this node is part of a program, which changes its keys by Mesh::set_keyring".into()),
+                    None => Err(
+                        "an embedded node cannot reload; its program must call Mesh::set_keyring"
+                            .into(),
+                    ),
                 };
                 match reloaded {
                     Ok(reloaded) => Response::Reloaded { re, reloaded },
@@ -114,7 +117,7 @@ impl Service {
                     Response::Arranged { re }
                 }
                 None => {
-                    let message = "this is no node of a demo".into();
+                    let message = "only demo nodes accept this request".into();
                     Response::Error { re, message, retryable: false }
                 }
             },
@@ -124,7 +127,8 @@ impl Service {
 
     async fn enqueue(&self, jobs: Vec<JobRequest>) -> Result<(u32, u32), (String, bool)> {
         if jobs.len() > JOBS_MAX {
-            let message = format!("{} jobs at once, at most {JOBS_MAX} are allowed", jobs.len());
+            let message =
+                format!("the request has {} jobs; send at most {JOBS_MAX} at once", jobs.len());
             return Err((message, false));
         }
         let mut batch = Batch::new();

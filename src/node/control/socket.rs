@@ -36,19 +36,22 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 /// The reason why a node's control socket could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
-    #[error("{path} has {bytes} bytes, a socket's path has at most {SOCKET_PATH_BYTES_MAX}")]
+    #[error(
+        "{path} is {bytes} bytes long, but a socket path is limited to {SOCKET_PATH_BYTES_MAX}"
+    )]
     PathTooLong { path: PathBuf, bytes: usize },
     #[error("a running node answers at {0}")]
     Taken(PathBuf),
-    #[error("{0} is there and is no socket")]
+    #[error("{0} already exists and is not a socket; remove it or choose another path")]
     NotASocket(PathBuf),
     #[error(
-        "{path}: it is not a folder of this user alone (mode 0700); set XDG_RUNTIME_DIR, or name another path"
+        "{path} must be a folder owned by this user with mode 0700; set XDG_RUNTIME_DIR, or \
+         choose another socket path"
     )]
     UnsafeFolder { path: PathBuf },
     #[error(
-        "the node's socket, by which `meshwork status` asks it, cannot be made at {path}: {error}; set \
-         XDG_RUNTIME_DIR to a folder that is there, or name another path"
+        "failed to create the control socket for `meshwork status` at {path}: {error}; set \
+         XDG_RUNTIME_DIR to an existing folder, or choose another socket path"
     )]
     Io { path: PathBuf, error: io::Error },
 }
@@ -194,7 +197,11 @@ pub(crate) async fn attach(mesh: &Mesh, path: &Path) {
     let socket = match bind(path).await {
         Ok(socket) => socket,
         Err(error) => {
-            return tracing::info!(%error, "`meshwork status` will not see this node: see MeshBuilder::status_socket");
+            return tracing::info!(
+                %error,
+                "running without a control socket, so `meshwork status` cannot reach this node; \
+                 see MeshBuilder::status_socket",
+            );
         }
     };
     let mesh = mesh.clone();
@@ -216,7 +223,7 @@ pub async fn serve(socket: BoundSocket, service: Service) {
                 tracing::warn!(
                     %error,
                     runbook = "docs/RUNBOOK.md#system-limits",
-                    "a connection to the socket could not be accepted",
+                    "failed to accept a connection on the control socket; will retry",
                 );
                 actix_rt::time::sleep(Duration::from_millis(100)).await;
                 continue;
@@ -233,7 +240,7 @@ pub async fn serve(socket: BoundSocket, service: Service) {
         let asks = has_asked.clone();
         let task = actix_rt::spawn(async move {
             if let Err(error) = serve_connection(stream, &service, &asks).await {
-                tracing::debug!(%error, "a connection to the socket has ended");
+                tracing::debug!(%error, "a control socket connection closed with an error");
             }
         });
         connections.push_back(Connection { task, has_asked });
@@ -330,6 +337,6 @@ mod tests {
         let path = PathBuf::from(format!("/tmp/{}", "x".repeat(110)));
         let error = bind(&path).await.unwrap_err().to_string();
         assert!(error.starts_with("/tmp/xxx"), "{error}");
-        assert!(error.ends_with("has 115 bytes, a socket's path has at most 100"), "{error}");
+        assert!(error.ends_with("115 bytes long, but a socket path is limited to 100"), "{error}");
     }
 }

@@ -19,19 +19,26 @@ const FILES_A_SLOT: u64 = 6;
 
 pub(super) fn clock() -> Finding {
     if unix_ms() >= PLAUSIBLE_FROM_MS {
-        return Severity::Ok.of("clock", "it is set; leases and delays do not depend on it");
+        return Severity::Ok.of("clock", "the wall clock is set; leases and delays do not use it");
     }
-    Severity::Warning
-        .of("clock", "it is years behind, and jobs at a time of day will be late: run NTP")
+    Severity::Warning.of(
+        "clock",
+        "the wall clock is years behind, so jobs scheduled for a fixed time will be late; run NTP",
+    )
 }
 
 pub(super) fn open_files(slots: usize) -> Finding {
     let needed = FILES_A_SLOT.saturating_mul(slots as u64).saturating_add(OWN_FILES);
     match getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) {
-        limit if limit >= needed => Severity::Ok.of("files", format!("{limit} may be open")),
+        limit if limit >= needed => {
+            Severity::Ok.of("files", format!("the open-file limit is {limit}"))
+        }
         limit => Severity::Warning.of(
             "files",
-            format!("{limit} may be open, and {needed} may be needed: raise `ulimit -n`, or LimitNOFILE of systemd"),
+            format!(
+                "the open-file limit is {limit}, but the node may need {needed}; \
+                 raise `ulimit -n`, or LimitNOFILE in systemd"
+            ),
         ),
     }
 }
@@ -41,19 +48,18 @@ pub(super) fn status_socket() -> Option<Finding> {
     let folder = runtime_folder();
     let there = if folder.exists() { &folder } else { folder.parent()? };
     let reason = usable(there, 0).err()?;
-    Some(
-        Severity::Warning.of(
-            "files",
-            format!("no socket for `meshwork status`: {reason}, or set XDG_RUNTIME_DIR"),
-        ),
-    )
+    Some(Severity::Warning.of(
+        "files",
+        format!("cannot create the socket for `meshwork status`: {reason}, or set XDG_RUNTIME_DIR"),
+    ))
 }
 
 /// The filesystem of a folder that this user can write, and that has room for `bytes`; else why it is of no use.
 pub(super) fn usable(folder: &Path, bytes: u64) -> Result<Filesystem, String> {
     let writable = access(folder, Access::WRITE_OK | Access::EXEC_OK).map_err(std::io::Error::from);
     let found = writable.and_then(|()| Filesystem::of(folder));
-    let found = found.map_err(|e| format!("{e}; make that folder, and let this user write it"));
+    let found =
+        found.map_err(|e| format!("{e}; create the folder and make it writable for this user"));
     found
         .and_then(|it| judge(it, bytes))
         .map_err(|reason| format!("{}: {reason}", folder.display()))
@@ -62,10 +68,11 @@ pub(super) fn usable(folder: &Path, bytes: u64) -> Result<Filesystem, String> {
 fn judge(filesystem: Filesystem, bytes: u64) -> Result<Filesystem, String> {
     match filesystem {
         Filesystem { medium: Medium::Network(kind), .. } => Err(format!(
-            "it is on {kind}, where locks and shared memory may not hold and data may be damaged: use a local filesystem"
+            "the folder is on {kind}, where unreliable locks and shared memory can corrupt data; \
+             use a local filesystem"
         )),
         Filesystem { free_bytes, .. } if free_bytes < bytes => Err(format!(
-            "{} KiB are free, and {} are needed: make room",
+            "only {} KiB are free, but {} KiB are needed; free some space",
             free_bytes >> 10,
             bytes >> 10
         )),
@@ -91,7 +98,10 @@ fn examine_passes(
     use crate::passes::{OpenError, PassHost};
 
     if directory.metadata().is_ok_and(|it| std::os::unix::fs::MetadataExt::mode(&it) & 0o022 != 0) {
-        return Err(format!("{}: others may write there: `chmod 700` it", directory.display()));
+        return Err(format!(
+            "{} is writable by other users; run `chmod 700` on it",
+            directory.display()
+        ));
     }
     let seen = match PassHost::look(directory) {
         Ok(seen) => Some(seen),
@@ -103,29 +113,34 @@ fn examine_passes(
         Layout::new(seen.as_ref().map_or(geometry, |it| it.geometry)).map_err(|e| e.to_string())?;
     let folder = directory.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."));
     let filesystem = usable(folder, if seen.is_some() { 0 } else { layout.fixed_bytes as u64 })?;
-    let state = seen.map_or("it can be made".into(), |it| format!("{} workers", it.workers.len()));
+    let state = seen.map_or("not in use yet; it can be created".into(), |it| {
+        format!("{} workers", it.workers.len())
+    });
     let mut found = vec![Severity::Ok.of("passes", format!("{}: {state}", directory.display()))];
     if filesystem.is_noexec {
         found.push(Severity::Ok.of(
             "passes",
-            "mounted noexec, which passes bear; keep the workers' programs elsewhere",
+            "the filesystem is mounted noexec; passes work, but worker executables must be stored \
+             elsewhere",
         ));
     }
     if filesystem.medium != Medium::Memory {
-        found.push(
-            Severity::Warning.of(
-                "passes",
-                "not in memory, so passes may wait for the disk: use /dev/shm or /run",
-            ),
-        );
+        found.push(Severity::Warning.of(
+            "passes",
+            "the folder is not on a memory filesystem, so passes may wait for disk I/O; use \
+                 /dev/shm or /run",
+        ));
     }
     let of_a_client = layout.file_bytes as u64 / u64::from(layout.geometry.clients);
-    for (what, bytes) in [("space", Some(filesystem.free_bytes)), ("memory", available_memory())] {
+    for (what, bytes) in
+        [("disk space", Some(filesystem.free_bytes)), ("memory", available_memory())]
+    {
         if let Some(bytes) = bytes.filter(|bytes| *bytes < of_a_client) {
             let (free, needed) = (bytes >> 20, of_a_client.div_ceil(1 << 20));
             let text = format!(
-                "{free} MiB of {what} are free, and each client with large passes takes up to {needed}: \
-                give it more (--shm-size of a container), or a smaller Geometry"
+                "only {free} MiB of {what} are free, but each client that sends large passes \
+                 needs up to {needed} MiB; provide more (--shm-size in a container), or use a \
+                 smaller Geometry"
             );
             found.push(Severity::Warning.of("passes", text));
         }
@@ -152,8 +167,11 @@ mod tests {
                 2_048,
             )
         };
-        assert!(with(0x6969, 1 << 40).unwrap_err().starts_with("it is on NFS"));
-        assert_eq!(with(0xef53, 1_024).unwrap_err(), "1 KiB are free, and 2 are needed: make room");
+        assert!(with(0x6969, 1 << 40).unwrap_err().starts_with("the folder is on NFS"));
+        assert_eq!(
+            with(0xef53, 1_024).unwrap_err(),
+            "only 1 KiB are free, but 2 KiB are needed; free some space"
+        );
         assert!(with(0xef53, 2_048).is_ok());
     }
 }

@@ -23,7 +23,8 @@ pub(super) async fn run(config: &Config, program: &Program) -> Vec<Finding> {
     let mut found = match &checked {
         Ok(checked) => {
             vec![
-                Severity::Ok.of("settings", format!("usable, for a node called `{}`", checked.id)),
+                Severity::Ok
+                    .of("settings", format!("the settings of node `{}` are valid", checked.id)),
                 peers::keys(checked),
             ]
         }

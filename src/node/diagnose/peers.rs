@@ -28,7 +28,9 @@ pub(super) fn keys(Checked { keyring, exposure, .. }: &Checked) -> Finding {
     match exposure.open_at(keyring) {
         Some((_, addr)) => Severity::Warning.of(
             "keys",
-            format!("any process that reaches {addr} can join: require a key (`meshwork keygen`)"),
+            format!(
+                "any process that reaches {addr} can join; require a key (see `meshwork keygen`)"
+            ),
         ),
         None => Severity::Ok.of("keys", keyring),
     }
@@ -54,42 +56,43 @@ pub(super) async fn examine(
         Ok(()) => Severity::Ok
             .of("ports", format!("{} and {} can be bound", checked.bind, checked.steal_bind)),
         Err(error) => match greet(&me, &own.to_string()).await {
-            Ok(node) if node == checked.id => {
-                Severity::Ok.of("ports", format!("{own} is in use by this node, which runs"))
-            }
+            Ok(node) if node == checked.id => Severity::Ok
+                .of("ports", format!("{own} is in use by this node, which is already running")),
             Err(LinkError::Stream(differs))
                 if !matches!(differs, StreamError::Foreign | StreamError::TooLong(_)) =>
             {
-                Severity::Error.of("ports", format!("{own} is in use by a node: {differs}"))
+                Severity::Error
+                    .of("ports", format!("{own} is in use by an incompatible node: {differs}"))
             }
             _ => Severity::Error.of("ports", error),
         },
     }];
-    let judge = async |address: &String| {
-        match greet(&me, address).await {
+    let judge = async |address: &String| match greet(&me, address).await {
         Ok(node) if node == checked.id => Severity::Warning.of(
             "peers",
-            format!("{address}: `{node}` runs already; a further node needs another id"),
+            format!("{address}: `{node}` is already running; a second node needs another id"),
         ),
         Ok(node) => Severity::Ok.of(
             "peers",
             format!(
-                "{address}: `{node}` answers by TCP; wire version {VERSION}, keys and store agree"
+                "{address}: `{node}` answers over TCP; wire version {VERSION}, keys and store match"
             ),
         ),
         Err(LinkError::Stream(error)) => Severity::Error.of("peers", format!("{address}: {error}")),
         Err(error) => Severity::Warning.of(
             "peers",
-            format!("{address}: {error}; check the name, start that node, or open its port for UDP and TCP"),
+            format!(
+                "{address}: {error}; check the address, start that node, or open its port for \
+                 UDP and TCP"
+            ),
         ),
-    }
     };
     if config.seeds.is_empty() {
         found.push(match others.len() {
-            0 => Severity::Ok.of("peers", "no seeds: this node is the first, or alone"),
+            0 => Severity::Ok.of("peers", "no seeds are set; the node starts a new mesh"),
             _ => Severity::Warning.of(
                 "peers",
-                "no seeds, and other nodes use this store: name one of them as a seed",
+                "no seeds are set, but other nodes use this store; add one of them as a seed",
             ),
         });
     }

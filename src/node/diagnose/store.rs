@@ -12,8 +12,8 @@ use crate::node::config::store::Kind;
 use crate::node::lifecycle::start;
 
 #[cfg(any(feature = "sqlite", feature = "postgres"))]
-const OLDER: &str = "its tables are of an older meshwork; this node would upgrade them, which older nodes do not \
-    outlast: back it up and stop them first";
+const OLDER: &str = "the schema is from an older meshwork version; this node would upgrade it, \
+    and older nodes cannot use the new schema, so stop them and back up the database first";
 
 /// What a store that is there says of its mesh.
 pub(super) struct Known {
@@ -24,8 +24,8 @@ pub(super) struct Known {
 pub(super) async fn examine(config: &Config, found: &mut Vec<Finding>) -> Option<Known> {
     let opened: Result<Option<StoreHandle>, String> = match &config.store.0 {
         Kind::Memory(_) => {
-            let text =
-                "in memory: jobs end with the process, and no other can join; name a database";
+            let text = "the store is in memory, so jobs are lost on exit and no other process can join; \
+                 configure a database";
             found.push(Severity::Warning.of("store", text));
             Ok(None)
         }
@@ -51,8 +51,10 @@ pub(super) async fn examine(config: &Config, found: &mut Vec<Finding>) -> Option
         store.close().await;
     }
     found.push(match &known {
-        Ok(None) => Severity::Ok.of("store", "its tables are of this version; no node runs on it"),
-        Ok(_) => Severity::Ok.of("store", "its tables are of this version, and of this mesh"),
+        Ok(None) => Severity::Ok.of("store", "the schema is up to date; no node is registered"),
+        Ok(_) => {
+            Severity::Ok.of("store", "the schema is up to date and the store belongs to this mesh")
+        }
         Err(error) => Severity::Error.of("store", error),
     });
     known.ok()?
@@ -74,16 +76,20 @@ fn sqlite(
     found.push(match filesystem.medium {
         Medium::Memory => Severity::Warning.of(
             "store",
-            format!("{shown} is in memory, and gone when the machine restarts: use a disk"),
+            format!(
+                "{shown} is on a memory filesystem and will be gone when the machine restarts; \
+                 move it to a disk"
+            ),
         ),
         _ if free_mib < 256 => Severity::Warning
-            .of("store", format!("{shown}: only {free_mib} MiB are free: make room")),
+            .of("store", format!("{shown}: only {free_mib} MiB are free; free some space")),
         _ => Severity::Ok.of("store", format!("{shown}: a local filesystem, {free_mib} MiB free")),
     });
     if path.exists() && !path.is_file() || path.to_string_lossy().ends_with('/') {
-        return Err(format!("{shown} is no regular file: name one, such as jobs.db"));
+        return Err(format!("{shown} is not a regular file; use a file path such as jobs.db"));
     }
-    let none_yet = Severity::Ok.of("store", "there is none yet; the first node makes it");
+    let none_yet =
+        Severity::Ok.of("store", "no database exists yet; the first node will create it");
     if !path.metadata().is_ok_and(|it| it.len() > 0) {
         found.push(none_yet);
         return Ok(None);
@@ -123,38 +129,43 @@ async fn postgres(
         may_create,
     } = ServerFacts::ask(&options).await?;
     if is_read_only {
-        return Err(format!("{options} takes no writes: name the primary"));
+        return Err(format!("{options} is read-only; connect to the primary server"));
     }
     found.push(match clock_offset.as_secs() {
-        0 => Severity::Ok.of("clock", "within a second of the database's"),
+        0 => Severity::Ok.of("clock", "this machine's clock is within a second of the database's"),
         off => Severity::Warning.of(
             "clock",
-            format!("{off} s from the database's, by which jobs are due: run NTP on both"),
+            format!(
+                "this machine's clock is {off} s off the database's, which decides when jobs are \
+                 due; run NTP on both"
+            ),
         ),
     });
     found.push(Severity::Ok.of("store", format!("{options}: version {version}")));
     let needed = OWN_CONNECTIONS + options.connections;
     if free_connections < needed as i64 {
         let text = format!(
-            "{free_connections} connections are free, and a node may take {needed}: raise max_connections"
+            "only {free_connections} connections are free, but a node may need {needed}; raise \
+             max_connections"
         );
         found.push(Severity::Warning.of("store", text));
     }
     if !is_durable {
-        found.push(
-            Severity::Warning.of(
-                "store",
-                "a crash may undo accepted jobs: turn fsync and synchronous_commit on",
-            ),
-        );
+        found.push(Severity::Warning.of(
+            "store",
+            "a database crash may lose accepted jobs; turn fsync and synchronous_commit on",
+        ));
     }
     found.push(match opened {
         Ok(store) => return Ok(Some(StoreHandle::of(&store.start_fair().into_addr()))),
         Err(0) if may_create => {
-            Severity::Ok.of("store", "no tables yet; the first node makes them")
+            Severity::Ok.of("store", "no tables yet; the first node will create them")
         }
-        Err(0) => Severity::Error
-            .of("store", "no tables, and this role may make none: GRANT CREATE ON DATABASE to it"),
+        Err(0) => Severity::Error.of(
+            "store",
+            "the tables do not exist and this role cannot create them; GRANT CREATE ON \
+                 DATABASE to the role",
+        ),
         Err(_) => Severity::Warning.of("store", OLDER),
     });
     Ok(None)

@@ -59,10 +59,10 @@ pub(super) async fn liveness(
     let (ok, reason) = if shutdown.has_stopped() {
         (false, "the node has stopped".into())
     } else if silent.is_empty() {
-        (true, format!("all {} answer", arbiters.len()))
+        (true, format!("all {} threads respond", arbiters.len()))
     } else {
         let ok = matches!(&answers[..], [true, true, tenants @ ..] if tenants.contains(&true));
-        (ok, format!("no answer within {ANSWER_LIMIT:?}: {}", silent.join(", ")))
+        (ok, format!("threads that did not respond within {ANSWER_LIMIT:?}: {}", silent.join(", ")))
     };
     HealthReport::from_iter([HealthCheck { name: "arbiters", ok, reason }])
 }
@@ -70,13 +70,13 @@ pub(super) async fn liveness(
 /// Returns whether the `mesh` check of readiness passes, and why.
 pub(super) fn membership(is_isolated: bool, joined: bool, seeds: usize) -> (bool, &'static str) {
     if is_isolated {
-        (true, "no other member answers; jobs go on through the store")
+        (true, "no other member responds; jobs still run through the store")
     } else if joined {
-        (true, "joined")
+        (true, "joined the mesh")
     } else if seeds == 0 {
-        (true, "alone, and was given no seed")
+        (true, "the node runs alone because it was given no seed")
     } else {
-        (false, "no seed has answered yet; the log says why")
+        (false, "no seed has answered yet; see the log for the reason")
     }
 }
 
@@ -93,16 +93,16 @@ pub(super) async fn readiness(
     let running = match (shutdown.has_stopped(), shutdown.is_requested()) {
         (true, _) => (false, "the node has stopped"),
         (false, true) => (false, "the node is draining"),
-        (false, false) if !works => (false, "the thread that accepts jobs does not answer"),
-        (false, false) => (true, "accepts jobs"),
+        (false, false) if !works => (false, "the thread that accepts jobs is not responding"),
+        (false, false) => (true, "the node accepts jobs"),
     };
     let store = match lease {
         Ok(Ok(_)) if identity.lease_holds(identity.generation(), Clock.now()) => {
-            (true, "answers, and the lease holds")
+            (true, "the store responds and the lease is valid")
         }
-        Ok(Ok(_)) => (false, "answers, but the node has no lease"),
-        Ok(Err(_)) => (false, "fails; the log says why"),
-        Err(_) => (false, "does not answer"),
+        Ok(Ok(_)) => (false, "the store responds, but the node has no valid lease"),
+        Ok(Err(_)) => (false, "the store request failed; see the log for the reason"),
+        Err(_) => (false, "the store is not responding"),
     };
     let checks = [("mesh", mesh), ("store", store), ("running", running)].into_iter();
     checks.map(|(name, (ok, reason))| HealthCheck { name, ok, reason: reason.into() }).collect()

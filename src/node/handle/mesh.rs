@@ -478,8 +478,8 @@ impl Mesh {
     /// ```
     /// use meshwork::{JobFilter, JobState, Mesh, StoreError};
     ///
-    /// /// Gives all dead jobs another life, and returns how many there were.
-    /// async fn retry_the_dead(mesh: &Mesh) -> Result<usize, StoreError> {
+    /// /// Requeues all dead jobs and returns their number.
+    /// async fn retry_dead_jobs(mesh: &Mesh) -> Result<usize, StoreError> {
     ///     let dead = JobFilter { states: vec![JobState::Dead], ..JobFilter::default() };
     ///     let (mut retried, mut page) = (0, mesh.jobs(dead.clone(), None, 100).await?);
     ///     loop {

@@ -94,7 +94,7 @@ impl End {
             tracing::error!(
                 %reason,
                 runbook = "docs/RUNBOOK.md#node-stops",
-                "the node stops",
+                "the node is stopping without a graceful shutdown; running handlers are aborted",
             );
         }
         if shutdown.is_none() {
@@ -142,7 +142,7 @@ impl End {
         let deadline = |requested: Option<Instant>| Input::Begin {
             deadline: requested.unwrap_or(Instant::ZERO),
         };
-        tracing::info!("draining: nothing new begins");
+        tracing::info!("draining: starting no new jobs and waiting for running jobs to finish");
         let begin = deadline(*self.requested.borrow_and_update());
         drain.handle(clock.now(), begin);
         loop {
@@ -161,7 +161,7 @@ impl End {
                     Effect::EndLease => self.recipients.identity.end_lease(),
                     Effect::Ended(report) => {
                         let Report { finished, released, retired } = report;
-                        tracing::info!(finished, released, retired, "drained");
+                        tracing::info!(finished, released, retired, "drained: shutdown complete");
                         return report;
                     }
                 }
@@ -236,7 +236,7 @@ impl Drop for Unreported {
 }
 
 fn overseer_died() -> StopReason {
-    let reason = "it ended with its arbiter, the one for control".into();
+    let reason = "the control arbiter that it ran on has stopped".into();
     StopReason::ActorDied { actor: "Overseer".into(), reason }
 }
 
@@ -248,7 +248,8 @@ async fn end_actor(actor: Running) -> bool {
         tracing::error!(
             actor = name,
             runbook = "docs/RUNBOOK.md#blocked-thread",
-            "it does not stop: its arbiter is blocked",
+            "an actor did not stop in time because its thread is blocked; continuing to stop the \
+             node without it",
         );
     }
     ended

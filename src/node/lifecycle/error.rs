@@ -65,7 +65,10 @@ pub enum StartError {
     },
     /// A handler takes a [`Data`](crate::Data) argument whose value was not supplied to the
     /// builder.
-    #[error("handler `{handler}` takes Data<{missing}>, which was not given with .data(..)")]
+    #[error(
+        "handler `{handler}` takes Data<{missing}>, but no value of that type was supplied; add \
+         one with .data(..)"
+    )]
     MissingData {
         /// The handler's name.
         handler: String,
@@ -80,7 +83,7 @@ pub enum StartError {
     /// handlers can use.
     #[cfg(feature = "postgres")]
     #[error(
-        "handler `{0}` takes a PgTransaction, which only async handlers can: register it with .job(..), not \
+        "handler `{0}` takes a PgTransaction, which only async handlers can use: register it with .job(..), not \
          with .job_blocking(..)"
     )]
     BlockingTransaction(String),
@@ -95,14 +98,14 @@ pub enum StartError {
         source: io::Error,
     },
     /// A thread for the node's actors could not be spawned.
-    #[error("a thread for the node's actors cannot be made: {0}")]
+    #[error("failed to spawn a thread for the node's actors: {0}")]
     Arbiter(io::Error),
     /// The store could not be opened, or a request to it failed.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// Another running node has the same id.
     #[error(
-        "node id `{id}` is in use: the node at {holder} answers to it; choose another id, or stop \
+        "node id `{id}` is in use: the node at {holder} has the same id; choose another id, or stop \
          that node first"
     )]
     IdInUse {
@@ -130,7 +133,7 @@ pub enum StartError {
     #[error("handler `{0}` runs in worker processes: give the builder .passes(..) too")]
     NoPasses(String),
     /// The node stopped before startup was complete.
-    #[error("the node stopped while it started: {0}")]
+    #[error("the node stopped during startup: {0}")]
     Stopped(StopReason),
 }
 
@@ -149,7 +152,7 @@ fn bind_text(error: &io::Error) -> String {
         }
         io::ErrorKind::AddrNotAvailable => "this machine has no such address".into(),
         io::ErrorKind::PermissionDenied => {
-            "this user may not bind it; ports under 1024 need privileges".into()
+            "permission denied; ports below 1024 need privileges".into()
         }
         _ => error.to_string(),
     }

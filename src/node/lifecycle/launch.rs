@@ -94,7 +94,7 @@ pub(crate) struct Started {
     /// Where handlers say how far they are.
     pub(crate) progress: Arc<ProgressBoard>,
     #[cfg(target_os = "linux")]
-    pub(crate) passes: Option<crate::passes::Passes>,
+    pub(crate) passes: Option<Passes>,
     pub(crate) identity: Arc<Identity>,
     pub(crate) gossip: SocketAddr,
     pub(crate) steal: SocketAddr,

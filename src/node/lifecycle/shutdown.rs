@@ -53,13 +53,14 @@ impl Shutdown {
             StopReason::ShutDown => {}
             StopReason::SystemEnded => tracing::error!(
                 runbook = "docs/RUNBOOK.md#no-shutdown",
-                "the System ended before the node did: its handlers were cut off, and its lease runs \
-                 out; end the node first, as Mesh::serve does",
+                "the actix System stopped before the node was shut down; running handlers were \
+                 aborted, and their jobs are requeued when the lease expires; shut the node down \
+                 first, as Mesh::serve does",
             ),
             reason => tracing::warn!(
                 %reason,
                 runbook = "docs/RUNBOOK.md#node-stops",
-                "there was nothing left to shut down",
+                "graceful shutdown did not complete because the node stopped for another reason",
             ),
         }
         shutdown.unwrap_or_default()

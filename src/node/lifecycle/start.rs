@@ -271,7 +271,7 @@ pub(crate) async fn leave_out_itself(seeds: &mut Vec<String>, me: SocketAddr) {
     seeds.retain(|seed| {
         let itself = are_itself.next().unwrap_or_default();
         if itself {
-            tracing::info!(seed, "a seed is this node itself: it is left out");
+            tracing::info!(seed, "skipping a seed that refers to this node itself");
         }
         !itself
     });

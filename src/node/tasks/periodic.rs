@@ -44,7 +44,7 @@ pub struct Schedule {
 
 /// An invalid cron expression or an unknown time zone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is no schedule: {reason}")]
+#[error("`{text}` is not a valid schedule: {reason}")]
 pub struct ScheduleError {
     text: String,
     reason: String,
@@ -66,7 +66,7 @@ impl Schedule {
         let schedule = Self { cron, zone: TimeZone::UTC };
         match schedule.after(Timestamp::UNIX_EPOCH) {
             Some(_) => Ok(schedule),
-            None => Err(failed("there is no such time".into())),
+            None => Err(failed("the expression never matches any time".into())),
         }
     }
 
@@ -142,7 +142,7 @@ impl Periodic {
                         %tick,
                         %error,
                         runbook = "docs/RUNBOOK.md#periodic-job-missed",
-                        "a periodic job was not accepted",
+                        "failed to enqueue a periodic job; this node skips the tick",
                     );
                 }
                 Ok(()) => {}
@@ -165,7 +165,7 @@ impl Periodic {
                         %tick,
                         panic,
                         runbook = "docs/RUNBOOK.md#panic",
-                        "a periodic job cannot be made",
+                        "the function that creates a periodic job panicked; this node skips the tick",
                     );
                     return Ok(());
                 }
@@ -226,7 +226,7 @@ mod tests {
     fn what_is_no_schedule_is_told() {
         for text in ["", "every day", "61 * * * *", "0 0 31 2 *"] {
             let error = Schedule::cron(text).unwrap_err().to_string();
-            assert!(error.starts_with(&format!("`{text}` is no schedule: ")), "{error}");
+            assert!(error.starts_with(&format!("`{text}` is not a valid schedule: ")), "{error}");
         }
         assert!(Schedule::cron("* * * * *").unwrap().in_zone("Middle/Earth").is_err());
     }

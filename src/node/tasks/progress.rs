@@ -30,7 +30,9 @@ pub(crate) async fn write(board: Arc<ProgressBoard>, recipients: ProgressRecipie
                 }
             }
             Err(StoreError::Stopped | StoreError::Gone(_)) => return,
-            Err(error) => tracing::debug!(%error, "the progress of jobs was not written"),
+            Err(error) => {
+                tracing::debug!(%error, "failed to store job progress; dropping these reports")
+            }
         }
         actix_rt::time::sleep(EVERY).await;
     }

@@ -31,7 +31,7 @@ pub(crate) async fn prune(retention: Retention, me: NodeId, recipients: Retentio
         pause = match recipients.prune.call(step).await {
             Ok(jobs) => {
                 if jobs > 0 {
-                    tracing::debug!(jobs, state = %step.state, "old jobs were removed");
+                    tracing::debug!(jobs, state = %step.state, "deleted old finished jobs");
                 }
                 pruner.removed(jobs, Clock.now().saturating_since(began))
             }
@@ -40,7 +40,7 @@ pub(crate) async fn prune(retention: Retention, me: NodeId, recipients: Retentio
                 tracing::warn!(
                     %error,
                     runbook = "docs/RUNBOOK.md#store-fails",
-                    "old jobs could not be removed; trying again",
+                    "failed to delete jobs past their retention period; will retry",
                 );
                 PRUNE_EVERY
             }
