@@ -28,7 +28,7 @@ impl fmt::Display for HandlersDigest {
 
 /// A node was given this number of handlers, more than [`HANDLERS_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0} handlers, at most {HANDLERS_MAX} are allowed")]
+#[error("{0} handlers are registered, but a node can have at most {HANDLERS_MAX}")]
 pub struct TooManyHandlers(pub usize);
 
 /// The handlers that a node runs, at most [`HANDLERS_MAX`]. Cheap to clone.

@@ -16,10 +16,10 @@ pub enum NameError {
     #[error("a name must not be empty")]
     Empty,
     /// The text is longer than [`NAME_BYTES_MAX`] bytes.
-    #[error("a name has at most {NAME_BYTES_MAX} bytes, this one has {0}")]
+    #[error("a name must be at most {NAME_BYTES_MAX} bytes long, but this one is {0} bytes")]
     TooLong(usize),
     /// The text has a character that cannot be seen.
-    #[error("a name is visible text without spaces, this one has {0:?}")]
+    #[error("a name must be visible text without spaces, but this one contains {0:?}")]
     Invisible(char),
 }
 

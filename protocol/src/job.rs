@@ -162,7 +162,7 @@ fn shared_text<'de, D: Deserializer<'de>>(d: D) -> Result<Arc<str>, D::Error> {
         type Value = Arc<str>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a text")
+            f.write_str("a string")
         }
 
         fn visit_str<E>(self, text: &str) -> Result<Arc<str>, E> {
@@ -439,7 +439,7 @@ impl RetryPolicy {
             }
             AttemptEnd::Permanent(error) => return Disposition::Dead(cut(error)),
             AttemptEnd::BadArguments(error) => {
-                return Disposition::Dead(cut(format!("arguments do not decode: {error}")));
+                return Disposition::Dead(cut(format!("failed to decode the arguments: {error}")));
             }
             AttemptEnd::Panicked(error) => {
                 return Disposition::Dead(cut(format!("handler panicked: {error}")));
@@ -574,7 +574,7 @@ mod tests {
             (AttemptEnd::Permanent("no such file".into()), "no such file"),
             (
                 AttemptEnd::BadArguments("missing field".into()),
-                "arguments do not decode: missing field",
+                "failed to decode the arguments: missing field",
             ),
             (AttemptEnd::Panicked("boom".into()), "handler panicked: boom"),
         ] {

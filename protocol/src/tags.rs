@@ -31,13 +31,16 @@ pub struct Tags(Option<Arc<BTreeMap<Box<str>, Box<str>>>>);
 #[non_exhaustive]
 pub enum TagsError {
     /// They are too long.
-    #[error("tags take {0} bytes as they are sent, at most {TAGS_BYTES_MAX} are allowed")]
+    #[error(
+        "the tags are {0} bytes when encoded, but at most {TAGS_BYTES_MAX} are allowed; remove or \
+         shorten some"
+    )]
     TooLong(usize),
     /// A key is empty.
-    #[error("a tag has no key")]
+    #[error("a tag key must not be empty")]
     NoKey,
     /// A key or value has a character that cannot be seen, and would spoil a table or a log.
-    #[error("the tag {0:?} has a control character")]
+    #[error("the tag {0:?} contains a control character; remove it")]
     Control(String),
 }
 
@@ -152,7 +155,7 @@ impl<'de> Deserialize<'de> for Text {
             type Value = Text;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a text")
+                f.write_str("a string")
             }
 
             fn visit_str<E>(self, text: &str) -> Result<Text, E> {
@@ -183,8 +186,11 @@ mod tests {
     #[test]
     fn what_would_spoil_a_table_is_refused_and_named() {
         let error = |key: &str, value: &str| Tags::new([(key, value)]).unwrap_err().to_string();
-        assert_eq!(error("", "x"), "a tag has no key");
-        assert_eq!(error("a", "\u{7}"), "the tag \"a=\\u{7}\" has a control character");
+        assert_eq!(error("", "x"), "a tag key must not be empty");
+        assert_eq!(
+            error("a", "\u{7}"),
+            "the tag \"a=\\u{7}\" contains a control character; remove it"
+        );
         let forged = BTreeMap::from([("a", "\n")]);
         assert!(codec::decode::<Tags, { 1 << 20 }>(&codec::encode(&forged)).is_err());
     }

@@ -34,16 +34,16 @@ pub enum OptionsError {
     #[error("weight is {0}, must be 1 to {TENANT_WEIGHT_MAX}")]
     Weight(u32),
     /// Nothing may run.
-    #[error("concurrency is 0, must be at least 1: nothing would ever run")]
+    #[error("concurrency is 0, must be at least 1: no job could ever run")]
     Concurrency,
     /// Nothing may begin.
-    #[error("rate is 0, must be at least 1: nothing would ever begin")]
+    #[error("rate is 0, must be at least 1: no job could ever start")]
     Rate,
     /// The time of a rate.
-    #[error("a rate is over {0:?}, must be over 1 ms to an hour")]
+    #[error("the rate period is {0:?}, must be between 1 ms and 1 hour")]
     Period(Duration),
     /// No job starts in no time.
-    #[error("wait_max is less than 1 ms, must be at least that: no job starts in less")]
+    #[error("wait_max is too short, must be at least 1 ms")]
     WaitMax,
 }
 
@@ -197,16 +197,16 @@ mod tests {
         let wrong = [
             (new().weight(0), "weight is 0, must be 1 to 1000"),
             (new().weight(u32::MAX), "weight is 4294967295, must be 1 to 1000"),
-            (new().concurrency(0), "concurrency is 0, must be at least 1: nothing would ever run"),
+            (new().concurrency(0), "concurrency is 0, must be at least 1: no job could ever run"),
             (
                 new().rate(0, RATE_PERIOD_MAX),
-                "rate is 0, must be at least 1: nothing would ever begin",
+                "rate is 0, must be at least 1: no job could ever start",
             ),
-            (new().rate(1, Duration::ZERO), "a rate is over 0ns, must be over 1 ms to an hour"),
             (
-                new().wait_max(Duration::ZERO),
-                "wait_max is less than 1 ms, must be at least that: no job starts in less",
+                new().rate(1, Duration::ZERO),
+                "the rate period is 0ns, must be between 1 ms and 1 hour",
             ),
+            (new().wait_max(Duration::ZERO), "wait_max is too short, must be at least 1 ms"),
         ];
         for (options, says) in wrong {
             assert_eq!(check(options), Err(says.to_owned()));

@@ -407,7 +407,9 @@ impl Executor {
                 held.job.disposition(of_handler.unwrap_or_default(), end)
             }
             // Unless another node has the job by now.
-            None => spec.cut_off("the lease of its node ran out".to_owned(), LAPSE_PAUSE),
+            None => {
+                spec.cut_off("aborted because its node's lease expired".to_owned(), LAPSE_PAUSE)
+            }
         };
         self.left.push(held.job.spec.clone());
         held.stage = Stage::Recording { disposition, ran };

@@ -36,20 +36,20 @@ pub type KnownHandlers = BTreeMap<HandlerName, RunsAt>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The node accepts nothing any more.
-    #[error("the node accepts no more jobs: it is stopping")]
+    #[error("the node is shutting down and no longer accepts jobs")]
     Closed,
     /// A batch of this number of jobs, more than [`INSERTS_MAX`].
-    #[error("a batch of {0} jobs, at most {INSERTS_MAX} are allowed")]
+    #[error("the batch has {0} jobs, but at most {INSERTS_MAX} are allowed")]
     BatchTooLarge(usize),
     /// Jobs that wait for this number of others, more than [`PREREQUISITES_MAX`].
-    #[error("jobs that wait for {0} others, at most {PREREQUISITES_MAX} are allowed")]
+    #[error("the batch has {0} prerequisites, but at most {PREREQUISITES_MAX} are allowed")]
     TooManyPrerequisites(usize),
     /// This number of jobs waits for the store, and with the batch there would be more than
     /// [`INSERTS_TOTAL_MAX`](crate::limits::INSERTS_TOTAL_MAX).
-    #[error("{0} jobs wait to be stored")]
+    #[error("{0} jobs are waiting to be stored")]
     Busy(usize),
     /// With the batch, one tenant's share of the jobs that wait for the store would be too large.
-    #[error("{waiting} jobs of tenant `{tenant}` wait to be stored")]
+    #[error("{waiting} jobs of tenant `{tenant}` are waiting to be stored")]
     TenantBusy {
         /// The tenant.
         tenant: Tenant,
@@ -57,7 +57,7 @@ pub enum Refusal {
         waiting: usize,
     },
     /// The jobs of a tenant wait for longer than its options allow before they begin.
-    #[error("jobs of tenant `{tenant}` wait for {waited:?} before they begin")]
+    #[error("jobs of tenant `{tenant}` are waiting {waited:?} to start, longer than its wait_max")]
     Overloaded {
         /// The tenant.
         tenant: Tenant,
@@ -65,19 +65,19 @@ pub enum Refusal {
         waited: Duration,
     },
     /// A job names a handler that this node was not told of.
-    #[error("no handler `{0}` is known")]
+    #[error("no handler `{0}` is registered")]
     UnknownHandler(HandlerName),
     /// A job is to have no attempt, so it could not end.
-    #[error("max_attempts is 0, must be at least 1: a job without an attempt cannot end")]
+    #[error("max_attempts is 0, must be at least 1")]
     NoAttempts,
     /// An attempt of a job is to have no time.
-    #[error("timeout is 0, must be at least 1 ms: no attempt ends in less")]
+    #[error("timeout is too short, must be at least 1 ms")]
     NoTime,
     /// A job's arguments have this number of bytes, more than [`ARGUMENT_BYTES_MAX`].
-    #[error("the arguments have {0} bytes, at most {ARGUMENT_BYTES_MAX} are allowed")]
+    #[error("the arguments are {0} bytes long, but at most {ARGUMENT_BYTES_MAX} are allowed")]
     ArgumentsTooLarge(usize),
     /// A job's key has this number of bytes, more than [`KEY_BYTES_MAX`].
-    #[error("the key has {0} bytes, at most {KEY_BYTES_MAX} are allowed")]
+    #[error("the key is {0} bytes long, but at most {KEY_BYTES_MAX} are allowed")]
     KeyTooLong(usize),
 }
 

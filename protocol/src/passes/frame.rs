@@ -137,7 +137,7 @@ impl Reply {
 #[non_exhaustive]
 pub enum FrameError {
     /// More bytes than fit.
-    #[error("a slot claims {bytes} bytes where {limit} fit")]
+    #[error("corrupt pass slot: its payload length is {bytes} bytes, but the limit is {limit}")]
     TooLong {
         /// What it claims.
         bytes: u32,
@@ -145,7 +145,7 @@ pub enum FrameError {
         limit: u32,
     },
     /// An unknown status.
-    #[error("a slot's reply has the unknown status {0}")]
+    #[error("corrupt pass slot: its reply has the unknown status {0}")]
     Status(u8),
 }
 

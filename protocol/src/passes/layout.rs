@@ -446,7 +446,7 @@ pub struct Header {
 #[non_exhaustive]
 pub enum HeaderError {
     /// Shorter than a header, or than the header says.
-    #[error("the file has {found} bytes where {needed} are needed: it was cut short")]
+    #[error("the file is truncated or damaged: expected {needed} bytes, found {found}")]
     Short {
         /// Its size.
         found: u64,
@@ -454,16 +454,16 @@ pub enum HeaderError {
         needed: u64,
     },
     /// It does not begin as one.
-    #[error("the file is no pass file: it does not begin with the magic")]
+    #[error("the file is not a pass file: its magic number is wrong")]
     Magic,
     /// Made by another version.
-    #[error("the file has layout {found}, this program reads layout {VERSION}")]
+    #[error("the file has layout version {found}, but this program requires version {VERSION}")]
     Version {
         /// Its version.
         found: u32,
     },
     /// Made by a build that lays out the records differently.
-    #[error("the file's records are laid out differently: it was made by another build")]
+    #[error("the file was created by an incompatible build: its record layout differs")]
     StructHash,
     /// Numbers that no file is made for.
     #[error("the file's header is damaged: {0}")]
@@ -595,23 +595,23 @@ mod tests {
         };
         assert_eq!(
             read(&|b| b.clear(), 0),
-            "the file has 0 bytes where 4096 are needed: it was cut short"
+            "the file is truncated or damaged: expected 4096 bytes, found 0"
         );
         assert_eq!(
             read(&|_| {}, size - 1),
-            "the file has 1076187135 bytes where 1076187136 are needed: it was cut short"
+            "the file is truncated or damaged: expected 1076187136 bytes, found 1076187135"
         );
         assert_eq!(
             read(&|b| b[0] = 0, size),
-            "the file is no pass file: it does not begin with the magic"
+            "the file is not a pass file: its magic number is wrong"
         );
         assert_eq!(
             read(&|b| b[8..12].copy_from_slice(&7u32.to_ne_bytes()), size),
-            "the file has layout 7, this program reads layout 2"
+            "the file has layout version 7, but this program requires version 2"
         );
         assert_eq!(
             read(&|b| b[16] ^= 1, size),
-            "the file's records are laid out differently: it was made by another build"
+            "the file was created by an incompatible build: its record layout differs"
         );
         assert_eq!(
             read(&|b| b[12..16].fill(0xff), size),

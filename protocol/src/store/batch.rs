@@ -133,7 +133,7 @@ impl<T, C> Batcher<T, C> {
             return None;
         }
         self.units_since_commit += 1;
-        Some(StoreError::Busy(format!("{} requests wait", self.others.len())))
+        Some(StoreError::Busy(format!("{} requests are queued", self.others.len())))
     }
 
     fn schedule(&mut self) {
@@ -252,7 +252,7 @@ mod tests {
         arrive(&mut it, Lane::Write, WAITING_UNITS_MAX - 1, 1);
         assert_eq!(effects(&mut it, Input::Arriving), []);
         assert_eq!(arrive(&mut it, Lane::Write, 1, 2), []);
-        let busy = || StoreError::Busy("2 requests wait".into());
+        let busy = || StoreError::Busy("2 requests are queued".into());
         assert_eq!(arrive(&mut it, Lane::Read, 1, 3), [Effect::Refuse(3, busy())]);
         assert_eq!(arrive(&mut it, Lane::Lease, 1, 4), []);
         assert_eq!(effects(&mut it, Input::Arriving), [commit(&[4, 1], &[])], "it is overdue");

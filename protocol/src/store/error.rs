@@ -7,15 +7,18 @@ use crate::id::{Generation, NodeId, Owner};
 #[non_exhaustive]
 pub enum StoreError {
     /// The owner's row is gone or reaped: its claims are no longer its own.
-    #[error("the lease of {0} is lost: another node has reaped it")]
+    #[error("the lease of {0} has expired and was revoked by another node")]
     LeaseLost(Owner),
     /// Another generation of this node was registered meanwhile.
-    #[error("generation {1} of node {0} was registered by another process at the same time")]
+    #[error(
+        "another process registered generation {1} of node {0} at the same time; give each node \
+         its own id"
+    )]
     Taken(NodeId, Generation),
     /// Another mesh has this store.
     #[error(
-        "the store is that of the mesh `{0}`: give this node the same mesh_name, or a store of its \
-         own mesh"
+        "the store belongs to the mesh `{0}`: set this node's mesh_name to match, or use a \
+         different store"
     )]
     OtherMesh(String),
     /// The file or server is not one that this version can use.
@@ -28,7 +31,7 @@ pub enum StoreError {
     #[error("the store failed: {0}")]
     Failed(String),
     /// The database is not there any more, for this reason: nothing that it is given will be found again.
-    #[error("the store is gone: {0}")]
+    #[error("the store is permanently unavailable: {0}")]
     Gone(String),
     /// The store has stopped.
     #[error("the store has stopped")]

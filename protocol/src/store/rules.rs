@@ -13,10 +13,10 @@ use crate::limits::LAPSE_PAUSE;
 pub const INTERRUPTED: &str = "interrupted by the crash of its node";
 
 /// The error that a job shows whose node's lease ran out while it ran, until it is run again.
-pub const LAPSED: &str = "its node's lease ran out while it ran";
+pub const LAPSED: &str = "interrupted by the expiry of its node's lease";
 
 /// The error that a job shows which a stop cut off, and which must not be run again.
-pub const STOPPED: &str = "cut off by the stop of its node";
+pub const STOPPED: &str = "interrupted by the shutdown of its node";
 
 /// How a lease ended under the jobs that ran by it. The numbers are those of a database, and never change
 /// their meaning.
@@ -234,7 +234,7 @@ pub fn next_generation(previous: u64, at_least: Generation) -> StoreResult<Gener
     let next = Generation(previous).next().max(at_least);
     if next.0 > NUMBER_MAX {
         return Err(StoreError::Unusable(format!(
-            "no generation as great as {next} can be stored"
+            "generation {next} is too large for the store; the maximum is {NUMBER_MAX}"
         )));
     }
     Ok(next)
@@ -303,7 +303,7 @@ mod tests {
         let ended = rule.orphan(lapse, 2, &held);
         assert!(ended.iter().all(|job| job.is_uncounted));
         let counted = |orphaned: &Orphaned| Orphaned { is_uncounted: false, ..orphaned.clone() };
-        let too_often = "its node's lease ran out while it ran 100 times";
+        let too_often = "interrupted by the expiry of its node's lease 100 times";
         assert_eq!(
             ended.iter().map(counted).collect::<Vec<_>>(),
             [

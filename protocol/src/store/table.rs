@@ -406,7 +406,9 @@ impl Apply<Insert> for JobTable {
         }
         let unfinished = self.rows.len() - self.finished.len();
         if unfinished + m.jobs.len() > UNFINISHED_MAX {
-            return Err(StoreError::Busy(format!("{unfinished} jobs are unfinished")));
+            return Err(StoreError::Busy(format!(
+                "it holds {unfinished} unfinished jobs, and the limit is {UNFINISHED_MAX}"
+            )));
         }
         let inserted: Vec<_> =
             m.jobs.iter().map(|job| self.insert_one(now, &m.owner, job)).collect();

@@ -93,8 +93,8 @@ pub fn key_text(bytes: &[u8; KEY_BYTES]) -> Zeroizing<String> {
 /// A text is no key. The text itself is not kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "these {characters} characters are no key: a key is 32 bytes in base64, 44 characters that end in `=`; \
-     `meshwork keygen` makes one"
+    "invalid key of {characters} characters: a key is 32 bytes in base64, which is 44 characters \
+     ending in `=`; generate one with `meshwork keygen`"
 )]
 pub struct KeyError {
     characters: usize,
@@ -143,13 +143,13 @@ pub struct Keyring {
 #[non_exhaustive]
 pub enum KeyringError {
     /// There is none.
-    #[error("there is no key; `meshwork keygen` makes one")]
+    #[error("there is no key; generate one with `meshwork keygen`")]
     Empty,
     /// There are more than 8.
     #[error("there are more than {KEYS_MAX} keys; remove those that no node sends with")]
     TooMany,
     /// One is there twice, likely in the place of another.
-    #[error("key {0} is there twice; remove one")]
+    #[error("key {0} is listed twice; remove the duplicate")]
     Twice(KeyId),
 }
 
@@ -216,10 +216,10 @@ impl fmt::Display for Keyring {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.sends_with() {
             None if self.keys.is_empty() => return f.write_str("no key"),
-            None => f.write_str("sends in the clear")?,
+            None => f.write_str("sends unencrypted")?,
             Some(key) => write!(f, "sends with key {key}")?,
         }
-        let clear = self.accepts(None).then(|| "what is not sealed".to_owned());
+        let clear = self.accepts(None).then(|| "unencrypted traffic".to_owned());
         let accepted: Vec<String> = self.ids().map(|id| id.to_string()).chain(clear).collect();
         write!(f, ", accepts {}", accepted.join(" and "))
     }

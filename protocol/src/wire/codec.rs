@@ -18,10 +18,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 #[non_exhaustive]
 pub enum DecodeError {
     /// The bytes are no such message.
-    #[error("not a message: {0}")]
+    #[error("malformed message: {0}")]
     Malformed(String),
     /// Bytes follow the message.
-    #[error("{0} bytes follow the message")]
+    #[error("malformed message: {0} trailing bytes")]
     Trailing(usize),
 }
 

@@ -91,24 +91,25 @@ fn low(hash: u64) -> u32 {
 #[allow(missing_docs, reason = "named in the messages")]
 pub enum Difference {
     /// Its name.
-    #[error("the peer's mesh has another name: nodes of one mesh have the same mesh_name")]
+    #[error("the peer's mesh has another name: set the same mesh_name on all nodes of a mesh")]
     Name,
     /// Its store.
     #[error(
-        "the peer keeps its jobs in another store ({theirs}; this node: {ours}): nodes of one mesh \
-         share one, such as the same SQLite file"
+        "the peer keeps its jobs in another store ({theirs}; this node: {ours}): all nodes of a \
+         mesh must share one store, such as the same SQLite file"
     )]
     Store { ours: StoreId, theirs: StoreId },
     /// A setting of its hash ring.
     #[error(
-        "the peer has virtual_nodes {theirs}, this node {ours}: they must agree, or keys have \
-         several owners"
+        "the peer has virtual_nodes {theirs}, this node {ours}: set the same value on all nodes, \
+         or they would disagree about which node owns a key"
     )]
     VirtualNodes { ours: u32, theirs: u32 },
     /// A setting of its leases.
     #[error(
-        "the peer has a lease_term of {theirs} ms, this node of {ours} ms: they must agree, or the one \
-         with the shorter takes the other for dead, and runs its jobs a second time"
+        "the peer has a lease_term of {theirs} ms, this node of {ours} ms: set the same value on \
+         all nodes, or the node with the shorter term would treat the other as dead and run its \
+         jobs again"
     )]
     LeaseTerm { ours: u32, theirs: u32 },
 }
@@ -217,25 +218,30 @@ pub enum DatagramError {
     #[error("not a meshwork datagram")]
     Foreign,
     /// It is of another version.
-    #[error("wire version {0}, this node speaks {VERSION}")]
+    #[error("the datagram uses wire version {0}, but this node uses version {VERSION}")]
     Version(u8),
     /// It is sealed with a key that this node does not have.
-    #[error("it is sealed with a key that this node does not have, whose id begins with {0:02x}")]
+    #[error(
+        "the datagram is encrypted with a key that this node does not have (key id starts with \
+         {0:02x})"
+    )]
     Key(u8),
     /// It is in the clear, and this node requires encryption.
-    #[error("it is not sealed, and this node requires encryption")]
+    #[error("the datagram is unencrypted, but this node requires encryption")]
     NotSealed,
     /// Its seal does not hold.
-    #[error("it is forged, damaged, or sealed for another node")]
+    #[error(
+        "the datagram failed authentication: it is forged, damaged, or encrypted for another node"
+    )]
     Unauthentic,
     /// It has arrived before, is too old to tell, or is for an earlier process of this node.
-    #[error("it is a repetition, or too old")]
+    #[error("the datagram is a replay, or too old to check for replay")]
     Replayed,
     /// Its sender has sent too many.
-    #[error("its sender is over its rate")]
+    #[error("the sender has exceeded its rate limit")]
     OverRate,
     /// It belongs to another mesh.
-    #[error("it belongs to another mesh")]
+    #[error("the datagram belongs to another mesh")]
     OtherMesh,
     /// The message does not decode.
     #[error(transparent)]

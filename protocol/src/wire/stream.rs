@@ -76,41 +76,49 @@ pub enum Response {
 #[non_exhaustive]
 pub enum StreamError {
     /// A frame is longer than allowed.
-    #[error("a frame of {0} bytes, at most {FRAME_BYTES_MAX} are allowed")]
+    #[error("the frame is {0} bytes long, but at most {FRAME_BYTES_MAX} are allowed")]
     TooLong(usize),
     /// The other side is not meshwork.
-    #[error("the peer does not speak meshwork")]
+    #[error("the peer does not speak meshwork's protocol; check the address and port")]
     Foreign,
     /// The other side speaks another version.
-    #[error("the peer speaks wire version {0}, this node {VERSION}")]
+    #[error("the peer uses wire version {0}, but this node uses version {VERSION}")]
     Version(u8),
     /// The other side is of another mesh.
     #[error(transparent)]
     OtherMesh(#[from] Difference),
     /// The other side says that it does not have the key that this node sends with.
     #[error(
-        "the peer does not have key {0}, which this node sends with: give both the same keys \
-         (`meshwork status` shows their ids)"
+        "the peer does not have key {0}, which this node sends with: give both nodes the same \
+         keys (`meshwork status` shows the key ids)"
     )]
     KeyRefused(KeyId),
     /// The other side says that it takes nothing in the clear.
     #[error(
-        "the peer requires encryption, and this node sends in the clear: give it the mesh's key_file"
+        "the peer requires encryption, but this node sends unencrypted: set key_file on this node \
+         to the mesh's key file"
     )]
     KeyRequired,
     /// The other side has a key of this node, and sends with another one.
     #[error(
-        "the peer sends with key {0}, which this node does not have: give it the mesh's present keys"
+        "the peer sends with key {0}, which this node does not have: give this node the mesh's \
+         current keys"
     )]
     KeyMissing(KeyId),
     /// No key of this node opens what the other side began with.
-    #[error("the peer sends with a key that this node does not have, whose id begins with {0:02x}")]
+    #[error(
+        "the peer sends with a key that this node does not have (key id starts with {0:02x}): \
+         give both nodes the same keys"
+    )]
     KeyUnknown(u8),
     /// The other side sends in the clear.
-    #[error("the peer sends in the clear, and this node requires encryption")]
+    #[error(
+        "the peer sends unencrypted, but this node requires encryption: give the peer the mesh's \
+         key file"
+    )]
     NotSealed,
     /// The seal of a frame does not hold.
-    #[error("a frame is forged, damaged or replayed")]
+    #[error("a frame failed authentication: it is forged, damaged or replayed")]
     Unauthentic,
     /// A frame does not decode.
     #[error(transparent)]
@@ -342,7 +350,7 @@ impl RequestReader {
                 self.0 = RequestState::Table(members);
                 Ok(None)
             }
-            _ => Err(StreamError::Unexpected("not a request")),
+            _ => Err(StreamError::Unexpected("expected a request")),
         }
     }
 }
@@ -383,7 +391,7 @@ impl ResponseReader {
             (ResponseState::Table(table), GossipFrame::Chunk { members, last }) => {
                 (extended(table, members, last)?, last)
             }
-            _ => return Err(StreamError::Unexpected("not an answer")),
+            _ => return Err(StreamError::Unexpected("expected a response")),
         };
         self.0 = match table {
             (members, true) => ResponseState::Whole(members),
@@ -400,10 +408,10 @@ fn extended(
 ) -> Result<Vec<Member>, StreamError> {
     if members.is_empty() && !last {
         // It would bring the end no nearer, and so never be too much.
-        return Err(StreamError::Unexpected("an empty chunk before the last"));
+        return Err(StreamError::Unexpected("an empty chunk that is not the last one"));
     }
     if table.len() + members.len() > MEMBERS_MAX {
-        return Err(StreamError::Unexpected("a member table over its bound"));
+        return Err(StreamError::Unexpected("the member table exceeds the size limit"));
     }
     table.extend(members);
     Ok(table)

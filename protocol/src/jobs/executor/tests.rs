@@ -216,7 +216,7 @@ fn a_job_whose_lease_ran_out_is_given_up_and_its_attempt_does_not_count() {
     executor.handle(at_ms(0), may_run(0));
     effects(&mut executor);
     executor.handle(at_ms(0), Input::LeaseRanOut { serial: Serial(0) });
-    let error = "the lease of its node ran out".into();
+    let error = "aborted because its node's lease expired".into();
     let again = Disposition::GivenUp { delay: Duration::from_secs(1), error };
     assert_eq!(effects(&mut executor), [finish(0, again), Effect::Credit(3)]);
 }

@@ -44,12 +44,13 @@ pub struct LeaseConfig {
 #[non_exhaustive]
 pub enum LeaseConfigError {
     /// The term is too short for a timer, or so long that time would overflow.
-    #[error("a lease term is between {TERM_MIN:?} and {TERM_MAX:?}, not {0:?}")]
+    #[error("the lease term is {0:?}, must be between {TERM_MIN:?} and {TERM_MAX:?}")]
     Term(Duration),
     /// Too little of the term is left to the holder.
     #[error(
-        "drift and margin leave the holder {valid:?} of a term of {term:?}; it needs two thirds, \
-         to renew every third"
+        "after allowing for clock drift and the safety margin, only {valid:?} of the {term:?} \
+         lease term is usable; at least two thirds must be, because the lease is renewed every \
+         third of the term"
     )]
     TooLittleLeft {
         /// The term.

@@ -61,13 +61,13 @@ impl Default for StealConfig {
 #[non_exhaustive]
 pub enum AskError {
     /// No connection.
-    #[error("the victim cannot be reached")]
+    #[error("failed to connect to the node to steal from")]
     Unreachable,
     /// No answer in time.
-    #[error("the victim did not answer in time")]
+    #[error("the steal request timed out")]
     TimedOut,
     /// The connection ended, or what came is no answer.
-    #[error("the connection to the victim broke")]
+    #[error("the connection was lost during the steal request")]
     Broken,
 }
 

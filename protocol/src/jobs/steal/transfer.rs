@@ -16,10 +16,10 @@ use crate::wire::stream::OfferedJob;
 #[non_exhaustive]
 pub enum TransferError {
     /// The store is as it was before, for certain.
-    #[error("the store did not do it")]
+    #[error("the store did not execute the request")]
     Undone,
     /// It may have been done.
-    #[error("the store's answer was lost")]
+    #[error("the store's response was lost, so the request may or may not have been committed")]
     Unknown,
 }
 

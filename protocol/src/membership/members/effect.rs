@@ -23,16 +23,16 @@ pub enum Target {
 #[non_exhaustive]
 pub enum DialError {
     /// The name has no address.
-    #[error("the name does not resolve: {0}")]
+    #[error("failed to resolve the host name: {0}")]
     Unresolved(String),
     /// No connection.
-    #[error("no connection: {0}")]
+    #[error("failed to connect: {0}")]
     Unreachable(String),
     /// No response in time.
-    #[error("no answer in time")]
+    #[error("timed out waiting for a response")]
     TimedOut,
     /// The peer closed the stream before it responded.
-    #[error("the peer closed the stream")]
+    #[error("the peer closed the connection")]
     Closed,
     /// The peer said something that has no place here.
     #[error(transparent)]
