@@ -1,4 +1,4 @@
-//! Pauses that double with each failure.
+//! Exponential backoff with deterministic jitter.
 
 use std::time::Duration;
 

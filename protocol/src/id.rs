@@ -1,4 +1,4 @@
-//! Names, generations and tokens: one newtype for each thing that must not be mixed up.
+//! Newtypes for names, ids, generations and fencing tokens, so that they cannot be mixed up.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,17 +8,17 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limits::NAME_BYTES_MAX;
 
-/// Why a text is not a name.
+/// The error returned when a string is not a valid name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NameError {
-    /// The text is empty.
+    /// The string is empty.
     #[error("a name must not be empty")]
     Empty,
-    /// The text is longer than [`NAME_BYTES_MAX`] bytes.
+    /// The string is longer than [`NAME_BYTES_MAX`] bytes. The value is its length.
     #[error("a name must be at most {NAME_BYTES_MAX} bytes long, but this one is {0} bytes")]
     TooLong(usize),
-    /// The text has a character that cannot be seen.
+    /// The string contains whitespace, a control character or an invisible formatting character.
     #[error("a name must be visible text without spaces, but this one contains {0:?}")]
     Invisible(char),
 }
@@ -47,21 +47,24 @@ macro_rules! name {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         ///
-        /// 1 to 64 bytes of visible text; cheap to clone.
+        /// A name is 1 to 64 bytes of UTF-8 without whitespace, control characters or invisible
+        /// formatting characters. It is cheap to clone.
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Checks `text` and makes a name of it.
+            /// Validates `text` and returns it as a name.
             ///
             /// # Errors
-            /// [`NameError`] when it is empty, over 64 bytes, or not visible text.
+            ///
+            /// Returns [`NameError`] if `text` is empty, is longer than 64 bytes, or contains
+            /// whitespace or an invisible character.
             pub fn new(text: impl AsRef<str>) -> Result<Self, NameError> {
                 check_name(text.as_ref())?;
                 Ok(Self(Arc::from(text.as_ref())))
             }
 
-            /// The text.
+            /// Returns the name as a string slice.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -117,36 +120,37 @@ impl<T> Visitor<'_> for NameVisitor<T> {
 }
 
 name! {
-    /// The name of a node, unique in its mesh.
+    /// The name of a node, which must be unique within its mesh.
     NodeId
 }
 name! {
-    /// The name under which a handler is registered and jobs are stored.
+    /// The name of a job type. Handlers are registered and jobs are stored under this name.
     HandlerName
 }
 name! {
-    /// The name of a tenant.
+    /// The name of a tenant: a customer or workload whose jobs share a scheduling weight and
+    /// limits.
     Tenant
 }
 name! {
-    /// The name of a queue of jobs, which can be paused.
+    /// The name of a job queue. Each queue can be paused and resumed separately.
     QueueName
 }
 
 impl Tenant {
-    /// The tenant of jobs that name none.
+    /// Returns the tenant `default`, which is used for jobs that do not specify one.
     pub fn default_tenant() -> Self {
         Self(Arc::from("default"))
     }
 }
 
 impl QueueName {
-    /// The queue of jobs that name none.
+    /// Returns the queue `default`, which is used for jobs that do not specify one.
     pub fn default_queue() -> Self {
         Self(Arc::from(Self::DEFAULT))
     }
 
-    /// The name of that.
+    /// The name of the default queue.
     pub const DEFAULT: &str = "default";
 }
 
@@ -158,7 +162,7 @@ macro_rules! number {
         pub struct $name(pub $int);
 
         impl $name {
-            /// The next one.
+            /// Returns this value plus one, saturating at the maximum.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0.saturating_add(1))
@@ -174,19 +178,24 @@ macro_rules! number {
 }
 
 number! {
-    /// Counts the starts of a node; greater is newer. The store allocates it: previous + 1.
+    /// A number that distinguishes successive runs of a node with the same name. Higher is newer.
+    ///
+    /// The store allocates a higher generation each time the node registers: when it starts, and
+    /// after it has lost its lease.
     Generation(u64)
 }
 number! {
-    /// A node's own refutation counter within a generation.
+    /// A counter that a node increments within one generation to refute a suspicion or to publish
+    /// new tags.
     Incarnation(u64)
 }
 number! {
-    /// Grows at every change of a job's owner; every write to the job is fenced by it.
+    /// A number that increases whenever a job changes owner. The store rejects writes that carry an
+    /// outdated token.
     FencingToken(u64)
 }
 
-/// Tells one store from another: made at random with it, for as long as it is there. At most 63 bits.
+/// A random id of at most 63 bits that a store gets when it is created and keeps permanently.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -199,12 +208,12 @@ impl fmt::Display for StoreId {
     }
 }
 
-/// A node in one of its generations: what owns claims.
+/// A node in one specific generation. Claims on jobs and leases belong to an owner.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Owner {
-    /// The node.
+    /// The name of the node.
     pub node: NodeId,
-    /// Counts its starts.
+    /// The generation of the node.
     pub generation: Generation,
 }
 
@@ -214,18 +223,30 @@ impl fmt::Display for Owner {
     }
 }
 
-/// The id of a job: a UUID, version 7, made by the caller that enqueues it, so that a retry of a lost
-/// answer inserts nothing twice.
+/// The unique id of a job: a version 7 UUID.
+///
+/// The caller generates the id when it enqueues the job. This makes enqueueing idempotent:
+/// repeating a request after a lost response does not insert the job twice.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_protocol::id::JobId;
+/// let id: JobId = "01890a5d-ac96-774b-bcce-b302099a8057".parse().unwrap();
+/// assert_eq!(JobId::from_bytes(*id.as_bytes()), id);
+/// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobId(uuid::Uuid);
 
 impl JobId {
-    /// A fresh id, of the wall clock and of the thread's random generator. It is greater than all that this process has
-    /// made before, by a counter within the millisecond (RFC 9562, section 6.2): jobs that arrive together begin in the
-    /// order of their ids.
+    /// Generates a new id from the wall-clock time and the thread's random number generator.
     ///
-    /// It is for callers that enqueue, and is not compiled in this crate alone: the rules read no
-    /// clock and take their randomness as a seed.
+    /// Each id is greater than all ids that this process generated before, thanks to a counter
+    /// within each millisecond (RFC 9562, section 6.2). Jobs that arrive together are ordered by
+    /// id.
+    ///
+    /// `meshwork` always provides this function. In `meshwork-protocol` it needs the `fresh-ids`
+    /// feature, because the protocol logic itself must not read a clock.
     #[cfg(any(test, feature = "fresh-ids"))]
     #[allow(clippy::new_without_default, reason = "a default that differs each time surprises")]
     pub fn new() -> Self {
@@ -243,17 +264,18 @@ impl JobId {
         Self::from_parts(stamp >> 12, random)
     }
 
-    /// An id for the given time and randomness (of which 74 bits are used).
+    /// Builds an id from a Unix timestamp in milliseconds and random bytes, of which 74 bits are
+    /// used.
     pub fn from_parts(unix_ms: u64, random: [u8; 10]) -> Self {
         Self(uuid::Builder::from_unix_timestamp_millis(unix_ms, &random).into_uuid())
     }
 
-    /// The 16 bytes, most significant first: ids sort by time of creation.
+    /// Returns the 16 bytes of the id in big-endian order, in which ids sort by creation time.
     pub fn as_bytes(&self) -> &[u8; 16] {
         self.0.as_bytes()
     }
 
-    /// The id with these 16 bytes.
+    /// Builds an id from its 16 bytes.
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(uuid::Uuid::from_bytes(bytes))
     }
@@ -295,8 +317,10 @@ impl<'de> Deserialize<'de> for JobId {
     }
 }
 
-/// Names a key of the mesh, in eight hexadecimal digits. It is derived from the key, so it is the same on every node
-/// that has it, and is no secret.
+/// The id of an encryption key, displayed as eight hexadecimal digits.
+///
+/// The id is derived from the key, so it is the same on every node that has the key. It is not
+/// secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct KeyId(u32);

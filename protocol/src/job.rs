@@ -1,4 +1,4 @@
-//! Jobs: what is accepted, what is claimed, and what an attempt's end means.
+//! The job data model: specifications, claims, states, retry policy and recorded outcomes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,50 +12,58 @@ use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, QueueName,
 use crate::limits::ERROR_BYTES_MAX;
 use crate::trace::TraceContext;
 
-/// Everything about a job that never changes after it was accepted.
+/// The immutable description of a job, fixed when the job is accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobSpec {
-    /// Its id.
+    /// The unique id of the job.
     pub id: JobId,
-    /// Who runs it.
+    /// The name of the handler that runs the job.
     pub handler: HandlerName,
-    /// Its arguments, as JSON text.
+    /// The arguments of the job, as JSON text.
     #[serde(deserialize_with = "shared_text")]
     pub arguments: Arc<str>,
-    /// Places it on the hash ring; without one it belongs to the node that accepted it.
+    /// The routing key, which selects the job's preferred node on the hash ring. A job without a
+    /// key prefers the node that accepted it.
     #[serde(default, deserialize_with = "optional_text")]
     pub key: Option<Arc<str>>,
-    /// The tenant that it belongs to.
+    /// The tenant that the job belongs to.
     pub tenant: Tenant,
-    /// Higher runs first.
+    /// The priority of the job. Higher values run first.
     pub priority: i16,
-    /// When it is due.
+    /// The earliest time at which the job may run.
     pub due: Due,
-    /// Attempts before it is given up, at least 1.
+    /// The maximum number of attempts, including the first. At least 1.
     pub max_attempts: u32,
-    /// Never given to a thief.
+    /// Whether the job is excluded from work stealing.
     pub pinned: bool,
-    /// The node that accepted it, and awaits its outcome if anyone does.
+    /// The node that accepted the job. It is notified when the job finishes, because a caller may
+    /// be awaiting the outcome there.
     pub origin: NodeId,
-    /// When it was accepted, in milliseconds since the Unix epoch, for people to read.
+    /// The time at which the job was accepted, in milliseconds since the Unix epoch. It is
+    /// informational and does not affect scheduling.
     pub enqueued_ms: u64,
-    /// What it has in place of its handler's options. It does not travel: a job that has any is
-    /// offered by its claim, and read from the store.
+    /// Per-job replacements for the handler's options.
+    ///
+    /// This field is not serialized. A node that steals a job with overrides reads the job from the
+    /// store.
     #[serde(skip)]
     pub overrides: Overrides,
-    /// How it may be run. It does not travel either.
+    /// The constraints on how the job runs. Like `overrides`, this field is not serialized.
     #[serde(skip)]
     pub terms: Terms,
 }
 
 impl JobSpec {
-    /// Whether an offer to a thief can hold all of this.
+    /// Returns `true` if serializing the job loses nothing, so that it can be sent whole in a steal
+    /// offer. This is the case if `overrides` and `terms` have their default values.
     pub fn travels(&self) -> bool {
         self.overrides.is_empty() && self.terms == Terms::default()
     }
 
-    /// What becomes of the job when its lease ran out under a handler that had begun: no attempt has
-    /// failed, but a job that runs at most once has had its only one.
+    /// Decides what happens to the job if its node's lease expires while the handler is running.
+    ///
+    /// Normally the job is requeued after `delay`, and the attempt does not count. An at-most-once
+    /// job ends as interrupted. `error` is recorded in both cases.
     pub fn cut_off(&self, error: String, delay: Duration) -> Disposition {
         if self.terms.at_most_once {
             Disposition::Interrupted(error)
@@ -65,40 +73,49 @@ impl JobSpec {
     }
 }
 
-/// What a job asks of everyone who may run it.
+/// The constraints on how a job runs, such as uniqueness, ordering, expiry and prerequisites. Every
+/// node honours them.
+#[doc(alias = "constraints")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Terms {
-    /// Never begun again where it may have begun, whatever has cut it off.
+    /// Whether the job must never run again once it may have started, even after a crash, a lease
+    /// expiry or a shutdown.
     pub at_most_once: bool,
-    /// Of its tenant's jobs of its handler with this key, one at most is not final: while there is one, no
-    /// other is inserted.
+    /// The deduplication key. The job is not inserted while an unfinished job has the same tenant,
+    /// handler and unique key.
     pub unique: Option<Arc<str>>,
-    /// When it is cancelled if no handler has begun it by then.
+    /// The deadline for starting the job. If no handler has started it by then, the job is
+    /// cancelled as expired.
     pub expires: Option<Due>,
-    /// The jobs of its tenant with this key run one after another, in the order in which they were
-    /// inserted: it is not due before those ahead of it have ended.
+    /// The ordering key. Jobs with the same tenant and serial key run one at a time, in insertion
+    /// order.
     pub serial: Option<Arc<str>>,
-    /// The queue that it waits in; `None` for [the one](QueueName::default_queue) of jobs that name none, never
-    /// its name.
+    /// The queue that the job belongs to. The [default queue](QueueName::default_queue) is always
+    /// represented as `None`, never by its name.
     pub queue: Option<QueueName>,
-    /// What its attempts are part of, for who traces them.
+    /// The distributed trace that the job's attempts belong to.
     pub trace: Option<TraceContext>,
-    /// The jobs that it waits for, which are stored before it: it is not due before all of them have ended. Only
-    /// what is to be inserted has them; from then on they are the store's to know.
+    /// The jobs that must finish before this job becomes due. They must be stored before this job.
+    ///
+    /// This field is set only on a job that is about to be inserted. After that, the store tracks
+    /// the prerequisites separately.
     pub after: Option<Arc<[Prerequisite]>>,
 }
 
-/// A job that another waits for.
+/// A job that must finish before another job can start.
+#[doc(alias = "dependency")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prerequisite {
-    /// Its id.
+    /// The id of the job to wait for.
     pub job: JobId,
-    /// Whether the other depends on it: where it ends without success, that ends too, and never begins.
+    /// Whether the prerequisite has to succeed. If it has to and does not, the waiting job is
+    /// cancelled without running.
     pub must_succeed: bool,
 }
 
 impl Terms {
-    /// Whether a job may be started by its insert: it asks nothing of the store, nor of who begins it.
+    /// Returns `true` if the job can be inserted and started in a single write, because it has no
+    /// constraint that needs checking first.
     pub fn may_start_at_once(&self) -> bool {
         let Self { at_most_once, unique, expires, serial, after, trace: _, queue: _ } = self;
         !at_most_once
@@ -108,47 +125,49 @@ impl Terms {
             && after.is_none()
     }
 
-    /// The jobs that it waits for.
+    /// Returns the jobs that this job waits for.
     pub fn prerequisites(&self) -> &[Prerequisite] {
         self.after.as_deref().unwrap_or_default()
     }
 
-    /// The attempts that a job has which is to have `max`.
+    /// Returns the effective attempt limit for a configured limit of `max`: 1 at most for an
+    /// at-most-once job, and `max` otherwise.
     pub fn attempts(&self, max: u32) -> u32 {
         if self.at_most_once { max.min(1) } else { max }
     }
 }
 
-/// When a job is due, or expires.
+/// The time at which a job becomes due or expires.
+#[doc(alias = "run_at")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Due {
-    /// As soon as it is accepted.
+    /// As soon as the job is accepted.
     #[default]
     AtOnce,
-    /// Not before a time of day, which is what the store's clock says it is.
+    /// At a wall-clock time, according to the store's clock.
     At {
-        /// Milliseconds since the Unix epoch.
+        /// The time in milliseconds since the Unix epoch.
         unix_ms: u64,
     },
-    /// Not before a delay has passed since it was accepted, whatever is done to the time of day
-    /// meanwhile.
+    /// After a delay from when the job is accepted. The delay is measured on a monotonic clock, so
+    /// changes to the wall-clock time do not affect it.
     After {
         /// The delay in milliseconds.
         ms: u64,
     },
 }
 
-/// What one job has in place of the options of its handler.
+/// Options of a single job that replace those of its handler.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Overrides {
-    /// How failed attempts are repeated.
+    /// The backoff between attempts. `None` uses the handler's policy.
     pub retry: Option<RetryPolicy>,
-    /// Time that an attempt has, at least 1 ms.
+    /// The time limit for each attempt, at least 1 ms. `None` uses the handler's timeout.
     pub timeout: Option<Duration>,
 }
 
 impl Overrides {
-    /// Whether it has none.
+    /// Returns `true` if no option is overridden.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -249,33 +268,56 @@ pub struct Claim {
     pub token: FencingToken,
 }
 
-/// The state of a job in the store. The numbers are the store's and never change their meaning.
+/// The state of a job in the store.
+///
+/// [`Succeeded`](Self::Succeeded), [`Dead`](Self::Dead) and [`Cancelled`](Self::Cancelled) are
+/// final. **[`Failed`](Self::Failed) is not final: it means that the job will be retried.** A job
+/// that has failed permanently is `Dead`, which a caller awaiting it sees as `Outcome::Failed`.
+///
+/// The discriminants are the numbers stored in the database, and never change their meaning.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_protocol::job::JobState;
+/// assert!(!JobState::Failed.is_final()); // waiting for a retry
+/// assert!(JobState::Dead.is_final());
+/// assert_eq!(JobState::Dead.name(), "dead");
+/// ```
+#[doc(alias = "JobStatus")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[repr(u8)]
 #[non_exhaustive]
 pub enum JobState {
-    /// Not due yet, behind another job of its [serial key](Terms::serial), or [after](Terms::after) others that
-    /// have not ended.
+    /// The job is waiting for its due time, for an earlier job with the same [serial
+    /// key](Terms::serial), or for its [prerequisites](Terms::after).
     Scheduled = 0,
-    /// Due, and nobody's.
+    /// The job is due, and no node has claimed it yet.
     Queued = 1,
-    /// In a node's deque, or on the way to one.
+    /// A node has claimed the job. It is in that node's local run queue, or on its way there.
     Claimed = 2,
-    /// A handler was started.
+    /// A node has started an attempt.
     Running = 3,
-    /// Final: it returned a result.
+    /// The handler returned a result. This state is final.
     Succeeded = 4,
-    /// An attempt failed; the next is due after a delay.
+    /// An attempt failed, and the job will be retried after a backoff.
+    ///
+    /// This state is not final, unlike `Outcome::Failed`, which corresponds to
+    /// [`Dead`](Self::Dead).
+    #[doc(alias = "retryable")]
     Failed = 5,
-    /// Final: it failed for good.
+    /// The job failed permanently and is not retried unless an operator requests it. This state is
+    /// final.
+    #[doc(alias = "dead_letter")]
     Dead = 6,
-    /// Final: withdrawn before it ran, or while it did.
+    /// The job was cancelled before or while it ran, expired before it started, or depended on a
+    /// job that did not succeed. This state is final.
     Cancelled = 7,
 }
 
 impl JobState {
-    /// Every state, in the order of their numbers.
+    /// All states, ordered by their numbers.
     pub const ALL: [Self; 8] = [
         Self::Scheduled,
         Self::Queued,
@@ -287,22 +329,23 @@ impl JobState {
         Self::Cancelled,
     ];
 
-    /// The state with this number.
+    /// Returns the state that is stored as `n`, or `None` if there is no such state.
     pub fn from_number(n: u8) -> Option<Self> {
         Self::ALL.get(usize::from(n)).copied()
     }
 
-    /// Its number in the store.
+    /// Returns the number that represents this state in the store.
     pub const fn number(self) -> u8 {
         self as u8
     }
 
-    /// Whether nothing follows it.
+    /// Returns `true` for `Succeeded`, `Dead` and `Cancelled`, the states in which a job has
+    /// finished.
     pub const fn is_final(self) -> bool {
         matches!(self, Self::Succeeded | Self::Dead | Self::Cancelled)
     }
 
-    /// Its name, as tables show it.
+    /// Returns the lowercase name of the state, as shown in command output and JSON.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Scheduled => "scheduled",
@@ -405,13 +448,28 @@ impl Disposition {
     }
 }
 
-/// How often and how fast a job is tried again.
+/// The exponential backoff between the attempts of a job.
+///
+/// The delay starts at [`backoff`](Self::backoff) and doubles after each failed attempt, up to
+/// [`backoff_max`](Self::backoff_max). Jitter then shortens it by up to a quarter, so that jobs
+/// which failed together are not retried together. The number of attempts is set separately, with
+/// `max_attempts`.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_protocol::job::RetryPolicy;
+/// use std::time::Duration;
+///
+/// // Retry after about 5, 10, 20 and 40 seconds, and then about once per minute.
+/// let policy =
+///     RetryPolicy { backoff: Duration::from_secs(5), backoff_max: Duration::from_secs(60) };
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetryPolicy {
-    /// Delay after the first failed attempt; it doubles with each further one. Up to a quarter of it is left
-    /// out, as the job decides.
+    /// The delay after the first failed attempt, before jitter. Defaults to 1 second.
     pub backoff: Duration,
-    /// The delay grows no further than this.
+    /// The upper limit on the delay. Defaults to 1 hour.
     pub backoff_max: Duration,
 }
 
@@ -422,10 +480,12 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// What becomes of `job` whose attempt number `attempt` of `max_attempts` ended so.
+    /// Decides what happens to `job` after attempt number `attempt` (counted from 1) of
+    /// `max_attempts` ended with `end`.
     ///
-    /// A panic is a bug and bad arguments stay bad: neither is tried again. A time-out is tried
-    /// again, like a handler's own request. What was snoozed is no attempt, however often.
+    /// Timeouts and retryable errors are retried while attempts remain. Panics, undecodable
+    /// arguments and permanent errors are never retried, because another attempt would fail in the
+    /// same way. Snoozing does not count as an attempt, so a job can snooze any number of times.
     pub fn decide(
         &self,
         job: &JobId,
@@ -482,32 +542,33 @@ fn cut(mut error: String) -> String {
     error
 }
 
-/// The outcome of a job: its final state, as it is recorded.
+/// The final outcome of a job, as recorded in the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Recorded {
-    /// It returned this JSON text.
+    /// The job succeeded. The value is its result as JSON text.
     Succeeded(Arc<str>),
-    /// It failed for good.
+    /// The job failed permanently.
     Dead {
-        /// The error, as text.
+        /// The error message of the last attempt.
         error: String,
-        /// After how many attempts.
+        /// The number of attempts made.
         attempts: u32,
     },
-    /// Its node ended or fell silent while it may have run, and it has no attempt left. How far its
-    /// handler came is not known.
+    /// The job's node stopped, crashed or lost its lease while the job may have been running, and
+    /// the job may not be retried. The handler may have done none, some or all of its work.
     Interrupted {
-        /// What happened, as text.
+        /// A description of the interruption.
         error: String,
-        /// Attempts that may have begun.
+        /// The number of attempts that may have started.
         attempts: u32,
     },
-    /// It was withdrawn before it ran, or while it did.
+    /// The job was cancelled before or while it ran.
     Cancelled,
-    /// No handler had begun it by the time that it was to begin by.
+    /// The job was not started before its [deadline](Terms::expires).
     Expired,
-    /// A job that it [depends](Prerequisite::must_succeed) on has not succeeded, so it never began.
+    /// The job never started, because a job that it [depends](Prerequisite::must_succeed) on did
+    /// not succeed.
     DependencyFailed,
 }
 

@@ -1,15 +1,23 @@
-//! The rules of meshwork, without a clock, a socket, a thread or a source of randomness.
+//! The protocol logic of `meshwork` as deterministic state machines: membership, the hash ring, the
+//! run queue, work stealing, leases and the rules of the job store.
 //!
-//! Every machine here is driven the same way:
+//! **This crate is internal to `meshwork`.** It has no stable API, and any release may change it.
+//! `meshwork` is pinned to this crate's exact version and re-exports the types that applications
+//! need, so depend on `meshwork` instead.
 //!
-//! 1. `handle_*(&mut self, now, input)` changes state and queues effects;
-//! 2. `poll_effect(&mut self)` hands the effects out, oldest first, until it returns `None`;
-//! 3. `poll_timeout(&self)` says when `handle_timeout` must be called at the latest. It is asked
-//!    again after every call of step 1.
+//! # Design
 //!
-//! Time comes in as [`time::Instant`], randomness as a seed at construction. The same inputs give
-//! the same outputs, so each rule is tested by its exact effects and a whole mesh runs in one
-//! thread on virtual time.
+//! The state machines use no clock, socket, thread or global source of randomness. Each one is
+//! driven in the same way (see [`machine::Machine`]):
+//!
+//! 1. `handle_*(&mut self, now, input)` updates the state and queues effects.
+//! 2. `poll_effect(&mut self)` returns the queued effects, oldest first, and then `None`.
+//! 3. `poll_timeout(&self)` returns the deadline for the next call to `handle_timeout`. The driver
+//!    checks it again after every step 1.
+//!
+//! The caller passes in the time as a [`time::Instant`], and a random seed at construction. The
+//! same inputs always produce the same outputs, so tests can assert exact effects, and the
+//! simulator can run a whole mesh in one thread on virtual time.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 #![forbid(unsafe_code)]
 

@@ -1,6 +1,9 @@
-//! The load vector: what a node says of its own backlog. The newest version wins, and its age is
-//! known. It rides in pings and acks, outside the membership updates, and never depends on an
-//! incarnation.
+//! Load reports: each node's summary of its own backlog, which peers use to choose whom to steal
+//! from.
+//!
+//! The report with the newest version wins, and each report carries its age. Reports are
+//! piggybacked on pings and acks. They are separate from membership updates and do not depend on a
+//! member's incarnation.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,29 +14,30 @@ use crate::id::{Generation, NodeId};
 use crate::limits::MEMBERS_MAX;
 use crate::time::Instant;
 
-/// What a node has to do and can do.
+/// A node's backlog and capacity, as reported to its peers for work stealing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
-    /// Grows with each change within a generation.
+    /// A version number that increases with each change within one generation of the node.
     pub version: u64,
-    /// Jobs in the deque that a thief could get.
+    /// The number of jobs in the node's local run queue that other nodes may steal.
     pub stealable: u32,
-    /// Jobs in the deque.
+    /// The number of jobs in the node's local run queue.
     pub queued: u32,
-    /// Jobs that run now, or have been handed to an executor to run next.
+    /// The number of jobs that are running, or have been handed to an executor to run next.
     pub running: u32,
-    /// Jobs that can run at once.
+    /// The number of jobs that the node can run concurrently.
     pub slots: u32,
-    /// Smoothed time that one job holds a slot, in microseconds; 0 while none has run.
+    /// The moving average of how long a job occupies a slot, in microseconds. It is 0 until a job
+    /// has run.
     pub service_us: u32,
 }
 
 impl Load {
-    /// How many jobs `self` would have to give to `thief` so that both have the same work for each
-    /// of their slots: queued and running, less the slots. 0 when the thief is no better off.
+    /// Returns how many jobs this node would have to give to `thief` for both to have the same
+    /// number of queued and running jobs per slot.
     ///
-    /// Rounded down, and so a fixed point is reached: of two nodes of which each would call itself
-    /// idle, neither takes from the other what the other would take back.
+    /// Returns 0 if `thief` is at least as busy. The result is rounded down, so two nodes never
+    /// steal the same work back and forth.
     pub fn surplus_over(&self, thief: &Self) -> u32 {
         let (mine, theirs) = (i128::from(self.slots.max(1)), i128::from(thief.slots));
         let excess = |load: &Self| {

@@ -1,4 +1,4 @@
-//! A member of the mesh, as nodes tell each other of it.
+//! The membership record of a node, and the rules for merging two records of the same node.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -12,54 +12,59 @@ use crate::id::{Generation, Incarnation, NodeId};
 use crate::limits::ACCUSERS_MAX;
 use crate::tags::Tags;
 
-/// A member as others see it.
+/// The membership record of one node in the mesh, as spread by gossip.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its name.
+    /// The name of the node.
     pub id: NodeId,
-    /// The number of its run.
+    /// The generation of the node, which increases when it restarts.
     pub generation: Generation,
-    /// Counts, within the generation, what it said of itself: refutations, and changes of its tags.
+    /// A counter that the node increments within a generation when it refutes a suspicion or
+    /// changes its tags.
     pub incarnation: Incarnation,
-    /// Whether it is thought to live.
+    /// Whether the node is considered alive, suspect or dead, or has left.
     pub state: MemberState,
-    /// Who found it silent, where it is suspected or dead.
+    /// The members whose probes the node failed to answer, if it is suspect or dead.
     pub accusers: Accusers,
-    /// Where it takes datagrams and, by TCP, joins and state exchanges.
+    /// The node's gossip address, which receives UDP datagrams as well as TCP connections for joins
+    /// and state exchanges.
     pub gossip: SocketAddr,
-    /// Where it takes steal requests.
+    /// The address at which the node accepts work-stealing requests.
     pub steal: SocketAddr,
-    /// The handlers that it runs.
+    /// A digest of the set of handlers that the node runs.
     pub handlers: HandlersDigest,
-    /// What it says of itself.
+    /// The key-value tags that the node publishes.
     pub tags: Tags,
 }
 
 impl Member {
-    /// What decides between two records of one id: the greater wins.
+    /// Returns the sort key that decides between two records of the same node. The greater key
+    /// wins.
     ///
-    /// Generation, then address, then incarnation, then severity. The address counts because two
-    /// nodes may be given one generation by two stores, and one order must hold everywhere for tables
-    /// to converge.
+    /// Records are compared by generation, then gossip address, then incarnation, then severity of
+    /// the state. The address is included because two stores could give two nodes the same
+    /// generation, and member tables converge only if every node orders records in the same way.
     pub fn precedence(&self) -> (GenerationAt, Incarnation, MemberState) {
         (self.generation_at(), self.incarnation, self.state)
     }
 
-    /// Which run of the node this is.
+    /// Returns the generation and gossip address, which together identify this run of the node.
     pub fn generation_at(&self) -> GenerationAt {
         GenerationAt { generation: self.generation, gossip: self.gossip }
     }
 
-    /// Whether it is thought to take part: alive or suspect.
+    /// Returns `true` if the node is considered part of the mesh, that is, alive or suspect.
     pub fn is_present(&self) -> bool {
         matches!(self.state, MemberState::Alive | MemberState::Suspect)
     }
 
-    /// This record, after somebody has `said` another of the same member; `None` where that is no news.
+    /// Merges `said`, a record of the same member received from a peer, into this record. Returns
+    /// the result, or `None` if `said` adds nothing.
     ///
-    /// The record of greater [precedence](Self::precedence) stands, but for this: whom others call dead may live,
-    /// behind a partition or a bad link of theirs, so who is present here is only suspected, and has the time to refute
-    /// it. Accusers of one record add up.
+    /// The record with the greater [precedence](Self::precedence) wins, with one exception: if a
+    /// peer reports a present member as dead, the member only becomes suspect. The peer itself may
+    /// be partitioned or have a bad link, so the member gets time to refute the report. If both
+    /// records have the same generation and incarnation, their accusers are combined.
     pub fn after(&self, said: &Self) -> Option<Self> {
         let is_hearsay = said.state == MemberState::Dead && self.is_present();
         let state = if is_hearsay { MemberState::Suspect } else { said.state };
@@ -95,15 +100,17 @@ impl Member {
     }
 }
 
-/// Members that found another one silent by their own probes: at most [`ACCUSERS_MAX`], by name.
+/// The members whose own probes of a suspected node went unanswered. The set holds up to four names
+/// ([`ACCUSERS_MAX`]).
 ///
-/// A suspicion is as long as Lifeguard has it: the more have accused independently, the shorter.
+/// As in the Lifeguard extensions to SWIM, each independent accuser shortens the time until the
+/// suspect is declared dead.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct Accusers(Vec<NodeId>);
 
 impl Accusers {
-    /// Adds one; returns whether it is new, and there was room.
+    /// Adds an accuser. Returns `false` if it is already in the set or the set is full.
     pub fn add(&mut self, accuser: &NodeId) -> bool {
         match self.0.binary_search(accuser) {
             Err(at) if self.0.len() < ACCUSERS_MAX => {
@@ -119,17 +126,17 @@ impl Accusers {
         self.0.len() < ACCUSERS_MAX && others.0.iter().any(|other| !self.0.contains(other))
     }
 
-    /// Their names, in order.
+    /// Iterates over the accusers, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = &NodeId> {
         self.0.iter()
     }
 
-    /// How many there are.
+    /// Returns the number of accusers.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Returns `true` if there are no accusers.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -173,32 +180,31 @@ impl<'de> Deserialize<'de> for Accusers {
     }
 }
 
-/// One run of a node, among all that ever had its name: its generation and the address it was met at.
-/// The greater is the newer.
+/// Identifies one run of a node among all that have used its name. Greater values are newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GenerationAt {
-    /// Its generation.
+    /// The generation of the node.
     pub generation: Generation,
-    /// Where it takes datagrams.
+    /// The gossip address of the node.
     pub gossip: SocketAddr,
 }
 
-/// What a member is thought to be, by severity.
+/// The liveness of a member as seen by this node. The variants are ordered by severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberState {
-    /// It answers.
+    /// The member is responding.
     Alive,
-    /// It did not answer a probe; it may refute.
+    /// The member failed to answer a probe. It still has time to refute the suspicion.
     Suspect,
-    /// It did not refute in time. It is off the hash ring.
+    /// The member did not refute a suspicion in time, and was removed from the hash ring.
     Dead,
-    /// It announced its leave. It is never redialled.
+    /// The member announced that it was leaving. Other nodes do not try to reconnect to it.
     Left,
 }
 
 impl MemberState {
-    /// Its name, as tables show it.
+    /// Returns the lowercase name of the state, as shown in command output and JSON.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Alive => "alive",

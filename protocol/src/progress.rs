@@ -1,4 +1,4 @@
-//! How far a handler is, as it says itself.
+//! Progress reports from running handlers.
 
 use std::fmt;
 
@@ -6,42 +6,45 @@ use serde::Serialize;
 
 use crate::limits::PROGRESS_NOTE_BYTES_MAX;
 
-/// What the handler of a job, or the closure of a pass, has said last of how far it is.
+/// The latest progress that a job's handler or a pass's closure has reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Progress {
-    /// Steps that are done.
+    /// The number of completed steps.
     pub done: u64,
-    /// All steps; 0 where their number is not known.
+    /// The total number of steps, or 0 if it is unknown.
     pub total: u64,
-    /// What it does, for people to read, at most 256 bytes; may be empty.
+    /// A human-readable description of the current step, at most 256 bytes. It may be empty.
     pub note: String,
 }
 
 impl Progress {
-    /// `done` of `total` steps. Of a longer note the beginning is kept, and no line breaks or other control
-    /// characters.
+    /// Creates a report that `done` of `total` steps are complete.
+    ///
+    /// `note` is truncated to 256 bytes. Line breaks and other control characters in it are
+    /// replaced with spaces.
     pub fn new(done: u64, total: u64, note: &str) -> Self {
         let note = &note[..note.floor_char_boundary(PROGRESS_NOTE_BYTES_MAX)];
         let note = note.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
         Self { done, total, note }
     }
 
-    /// Of the text that it is written as.
+    /// Parses the `Display` format, such as `3/10 resizing`. Returns `None` if `text` is not in
+    /// that format.
     pub fn parse(text: &str) -> Option<Self> {
         let (steps, note) = text.split_once(' ').unwrap_or((text, ""));
         let (done, total) = steps.split_once('/').unwrap_or((steps, "0"));
         Some(Self::new(done.parse().ok()?, total.parse().ok()?, note))
     }
 
-    /// How much is done, from 0 to 1; `None` where the number of steps is not known.
+    /// Returns the completed fraction, from 0 to 1, or `None` if the total is unknown.
     pub fn fraction(&self) -> Option<f64> {
         (self.total > 0).then(|| (self.done as f64 / self.total as f64).min(1.0))
     }
 }
 
-/// `3/10 resizing`, or `3 resizing` without a number of all steps. People and other programs read it in a
-/// database.
+/// Formats the progress as `3/10 resizing`, or as `3 resizing` if the total is unknown. The
+/// database stores this format, where people and other programs can read it.
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.done)?;

@@ -1,4 +1,4 @@
-//! What is said of a node beside its name: a zone, a role, a version.
+//! Node tags: key-value metadata such as a zone, a role or a version.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,45 +10,52 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limits::TAGS_BYTES_MAX;
 
-/// A node's tags: keys, each with a value. All members know them. Cheap to clone.
+/// Key-value metadata that a node publishes to all members, such as its zone or role. Cheap to
+/// clone.
 ///
-/// As they are sent they have at most [`TAGS_BYTES_MAX`] bytes: the text of each key and value, one byte for the
-/// length of each (three for more than 250 bytes), and one for their number. They travel with what is told of their node,
-/// where short ones leave more room for other news.
+/// The encoded tags may take at most 512 bytes ([`TAGS_BYTES_MAX`]). Each key and each value takes
+/// its own length plus one byte (plus three if it is longer than 250 bytes), and the number of tags
+/// takes one more byte. Tags are sent with gossip updates about their node, so short tags leave
+/// more room for other updates.
+///
+/// # Examples
 ///
 /// ```
-/// use meshwork_protocol::tags::Tags;
-///
+/// # use meshwork_protocol::tags::Tags;
 /// let tags = Tags::new([("zone", "eu-1"), ("role", "render")])?;
 /// assert_eq!(tags.get("zone"), Some("eu-1"));
 /// # Ok::<_, meshwork_protocol::tags::TagsError>(())
 /// ```
+#[doc(alias = "labels")]
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Tags(Option<Arc<BTreeMap<Box<str>, Box<str>>>>);
 
-/// Why tags are refused. Those that were there still are.
+/// The error returned for invalid tags. The node keeps the tags that it had.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TagsError {
-    /// They are too long.
+    /// The encoded tags exceed 512 bytes. The value is their encoded size.
     #[error(
         "the tags are {0} bytes when encoded, but at most {TAGS_BYTES_MAX} are allowed; remove or \
          shorten some"
     )]
     TooLong(usize),
-    /// A key is empty.
+    /// A tag has an empty key.
     #[error("a tag key must not be empty")]
     NoKey,
-    /// A key or value has a character that cannot be seen, and would spoil a table or a log.
+    /// A key or value contains a control character, which would garble tables and logs. The value
+    /// is the tag as `key=value`.
     #[error("the tag {0:?} contains a control character; remove it")]
     Control(String),
 }
 
 impl Tags {
-    /// Tags of keys and values. Of a key that comes twice the last value counts.
+    /// Creates tags from key-value pairs. If a key appears more than once, the last value wins.
     ///
     /// # Errors
-    /// [`TagsError`].
+    ///
+    /// Returns [`TagsError`] if a key is empty, a key or value contains a control character, or the
+    /// encoded tags exceed 512 bytes.
     pub fn new<K: Into<String>, V: Into<String>>(
         tags: impl IntoIterator<Item = (K, V)>,
     ) -> Result<Self, TagsError> {
@@ -78,23 +85,23 @@ impl Tags {
         1 + self.iter().map(|(key, value)| text(key) + text(value)).sum::<usize>()
     }
 
-    /// The value of a key.
+    /// Returns the value of `key`, if it is set.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.0.as_ref()?.get(key).map(|value| &**value)
     }
 
-    /// All keys and values, by key.
+    /// Iterates over the key-value pairs, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().flat_map(|tags| tags.iter()).map(|(key, value)| (&**key, &**value))
     }
 
-    /// Whether there is none.
+    /// Returns `true` if there are no tags.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 }
 
-/// `zone=eu-1, role=render`
+/// Formats the tags as `role=render, zone=eu-1`, sorted by key.
 impl fmt::Display for Tags {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let tags: Vec<String> = self.iter().map(|(key, value)| format!("{key}={value}")).collect();

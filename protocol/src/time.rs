@@ -1,4 +1,4 @@
-//! Time as the machines see it: microseconds since a start that the caller chose.
+//! Monotonic time for the state machines, in microseconds since an origin that the caller chooses.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;

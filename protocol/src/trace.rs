@@ -1,5 +1,8 @@
-//! Which trace a job belongs to, as [W3C Trace Context](https://www.w3.org/TR/trace-context-2/) has it: the headers
-//! `traceparent` and `tracestate`, checked by its rules, and passed on as they came.
+//! Trace context propagation for jobs.
+//!
+//! The `traceparent` and `tracestate` headers of [W3C Trace
+//! Context](https://www.w3.org/TR/trace-context-2/) are validated by the rules of that standard and
+//! passed on.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,7 +15,16 @@ const PARENT_BYTES: usize = 55;
 /// Members of a `tracestate` that the standard allows.
 const MEMBERS_MAX: usize = 32;
 
-/// A place in a trace: the span that what follows is part of.
+/// A W3C trace context, which identifies a distributed trace and the parent span within it.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_protocol::trace::TraceContext;
+/// let traceparent = "00-5b8aa5a2d2c872e8321cf37308d69df2-051581bf3cb55c13-01";
+/// let context = TraceContext::new(traceparent, "").unwrap();
+/// assert_eq!(context.trace_id(), "5b8aa5a2d2c872e8321cf37308d69df2");
+/// ```
 #[derive(Clone, PartialEq, Eq)]
 pub struct TraceContext {
     /// The `traceparent`; where there is a `tracestate`, a space and that.
@@ -20,8 +32,11 @@ pub struct TraceContext {
 }
 
 impl TraceContext {
-    /// Of the headers `traceparent` and `tracestate`, which is empty where there is none. `None` when the first is
-    /// invalid: the standard has it that a new trace begins then. An invalid `tracestate` is left out.
+    /// Creates a context from the `traceparent` and `tracestate` headers. Pass an empty string if
+    /// there is no `tracestate`.
+    ///
+    /// Returns `None` if `traceparent` is invalid, in which case the standard says to start a new
+    /// trace. An invalid `tracestate` is dropped, and one longer than 512 bytes is shortened.
     pub fn new(traceparent: &str, tracestate: &str) -> Option<Self> {
         let parent = parent(traceparent)?;
         let text = match state(tracestate) {
@@ -31,19 +46,20 @@ impl TraceContext {
         Some(Self { text: text.into() })
     }
 
-    /// Of the text that [`as_str`](Self::as_str) gives.
+    /// Parses the format that [`as_str`](Self::as_str) returns. Returns `None` if the `traceparent`
+    /// is invalid.
     pub fn parse(text: &str) -> Option<Self> {
         let (traceparent, tracestate) = text.split_once(' ').unwrap_or((text, ""));
         Self::new(traceparent, tracestate)
     }
 
-    /// The `traceparent`, then a space and the `tracestate` if there is one.
+    /// Returns the `traceparent`, followed by a space and the `tracestate` if there is one.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// As [`as_str`](Self::as_str), without the last members of the `tracestate` where it would have more than `bytes`.
-    /// The 55 bytes of the `traceparent` are always kept.
+    /// Returns [`as_str`](Self::as_str), shortened to at most `bytes` by dropping trailing
+    /// `tracestate` entries. The 55-byte `traceparent` is always kept.
     pub fn cut(&self, bytes: usize) -> &str {
         if self.text.len() <= bytes {
             return &self.text;
@@ -51,17 +67,17 @@ impl TraceContext {
         &self.text[..self.text[..=bytes].rfind(',').unwrap_or(PARENT_BYTES)]
     }
 
-    /// The header `traceparent`, of version 00.
+    /// Returns the `traceparent` header, in version `00` format.
     pub fn traceparent(&self) -> &str {
         &self.text[..PARENT_BYTES]
     }
 
-    /// The header `tracestate`; empty if there is none.
+    /// Returns the `tracestate` header, or an empty string if there is none.
     pub fn tracestate(&self) -> &str {
         self.text.get(PARENT_BYTES + 1..).unwrap_or_default()
     }
 
-    /// The trace, in 32 hexadecimal digits.
+    /// Returns the trace id as 32 hexadecimal digits.
     pub fn trace_id(&self) -> &str {
         &self.text[3..35]
     }

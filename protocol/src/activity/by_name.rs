@@ -1,4 +1,4 @@
-//! Figures by names that users choose, in a table of bounded size.
+//! A bounded table of statistics, keyed by tenant or handler name.
 
 use std::collections::BTreeMap;
 
@@ -6,22 +6,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::LABELS_MAX;
 
-/// The row of all names that have none of their own, and of this name itself.
+/// The name of the overflow row. It counts every name that has no row of its own, as well as the
+/// literal name `other`.
 pub const OTHER: &str = "other";
 
-/// A row for each of the first 64 names, and the row `other` for all later ones. No row is ever removed, so that
-/// counters only grow, and a monitoring system sees a bounded number of series over the life of a process.
+/// A table of statistics with one row per name, limited to 64 names.
+///
+/// The first 64 names each get a row. All later names share the row `other`. Rows are never
+/// removed, so counters only increase and a monitoring system sees a bounded number of series over
+/// the life of the process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ByName<V>(BTreeMap<String, V>);
 
 impl<V: Default> ByName<V> {
-    /// What the row is called in which `name` counts.
+    /// Returns the name of the row that counts `name`: either `name` itself, or `other` if the
+    /// table is full.
     pub fn label<'a>(&self, name: &'a str) -> &'a str {
         if self.0.len() < LABELS_MAX || self.0.contains_key(name) { name } else { OTHER }
     }
 
-    /// The row in which `name` counts; made if there is room.
+    /// Returns the row that counts `name`, creating it if necessary.
     pub fn row(&mut self, name: &str) -> &mut V {
         let name = self.label(name);
         if !self.0.contains_key(name) {
@@ -30,12 +35,12 @@ impl<V: Default> ByName<V> {
         self.0.get_mut(name).expect("it was there, or was made")
     }
 
-    /// The row that is called so.
+    /// Returns the row with exactly this name, if there is one.
     pub fn get(&self, name: &str) -> Option<&V> {
         self.0.get(name)
     }
 
-    /// The rows, by name.
+    /// Iterates over the rows, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &V)> {
         self.0.iter().map(|(name, row)| (name.as_str(), row))
     }

@@ -1,4 +1,5 @@
-//! Lengths of time, counted in buckets that are the same on every node: histograms can be added and subtracted.
+//! A histogram of durations. Every node uses the same buckets, so histograms can be added and
+//! subtracted.
 
 use std::time::Duration;
 
@@ -16,7 +17,10 @@ fn bound_of(us: u64) -> u64 {
     bounds.find(|bound| us <= *bound).unwrap_or(scale.saturating_mul(100))
 }
 
-/// How often something took how long. Ten buckets a decade from 10 µs on, of which those in use are kept.
+/// A histogram of durations.
+///
+/// There are ten buckets per power of ten, starting at 10 µs. Only non-empty buckets take up
+/// memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Histogram {
     /// Upper bounds in microseconds, ascending, and counts.
@@ -26,7 +30,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// Counts one more.
+    /// Records one duration.
     pub fn observe(&mut self, took: Duration) {
         let us = micros(took);
         self.add_to(bound_of(us), 1);
@@ -45,7 +49,7 @@ impl Histogram {
         self.buckets.binary_search_by_key(&bound, |bucket| bucket.0)
     }
 
-    /// Adds all that `other` has counted.
+    /// Adds all samples of `other` to this histogram.
     pub fn merge(&mut self, other: &Self) {
         for (bound, count) in &other.buckets {
             self.add_to(*bound, *count);
@@ -53,7 +57,8 @@ impl Histogram {
         self.sum_us = self.sum_us.saturating_add(other.sum_us);
     }
 
-    /// What was counted after `earlier`, which is a copy of this histogram.
+    /// Returns a histogram of the samples recorded since `earlier`, which must be an earlier copy
+    /// of this histogram.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let mut new =
@@ -67,24 +72,29 @@ impl Histogram {
         new
     }
 
-    /// How many were counted.
+    /// Returns the number of samples.
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// All of them together, to the microsecond.
+    /// Returns the sum of all samples, with microsecond precision.
     pub fn sum(&self) -> Duration {
         Duration::from_micros(self.sum_us)
     }
 
-    /// How many took `limit` at most. Exact where that is 1, 2.5 or 5 times a power of ten, from 10 µs on.
+    /// Returns the number of samples that are at most `limit`.
+    ///
+    /// The count is exact if `limit` is a bucket boundary, such as 1, 2.5 or 5 times a power of ten
+    /// (from 10 µs up). Otherwise `limit` is rounded down to a boundary.
     pub fn up_to(&self, limit: Duration) -> u64 {
         let within = self.buckets.iter().take_while(|(bound, _)| *bound <= micros(limit));
         within.map(|(_, count)| count).sum()
     }
 
-    /// A time that `share` (0 to 1) of all did not exceed: at most a third above the true quantile, and 10 µs at
-    /// least. `None` when nothing was counted.
+    /// Returns an upper bound on the quantile `share` (0 to 1), or `None` if there are no samples.
+    ///
+    /// For example, `quantile(0.99)` estimates the 99th percentile. The result is at least 10 µs,
+    /// and otherwise at most a third above the true quantile.
     pub fn quantile(&self, share: f64) -> Option<Duration> {
         let rank = (share.min(1.0) * self.count as f64).ceil() as u64;
         let mut seen = 0;

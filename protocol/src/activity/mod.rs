@@ -1,5 +1,6 @@
-//! What a node has done since its start, by tenant, handler and peer, and how long it took: what metrics and the
-//! live page are made of. Every table is bounded.
+//! Counters and latency histograms of a node since it started, by tenant, handler and peer.
+//!
+//! The metrics and the live dashboard are built from these. Every table has a bounded size.
 
 mod by_name;
 mod histogram;
@@ -14,28 +15,31 @@ pub use self::histogram::Histogram;
 use crate::id::NodeId;
 use crate::limits::MEMBERS_MAX;
 
-/// Jobs that have passed a node.
+/// Job counters and timings of one node, for one tenant or summed over several.
+#[doc(alias = "throughput")]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Flow {
-    /// Accepted here, without duplicates.
+    /// The number of jobs that this node accepted, excluding duplicates.
     pub enqueued: u64,
-    /// Refused, because others of their tenant had waited for too long.
+    /// The number of jobs rejected because their tenant's queueing delay exceeded its
+    /// [`wait_max`](crate::fair::TenantOptions::wait_max()).
     pub shed: u64,
-    /// Taken from other nodes.
+    /// The number of jobs that this node stole from other nodes.
     pub stolen: u64,
-    /// Attempts that succeeded.
+    /// The number of attempts that succeeded.
     pub succeeded: u64,
-    /// Attempts that failed, whether or not another follows.
+    /// The number of attempts that failed, including those that will be retried.
     pub failed: u64,
-    /// How long the attempts that have ended ran, together.
+    /// The total run time of all finished attempts.
     pub ran: Duration,
-    /// Of each attempt that began, how long its job had been due.
+    /// The queueing delay of each attempt: the time from when the job was due until the attempt
+    /// started.
     pub waits: Histogram,
 }
 
 impl Flow {
-    /// Adds all that `other` has counted.
+    /// Adds the counters and timings of `other` to this value.
     pub fn merge(&mut self, other: &Self) {
         self.enqueued += other.enqueued;
         self.shed += other.shed;
@@ -46,7 +50,7 @@ impl Flow {
         self.waits.merge(&other.waits);
     }
 
-    /// What was counted after `earlier`, which is a copy of this flow.
+    /// Returns the increase since `earlier`, which must be an earlier copy of this value.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         Self {
@@ -61,23 +65,26 @@ impl Flow {
     }
 }
 
-/// The attempts of one handler that have ended.
+/// Statistics on the finished attempts of one handler.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Runs {
-    /// How long each ran.
+    /// The run time of each attempt.
     pub times: Histogram,
-    /// Those that failed, whether or not another follows.
+    /// The number of attempts that failed, including those that will be retried.
     pub failed: u64,
 }
 
-/// A count for each peer. All begin again when there are more than a mesh has members.
+/// A counter for each peer node.
+///
+/// To bound memory use, all counters are reset once the table holds more than 16,384 peers, the
+/// maximum size of a mesh.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ByPeer(BTreeMap<NodeId, u64>);
 
 impl ByPeer {
-    /// Counts `n` more for `peer`.
+    /// Adds `n` to the counter of `peer`.
     pub fn add(&mut self, peer: &NodeId, n: usize) {
         if self.0.len() > MEMBERS_MAX {
             self.0.clear();
@@ -85,7 +92,8 @@ impl ByPeer {
         *self.0.entry(peer.clone()).or_default() += n as u64;
     }
 
-    /// The peers whose count has grown after `earlier`, and by how much.
+    /// Iterates over the peers whose counter has increased since the copy `earlier`, with the size
+    /// of each increase.
     pub fn since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = (&'a NodeId, u64)> {
         self.0.iter().filter_map(|(peer, count)| {
             let more = count.saturating_sub(earlier.0.get(peer).copied().unwrap_or(0));
@@ -94,42 +102,44 @@ impl ByPeer {
     }
 }
 
-/// What the actors of jobs have done.
+/// Statistics on job processing and work stealing on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JobActivity {
-    /// By tenant.
+    /// Job counters and queueing delays, by tenant.
     pub tenants: ByName<Flow>,
-    /// By handler.
+    /// Run times and failures, by handler.
     pub handlers: ByName<Runs>,
-    /// How long the store took to answer a claim.
+    /// The latency of requests to claim jobs from the store.
     pub claims: Histogram,
-    /// Of each steal that brought jobs, the time from its request until they were this node's.
+    /// The latency of each successful steal, from sending the request until this node owned the
+    /// jobs.
     pub steals: Histogram,
-    /// Of each victim that was chosen for its load, how old the news of that load was. The time in the network is
-    /// left out.
+    /// The age of the load report on which each choice of a node to steal from was based, excluding
+    /// network transit time.
     pub load_ages: Histogram,
-    /// Jobs that were taken, by victim.
+    /// The number of jobs that this node stole from each peer.
     pub stolen_from: ByPeer,
-    /// Jobs that were given, by thief.
+    /// The number of jobs that each peer stole from this node.
     pub stolen_by: ByPeer,
 }
 
-/// What the failure detector has heard.
+/// Statistics from the failure detector of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct GossipActivity {
-    /// From a ping to its answer.
+    /// The round-trip times of pings.
     pub round_trips: Histogram,
-    /// Datagrams, by sender.
+    /// The number of datagrams received from each peer.
     pub heard_from: ByPeer,
 }
 
-/// What a node has done since its start.
+/// Counters and latency histograms of a node since it started.
+#[doc(alias = "statistics")]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Activity {
-    /// With jobs.
+    /// Statistics on job processing and work stealing.
     pub jobs: JobActivity,
-    /// With other members.
+    /// Statistics on gossip with other members.
     pub gossip: GossipActivity,
 }

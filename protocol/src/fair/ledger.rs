@@ -1,44 +1,47 @@
-//! What each tenant has used.
+//! Resource usage per tenant, in a table of bounded size.
 //!
-//! Names are the users' to make, so only the greatest are kept: past [`TENANTS_TOLD_MAX`] the lowest row joins the
-//! others, who are one. A newcomer takes its place and its rank, so that one which begins to use much later
-//! has a row soon. Source: Metwally, Agrawal, El Abbadi, *Efficient computation of frequent and top-k elements
-//! in data streams* (ICDT 2005).
+//! Users choose tenant names, so there can be any number of them, and only the heaviest users get a
+//! row. When the table has [`TENANTS_TOLD_MAX`] rows, the lowest-ranked row is merged into a single
+//! total for all other tenants. The new tenant inherits that row's rank, so a tenant that becomes
+//! busy late still gets a lasting row quickly.
+//!
+//! Source: Metwally, Agrawal, El Abbadi, *Efficient computation of frequent and top-k elements in
+//! data streams* (ICDT 2005).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::limits::TENANTS_TOLD_MAX;
 
-/// What a tenant has used since it was first heard of.
+/// The resources that one tenant has used since it was first seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// What began for it.
+    /// The number of tasks started for the tenant.
     pub begun: u64,
-    /// Time in queue of these, in all.
+    /// The total time that those tasks spent queued before they started.
     pub queued: Duration,
-    /// The longest of it.
+    /// The longest time that a task spent queued.
     pub queued_max: Duration,
-    /// What was refused, for it would have waited too long.
+    /// The number of tasks rejected because they would have waited too long.
     pub shed: u64,
-    /// Polls of its futures.
+    /// The number of times that the tenant's futures were polled.
     pub polls: u64,
-    /// Wake-ups of these.
+    /// The number of times that the tenant's futures were woken.
     pub wakes: u64,
-    /// Time from the first wake-up to the poll, in all.
+    /// The total scheduling delay, measured from a future's first wake-up to its next poll.
     pub delay: Duration,
-    /// The longest of it.
+    /// The longest scheduling delay.
     pub delay_max: Duration,
-    /// Time that the polls took: what it used of a processor, if it blocks on nothing.
+    /// The total time spent in polls. This equals CPU time unless the futures block.
     pub busy: Duration,
-    /// The longest poll.
+    /// The duration of the longest poll.
     pub busy_max: Duration,
-    /// The most that it owed to others.
+    /// The tenant's largest scheduling debt, which is the time that it used beyond its share.
     pub debt_max: Duration,
 }
 
 impl Usage {
-    /// Adds what was used since.
+    /// Adds the totals of `more` to this value, and keeps the larger of each maximum.
     pub fn add(&mut self, more: &Self) {
         self.begun += more.begun;
         self.queued += more.queued;
@@ -54,7 +57,7 @@ impl Usage {
     }
 }
 
-/// The usage of those who use most, and of all others together.
+/// A table of [`Usage`] for the 64 busiest tenants, with one combined total for all other tenants.
 #[derive(Clone, Debug)]
 pub struct Ledger<K> {
     /// Each with its rank: the time that it used, and what the one had before it whose place it took.
@@ -69,7 +72,10 @@ impl<K> Default for Ledger<K> {
 }
 
 impl<K: Ord + Clone> Ledger<K> {
-    /// `tenant` has used so much more.
+    /// Adds `usage` to the row of `tenant`.
+    ///
+    /// If the tenant has no row and the table is full, the lowest-ranked row is first merged into
+    /// [`others`](Self::others()). Rows are ranked by [`Usage::busy`].
     pub fn add(&mut self, tenant: &K, usage: &Usage) {
         if let Some((rank, row)) = self.rows.get_mut(tenant) {
             *rank += usage.busy;
@@ -88,12 +94,12 @@ impl<K: Ord + Clone> Ledger<K> {
         self.rows.insert(tenant.clone(), (rank, *usage));
     }
 
-    /// The rows, by name.
+    /// Iterates over the tenants that have a row, sorted by key.
     pub fn rows(&self) -> impl Iterator<Item = (&K, &Usage)> {
         self.rows.iter().map(|(tenant, (_, usage))| (tenant, usage))
     }
 
-    /// What those used who have no row.
+    /// Returns the combined usage of all rows that were evicted from the table.
     pub fn others(&self) -> &Usage {
         &self.others
     }

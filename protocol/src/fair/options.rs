@@ -1,4 +1,5 @@
-//! What a user may set for tenants, and for handlers.
+//! User-facing options for tenants and handlers: weights, concurrency limits, rate limits and load
+//! shedding.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,57 +7,62 @@ use std::time::Duration;
 use crate::id::{HandlerName, Tenant};
 use crate::limits::{RATE_PERIOD_MAX, TENANT_WEIGHT_MAX};
 
-/// How many may begin in a time, on one node: a bucket that holds [`Self::max`], is emptied by one by each
-/// that begins, and fills up evenly. So after a pause `max` begin at once, and as many more in the next
-/// [`Self::per`].
+/// A per-node limit on the rate at which jobs start, implemented as a token bucket.
+///
+/// The bucket holds [`Self::max`] tokens and refills at a constant rate. Each job that starts takes
+/// one token. After an idle period, `max` jobs can therefore start at once, and another `max`
+/// during the following [`Self::per`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
-    /// How many begin in each [`Self::per`] in the long run, at least 1; also how many may begin at once.
+    /// The number of jobs that may start per [`Self::per`] on average, which is also the burst
+    /// size. Must be at least 1.
     pub max: u32,
-    /// The time, 1 ms to an hour.
+    /// The period of the rate. Must be between 1 ms and 1 hour.
     pub per: Duration,
 }
 
-/// What bounds the jobs of a tenant, or of a handler, on one node. Without any, only the slots do.
+/// The per-node limits of a tenant or a handler. By default there are none, and only the node's
+/// slots limit concurrency.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Most that run at once, at least 1.
+    /// The maximum number of jobs that run concurrently. Must be at least 1.
     pub concurrency: Option<u32>,
-    /// Most that begin in a time.
+    /// The maximum rate at which jobs start.
     pub rate: Option<Rate>,
 }
 
-/// Why options cannot be met.
+/// The error returned when a tenant or handler option is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OptionsError {
-    /// The weight.
+    /// The weight is not between 1 and 1,000.
     #[error("weight is {0}, must be 1 to {TENANT_WEIGHT_MAX}")]
     Weight(u32),
-    /// Nothing may run.
+    /// The concurrency limit is zero.
     #[error("concurrency is 0, must be at least 1: no job could ever run")]
     Concurrency,
-    /// Nothing may begin.
+    /// The rate limit is zero.
     #[error("rate is 0, must be at least 1: no job could ever start")]
     Rate,
-    /// The time of a rate.
+    /// The period of the rate limit is not between 1 ms and 1 hour.
     #[error("the rate period is {0:?}, must be between 1 ms and 1 hour")]
     Period(Duration),
-    /// No job starts in no time.
+    /// `wait_max` is less than 1 ms.
     #[error("wait_max is too short, must be at least 1 ms")]
     WaitMax,
 }
 
 impl Limits {
-    /// Whether there are any.
+    /// Returns `true` if at least one limit is set.
     pub fn any(&self) -> bool {
         *self != Self::default()
     }
 
-    /// Whether they can be met.
+    /// Checks that the limits are in range.
     ///
     /// # Errors
-    /// The first that cannot.
+    ///
+    /// Returns an error for the first limit that is out of range.
     pub fn check(&self) -> Result<(), OptionsError> {
         if self.concurrency == Some(0) {
             return Err(OptionsError::Concurrency);
@@ -73,15 +79,32 @@ impl Limits {
     }
 }
 
-/// What a tenant gets on each node, and no more.
+/// A tenant's scheduling weight and limits.
+///
+/// Each node applies these options separately: they are not limits on the whole mesh. Pass them to
+/// `MeshBuilder::tenant` for one tenant, or to `MeshBuilder::tenants` for all tenants without
+/// options of their own.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_protocol::fair::TenantOptions;
+/// use std::time::Duration;
+///
+/// // Twice the default share. On each node, at most 8 jobs at a time and 100 starts per second.
+/// let options = TenantOptions::new().weight(2).concurrency(8).rate(100, Duration::from_secs(1));
+/// assert!(options.check().is_ok());
+/// ```
+#[doc(alias = "quota")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TenantOptions {
-    /// See [`weight`](Self::weight()).
+    /// The tenant's scheduling weight. See [`weight`](Self::weight()).
     pub weight: u32,
-    /// See [`concurrency`](Self::concurrency) and [`rate`](Self::rate).
+    /// The tenant's concurrency and rate limits. See [`concurrency`](Self::concurrency) and
+    /// [`rate`](Self::rate).
     pub limits: Limits,
-    /// See [`wait_max`](Self::wait_max()).
+    /// The queueing delay above which new jobs are rejected. See [`wait_max`](Self::wait_max()).
     pub wait_max: Option<Duration>,
 }
 
@@ -92,48 +115,61 @@ impl Default for TenantOptions {
 }
 
 impl TenantOptions {
-    /// The share of everybody, and no limit.
+    /// Returns the default options: weight 1 and no limits.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Its share beside that of others, 1 to 1,000; 1 without this. A tenant of weight 2 gets twice the time
-    /// of one of weight 1, while both have work.
+    /// Sets the tenant's share of a node relative to other tenants. Must be between 1 and 1,000.
+    /// Defaults to 1.
+    ///
+    /// While both have work, a tenant with weight 2 gets twice as much time as a tenant with
+    /// weight 1.
     #[must_use]
     pub fn weight(mut self, weight: u32) -> Self {
         self.weight = weight;
         self
     }
 
-    /// Most of its jobs that run at once, at least 1.
+    /// Limits how many of the tenant's jobs run concurrently on each node. Must be at least 1. By
+    /// default only the node's slots limit this.
     #[must_use]
     pub fn concurrency(mut self, jobs: u32) -> Self {
         self.limits.concurrency = Some(jobs);
         self
     }
 
-    /// `max` of its jobs begin in each `per`, which is 1 ms to an hour, and no more in the long run: see
-    /// [`Rate`].
+    /// Limits the tenant to `max` job starts per `per` on each node. By default there is no rate
+    /// limit.
+    ///
+    /// `max` must be at least 1, and `per` between 1 ms and 1 hour. The limit is a token bucket, so
+    /// up to `max` jobs can start at once after an idle period. See [`Rate`].
+    #[doc(alias = "rate_limit")]
     #[must_use]
     pub fn rate(mut self, max: u32, per: Duration) -> Self {
         self.limits.rate = Some(Rate { max, per });
         self
     }
 
-    /// Further jobs of it are refused while each that begins had waited for longer than this, at least 1 ms,
-    /// for a tenth of a second: what would wait too long is better told so at once. Each node goes by the
-    /// jobs that it claims itself. They wait from when they are due, in the store as well. Without this none
-    /// is refused.
+    /// Rejects the tenant's new jobs while its queueing delay is longer than `wait`. Must be at
+    /// least 1 ms. By default there is no such limit.
+    ///
+    /// A node starts rejecting once every job of the tenant that started during a 100 ms window had
+    /// waited longer than `wait`. Callers then get an immediate error instead of a long delay. The
+    /// delay is measured from when a job is due, and includes time spent in the store. Each node
+    /// decides from the jobs that it claims itself.
+    #[doc(alias = "load_shedding")]
     #[must_use]
     pub fn wait_max(mut self, wait: Duration) -> Self {
         self.wait_max = Some(wait);
         self
     }
 
-    /// Whether they can be met.
+    /// Checks that all options are in range.
     ///
     /// # Errors
-    /// The first that cannot.
+    ///
+    /// Returns an error for the first option that is out of range.
     pub fn check(&self) -> Result<(), OptionsError> {
         if !(1..=TENANT_WEIGHT_MAX).contains(&self.weight) {
             return Err(OptionsError::Weight(self.weight));
@@ -144,17 +180,17 @@ impl TenantOptions {
         self.limits.check()
     }
 
-    /// See [`Self::weight`].
+    /// Returns the weight set with [`weight`](Self::weight()).
     pub fn share(&self) -> u32 {
         self.weight
     }
 
-    /// See [`Self::concurrency`] and [`Self::rate`].
+    /// Returns the limits set with [`concurrency`](Self::concurrency) and [`rate`](Self::rate).
     pub fn limits(&self) -> Limits {
         self.limits
     }
 
-    /// See [`Self::wait_max`].
+    /// Returns the delay set with [`wait_max`](Self::wait_max()), if any.
     pub fn longest_wait(&self) -> Option<Duration> {
         self.wait_max
     }

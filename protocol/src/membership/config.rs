@@ -1,45 +1,74 @@
-//! What an operator may choose about membership.
+//! The settings of the membership protocol, and their validation.
 
 use std::time::Duration;
 
 use crate::limits::INDIRECT_PINGS_MAX;
 
-/// The settings of membership. All nodes of a mesh should have the same ones; a mesh whose nodes
-/// differ works, at the pace of the slower settings.
+/// The settings of the SWIM protocol, which tracks mesh membership and detects failed nodes.
+///
+/// Use the same settings on all nodes. A mesh with mixed settings still works, but at the pace of
+/// the slower settings. Pass the value to `MeshBuilder::swim`. In the formulas below, `N` is the
+/// number of members.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_protocol::membership::SwimConfig;
+/// use std::time::Duration;
+///
+/// // Detect failures sooner, at the cost of more traffic.
+/// let swim = SwimConfig { protocol_period: Duration::from_millis(200), ..SwimConfig::default() };
+/// assert!(swim.validate().is_ok());
+/// ```
+#[doc(alias = "GossipConfig")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SwimConfig {
-    /// How often a node probes one other. 10 ms to 60 s, default 500 ms.
+    /// The interval at which a node probes one other member. Must be between 10 ms and 60 s.
+    /// Defaults to 500 ms.
     ///
-    /// A shorter period finds a death sooner, and costs more datagrams. A round trip need not fit it:
-    /// a far member has the time that its answers take.
+    /// A shorter period detects failures sooner but sends more datagrams. The period may be shorter
+    /// than a round trip, because probe timeouts adapt to each member's measured round-trip time.
+    #[doc(alias = "probe_interval")]
     pub protocol_period: Duration,
-    /// How many others are asked to ping a member that did not answer. 0 to 16, default 3.
+    /// The number of other members that are asked to ping a member which missed a direct ping. Must
+    /// be between 0 and 16. Defaults to 3.
     ///
-    /// More of them forgive more loss, for more datagrams when someone is really dead.
+    /// A higher count tolerates more packet loss but sends more datagrams when a member really is
+    /// dead.
     pub indirect_ping_count: usize,
-    /// A suspicion lasts this many periods times `ln(N + 1)` where others confirm it, and up to six times as long
-    /// where nobody does; longer still while the node does not trust [itself](crate::membership::health). 1 to 64,
-    /// default 4.
+    /// Scales how long a suspected member has before it is declared dead. Must be between 1 and 64.
+    /// Defaults to 4.
     ///
-    /// A longer suspicion gives a slow member more time to refute; a dead one is noticed later.
+    /// A suspicion that other members confirm lasts `suspicion_multiplier * ln(N + 1)` protocol
+    /// periods. An unconfirmed one lasts up to six times as long. Both last longer while this
+    /// node's own [health](crate::membership::health::LocalHealth) is poor.
+    ///
+    /// A higher value gives a slow member more time to refute the suspicion, but detects a dead
+    /// member later.
     pub suspicion_multiplier: u32,
-    /// An update is sent this many times `log2(N + 1)`. 1 to 64, default 4.
+    /// Scales how many times each gossip update is sent: `retransmit_multiplier * log2(N + 1)`
+    /// times. Must be between 1 and 64. Defaults to 4.
     ///
-    /// More copies reach everybody under more loss; they crowd out loads while they last.
+    /// A higher value tolerates more packet loss, but pending updates leave less room in datagrams
+    /// for load reports.
     pub retransmit_multiplier: u32,
-    /// How often a node exchanges its whole table with a random other. One period to an hour,
-    /// default 30 s.
+    /// The interval at which a node synchronizes its full member table with a random peer. Must be
+    /// between one protocol period and 1 hour. Defaults to 30 s.
     ///
-    /// It mends what dissemination missed. It costs a digest, and the table where the two differ.
+    /// This repairs anything that gossip missed. The nodes compare digests first, and send the
+    /// table only if the digests differ.
+    #[doc(alias = "anti_entropy")]
     pub sync_interval: Duration,
-    /// The longest pause between two attempts to reach one dead member or one seed that is down.
-    /// One period to an hour, default 60 s.
+    /// The maximum backoff between attempts to reconnect to a dead member or an unreachable seed.
+    /// Must be between one protocol period and 1 hour. Defaults to 60 s.
     ///
-    /// It bounds how long a partition outlives its cause.
+    /// This limits how long the mesh stays split after a network partition has ended.
     pub redial_interval_max: Duration,
-    /// How long a dead or departed member is remembered. At least four sync intervals, default 6 h.
+    /// How long a member that died or left is remembered. Must be between four sync intervals and
+    /// 365 days. Defaults to 6 hours.
     ///
-    /// A partition that lasts longer is healed by seeds alone.
+    /// After a partition that lasts longer than this, the two sides can find each other again only
+    /// through their seeds.
     pub tombstone_retention: Duration,
 }
 
@@ -57,7 +86,7 @@ impl Default for SwimConfig {
     }
 }
 
-/// Why settings of membership cannot be used.
+/// The error returned when a membership setting is out of range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -66,11 +95,11 @@ pub enum ConfigError {
     Duration {
         /// The name of the setting.
         field: &'static str,
-        /// As given.
+        /// The rejected value.
         value: Duration,
-        /// The least.
+        /// The minimum allowed value.
         min: Duration,
-        /// The most.
+        /// The maximum allowed value.
         max: Duration,
     },
     /// A number is out of its range.
@@ -78,20 +107,21 @@ pub enum ConfigError {
     Number {
         /// The name of the setting.
         field: &'static str,
-        /// As given.
+        /// The rejected value.
         value: usize,
-        /// The least.
+        /// The minimum allowed value.
         min: usize,
-        /// The most.
+        /// The maximum allowed value.
         max: usize,
     },
 }
 
 impl SwimConfig {
-    /// Checks every range.
+    /// Checks that every setting is in range.
     ///
     /// # Errors
-    /// [`ConfigError`] for the first setting that is out of its range.
+    ///
+    /// Returns [`ConfigError`] for the first setting that is out of range.
     pub fn validate(&self) -> Result<(), ConfigError> {
         const HOUR: Duration = Duration::from_secs(3_600);
         let period = self.protocol_period;

@@ -1,4 +1,4 @@
-//! What is told of the membership to those who follow it.
+//! The membership events and snapshots that subscribers receive.
 
 use std::sync::Arc;
 
@@ -6,45 +6,59 @@ use serde::Serialize;
 
 use crate::member::Member;
 
-/// Something that happened to a member.
+/// A change in the membership of the mesh, as seen by this node.
 ///
-/// Each event has an epoch one greater than the one before. The first is this node's own joining,
-/// when its table is made.
+/// Events are numbered consecutively by [`epoch`](Self::epoch). The first event is always this
+/// node's own join.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_protocol::membership::{Change, MembershipEvent};
+/// fn report(event: &MembershipEvent) {
+///     match event.change {
+///         Change::Joined => println!("{} joined", event.member.id),
+///         Change::Died | Change::Left => println!("{} is gone", event.member.id),
+///         _ => {}
+///     }
+/// }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MembershipEvent {
-    /// The number of the event, from 1.
+    /// The sequence number of the event on this node, starting at 1.
     pub epoch: u64,
-    /// What happened.
+    /// The kind of change.
     pub change: Change,
-    /// The member's record after it.
+    /// The member's record after the change.
     pub member: Member,
 }
 
-/// What happened to a member.
+/// The kind of change that a [`MembershipEvent`] reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Change {
-    /// It is new, or came back after it was dead or gone.
+    /// The member is new, or has returned after it died or left.
     Joined,
-    /// It was present and has a new address, a new generation, or other tags.
+    /// A present member has a new address, a new generation or different tags.
     Updated,
-    /// It did not answer.
+    /// The member failed to answer a probe and is suspected of having failed.
     Suspected,
-    /// It was suspected and refuted.
+    /// A suspected member refuted the suspicion and is alive again.
     Recovered,
-    /// It was suspected and did not refute in time.
+    /// A suspected member did not refute the suspicion in time and was declared dead.
     Died,
-    /// It announced that it leaves.
+    /// The member announced that it was leaving the mesh.
     Left,
-    /// Nobody answers this node any more, which takes itself, and not the others, to be cut off. The member is this node.
+    /// No peer answers this node, so it assumes that it is partitioned from the mesh. The event's
+    /// member is this node.
     Isolated,
-    /// Somebody answers this node again.
+    /// This node is no longer isolated, because a peer has answered it.
     Reconnected,
 }
 
 impl Change {
-    /// Its name, as logs show it.
+    /// Returns the lowercase name of the change, as shown in logs and JSON.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Joined => "joined",
@@ -59,14 +73,14 @@ impl Change {
     }
 }
 
-/// The members thought to take part (alive or suspect, this node included), as all events up to
-/// `epoch` leave them.
+/// The alive and suspect members of the mesh, including this node, after all events up to
+/// [`epoch`](Self::epoch).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MembershipSnapshot {
-    /// The number of the last event that it includes.
+    /// The epoch of the last event that the snapshot includes.
     pub epoch: u64,
-    /// Their records, by id.
+    /// The members' records, sorted by id.
     pub members: Arc<[Member]>,
-    /// Whether nobody answers this node.
+    /// Whether this node is isolated, meaning that no peer answers it.
     pub is_isolated: bool,
 }

@@ -1,17 +1,18 @@
-//! The consistent hash ring: which node a key belongs to.
+//! The consistent hash ring, which maps each key to a node.
 //!
-//! Each member has `virtual_nodes` points, `xxh3_64("{id}-{i}")` for i from 0; a key belongs to the
-//! first point at or after `xxh3_64(key)`, clockwise. So the same members give the same owners on
-//! every node, and a change of membership moves only the keys of the member that came or went.
+//! Each member has `virtual_nodes` points on the ring, at `xxh3_64("{id}-{i}")` for `i` from 0. A
+//! key belongs to the first point at or after `xxh3_64(key)`, wrapping around. The same members
+//! therefore give the same owners on every node, and a membership change moves only the keys of the
+//! member that joined or left.
 //!
-//! A [`HashRing`] is a value that never changes: a caller that routes holds a snapshot, and a join or a
-//! death makes a new one. Equal members with equally many points make equal rings, whatever the
-//! order in which they came.
+//! A [`HashRing`] is immutable. Callers route with a snapshot, and each membership change creates a
+//! new ring. Rings with the same members and the same number of points are equal, regardless of
+//! join order.
 //!
-//! The points lie in flat arrays, sorted, under an index by the high bits of a hash, so that a lookup
-//! reads a point or two. A change copies the arrays in the long runs between the points that come or
-//! go, and corrects the index by as many of them as lie before: it neither sorts nor counts again, and
-//! costs about as much as the copy. Only where the index doubles or halves is it counted again.
+//! The points are stored in sorted flat arrays with an index on the high bits of the hash, so a
+//! lookup reads only one or two points. A change copies the runs between the added or removed
+//! points and adjusts the index offsets. It needs no sort, so it costs about as much as the copy.
+//! The index is rebuilt only when its size doubles or halves.
 //!
 //! Source: Karger et al., *Consistent hashing and random trees* (STOC 1997).
 
@@ -23,7 +24,7 @@ use crate::id::NodeId;
 use crate::limits::{MEMBERS_MAX, VIRTUAL_NODES_MAX};
 use crate::membership::{Change, MembershipEvent};
 
-/// Points of a member on the hash ring, unless configured otherwise.
+/// The default number of points per member on the hash ring.
 pub const VIRTUAL_NODES: u32 = 150;
 
 /// A member's place in the list of members, which is sorted by id: where points of two members
@@ -36,7 +37,22 @@ const _: () = assert!(
     "points are numbered in 32 bits"
 );
 
-/// The members and their points.
+/// An immutable consistent hash ring that maps keys to nodes.
+///
+/// Rings with the same members and number of virtual nodes assign every key to the same owner.
+/// Adding or removing a member moves only the keys that this member gains or loses.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_protocol::{id::NodeId, membership::hash_ring::HashRing};
+/// let [a, b] = ["a", "b"].map(|name| NodeId::new(name).unwrap());
+/// let ring = HashRing::from_members([a.clone(), b.clone()], 150);
+/// assert!(ring.owner_of("customer-42").is_some());
+///
+/// // When `a` leaves, `b` owns every key.
+/// assert_eq!(ring.without_member(&a).owner_of("customer-42"), Some(&b));
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HashRing {
     virtual_nodes: u32,
@@ -57,17 +73,20 @@ struct Points {
 }
 
 impl HashRing {
-    /// A hash ring without members, on which each will have `virtual_nodes` points (1 to
-    /// [`VIRTUAL_NODES_MAX`]; what is outside is taken for the nearer end). More spread the keys more
-    /// evenly and cost memory.
+    /// Creates an empty ring on which each member will have `virtual_nodes` points.
+    ///
+    /// The value is clamped to between 1 and 4,096 ([`VIRTUAL_NODES_MAX`]). More points spread keys
+    /// more evenly but use more memory.
     pub fn new(virtual_nodes: u32) -> Self {
         Self::from_members([], virtual_nodes)
     }
 
-    /// The hash ring of these members; one that is named twice counts once.
+    /// Creates a ring of the given members, ignoring duplicates. `virtual_nodes` is clamped as in
+    /// [`new`](Self::new).
     ///
     /// # Panics
-    /// When there are more than 65,535; a member table never holds as many.
+    ///
+    /// Panics if there are more than 65,536 members. A node's member table never holds that many.
     pub fn from_members(ids: impl IntoIterator<Item = NodeId>, virtual_nodes: u32) -> Self {
         let virtual_nodes = virtual_nodes.clamp(1, VIRTUAL_NODES_MAX);
         let mut members: Vec<NodeId> = ids.into_iter().collect();
@@ -83,10 +102,11 @@ impl HashRing {
         Self { virtual_nodes, members, points: Points::new(hashes, owners) }
     }
 
-    /// This hash ring with `id` on it.
+    /// Returns a copy of the ring with `id` added.
     ///
     /// # Panics
-    /// As [`HashRing::from_members`].
+    ///
+    /// Panics if the ring would have more than 65,536 members.
     #[must_use]
     pub fn with_member(&self, id: &NodeId) -> Self {
         let Err(at) = self.members.binary_search(id) else { return self.clone() };
@@ -101,7 +121,7 @@ impl HashRing {
         Self { virtual_nodes: self.virtual_nodes, members, points }
     }
 
-    /// This hash ring without `id`.
+    /// Returns a copy of the ring with `id` removed.
     #[must_use]
     pub fn without_member(&self, id: &NodeId) -> Self {
         let Ok(at) = self.members.binary_search(id) else { return self.clone() };
@@ -114,12 +134,14 @@ impl HashRing {
         Self { virtual_nodes: self.virtual_nodes, members, points }
     }
 
-    /// This hash ring after `event`; none when the members on it stay the same. Only who comes or
-    /// goes moves keys: a suspect keeps its own, and neither an address nor a generation is part of
-    /// the hash ring.
+    /// Returns the ring that results from `event`, or `None` if the set of members is unchanged.
+    ///
+    /// Keys move only when a member joins, dies or leaves. A suspected member keeps its keys, and
+    /// addresses and generations do not affect the ring.
     ///
     /// # Panics
-    /// As [`HashRing::from_members`].
+    ///
+    /// Panics if the ring would have more than 65,536 members.
     pub fn apply(&self, event: &MembershipEvent) -> Option<Self> {
         let id = &event.member.id;
         match event.change {
@@ -133,14 +155,16 @@ impl HashRing {
         }
     }
 
-    /// The owner of `key`; none when there are no members.
+    /// Returns the node that owns `key`, or `None` if the ring is empty.
     #[inline]
     pub fn owner_of(&self, key: &str) -> Option<&NodeId> {
         self.owner_of_hash(Self::hash_of(key))
     }
 
-    /// The owner of `key` on the hash ring of those members that `may` says, without making that ring.
-    /// Asks of a member at most once, and of none that lies behind the owner.
+    /// Returns the owner of `key` among the members for which `may` returns `true`, or `None` if
+    /// there is no such member.
+    ///
+    /// `may` is called at most once per member, in ring order, until it first returns `true`.
     pub fn owner_among(&self, key: &str, may: impl Fn(&NodeId) -> bool) -> Option<&NodeId> {
         let start = self.points.at_or_after(xxh3_64(key.as_bytes()));
         let (before, after) = self.points.owners.split_at(start);
@@ -163,7 +187,8 @@ impl HashRing {
         None
     }
 
-    /// The owner of a key by its hash, `xxh3_64(key)`.
+    /// Returns the owner of the key with this [hash](Self::hash_of), or `None` if the ring is
+    /// empty.
     #[inline]
     pub fn owner_of_hash(&self, hash: u64) -> Option<&NodeId> {
         let owners = &self.points.owners;
@@ -171,8 +196,8 @@ impl HashRing {
         Some(&self.members[usize::from(*owner)])
     }
 
-    /// Up to `n` different members in the order in which they would own `key` if those before them
-    /// were gone.
+    /// Returns up to `n` distinct members in failover order for `key`: the owner first, then the
+    /// member that would own the key without it, and so on.
     pub fn successors(&self, key: &str, n: usize) -> Vec<&NodeId> {
         let n = n.min(self.members.len());
         let mut seen = vec![false; self.members.len()];
@@ -191,7 +216,8 @@ impl HashRing {
         found
     }
 
-    /// The share of all keys that each member owns, 0 to 1, in the order of [`members`](Self::members).
+    /// Returns the fraction of the key space (0 to 1) that each member owns, in the order of
+    /// [`members`](Self::members).
     pub fn shares(&self) -> Vec<f64> {
         let mut shares = vec![0.0; self.members.len()];
         let place = |hash: &u64| *hash as f64 / u64::MAX as f64;
@@ -203,33 +229,33 @@ impl HashRing {
         shares
     }
 
-    /// Where `key` lies on every hash ring.
+    /// Returns the position of `key` on the ring, which is its 64-bit XXH3 hash.
     #[inline]
     pub fn hash_of(key: &str) -> u64 {
         xxh3_64(key.as_bytes())
     }
 
-    /// The members, by id.
+    /// Returns the members, sorted by id.
     pub fn members(&self) -> &[NodeId] {
         &self.members
     }
 
-    /// Whether `id` is on it.
+    /// Returns `true` if `id` is a member of the ring.
     pub fn contains(&self, id: &NodeId) -> bool {
         self.members.binary_search(id).is_ok()
     }
 
-    /// How many members there are.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// Whether there are none.
+    /// Returns `true` if the ring has no members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Points of each member.
+    /// Returns the number of points that each member has on the ring.
     pub fn virtual_nodes(&self) -> u32 {
         self.virtual_nodes
     }

@@ -1,8 +1,10 @@
-//! Local health: how much this node should trust its own view, after Lifeguard.
+//! Local health: a score of how far this node should distrust its own failure detection, as in
+//! Lifeguard.
 //!
-//! The score counts signs that this node, and not the others, is slow: its own timers fire late, it
-//! had to refute, its probes fail while helpers stay silent too. A node with a bad score probes more
-//! slowly, waits longer, and gives suspects more time; a round in which it was late itself accuses nobody.
+//! The score counts signs that this node, rather than its peers, is slow: its timers fire late, it
+//! has to refute suspicions, or a probe fails and the indirect probers are silent too. A node with
+//! a bad score probes less often, waits longer for replies, and gives suspects more time. It
+//! accuses no member in a round in which its own timers were late.
 
 use std::time::Duration;
 
@@ -19,20 +21,24 @@ pub fn is_late(lateness: Duration, period: Duration) -> bool {
     lateness > period / LATE_PART
 }
 
-/// How well a node does, by its own judgement.
+/// A node's assessment of its own responsiveness and connectivity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LocalHealth {
-    /// Signs that this node itself is slow or hard to reach, 0 to 8: 0 is well. It probes others the more slowly, and
-    /// gives suspects the more time, the higher it is.
+    /// A score from 0 (healthy) to 8 that rises when this node appears slow or hard to reach. The
+    /// higher the score, the less often the node probes its peers and the more time it gives
+    /// suspects.
     pub score: u32,
-    /// Nobody answers this node: it, and not the others, is taken to be cut off. It stays so until somebody does, also
-    /// where all others have ended without a word.
+    /// Whether no peer answers this node, in which case it assumes that it is partitioned from the
+    /// mesh.
+    ///
+    /// The flag stays set until a peer answers. It is also set if all other nodes stopped without
+    /// announcing that they were leaving.
     pub is_isolated: bool,
 }
 
 impl LocalHealth {
-    /// Of a node with this score.
+    /// Creates a value with the given score and isolation flag.
     pub fn new(score: u32, is_isolated: bool) -> Self {
         Self { score, is_isolated }
     }

@@ -1,10 +1,12 @@
-//! SWIM membership as two machines joined by their messages.
+//! SWIM membership, implemented as two state machines that exchange messages.
 //!
-//! [`Detector`] probes, times out, spreads updates and answers pings; it holds only what it needs to
-//! choose a target. [`Members`] holds the table: precedence, refutation, joins, state exchange.
-//! Neither calls the other. What one tells the other ([`Heard`], [`Verdict`], [`Changed`]) is queued
-//! and delayed like any message: two actors carry them, and the simulator joins them as
-//! actors would.
+//! [`Detector`] sends probes, handles their timeouts, gossips updates and answers pings. It holds
+//! only what it needs to choose a target. [`Members`] owns the member table and handles precedence,
+//! refutation, joins and state exchange.
+//!
+//! Neither calls the other. Their messages ([`Heard`], [`Verdict`], [`Changed`]) are queued and may
+//! be delayed. In production each machine runs in its own actor, and the simulator connects them in
+//! the same way.
 //!
 //! Sources: Das, Gupta, Motivala, *SWIM* (DSN 2002); Dadgar, Phillips, Currey, *Lifeguard* (DSN-W
 //! 2018).

@@ -1,4 +1,4 @@
-//! What workers, clients, closures and passes are called.
+//! Identifiers of passes, closures, workers and clients, and the priority of a pass.
 
 use std::fmt;
 
@@ -19,14 +19,16 @@ const SLOT_SHIFT: u32 = GENERATION_BITS + ATTEMPT_BITS;
 const _: () =
     assert!(PASS_SLOTS_MAX == 1 << (64 - SLOT_SHIFT), "a fencing token has bits for the slot");
 
-/// What a closure is known by in shared memory.
+/// The numeric id that identifies a closure in shared memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClosureId(pub u32);
 
 impl ClosureId {
-    /// The id of a closure that is known by its name: the lower half of the name's XXH3. Two names
-    /// have the same once in four thousand million pairs; a registry refuses the second, and a worker
-    /// logs an error where another process has the other.
+    /// Returns the id for a closure name: the low 32 bits of the name's XXH3 hash.
+    ///
+    /// Two names collide with a probability of about one in four billion. A registry rejects the
+    /// second of two colliding names, and a worker logs an error if another process has registered
+    /// the other name.
     pub fn of_name(name: &str) -> Self {
         Self(xxh3_64(name.as_bytes()) as u32)
     }
@@ -38,26 +40,30 @@ impl fmt::Display for ClosureId {
     }
 }
 
-/// A worker's row, and its number in slot words.
+/// The index of a worker thread in the pass file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WorkerIndex(pub u16);
 
-/// A client's row, and its range of slots.
+/// The index of a client in the pass file, which also determines its range of slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClientIndex(pub u16);
 
-/// One pass: the slot that holds it, and the slot's generation. No two passes of a boot share it.
+/// The id of a pass (a shared-memory call to a worker). No two passes in a pass file have the same
+/// id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PassId {
-    /// The slot, counted over all ranges.
+    /// The index of the slot that holds the pass, among the slots of all clients.
     pub slot: u32,
-    /// How often the slot had been used, this time included.
+    /// The number of times that the slot has been used, including for this pass.
     pub generation: u64,
 }
 
 impl PassId {
-    /// What the closure may fence its own writes with: no other run of any pass has the same, and of
-    /// two runs of one pass the later has the greater. Attempts count from zero.
+    /// Returns a fencing token that a closure can attach to its own external writes. `attempt`
+    /// counts from zero.
+    ///
+    /// The token is unique to this attempt of this pass, and a later attempt of the same pass has a
+    /// greater token.
     #[inline(always)]
     pub fn fencing_token(self, attempt: u8) -> u64 {
         let slot = u64::from(self.slot % PASS_SLOTS_MAX);
@@ -72,14 +78,14 @@ impl fmt::Display for PassId {
     }
 }
 
-/// Which ring a pass is hinted in.
+/// The priority of a pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Priority {
-    /// Served first.
+    /// The pass runs before low-priority passes. This is the default.
     #[default]
     High,
-    /// Served when nothing of high priority waits, and at every
-    /// [`LOW_TURN`](super::board::LOW_TURN)th claim.
+    /// The pass runs when no high-priority pass is waiting. To prevent starvation, a worker checks
+    /// for low-priority passes first on every eighth claim ([`LOW_TURN`](super::board::LOW_TURN)).
     Low,
 }
 

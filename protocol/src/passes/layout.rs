@@ -1,10 +1,10 @@
-//! Where every byte of a pass file lies.
+//! The byte layout of a pass file, the shared-memory file through which processes exchange passes.
 //!
-//! The file is made for one [`Geometry`], which stands in its header; all offsets follow from it.
-//! Numbers are in the machine's own byte order (the file never leaves the machine, and the struct
-//! hash includes the order). [`FIELDS`] is the table of what each record holds, where, and who
-//! writes it when; the struct hash is taken over it, so two builds that would read a file differently
-//! refuse each other's.
+//! A file is created for one [`Geometry`], which is stored in its header and determines all
+//! offsets. Numbers use native byte order, because the file never leaves the machine. [`FIELDS`]
+//! lists each field of each record, with its offset, its writer and when it is written. The header
+//! holds a hash of the fields' positions and of the byte order, so builds with incompatible layouts
+//! reject each other's files.
 
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
@@ -74,7 +74,7 @@ pub struct Field {
     pub bytes: usize,
     /// Who writes it.
     pub writer: Writer,
-    /// The occasion of a write, as the table of ARCHITECTURE has it.
+    /// A description of when the field is written.
     pub when: &'static str,
 }
 
@@ -227,22 +227,38 @@ const _: () = {
     );
 };
 
-/// What a file is made for.
+/// The capacity of a shared-memory pass file, fixed when the file is created.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_protocol::passes::layout::Geometry;
+/// // Allow arguments and results of up to 256 KiB.
+/// let geometry = Geometry { payload_bytes: 256 * 1024, ..Geometry::default() };
+/// ```
+#[doc(alias = "capacity")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Geometry {
-    /// Clients that can be there at once: 1 to 256.
+    /// The maximum number of clients attached at the same time. Must be between 1 and 256. Defaults
+    /// to 16.
     pub clients: u32,
-    /// Slots of each: a power of two from 64 to 4,096. This many of its passes can be in flight.
+    /// The maximum number of passes that each client can have in flight. Must be a power of two
+    /// between 64 and 4,096, and `clients * slots_per_client` must be at most 262,144. Defaults
+    /// to 512.
     pub slots_per_client: u32,
-    /// Workers (threads of all processes) that can be there at once: a multiple of 64 up to 1,024.
+    /// The maximum number of worker threads attached at the same time, across all processes. Must
+    /// be a multiple of 64 between 64 and 1,024. Defaults to 64.
     pub workers: u32,
-    /// Most bytes of arguments, and of a result: a multiple of 4,096 up to 512 KiB less a page.
+    /// The maximum size in bytes of a pass's arguments, and of its result. Must be a multiple of
+    /// 4,096 and less than 512 KiB. Defaults to 64 KiB.
     pub payload_bytes: u32,
 }
 
 impl Default for Geometry {
-    /// 16 clients with 512 slots each, 64 workers, 64 KiB. The file takes 2.4 MiB; buffers for
-    /// payloads over 48 bytes are added to it when a slot first needs them.
+    /// Returns a geometry for 16 clients with 512 slots each, 64 workers and 64 KiB payloads.
+    ///
+    /// The file initially uses 2.4 MiB. Buffers for payloads over 48 bytes are allocated when a
+    /// slot first needs them.
     fn default() -> Self {
         Self { clients: 16, slots_per_client: 512, workers: 64, payload_bytes: 64 << 10 }
     }

@@ -1,16 +1,18 @@
-//! Passes: small calls that one process of a machine hands to another, through shared memory.
+//! Passes: small calls from one process to another on the same machine, through shared memory.
 //!
-//! A client owns a range of slots. It writes a call into a free one, marks it ready, and leaves a
-//! hint of it in a ring. A worker of any process claims the *slot*, runs the closure, writes the
-//! reply into the same slot and marks it done; the client collects it and the slot is free again.
-//! The slot's word ([`slot`]) is the truth, and it names who may touch the slot's bytes; the ring
-//! ([`ring`]) only says where to look, so that a process killed between any two instructions leaves
-//! nothing worse than a hint too few or too many.
+//! Each client owns a range of slots. It writes a call into a free slot, marks the slot ready, and
+//! adds a hint to a ring. A worker in any process claims the *slot*, runs the closure, writes the
+//! reply into the same slot and marks it done. The client then collects the reply, which frees the
+//! slot.
 //!
-//! Here are the rules: the word and its legal changes, the order of the steps, what recovers each of
-//! them, and where every byte lies ([`layout`]). They are written over a trait for an atomic word
-//! ([`atomic`]), so that the same code runs on mapped memory, on a heap, and under a model checker
-//! that kills threads between steps. Mapping, locking and sleeping are the actors' part.
+//! The slot's state word ([`slot`]) is the source of truth and says who may access the slot's
+//! bytes. The [`ring`] only tells workers where to look. A process that is killed between any two
+//! instructions therefore leaves nothing worse than a missing or stale hint.
+//!
+//! This module holds the rules: the legal state transitions, the order of the steps, the recovery
+//! from each step, and the file [`layout`]. They are generic over an [`atomic`] word, so the same
+//! code runs on mapped memory, on the heap, and under a model checker that kills threads between
+//! steps. Memory mapping, locking and sleeping are in the actors crate.
 
 pub mod atomic;
 pub mod beats;

@@ -1,9 +1,9 @@
-//! When to look again, and when to sleep.
+//! Decides when a waiting pass worker or client spins and when it sleeps.
 //!
-//! A wake costs tens of microseconds and a look tens of nanoseconds, so a thread that waits spins while the
-//! next work is expected sooner than a wake would take. And where work comes faster than it is looked
-//! for, it is left to gather for a moment: each look takes the lines that it comes on away from who
-//! makes it.
+//! Waking a thread costs tens of microseconds, while a poll costs tens of nanoseconds. A waiting
+//! thread therefore spins while it expects work sooner than a wake-up would take. When work arrives
+//! in a rapid stream, the thread pauses briefly to let a batch accumulate, because each poll takes
+//! cache lines away from the producer.
 
 use std::time::Duration;
 
@@ -53,15 +53,17 @@ const POLL_INLINE: Duration = Duration::from_micros(3);
 const BUDGET: u32 = 8;
 const SPENT_TRIES: u32 = 64;
 
-/// What a thread does while it has nothing to do.
+/// How a thread waits when it has no passes to process.
+#[doc(alias = "busy_wait")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Spin {
-    /// Sleeps at once: best where there are more threads than processors.
+    /// The thread sleeps immediately. This is best when there are more threads than CPUs.
     Never,
-    /// Spins while the next work is expected sooner than a wake would take.
+    /// The thread spins while it expects work sooner than a wake-up would take (about 50 µs), and
+    /// otherwise sleeps. This is the default.
     #[default]
     Adaptive,
-    /// Never sleeps: takes a processor for itself.
+    /// The thread never sleeps, and so occupies a whole CPU.
     Always,
 }
 

@@ -1,45 +1,53 @@
-//! Why a store did not do what it was asked.
+//! The error type of store requests.
 
 use crate::id::{Generation, NodeId, Owner};
 
-/// Why a store did not do what it was asked. The database is as it was before.
+/// The error returned when a request to the job store fails.
+///
+/// A failed request is never partially applied. Normally the database is unchanged, but if the
+/// connection is lost during a commit, the request may have taken effect despite
+/// [`Failed`](Self::Failed). See [`is_retryable`](Self::is_retryable) for which errors are
+/// transient.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// The owner's row is gone or reaped: its claims are no longer its own.
+    /// The node's lease has been revoked or no longer exists, so the node has lost its claims on
+    /// jobs.
     #[error("the lease of {0} has expired and was revoked by another node")]
     LeaseLost(Owner),
-    /// Another generation of this node was registered meanwhile.
+    /// Another process registered a generation under the same node name at the same time.
     #[error(
         "another process registered generation {1} of node {0} at the same time; give each node \
          its own id"
     )]
     Taken(NodeId, Generation),
-    /// Another mesh has this store.
+    /// The store belongs to a different mesh. The value is the name of that mesh.
     #[error(
         "the store belongs to the mesh `{0}`: set this node's mesh_name to match, or use a \
          different store"
     )]
     OtherMesh(String),
-    /// The file or server is not one that this version can use.
+    /// This version of meshwork cannot use the database file or server. The value explains why.
     #[error("{0}")]
     Unusable(String),
-    /// Too many requests wait. Try again.
+    /// The store is overloaded. Retry the request later.
     #[error("the store is busy: {0}")]
     Busy(String),
-    /// The database failed.
+    /// The database reported an error or could not be reached. Retrying may succeed.
     #[error("the store failed: {0}")]
     Failed(String),
-    /// The database is not there any more, for this reason: nothing that it is given will be found again.
+    /// The database was deleted, replaced, or taken over by a newer version, so this node can no
+    /// longer store anything in it. The value explains what happened.
     #[error("the store is permanently unavailable: {0}")]
     Gone(String),
-    /// The store has stopped.
+    /// The store has been shut down and accepts no more requests.
     #[error("the store has stopped")]
     Stopped,
 }
 
 impl StoreError {
-    /// Whether the same request may succeed later.
+    /// Returns `true` if repeating the request may succeed, which is the case for
+    /// [`Busy`](Self::Busy) and [`Failed`](Self::Failed).
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Busy(_) | Self::Failed(_))
     }

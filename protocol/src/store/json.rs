@@ -1,4 +1,5 @@
-//! What a store tells of jobs, as programs read it: from the library, the command line and the live page alike.
+//! The JSON representation of job records and counts, shared by the library, the command line and
+//! the live dashboard.
 
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
@@ -29,7 +30,8 @@ struct Record<'a> {
     errors: &'a [AttemptError],
 }
 
-/// One flat object, for `serde_json`: arguments and result are part of it as the values that they are.
+/// Serializes the record as one flat object, with the arguments and the result embedded as JSON
+/// values. Intended for `serde_json`.
 impl Serialize for JobRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let terms = &self.spec.terms;
@@ -58,7 +60,7 @@ fn in_a_line(json: &str) -> Option<Box<RawValue>> {
     RawValue::from_string(json.replace(['\n', '\r'], " ")).ok()
 }
 
-/// A count for the name of each state.
+/// Serializes the counts as a map from state name to count.
 impl Serialize for Counts {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(JobState::ALL.len()))?;

@@ -1,74 +1,81 @@
-//! Every bound of the stores' rules, with its reason and how it relates to the others.
+//! The limits that all store backends share, each with the reason for its value.
 
 use std::time::Duration;
 
 use crate::limits::JOBS_AHEAD_MAX;
 
-/// Crashes of its node that a job may be charged, which ran alone each time, before it is dead. A machine may
-/// fail under a job once, and twice is bad luck; at three the job is the likely cause.
+/// The default number of node crashes, each while the job ran alone, after which a job is marked
+/// dead. One or two can be coincidence; after three, the job is the likely cause.
 pub const CRASH_BUDGET: u32 = 3;
 
-/// Leases that may run out under a job that runs before it is dead: a laptop that is closed every night
-/// for months. A job that ends its process where nobody can tell is bounded by this.
+/// The default number of lease expiries during its runs after which a job is marked dead. This
+/// allows for a laptop that is suspended every night for months. It also bounds a job that kills
+/// its process when the crash cannot be detected.
 pub const LAPSE_BUDGET: u32 = 100;
 
-/// Most jobs that one claim takes, whatever is asked for: sixteen times a full default buffer.
+/// The maximum number of jobs that one claim takes, however many are requested. This is sixteen
+/// times the default capacity of the deque.
 pub const CLAIM_MAX: usize = 1_024;
 
-/// Most scheduled and failed jobs that one claim moves to the queue, by the time they became due.
-/// At least what the same claim may take, so that a claim never misses one that is due.
+/// The maximum number of scheduled and failed jobs that one claim moves to the queued state,
+/// earliest due time first. It is at least [`CLAIM_MAX`], so that a claim never misses a due job.
 pub const PROMOTE_MAX: usize = CLAIM_MAX;
 
-/// Most jobs that one request ends because they have expired, by each clock: the next ends more. As many as one
-/// claim could take, so that a claim finds none of them in its way.
+/// The maximum number of expired jobs that one request cancels for each of the store's two clocks.
+/// Later requests cancel the rest. It equals [`CLAIM_MAX`], so that expired jobs do not get in the
+/// way of a claim.
 pub const EXPIRE_MAX: usize = CLAIM_MAX;
 
-/// Most jobs that one transaction tells of the ends of others, or notes on those that they wait for: some tens of
-/// milliseconds. What is left over is for the next claims and renewals.
+/// The maximum number of dependency updates in one transaction, which takes some tens of
+/// milliseconds. Later claims and lease renewals process the rest.
 pub const SETTLE_MAX: usize = 512;
 
-/// Most jobs in one page of a list: with the longest errors it has 4 MiB.
+/// The maximum number of jobs in one page of a listing. With the longest errors, such a page is 4
+/// MiB.
 pub const LIST_MAX: usize = 1_000;
 
-/// Most jobs that one page looks at where no index leads to those it is asked for: some tens of
-/// milliseconds, which a lease operation may have to wait for.
+/// The maximum number of jobs that one listing request scans if no index matches its filter. This
+/// takes some tens of milliseconds, during which a lease operation may have to wait.
 pub const LIST_LOOK_MAX: u64 = 20_000;
 
-/// Errors of attempts that are kept of a job, the last ones.
+/// The number of most recent attempt errors that are kept per job.
 pub const ATTEMPT_ERRORS_MAX: usize = 10;
 
-/// Most old jobs that one request removes: a few milliseconds.
+/// The maximum number of old jobs that one request deletes, which takes a few milliseconds.
 pub const PRUNE_MAX: usize = 512;
 
-/// Most jobs in one page of those that another has waited for. Their results may have 1 MiB each, and have less
-/// as a rule.
+/// The maximum number of jobs in one page of prerequisites. Each result can be up to 1 MiB, though
+/// most are much smaller.
 pub const PREREQUISITES_PAGE_MAX: usize = 256;
 
-/// How often old jobs are looked for, once none was left.
+/// The interval between checks for old jobs, once all old jobs have been deleted.
 pub const PRUNE_EVERY: Duration = Duration::from_secs(60);
 
-/// The pause between two steps of removing old jobs, at least.
+/// The minimum pause between two pruning steps.
 pub const PRUNE_PAUSE_MIN: Duration = Duration::from_millis(10);
 
-/// How long jobs are kept after their end, at least: who awaits an outcome elsewhere reads it in the store.
+/// The minimum retention period. A caller on another node needs time to read the outcome from the
+/// store.
 pub const RETENTION_MIN: Duration = Duration::from_secs(60);
 
-/// The greatest number that every database can hold.
+/// The largest integer that every database backend can store.
 pub const NUMBER_MAX: u64 = i64::MAX as u64;
 
-/// Finished jobs that a memory store remembers; the oldest are forgotten first.
+/// The maximum number of finished jobs that the in-memory store keeps. The oldest are dropped
+/// first.
 pub const REMEMBERED_MAX: usize = 1 << 17;
 
-/// Unfinished jobs that a memory store holds; past it inserts are refused as busy.
+/// The maximum number of unfinished jobs in the in-memory store. Further inserts are rejected as
+/// busy.
 pub const UNFINISHED_MAX: usize = 1 << 20;
 
-/// Size of one commit, in units: one for each row that a request may write, and one for each KiB of
-/// its text. Large enough that the cost of a commit is spread over it, small enough that a lease
-/// operation that waits for it waits some tens of milliseconds.
+/// The size of one commit, in units: one unit per row that a request may write, plus one per KiB of
+/// text. This is large enough to amortize the cost of a commit, and small enough to delay a lease
+/// operation by only some tens of milliseconds.
 pub const BATCH_UNITS_MAX: usize = 4_096;
 
-/// What may wait for a commit, in the same units; past it a request is refused as busy. Sixteen full
-/// commits: about a second of work, and at most 64 MiB of text.
+/// The maximum size of all requests waiting for a commit, in the same units. Further requests are
+/// rejected as busy. Sixteen full commits are about a second of work, and at most 64 MiB of text.
 pub const WAITING_UNITS_MAX: usize = 16 * BATCH_UNITS_MAX;
 
 const _: () = assert!(PROMOTE_MAX >= CLAIM_MAX, "a claim finds every job that is due");

@@ -1,13 +1,16 @@
-//! The rules of the store, the source of truth for jobs and leases.
+//! The rules of the store, which is the source of truth for jobs and leases.
 //!
-//! [`requests`] is what nodes ask of a store, whichever database is behind it, and [`operator`] and [`queues`] what
-//! people ask; [`rules`] is what every store decides alike; [`JobTable`] is the reference model: it answers every request at once, and
-//! every store answers as it does.
+//! - [`requests`] defines the requests that nodes send to a store, for any database backend.
+//! - [`operator`] and [`queues`] define the administrative requests.
+//! - [`rules`] holds the decisions that all backends share.
+//! - [`JobTable`] is the in-memory reference model. It answers each request immediately, and every
+//!   backend must give the same answers.
 //!
-//! Invariant: a job has one owner. Every write to a job names the claim, (job, token), under which it
-//! is made, and every write that uses a node's right to claims names the owner, (node, generation),
-//! whose row must exist unreaped in the same transaction. A stale writer changes nothing and is told
-//! so. All requests are idempotent or fenced: sending one again after a lost answer is safe.
+//! Invariant: a job has one owner. Every write to a job carries the claim (job, token) under which
+//! it is made. Every write that relies on a node's lease carries the owner (node, generation), and
+//! the same transaction checks that the lease exists and has not been reaped. A stale writer
+//! changes nothing, and the response says so. All requests are idempotent or fenced, so it is safe
+//! to repeat one after a lost response.
 
 pub mod batch;
 pub mod claims;

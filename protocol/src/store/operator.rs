@@ -1,7 +1,7 @@
-//! What an operator asks of a store: which jobs there are, what became of one, that a dead one is tried
-//! again, that old ones are removed.
+//! Administrative store requests: listing and inspecting jobs, retrying dead jobs, and pruning old
+//! ones.
 //!
-//! None of it needs a lease, or a node.
+//! None of these requests needs a lease or a running node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,78 +33,97 @@ impl Request for ListJobs {
     type Response = JobPage;
 }
 
-/// Which jobs are listed: those that all of it holds for.
+/// Selects the jobs to list. A job must match every field that is set, so the default filter
+/// matches all jobs.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_protocol::{id::Tenant, job::JobState, store::JobFilter};
+/// // The permanently failed jobs of one tenant.
+/// let filter = JobFilter {
+///     states: vec![JobState::Dead],
+///     tenant: Some(Tenant::new("acme").unwrap()),
+///     ..JobFilter::default()
+/// };
+/// assert!(!filter.has_state(JobState::Failed));
+/// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobFilter {
-    /// In one of these states; in any, if none is named.
+    /// Matches jobs in any of these states. An empty list matches every state.
     pub states: Vec<JobState>,
-    /// Of this handler.
+    /// Matches jobs of this handler.
     pub handler: Option<HandlerName>,
-    /// Of this tenant.
+    /// Matches jobs of this tenant.
     pub tenant: Option<Tenant>,
-    /// With this key on the hash ring.
+    /// Matches jobs with this routing key.
     pub key: Option<String>,
-    /// Accepted at this time or later, in milliseconds since the Unix epoch.
+    /// Matches jobs accepted at or after this time, in milliseconds since the Unix epoch.
     pub accepted_from_ms: Option<u64>,
-    /// Accepted before this time, in milliseconds since the Unix epoch.
+    /// Matches jobs accepted before this time, in milliseconds since the Unix epoch.
     pub accepted_before_ms: Option<u64>,
 }
 
 impl JobFilter {
-    /// Whether a job in this state is listed.
+    /// Returns `true` if the filter allows jobs in `state`.
     pub fn has_state(&self, state: JobState) -> bool {
         self.states.is_empty() || self.states.contains(&state)
     }
 
-    /// Whether only jobs in some of these states are listed.
+    /// Returns `true` if the filter names at least one state, and all the states that it names are
+    /// in `states`.
     pub fn is_within(&self, states: &[JobState]) -> bool {
         !self.states.is_empty() && self.states.iter().all(|state| states.contains(state))
     }
 }
 
-/// A place in the order in which a store accepted its jobs. It means something to that store alone.
+/// A pagination cursor for job listings. It is valid only for the store that returned it.
+#[doc(alias = "cursor")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct ListPlace(pub u64);
 
-/// Jobs that were listed together.
+/// One page of a job listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct JobPage {
-    /// The jobs, the last that was accepted first.
+    /// The jobs on this page, most recently accepted first.
     pub jobs: Vec<JobSummary>,
-    /// Where the next page begins. There is one after a full page, and where the store has stopped to
-    /// look: so a page may be short, or empty, and be followed by others.
+    /// The cursor for the next page, or `None` at the end of the listing.
+    ///
+    /// The store limits how many jobs it scans per request, so a short or empty page may still be
+    /// followed by more pages.
     pub next: Option<ListPlace>,
 }
 
-/// A job without what is large.
+/// An overview of a job, without its arguments, result or error history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct JobSummary {
-    /// The job.
+    /// The id of the job.
     pub id: JobId,
-    /// Who runs it.
+    /// The name of the handler that runs the job.
     pub handler: HandlerName,
-    /// The tenant that it belongs to.
+    /// The tenant that the job belongs to.
     pub tenant: Tenant,
-    /// What places it on the hash ring.
+    /// The routing key, which selects the job's preferred node on the hash ring.
     pub key: Option<Arc<str>>,
-    /// Higher runs first.
+    /// The priority of the job. Higher values run first.
     pub priority: i16,
-    /// Its state.
+    /// The current state of the job.
     pub state: JobState,
-    /// Attempts begun, since it was accepted or replayed.
+    /// The number of attempts started since the job was accepted, or since an operator last retried
+    /// it.
     pub attempts: u32,
-    /// Attempts before it is given up.
+    /// The maximum number of attempts, including the first.
     pub max_attempts: u32,
-    /// When it was accepted, in milliseconds since the Unix epoch.
+    /// The time at which the job was accepted, in milliseconds since the Unix epoch.
     pub accepted_ms: u64,
-    /// How long it is until it is due, of a scheduled or failed job; zero where its time has come.
+    /// The time until a scheduled or failed job is due. It is zero if the due time has passed.
     #[serde(rename = "due_in_ms", serialize_with = "milliseconds")]
     pub due_in: Option<Duration>,
-    /// When it ended, in milliseconds since the Unix epoch; of a job in a final state.
+    /// The time at which the job reached a final state, in milliseconds since the Unix epoch.
     pub finished_ms: Option<u64>,
-    /// The node that has claimed or runs it, or has brought it to its end.
+    /// The node that has claimed the job, is running it, or finished it.
     pub owner: Option<NodeId>,
-    /// The error of the last attempt that failed; none once it has succeeded.
+    /// The error of the most recent failed attempt. It is cleared when the job succeeds.
     pub error: Option<String>,
 }
 
@@ -123,36 +142,38 @@ impl Request for ReadJob {
     type Response = Option<JobRecord>;
 }
 
-/// All that a store knows of a job.
+/// The full record of a job in the store, including its arguments, result and error history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobRecord {
-    /// How it stands.
+    /// The job's state, attempt count and timestamps.
     pub summary: JobSummary,
-    /// What was accepted, its arguments included.
+    /// The job as it was accepted, including its arguments.
     pub spec: Arc<JobSpec>,
-    /// The node that should run it.
+    /// The preferred node for running the job.
     pub affinity: NodeId,
-    /// Crashes and lapses that were charged to it.
+    /// The number of node crashes and lease expiries counted against the job.
     pub charges: Charges,
-    /// How far it is, as its handler has said last; or was, where it runs no more.
+    /// The latest progress that the handler reported. It remains available after the handler stops.
     pub progress: Option<Progress>,
-    /// What it returned, as JSON text.
+    /// The result of the job as JSON text, if it succeeded.
     pub result: Option<Arc<str>>,
-    /// Its last [`ATTEMPT_ERRORS_MAX`](super::limits::ATTEMPT_ERRORS_MAX) attempts that failed, were given
-    /// up or interrupted, in their order; those before it was replayed included.
+    /// The last 10 ([`ATTEMPT_ERRORS_MAX`](super::limits::ATTEMPT_ERRORS_MAX)) attempts that
+    /// failed, were aborted or were interrupted, oldest first. This includes attempts from before
+    /// an operator retried the job.
     pub errors: Vec<AttemptError>,
 }
 
-/// An attempt that did not succeed.
+/// An entry in a job's history of unsuccessful attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct AttemptError {
-    /// When it ended, in milliseconds since the Unix epoch.
+    /// The time at which the attempt ended, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Its number, as it counted while it ran.
+    /// The number that the attempt had while it ran, starting at 1. A number can appear twice,
+    /// because some interrupted attempts are not counted.
     pub attempt: u32,
-    /// The node that ran it.
+    /// The node that ran the attempt.
     pub node: NodeId,
-    /// The error, as text.
+    /// The error message.
     pub error: String,
 }
 

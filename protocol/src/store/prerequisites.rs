@@ -1,19 +1,21 @@
-//! Jobs that wait for others.
+//! Job dependencies: jobs that wait for other jobs to finish.
 //!
-//! A job names its [prerequisites](crate::job::Terms::after) when it is inserted. It is scheduled, and due at
-//! no time, until all of them have ended; then it is due by its own time, but not since longer than now. Where
-//! one that it depends on ends without success, it ends too, and so may those that depend on it.
+//! A job names its [prerequisites](crate::job::Terms::after) when it is inserted. It stays
+//! scheduled, without a due time, until all of them have finished. It then becomes due at its own
+//! due time or immediately, whichever is later. If a prerequisite that must succeed does not, the
+//! job is cancelled, and this can cascade to its own dependants.
 //!
-//! What has ended counts at once, and for good: who has waited for a job does not wait for [another
-//! life](super::Replay) of it. A job that the store does not know has ended, and has not succeeded.
+//! A prerequisite counts as finished immediately and permanently: its dependants do not wait again
+//! if it is [replayed](super::Replay). A job that is not in the store counts as finished without
+//! success.
 //!
-//! Invariant: nobody waits in a circle. A job waits for jobs that were stored before it ([`waiting`] sees to the
-//! order of one request), and in its second life for none. So each waits for one whose present life has begun
-//! before its own; or for the front of its serial key, whose life has begun later only if it is not the first,
-//! and then that waits for nobody.
+//! Invariant: there are no dependency cycles. A job waits only for jobs that were stored before it
+//! ([`waiting`] enforces this within one request), and a replayed job has no prerequisites. So a
+//! job waits either for a job that was inserted or replayed earlier, or for the head of its serial
+//! key. That head can be younger only if it was replayed, and then it waits for nothing.
 //!
-//! A job is kept beyond its retention until all have ended that wait, or have waited, for it: they may read what
-//! became of it.
+//! A job is kept beyond its retention period until all its dependants have finished, because they
+//! may read its outcome.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! Queues: what people pause and resume as a whole.
+//! Named queues, and the store requests that pause, resume and list them.
 
 use std::collections::BTreeMap;
 
@@ -47,14 +47,16 @@ impl Request for ListQueues {
     type Response = Vec<QueueStatus>;
 }
 
-/// How a queue stands.
+/// The backlog and pause state of a queue.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct QueueStatus {
-    /// Its name.
+    /// The name of the queue.
     pub queue: QueueName,
-    /// Since when it is paused, if it is, in milliseconds since the Unix epoch.
+    /// The time at which the queue was paused, in milliseconds since the Unix epoch, or `None` if
+    /// it is not paused.
     pub paused_ms: Option<u64>,
-    /// Its jobs that no node has: scheduled, queued and failed ones.
+    /// The number of jobs in the queue that are waiting to be claimed: those in the states
+    /// scheduled, queued and failed.
     pub waiting: u64,
 }
 

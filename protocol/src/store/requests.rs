@@ -1,4 +1,5 @@
-//! What a store is asked, whichever database is behind it, and what it answers.
+//! The requests that nodes send to a store, and their responses. They are the same for every
+//! database backend.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -435,20 +436,20 @@ impl Request for Lookup {
     type Response = Vec<JobRow>;
 }
 
-/// A job as the store has it.
+/// The current status of a job in the store.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct JobRow {
-    /// The job.
+    /// The id of the job.
     pub id: JobId,
-    /// Its state.
+    /// The current state of the job.
     pub state: JobState,
-    /// Attempts begun.
+    /// The number of attempts started.
     pub attempts: u32,
-    /// Its outcome, once the state is final.
+    /// The outcome of the job, once it is in a final state.
     pub recorded: Option<Recorded>,
-    /// The last error, of a job that is to be tried again.
+    /// The most recent error, if the job is going to be retried.
     pub last_error: Option<String>,
-    /// How far it is, as its handler has said last; or was, where it runs no more.
+    /// The latest progress that the handler reported. It remains available after the handler stops.
     pub progress: Option<Progress>,
 }
 
@@ -482,24 +483,24 @@ impl Request for CountJobs {
     type Response = Counts;
 }
 
-/// Jobs by state.
+/// The number of jobs in each state.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     by_state: [u64; JobState::ALL.len()],
 }
 
 impl Counts {
-    /// Jobs in `state`.
+    /// Returns the number of jobs in `state`.
     pub fn of(&self, state: JobState) -> u64 {
         self.by_state[usize::from(state.number())]
     }
 
-    /// Sets the count of `state`.
+    /// Sets the number of jobs in `state`.
     pub fn set(&mut self, state: JobState, count: u64) {
         self.by_state[usize::from(state.number())] = count;
     }
 
-    /// All jobs.
+    /// Returns the number of jobs in all states together.
     pub fn total(&self) -> u64 {
         self.by_state.iter().sum()
     }
@@ -550,11 +551,12 @@ impl Request for Unserved {
     type Response = Vec<UnservedHandler>;
 }
 
-/// A handler whose jobs wait for a node that runs them.
+/// A handler that has waiting jobs, but that no node in the mesh has registered.
+#[doc(alias = "missing_handler")]
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct UnservedHandler {
-    /// Its name.
+    /// The name of the handler.
     pub handler: HandlerName,
-    /// How many of its jobs nobody has.
+    /// The number of the handler's jobs that are waiting to be claimed.
     pub waiting: u64,
 }

@@ -1,7 +1,7 @@
-//! How long a store keeps jobs after their end, and in what steps the old ones are removed.
+//! Retention periods for finished jobs, and the pacing of their deletion.
 //!
-//! One node of a mesh does it for all: the one that the hash ring gives [`PRUNE_KEY`]. Two that both think
-//! so, while the mesh changes, do the same work twice, and no harm.
+//! One node prunes for the whole mesh: the owner of [`PRUNE_KEY`] on the hash ring. During a
+//! membership change two nodes may both prune, which is redundant but harmless.
 
 use std::time::Duration;
 
@@ -14,16 +14,30 @@ pub const PRUNE_KEY: &str = "meshwork/retention";
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-/// How long jobs are kept after their end: by default succeeded and cancelled ones for 7 days, dead ones
-/// for 30.
+/// How long the store keeps finished jobs before deleting them.
+///
+/// By default, succeeded and cancelled jobs are kept for 7 days and dead jobs for 30 days. Each
+/// period is measured from when the job finished, and must be at least 1 minute. Pass the value to
+/// `MeshBuilder::retention`.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_protocol::store::retention::Retention;
+/// use std::time::Duration;
+///
+/// // Delete succeeded jobs after an hour, and never delete dead jobs.
+/// let retention = Retention::new().succeeded(Duration::from_secs(3_600)).dead(None);
+/// ```
+#[doc(alias = "pruning")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Retention {
-    /// Results, at least a minute; `None`: indefinitely.
+    /// How long succeeded jobs and their results are kept. `None` keeps them indefinitely.
     pub succeeded: Option<Duration>,
-    /// Cancelled jobs, likewise.
+    /// How long cancelled jobs are kept. `None` keeps them indefinitely.
     pub cancelled: Option<Duration>,
-    /// Dead jobs, likewise.
+    /// How long dead jobs are kept. `None` keeps them indefinitely.
     pub dead: Option<Duration>,
 }
 
@@ -34,35 +48,39 @@ impl Default for Retention {
 }
 
 impl Retention {
-    /// As it is by default.
+    /// Returns the default retention: 7 days for succeeded and cancelled jobs, and 30 days for dead
+    /// jobs.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Nothing is ever removed.
+    /// Returns a retention that never deletes any job.
     pub fn indefinite() -> Self {
         Self { succeeded: None, cancelled: None, dead: None }
     }
 
-    /// How long results are kept, at least a minute; `None`: indefinitely.
+    /// Sets how long succeeded jobs and their results are kept. Must be at least 1 minute, or
+    /// `None` to keep them indefinitely. Defaults to 7 days.
     #[must_use]
     pub fn succeeded(self, age: impl Into<Option<Duration>>) -> Self {
         Self { succeeded: age.into(), ..self }
     }
 
-    /// How long cancelled jobs are kept, at least a minute; `None`: indefinitely.
+    /// Sets how long cancelled jobs are kept. Must be at least 1 minute, or `None` to keep them
+    /// indefinitely. Defaults to 7 days.
     #[must_use]
     pub fn cancelled(self, age: impl Into<Option<Duration>>) -> Self {
         Self { cancelled: age.into(), ..self }
     }
 
-    /// How long dead jobs are kept, at least a minute; `None`: indefinitely.
+    /// Sets how long dead jobs are kept. Must be at least 1 minute, or `None` to keep them
+    /// indefinitely. Defaults to 30 days.
     #[must_use]
     pub fn dead(self, age: impl Into<Option<Duration>>) -> Self {
         Self { dead: age.into(), ..self }
     }
 
-    /// The states whose jobs are removed, each with their age.
+    /// Iterates over the states whose jobs are eventually deleted, each with its retention period.
     pub fn ages(&self) -> impl Iterator<Item = (JobState, Duration)> + use<> {
         let ages = [
             (JobState::Succeeded, self.succeeded),

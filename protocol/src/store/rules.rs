@@ -1,4 +1,5 @@
-//! What every store decides alike: what a crash costs it, which generation is next.
+//! Decisions that all store backends share: what happens to jobs when a lease ends, how a row maps
+//! to an outcome, and how generations are allocated.
 
 use std::sync::Arc;
 
@@ -9,13 +10,13 @@ use crate::job::{Cause, JobSpec, JobState, Recorded};
 #[cfg(doc)]
 use crate::limits::LAPSE_PAUSE;
 
-/// The error that an interrupted job shows until it is run again.
+/// The error recorded for a job whose node crashed while the job was running.
 pub const INTERRUPTED: &str = "interrupted by the crash of its node";
 
-/// The error that a job shows whose node's lease ran out while it ran, until it is run again.
+/// The error recorded for a job whose node's lease expired while the job was running.
 pub const LAPSED: &str = "interrupted by the expiry of its node's lease";
 
-/// The error that a job shows which a stop cut off, and which must not be run again.
+/// The error recorded for an at-most-once job that was aborted by the shutdown of its node.
 pub const STOPPED: &str = "interrupted by the shutdown of its node";
 
 /// How a lease ended under the jobs that ran by it. The numbers are those of a database, and never change
@@ -57,22 +58,29 @@ impl LeaseEnd {
     }
 }
 
-/// How a store treats jobs whose node crashed, or let its lease lapse.
+/// Limits how many node crashes and lease expiries a job survives before it is marked dead.
 ///
-/// A crash spends the attempt that a start has counted, of every job that the node had started: any of them
-/// may have begun, and may be what took the process down. So all of them are suspects from then on, and each
-/// is begun alone. A crash is charged to a job that was the only one started; where its charges reach the
-/// budget it is dead, and so is one that has no attempt left: it is never begun more than `max_attempts` times
-/// by crashes and by its handler's own doing. A lapse spends no attempt, since nothing failed, and has a budget
-/// of its own, which is wide; the job comes back after [`LAPSE_PAUSE`]. A stop that cuts a handler off costs
-/// nothing.
+/// The effect on a started job depends on how its node went away:
 ///
-/// A job that runs at most once is dead by each of the three, once it was started.
+/// - **Crash.** Every job that the node had started uses up an attempt, because any of them may
+///   have caused the crash. A job with no attempts left is dead, so crashes and handler failures
+///   together never start a job more than `max_attempts` times. The other jobs become suspects, and
+///   each is next run alone. If the node crashes while a job is the only one started, the crash
+///   counts against that job's [`crash_budget`](Self::crash_budget).
+/// - **Lease expiry.** The attempt is not counted, because nothing failed. The expiry counts
+///   against the job's [`lapse_budget`](Self::lapse_budget), and the job is due again after 1
+///   second ([`LAPSE_PAUSE`]).
+/// - **Shutdown.** A handler that is aborted by an orderly shutdown costs the job nothing.
+///
+/// In all three cases, an at-most-once job that had been started is marked dead.
+#[doc(alias = "poison_job")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CrashRule {
-    /// Crashes of its node while it ran alone that a job may be charged before it is dead, at least 1.
+    /// The job is marked dead after its node has crashed this many times while running only that
+    /// job. Must be at least 1. Defaults to 3.
     pub crash_budget: u32,
-    /// The same of lapses.
+    /// The job is marked dead after its node's lease has expired this many times while the job was
+    /// running. Must be at least 1. Defaults to 100.
     pub lapse_budget: u32,
 }
 
@@ -82,12 +90,12 @@ impl Default for CrashRule {
     }
 }
 
-/// What was charged to a job so far.
+/// The number of node crashes and lease expiries counted against a job. See [`CrashRule`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Charges {
-    /// Crashes.
+    /// The number of times that a node crashed while this was the only job it had started.
     pub crashes: u32,
-    /// Lapses.
+    /// The number of times that a node's lease expired while this job was running.
     pub lapses: u32,
 }
 

@@ -1,7 +1,8 @@
-//! The keys of a mesh, and which of them a node sends with and accepts.
+//! Encryption keys, and the choice of which keys a node sends with and accepts.
 //!
-//! Invariant: nothing here gives a key's bytes back, prints them, or puts the text that was meant for a key into an
-//! error. A key is kept as what is derived from it, once, and that is overwritten with its last clone.
+//! Invariant: a parsed key's bytes are never returned or printed, and text that was meant to be a
+//! key never appears in an error. Only the derived subkeys are kept, in a single copy that is
+//! zeroed when the last clone is dropped.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,12 +17,14 @@ use zeroize::Zeroizing;
 use crate::id::KeyId;
 use crate::limits::KEYS_MAX;
 
-/// Bytes of a key.
+/// The length of a key in bytes.
 pub const KEY_BYTES: usize = 32;
 
-/// A key of a mesh: 32 random bytes, written as 44 characters of base64. `meshwork keygen` makes one.
+/// A shared secret that encrypts and authenticates the traffic between nodes.
 ///
-/// Datagrams and streams each have a key of their own, derived from it by HKDF-SHA256 (RFC 5869); so has its id.
+/// A key is 32 random bytes, written as 44 characters of base64. Generate one with
+/// `meshwork keygen`, and read it with [`str::parse`]. The key id and separate subkeys for
+/// datagrams and streams are derived from it with HKDF-SHA256 (RFC 5869).
 #[derive(Clone)]
 pub struct Key {
     id: KeyId,
@@ -35,7 +38,8 @@ struct Secrets {
 }
 
 impl Key {
-    /// The key of these bytes, which have to be random. The caller wipes its own copy.
+    /// Creates a key from 32 bytes, which must come from a cryptographically secure random source.
+    /// The caller is responsible for zeroing its own copy.
     pub fn from_bytes(bytes: &[u8; KEY_BYTES]) -> Self {
         let hkdf = Hkdf::<Sha256>::new(Some(b"meshwork"), bytes);
         let derive = |purpose: &[u8], into: &mut [u8]| {
@@ -52,7 +56,7 @@ impl Key {
         Self { id: KeyId::new(id), secrets }
     }
 
-    /// What logs and `meshwork status` call it.
+    /// Returns the id that identifies this key in logs and in `meshwork status`.
     pub fn id(&self) -> KeyId {
         self.id
     }
@@ -85,12 +89,13 @@ impl fmt::Debug for Key {
     }
 }
 
-/// The text of a new key, for the one place that has to show it.
+/// Encodes the bytes of a newly generated key as base64, so that `meshwork keygen` can print it.
 pub fn key_text(bytes: &[u8; KEY_BYTES]) -> Zeroizing<String> {
     Zeroizing::new(Base64::encode_string(bytes))
 }
 
-/// A text is no key. The text itself is not kept.
+/// The error returned when a string is not a valid [`Key`]. It does not contain the string, which
+/// may be secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid key of {characters} characters: a key is 32 bytes in base64, which is 44 characters \
@@ -100,25 +105,28 @@ pub struct KeyError {
     characters: usize,
 }
 
-/// How far a node that has keys insists on them. A running mesh without keys goes through all three, in this order, each
-/// on all nodes before the next.
+/// How strictly a node that has keys enforces encryption.
+///
+/// To turn on encryption in a running mesh, go through the three stages in order. Apply each stage
+/// to all nodes before you start the next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Encryption {
-    /// It sends in the clear, and accepts both.
+    /// The node sends unencrypted traffic, and accepts both encrypted and unencrypted traffic.
     Accept,
-    /// It sends sealed, and accepts both.
+    /// The node sends encrypted traffic, and accepts both encrypted and unencrypted traffic.
     Send,
-    /// It sends sealed, and accepts nothing else. Only this keeps anybody out.
+    /// The node sends and accepts only encrypted traffic. This is the default, and the only stage
+    /// that keeps out peers without a key.
     #[default]
     Require,
 }
 
 impl Encryption {
-    /// All, in the order of a roll-out.
+    /// All stages, in rollout order.
     pub const ALL: [Self; 3] = [Self::Accept, Self::Send, Self::Require];
 
-    /// Its name, as settings have it.
+    /// Returns the lowercase name of the stage, as used in the `encryption` setting.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Accept => "accept",
@@ -128,36 +136,53 @@ impl Encryption {
     }
 }
 
-/// The keys that a node accepts; it sends with the first, the primary. The default has none: all is in the clear.
+/// The encryption keys of a node. The node accepts all of them and sends with the first, the
+/// primary key.
 ///
-/// A key is replaced in three stages, each on all nodes before the next: `[old, new]`, `[new, old]`, `[new]`. Nodes that
-/// are one stage apart understand each other.
+/// The default keyring is empty, which means that traffic is unencrypted.
+///
+/// To rotate a key without downtime, apply these three keyrings in turn, each to all nodes before
+/// the next: `[old, new]`, `[new, old]`, `[new]`. Nodes that are one step apart can still
+/// communicate.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_protocol::transport::keyring::{Key, Keyring};
+/// # let (old, new) = (Key::from_bytes(&[1; 32]), Key::from_bytes(&[2; 32]));
+/// // The first step of a rotation: keep sending with the old key, but accept the new one too.
+/// let keyring = Keyring::new([old.clone(), new.clone()]).unwrap();
+/// assert_eq!(keyring.sends_with(), Some(old.id()));
+/// assert!(keyring.accepts(Some(new.id())));
+/// ```
 #[derive(Clone, Debug, Default)]
 pub struct Keyring {
     keys: Vec<Key>,
     encryption: Encryption,
 }
 
-/// Why keys are no keyring.
+/// The error returned when a list of keys is not a valid [`Keyring`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyringError {
-    /// There is none.
+    /// The list is empty.
     #[error("there is no key; generate one with `meshwork keygen`")]
     Empty,
-    /// There are more than 8.
+    /// The list has more than 8 keys.
     #[error("there are more than {KEYS_MAX} keys; remove those that no node sends with")]
     TooMany,
-    /// One is there twice, likely in the place of another.
+    /// The key with this id is listed twice, probably by mistake in place of another key.
     #[error("key {0} is listed twice; remove the duplicate")]
     Twice(KeyId),
 }
 
 impl Keyring {
-    /// A keyring of 1 to 8 keys, the primary first, that requires encryption.
+    /// Creates a keyring of 1 to 8 keys at the stage [`Encryption::Require`]. The first key is the
+    /// primary.
     ///
     /// # Errors
-    /// [`KeyringError`].
+    ///
+    /// Returns [`KeyringError`] if there are no keys, more than 8 keys, or duplicate keys.
     pub fn new(keys: impl IntoIterator<Item = Key>) -> Result<Self, KeyringError> {
         let mut keyring = Self::default();
         for key in keys {
@@ -172,28 +197,30 @@ impl Keyring {
         if keyring.keys.is_empty() { Err(KeyringError::Empty) } else { Ok(keyring) }
     }
 
-    /// The same at another stage of a roll-out.
+    /// Returns the keyring with its rollout stage set to `encryption`.
     #[must_use]
     pub fn with_encryption(self, encryption: Encryption) -> Self {
         Self { encryption, ..self }
     }
 
-    /// Its stage; `None` without keys.
+    /// Returns the rollout stage, or `None` if the keyring is empty.
     pub fn encryption(&self) -> Option<Encryption> {
         (!self.keys.is_empty()).then_some(self.encryption)
     }
 
-    /// The ids of its keys, the primary first.
+    /// Iterates over the ids of the keys, starting with the primary.
     pub fn ids(&self) -> impl Iterator<Item = KeyId> {
         self.keys.iter().map(Key::id)
     }
 
-    /// The key that a node sends with; `None`: it sends in the clear.
+    /// Returns the id of the key that encrypts outgoing traffic, or `None` if traffic is sent
+    /// unencrypted.
     pub fn sends_with(&self) -> Option<KeyId> {
         self.sending_key().map(Key::id)
     }
 
-    /// Whether a node takes what was sent with this key; for `None`, what was sent in the clear.
+    /// Returns `true` if traffic encrypted with `key` is accepted. Pass `None` to check whether
+    /// unencrypted traffic is accepted.
     pub fn accepts(&self, key: Option<KeyId>) -> bool {
         match key {
             Some(key) => self.ids().any(|id| id == key),
@@ -211,7 +238,8 @@ impl Keyring {
     }
 }
 
-/// In a line, for an operator: `sends with key 1f2e3d4c, accepts 1f2e3d4c and 9a8b7c6d`.
+/// Formats a one-line summary for operators, such as
+/// `sends with key 1f2e3d4c, accepts 1f2e3d4c and 9a8b7c6d`.
 impl fmt::Display for Keyring {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.sends_with() {

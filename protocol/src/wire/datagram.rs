@@ -1,7 +1,9 @@
-//! Datagrams: the clear header, the message, and the writer that fills it up to its budget.
+//! The format of UDP datagrams: the plaintext header, the messages, and a writer that fills a
+//! datagram up to its size limit.
 //!
-//! `magic u16 | version u8 | key id u8 | mesh id u32 | message`, all big-endian. Key id 0 means that
-//! the message is not sealed; [`seal`](crate::transport::seal) has the rest. A node drops, and counts, whatever is not for it.
+//! The layout is `magic u16 | version u8 | key id u8 | mesh id u32 | message`, with a big-endian
+//! header. Key id 0 means that the message is unencrypted. See [`seal`](crate::transport::seal) for
+//! the encrypted form. A node drops and counts datagrams that are not meant for it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -123,12 +125,13 @@ pub struct Sender {
     pub generation: Generation,
 }
 
-/// The node that a datagram is for.
+/// The intended recipient of a datagram.
+#[doc(alias = "recipient")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addressee {
-    /// Its name.
+    /// The name of the receiving node.
     pub node: NodeId,
-    /// Its generation, as far as the sender knows; 0 where it knows of none.
+    /// The latest generation of the recipient that the sender knows, or 0 if it knows none.
     pub generation: Generation,
 }
 
