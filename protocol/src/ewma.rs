@@ -1,6 +1,7 @@
-//! A moving average, in which a sample weighs an eighth, and each older one 7/8 of the next.
+//! An exponentially weighted moving average in which each new sample has a weight of 1/8.
 //!
-//! Source: Jacobson, *Congestion avoidance and control* (SIGCOMM 1988), for round trips.
+//! Source: Jacobson, *Congestion avoidance and control* (SIGCOMM 1988), which uses it for
+//! round-trip times.
 
 use std::time::Duration;
 

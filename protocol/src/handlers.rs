@@ -1,4 +1,4 @@
-//! Which handlers a node runs, and the digest by which others know it.
+//! The set of handlers that a node runs, and the digest that identifies this set to other nodes.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,285 +1,319 @@
-//! Every bound of the protocol, with its reason and how it relates to the others.
+//! The limits and timing constants of the protocol, each with the reason for its value.
+//! Compile-time assertions check how they relate to each other.
 
 use std::time::Duration;
 
-/// Longest node id, tenant, key or handler name, in bytes of UTF-8. Small enough that a member
-/// record always fits a datagram beside a ping.
+/// The maximum length of a node id, tenant, queue or handler name, in bytes of UTF-8. It is small
+/// enough that a member record always fits in a datagram beside a ping.
 pub const NAME_BYTES_MAX: usize = 64;
 
-/// Greatest weight of a tenant: beside it one of weight 1 still gets a thousandth.
+/// The maximum weight of a tenant. Next to such a tenant, a tenant of weight 1 still gets about a
+/// thousandth of the time.
 pub const TENANT_WEIGHT_MAX: u32 = 1_000;
 
-/// The most time that a tenant owes others, however long a step of it took: one that blocks its thread for a
-/// minute is not shut out for minutes.
+/// The maximum scheduling debt of a tenant. A tenant that blocks its thread for a minute is then
+/// not locked out for minutes.
 pub const TENANT_DEBT_MAX: Duration = Duration::from_secs(1);
 
-/// Time that a tenant of weight 1 has in each round: a hundred busy tenants are served in 10 ms, and a turn
-/// costs a small part of what is done in it.
+/// The time that a tenant of weight 1 gets per round. A hundred busy tenants are all served within
+/// 10 ms, and the cost of switching stays small compared with the work in a turn.
 pub const TENANT_QUANTUM: Duration = Duration::from_micros(100);
 
-/// Futures that a fair executor takes, unless it is told otherwise: as many connections as a process has.
+/// The default maximum number of futures in a fair executor, which is about as many connections as
+/// a process can have.
 pub const TENANT_FUTURES_MAX: usize = 1 << 16;
 
-/// How long a thread for blocking work waits for more before it ends: one costs memory, to start one 50
-/// microseconds.
+/// How long an idle thread of the blocking pool waits for work before it exits. An idle thread
+/// costs memory, and starting a new one costs 50 µs.
 pub const POOL_IDLE_MAX: Duration = Duration::from_secs(10);
 
-/// A poll of a handler that lasts so long blocks its arbiter: others begin elsewhere, and it is told.
+/// A handler poll that lasts this long counts as blocking its arbiter. It is reported, and other
+/// jobs start on other arbiters.
 pub const LONG_POLL: Duration = Duration::from_millis(50);
 
-/// Arbiters of one node for handlers, each a thread.
+/// The maximum number of handler arbiters on one node. Each is a thread.
 pub const TENANT_ARBITERS_MAX: usize = 1_024;
 
-/// How often it is looked whether a handler blocks its arbiter, while any runs.
+/// The interval between checks for blocked arbiters while any handler is running.
 pub const LOOK_FOR_LONG_POLLS: Duration = Duration::from_millis(25);
 
-/// How often one kind of warning is logged.
+/// The minimum interval between two warnings of the same kind.
 pub const WARN_EVERY: Duration = Duration::from_secs(1);
 
-/// Tenants without work whose credit or debt is remembered, some 400 KB. Most are for one round only.
+/// The maximum number of idle tenants whose credit or debt is remembered, which takes about 400 KB.
+/// Most are remembered for only one round.
 pub const TENANTS_IDLE_MAX: usize = 4_096;
 
-/// Tenants whose usage a node tells one by one: a table that a person reads.
+/// The maximum number of tenants whose usage is reported individually, so that the table stays
+/// readable.
 pub const TENANTS_TOLD_MAX: usize = 64;
 
-/// Tenants, and handlers, that have a label of their own in a node's metrics. A tenant is about 30 series and a handler
-/// 25, so that a node has fewer than 4,000.
+/// The maximum number of tenants, and of handlers, with their own label in a node's metrics. A
+/// tenant has about 30 series and a handler about 25, so a node has fewer than 4,000.
 pub const LABELS_MAX: usize = 64;
 
-/// Longest time that a rate may be over.
+/// The maximum period of a rate limit.
 pub const RATE_PERIOD_MAX: Duration = Duration::from_secs(3_600);
 
-/// Tenants whose use of a rate is remembered at a time, some 1 MB. Of more than these the ones that have used
-/// least are forgotten: a claim has to pass by each that is at its limit, so there cannot be any number.
+/// The maximum number of tenants whose rate-limit state is tracked, which takes about 1 MB. Beyond
+/// this, the tenants that have used the least are forgotten. The number must be bounded because
+/// every claim has to skip each tenant that is at its limit.
 pub const GATES_MAX: usize = 4_096;
 
-/// Largest datagram that a node sends, in bytes of UDP payload: under the 1,500 bytes of an
-/// Ethernet frame with room for IPv6, UDP and a tunnel's headers, so it is never fragmented.
+/// The maximum UDP payload that a node sends, in bytes. It fits in a 1,500-byte Ethernet frame
+/// together with IPv6, UDP and tunnel headers, so datagrams are not fragmented.
 pub const DATAGRAM_BYTES_MAX: usize = 1_400;
 
-/// The clear header: magic 2, version 1, key id 1, mesh id 4.
+/// The size of the plaintext datagram header in bytes: magic 2, version 1, key id 1, mesh id 4.
 pub const DATAGRAM_HEADER_BYTES: usize = 8;
 
-/// What sealing adds: nonce 16, sequence 6, the receiver's generation 6, tag 16. Reserved even without a key, so that
-/// turning encryption on never makes a message too large.
+/// The bytes that encryption adds: nonce 16, sequence number 6, receiver's generation 6, tag 16.
+/// They are reserved even without a key, so that enabling encryption never makes a message too
+/// large.
 pub const SEAL_BYTES: usize = 16 + 6 + 6 + 16;
 
-/// What is left for the encoded message.
+/// The maximum size of the encoded message in a datagram, in bytes.
 pub const DATAGRAM_BODY_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - DATAGRAM_HEADER_BYTES - SEAL_BYTES;
 
-/// Most updates, and most loads, that a datagram may announce: what one byte counts. The smallest
-/// of either has ten bytes, so the body's size is the tighter bound.
+/// The maximum number of updates, and of load reports, in one datagram. This is the largest count
+/// that encodes as one byte. Each item takes at least ten bytes, so the datagram's size is the
+/// tighter limit.
 pub const DATAGRAM_ITEMS_MAX: usize = 250;
 
-/// Largest payload of a stream frame, in bytes.
+/// The maximum payload of a stream frame, in bytes.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 
-/// Bound on what a decoder may claim for one datagram. A small integer of one byte claims eight, so
-/// no message that a node sends needs more than eight times its size.
+/// The decoder's memory budget for one datagram, in bytes. A one-byte integer decodes to at most
+/// eight bytes, so no valid message needs more than eight times its encoded size.
 pub const DATAGRAM_DECODE_BYTES_MAX: usize = 16 * DATAGRAM_BYTES_MAX;
 
-/// The same for a stream frame.
+/// The decoder's memory budget for one stream frame, in bytes.
 pub const FRAME_DECODE_BYTES_MAX: usize = 16 * FRAME_BYTES_MAX;
 
-/// Most members that a table holds, dead ones and tombstones included. At 5,000 live nodes this leaves two
-/// that are gone for each.
+/// The maximum number of records in a member table, including tombstones. With 5,000 live nodes,
+/// this leaves two tombstones per node.
 pub const MEMBERS_MAX: usize = 1 << 14;
 
-/// The greatest generation, and incarnation, that a node believes of anybody. Generations are counted, or
-/// are milliseconds since the Unix epoch: this is the year 10889. Incarnations are counted. A greater one is forged: a
-/// node that had to go above it would have no number left.
+/// The highest generation or incarnation that a node accepts from a peer.
+///
+/// Incarnations are counters. Generations are counters or milliseconds since the Unix epoch, and as
+/// a timestamp this limit is in the year 10889. A higher value must be forged, and accepting it
+/// could leave a node with no higher number to move to.
 pub const GENERATION_HEARD_MAX: u64 = 1 << 48;
 
-/// Tenants of whom a node remembers one by one that jobs of theirs wait in the store, some 100 KB; more are
-/// taken for one.
+/// The maximum number of tenants for which a node individually remembers that jobs were left in the
+/// store, which takes about 100 KB. Further tenants share one entry.
 pub const SPILLED_TENANTS_MAX: usize = 1_024;
 
-/// Most member records in one chunk of a state exchange; a record is at most
+/// The maximum number of member records in one chunk of a state exchange. Each record takes at most
 /// [`MEMBER_BYTES_MAX`] bytes.
 pub const STATE_CHUNK_MEMBERS_MAX: usize = 512;
 
-/// Most bytes of a node's tags, as they are sent: a datagram has room for a record with them beside what it is about.
+/// The maximum encoded size of a node's tags, in bytes. A record with tags of this size still fits
+/// in a datagram beside the message body.
 pub const TAGS_BYTES_MAX: usize = 512;
 
-/// Members of which it is told that they accuse another one: the first, and the three whose confirmations shorten the
-/// suspicion (Lifeguard's K).
+/// The maximum number of accusers in a member record: the first, plus the three whose confirmations
+/// shorten the suspicion (Lifeguard's K).
 pub const ACCUSERS_MAX: usize = 4;
 
-/// Largest encoded member record without accusers and tags: the name with its length, two socket addresses (IPv6,
-/// tagged), generation, incarnation, state, the digest of its handlers; and what says that there are none of both.
+/// The maximum encoded size of a member record without accusers and tags. It counts the name and
+/// its length, two tagged IPv6 socket addresses, the generation, incarnation, state and handler
+/// digest, and the lengths of the two empty lists.
 pub const PLAIN_MEMBER_BYTES_MAX: usize = NAME_BYTES_MAX + 1 + 2 * (1 + 16 + 3) + 9 + 9 + 1 + 9 + 2;
 
-/// Largest member record in a datagram about somebody who is not alive: with accusers, without tags.
+/// The maximum size in a datagram of the record of a member that is not alive. Such a record has
+/// accusers but no tags.
 pub const ACCUSED_BYTES_MAX: usize = PLAIN_MEMBER_BYTES_MAX + ACCUSERS_MAX * (NAME_BYTES_MAX + 1);
 
-/// Largest encoded member record.
+/// The maximum encoded size of a member record, in bytes.
 pub const MEMBER_BYTES_MAX: usize = ACCUSED_BYTES_MAX + TAGS_BYTES_MAX - 1;
 
-/// Most handlers of one node: a claim looks at the jobs of each. Others know them by a digest,
-/// whatever their number.
+/// The maximum number of handlers on one node. A claim has to check the jobs of each handler.
+/// Gossip is unaffected, because it carries only a digest.
 pub const HANDLERS_MAX: usize = 4_096;
 
-/// Least time between two questions to the store which handlers nobody runs: counting what waits for
-/// them costs a second's fraction at a million jobs.
+/// The minimum interval between two store queries for unserved handlers. With a million jobs, the
+/// query takes a fraction of a second.
 pub const UNSERVED_PAUSE: Duration = Duration::from_secs(1);
 
-/// Time from a set of handlers that could not be read from the store to the next try.
+/// The delay before retrying a failed read of a member's handler set from the store.
 pub const READ_HANDLERS_AGAIN: Duration = Duration::from_secs(1);
 
-/// Largest encoded arguments of a job, in bytes of JSON.
+/// The maximum size of a job's arguments, in bytes of JSON.
 pub const ARGUMENT_BYTES_MAX: usize = 1 << 20;
 
-/// Arguments over this travel in no offer: the thief reads them from the store by id.
+/// Arguments larger than this many bytes are not sent in a steal offer. The thief reads them from
+/// the store instead.
 pub const INLINE_ARGUMENT_BYTES_MAX: usize = 32 << 10;
 
-/// Longest error text kept with an outcome, in bytes; longer ones are cut at a character.
+/// The maximum length of a stored error message, in bytes. Longer messages are truncated at a
+/// character boundary.
 pub const ERROR_BYTES_MAX: usize = 4 << 10;
 
-/// Largest result of a job, in bytes of JSON.
+/// The maximum size of a job's result, in bytes of JSON.
 pub const RESULT_BYTES_MAX: usize = 1 << 20;
 
-/// Most jobs in one steal, whatever is configured: ids and claims of all of them, without
-/// arguments, fit one frame many times over.
+/// The upper limit on the configured number of jobs per steal. The ids and claims of this many
+/// jobs, without arguments, fit in one frame many times over.
 pub const STEAL_BATCH_MAX: usize = 1_024;
 
-/// Most job ids in a `Finished` hint: 16 bytes each, beside the sender's name.
+/// The maximum number of job ids in a `Finished` hint. At 16 bytes each, they fit in a datagram
+/// beside the sender's name.
 pub const FINISHED_IDS_MAX: usize = 64;
 
-/// Most peers that a victim remembers as idle.
+/// The maximum number of idle peers that a victim remembers.
 pub const LIFELINES_MAX: usize = 64;
 
-/// Most peers that the steal rate limit keeps a window for; the oldest is forgotten first.
+/// The maximum number of peers that the steal rate limiter tracks. The oldest is forgotten first.
 pub const RATE_LIMIT_PEERS_MAX: usize = 1_024;
 
-/// Time to open a connection to a peer: a round trip between continents, with room for more.
+/// The timeout for connecting to a peer. It allows for an intercontinental round trip with room to
+/// spare.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Time from a request to the whole of its answer.
+/// The timeout from sending a request until its response is complete.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long an offer stands before the victim retakes it: a connect and two responses.
+/// How long a steal offer stays open before the victim takes it back. It covers one connect and two
+/// responses.
 pub const OFFER_EXPIRY: Duration = Duration::from_secs(5);
 
-/// Work that a node claims ahead, whatever capacity its deque was given: where jobs are short, a deque of
-/// fixed size is empty before the next claim is committed. So long that it covers the commit of a slow
-/// disk, and so short that nobody who is idle could have done it much sooner.
+/// The amount of work that a node claims in advance, regardless of the deque's configured capacity.
+///
+/// With short jobs, a deque of fixed size would be empty before the next claim is committed. This
+/// is long enough to cover a commit on a slow disk, and short enough that an idle node could not
+/// have run the jobs much sooner.
 pub const WORK_AHEAD: Duration = Duration::from_millis(20);
 
-/// Most jobs that are [claimed ahead](WORK_AHEAD), or started ahead of their slot: one claim of the largest.
+/// The maximum number of jobs that are [claimed in advance](WORK_AHEAD), or started before a slot
+/// is free. It equals the size of the largest claim.
 pub const JOBS_AHEAD_MAX: usize = 1_024;
 
-/// Largest capacity of a deque, whatever is configured: its length is told to peers as a `u32`, and
-/// a million buffered jobs are already minutes of work that the store could have given to others.
+/// The upper limit on the configured capacity of a deque. The length is reported to peers as a
+/// `u32`, and a million buffered jobs are already minutes of work that other nodes could have
+/// claimed.
 pub const DEQUE_CAPACITY_MAX: usize = 1 << 20;
 
-/// Most requests a second that the steal rate limit counts for one peer: it keeps the time of each.
-/// A higher configured limit counts as this one.
+/// The upper limit on the configured number of steal requests per second from one peer, because the
+/// rate limiter stores a timestamp for each request. Higher settings are clamped to this.
 pub const STEAL_RATE_MAX: u32 = 1_000;
 
-/// Most bytes of whole jobs in one offer, arguments and all; the jobs beyond are named, and the
-/// thief reads them from the store. Leaves room for [`STEAL_BATCH_MAX`] names in the same frame.
+/// The maximum size in bytes of the complete jobs, with arguments, in one steal offer. Further jobs
+/// are listed by id, and the thief reads them from the store. The rest of the frame has room for
+/// [`STEAL_BATCH_MAX`] such entries.
 pub const OFFER_INLINE_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 
-/// A victim's reminder to a lifeline that did not come for what it was told of: not before this
-/// long after the last one, unless the backlog has doubled meanwhile.
+/// The minimum interval before a victim repeats a hint to an idle peer that did not respond to the
+/// last one, unless the backlog has doubled since.
 pub const HINT_AGAIN: Duration = Duration::from_secs(1);
 
-/// How long a thief waits at most for the answer to a request before it counts it as failed. The connection
-/// has time-outs of its own; this one holds when the answer was lost inside the node, or a slow handshake came first.
+/// The longest time that a thief waits for a response before it counts the request as failed. The
+/// connection has its own timeouts. This one covers a response that is lost inside the node, or
+/// delayed by a slow handshake.
 pub const ASK_TIMEOUT: Duration = Duration::from_millis(3_500);
 
-/// How long it waits at least, however near the victim is: RFC 6298's lower bound, and more than TCP takes to send a
-/// lost segment twice again.
+/// The shortest timeout for a steal request, however close the victim is. This is the lower bound
+/// in RFC 6298, and gives TCP time to retransmit a lost segment twice.
 pub const ASK_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// How long a thief waits for the store to answer a transfer, or a reading back, before it asks what
-/// became of it.
+/// How long a thief waits for the store to answer a transfer or a read-back before it queries the
+/// result.
 pub const TRANSFER_TIMEOUT: Duration = RESPONSE_TIMEOUT;
 
-/// Attempts at reading back a transfer whose answer was lost. After these the thief forgets it: the
-/// victim's retake decides, or the node's own listing of its claims.
+/// The maximum number of attempts to read back a transfer whose response was lost. After that the
+/// thief gives up, and the jobs are recovered by the victim's retake or by this node's periodic
+/// listing of its claims.
 pub const READ_BACK_TRIES_MAX: u32 = 5;
 
-/// The largest batch, and the room that tenants share for jobs whose insert is in flight. 64 Ki jobs of 1 KiB
-/// are 64 MiB that wait for a store; past it callers are told to come back.
+/// The maximum size of a batch, and the capacity for in-flight inserts that tenants share. 65,536
+/// jobs of 1 KiB hold 64 MiB of memory while they wait for the store. Beyond this, callers are told
+/// to retry.
 pub const INSERTS_MAX: usize = 1 << 16;
 
-/// Jobs of a tenant whose insert may be in flight however many others have: it is not refused while one of
-/// them stores a whole batch, which takes about a second.
+/// The number of in-flight inserts that a tenant may have regardless of other tenants. It keeps the
+/// tenant from being rejected while another stores a full batch, which takes about a second.
 pub const INSERTS_SHARE_MIN: usize = INSERTS_MAX / 64;
 
-/// Room that no large batch takes: the shares of 16 tenants.
+/// The insert capacity that large batches cannot use, which is the minimum share of 16 tenants.
 pub const INSERTS_KEPT: usize = 16 * INSERTS_SHARE_MIN;
 
-/// Jobs whose insert may be in flight at once: a batch of the largest, and the shares of 64 tenants.
+/// The maximum total number of in-flight inserts: one batch of the maximum size, plus the minimum
+/// share of 64 tenants.
 pub const INSERTS_TOTAL_MAX: usize = INSERTS_MAX + 64 * INSERTS_SHARE_MIN;
 
-/// Arguments of jobs whose insert is in flight, in bytes: 1 KiB for each of the jobs that tenants share room for.
-/// A batch that alone has more is let in when there is nothing else.
+/// The maximum total size of the arguments of in-flight inserts, in bytes: 1 KiB for each of
+/// [`INSERTS_MAX`] jobs. A single batch that is larger is admitted if nothing else is in flight.
 pub const INSERT_BYTES_MAX: usize = INSERTS_MAX << 10;
 
-/// Jobs that those of one batch wait for, all together: a chain of the largest batch, and a last one after all.
+/// The maximum total number of prerequisites in one batch. It allows a batch of the maximum size to
+/// form a chain, with a last job that waits for all the others.
 pub const PREREQUISITES_MAX: usize = 2 * INSERTS_MAX;
 
-/// How long all jobs of a tenant that begin have to wait for too long until further ones are refused: a burst
-/// that is worked off by then is no overload. CoDel's interval.
+/// How long a tenant's queueing delay must stay above its limit before new jobs are rejected. A
+/// burst that clears within this time is not an overload. The value is CoDel's interval.
 pub const OVERLOAD_WINDOW: Duration = Duration::from_millis(100);
 
-/// Least time between two nudges of one peer. A nudge saves its peer up to a poll interval (a second)
-/// and costs it a query: 2 ms later is as good, and at most 500 a second.
+/// The minimum interval between two nudges to the same peer. A nudge saves the peer up to one poll
+/// interval (a second) and costs it a query. A delay of 2 ms loses little, and limits nudges to 500
+/// per second.
 pub const NUDGE_PAUSE: Duration = Duration::from_millis(2);
 
-/// Time that each step of a node's end has, except for handlers and passes: those have until the
-/// caller's deadline.
+/// The timeout for each step of a node's shutdown. Handlers and passes have until the caller's
+/// deadline instead.
 pub const STOP_STEP_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long a job that was started ahead of its slot waits for it at least, before its start is taken back: more than ten
-/// times as long as it should where jobs are short, for busy processors, and no longer than a person takes for at once.
+/// The minimum time that a job which was started early waits for a slot before its start is undone.
+/// This is over ten times the expected wait for short jobs, to allow for busy CPUs, but still feels
+/// immediate to a person.
 pub const STARTED_AHEAD_WAIT: Duration = Duration::from_millis(250);
 
-/// Jobs that last longer are not started ahead, whatever a start takes: other nodes could have them.
+/// Jobs that run longer than this are never started before a slot is free, however slow a start
+/// commit is, because other nodes could run them instead.
 pub const AHEAD_SERVICE_MAX: Duration = Duration::from_secs(1);
 
-/// An executor starts jobs ahead of free slots where a slot would else be idle for more than one part
-/// in this number.
+/// An executor starts jobs before a slot is free if slots would otherwise be idle for more than
+/// `1 / AHEAD_GAIN` of the time.
 pub const AHEAD_GAIN: u64 = 50;
 
-/// How long a job waits whose handler was given up because its node's lease had run out: by then the
-/// node has renewed it, or another has the job.
+/// The delay before a job is due again after its handler was aborted by a lease expiry. By then the
+/// node has a valid lease again, or another node can take the job.
 pub const LAPSE_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long a job that may have taken a node down keeps others from beginning while it runs alone, and before
-/// that, while it waits for what runs. Most that end a process do so at once; what lasts longer than this would
-/// cost more than it can prove.
+/// The longest time that a job suspected of crashing a node holds back other jobs. The limit
+/// applies once while it waits to run alone, and again while it runs. Most jobs that kill their
+/// process do so immediately, so waiting longer would cost more than it reveals.
 pub const SOLITUDE_MAX: Duration = Duration::from_secs(5);
 
-/// How long a job waits for others that are to run alone, however many they are. A crash that one job causes again
-/// and again leaves those beside it four of their five attempts: of 64 that take a second, 60 have run alone by then.
+/// The longest total time that a job waits for suspects to run alone, however many there are. A job
+/// that crashes its node repeatedly then costs the jobs beside it one of their five attempts: of 64
+/// jobs that take a second each, 60 have run alone by then.
 pub const SOLITUDE_TOTAL_MAX: Duration = Duration::from_secs(15);
 
-/// Time from a retake that failed to the next.
+/// The delay before retrying a failed retake of offered jobs.
 pub const RETAKE_RETRY: Duration = Duration::from_secs(1);
 
-/// Time from an attempt's start or end that the store did not take to the next try.
+/// The delay before retrying a failed write of an attempt's start or result.
 pub const RECORD_AGAIN: Duration = Duration::from_millis(100);
 
-/// Most callers that wait for outcomes at once; the next are refused.
+/// The maximum number of callers that can await outcomes at once. Further callers are rejected.
 pub const AWAITS_MAX: usize = 1 << 17;
 
-/// Most outcomes that are remembered for callers who ask a little late.
+/// The maximum number of recent outcomes that are cached for callers who start waiting slightly
+/// late.
 pub const RECENT_OUTCOMES_MAX: usize = 4_096;
 
-/// Most jobs in one look-up of outcomes.
+/// The maximum number of jobs in one outcome lookup.
 pub const LOOKUP_JOBS_MAX: usize = 512;
 
-/// Most jobs that nobody mentioned and that are looked up all the same, in each [`OUTCOME_POLL`].
-/// With [`AWAITS_MAX`] jobs waited for, each has its turn every 32 s.
+/// The maximum number of awaited jobs that are polled per [`OUTCOME_POLL`] without a hint. With
+/// [`AWAITS_MAX`] awaited jobs, each is polled every 32 s.
 pub const LOOKUP_TURNS_MAX: usize = 8 * LOOKUP_JOBS_MAX;
 
-/// How often the store is asked about jobs that a caller waits for and nobody mentioned.
+/// The interval at which the store is polled for awaited jobs for which no hint has arrived.
 pub const OUTCOME_POLL: Duration = Duration::from_secs(1);
 
-/// How long ended jobs of another node are collected before it is told.
+/// How long finished jobs are batched before the node that accepted them is notified.
 pub const TELL_AFTER: Duration = Duration::from_millis(2);
 
 const _: () = assert!(
@@ -287,10 +321,11 @@ const _: () = assert!(
     "each job that is waited for has its turn every 32 s"
 );
 
-/// How long a thief avoids a victim after a request failed; doubles with each further failure.
+/// How long a thief avoids a victim after a failed request. It doubles with each further failure.
 pub const STEAL_BACKOFF: Duration = Duration::from_millis(500);
 
-/// The avoidance grows no longer than this: a victim is never given up while it is a live member.
+/// The upper limit on [`STEAL_BACKOFF`]. A thief never gives up on a victim that is still a live
+/// member.
 pub const STEAL_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 const _: () = assert!(
@@ -324,38 +359,42 @@ const _: () = assert!(
     "an offer fits a frame: a named job is an id, a token and a tag"
 );
 
-/// Longest key of a job, in bytes.
+/// The maximum length of a job's key, in bytes.
 pub const KEY_BYTES_MAX: usize = 256;
 
-/// Longest note of a job's progress, in bytes.
+/// The maximum length of a progress note, in bytes.
 pub const PROGRESS_NOTE_BYTES_MAX: usize = 256;
 
-/// Longest `tracestate` of a job, in bytes: as much as W3C Trace Context wants passed on.
+/// The maximum length of a job's `tracestate`, in bytes. This is the amount that W3C Trace Context
+/// asks implementations to propagate.
 pub const TRACE_STATE_BYTES_MAX: usize = 512;
 
-/// Most names or addresses that a node tries to join by.
+/// The maximum number of seed names or addresses through which a node tries to join.
 pub const SEEDS_MAX: usize = 64;
 
-/// Most indirect probes that a node makes for others at one time. A member asks for at most
-/// [`INDIRECT_PINGS_MAX`] a period, so this serves as many askers as ever choose one helper at
-/// once; beyond it the asker misses one helper of several.
+/// The maximum number of indirect probes that a node runs for other members at once. A member
+/// requests at most [`INDIRECT_PINGS_MAX`] per period, so this is more than ever choose the same
+/// helper at once. Beyond it, the requester loses only one of several helpers.
 pub const RELAYS_MAX: usize = 256;
 
-/// Most helpers of one probe, whatever is configured.
+/// The upper limit on the configured number of indirect probers per probe.
 pub const INDIRECT_PINGS_MAX: usize = 16;
 
-/// Most newcomers whose admission waits for the holder of their name to answer.
+/// The maximum number of joining nodes that can be waiting for the current holder of their name to
+/// answer.
 pub const ADMISSIONS_MAX: usize = 64;
 
-/// How long the holder of a newcomer's name has to answer: less than the newcomer waits.
+/// How long the current holder of a joining node's name has to answer. It is shorter than the
+/// joining node's own timeout.
 pub const ADMISSION_WAIT: Duration = Duration::from_millis(1_500);
 
-/// Most streams that a node's membership has open by its own wish, beside those to seeds and for
+/// The maximum number of outgoing membership streams, not counting those to seeds and those for
 /// admissions.
 pub const SYNC_DIALS_MAX: usize = 16;
 
-/// Most answers in one protocol period to pings of nodes that are no present members: enough for a
-/// burst of newcomers, too few to be a weapon against a forged source.
+/// The maximum number of replies per protocol period to pings from nodes that are not present
+/// members. It is enough for a burst of joins, but too few for a reflection attack on a spoofed
+/// address.
 pub const STRANGER_REPLIES_MAX: u32 = 64;
 
 const _: () = assert!(
@@ -369,44 +408,51 @@ const _: () = assert!(
     "the largest request carries the receiver's record, and the sender's with its tags"
 );
 
-/// Most points of one member on the hash ring: past this they cost memory and even out nothing.
+/// The maximum number of points per member on the hash ring. More would use memory without
+/// improving the balance.
 pub const VIRTUAL_NODES_MAX: u32 = 4_096;
 
-/// Most leases that an observer follows: those of a full member table.
+/// The maximum number of leases that an observer tracks, which is enough for a full member table.
 pub const LEASES_MAX: usize = MEMBERS_MAX;
 
-/// Most claims without memory that are remembered from one listing to the next; the others wait
-/// their turn, for those that are readopted leave the list.
+/// The maximum number of untracked claims that are remembered from one listing to the next. The
+/// rest are handled in later listings, as recovered claims leave the list.
 pub const ORPHANS_MAX: usize = 4_096;
 
-/// In a mesh of more members, a newcomer asks another one than its seed who came with it: of 256 at once the seed would
-/// be asked for 256 tables of as many records, 3 MB where they are of 50 bytes.
+/// In a mesh larger than this, a new node does its first state exchange with a random member
+/// instead of the seed that admitted it. If 256 nodes joined at once, the seed would otherwise send
+/// 256 tables of 256 records, which is 3 MB at 50 bytes per record.
 pub const ADMITTER_MEMBERS_MAX: usize = 256;
 
-/// Datagrams a second that a node takes from one address, or of one name, and as many at once: a busy peer sends a tenth of it, in hints
-/// of jobs that have ended. What exceeds it is dropped before it is read.
+/// The maximum number of datagrams per second that a node accepts from one address or node name,
+/// which is also the burst size. A busy peer sends about a tenth of this, as hints about finished
+/// jobs. Excess datagrams are dropped before they are decoded.
 pub const SOURCE_RATE_MAX: u32 = 4_000;
 
-/// The same from all ports of one machine, which may have a mesh of nodes.
+/// The maximum number of datagrams per second from all ports of one machine, which may host many
+/// nodes.
 pub const MACHINE_RATE_MAX: u32 = 16 * SOURCE_RATE_MAX;
 
-/// Addresses of which the rate is known at a time, some 300 KB; others share what one of them may send.
+/// The maximum number of addresses that have their own rate limit, which takes about 300 KB.
+/// Further addresses share a single limit.
 pub const SOURCES_MAX: usize = 4_096;
 
-/// Most keys of a keyring. A rotation needs two.
+/// The maximum number of keys in a keyring. A rotation needs two.
 pub const KEYS_MAX: usize = 8;
 
-/// Largest file of keys or of settings that is read, in bytes.
+/// The maximum size of a key file or settings file, in bytes.
 pub const SETTINGS_FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// A sealed datagram is dropped once this number of later ones of its sender have arrived before it.
+/// An encrypted datagram is dropped if this many later datagrams from the same sender have already
+/// arrived.
 pub const REPLAY_WINDOW: usize = 32;
 
-/// Senders, each generation counted, that have to be heard before a silent one's window is forgotten: a whole member
-/// table. Twice as many are kept at most, some 15 MB; only holders of a key make any.
+/// The number of senders, counting each generation separately, that must be seen before the replay
+/// window of a silent sender is forgotten. It equals a full member table. At most twice as many
+/// windows are kept, about 15 MB, and only peers with a key can create one.
 pub const REPLAY_SENDERS_MAX: usize = MEMBERS_MAX;
 
-/// Largest payload of a frame of the handshake.
+/// The maximum payload of a handshake frame, in bytes.
 pub const HANDSHAKE_BYTES_MAX: usize = 192;
 
 const _: () = assert!(
@@ -414,91 +460,101 @@ const _: () = assert!(
     "prefix, ephemeral key, mesh, sender, key id and tag fit"
 );
 
-/// Time for the whole handshake of a stream, however its bytes trickle.
+/// The timeout for the whole handshake of a stream, however slowly its bytes arrive.
 pub const HANDSHAKE_TIMEOUT: Duration = RESPONSE_TIMEOUT;
 
-/// Connections of a port at each of the two stages of the handshake. Without a key, both ports together can be made to
-/// hold four times as many descriptors: half of the 1,024 that a process has by default.
+/// The maximum number of connections per port in each of the two handshake stages. A peer without a
+/// key can therefore tie up four times this many file descriptors across both ports, which is half
+/// of the default process limit of 1,024.
 pub const HANDSHAKES_MAX: usize = 128;
 
-/// Nodes that one machine may have before they feel the limits that go by address.
+/// The number of nodes that one machine can host before the per-address limits affect them.
 pub const MACHINE_NODES_MAX: u32 = 64;
 
-/// Connections of one address at each stage of the handshake: all nodes of a machine may join at once.
+/// The maximum number of connections from one address in each handshake stage. It lets all nodes of
+/// a machine join at once.
 pub const HANDSHAKES_OF_SOURCE_MAX: usize = MACHINE_NODES_MAX as usize;
 
-/// Handshakes a second that a port answers of one address, and as many at once: under a tenth of a processor.
+/// The maximum number of handshakes per second that a port answers for one address, which is also
+/// the burst size. This costs less than a tenth of a CPU.
 pub const HANDSHAKE_RATE_MAX: u32 = 8 * MACHINE_NODES_MAX;
 
-/// Good openings of a handshake that a port remembers, to answer none of them twice: 1.5 MB, and weeks of what a node
-/// sends to a seed that is down.
+/// The number of valid handshake openings that a port remembers in order to reject replays. This
+/// takes 1.5 MB, and covers weeks of one node's attempts to reach a seed that is down.
 pub const OPENINGS_MAX: usize = 1 << 16;
 
-/// Pings a second that a node answers of those meant for its earlier generations. A member is pinged once a period, and
-/// one answer tells the mesh of the restart.
+/// The maximum number of replies per second to pings addressed to earlier generations of this node.
+/// A member is pinged about once per period, and one reply is enough to tell the mesh of the
+/// restart.
 pub const STALE_PINGS_RATE_MAX: u32 = 16;
 
-/// Peers that the gossip port serves at once; each is done after one answer.
+/// The maximum number of streams that the gossip port serves at once. Each ends after one response.
 pub const GOSSIP_STREAMS_MAX: usize = 256;
 
-/// Thieves that are connected to a node at once.
+/// The maximum number of thieves connected to a node at once.
 pub const STEAL_STREAMS_MAX: usize = 1_024;
 
-/// What the system is asked to hold of datagrams that a node has not read yet: some 70 ms of 50,000 full ones a second.
-/// Linux grants no more than `net.core.rmem_max`.
+/// The requested size of the UDP receive buffer, in bytes. It holds about 70 ms of traffic at
+/// 50,000 full datagrams per second. Linux caps it at `net.core.rmem_max`.
 pub const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
-/// How often a port logs that it has refused somebody: strangers must not fill the log.
+/// The minimum interval between a port's warnings about rejected peers, so that outsiders cannot
+/// flood the log.
 pub const REFUSALS_WARN_EVERY: Duration = Duration::from_secs(30);
 
-/// How long no claim is sent after one failed; doubles with each further failure.
+/// The backoff after a failed claim. It doubles with each further failure.
 pub const CLAIM_BACKOFF: Duration = Duration::from_millis(250);
 
-/// That pause grows no longer than this: a store that is back is found within it.
+/// The upper limit on [`CLAIM_BACKOFF`], and so the longest time that it takes to notice that the
+/// store is available again.
 pub const CLAIM_BACKOFF_MAX: Duration = Duration::from_secs(10);
 
-/// Most clients of a pass file: each takes a row of 256 bytes and a range of slots.
+/// The maximum number of clients of a pass file. Each takes a 256-byte row and a range of slots.
 pub const PASS_CLIENTS_MAX: u32 = 256;
 
-/// Fewest and most slots of a client's range, which are the passes that it can have in flight. The
-/// fewest are one word of completions; the most keep a collector's look at them under a microsecond.
+/// The minimum number of slots per client, which fills one word of the completion bitmap. Each slot
+/// holds one pass in flight.
 pub const PASS_CLIENT_SLOTS_MIN: u32 = 64;
-/// See [`PASS_CLIENT_SLOTS_MIN`].
+/// The maximum number of slots per client. It keeps a scan of the client's completions under a
+/// microsecond.
 pub const PASS_CLIENT_SLOTS_MAX: u32 = 4_096;
 
-/// Most slots of all clients together: what the fencing token has bits for.
+/// The maximum number of slots of all clients together, limited by the bits available in the
+/// fencing token.
 pub const PASS_SLOTS_MAX: u32 = 1 << 18;
 
-/// Most workers of a pass file: more threads than a machine has processors gain nothing.
+/// The maximum number of workers of a pass file. Having more threads than CPUs gains nothing.
 pub const PASS_WORKERS_MAX: u32 = 1_024;
 
-/// A payload, of arguments or of a result, is shorter than this many bytes: what the words that
-/// describe a call and a reply count, with a bit to spare.
+/// The exclusive upper limit on the size of a pass's arguments or result, in bytes. The length
+/// fields of calls and replies can hold it with one bit to spare.
 pub const PASS_PAYLOAD_BYTES_END: usize = 1 << 19;
 
-/// Closures that may be known in one pass file. A worker's row has a bit for each.
+/// The maximum number of distinct closures in one pass file. A worker's row has one bit for each.
 pub const PASS_CLOSURES_MAX: usize = 256;
 
-/// Longest name of a worker, a client or a closure in a pass file, in bytes of UTF-8; longer ones
-/// are cut. Shorter than [`NAME_BYTES_MAX`], so that a row is a line.
+/// The maximum length of a worker, client or closure name in a pass file, in bytes of UTF-8. Longer
+/// names are truncated. It is less than [`NAME_BYTES_MAX`] so that a closure's row fits in one
+/// cache line.
 pub const PASS_NAME_BYTES_MAX: usize = 48;
 
-/// Bytes of a trace context that a pass carries: its `traceparent`, and 56 of its `tracestate`. With its length and a
-/// deadline it fills the pair of lines that a slot has for what few passes use.
+/// The maximum size of a pass's trace context, in bytes: the `traceparent` plus 56 bytes of
+/// `tracestate`. Together with its length and a deadline, it fills the two cache lines that each
+/// slot has for rarely used fields.
 pub const PASS_TRACE_BYTES_MAX: usize = 112;
 
-/// How often clients and workers look at the slots themselves, for what nobody announced, and how long
-/// they sleep at most: what one step left undone by a killed process is late by.
+/// The interval at which clients and workers scan the slots for unannounced changes, which is also
+/// their longest sleep. It bounds the delay when a killed process leaves a step undone.
 pub const PASS_LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How often rows beat, how often a watchdog looks at them, and at every lock and slot.
+/// The interval between the heartbeats of workers and clients.
 pub const PASS_BEAT_EVERY: Duration = Duration::from_millis(100);
-/// See [`PASS_BEAT_EVERY`].
+/// The interval at which a watchdog checks the heartbeats.
 pub const PASS_WATCH_EVERY: Duration = Duration::from_millis(50);
-/// See [`PASS_BEAT_EVERY`].
+/// The interval at which a watchdog scans every lock and slot.
 pub const PASS_SCAN_EVERY: Duration = Duration::from_secs(1);
 
-/// How long a beat stands still, by default, before its lock is looked at.
+/// The default time for which a heartbeat must be stalled before the row's lock is checked.
 pub const PASS_GRACE: Duration = Duration::from_millis(300);
 
 const _: () = assert!(
@@ -506,45 +562,50 @@ const _: () = assert!(
     "a row that missed one beat is not looked at"
 );
 
-/// Open lock files of one process. Each handle that is opened has one, and the handler that runs in
-/// a forked child, where nothing may be allocated, gives each of them up.
+/// The maximum number of open lock files in one process. Each open handle has one. The number is
+/// fixed because the fork handler must release them all in the child, where it cannot allocate.
 pub const PASS_LOCK_FILES_MAX: usize = 256;
 
-/// How long to wait while another process makes a pass file. That takes milliseconds; a process that
-/// is stopped in the middle holds every other up, so after this it is reported.
+/// How long to wait for another process to finish creating a pass file. Creation takes
+/// milliseconds, but a process that is stopped midway blocks all others, so an error is reported
+/// after this time.
 pub const PASS_MAKING_WAIT: Duration = Duration::from_secs(30);
 
-/// How long a joining client waits while a watchdog has the lock of its dead predecessor's row. A
-/// watchdog has it for microseconds, unless it is stopped in the middle.
+/// How long a joining client waits for a watchdog to release the lock on its dead predecessor's
+/// row. A watchdog holds the lock for microseconds, unless it is stopped midway.
 pub const PASS_RECOVERY_WAIT: Duration = Duration::from_secs(5);
 
-/// Bytes of a pass file that get memory in one step: one system call for sixteen buffers of the
-/// default 64 KiB, or for one of the largest.
+/// The number of bytes of a pass file that are allocated in one system call. This covers sixteen
+/// buffers of the default 64 KiB, or one of the maximum size.
 pub const PASS_COMMIT_BYTES: usize = 1 << 20;
 
 const _: () = assert!(PASS_COMMIT_BYTES >= PASS_PAYLOAD_BYTES_END, "a step covers any buffer");
 
-/// Ends that a client's sink is given at once, as a rule: the slots of one word of completions. A
-/// batch of more grows.
+/// The usual number of completions delivered to a client's sink at once, which is one word of the
+/// completion bitmap. The batch grows if there are more.
 pub const PASS_SINK_BATCH: usize = 64;
 
-/// Events of passes that wait for one reader, which misses what comes on top: more than all workers of
-/// a default directory join and leave at once, and few enough to read in one turn.
+/// The maximum number of pass events queued for one subscriber, which misses any further events. It
+/// is enough for all workers of a default directory to join and leave at once, and small enough to
+/// process in one turn.
 pub const PASS_EVENTS_WAITING: usize = 256;
 
-/// How often a pass is begun at most, unless it says otherwise: twice more after a worker's death. A
-/// worker may die of something else; a pass that three died of is what kills them.
+/// The default maximum number of attempts of a pass, which allows two retries after a worker's
+/// death. One worker may die for an unrelated reason, but if three die, the pass is the likely
+/// cause.
 pub const PASS_ATTEMPTS: u8 = 3;
 
-/// How long a pass waits, by default, while no living worker has its closure: a worker that is
-/// restarted is back sooner.
+/// The default time that a pass waits while no live worker has its closure. Restarting a worker
+/// takes less time than this.
 pub const PASS_NO_WORKER_AFTER: Duration = Duration::from_secs(5);
 
-/// How long replies to a dead client wait, by default, for the next of its name, and how long that one
-/// leaves them before they are dropped: until then they take its room.
+/// The default time that a dead client's replies wait for a new client with the same name. The new
+/// client then has the same time again to collect them before they are dropped. Until then they
+/// occupy its slots.
 pub const PASS_ORPHANS_AFTER: Duration = Duration::from_secs(60);
 
-/// Most times that a pass is begun: what the slot's word counts.
+/// The upper limit on the attempts of a pass, set by the size of the counter in the slot's state
+/// word.
 pub const PASS_ATTEMPTS_MAX: u8 = 63;
 
 const _: () = assert!(

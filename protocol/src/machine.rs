@@ -1,4 +1,4 @@
-//! What every machine of this crate has in common.
+//! The [`Machine`] trait, the common interface of this crate's state machines.
 
 use crate::time::Instant;
 

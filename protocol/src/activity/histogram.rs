@@ -1,5 +1,9 @@
 //! A histogram of durations. Every node uses the same buckets, so histograms can be added and
 //! subtracted.
+//!
+//! This is a plain value, and `prometheus-client` only encodes it. The dashboard needs sums and
+//! differences, the demo sends histograms between processes, and a build without metrics does not
+//! include that crate.
 
 use std::time::Duration;
 

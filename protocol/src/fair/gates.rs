@@ -1,9 +1,11 @@
-//! Whether a job may begin: the limits of tenants and of handlers on one node.
+//! Enforces the per-node concurrency and rate limits of tenants and handlers.
 //!
-//! A [`Gate`] counts the jobs that have begun and not left, and keeps a bucket that is emptied by each job
-//! that begins and fills up evenly. It is closed while it has as many jobs as it may, or an empty bucket.
-//! Only what has limits has a gate, and only while it differs from a new one: so the number of tenants
-//! costs nothing, but those that were busy lately.
+//! A [`Gate`] counts the jobs in progress and holds a token bucket, which loses a token for each
+//! job that starts and refills at a constant rate. The gate is closed while the concurrency limit
+//! is reached or the bucket is empty.
+//!
+//! Only tenants and handlers with limits have a gate, and a gate is dropped once it is back in its
+//! initial state. Memory use therefore depends only on the recently active tenants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

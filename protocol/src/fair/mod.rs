@@ -1,4 +1,4 @@
-//! What each tenant gets of what all share.
+//! Fair sharing of a node between tenants: weights, limits, load shedding and usage accounting.
 
 mod gates;
 mod ledger;

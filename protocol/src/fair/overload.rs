@@ -1,9 +1,10 @@
-//! Whose further jobs are refused, because those that begin have waited for too long.
+//! Load shedding: rejects a tenant's new jobs while its queueing delay stays too high.
 //!
-//! The rule is CoDel's: not one long wait counts, but that the shortest of all in a window was too long. Then
-//! there is a queue that does not go away. Source: Nichols, Jacobson, *Controlling queue delay* (ACM Queue,
-//! 2012). There packets are dropped that are in the queue; here a job that was accepted stays accepted, and
-//! new ones are refused.
+//! As in CoDel, a single long wait does not count. A tenant is overloaded when the shortest wait in
+//! a whole window was too long, which indicates a standing queue. CoDel drops queued packets, but
+//! here an accepted job is never dropped: new jobs are rejected instead.
+//!
+//! Source: Nichols, Jacobson, *Controlling queue delay* (ACM Queue, 2012).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

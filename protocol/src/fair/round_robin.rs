@@ -1,16 +1,16 @@
-//! Deficit round robin over measured time (Shreedhar and Varghese, 1995).
+//! Schedules tenants by deficit round robin over measured time (Shreedhar and Varghese, 1995).
 //!
-//! In each round a tenant that has something to do is given a quantum of time for each unit of its weight. A
-//! turn lasts until a quantum is used, or there is nothing left to do; what it lasted is charged when it is
-//! over, so a tenant whose single step took longer than it had is in debt, and is passed over until its
-//! quanta have paid for it.
+//! In each round, a tenant with work gets one quantum of time per unit of weight. A turn lasts
+//! until a quantum is used up or the tenant has no more work, and the tenant is charged when the
+//! turn ends. A tenant whose single step overran its credit is in debt, and is skipped until later
+//! quanta have repaid it.
 //!
-//! A tenant that comes with little to do is next after the present turn, however many have work (as the new
-//! flows of FQ-CoDel, RFC 8290); it gets its quantum of the round by that, and no more. Such tenants and
-//! those that have been here take turns, so an endless row of newcomers starves nobody.
+//! A newly active tenant with little work runs right after the current turn, however many tenants
+//! are busy, like a new flow in FQ-CoDel (RFC 8290). That turn uses its quantum for the round. New
+//! and existing tenants alternate, so an endless stream of new tenants starves nobody.
 //!
-//! Who was idle has no credit saved. When nobody has anything to do, all debts are forgotten: there is nobody
-//! who waited.
+//! An idle tenant does not accumulate credit. When no tenant has work, all debts are cleared,
+//! because nobody is waiting for them to be repaid.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,13 +1,18 @@
-//! How many jobs an executor takes beyond its slots.
+//! Decides how many jobs an executor takes in addition to its slots.
 //!
-//! The commit of a job's start takes time, and a slot that waits for it is idle. So an executor asks
-//! for some jobs more than it has slots, and starts them while the others run: as many as finish while
-//! one starts, and one more; never more than the slots again, or what they work off [soon](WORK_AHEAD).
-//! Jobs of microseconds are so started by the hundred in one commit, on a node of few slots as on one of many.
+//! Committing a job's start takes time, and a slot that waits for the commit is idle. An executor
+//! therefore grants more credits than it has slots, and commits the extra starts while other jobs
+//! run. The surplus is the number of jobs that finish during one start commit, plus one. A fixed
+//! surplus of one would leave slots idle whenever a commit takes longer than the job duration
+//! divided by the slots.
 //!
-//! What is started here can be stolen no more, gives way to no higher priority, and shows as running
-//! before it does. So none is where that gains little: where a job lasts [`AHEAD_GAIN`] times as long
-//! as its start, or nothing is known yet.
+//! The surplus is capped at the number of slots, or at the jobs that the slots finish within
+//! [`WORK_AHEAD`] if that is more. Jobs that take microseconds are thus started by the hundred in
+//! one commit, even on a node with few slots.
+//!
+//! A job that is started early can no longer be stolen, does not yield to a higher priority, and
+//! shows as running before it runs. So no job is started early if the gain would be small, which is
+//! when jobs last [`AHEAD_GAIN`] times as long as a start, or if there are no measurements yet.
 
 use std::time::Duration;
 

@@ -1,20 +1,20 @@
-//! The order in which a node ends.
+//! The sequence of a node's graceful shutdown.
 //!
-//! 1. It steals nothing more, and accepts nothing more but what its handlers enqueue: that is for others, and
-//!    what waits in its deque is released to them.
-//! 2. Handlers that run may return until the deadline; those that have not by then are dropped. Then
-//!    the passes that run here have what is left of the time.
-//! 3. The lease is kept no longer, and ended: from here no handler is polled, and nobody registers
-//!    another generation of a node that leaves.
-//! 4. The leave is announced, and the lease is retired: the store requeues what it still has of this
-//!    node.
+//! 1. The node stops stealing and rejects new jobs, except those that its own handlers enqueue.
+//!    Those are left to other nodes, and the jobs in its deque are released.
+//! 2. Running handlers have until the deadline to return, and are then dropped. Running passes get
+//!    the remaining time.
+//! 3. The node stops renewing its lease and ends it locally. From here on no handler is polled and
+//!    no new generation is registered.
+//! 4. The node announces that it is leaving and retires the lease. The store requeues any jobs that
+//!    the node still holds.
 //!
-//! A step that is not answered in time, or by an actor that is gone, counts as done: the end of a node
-//! always comes. What a failed step leaves behind is the lease's to give to others, once it runs out; so
-//! where nobody answers that the handlers were dropped, the lease is not retired.
+//! A step that times out, or whose actor has stopped, counts as done, so shutdown always completes.
+//! Jobs that a failed step leaves behind go to other nodes when the lease expires. In particular,
+//! the lease is not retired unless the handlers are confirmed to have been dropped.
 //!
-//! Invariant: the lease is retired only after its last handler was dropped and nobody renews it
-//! (promise 1: no accepted job is lost, and none is run by two).
+//! Invariant: the lease is retired only after its last handler has been dropped and renewals have
+//! stopped. No accepted job is lost, and none runs on two nodes at once.
 
 use std::collections::VecDeque;
 

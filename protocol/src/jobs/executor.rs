@@ -1,21 +1,26 @@
-//! What an executor does with the jobs that it is given.
+//! The state machine that runs jobs on a node, from committing their start to recording their
+//! result.
 //!
-//! A job passes four stages: *starting* while the store turns its claim into a run, *ready* while it
-//! waits for a slot, *running*, and *recording* while the store takes its end. Where a drain finds it
-//! ready, it is *returning*: its start is taken back, with the attempt that it counted. A slot is free when
-//! the handler has returned, not when its end is recorded, and more credits are granted than there
-//! are slots ([`CreditLine`]): so neither commit keeps a slot idle. Before that it is *waiting*, where it, or one
-//! that came before it, is to run alone (`solitude.rs`).
+//! A job goes through four stages: *starting* while the store commits its start, *ready* while it
+//! waits for a slot, *running*, and *recording* while the store commits its result. There are two
+//! more. A job is *waiting*, before it starts, if it or an earlier job has to run alone
+//! (`solitude.rs`). A ready job is *returning* during a drain, while its start and the attempt that
+//! the start counted are undone.
 //!
-//! Handlers run on several arbiters (`shards.rs`). One that does not await blocks its own: what was sent
-//! there and has not begun is recalled, and what stands still there does not count, so others begin in its
-//! place.
+//! A slot is freed when the handler returns, not when the result is recorded, and the executor
+//! grants more credits than it has slots ([`CreditLine`]). Neither commit therefore keeps a slot
+//! idle.
 //!
-//! How long jobs take is known from those that have ended. Where long ones follow short ones, more are started than
-//! begin soon: those give their starts back too, so that other nodes can have them, and nobody takes them for begun.
+//! Handlers run on several arbiters (`shards.rs`). A handler that does not yield blocks its
+//! arbiter. Jobs that were sent there and have not begun are recalled, and jobs that are stalled
+//! there do not count against the slots, so other jobs can run in their place.
 //!
-//! Invariant: a handler is begun only after the store has said that it may run, and at most `slots`
-//! run at once, beside those that a blocked arbiter kept waiting.
+//! Job duration is estimated from finished jobs. When long jobs follow short ones, more jobs are
+//! started than can run soon. Their starts are also undone, so that other nodes can take them and
+//! they are not mistaken for jobs that ran.
+//!
+//! Invariant: a handler runs only after the store has confirmed its start. At most `slots` handlers
+//! run at once, not counting those that a blocked arbiter has stalled.
 
 mod effect;
 mod shards;

@@ -1,14 +1,17 @@
-//! How many jobs may wait for the store's answer, in total and of each tenant.
+//! Limits the number of jobs whose insert is in flight, in total and per tenant.
 //!
-//! A tenant may have as many in flight as are left free besides, so one that floods stops at half of the
-//! room, and two at a third each. Source: Choudhury, Hahne, *Dynamic queue length thresholds for
-//! shared-memory packet switches* (IEEE/ACM Transactions on Networking, 1998). One that has none in flight may
-//! send a batch of any size while no other such batch is in flight, and a few jobs may always wait: beyond
-//! [`INSERTS_MAX`] there is as much room again for these.
+//! A tenant may have as many jobs in flight as there is capacity left free. One flooding tenant
+//! therefore stops at half the capacity, and two stop at a third each. A tenant with nothing in
+//! flight may send a batch of the maximum size if no other such batch is in flight. Each tenant may
+//! also always have a few jobs in flight, for which there is a reserve of the same size as
+//! [`INSERTS_MAX`].
 //!
-//! Invariant: at most [`INSERTS_TOTAL_MAX`] are in flight, and their arguments have at most
-//! [`INSERT_BYTES_MAX`] bytes or are those of one batch: a store that stands still costs a bounded amount of
-//! memory.
+//! Invariant: at most [`INSERTS_TOTAL_MAX`] jobs are in flight, and their arguments total at most
+//! [`INSERT_BYTES_MAX`] bytes unless they belong to a single batch. A stalled store therefore costs
+//! a bounded amount of memory.
+//!
+//! Source: Choudhury, Hahne, *Dynamic queue length thresholds for shared-memory packet switches*
+//! (IEEE/ACM Transactions on Networking, 1998).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The rules of jobs: where they wait, who runs them, and how their claims move.
+//! The state machines for jobs: placement, queueing, prefetching, execution, work stealing, leases,
+//! outcomes and shutdown.
 
 pub mod credit;
 pub mod deque;

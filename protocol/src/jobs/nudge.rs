@@ -1,4 +1,4 @@
-//! What a nudge says: the store has jobs for a node.
+//! The content of a nudge, which notifies a node that the store has jobs for it.
 
 use std::time::Duration;
 

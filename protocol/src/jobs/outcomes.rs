@@ -1,11 +1,15 @@
-//! The outcomes of jobs, and the callers that wait for them.
+//! Delivers the outcomes of jobs to the callers that await them.
 //!
-//! What succeeds here is remembered for a while, and the origin of what ends is told. A job that did not
-//! succeed may be replayed: of its end the store alone is asked. What ends elsewhere is looked up
-//! in the store: as soon as a caller waits for it, when a hint mentions it, and now and then in its
-//! turn, for a hint may be lost. A hint only says when to look: the store has the outcome.
+//! When a job finishes on this node, the node that accepted it is notified. Successful outcomes are
+//! also cached for a while. Other outcomes are always read from the store, because the job may have
+//! been replayed since.
 //!
-//! Invariant: each caller gets one answer. However many wait, none is passed over.
+//! Jobs that finish on other nodes are looked up in the store: when a caller starts waiting, when a
+//! hint names the job, and periodically in case a hint was lost. A hint only triggers a lookup. The
+//! outcome always comes from the store.
+//!
+//! Invariant: each caller gets exactly one response, and no caller is starved, however many are
+//! waiting.
 
 mod lookups;
 

@@ -1,12 +1,12 @@
-//! Placement and admission: which node a job is for, and how many jobs may be on their way to the
-//! store.
+//! Placement and admission: chooses the preferred node for each new job, and rejects jobs that are
+//! invalid or exceed a limit.
 //!
-//! Only nodes that run a job's handler count. A job with a key is for the key's owner among them on
-//! the hash ring, a job without one for the node that accepted it, or, where that is not among them,
-//! for one that is, chosen at random. A job that nobody can run is for the node that accepted it; it
-//! waits in the store for a node that comes and can.
+//! Only nodes that have the job's handler are candidates. A job with a key goes to the key's owner
+//! among them on the hash ring. A job without a key goes to the node that accepted it, or to a
+//! random candidate if that node is not one. If there is no candidate, the job is assigned to the
+//! accepting node and waits in the store until a node with the handler joins.
 //!
-//! How many admitted jobs may wait for the store's answer, `inserts.rs` says.
+//! `inserts.rs` limits how many admitted jobs may be waiting for the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,30 +1,31 @@
-//! Prefetch: when to claim jobs from the store, and how many.
+//! Prefetching: decides when to claim jobs from the store, and how many.
 //!
-//! [`Prefetcher`] works with permits of the deque. Invariant: it holds permits only while a claim is in
-//! flight, and each leaves exactly once: with a claimed job, in [`Effect::FindWork`], or in
-//! [`Effect::Release`]. So no permit waits here while a peer could use it. The same holds for the starts that come
-//! with permits, which leave in [`Effect::Push`]: the first claim may start as many of its jobs.
+//! [`Prefetcher`] needs a deque permit for each job. Invariant: it holds permits only while a claim
+//! is in flight, and passes each one on exactly once: with a claimed job, in [`Effect::FindWork`],
+//! or in [`Effect::Release`]. No permit therefore sits idle here while it could be used to steal
+//! from a peer. Permits can come with an allowance of jobs that the first claim may also start. The
+//! same rule applies to that allowance, which is passed on in [`Effect::Push`].
 //!
-//! It moves on three occasions:
+//! Three events trigger it:
 //!
-//! - The deque runs low and gives permits ([`Input::Idle`]). It claims at once, and again while claims
-//!   come back full, unless it knows that the store is empty. Permits that the store has no job for
-//!   go on to the thief.
-//! - A nudge: the store has jobs again, or will have at a time that comes. It asks the deque for permits
-//!   ([`Effect::Acquire`]), and says which priority waits: jobs below it give way. While claims bring
-//!   jobs of that priority, it goes on.
-//! - The poll time, for when a nudge was lost. It asks for permits, too, but only while the deque
-//!   wants work. While it does not, it looks what the store has ([`Effect::Look`]): a high priority
-//!   does not wait behind a full deque.
+//! - The deque runs low and hands over permits ([`Input::Idle`]). Unless the store is known to be
+//!   empty, the prefetcher claims immediately, and repeats while claims come back full. Leftover
+//!   permits go to the thief.
+//! - A nudge reports that the store has jobs, or will have at a given time. The prefetcher requests
+//!   permits ([`Effect::Acquire`]) and names the waiting priority, so that jobs of lower priority
+//!   make room. It continues while claims return jobs of that priority.
+//! - The poll timer fires, which covers lost nudges. If the deque wants work, the prefetcher
+//!   requests permits. Otherwise it only checks what the store holds ([`Effect::Look`]), so that a
+//!   high-priority job does not wait behind a full deque.
 //!
-//! No wake-up is lost, because a wish never depends on the permits of the moment. That the store may
-//! have jobs is remembered here until a claim has come back short, and a nudge that arrives while a
-//! claim is in flight outlives that claim. That the deque wants work is remembered there: when it
-//! answers [`Effect::Acquire`] with none, it promises to give some as soon as it runs low, and for
-//! those there is a claim at once.
+//! No wake-up is lost, because both sides remember their state regardless of the permits available.
+//! The prefetcher remembers that the store may have jobs until a claim comes back short, and a
+//! nudge that arrives during a claim stays pending after it. The deque remembers that permits are
+//! wanted: if it answers [`Effect::Acquire`] with none, it hands some over as soon as it runs low,
+//! which triggers a claim.
 //!
-//! A claim is of the generation that asked for it. When the lease was lost meanwhile, what came is
-//! nobody's to run: it goes back to the store.
+//! A claim belongs to the generation that requested it. If the lease was lost in the meantime, the
+//! claimed jobs are not run and go back to the store.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! Who runs which handler: what is known of this node and of each present member.
+//! Tracks which handlers this node and each present member can run.
 //!
-//! A member's record names its handlers by digest; the set behind a digest is read from the store once
-//! and kept while a member has it. A member whose set is still being read counts as running nothing:
-//! a job is never placed, offered or hinted where it might not run.
+//! A member's record identifies its handlers by a digest. The set behind a digest is read from the
+//! store once and cached while any member uses it. Until its set has been read, a member counts as
+//! having no handlers, so a job is never placed on, offered to or hinted to a node that might be
+//! unable to run it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

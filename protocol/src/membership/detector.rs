@@ -1,9 +1,12 @@
-//! The probe cycle: whom to ping, what an answer or its absence means, what to tell along the way.
+//! The failure detector: chooses members to probe, interprets replies and timeouts, and piggybacks
+//! gossip on its datagrams.
 //!
-//! Invariants: a verdict is given only on a round in which this node's own timers were on time; an
-//! answer counts only if the probed process gave it; every datagram is filled by measure and never
-//! above its budget; a datagram to a member that is thought to be anything but alive carries that
-//! record first.
+//! Invariants:
+//!
+//! - A verdict is given only for a round in which this node's own timers fired on time.
+//! - A reply counts only if it comes from the process that was probed.
+//! - Each part of a datagram is measured before it is added, so no datagram exceeds the size limit.
+//! - A datagram to a member that is not considered alive carries that member's record first.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;

@@ -1,8 +1,9 @@
-//! News of members on their way: which go into the next datagram, and how often each is sent.
+//! The queue of gossip updates: chooses which go into the next datagram, and counts how often each
+//! is sent.
 //!
-//! Deaths and departures go before all else, then the news sent least often, then the newest. A
-//! third of each datagram, or as much as the next of them takes, is kept for news of the living, so that a mass death cannot delay a
-//! refutation.
+//! Deaths and departures go first, then the updates that were sent least often, then the newest. A
+//! third of each datagram is reserved for updates about living members, or more if the next such
+//! update needs it, so that a mass failure cannot delay a refutation.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

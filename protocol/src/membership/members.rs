@@ -1,10 +1,18 @@
-//! The member table and its rules: precedence, refutation, admission, departure, state exchange.
+//! The state machine that owns the member table. It handles precedence, refutation, admission,
+//! departure and state exchange.
 //!
-//! Invariants: of two records of one id the one of greater [`Member::precedence`] stands; nobody who is present
-//! dies by what others say, but by a verdict of this node's own detector; this
-//! node's own record is raised only by itself, and no word of others ends it: a process that hears of a
-//! newer one of its name asks for a generation above, which its store gives to one of the two; nobody
-//! who left is dialled.
+//! It also decides when and to whom to connect for joins and state exchanges, because both concern
+//! the table. The socket only carries the streams, and the detector owns datagrams and the stream
+//! ping.
+//!
+//! Invariants:
+//!
+//! - Of two records with the same id, the one with the greater [`Member::precedence`] wins.
+//! - A present member is declared dead only by this node's own detector, never on a peer's report.
+//! - Only this node advances its own record, and no report from a peer stops the node. A process
+//!   that learns of a newer process with its name requests a higher generation, which the store
+//!   grants to only one of the two.
+//! - A member that has left is never dialled.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the two machines of membership tell each other.
+//! The messages between the failure detector and the member table.
 
 use crate::id::{Generation, Incarnation, NodeId};
 use crate::load::LoadReport;

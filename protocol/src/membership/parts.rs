@@ -1,4 +1,5 @@
-//! What keeps healthy members alive, part by part, so that the simulator can show what each is worth.
+//! Switches for the individual mechanisms that prevent false failure detection, so that the
+//! simulator can measure the effect of each.
 
 /// What a node has of these. All of them, but where the simulator compares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Member records in memory, each kept once for all tables that share a [`Records`].
+//! Interns member records, so that all tables sharing a [`Records`] hold a single copy of each.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,7 +1,8 @@
-//! How long members take to answer.
+//! Estimates the round-trip time to each member.
 //!
-//! Source: Paxson, Allman, Chu, Sargent, *Computing TCP's Retransmission Timer* (RFC 6298): a smoothed round trip, and
-//! four times its variation. Its bounds are the caller's.
+//! The timeout is the smoothed round-trip time plus four times its variation, and the caller sets
+//! its bounds. Source: Paxson, Allman, Chu, Sargent, *Computing TCP's Retransmission Timer* (RFC
+//! 6298).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

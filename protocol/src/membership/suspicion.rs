@@ -1,4 +1,4 @@
-//! How long a suspicion lasts, and the timers of those that stand.
+//! Computes suspicion timeouts and keeps the timers of active suspicions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

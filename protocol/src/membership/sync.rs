@@ -1,5 +1,5 @@
-//! When to exchange full state, and with whom: seeds, random members, and the dead, who may only
-//! have been cut off.
+//! Schedules full state exchanges with seeds, random members, and dead members, which may only have
+//! been partitioned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

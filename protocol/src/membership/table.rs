@@ -1,8 +1,13 @@
-//! The member table: the greatest record of each id, and what a change of it means to subscribers.
+//! The member table, which holds the highest-precedence record of each node and turns changes into
+//! membership events.
 //!
-//! Invariants: a record gives way only to one of greater precedence; each event's epoch is one
-//! greater than the one before; the snapshot is what the events add up to; at most [`MEMBERS_MAX`]
-//! records are held, and only tombstones give way when it is full, the oldest first.
+//! Invariants:
+//!
+//! - A record is replaced only by one of greater precedence.
+//! - Each event's epoch is one greater than the previous event's.
+//! - Applying all events in order gives the snapshot.
+//! - The table holds at most [`MEMBERS_MAX`] records. When it is full, only tombstones are evicted,
+//!   oldest first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! One atomic word of shared memory, of any provider.
+//! An abstraction over one atomic word, so that the same code runs on shared memory, on the heap
+//! and under a model checker.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,8 +1,8 @@
-//! The rows whose heartbeat stands still: the watchdog's look at the heartbeat table.
+//! Finds the workers and clients whose heartbeat has stalled, for the watchdog.
 //!
-//! Suspicion only: a row whose beat has not changed for a while, by the observer's own clock, is
-//! worth a look at its lock. Death is proved by the lock alone, so a long pass, a busy machine or a
-//! clock that jumps costs a look and never a worker.
+//! A heartbeat that has not changed for a while, by the observer's own clock, is only a reason to
+//! check that row's file lock. Only the lock proves that a process is dead. A long pass, a busy
+//! machine or a clock jump therefore causes an extra check, but never the loss of a worker.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

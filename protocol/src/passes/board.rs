@@ -1,22 +1,32 @@
-//! The board: all slots with their hint rings and the workers that sleep, and the order of the steps
-//! between them.
+//! The board: all slots, their hint rings and the set of sleeping workers. It defines the order of
+//! the steps that submit, claim, finish and collect a pass.
 //!
-//! | killed after | what is left | what recovers it |
+//! The path of a pass is inlined and its state fits in registers, because loading structures from
+//! the stack would cost more than all the atomic instructions together. That is why [`Board`] is a
+//! single pointer.
+//!
+//! A worker that finds a ready slot in its scan before sleeping tries the rings first. The scan may
+//! have gone past the slot of an earlier pass just before that pass was submitted, and the later
+//! pass must not overtake it.
+//!
+//! A process can be killed after any step:
+//!
+//! | killed after | state left behind | recovery |
 //! |---|---|---|
-//! | writing the call | FREE | nothing was accepted; the next owner of the range uses the slot |
-//! | READY | no hint | a worker's scan before it sleeps and at each time-out, or the watchdog's rehint |
-//! | the hint | the tail is behind, nobody was woken | the next enqueue moves it; a sleeper's time-out |
-//! | taking a hint out of a full ring | a pass without a hint, others out of order | as after READY |
-//! | clearing a sleeper's bit | nobody wakes it | its time-out |
-//! | CLAIMED | a stale hint | the next worker empties the cell; [`Board::recover`] requeues the slot |
-//! | emptying the cell | the head is behind | the next worker moves it |
-//! | writing the reply | CLAIMED | [`Board::recover`]: the next attempt overwrites it |
-//! | DONE | the client was not told | [`Board::recover`] tells it; its own look at each time-out |
-//! | telling the client | nobody was woken | the client's time-out |
-//! | collecting | DONE, or FREE | adopted by the client's name, or freed when its time is over |
-//! | taking a call back | a stale hint | the next worker, or who needs the room, empties the cell |
-//! | requeuing in `recover` | READY, no hint | as after READY |
-//! | any other step of `recover` | the rest is as it was | the next holder of the worker's lock does it again |
+//! | writing the call | FREE | nothing was accepted; the next owner of the range reuses the slot |
+//! | setting READY | no hint | a worker's scan before it sleeps and at each timeout, or a new hint from the watchdog |
+//! | adding the hint | the tail lags, and no worker was woken | the next enqueue advances the tail; a sleeping worker times out |
+//! | removing a hint from a full ring | a pass without a hint, and others out of order | as after setting READY |
+//! | clearing a sleeper's bit | the worker is not woken | the worker times out |
+//! | setting CLAIMED | a stale hint | the next worker empties the cell; [`Board::recover`] requeues the slot |
+//! | emptying the cell | the head lags | the next worker advances the head |
+//! | writing the reply | CLAIMED | [`Board::recover`] requeues the slot; the next attempt overwrites the reply |
+//! | setting DONE | the client was not notified | [`Board::recover`] notifies it; the client also checks at each timeout |
+//! | notifying the client | the client was not woken | the client times out |
+//! | collecting | DONE or FREE | the next client of that name adopts the reply, or the reply expires |
+//! | cancelling a call | a stale hint | the next worker, or a process that needs the room, empties the cell |
+//! | requeuing in `recover` | READY without a hint | as after setting READY |
+//! | any other step of `recover` | recovery is incomplete | the next holder of the worker's lock repeats the recovery |
 
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 

@@ -1,12 +1,15 @@
-//! How a client learns which of its slots are done: a bit for each, 64 a word, which a worker sets after DONE.
+//! Completion bitmaps, which tell a client which of its slots are done. Each slot has one bit, 64
+//! to a word, which the worker sets after DONE.
 //!
-//! Invariant: with a reply, [`gather`] finds every reply that the same worker has announced before it. Sorted by their
-//! submission, the replies of one worker are then handed out in the order in which it ran them.
+//! Invariant: when [`gather`] finds a reply, it also finds every reply that the same worker
+//! announced earlier. Once sorted by submission, one worker's replies are therefore delivered in
+//! the order in which it ran them.
 //!
-//! The words are read one after another, so an earlier reply may be announced in a word that was read already: after a
-//! find all other words are read once more. And a client that has taken a reply without its bit leaves a bit that may
-//! stand for the slot's next pass before that is announced. Such a bit is *doubtful*: it counts only where the slot is
-//! done, and then its own word is read again too.
+//! Two cases need care. First, the words are read one at a time, so an earlier reply may be
+//! announced in a word that was already read. After finding a reply, the client therefore reads all
+//! other words again. Second, a client that takes a reply without clearing its bit leaves a stale
+//! bit, which could be mistaken for the slot's next pass before that pass is announced. Such a
+//! *doubtful* bit counts only if the slot is done, and its own word is then read again too.
 
 use std::sync::atomic::Ordering::{AcqRel, Relaxed};
 

@@ -1,7 +1,7 @@
-//! The files of a pass directory: their names, and what each byte of the lock file stands for.
+//! The file names in a pass directory, and the meaning of each byte of the lock file.
 //!
-//! The lock file is a table of bytes that are locked and never read, but for its beginning, where the
-//! instance id of its pass file stands. Locks on ranges need no bytes behind them, so the table has
+//! The bytes of the lock file are locked but never read, except for the first ones, which hold the
+//! instance id of the pass file. Byte-range locks can extend past the end of a file, so there is
 //! room for any number of rows.
 
 use super::ids::{ClientIndex, WorkerIndex};

@@ -1,8 +1,8 @@
-//! What stands in a slot beside its word: the call, and the reply.
+//! The encoding of the call and the reply in a slot.
 //!
-//! Each is one word of description and the bytes: up to [`INLINE_BYTES`] inside the slot, more in
-//! the buffer that belongs to the slot. The reader checks the lengths against the layout before
-//! touching a byte, so that a file written by something else is an error and not a crash.
+//! Each consists of a descriptor word and a payload. Payloads of up to [`INLINE_BYTES`] are stored
+//! in the slot, and larger ones in the slot's buffer. The reader checks lengths against the layout
+//! before accessing any byte, so a corrupt file causes an error and not a crash.
 
 use super::ids::{ClosureId, Priority};
 use super::slot::ATTEMPT_MAX;

@@ -1,9 +1,14 @@
 //! Decides when a waiting pass worker or client spins and when it sleeps.
 //!
 //! Waking a thread costs tens of microseconds, while a poll costs tens of nanoseconds. A waiting
-//! thread therefore spins while it expects work sooner than a wake-up would take. When work arrives
-//! in a rapid stream, the thread pauses briefly to let a batch accumulate, because each poll takes
-//! cache lines away from the producer.
+//! thread therefore spins while it expects work sooner than a wake-up would take.
+//!
+//! Taking passes one at a time moves cache lines between CPUs for each pass, so the side that is
+//! ahead pauses briefly to let a batch accumulate. This applies to a worker that has emptied the
+//! ring after several claims, and to a client that polls with at least 64 passes in flight. The
+//! pause grows with the batch, up to 256 `pause` instructions (about 10 µs). A worker pauses that
+//! long only for clients that poll, and otherwise for under a microsecond. A client that submits
+//! between polls checks for replies every 2 µs.
 
 use std::time::Duration;
 

@@ -1,19 +1,20 @@
-//! The recovery of what dead workers and clients left: whose lock is probed, what is reclaimed in
-//! which order, and who joined, was lost, or ran too long.
+//! The watchdog's state machine. It recovers the passes of dead workers and clients, and reports
+//! workers that joined, were lost or overran a deadline.
 //!
-//! A suspicion only chooses whose lock is probed: a heartbeat that stands still ([`Beats`]), the end of
-//! a process, and at every full scan each row that is held. The lock alone proves a death. So several
-//! observers of one directory do no harm, and neither does one that stops between two effects: each
-//! effect is done with the row's lock, and may be done again.
+//! A row's lock is probed when its heartbeat stalls ([`Beats`]), when its process exits, and at
+//! every full scan. Only the lock proves that a process is dead. Each effect is idempotent and is
+//! performed while holding the row's lock, so it is safe to run several watchdogs on one directory,
+//! and for a watchdog to stop between two effects.
 //!
-//! The machine reads the directory's rows itself ([`Rows`]), as shared memory that anyone may write at
-//! any time. What it asks for is in this order:
+//! The state machine reads the directory's rows directly ([`Rows`]), from shared memory that any
+//! process may write at any time. It emits effects in this order:
 //!
-//! 1. dead workers first, so that their passes wait again before anything else is looked for;
-//! 2. hints for passes that wait without one, in one walk over the rings;
-//! 3. dead clients, whose passes have their hints by then;
-//! 4. when all of this was carried: who joined and was lost, as the roster says it then;
-//! 5. workers with a pass past its deadline, each run once.
+//! 1. Recover dead workers, so that their passes are requeued before anything else is examined.
+//! 2. Add hints for waiting passes that have none, in one walk over the rings.
+//! 3. Recover dead clients, whose passes have hints by now.
+//! 4. Once those effects have been performed, report joins and losses according to the current
+//!    roster.
+//! 5. Report workers whose pass is past its deadline, once per run.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,25 +1,29 @@
-//! The hint ring: where workers look for slots that are ready.
+//! The hint ring, a lock-free queue that tells workers which slots are ready.
 //!
-//! A cell is `lap:24 | generation:20 | slot + 1:20`; without a slot it is empty. Position `p` of the
-//! ring is cell `p mod cells` in lap `p div cells`. A cell that is empty in its position's lap waits
-//! for a hint; the hint stays until its slot was claimed, or was found to be stale; then the cell is
-//! emptied *into the next lap*.
+//! A cell is `lap:24 | generation:20 | slot + 1:20`, and is empty if its slot field is zero.
+//! Position `p` is cell `p mod cells` in lap `p div cells`. A cell that is empty in its position's
+//! lap can take a hint. The hint stays until its slot is claimed or it is found to be stale. The
+//! cell is then emptied *and advanced to the next lap*.
 //!
-//! Enqueue: (1) compare-and-set the first open cell to the hint, (2) now and then move the tail there.
-//! Dequeue: (1) claim the slot, (2) empty the cell, (3) now and then move the head there. Head and
-//! tail only say where to begin, and are behind most of the time: the cells tell what was enqueued and
-//! dequeued, so a process killed between two steps has left nothing to wait for. A hint that is lost
-//! with its process, or for which there was no room, is found by looking at the slots.
+//! To enqueue, a process (1) writes the hint to the first open cell with a compare-and-set, and (2)
+//! occasionally advances the tail. To dequeue, it (1) claims the slot, (2) empties the cell, and
+//! (3) occasionally advances the head.
 //!
-//! A hint carries the low bits of its slot's generation: one of a pass that was taken back does not
-//! stand for the next pass in the same slot, so order holds across cancellation.
+//! The head and tail only say where to start searching. They are updated once per eight positions,
+//! which saves touching one shared cache line per pass. The cells record what was enqueued and
+//! dequeued, so a process that is killed between two steps blocks nobody. If a hint is lost with
+//! its process or does not fit in the ring, a scan of the slots finds the pass.
 //!
-//! A worker that lacks a closure walks past its hint, and remembers in a [`Cursor`] of its own how
-//! far it has looked. So all closures share a ring, in one order, and none is in another's way.
+//! A hint carries the low bits of its slot's generation. Otherwise the hint of a cancelled pass
+//! would stand for the next pass in that slot and let it run out of order.
 //!
-//! Laps and generations are cut to their low bits, so a process that sleeps between a read and its
-//! compare-and-set for exactly a whole number of turns of those bits may misplace or erase a hint.
-//! That is a lost hint, and is found as one.
+//! A worker skips hints for closures that it does not have, and keeps its own position in a
+//! [`Cursor`]. All closures can therefore share one ring, in one order, without blocking each
+//! other.
+//!
+//! Laps and generations are truncated. A process that is paused between a read and its
+//! compare-and-set for exactly a whole number of wrap-arounds may misplace or erase a hint. This is
+//! recovered like any other lost hint.
 
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 

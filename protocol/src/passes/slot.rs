@@ -1,6 +1,8 @@
-//! The slot word: who may touch a slot, and what it may become.
+//! The state word of a slot, which determines who may access the slot and which transitions are
+//! legal.
 //!
-//! `state:4 | attempt:6 | worker:14 | generation:40`, the state in the highest bits.
+//! The word is `state:4 | attempt:6 | worker:14 | generation:40`, with the state in the highest
+//! bits.
 //!
 //! ```text
 //!            client: write, then store                worker w: compare-and-set
@@ -13,9 +15,9 @@
 //!                                                                      w: store
 //! ```
 //!
-//! In FREE and DONE the slot's bytes are the client's, in CLAIMED the worker's, in READY nobody
-//! writes them. CLAIMED(w) is taken back only by a process that holds proof that w is dead, so no two
-//! ever write the same bytes.
+//! The slot's bytes belong to the client in FREE and DONE, and to the worker in CLAIMED. Nobody
+//! writes them in READY. CLAIMED(w) is revoked only by a process that has proof that worker w is
+//! dead, so two processes never write the same bytes.
 
 use super::ids::{ATTEMPT_BITS, GENERATION_BITS, WorkerIndex};
 use crate::limits::{PASS_ATTEMPTS_MAX, PASS_WORKERS_MAX};

@@ -1,9 +1,9 @@
-//! The range of slots that a new client takes.
+//! Chooses the range of slots for a new client.
 //!
-//! A client that died leaves its range with passes in it. They are for the next client of its name,
-//! so that one comes first; then a range with nothing in it; and a stranger's only where there is no
-//! other, for then the replies in it are dropped. An empty name is no client's name: a client without
-//! one has no successor.
+//! A client that dies leaves passes in its range, which are meant for the next client with the same
+//! name. A new client therefore prefers its predecessor's range, then an empty range. It takes the
+//! range of a dead client with another name only as a last resort, because the replies in it are
+//! then dropped. A client with an empty name has no successor.
 
 /// A choice of ranges, tried in the order of [`Choice::ALL`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

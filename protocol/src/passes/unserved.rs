@@ -1,7 +1,7 @@
-//! When a pass comes back because nobody can run it.
+//! Decides when a pass is returned to its client because no worker can run it.
 //!
-//! Its client looks now and then at what waits. A pass counts as without a worker from the first look
-//! at which no living worker had its closure, and again after any look at which one had.
+//! The client checks its waiting passes periodically. A pass's timer starts at the first check at
+//! which no live worker has its closure, and is reset by any check at which one does.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! How worlds are made.
+//! Constructors for simulated worlds.
 
 use crate::membership::SwimConfig;
 use crate::membership::parts::Parts;

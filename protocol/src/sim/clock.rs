@@ -1,4 +1,4 @@
-//! The clocks of one host: one that measures time, and one that shows the time of day.
+//! The monotonic clock and the wall clock of a simulated host.
 
 use std::time::Duration;
 

@@ -1,9 +1,10 @@
-//! What a mesh will do, for who plans one: how soon all know all, how soon a death is known, what that costs on
-//! the network, and who is called dead that lives.
+//! Forecasts the behaviour of a planned mesh: convergence time, failure detection time, network
+//! traffic and false positives.
 //!
-//! A run has up to four parts. All members start at once, with one seed. Then the mesh stands for a while, with
-//! members that stall and that restart. Then some crash, one after another. At last some are cut off from the others,
-//! for ten times as long as a confirmed suspicion lasts, and the mesh has to heal.
+//! A run has up to four phases. First, all members start at once with one seed. Second, the mesh
+//! runs for a while as members stall and restart. Third, some members crash, one after another.
+//! Finally, some members are partitioned for ten times the duration of a confirmed suspicion, and
+//! the mesh has to heal.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

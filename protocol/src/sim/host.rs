@@ -1,4 +1,4 @@
-//! One host and the node on it.
+//! A simulated host and the node that runs on it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! The machines of one node, as one thing with inputs and outputs.
+//! Combines the state machines of one node behind a single set of inputs and outputs.
 
 use crate::id::Generation;
 use crate::load::Load;

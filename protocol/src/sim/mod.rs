@@ -1,13 +1,16 @@
-//! The simulator: many nodes, their network, mailboxes and clocks, on virtual time from one seed.
+//! A deterministic simulator of many nodes with their network, mailboxes and clocks. It runs on
+//! virtual time from a single seed.
 //!
-//! A [`World`] runs hosts. Each host is one [`Machines`]: the set of pure machines of a node, with
-//! inputs and outputs and nothing else. The world carries outputs to inputs: datagrams as bytes
-//! through [`Network`], streams as frames, messages between the machines of one node through
-//! delayed mailboxes. A further machine is a field of `Machines` and a variant of its mail; a
-//! further fault is a field of [`Faults`]; a further rule is a file under [`invariants`].
+//! A [`World`] runs hosts. Each host has one [`Machines`], the node's pure state machines, which
+//! interact only through inputs and outputs. The world delivers outputs as inputs: datagrams as
+//! bytes through [`Network`], streams as frames, and messages within a node through delayed
+//! mailboxes.
 //!
-//! The same seed gives the same run, step by step. [`for_seeds`] runs a scenario over many and names
-//! the one that failed.
+//! To add a state machine, add a field to `Machines` and a variant to its mail type. To add a
+//! fault, add a field to [`Faults`]. To add an invariant, add a file under [`invariants`].
+//!
+//! The same seed always gives the same run. [`for_seeds`] runs a scenario with many seeds and
+//! reports the one that failed.
 
 mod build;
 mod clock;

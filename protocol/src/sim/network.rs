@@ -1,4 +1,5 @@
-//! The virtual network: what becomes of a datagram or a stream between two hosts.
+//! The virtual network, which decides how datagrams and streams between two hosts are delayed or
+//! lost.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -1,4 +1,4 @@
-//! What is to happen, in the order of its time; what has the same time, in the order it was planned.
+//! The simulator's event queue, ordered by time and then by insertion order.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

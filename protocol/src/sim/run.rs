@@ -1,4 +1,4 @@
-//! Running a scenario over seeds, so that a failure can be replayed.
+//! Runs a scenario with many seeds, and reports a failing seed so that it can be replayed.
 
 /// Runs of the whole mesh, where nobody says otherwise.
 pub const RUNS: u64 = 1_000;

@@ -1,5 +1,5 @@
-//! What befalls a mesh, as a list: the simulator plays it on virtual time, from many seeds, and a test of the root crate
-//! with real nodes over real sockets.
+//! Fault scenarios, written as lists of steps. The simulator runs them on virtual time with many
+//! seeds, and an integration test runs them with real nodes and sockets.
 
 use std::ops::Range;
 use std::time::Duration;

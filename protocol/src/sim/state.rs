@@ -1,5 +1,5 @@
-//! What a world keeps of its streams, connections, store and clients, and what is to happen there.
-//! Data alone: what becomes of it is told under `world`.
+//! The data types for a world's streams, connections, store, clients and scheduled events. The
+//! logic is in `world`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

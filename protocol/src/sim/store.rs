@@ -1,4 +1,4 @@
-//! The store as a party of the world: the reference model behind a latency, and its faults.
+//! The simulated store: the reference model with added latency and injected faults.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -1,4 +1,5 @@
-//! What happens in a world, in numbers: a mesh of thousands has more events than can be kept.
+//! Aggregate counters for a simulation, because a mesh of thousands of nodes produces too many
+//! events to keep.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

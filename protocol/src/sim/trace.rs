@@ -1,4 +1,4 @@
-//! What happens in a world, step by step, for who replays a failure: `MESHWORK_TRACE=1`.
+//! Prints every step of a simulation when `MESHWORK_TRACE=1` is set, for debugging a failure.
 
 use crate::limits::DATAGRAM_DECODE_BYTES_MAX;
 use crate::membership::detector;

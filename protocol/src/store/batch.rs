@@ -1,17 +1,20 @@
-//! What a store commits together.
+//! Group commit: decides which requests a store commits together.
 //!
-//! A commit costs the same for one request as for a thousand. So what arrives while one runs waits,
-//! and is committed together in the next one, without lingering for more. Lease operations go first:
-//! a lease must not be lost behind a flood of jobs. Reads come after the writes of their batch have
-//! been committed, so they see the effects of what was asked before them.
+//! A commit costs about the same for one request as for a thousand. Requests that arrive during a
+//! commit are therefore batched into the next one, which starts without waiting for more. Lease
+//! operations go first, so that a flood of jobs cannot cost a node its lease. Reads run after the
+//! writes of their batch have been committed, so they see the effects of earlier requests.
 //!
-//! Invariants: a request is in one batch, or is refused. A batch has at most [`BATCH_UNITS_MAX`] units
-//! and the last request that crosses that; about [`WAITING_UNITS_MAX`] units wait, and past it only
-//! lease operations are let in. A flood puts no commit off: once that much has arrived since the last,
-//! the next is made before anything else is taken in.
+//! Invariants:
 //!
-//! How a commit waits for other processes of the same file is the store's own business (SQLite's lock,
-//! and the turns at it).
+//! - Each request is either in exactly one batch or rejected.
+//! - A batch holds at most [`BATCH_UNITS_MAX`] units, plus the request that crosses this limit.
+//! - About [`WAITING_UNITS_MAX`] units can wait. Beyond that, only lease operations are admitted.
+//! - A flood cannot postpone a commit. Once that many units have arrived since the last commit, the
+//!   next one runs before any more requests are taken in.
+//!
+//! Waiting for other processes that use the same database, such as for SQLite's write lock, is up
+//! to each backend.
 
 use std::collections::VecDeque;
 

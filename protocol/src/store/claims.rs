@@ -1,11 +1,15 @@
-//! Which of the due jobs a claim takes: the same for every store, whatever its indexes.
+//! Selects the due jobs that a claim takes. The selection is the same for every backend, whatever
+//! its indexes.
 //!
-//! The highest priority of all comes first. Within it jobs of the node's own affinity come before others,
-//! and of both each tenant has its turn: one job of each, then a second of each, and so on, each tenant's
-//! oldest first. So a tenant with a million jobs fills no claim while another has one. Where there are more
-//! tenants than a claim takes jobs, the next claim goes on after the last. At every eighth claim one job is
-//! taken from the other end, so that nothing waits indefinitely. Tenants that the claiming node says are at a
-//! limit are passed by, and so are handlers, by the store.
+//! The highest priority comes first. Within a priority, jobs with affinity to the claiming node
+//! come before the rest. Within each of these groups, tenants are served round robin, each with its
+//! oldest job first, so a tenant with a million jobs cannot crowd out a tenant with one. If there
+//! are more tenants than the claim has room for, the next claim continues after the last tenant
+//! served.
+//!
+//! To prevent starvation, every eighth claim takes one job from the opposite end of this order.
+//! Tenants that the claiming node reports to be at a limit are skipped here, and the store skips
+//! such handlers.
 
 mod window;
 

@@ -1,10 +1,11 @@
-//! What time it is for a store, and by which clock a job is due.
+//! The store's two clocks, and the choice of the clock by which each job is due.
 //!
-//! A store reads two clocks. The *time of day* is what people set and see, and what a job at a time of
-//! day is due by. The *steady* clock only goes on, whatever is done to the time of day: delays, and the
-//! order of what waits, are counted by it. It begins as the time of day and goes on by the time that the
-//! machine is up, suspended or not; only what lies between two runs of a machine has to be taken from
-//! the time of day. The clocks are the store's, not those of the nodes that ask it.
+//! The *wall clock* is the time that people set and see. Jobs scheduled for a specific time use it.
+//! The *steady* clock is monotonic and unaffected by changes to the wall clock. Delays and queue
+//! order use it. It starts at the wall-clock time and advances with the machine's uptime, including
+//! time spent suspended. Only the gap between two boots is taken from the wall clock.
+//!
+//! Both clocks belong to the store, not to the nodes that send it requests.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! Jobs and leases in memory, and every change that a store makes to them.
+//! The in-memory table of jobs and leases, which is the reference model for every store backend.
 //!
-//! Invariant: [`JobTable::put`] is the one place that changes a row's state or owner, so each row
-//! stands in exactly the orders that its state calls for.
+//! Invariant: only [`JobTable::put`] changes a row's state or owner, so each row is in exactly the
+//! indexes that its state requires.
 
 mod claims;
 mod due;

@@ -1,8 +1,10 @@
-//! Which connections a listener keeps.
+//! Decides which connections a listener keeps when it is full.
 //!
-//! A new connection is never refused for want of room, or silent ones could hold every place: the oldest of the address
-//! that has most is closed for it. Each stage has places of its own, so a connection displaces none that has proven more
-//! than it has.
+//! A new connection is never refused for lack of room, because idle connections could then occupy
+//! every place. Instead the listener closes the oldest connection of the address that has the most.
+//! Each stage of the handshake has its own limit, so a connection never displaces one that has got
+//! further. If more than 128 nodes start a handshake with one seed at once, some of them have to
+//! retry.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};

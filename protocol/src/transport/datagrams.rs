@@ -1,12 +1,13 @@
-//! The datagrams of one process: how they leave, and which of those that arrive reach its machines.
+//! Encrypts outgoing datagrams, and filters incoming ones before they reach the state machines.
 //!
-//! Precedence alone does not make a replay harmless. An old record loses only while a newer one is remembered, and not
-//! at a node that has restarted; a ping is answered, and a nudge costs a query, each time. So a sealed datagram counts
-//! at one node (its name is in the seal), for one process of it (its generation), once (the window of its sender). No
-//! clock is compared.
+//! Record precedence alone does not make replays harmless. An old record loses only while a newer
+//! one is remembered, which it is not after a restart. Each replayed ping also costs a reply, and
+//! each replayed nudge a query. An encrypted datagram is therefore accepted by only one node (its
+//! name is authenticated), by only one process of that node (its generation), and only once (the
+//! sender's replay window). No clocks are compared.
 //!
-//! Invariant: what is not authentic, or not new, uses nobody's rate. Otherwise a forged source address could silence a
-//! member.
+//! Invariant: forged and replayed datagrams count against no rate limit. Otherwise a spoofed source
+//! address could silence a member.
 
 use std::net::SocketAddr;
 

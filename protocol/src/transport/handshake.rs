@@ -1,5 +1,5 @@
-//! How a stream begins, and how its frames are sealed: `Noise_NNpsk0_25519_ChaChaPoly_SHA256` (The Noise Protocol
-//! Framework, revision 34, section 9).
+//! The handshake that opens a stream, and the encryption of its frames, using
+//! `Noise_NNpsk0_25519_ChaChaPoly_SHA256` (The Noise Protocol Framework, revision 34, section 9).
 //!
 //! ```text
 //! initiator ── opening:      prefix | psk, e | its Hello ──▶ responder
@@ -7,12 +7,16 @@
 //!           ── confirmation: an empty frame, sealed ───────▶
 //! ```
 //!
-//! Each [`Hello`] is a payload of the handshake, so the keys of the stream depend on both names and generations; the
-//! prologue adds the version and the port. An opening can be recorded and sent again, so the responder takes its peer
-//! for authentic only after the confirmation. A prefix alone, as a reply, refuses the key; it is not authenticated, and
-//! good for a line in the log, no more.
+//! Each [`Hello`] is a handshake payload, so the stream's keys depend on both names and
+//! generations. The prologue adds the version and the port.
 //!
-//! Without a key the same three frames travel in the clear: encryption changes no timing.
+//! An opening can be recorded and replayed, so the responder trusts its peer only after the
+//! confirmation, which costs no extra round trip. A reply that consists only of the prefix rejects
+//! the key. It is not authenticated, so it is used only for logging. A completed handshake also
+//! serves as the answer to a stream ping.
+//!
+//! Without a key, the same three frames are sent unencrypted. There is thus one path to test, and
+//! enabling encryption does not change the timing.
 
 use std::cell::Cell;
 

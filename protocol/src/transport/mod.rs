@@ -1,8 +1,9 @@
-//! What stands between the network and the machines of a node: keys, sealed datagrams, the handshake of streams, and
-//! the bounds on what a sender can cost.
+//! The security layer between the network and a node's state machines: keys, datagram encryption,
+//! the stream handshake, and limits on the resources that a sender can use.
 //!
-//! Invariant: where a [keyring](keyring::Keyring) requires encryption, no byte of a peer is decoded before it was
-//! authenticated, and no message reaches a machine twice. Nonces and ephemeral keys are passed in.
+//! Invariant: if the [keyring](keyring::Keyring) requires encryption, no message from a peer is
+//! decoded before it is authenticated, and no message reaches a state machine twice. The caller
+//! supplies nonces and ephemeral keys.
 
 pub mod connections;
 pub mod datagrams;

@@ -1,7 +1,9 @@
-//! How much one sender may ask for in a second, in tables that are bounded.
+//! Per-sender rate limits, kept in tables of bounded size.
 //!
-//! A flood from one address costs a node the time to drop it, and not that to read it: what others send is still
-//! heard.
+//! Datagrams over the limit are dropped before their updates are decoded, so a flood from one
+//! address is cheap to discard and traffic from other senders still gets through. With a key, only
+//! authentic datagrams that are not replays count against the limit. Otherwise a spoofed source
+//! address could use up a member's share.
 
 use std::collections::HashMap;
 use std::hash::Hash;

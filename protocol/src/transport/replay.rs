@@ -1,7 +1,8 @@
-//! Which datagrams of each sender were seen.
+//! Replay protection: remembers which datagrams have been received from each sender.
 //!
-//! A sender numbers all its datagrams in one sequence, so a receiver sees gaps of any width, and a bitmap as in
-//! RFC 6479 would not do. A window is the greatest numbers that were seen; what is below all of a full one is too old.
+//! A sender numbers its datagrams to all peers in one sequence, so a receiver sees gaps of any
+//! size, and a bitmap as in RFC 6479 would not work. Instead a window holds the highest sequence
+//! numbers seen. Once it is full, a number below all of them is rejected as too old.
 
 use std::collections::{HashMap, VecDeque};
 

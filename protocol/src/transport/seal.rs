@@ -1,12 +1,17 @@
-//! The bytes of a sealed datagram: XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha-03).
+//! The format of a sealed (encrypted and authenticated) datagram, using XChaCha20-Poly1305
+//! (draft-irtf-cfrg-xchacha-03).
 //!
 //! ```text
 //! header 8 | random 16 | encrypted( sequence 6 | receiver's generation 6 | message ) | tag 16
 //! ```
 //!
-//! The nonce is the random bytes followed by the header: two of 2^48 datagrams under one key have the same with a
-//! probability below 2^-32. The associated data is the header followed by the receiver's name, which does not travel: a
-//! datagram opens at the node that it was sealed for, and nowhere else.
+//! The nonce is the 16 random bytes followed by the header. Among 2^48 datagrams under one key, the
+//! probability of a repeated nonce is below 2^-32. Reusing the header leaves room for replay
+//! protection within 44 bytes of overhead. A timestamp would be shorter, but would make membership
+//! depend on synchronized clocks.
+//!
+//! The associated data is the header followed by the receiver's name, which is not sent. Only the
+//! intended node therefore accepts the datagram.
 
 use chacha20::{R20, hchacha};
 use ring::aead::{self, Aad, CHACHA20_POLY1305, LessSafeKey, UnboundKey};

@@ -1,11 +1,13 @@
-//! The one place that knows bincode.
+//! Encodes and decodes messages. This is the only module that uses bincode.
 //!
-//! Version 2.0.1, standard configuration: little-endian, variable-length integers, lengths before
-//! sequences, variants by number. Decoding must use every byte. bincode is no longer maintained; the
-//! day it must be replaced by a compatible codec, it is this file and a run of the golden tests.
+//! The format is bincode 2.0.1 in its standard configuration: little-endian, variable-length
+//! integers, length-prefixed sequences and numbered variants. Decoding must consume every byte.
+//! bincode is no longer maintained. To replace it with a compatible codec, change this file and run
+//! the golden tests.
 //!
-//! Nothing is allocated for what a length only announces. Texts are read from the bytes that are
-//! there (`deserialize_str`), and lists are `bounded` and grow with their elements.
+//! A length prefix alone never causes an allocation. Strings are read from the bytes that are
+//! actually present (`deserialize_str`), and lists are `bounded` and grow as their elements are
+//! decoded.
 
 use std::fmt;
 use std::marker::PhantomData;

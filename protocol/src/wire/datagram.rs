@@ -4,6 +4,9 @@
 //! The layout is `magic u16 | version u8 | key id u8 | mesh id u32 | message`, with a big-endian
 //! header. Key id 0 means that the message is unencrypted. See [`seal`](crate::transport::seal) for
 //! the encrypted form. A node drops and counts datagrams that are not meant for it.
+//!
+//! There is no datagram for state exchange. Dead members and seeds are retried with a stream
+//! exchange or a ping, so a third mechanism would add nothing.
 
 use std::net::SocketAddr;
 use std::time::Duration;

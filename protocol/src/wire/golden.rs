@@ -1,5 +1,7 @@
-//! The exact bytes of every message and variant. A change here is a change of the wire: nodes of the
-//! versions before and after cannot talk, and [`VERSION`](super::datagram::VERSION) must grow.
+//! Golden tests for the exact bytes of every message and variant.
+//!
+//! Any change here changes the wire format. Old and new nodes can then no longer communicate, so
+//! [`VERSION`](super::datagram::VERSION) must be incremented.
 
 use std::fmt::{Debug, Write};
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
-//! What nodes say to each other, and its bytes.
+//! The wire protocol: the messages between nodes and their encoding.
 //!
-//! The bytes of every message are pinned by tests (`golden`), so that the codec can be replaced
-//! without a flag day. Only [`codec`] knows which codec it is.
+//! Golden tests pin the bytes of every message, so the codec can be replaced without upgrading all
+//! nodes at once. Only [`codec`] depends on the codec in use.
 
 pub mod codec;
 pub mod datagram;

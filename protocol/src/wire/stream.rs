@@ -1,8 +1,9 @@
-//! Streams: length-prefixed frames on the gossip port (join, state exchange, stream ping) and on
-//! the steal port.
+//! The format of TCP streams, which carry joins, state exchanges and stream pings on the gossip
+//! port, and steals on the steal port.
 //!
-//! A frame is a 4-byte big-endian length and that many bytes, at most [`FRAME_BYTES_MAX`]. The first
-//! frames are the [handshake](crate::transport::handshake), with a [`Hello`] each way.
+//! A frame is a 4-byte big-endian length followed by that many bytes, at most [`FRAME_BYTES_MAX`].
+//! The first frames are the [handshake](crate::transport::handshake), which carries a [`Hello`] in
+//! each direction.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,5 @@
-//! The deque's capacity, counted in permits so that nothing on its way here can overfill it.
+//! Tracks the deque's capacity as permits, so that jobs still on their way to the deque cannot
+//! overfill it.
 
 /// Permits, one a job. Each is *taken* by a job (queued, or in transit to a thief who may not take
 /// it), *reserved* by an insert in flight, *acquired* by one who looks for work elsewhere, or free.

@@ -1,22 +1,24 @@
-//! The rules of the deque's owner: placement and admission, capacity, credits, offers.
+//! The state machine that owns the deque. It handles placement and admission, capacity, executor
+//! credits and steal offers.
 //!
-//! At most half of what is free is acquired at a time ([`Capacity`]). Who acquired permits releases at
-//! once those it has no use for, and asks again ([`Dispatcher::acquire`]) when it has: permits that
-//! idle elsewhere would turn local work away.
+//! One request acquires at most half of the free permits ([`Capacity`]). The holder releases unused
+//! permits immediately and calls [`Dispatcher::acquire`] again when it needs more, because permits
+//! that sit idle elsewhere would keep local work out of the deque.
 //!
-//! [`Effect::Idle`] follows an edge, not a level. It is armed when the deque rises above its mark,
-//! when acquired permits brought jobs (where some were, more may be), and when permits were asked for
-//! and none was free; it goes out, once, when an armed deque is at or below its mark. So a node that
-//! finds nothing stays quiet, and one that found something looks again.
+//! [`Effect::Idle`] is edge-triggered. It is armed when the deque rises above its low-water mark,
+//! when acquired permits brought jobs (there may be more), and when a request for permits found
+//! none free. It fires once, when an armed deque is at or below the mark. A node that finds no work
+//! therefore stays quiet, and a node that found some looks again.
 //!
-//! A job whose tenant or handler is at a limit waits, and holds up nobody else: the deque counts as low when
-//! little of it may begin, claims leave out who is at a limit ([`Effect::AtLimit`]), and where no permit is
-//! free, jobs that may not begin are the store's again. When a limit is over and something may wait
-//! behind it in the store, this node is nudged for it.
+//! A job whose tenant or handler is at a limit waits without blocking other jobs. The deque counts
+//! as low when few of its jobs can start, and claims exclude the limited tenants and handlers
+//! ([`Effect::AtLimit`]). If no permit is free, jobs that cannot start are released to the store.
+//! When a limit clears and the store may hold jobs that it excluded, this node is nudged to claim
+//! them.
 //!
-//! A job is claimed, nudged for, offered and hinted only where it can run. One of a higher priority than
-//! a job here is never kept out by that: where no permit is free, the newest of the lowest priority
-//! gives way, and is the store's again.
+//! Claims, nudges, offers and hints for a job go only to nodes that can run it. A queued job never
+//! keeps out a job of higher priority: if no permit is free, the newest job of the lowest priority
+//! is released to the store.
 
 mod accept;
 mod effect;

@@ -1,4 +1,4 @@
-//! Nodes, owners and jobs for tests.
+//! Test fixtures: nodes, owners and jobs.
 
 use std::sync::Arc;
 use std::time::Duration;

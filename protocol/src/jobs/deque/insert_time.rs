@@ -1,5 +1,5 @@
-//! How long the store takes to answer an insert: so long is a caller to wait who is refused because too many
-//! jobs wait for it.
+//! Estimates the store's insert latency. A caller that is rejected because too many inserts are
+//! pending is told to retry after this long.
 
 use std::time::Duration;
 

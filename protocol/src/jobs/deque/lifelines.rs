@@ -1,9 +1,12 @@
-//! Lifelines: peers that asked unsuccessfully and are told when there is work.
+//! Lifelines: the peers whose steal requests found no work, and which this node notifies when it
+//! has some.
 //!
-//! A thief with nobody to ask registers with a few fixed peers, one request each, and is silent from
-//! then on. Source: Saraswat, Kambadur, Kodali, Grove, Krishnamoorthy, *Lifeline-based global load
-//! balancing* (PPoPP 2011). There the lifeline pushes work; here it sends a hint, and the thief
-//! steals as usual, for it knows what the trip costs and the victim does not.
+//! A thief with no victim registers with a few fixed peers, using one request each, and then sends
+//! nothing more. In the original algorithm the busy node pushes work. Here it sends a hint and the
+//! thief steals as usual, because only the thief knows what a steal costs it.
+//!
+//! Source: Saraswat, Kambadur, Kodali, Grove, Krishnamoorthy, *Lifeline-based global load
+//! balancing* (PPoPP 2011).
 
 use std::collections::VecDeque;
 

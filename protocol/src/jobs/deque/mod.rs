@@ -1,9 +1,11 @@
-//! The local deque: what a node holds claimed and has not started.
+//! The deque: the node's local run queue of jobs that it has claimed but not started.
 //!
-//! [`Deque`] is the order alone, [`Capacity`] the bound. [`Dispatcher`] is the rules around them: what
-//! is accepted and inserted already claimed, who runs next, what is offered to a thief and what
-//! becomes of it, and when the node asks for more. A claim is in exactly one place: in the deque, in
-//! transit to a thief, handed to an executor, or forgotten because somebody else has it.
+//! [`Deque`] implements the ordering and [`Capacity`] the size limit. [`Dispatcher`] holds the
+//! rules around them: which new jobs are inserted already claimed, which job runs next, which jobs
+//! are offered to a thief and how the offer ends, and when the node requests more work.
+//!
+//! A claim is always in exactly one place: in the deque, in transit to a thief, with an executor,
+//! or dropped because another node owns it.
 
 mod capacity;
 mod dispatcher;

@@ -1,4 +1,5 @@
-//! Nudges: a peer hears that the store has jobs for it, once for all jobs that came in a short time.
+//! Batches nudges, which notify a peer that the store has jobs for it. Jobs that arrive close
+//! together share one nudge.
 
 use std::collections::{BTreeMap, VecDeque};
 

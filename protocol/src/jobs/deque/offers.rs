@@ -1,8 +1,8 @@
-//! What was offered to thieves: offer, settle, retake.
+//! Tracks the jobs offered to thieves until each offer is settled or taken back.
 //!
-//! An offered job is in no deque: nobody runs it until the thief's transfer, or the victim's retake,
-//! has moved its token. An offer stands, is then being retaken, and is gone; a settlement counts only
-//! while it stands.
+//! An offered job is in no deque, and no node runs it until the thief's transfer or the victim's
+//! retake has advanced its token. An offer is first open, then being retaken, and then removed. A
+//! settlement counts only while the offer is open.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;

@@ -1,28 +1,29 @@
-//! The order of the deque: who runs next, and what a thief gets.
+//! The ordering of the deque: which job runs next, and which jobs a thief gets.
 //!
-//! A priority is a deque of its own. Its front holds the jobs that other nodes would run as well as
-//! this one (non-owned), its back those whose key this node owns (hot); within both, by age: when
-//! they arrived here, then by their ids, which sort by when they were made. [`Deque::pop`]
-//! takes, in this order of precedence:
+//! Each priority is a separate deque. Its front holds the jobs that any node could run equally well
+//! (non-owned), and its back holds the jobs whose key this node owns (hot). Both parts are ordered
+//! by arrival time and then by id, which sorts by creation time. [`Deque::pop`] applies the first
+//! of these rules that matches:
 //!
-//! 1. at every `front_every`-th pop that would overtake it, the oldest job of all, whatever its
-//!    priority: so no job waits indefinitely behind a flood of a higher priority. A pop overtakes when
-//!    the highest priority is above that of the oldest job; the first ones after a calm never have to
-//!    wait for this;
-//! 2. of the highest priority the tenant whose turn it is ([`tenants`](super::tenants)), and of its jobs
-//!    there the oldest, once it waits for `front_age_max`: a level that does not keep up is worked off first
-//!    in, first out;
-//! 3. else the newest owned one, else the newest: keys stay warm.
+//! 1. A pop *overtakes* the oldest job if a job of higher priority is queued. Every
+//!    `front_every`-th such pop takes the oldest job instead, so a flood of high-priority jobs
+//!    cannot starve it. The first high-priority jobs after a quiet period are never delayed by this
+//!    rule.
+//! 2. Within the highest priority, the tenant whose turn it is ([`tenants`](super::tenants)) is
+//!    chosen. If its oldest job has waited for `front_age_max`, that job runs, so a backlog is
+//!    processed first in, first out.
+//! 3. Otherwise the tenant's newest owned job runs, or failing that its newest job. This keeps
+//!    per-key caches warm.
 //!
-//! Apart from 1, a job never runs before one of a higher priority. Jobs whose tenant or handler is at a
-//! limit ([`Gates`]) are as if they were not there, until it is not any more.
+//! Except under rule 1, a job never runs before a job of higher priority. Jobs whose tenant or
+//! handler is at a limit ([`Gates`]) are skipped until the limit clears.
 //!
-//! [`Deque::steal_where`] takes non-owned jobs before owned ones, and within each the one that the mesh
-//! should run next: highest priority, then a job of each tenant in turn, each one's oldest first. Pinned
-//! jobs are never stolen, nor those that the thief has no handler for.
+//! [`Deque::steal_where`] takes non-owned jobs before owned ones. Within each group it takes the
+//! job that the mesh should run next: highest priority first, then one job per tenant in turn,
+//! oldest first. It never takes pinned jobs, or jobs for which the thief has no handler.
 //!
-//! Every operation costs a logarithm of the length, a step for each handler with limits that has jobs here,
-//! and nothing for the jobs that it passes by; a theft also costs a step a tenant, and passes by what the
+//! Every operation costs O(log n), plus one step for each limited handler that has queued jobs.
+//! Skipped jobs cost nothing. A steal also costs one step per tenant, and skips the jobs that the
 //! thief cannot run.
 
 use std::cmp::Reverse;

@@ -1,4 +1,5 @@
-//! What waits in the store because there was no place for it in the deque.
+//! Remembers which tenants have jobs left in the store because the deque was full, so that their
+//! later jobs do not overtake those.
 
 use std::collections::BTreeMap;
 

@@ -1,13 +1,15 @@
-//! Whose turn it is: the tenants that have jobs in a deque.
+//! Stride scheduling between the tenants that have jobs in the deque.
 //!
-//! Within the highest priority the tenant is next that has come least far. A turn takes it on by a stride, the
-//! shorter the greater its weight; one that comes, or comes back, begins a stride behind the one that was
-//! served last. So a tenant with a thousand jobs has one turn where another with a single one has one, a
-//! tenant of weight 3 has three, and none gains by coming and going, or by having waited. Source:
-//! Waldspurger, Weihl, *Stride scheduling* (MIT, 1995).
+//! Within the highest priority, the tenant with the lowest virtual position goes next. Each turn
+//! advances its position by a stride that is inversely proportional to its weight. A new or
+//! returning tenant starts one stride after the tenant that was served last. A tenant with a
+//! thousand jobs therefore gets turns as often as a tenant with one job, a tenant of weight 3 gets
+//! three times as many, and no tenant gains by being idle or by leaving and returning.
 //!
-//! Who is at a limit is passed by as a whole: tenants are out of the rounds then, and each handler that has
-//! limits has a round of its own.
+//! A tenant that is at a limit is taken out of the rotation. Each handler with limits has its own
+//! rotation, so that it can also be skipped as a whole.
+//!
+//! Source: Waldspurger, Weihl, *Stride scheduling* (MIT, 1995).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};

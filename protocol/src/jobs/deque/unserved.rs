@@ -1,9 +1,8 @@
-//! Handlers whose jobs wait because no present member runs them: when the store is asked about these,
-//! and what has changed since it was last asked.
+//! Tracks unserved handlers, which have waiting jobs but are not registered on any present member.
 //!
-//! Nothing is polled. The store is asked when there is a reason: at the start, when the handlers that
-//! the present members run have changed, and when a job was accepted that nobody can run; at most once
-//! in [`UNSERVED_PAUSE`].
+//! The store is not polled. It is queried at startup, when the members' handlers change, and when
+//! this node accepts a job that no node can run, but at most once per [`UNSERVED_PAUSE`]. Each
+//! result is compared with the previous one to find what changed.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What an executor is told, and what it asks for.
+//! The inputs and effects of the executor.
 
 use std::sync::Arc;
 use std::time::Duration;

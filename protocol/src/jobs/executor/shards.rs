@@ -1,10 +1,13 @@
-//! On which arbiter a handler runs.
+//! Chooses the arbiter on which each handler runs.
 //!
-//! An arbiter for tenants, a *shard*, is one thread, and a handler that does not await keeps all others of it
-//! waiting. So each tenant has some of the shards, by its name, and few tenants have the same ones (shuffle
-//! sharding): one that blocks what it has leaves the rest to others. While a shard is blocked, what would
-//! begin on it begins elsewhere, but for jobs of the same tenant and handler: they would block the next. And a
-//! tenant that blocks any never gets the last one that is free.
+//! A *shard* is a single-threaded arbiter for handlers, so a handler that does not yield stalls all
+//! others on its shard. Each tenant is assigned a subset of the shards by its name, and few tenants
+//! get the same subset (shuffle sharding). A tenant that blocks its own shards leaves the rest to
+//! other tenants.
+//!
+//! While a shard is blocked, its new jobs run elsewhere, except for jobs with the same tenant and
+//! handler as the blocker, which would block the next shard too. A tenant that is blocking a shard
+//! never gets the last free one.
 
 use std::sync::Arc;
 

@@ -1,19 +1,21 @@
-//! When a job is started that may take the node down.
+//! Runs jobs in isolation if they are suspected of having crashed a node.
 //!
-//! A crash does not say which of the jobs that had been started has caused it, so each of them is a suspect, and
-//! is started again when no other is, and no other while it runs. The store sees from its rows whether a job was
-//! alone, so it is the starts that wait, not only the handlers.
+//! A crash does not reveal which started job caused it, so all of them become suspects. A suspect
+//! is next started when no other job is started, and no other job starts while it runs. The store
+//! decides from its rows whether a job ran alone, so the start commits must wait, not just the
+//! handlers.
 //!
-//! Most crashes are no job's doing (a kill, a power cut), and leave a suspect for each slot. Short ones run alone
-//! one after another, and are suspects no more. But beside one that lasts nobody can be alone, and if each waited
-//! for its end by itself, a node would fill one slot in [`SOLITUDE_MAX`]. So the first who waits unsuccessfully does
-//! so for all: those in line are started together, and nobody is to be alone again before they have left, and what
-//! ran by then. Should the node crash now, none of them is charged with it, for none was alone; their attempts
-//! bound them all the same.
+//! Most crashes are not caused by a job (a kill, a power failure) and leave one suspect per slot.
+//! Short suspects run alone one after another and are cleared. But no job can run alone while a
+//! long job is running, and if each suspect waited for it separately, the node would fill only one
+//! slot per [`SOLITUDE_MAX`]. So once one job's wait times out, all waiting jobs start together,
+//! and isolation is suspended until they and the jobs already running have finished. A crash during
+//! that time is charged to none of them, because none ran alone. Their attempt limits still apply.
 //!
-//! Invariant: a suspect keeps others waiting for no longer than [`SOLITUDE_MAX`] until it is started, and for no
-//! longer afterwards, and no job waits for longer than [`SOLITUDE_TOTAL_MAX`] for all suspects before it; unless one
-//! blocks its thread, by which it may yet end the node.
+//! Invariant: a suspect delays other jobs by at most [`SOLITUDE_MAX`] before it starts, and by at
+//! most the same again afterwards. No job waits longer than [`SOLITUDE_TOTAL_MAX`] for all suspects
+//! ahead of it. The exception is a suspect that blocks its thread, because it may still bring the
+//! node down.
 
 use super::effect::Serial;
 use super::shards::Shards;

@@ -1,4 +1,4 @@
-//! What an executor does with a job that it is given, until it has started.
+//! The executor's handling of a job from its arrival until its start is committed.
 
 use std::sync::Arc;
 use std::time::Duration;

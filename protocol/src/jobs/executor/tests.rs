@@ -1,3 +1,5 @@
+//! Tests the executor by asserting its exact effects.
+
 use super::*;
 use crate::backoff::spread;
 use crate::id::FencingToken;

@@ -1,3 +1,5 @@
+//! Renews one lease, and gives it up when it is reaped or no renewal succeeds in time.
+
 use std::collections::VecDeque;
 
 use super::LeaseConfig;

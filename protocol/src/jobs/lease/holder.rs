@@ -1,3 +1,6 @@
+//! The state machine that manages a node's lease across generations. It renews the lease, registers
+//! a new generation when the lease is lost, and monitors the leases of other nodes.
+
 use std::collections::VecDeque;
 
 use super::LeaseConfig;

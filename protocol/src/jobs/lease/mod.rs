@@ -1,19 +1,20 @@
-//! Leases: how long a node's claims hold, without comparing two clocks.
+//! Leases, which limit how long a node's claims stay valid without comparing the clocks of two
+//! nodes.
 //!
-//! [`LeaseHolder`] is a node's side, from one generation to the next. Its parts: [`HeldLease`] renews
-//! one lease, and ends it when the renewals stop getting through. [`Observer`] ends the leases of
-//! others that it saw stand still. [`Orphans`] finds claims that the store has for this node and the
-//! node has no memory of.
+//! [`LeaseHolder`] manages a node's lease across generations, and has three parts. [`HeldLease`]
+//! renews one lease and gives it up when renewals stop succeeding. [`Observer`] reaps (revokes) the
+//! leases of other nodes that have stopped renewing. [`Orphans`] finds claims that the store
+//! records for this node but that the node is not tracking.
 //!
-//! Invariant: a lease is reaped only after its holder's own deadline has passed. A renewal that the
-//! store took was sent before anybody could see it, so the holder counts its term from an earlier
-//! moment than any observer does. It counts less than a term, by what its clock may be slow; the
-//! observer counts more than a term, by what its clock may be fast. And the reaping names the
-//! renewals that were seen: a renewal in between makes it void.
+//! Invariant: a lease is reaped only after its holder's own deadline has passed. The holder
+//! measures the term from when it sent a renewal, which is before any observer can see that
+//! renewal. The holder shortens the term in case its clock is slow, and the observer lengthens it
+//! in case its clock is fast. The reap request also carries the renewal count that the observer
+//! saw, so a renewal in between makes it fail.
 //!
-//! The invariant holds while any two clocks' rates differ by at most [`LeaseConfig::drift_ppm`] and
-//! the clocks count the time that a machine is suspended. What the holder does in the last instant
-//! before its deadline must be over within [`LeaseConfig::margin`].
+//! The invariant holds as long as the rates of any two clocks differ by at most
+//! [`LeaseConfig::drift_ppm`] and the clocks keep counting while a machine is suspended. Anything
+//! that the holder starts just before its deadline must finish within [`LeaseConfig::margin`].
 //!
 //! Source: Gray, Cheriton, *Leases* (SOSP 1989).
 

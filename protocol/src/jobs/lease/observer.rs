@@ -1,3 +1,6 @@
+//! Monitors the leases of other nodes, and reaps those that have not been renewed for longer than a
+//! term.
+
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

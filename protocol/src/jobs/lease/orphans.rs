@@ -1,3 +1,6 @@
+//! Recovers jobs that this node has claimed in the store but is not tracking, because the response
+//! to the claim was lost.
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::LeaseConfig;

@@ -1,3 +1,5 @@
+//! Tests lease renewal, reaping and orphan recovery, including under clock drift.
+
 use std::time::Duration;
 
 use proptest::prelude::*;

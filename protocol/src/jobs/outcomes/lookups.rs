@@ -1,4 +1,4 @@
-//! Which jobs to look up next.
+//! Chooses which awaited jobs to look up in the store next.
 
 use std::collections::{HashSet, VecDeque};
 

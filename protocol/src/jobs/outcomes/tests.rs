@@ -1,3 +1,5 @@
+//! Tests the delivery of outcomes by asserting its exact effects.
+
 use super::*;
 use crate::job::JobState;
 use crate::jobs::deque::fixtures::{at_ms, id, node};

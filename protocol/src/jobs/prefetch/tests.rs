@@ -1,4 +1,4 @@
-//! The rules of prefetch one by one, by their exact effects, and at random.
+//! Tests each prefetch rule by asserting its exact effects, and with random inputs.
 
 use proptest::prelude::*;
 

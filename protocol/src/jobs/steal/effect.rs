@@ -1,4 +1,4 @@
-//! What a thief asks for.
+//! The effects of the thief.
 
 use crate::id::{JobId, NodeId, Owner};
 use crate::job::{Claim, ClaimedJob};

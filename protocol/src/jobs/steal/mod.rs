@@ -1,10 +1,12 @@
-//! Stealing: how idle nodes get the work of busy ones.
+//! Work stealing: an idle node (the thief) takes queued jobs from a busy node (the victim).
 //!
-//! [`Thief`] chooses whom to ask ([`victim`]), takes what it is offered in the store, and tells the
-//! victim which jobs it got. On the victim's side, [`InTransit`](super::deque::InTransit) keeps what was offered until that is
-//! settled or retaken, [`Lifelines`](super::deque::Lifelines) remembers who asked unsuccessfully, and [`RateLimit`] bounds how often
-//! one peer may ask. A claim moves by one compare-and-set in the store: whatever message is lost, a
-//! job has one owner, and one of the two sides finds out.
+//! [`Thief`] chooses a [`victim`], transfers the offered jobs to itself in the store, and reports
+//! to the victim which jobs it got. On the victim, [`InTransit`](super::deque::InTransit) tracks
+//! each offer until it is settled or taken back, [`Lifelines`](super::deque::Lifelines) remembers
+//! the thieves that got nothing, and [`RateLimit`] limits each peer's requests.
+//!
+//! A claim changes hands through a single compare-and-set in the store. Whichever message is lost,
+//! the job has exactly one owner, and one of the two nodes finds out which.
 
 mod effect;
 mod peers;

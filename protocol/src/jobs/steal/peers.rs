@@ -1,4 +1,5 @@
-//! What a thief knows of the other members: who lives, what they would give, how far they are.
+//! The thief's view of the other members: which are alive, how much work they could give, and their
+//! round-trip times.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! How often one peer may ask to steal.
+//! Limits the rate of steal requests from each peer.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;

@@ -1,26 +1,32 @@
-//! The rules of a thief: when to ask, whom, and how what is offered becomes this node's.
+//! The thief's state machine: decides when and from whom to steal, and takes ownership of the
+//! offered jobs.
 //!
-//! Permits of the deque come with [`Input::Idle`] and are held only while a request or a transfer is
-//! in flight; those that are not in use are released at once ([`Effect::Release`]). The thief goes on
-//! looking: when it hears of work worth a trip, it asks for permits again ([`Effect::Acquire`]).
+//! Deque permits arrive with [`Input::Idle`] and are held only while a request or a transfer is in
+//! flight. Unused permits are released immediately ([`Effect::Release`]). When the thief later
+//! learns of work that is worth stealing, it requests permits again ([`Effect::Acquire`]).
 //!
-//! While a transfer is in flight it asks nobody: only what comes tells whether the deque is still
-//! low, and a victim answers a peer only so often. However a transfer ends, its unused permits are
-//! released and, if somebody is worth asking, the deque decides whether it gives out more.
+//! A thief that is far from its victims requests work before its deque is empty. It sets the
+//! deque's low-water mark to the number of jobs that the node completes during one steal.
 //!
-//! With nobody worth asking it registers with its lifelines, one request each, and is silent: a mesh
-//! with no work sends no steal traffic.
+//! The thief sends no requests while a transfer is in flight, because the result determines whether
+//! the deque is still low, and because victims rate-limit their peers. However the transfer ends,
+//! its unused permits are released. If a victim is still worth asking, the deque decides whether to
+//! hand out more.
 //!
-//! A job of an offer is this node's once the store says so, and not before. What can break:
+//! If no victim is worth asking, the thief registers with its lifelines, using one request each,
+//! and then stays silent. An idle mesh therefore sends no steal traffic.
 //!
-//! | lost | what follows |
+//! An offered job belongs to this node only once the store has confirmed the transfer. Failures are
+//! handled as follows:
+//!
+//! | what is lost | recovery |
 //! |---|---|
-//! | the request, or its answer | it counts as failed; the victim retakes what it offered |
-//! | the transfer's answer | the thief reads back what it holds, and keeps that |
-//! | the settlement | the victim's retake finds nothing |
-//! | the thief, before the transfer | the victim retakes; a late transfer finds nothing |
-//! | the thief, after it | its lease governs |
-//! | the victim | the transfer is valid until a reaper moved the token |
+//! | the request or its response | the request counts as failed, and the victim retakes the offered jobs |
+//! | the response to the transfer | the thief reads its claims from the store and keeps those jobs |
+//! | the settlement | the victim's retake finds nothing to take back |
+//! | the thief, before the transfer | the victim retakes the jobs, and a late transfer moves nothing |
+//! | the thief, after the transfer | the jobs are requeued when the thief's lease expires |
+//! | the victim | the transfer is valid until the victim's lease is reaped, which advances the tokens |
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

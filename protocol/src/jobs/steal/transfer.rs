@@ -1,5 +1,5 @@
-//! From an offer to its settlement: what is transferred in the store, and what is read back when the
-//! store's answer is lost.
+//! Takes a steal from offer to settlement: transfers the claims in the store, and reads them back
+//! if the store's response is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 

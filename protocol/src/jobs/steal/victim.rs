@@ -1,4 +1,9 @@
-//! The choice of a victim: what a trip is worth, and a draw among those that are worth it.
+//! Victim selection: estimates which peers are worth stealing from, and makes a randomized choice
+//! among them.
+//!
+//! A steal request carries the thief's load, and the victim offers the number of jobs that evens
+//! out the two nodes, up to half of its stealable jobs. Always offering half would make two lightly
+//! loaded nodes steal the same jobs back and forth.
 
 use std::time::Duration;
 

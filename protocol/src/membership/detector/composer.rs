@@ -1,4 +1,4 @@
-//! What goes into each datagram, and in which order.
+//! Chooses which membership updates and load reports go into each datagram, and in which order.
 
 use std::time::Duration;
 

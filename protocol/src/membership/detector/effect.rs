@@ -1,4 +1,4 @@
-//! What the detector is told, what it asks of its surroundings, and what it counts.
+//! The inputs, effects and counters of the failure detector.
 
 use std::net::SocketAddr;
 

@@ -1,9 +1,10 @@
-//! Whether this node is cut off.
+//! Detects that this node is isolated from the mesh.
 //!
-//! Who gets no answer from anybody, neither of those it probes nor of those it asks to help, is more likely to be cut
-//! off, deaf or mute than everybody else is to be dead. So it suspects itself first: it accuses nobody until it has
-//! asked several, says then that it is isolated, and tells nobody whom it takes for dead meanwhile. When it is heard
-//! again, those have the time to refute that they had not.
+//! If neither the probed members nor the indirect probers reply, it is more likely that this node
+//! cannot send or receive than that all the others are dead. The node therefore suspects itself
+//! first. It accuses no member until it has tried several, then reports itself as isolated, and
+//! does not gossip the deaths that it infers in the meantime. Once it is reachable again, those
+//! members get the time to refute that they missed.
 
 use crate::time::Instant;
 

@@ -1,8 +1,9 @@
-//! What is told without being asked: news between two pings, and refutations.
+//! Sends gossip updates and refutations between probes.
 //!
-//! Pings and their answers carry news, but there are few of them. While there is any, a node also tells it to some
-//! others several times a period, so that all have heard of a death within two. Each update is sent no more often for
-//! that, only sooner; a mesh without news is as quiet as without this.
+//! Pings and acks carry updates, but they are infrequent. While updates are pending, a node also
+//! sends them to a few peers several times per protocol period, so that all members learn of a
+//! death within two periods. Each update is sent sooner but no more often, and a mesh without
+//! updates sends no extra traffic.
 
 use std::net::SocketAddr;
 

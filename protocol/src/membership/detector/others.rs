@@ -1,4 +1,4 @@
-//! Everybody else, as the member table last said.
+//! The failure detector's copy of the other members, kept up to date from the member table.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

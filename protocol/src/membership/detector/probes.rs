@@ -1,7 +1,7 @@
-//! The probes in flight.
+//! Tracks the probes in flight.
 //!
-//! One begins each period, and lasts for as long as its target may take: one period on a near link, several of them
-//! on a far one, so that a round trip need not fit the period.
+//! One probe starts in each protocol period. Its timeout depends on the target: one period on a
+//! fast link and several on a slow one, so a round trip may take longer than a period.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Indirect probes that this node makes for others.
+//! Tracks the indirect probes that this node sends on behalf of other members.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

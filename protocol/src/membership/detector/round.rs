@@ -1,4 +1,4 @@
-//! The order in which members are probed.
+//! Determines the order in which members are probed.
 
 use crate::id::NodeId;
 

@@ -1,4 +1,5 @@
-//! Whom this node suspects, and for how long.
+//! The failure detector's handling of suspicions: which members it suspects, and when each
+//! suspicion times out.
 
 use std::time::Duration;
 

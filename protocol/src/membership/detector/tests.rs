@@ -1,4 +1,4 @@
-//! The detector by its exact effects.
+//! Tests the failure detector by asserting its exact effects.
 
 use proptest::prelude::*;
 

@@ -1,7 +1,8 @@
-//! Admission: whose name is it?
+//! Admits joining nodes and resolves name conflicts.
 //!
-//! A newcomer whose name nobody present has is admitted at once, from whatever address. Otherwise
-//! the address on record is asked first: the process that answers there keeps the name.
+//! If no present member has the newcomer's name, the newcomer is admitted immediately, from any
+//! address. Otherwise the address on record is pinged first, and a process that answers there keeps
+//! the name.
 
 use crate::limits::{ADMISSION_WAIT, ADMISSIONS_MAX};
 use crate::member::{Member, MemberState};

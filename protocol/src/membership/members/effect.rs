@@ -1,4 +1,4 @@
-//! What members are told, what they ask of their surroundings, and what they count.
+//! The inputs, effects and counters of the member table's state machine.
 
 use std::net::SocketAddr;
 

@@ -1,11 +1,12 @@
-//! Exchange of state: two nodes whose tables differ make them equal.
+//! State exchange (anti-entropy): two nodes reconcile their member tables.
 //!
-//! The one who asks sends the digest of its table. Where the other's is the same, that was all. Otherwise it gets the
-//! other's table, and tells in turn what that lacked.
+//! The initiator sends a digest of its table. If the peer's digest is equal, the exchange is over.
+//! Otherwise the peer sends its table, and the initiator replies with the records that the peer
+//! lacks.
 //!
-//! What an exchange brings by the dozen is not spread by datagrams, which it would fill for minutes; but for suspicions,
-//! of which the suspect has to hear. Who has learnt so much exchanges state again soon, with somebody else, until there
-//! is little to learn.
+//! If an exchange brings many changes, they are not gossiped, because they would fill datagrams for
+//! minutes. Suspicions are the exception, since the suspect must learn of them. Instead the node
+//! soon starts another exchange with a different peer, and repeats this until few changes remain.
 
 use std::net::SocketAddr;
 

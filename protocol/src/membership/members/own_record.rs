@@ -1,4 +1,5 @@
-//! This node's own record: only it raises that, and nobody ends it.
+//! Maintains this node's own membership record. Only this node advances the record, and no peer's
+//! report can stop the node.
 
 use super::{DIAL_EXPIRY, Effect, Members, Phase, Purpose, Target};
 use crate::id::{Generation, Incarnation};

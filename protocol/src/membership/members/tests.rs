@@ -1,4 +1,4 @@
-//! Members by their exact effects.
+//! Tests the member table's state machine by asserting its exact effects.
 
 use proptest::prelude::*;
 

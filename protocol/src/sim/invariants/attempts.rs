@@ -1,5 +1,5 @@
-//! No job is begun more often than it has attempts, but for those that a lapse or a stop of its node cut
-//! off; and one that runs at most once is begun once.
+//! Checks that no job runs more often than its attempt limit, not counting runs aborted by a lease
+//! expiry or a shutdown, and that an at-most-once job never runs twice.
 
 use std::collections::BTreeMap;
 

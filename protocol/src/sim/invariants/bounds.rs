@@ -1,6 +1,7 @@
-//! Datagrams stay in budget and queues stay bounded.
+//! Checks that datagrams stay within their size limit and that queues stay bounded.
 //!
-//! SWIM (DSN 2002), section 4.1: the load of a member does not depend on the size of the group.
+//! Source: SWIM (DSN 2002), section 4.1: the load on a member does not depend on the size of the
+//! group.
 
 use crate::limits::{DATAGRAM_BODY_BYTES_MAX, MEMBERS_MAX, RELAYS_MAX};
 use crate::membership::detector::Effect;

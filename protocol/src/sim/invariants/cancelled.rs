@@ -1,7 +1,8 @@
-//! What somebody has cancelled is not begun by any later claim; nor is what has ended before it began, as what
-//! has expired.
+//! Checks that no later claim runs a cancelled job, or a job that ended without running, such as an
+//! expired one.
 //!
-//! One that was started before may still begin: its start's answer was on its way.
+//! A job whose start was committed earlier may still run, because the store's response was already
+//! on its way.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! A crash is charged to no job beside whose handler another one ran.
+//! Checks that a crash is never charged to a job that ran alongside another job.
 
 use std::collections::BTreeMap;
 

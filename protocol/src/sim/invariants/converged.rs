@@ -1,6 +1,7 @@
-//! Every table converges on who is really there.
+//! Checks that every member table converges on the set of nodes that are really running.
 //!
-//! SWIM (DSN 2002), section 4.1: infection-style dissemination; here exchanges of state mend what it missed.
+//! Source: SWIM (DSN 2002), section 4.1, on infection-style dissemination. Here state exchanges
+//! also repair what gossip missed.
 
 use std::collections::BTreeMap;
 

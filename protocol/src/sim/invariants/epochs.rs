@@ -1,6 +1,6 @@
-//! Epochs grow by one, and a subscriber that adds events up has the snapshot.
+//! Checks that epochs increase by one, and that applying all membership events gives the snapshot.
 //!
-//! ARCHITECTURE, "A membership change, from a datagram to the ring".
+//! See `ARCHITECTURE.md`, "A membership change, from a datagram to the ring".
 
 use std::collections::BTreeMap;
 

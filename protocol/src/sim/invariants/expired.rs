@@ -1,6 +1,6 @@
-//! What has expired is not started, whether the store has ended it already or not.
+//! Checks that an expired job is never started, even if the store has not cancelled it yet.
 //!
-//! What a handler has begun in time may be begun again at any time.
+//! A job that first ran before its deadline may be run again at any time.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! Queues of jobs stay bounded: an executor has no more jobs in hand than it has granted credits for, and runs
-//! no more than its slots, beside those that stood still behind a handler which blocked their arbiter.
+//! Checks that job queues stay bounded. An executor holds no more jobs than it has granted credits
+//! for, and runs no more than it has slots, not counting jobs stalled on a blocked arbiter.
 //!
-//! The documentation of `jobs::credit` and `jobs::executor`; ARCHITECTURE, invariant 5.
+//! See `jobs::credit`, `jobs::executor` and invariant 5 in `ARCHITECTURE.md`.
 
 use crate::limits::JOBS_AHEAD_MAX;
 use crate::sim::world::Invariant;

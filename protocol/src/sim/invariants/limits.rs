@@ -1,6 +1,6 @@
-//! No more handlers of a tenant, or of a kind, run on a node at once than its limits say.
+//! Checks that no node exceeds the concurrency limit of a tenant or a handler.
 //!
-//! The documentation of `fair::Gates`.
+//! See `fair::Gates`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What must hold after every step, one rule a file.
+//! The invariants that the simulator checks after every step, one per file.
 
 use crate::sim::world::Invariant;
 

@@ -1,7 +1,7 @@
-//! A healthy member that was never paused or cut off is not declared dead by one that was not
-//! either.
+//! Checks that, among healthy members that were never paused or partitioned, none declares another
+//! dead.
 //!
-//! Lifeguard (DSN-W 2018), section V: false positives at healthy members.
+//! Source: Lifeguard (DSN-W 2018), section V, on false positives at healthy members.
 
 use crate::membership::Change;
 use crate::membership::members::Effect;

@@ -1,8 +1,9 @@
-//! No stale write: a request changes only the rows that it names, each only from the state that it is
-//! for, by the token and the owner that it names, and only under a lease that holds where it needs one.
+//! Checks that the store accepts no stale write.
 //!
-//! This is the rule of each request once more, told apart from the code that carries it out. The
-//! documentation of `store::requests`; ARCHITECTURE, invariant 1.
+//! A request may change only the rows that it names, only from the expected state, only if the
+//! token and owner match, and only under a valid lease if it needs one. This restates the rule of
+//! each request independently of the code that implements it. See `store::requests` and invariant 1
+//! in `ARCHITECTURE.md`.
 
 use crate::id::{JobId, NodeId, Owner};
 use crate::job::{Claim, JobState, Terms};

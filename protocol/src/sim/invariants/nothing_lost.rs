@@ -1,7 +1,5 @@
-//! Nothing that was accepted is lost: its row stays in the store, and who awaits it is told, once,
-//! what the store has on record.
-//!
-//! DESIGN, promise 1.
+//! Checks that no accepted job is lost: its row stays in the store, and a caller that awaits it
+//! receives the recorded outcome exactly once.
 
 use crate::sim::jobs::Output as JobsOutput;
 use crate::sim::machines::Output;

@@ -1,7 +1,7 @@
-//! A job has one owner: each token is given to one generation of one node, whose lease holds then,
-//! and a job is held exactly while it is claimed or running.
+//! Checks that a job has one owner. Each token is issued to one generation of one node, whose lease
+//! is valid at that time, and a job is held exactly while it is claimed or running.
 //!
-//! ARCHITECTURE, invariant 1.
+//! See invariant 1 in `ARCHITECTURE.md`.
 
 use std::collections::BTreeMap;
 

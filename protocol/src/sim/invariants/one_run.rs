@@ -1,7 +1,8 @@
-//! Two runs of a job do not overlap: once a run has begun under a newer token, no handler is polled
-//! under an older one, on whatever node it was left.
+//! Checks that two runs of a job never overlap: once a run has begun under a newer token, no node
+//! polls a handler under an older one.
 //!
-//! ARCHITECTURE, invariant 2; DESIGN, promise 1. Holds while clocks drift within the leases' bound.
+//! This holds while clock drift stays within the bound that leases assume. See invariant 2 in
+//! `ARCHITECTURE.md`.
 
 use std::collections::BTreeMap;
 

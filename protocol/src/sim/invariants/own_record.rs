@@ -1,7 +1,8 @@
-//! Only a node raises its own record: nobody knows a higher incarnation of a running process than it
-//! has itself, and nobody calls a process departed that was not told to leave.
+//! Checks that only a node itself advances its record. No peer knows a higher incarnation of a
+//! running process than the process does, and no process is marked as left unless it was told to
+//! leave.
 //!
-//! SWIM (DSN 2002), section 4.2: only a member itself increments its incarnation number.
+//! Source: SWIM (DSN 2002), section 4.2: only a member itself increments its incarnation number.
 
 use crate::member::MemberState;
 use crate::sim::world::Invariant;

@@ -1,4 +1,4 @@
-//! While a queue is paused, none of its jobs is started, and no node gets one.
+//! Checks that no job is claimed or started while its queue is paused.
 
 use crate::job::JobState;
 use crate::sim::store::Applied;

@@ -1,8 +1,7 @@
-//! Capacity permits never exceed the deque's capacity: what is queued, in transit, reserved for
-//! inserts and given to those who look for work. Only claims that are taken up again without memory
-//! go past it.
+//! Checks that permits never exceed the deque's capacity, counting those for queued jobs, offered
+//! jobs, inserts, prefetching and stealing. Only recovered orphan claims may exceed it.
 //!
-//! The documentation of `jobs::deque`; ARCHITECTURE, invariant 5.
+//! See `jobs::deque` and invariant 5 in `ARCHITECTURE.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
-//! No table takes a record back: precedence only grows, for as long as an id is remembered.
+//! Checks that the precedence of a member's record never decreases for as long as a table remembers
+//! that member.
 //!
-//! SWIM (DSN 2002), section 4.2: the order of Alive, Suspect and Confirm messages.
+//! Source: SWIM (DSN 2002), section 4.2, on the order of Alive, Suspect and Confirm messages.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
-//! A job is started after those that it waits for have ended, and those that it depends on have succeeded.
+//! Checks that a job starts only after its prerequisites have finished, and after those that must
+//! succeed have succeeded.
 //!
-//! That none waits indefinitely, `settled` says.
+//! `settled` checks that no job waits indefinitely.
 
 use std::collections::BTreeMap;
 

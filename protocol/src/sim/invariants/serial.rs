@@ -1,4 +1,5 @@
-//! Jobs of one serial key are started in the order in which they were inserted, each after the last has ended.
+//! Checks that jobs with the same serial key start in insertion order, each after the previous one
+//! has finished.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! An idle mesh is silent: once there was no work for a while, nobody asks to steal.
+//! Checks that a mesh sends no steal requests once it has been idle for a while.
 //!
-//! The while is what a peer is avoided for after a failed request: its lifelines are asked once more
-//! then. The documentation of `jobs::steal`; ARCHITECTURE, "A steal".
+//! The grace period is the backoff after a failed request, because a thief contacts its lifelines
+//! once more when that ends. See `jobs::steal`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Each rule of jobs sees what breaks it.
+//! Tests that each job invariant detects a violation.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
-//! A job's token only grows, it grows at every change of its owner, and what is final stays as it is.
+//! Checks that a job's token never decreases and increases at every change of owner, and that a
+//! finished job does not change.
 //!
-//! ARCHITECTURE, invariant 1.
+//! See invariant 1 in `ARCHITECTURE.md`.
 
 use crate::sim::store::{Applied, Change};
 use crate::sim::world::Invariant;

@@ -1,4 +1,4 @@
-//! Of a tenant's jobs of one handler with one unique key, one at most is not final.
+//! Checks that at most one unfinished job has a given tenant, handler and unique key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What `DequeOwner` adds to its machine: who is told what.
+//! Simulates the `DequeOwner` actor by routing the effects of its state machine.
 
 use super::{Call, Jobs, Message, Output, Part, Refused, Surrender};
 use super::{ToDeque, ToPrefetcher, ToStealer};

@@ -1,4 +1,5 @@
-//! What `TenantExecutor` adds to its machine: the handlers, and who is told what.
+//! Simulates the `TenantExecutor` actor by running handlers and routing the effects of its state
+//! machine.
 
 use super::{Call, Jobs, Message, Part, ToDeque, ToPrefetcher};
 use crate::id::{Generation, Owner};

@@ -1,4 +1,4 @@
-//! How handlers are polled: each only while the lease of its claim holds.
+//! Polls simulated handlers, each only while the lease of its claim is valid.
 
 use super::play::Act;
 use super::runner::{Blocked, POLL_EVERY, Run, Turn};

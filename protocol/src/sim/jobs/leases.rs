@@ -1,4 +1,4 @@
-//! What `LeaseKeeper` adds to its machine: who is told what.
+//! Simulates the `LeaseKeeper` actor by routing the effects of its state machine.
 
 use super::{Call, Jobs, Lease, Message, Output, Part, ToDeque, ToStealer};
 use crate::id::Owner;

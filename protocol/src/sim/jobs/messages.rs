@@ -1,7 +1,7 @@
-//! What the parts of one node tell each other, and ask of the store.
+//! The messages that the parts of a simulated node send to each other and to the store.
 //!
-//! A part is what an actor carries in production: its machine, and what it adds to it. Messages of
-//! one part to another are delayed and keep their order.
+//! A part corresponds to one production actor: its state machine and the code around it. Messages
+//! from one part to another are delayed but stay in order.
 
 use crate::id::{Generation, Owner};
 use crate::job::{Claim, ClaimedJob, JobSpec};

@@ -1,9 +1,10 @@
-//! The machines of jobs on one node, joined as its actors join them.
+//! The job state machines of one simulated node, connected in the same way as the production
+//! actors.
 //!
-//! Each part is one actor in production. It takes its messages one at a time, and what it tells
-//! another part comes out as [`Output::Post`], to be brought back after a delay. Only what actors
-//! share without messages is shared here too: the load, the lease's deadline, the snapshots of the
-//! member table and of the hash ring.
+//! Each part stands for one actor and handles one message at a time. A message to another part is
+//! emitted as [`Output::Post`] and delivered after a delay. The parts share only the state that the
+//! actors also share: the load, the lease deadline, and the snapshots of the member table and the
+//! hash ring.
 
 mod deque;
 mod executor;

@@ -1,4 +1,4 @@
-//! What `ResultCollector` adds to its machine: who is told what.
+//! Simulates the `ResultCollector` actor by routing the effects of its state machine.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,4 @@
-//! What the handlers of a job are to do, as its arguments say.
+//! The scripted behaviour of a simulated handler, encoded in the job's arguments.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What `Prefetcher` adds to its machine: who is told what.
+//! Simulates the `Prefetcher` actor by routing the effects of its state machine.
 
 use super::{Call, Jobs, Message, Part, ToDeque, ToPrefetcher, ToStealer};
 use crate::id::Owner;

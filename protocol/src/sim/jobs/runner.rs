@@ -1,4 +1,4 @@
-//! The handlers that run on one node.
+//! Tracks the simulated handlers that are running on one node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

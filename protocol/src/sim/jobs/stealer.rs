@@ -1,4 +1,4 @@
-//! What `Stealer` adds to its machine: who is told what.
+//! Simulates the `Stealer` actor by routing the effects of its state machine.
 
 use super::{Call, Jobs, Message, Output, Part, ToDeque, ToStealer};
 use crate::jobs::deque::{Input as ToDispatcher, Source};

@@ -1,5 +1,5 @@
-//! The processes that use the nodes: they submit jobs, submit them again when no answer comes, await
-//! their outcomes, and withdraw some.
+//! Simulated clients. They submit jobs, resubmit them if no response arrives, await their outcomes
+//! and cancel some of them.
 
 use std::sync::Arc;
 use std::time::Duration;

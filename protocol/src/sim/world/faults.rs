@@ -1,4 +1,4 @@
-//! What befalls hosts and links, and its end.
+//! Injects faults into hosts and links, and clears them.
 
 use std::time::Duration;
 

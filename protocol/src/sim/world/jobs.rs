@@ -1,4 +1,4 @@
-//! Jobs in the world: the store, the processes that use the nodes, and what passes between.
+//! Delivers job-related messages between the simulated nodes, the store and the clients.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

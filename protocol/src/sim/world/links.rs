@@ -1,4 +1,4 @@
-//! The connections of thieves to victims: frames in order, and what breaks them.
+//! Simulates the connections from thieves to victims, with in-order frames and connection failures.
 
 use std::time::Duration;
 

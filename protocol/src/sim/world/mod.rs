@@ -1,4 +1,5 @@
-//! Hosts, their clocks, and the events that pass between them.
+//! The simulator's main loop, which owns the hosts and their clocks and delivers events between
+//! them.
 
 mod clients;
 mod faults;

@@ -1,4 +1,5 @@
-//! Streams between hosts: a request, carried as its frames, and one answer or a failure.
+//! Simulates gossip streams between hosts. Each carries one request as frames, and ends with one
+//! response or a failure.
 
 use std::time::Duration;
 

@@ -1,11 +1,12 @@
-//! The due jobs that have been read so far, for stores that are asked over a network.
+//! A cache of due jobs for backends that are accessed over a network.
 //!
-//! [`ClaimTurns`](super::ClaimTurns) looks at due jobs one look-up after another, which costs such a store a
-//! round trip each. It reads many at once into a window instead, and lets the claim be decided over that.
-//! What the decision lacks, it says ([`Unread`]); that is read, and the claim decided again from the start.
+//! [`ClaimTurns`](super::ClaimTurns) examines due jobs one lookup at a time, which would cost such
+//! a backend a round trip each. Instead the backend reads many jobs into a window, and the claim is
+//! decided against that. If the window lacks something, the decision reports it ([`Unread`]). The
+//! backend then reads the missing part, and the claim is decided again from the start.
 //!
-//! Invariant: a window answers as the database would, or says that it cannot. What was read must not change
-//! before the claim is done: its rows are locked.
+//! Invariant: a window gives the same answer as the database, or reports that it cannot answer. Its
+//! rows must not change until the claim is complete, so they are locked.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Claims of due jobs.
+//! Implements claims of due jobs for the in-memory table.
 
 use super::{Apply, JobTable};
 use crate::id::Owner;

@@ -1,4 +1,5 @@
-//! Jobs whose time has come, to begin or to expire.
+//! Queues the jobs that have become due, and cancels those that have expired, in the in-memory
+//! table.
 
 use super::JobTable;
 use crate::handlers::HandlerSet;

@@ -1,4 +1,4 @@
-//! Which jobs wait for which.
+//! The dependency graph of the in-memory table, which records the prerequisites of each job.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -1,4 +1,4 @@
-//! The leases of nodes, and what becomes of the jobs of one that ended.
+//! Implements leases for the in-memory table, including the recovery of jobs when a lease ends.
 
 use super::{Apply, JobTable};
 use crate::id::Generation;

@@ -1,4 +1,4 @@
-//! What people ask of the jobs.
+//! Implements the administrative requests for the in-memory table.
 
 use std::cmp::Reverse;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the end of a job means to those that wait for it.
+//! Releases or cancels the dependants of a finished job in the in-memory table.
 
 use super::edges::{Edge, Waits};
 use super::{Apply, JobTable, Row};

@@ -1,4 +1,4 @@
-//! What handlers say of how far they are.
+//! Records the progress reports of handlers in the in-memory table.
 
 use super::{Apply, JobTable, Row};
 use crate::job::JobState;

@@ -1,4 +1,4 @@
-//! Queues that are paused.
+//! Implements pausing, resuming and listing queues for the in-memory table.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What changes nothing.
+//! Implements the read-only requests for the in-memory table.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

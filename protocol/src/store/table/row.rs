@@ -1,4 +1,4 @@
-//! One job, as the table has it.
+//! The row that represents one job in the in-memory table.
 
 use std::sync::Arc;
 use std::time::Duration;

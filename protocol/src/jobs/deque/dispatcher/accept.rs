@@ -1,4 +1,4 @@
-//! What becomes of a job that this node accepts: how it is inserted, and what follows.
+//! The dispatcher's handling of newly enqueued jobs: planning the insert and processing its result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What a dispatcher is told, and what it asks for.
+//! The inputs and effects of the dispatcher.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

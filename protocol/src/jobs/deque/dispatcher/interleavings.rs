@@ -1,5 +1,5 @@
-//! Random interleavings of everything that can happen to a [`Dispatcher`], held against a model that
-//! knows where each job must be.
+//! Tests random interleavings of all [`Dispatcher`] inputs against a model that tracks where each
+//! job must be.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Who gets the places of the deque: inserts, those who look for work, and jobs that give way or cannot begin.
+//! Allocates the deque's capacity to inserts, prefetching and stealing, and evicts jobs that are
+//! outranked or cannot start.
 
 use super::{Dispatcher, Effect};
 use crate::fair::HeldUp;

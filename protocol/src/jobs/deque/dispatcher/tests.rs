@@ -1,4 +1,4 @@
-//! The rules one by one, by their exact effects.
+//! Tests each dispatcher rule by asserting its exact effects.
 
 use super::super::fixtures::{
     at_ms, claimed, digest_here, handler, handlers, id, job, node, numbers, owner, spec,

@@ -1,4 +1,4 @@
-//! Jobs that may have taken a node down.
+//! Tests the isolation of jobs that are suspected of having crashed a node.
 
 use crate::job::ClaimedJob;
 use crate::jobs::deque::fixtures::{at_ms, spec};

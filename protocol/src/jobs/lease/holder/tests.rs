@@ -1,3 +1,5 @@
+//! Tests the lease holder by asserting its exact effects.
+
 use std::time::Duration;
 
 use super::*;

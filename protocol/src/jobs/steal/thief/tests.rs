@@ -1,4 +1,4 @@
-//! The rules of a thief one by one, by their exact effects, and at random.
+//! Tests each rule of the thief by asserting its exact effects, and with random inputs.
 
 use proptest::prelude::*;
 
