@@ -366,76 +366,77 @@ impl fmt::Display for JobState {
     }
 }
 
-/// How one attempt ended.
+/// The way in which an attempt ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AttemptEnd {
     /// The handler returned a result, as JSON text.
     Succeeded(Arc<str>),
-    /// As [`Succeeded`](Self::Succeeded), and the store has it on record already: it was committed together
-    /// with what the handler did.
+    /// The handler succeeded, and its result was already committed in the handler's own
+    /// transaction.
     Recorded(Arc<str>),
-    /// The handler asked for another attempt.
+    /// The handler returned an error that can be retried.
     Retry {
-        /// The error, as text.
+        /// The error message.
         error: String,
-        /// Not before this long from now; without it the policy's backoff.
+        /// The delay before the next attempt. `None` uses the backoff of the retry policy.
         after: Option<Duration>,
     },
-    /// The handler has left off, and goes on later: nothing has failed.
+    /// The handler asked to run again later. This does not count as a failure.
     Snoozed {
-        /// Why, as text.
+        /// The reason that the handler gave.
         reason: String,
-        /// Not before this long from now.
+        /// The delay before the job runs again.
         delay: Duration,
     },
-    /// The handler says that no attempt will succeed.
+    /// The handler returned an error that must not be retried.
     Permanent(String),
-    /// The arguments are not what the handler takes.
+    /// The arguments could not be decoded into the handler's argument type.
     BadArguments(String),
     /// The handler panicked.
     Panicked(String),
-    /// The handler did not return in time, and was dropped.
+    /// The handler exceeded its timeout and was dropped.
     TimedOut {
-        /// The time that it had.
+        /// The timeout that was exceeded.
         limit: Duration,
-        /// As of [`Retry`](Self::Retry).
+        /// The delay before the next attempt. `None` uses the backoff of the retry policy.
         after: Option<Duration>,
     },
-    /// Somebody has cancelled the job, and the handler was dropped, for it did not return by itself.
+    /// The job was cancelled, and the handler was dropped because it did not return by itself.
     Cancelled,
 }
 
-/// What becomes of a job after an attempt.
+/// The next step for a job after an attempt has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Disposition {
-    /// Final: it succeeded, with this JSON text.
+    /// The job succeeded. The value is its result as JSON text.
     Succeeded(Arc<str>),
-    /// Another attempt, this long from now.
+    /// The attempt failed, and the job will be retried.
     RetryAfter {
-        /// The delay.
+        /// The delay before the next attempt.
         delay: Duration,
-        /// The error, as text.
+        /// The error message.
         error: String,
     },
-    /// It was given up without its own doing: the attempt does not count, and the next is due this long
-    /// from now.
+    /// The attempt was snoozed or aborted through no fault of the job. It does not count, and the
+    /// job will run again.
     GivenUp {
-        /// The delay.
+        /// The delay before the job runs again.
         delay: Duration,
-        /// What happened, as text.
+        /// A description of what happened.
         error: String,
     },
-    /// Final: it failed, for this reason.
+    /// The job failed permanently. The value is the error message.
     Dead(String),
-    /// Final: it was cut off without its own doing, in this way, and must not be begun again.
+    /// The job was interrupted through no fault of its own and must not run again. The value
+    /// describes the interruption.
     Interrupted(String),
-    /// Final: somebody has cancelled it, and it has no result.
+    /// The job was cancelled and has no result.
     Cancelled,
 }
 
 impl Disposition {
-    /// The result or the error that goes on record.
+    /// Returns the result or error message to record in the store. It is empty for a cancelled job.
     pub fn text(&self) -> &str {
         match self {
             Self::Succeeded(result) => result,

@@ -264,25 +264,25 @@ impl Default for Geometry {
     }
 }
 
-/// Why no file can be made so.
+/// The error returned when a [`Geometry`] is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum GeometryError {
-    /// The number of clients.
+    /// `clients` is out of range.
     #[error("clients must be 1 to {PASS_CLIENTS_MAX}, not {0}")]
     Clients(u32),
-    /// The number of slots of each client.
+    /// `slots_per_client` is out of range or not a power of two.
     #[error(
         "slots_per_client must be a power of two from {PASS_CLIENT_SLOTS_MIN} to {PASS_CLIENT_SLOTS_MAX}, not {0}"
     )]
     Slots(u32),
-    /// The number of workers.
+    /// `workers` is out of range or not a multiple of 64.
     #[error("workers must be a multiple of 64 up to {PASS_WORKERS_MAX}, not {0}")]
     Workers(u32),
-    /// The payload.
+    /// `payload_bytes` is too large or not a multiple of 4,096.
     #[error("payload_bytes must be a multiple of 4096 and under {PASS_PAYLOAD_BYTES_END}, not {0}")]
     Payload(u32),
-    /// All slots together.
+    /// The total number of slots is too large.
     #[error("clients times slots_per_client must be at most {PASS_SLOTS_MAX}, not {0}")]
     AllSlots(u32),
 }
@@ -457,31 +457,31 @@ pub struct Header {
     pub instance_id: [u8; 16],
 }
 
-/// Why a file is not one that can be used.
+/// The error returned when a file is not a usable pass file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HeaderError {
-    /// Shorter than a header, or than the header says.
+    /// The file is shorter than a header, or its size differs from the size in its header.
     #[error("the file is truncated or damaged: expected {needed} bytes, found {found}")]
     Short {
-        /// Its size.
+        /// The actual size in bytes.
         found: u64,
-        /// What it should have.
+        /// The expected size in bytes.
         needed: u64,
     },
-    /// It does not begin as one.
+    /// The file does not start with the magic number of a pass file.
     #[error("the file is not a pass file: its magic number is wrong")]
     Magic,
-    /// Made by another version.
+    /// The file uses a different layout version.
     #[error("the file has layout version {found}, but this program requires version {VERSION}")]
     Version {
-        /// Its version.
+        /// The layout version of the file.
         found: u32,
     },
-    /// Made by a build that lays out the records differently.
+    /// The file was created by a build that lays out records differently.
     #[error("the file was created by an incompatible build: its record layout differs")]
     StructHash,
-    /// Numbers that no file is made for.
+    /// The geometry in the header is out of range.
     #[error("the file's header is damaged: {0}")]
     Geometry(#[from] GeometryError),
 }
