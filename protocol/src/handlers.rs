@@ -10,10 +10,10 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::id::HandlerName;
 use crate::limits::HANDLERS_MAX;
 
-/// Names a [`HandlerSet`] in a member's record, whatever its size: `xxh3_64` of the names in their
-/// order, each ended by a zero byte, of which 63 bits are kept. 0 is the empty set's.
+/// A fixed-size digest that identifies a [`HandlerSet`] in a member's record.
 ///
-/// What it names is on record in the store, where the node registered it.
+/// It is 63 bits of the `xxh3_64` hash of the sorted names, each followed by a zero byte. The
+/// digest of the empty set is 0. Each node stores its full set in the store when it registers.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
