@@ -1,8 +1,12 @@
-//! The actors of meshwork: one a file, each carrying rules of `meshwork-protocol` to sockets,
-//! files and databases.
+//! The actors of meshwork, which connect the state machines of `meshwork-protocol` to sockets, files
+//! and databases.
 //!
-//! Nothing here decides who is started or who knows whom: that is the wiring of the `meshwork`
-//! crate. An actor is given `Recipient`s, never another actor's type.
+//! **This crate is internal to `meshwork` and has no stable API.** Any release may change it, and
+//! `meshwork` pins it to its own exact version. Depend on `meshwork` instead: it re-exports the types
+//! that are meant for applications.
+//!
+//! Each actor has its own file. The `meshwork` crate decides which actors are started and connects
+//! them. An actor holds `Recipient`s and never names the type of another actor.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 #![deny(unsafe_code)]
 

@@ -1,6 +1,5 @@
 //! One attempt of a job: its handler, from its first poll to its end, whatever that does.
 
-use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,7 +10,7 @@ use std::time::Duration;
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::job::AttemptEnd;
 use meshwork_protocol::jobs::executor::Serial;
-use meshwork_protocol::limits::{LONG_POLL, WARN_EVERY};
+use meshwork_protocol::limits::LONG_POLL;
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
 
@@ -48,25 +47,6 @@ impl Polling {
         // Another poll may have begun between the two reads.
         let is_same = self.since_us.load(Ordering::Acquire) == since_us;
         (since_us > 0 && is_long && is_same).then_some(Serial(serial))
-    }
-}
-
-/// Lets few lines into the log where there would be many.
-#[derive(Debug, Default)]
-pub(super) struct Throttle {
-    not_before: Cell<Instant>,
-    untold: Cell<u64>,
-}
-
-impl Throttle {
-    /// How many were not told since the last, if this one is to be.
-    pub(super) fn tell(&self, now: Instant) -> Option<u64> {
-        if now < self.not_before.get() {
-            self.untold.set(self.untold.get() + 1);
-            return None;
-        }
-        self.not_before.set(now + WARN_EVERY);
-        Some(self.untold.take())
     }
 }
 

@@ -8,12 +8,12 @@ use meshwork_protocol::job::{ClaimedJob, JobSpec, Recorded};
 use meshwork_protocol::jobs::deque::{Plan, ServiceChange};
 use meshwork_protocol::store::Inserted;
 
-use crate::jobs::attempt::Throttle;
 use crate::jobs::enqueue::UntypedEnqueue;
 use crate::jobs::messages::JobEvent;
 use crate::jobs::runner::Attempt;
 use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::throttle::Throttle;
 use crate::runtime::traces::{self, OpenSpan};
 
 /// Begins a span for each job, which is the parent of all that follows of it.
@@ -106,7 +106,7 @@ impl Failures {
     pub(super) fn tell(&self, job: &ClaimedJob, error: Option<&str>, again_in: Option<Duration>) {
         let (id, handler, attempt) = (job.spec.id, &job.spec.handler, job.attempt);
         let throttle = if again_in.is_some() { &self.retried } else { &self.dead };
-        let Some(untold) = throttle.tell(Clock.now()) else { return };
+        let Some(untold) = throttle.admit(Clock.now()) else { return };
         match again_in {
             Some(again_in) => {
                 tracing::info!(job = %id, %handler, attempt, error, ?again_in, untold, "an attempt failed");

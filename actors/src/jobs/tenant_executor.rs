@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::runtime::fair::FairContext;
+use crate::runtime::throttle::Throttle;
 use actix::prelude::*;
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, LocalBoxFuture, Shared, ready};
@@ -26,7 +27,7 @@ use meshwork_protocol::limits::LOOK_FOR_LONG_POLLS;
 use meshwork_protocol::store::{Ended, Finish, Release, Start, StoreResult, Unstart};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::jobs::attempt::{Polling, Throttle};
+use crate::jobs::attempt::Polling;
 use crate::jobs::messages::{
     Answered, AwaitIdle, Begin, CancelAll, CancelClaims, Credit, JobEvent, JobEvents, NewHandler,
     NextJob, Run,
@@ -232,7 +233,7 @@ impl TenantExecutor {
     fn tell_of(&self, blocked: &Input) {
         let Input::Blocked { shard, serial } = blocked else { return };
         let Some(Handle { job, .. }) = self.running.get(serial) else { return };
-        if let Some(untold) = self.long_polls.tell(self.driver.now()) {
+        if let Some(untold) = self.long_polls.admit(self.driver.now()) {
             tracing::warn!(
                 job = %job.spec.id,
                 handler = %job.spec.handler,

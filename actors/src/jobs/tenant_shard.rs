@@ -19,7 +19,7 @@ use meshwork_protocol::limits::LONG_POLL;
 use meshwork_protocol::trace::TraceContext;
 use tracing::Instrument;
 
-use crate::jobs::attempt::{Leased, Polling, Throttle, attempted};
+use crate::jobs::attempt::{Leased, Polling, attempted};
 use crate::jobs::hooks::{AttemptResult, Hooked, Hooks};
 use crate::jobs::messages::{Answered, Begin, NewHandler};
 use crate::jobs::runner::Handlers;
@@ -27,6 +27,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::fair::{ExecutorOptions, FairContext, FairExecutor};
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::throttle::Throttle;
 use crate::runtime::traces;
 
 /// What a shard is built with.
@@ -112,7 +113,7 @@ impl TenantShard {
         let answers = self.answers.clone();
         let was_long = move |took: Duration| {
             answers.send(Input::Unblocked { shard });
-            if let Some(untold) = warnings.tell(Clock.now()) {
+            if let Some(untold) = warnings.admit(Clock.now()) {
                 tracing::warn!(
                     handler = %spec.handler,
                     tenant = %spec.tenant,

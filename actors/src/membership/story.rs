@@ -11,21 +11,27 @@ use meshwork_protocol::membership::{Change, MembershipEvent};
 use meshwork_protocol::time::Instant;
 use tracing::field::debug;
 
+use crate::runtime::throttle::Throttle;
+
 /// Lines in [`WINDOW`]: the joining of a mesh of hundreds is told whole, a storm is not.
 const LINES_MAX: u32 = 500;
 const WINDOW: Duration = Duration::from_secs(10);
 /// Members whose past is kept besides those in the table.
 const GONE_MAX: usize = 256;
 
-/// Tells of changes.
-#[derive(Debug, Default)]
+/// Logs membership changes.
+#[derive(Debug)]
 pub(super) struct Story {
     past: HashMap<NodeId, Past>,
     /// From this many on those that are in no table any more are forgotten.
     past_max: usize,
-    window: Instant,
-    lines: u32,
-    untold: u64,
+    lines: Throttle,
+}
+
+impl Default for Story {
+    fn default() -> Self {
+        Self { past: HashMap::new(), past_max: 0, lines: Throttle::with_burst(WINDOW, LINES_MAX) }
+    }
 }
 
 /// What is remembered of a member.
@@ -101,16 +107,11 @@ impl Story {
         }
     }
 
-    fn has_room(&mut self, now: Instant) -> bool {
-        if now.saturating_since(self.window) >= WINDOW {
-            if self.untold > 0 {
-                tracing::info!(changes = self.untold, "changes of members were left out");
-            }
-            (self.window, self.lines, self.untold) = (now, 0, 0);
+    fn has_room(&self, now: Instant) -> bool {
+        let Some(changes) = self.lines.admit(now) else { return false };
+        if changes > 0 {
+            tracing::info!(changes, "some membership changes were not logged: rate limit exceeded");
         }
-        self.lines += 1;
-        let has_room = self.lines <= LINES_MAX;
-        self.untold += u64::from(!has_room);
-        has_room
+        true
     }
 }

@@ -14,4 +14,5 @@ pub mod process;
 pub mod start;
 pub mod subscribers;
 pub mod tenant_metrics;
+pub mod throttle;
 pub mod traces;

@@ -25,6 +25,8 @@ use super::options::PostgresOptions;
 use super::place::{ConnectError, Left, explain, pool};
 use super::rows::{number, uuid};
 use super::tls;
+use crate::runtime::clock::Clock;
+use crate::runtime::throttle::Throttle;
 use crate::store::limits::{OUTAGE_PAUSE_MAX, RECONNECT_PAUSE, RECONNECT_PAUSE_MAX};
 
 /// The connections of a node's handlers.
@@ -36,13 +38,11 @@ pub struct Transactions {
     outage: Mutex<Outage>,
 }
 
-/// What is known of transactions that could not be begun.
-#[derive(Default)]
+/// Tracks failures to begin a transaction.
 struct Outage {
-    /// Since when none was.
+    /// When the current run of failures started.
     since: Option<Instant>,
-    /// When it was logged last.
-    logged: Option<Instant>,
+    warnings: Throttle,
 }
 
 impl Transactions {
@@ -57,7 +57,8 @@ impl Transactions {
         let tls = tls
             .transpose()
             .map_err(|reason| ConnectError::Failed { database: database.clone(), reason })?;
-        Ok(Self { pool, database, tls, outage: Mutex::default() })
+        let outage = Outage { since: None, warnings: Throttle::new(OUTAGE_PAUSE_MAX) };
+        Ok(Self { pool, database, tls, outage: Mutex::new(outage) })
     }
 
     /// Begins a transaction for a job that was started by this claim. Where an earlier run of it still has
@@ -97,10 +98,8 @@ impl Transactions {
             outage.since = None;
             return;
         };
-        let now = Instant::now();
-        outage.since.get_or_insert(now);
-        if outage.logged.is_none_or(|logged| now - logged >= OUTAGE_PAUSE_MAX) {
-            outage.logged = Some(now);
+        outage.since.get_or_insert_with(Instant::now);
+        if outage.warnings.admit(Clock.now()).is_some() {
             tracing::warn!(
                 error,
                 runbook = "docs/RUNBOOK.md#no-transaction",

@@ -22,6 +22,8 @@ use super::open::{self, OpenError, SqliteOptions};
 use super::place::Place;
 use super::remembered::Queues;
 use super::turns::Turns;
+use crate::runtime::clock::Clock;
+use crate::runtime::throttle::Throttle;
 use crate::store::limits::{CHECKPOINT_EVERY, FAILURES_EVERY, LOG_BYTES_IDLE};
 use crate::store::notices::Notices;
 
@@ -51,9 +53,7 @@ pub(super) struct Database {
     turns_of_tenants: RefCell<ClaimTurns>,
     last_start: Cell<i64>,
     last_checkpoint: Cell<Option<Instant>>,
-    last_failure: Cell<Option<Instant>>,
-    /// Failures since that one.
-    untold_failures: Cell<u64>,
+    failures: Throttle,
     /// To who listens for jobs that become due by the end of others.
     notices: Option<mpsc::Sender<Nudge>>,
 }
@@ -103,8 +103,7 @@ impl Database {
             turns_of_tenants: RefCell::default(),
             last_start: Cell::default(),
             last_checkpoint: Cell::default(),
-            last_failure: Cell::default(),
-            untold_failures: Cell::default(),
+            failures: Throttle::new(FAILURES_EVERY),
             notices: None,
         })
     }
@@ -174,15 +173,9 @@ impl Database {
         }
     }
 
-    /// A store that fails does so with each batch: the log has it once a second.
+    /// Logs a failed batch, at most once per second: a failing store fails every batch.
     fn tell_failure(&self, requests: usize, error: &rusqlite::Error) {
-        let untold = self.untold_failures.get();
-        if self.last_failure.get().is_some_and(|last| last.elapsed() < FAILURES_EVERY) {
-            self.untold_failures.set(untold + 1);
-            return;
-        }
-        self.last_failure.set(Some(Instant::now()));
-        self.untold_failures.set(0);
+        let Some(untold) = self.failures.admit(Clock.now()) else { return };
         let path = self.path.display();
         tracing::warn!(
             %path,
