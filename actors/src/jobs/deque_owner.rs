@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::runtime::fair::FairContext;
+use crate::store::health::log_if_gone;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use futures_util::future::LocalBoxFuture;
@@ -301,12 +302,14 @@ impl Carrier for DequeOwner {
                 let read = store.handlers_of.call(HandlersOf { digest });
                 actix_rt::spawn(async move {
                     let set = read.await.unwrap_or_else(|error| {
-                        tracing::warn!(
-                            %error,
-                            %digest,
-                            runbook = "docs/RUNBOOK.md#store-fails",
-                            "a member's handlers could not be read",
-                        );
+                        if !log_if_gone(&error) {
+                            tracing::warn!(
+                                %error,
+                                %digest,
+                                runbook = "docs/RUNBOOK.md#store-fails",
+                                "a member's handlers could not be read",
+                            );
+                        }
                         None
                     });
                     me.do_send(Answered(Input::Handlers(digest, set)));
@@ -490,7 +493,9 @@ impl Handler<RetakeAnswered> for DequeOwner {
         RetakeAnswered { offer, answer }: RetakeAnswered,
         ctx: &mut Self::Context,
     ) {
-        if let Err(error) = &answer {
+        if let Err(error) = &answer
+            && !log_if_gone(error)
+        {
             tracing::warn!(
                 %error,
                 runbook = "docs/RUNBOOK.md#store-fails",

@@ -12,6 +12,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::runtime::fair::FairContext;
+use crate::store::health::StoreHealth;
 use actix::prelude::*;
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::jobs::deque::Source;
@@ -20,7 +21,6 @@ use meshwork_protocol::membership::Change;
 use meshwork_protocol::store::{
     ClaimsOf, Leases, Readopt, Reap, Reaped, Register, Renew, StoreError,
 };
-use meshwork_protocol::time::Instant;
 
 use crate::jobs::messages::{
     CancelAll, CancelClaims, ClearDeque, ForgetSteals, JobEvent, PushSorted, UnknownClaims,
@@ -92,8 +92,7 @@ pub struct LeaseKeeper {
     setup: Setup,
     /// The processes of the leases that were listed last.
     processes: HashMap<Owner, String>,
-    /// Since when the store has not renewed the lease.
-    lost_since: Option<Instant>,
+    store_health: StoreHealth,
     recipients: Recipients,
 }
 
@@ -104,7 +103,7 @@ impl LeaseKeeper {
             driver: Driver::new(holder),
             setup,
             processes: HashMap::new(),
-            lost_since: None,
+            store_health: StoreHealth::default(),
             recipients,
         }
     }
@@ -139,27 +138,19 @@ impl LeaseKeeper {
         });
     }
 
-    /// Whether the store answers is told when it changes. One that is gone ends the node.
-    fn tell_of_store(&mut self, input: &Input) {
-        if let Some(StoreError::Gone(reason)) = input.store_error() {
+    /// Logs what an answer reveals about the store, and stops the node if the store is gone.
+    fn check_store(&mut self, input: &Input) {
+        if let Some(error @ StoreError::Gone(reason)) = input.store_error() {
+            self.store_health.failed(self.driver.now(), error);
             self.recipients.notices.do_send(NodeNotice::StoreGone(reason.clone()));
+            return;
         }
-        let Input::Renewed { answer, .. } = input else { return };
-        match (answer, self.lost_since) {
-            (Err(error), None) if !matches!(error, StoreError::LeaseLost(_)) => {
-                self.lost_since = Some(self.driver.now());
-                tracing::warn!(
-                    %error,
-                    runbook = "docs/RUNBOOK.md#store-lost",
-                    "the store is lost",
-                );
+        match input {
+            Input::Renewed { answer: Ok(_), .. } => self.store_health.renewed(self.driver.now()),
+            Input::Renewed { answer: Err(error), .. } => {
+                self.store_health.failed(self.driver.now(), error);
             }
-            (Ok(_), Some(since)) => {
-                self.lost_since = None;
-                let after = self.driver.now().saturating_since(since);
-                tracing::info!(?after, "the store is found");
-            }
-            _ => {}
+            _ => warn_of_failure(input),
         }
     }
 
@@ -311,8 +302,7 @@ impl Handler<Answered> for LeaseKeeper {
     type Result = ();
 
     fn handle(&mut self, Answered(input): Answered, ctx: &mut Self::Context) {
-        self.tell_of_store(&input);
-        warn_of_failure(&input);
+        self.check_store(&input);
         if let Input::Leases(Ok(leases)) = &input {
             let processes =
                 leases.iter().filter_map(|row| Some((&row.owner, row.process.as_ref()?)));
@@ -323,14 +313,11 @@ impl Handler<Answered> for LeaseKeeper {
     }
 }
 
-/// What failed is tried again by the machine, so a log line is all that comes of it here.
+/// Logs a failed request other than a renewal. The state machine retries it.
 fn warn_of_failure(input: &Input) {
     match input {
-        // Not a failure: what follows from a lost lease, or a taken name, is told by its effect.
-        Input::Renewed { answer: Err(StoreError::LeaseLost(_)), .. }
-        | Input::Registered(Err(StoreError::Taken(..))) => {}
-        // Told when it begins and when it ends.
-        Input::Renewed { .. } => {}
+        // Another process has this node's name. The resulting effect reports that.
+        Input::Registered(Err(StoreError::Taken(..))) => {}
         Input::Registered(Err(error)) => {
             tracing::error!(
                 %error,

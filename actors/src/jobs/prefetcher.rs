@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use crate::runtime::fair::FairContext;
+use crate::store::health::log_if_gone;
 use actix::prelude::*;
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::job::ClaimedJob;
@@ -214,11 +215,13 @@ impl Handler<Answered> for Prefetcher {
         let input = match answered {
             Answered::Claimed { generation, answer } => {
                 let answer = answer.map_err(|error| {
-                    tracing::warn!(
-                        %error,
-                        runbook = "docs/RUNBOOK.md#store-fails",
-                        "no jobs could be claimed",
-                    );
+                    if !log_if_gone(&error) {
+                        tracing::warn!(
+                            %error,
+                            runbook = "docs/RUNBOOK.md#store-fails",
+                            "no jobs could be claimed",
+                        );
+                    }
                     ClaimFailed
                 });
                 Input::Claimed { generation, answer }

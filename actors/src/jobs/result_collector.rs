@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::runtime::fair::FairContext;
+use crate::store::health::log_if_gone;
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
 use futures_util::future::LocalBoxFuture;
@@ -254,7 +255,9 @@ impl Handler<LookedUp> for ResultCollector {
     type Result = ();
 
     fn handle(&mut self, LookedUp { asked, answer }: LookedUp, ctx: &mut Self::Context) {
-        if let Err(error) = &answer {
+        if let Err(error) = &answer
+            && !log_if_gone(error)
+        {
             tracing::warn!(
                 %error,
                 runbook = "docs/RUNBOOK.md#store-fails",

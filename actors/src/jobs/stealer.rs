@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::runtime::fair::FairContext;
+use crate::store::health::log_if_gone;
 use actix::prelude::*;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::job::Claim;
@@ -292,12 +293,14 @@ impl Handler<Answered> for Stealer {
         let input = match answered {
             Answered::Transferred { victim, offer, answer } => {
                 let moved = answer.map_err(|error| {
-                    tracing::warn!(
-                        %error,
-                        %victim,
-                        runbook = "docs/RUNBOOK.md#store-fails",
-                        "offered jobs could not be transferred",
-                    );
+                    if !log_if_gone(&error) {
+                        tracing::warn!(
+                            %error,
+                            %victim,
+                            runbook = "docs/RUNBOOK.md#store-fails",
+                            "offered jobs could not be transferred",
+                        );
+                    }
                     transfer_error(&error)
                 });
                 Input::Transferred { victim, offer, moved }

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::runtime::fair::FairContext;
 use crate::runtime::throttle::Throttle;
+use crate::store::health::log_if_gone;
 use actix::prelude::*;
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, LocalBoxFuture, Shared, ready};
@@ -272,11 +273,13 @@ fn start_answers(serials: Vec<Serial>, answer: StoreResult<Vec<bool>>) -> Vec<In
             return serials.into_iter().map(|serial| Input::StartFailed { serial }).collect();
         }
         Err(error) => {
-            tracing::warn!(
-                %error,
-                runbook = "docs/RUNBOOK.md#store-refuses",
-                "jobs could not be started",
-            );
+            if !log_if_gone(&error) {
+                tracing::warn!(
+                    %error,
+                    runbook = "docs/RUNBOOK.md#store-refuses",
+                    "jobs could not be started",
+                );
+            }
             Vec::new()
         }
     };
@@ -308,11 +311,13 @@ fn finish_outcomes(answer: StoreResult<Vec<bool>>) -> Box<dyn Iterator<Item = Fi
             FinishOutcome::NotYet
         }
         Err(error) => {
-            tracing::error!(
-                %error,
-                runbook = "docs/RUNBOOK.md#store-refuses",
-                "attempts' ends cannot be recorded",
-            );
+            if !log_if_gone(&error) {
+                tracing::error!(
+                    %error,
+                    runbook = "docs/RUNBOOK.md#store-refuses",
+                    "attempts' ends cannot be recorded",
+                );
+            }
             FinishOutcome::Never
         }
     };
@@ -384,7 +389,9 @@ impl Carrier for TenantExecutor {
                 let me = ctx.address();
                 actix_rt::spawn(async move {
                     let answer = unstart.await;
-                    if let Err(error) = &answer {
+                    if let Err(error) = &answer
+                        && !log_if_gone(error)
+                    {
                         tracing::warn!(
                             %error,
                             runbook = "docs/RUNBOOK.md#store-fails",

@@ -4,6 +4,7 @@
 //! [`Call`](messages::Call), and passes the same conformance suite.
 
 mod clock;
+pub(crate) mod health;
 pub mod limits;
 pub mod memory;
 pub mod messages;

@@ -10,6 +10,7 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::session::{Limits, Session, Step, Trouble, Tx, step};
+use crate::store::health::log_if_gone;
 
 /// Whether jobs have expired, or are unsettled.
 macro_rules! is_untidy {
@@ -102,7 +103,9 @@ async fn settle_all(tx: &mut Tx<'_>, ended: Vec<Uuid>) -> Result<(), Trouble> {
 }
 
 fn tell(settled: StoreResult<()>) {
-    if let Err(error) = settled {
+    if let Err(error) = settled
+        && !log_if_gone(&error)
+    {
         tracing::warn!(
             %error,
             runbook = "docs/RUNBOOK.md#store-fails",
