@@ -87,7 +87,7 @@ impl<F: FnMut(Duration) + Unpin> Future for Leased<F> {
 /// Once its job is cancelled, the handler has `grace` to return.
 pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duration) -> AttemptEnd {
     let Some(runner) = handlers.get(&attempt.job.spec.handler) else {
-        let error = format!("{} has no handler of this name", attempt.node);
+        let error = format!("node {} has no handler with this name", attempt.node);
         return AttemptEnd::Retry { error, after: None };
     };
     let limit = runner.timeout(&attempt.job.spec);
@@ -114,7 +114,7 @@ fn own_backoff(runner: &dyn Runner, attempt: u32) -> Option<Duration> {
         tracing::error!(
             panic,
             runbook = "docs/RUNBOOK.md#panic",
-            "a backoff panicked: the job has that of its retry policy",
+            "a handler's backoff function panicked; using the backoff of its retry policy instead",
         );
         None
     })

@@ -307,7 +307,7 @@ impl Carrier for DequeOwner {
                                 %error,
                                 %digest,
                                 runbook = "docs/RUNBOOK.md#store-fails",
-                                "a member's handlers could not be read",
+                                "failed to read which handlers a member runs; will retry",
                             );
                         }
                         None
@@ -499,7 +499,7 @@ impl Handler<RetakeAnswered> for DequeOwner {
             tracing::warn!(
                 %error,
                 runbook = "docs/RUNBOOK.md#store-fails",
-                "an expired offer could not be retaken",
+                "failed to reclaim the jobs of an expired steal offer; will retry",
             );
         }
         self.input(Input::Retaken { offer, held: answer.ok() }, ctx);
@@ -529,7 +529,7 @@ impl Handler<ClearDeque> for DequeOwner {
         tracing::warn!(
             forgotten,
             runbook = "docs/RUNBOOK.md#lease-lost",
-            "the lease is lost: claims are forgotten",
+            "lease lost; discarding this node's local queue, whose jobs remain in the store",
         );
         self.input(Input::LeaseLost, ctx);
     }

@@ -34,7 +34,8 @@ use crate::runtime::traces;
 /// So a job may run more than once, and its handler has to bear that.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a job",
-    note = "the first argument of a handler is its job, by value: a type with `Serialize`, `Deserialize` and `impl Job`"
+    note = "a handler takes its job by value as its first argument; the type must implement \
+         `Serialize`, `Deserialize` and `Job`"
 )]
 pub trait Job: Serialize + DeserializeOwned + 'static {
     /// The handler's name, 1 to 64 bytes of visible text. It is stored with each job: to rename it

@@ -32,7 +32,10 @@ pub enum EnqueueError {
         error: NameError,
     },
     /// A key has more than 256 bytes.
-    #[error("{what}: the key has {bytes} bytes, at most {KEY_BYTES_MAX} are allowed")]
+    #[error(
+        "{what}: the key has {bytes} bytes, at most {KEY_BYTES_MAX} are allowed; use a shorter \
+         key or a hash of it"
+    )]
     KeyTooLong {
         /// `key`, `unique` or `serial`.
         what: &'static str,
@@ -40,22 +43,30 @@ pub enum EnqueueError {
         bytes: usize,
     },
     /// The arguments have this number of bytes as JSON, more than 1 MiB.
-    #[error("the arguments have {0} bytes as JSON, at most {ARGUMENT_BYTES_MAX} are allowed")]
+    #[error(
+        "the arguments have {0} bytes as JSON, at most {ARGUMENT_BYTES_MAX} are allowed; store \
+         large data elsewhere and pass a reference to it"
+    )]
     ArgumentsTooLarge(usize),
     /// The arguments cannot be written as JSON, for this reason.
-    #[error("the arguments cannot be written as JSON: {0}")]
+    #[error("the arguments cannot be serialized as JSON: {0}")]
     NotJson(String),
     /// The job is to have no attempt: `max_attempts(0)`.
-    #[error("max_attempts is 0, must be at least 1: a job without an attempt cannot end")]
+    #[error("max_attempts is 0, must be at least 1")]
     NoAttempts,
     /// An attempt is to have this time, less than a millisecond.
-    #[error("timeout is less than 1 ms, must be at least that: no attempt ends in less")]
+    #[error("timeout is less than 1 ms, must be at least 1 ms")]
     NoTime,
     /// A batch of this number of jobs, more than 65,536.
-    #[error("a batch of {0} jobs, at most {INSERTS_MAX} are allowed: send several")]
+    #[error(
+        "the batch has {0} jobs, at most {INSERTS_MAX} are allowed; split it into smaller batches"
+    )]
     BatchTooLarge(usize),
     /// The jobs wait for this number of others, all together, more than 131,072.
-    #[error("the jobs wait for {0} others, at most {PREREQUISITES_MAX} are allowed")]
+    #[error(
+        "the jobs have {0} prerequisites in total, at most {PREREQUISITES_MAX} are allowed; use \
+         fewer prerequisites or smaller batches"
+    )]
     TooManyPrerequisites(usize),
     /// Too many jobs wait for the store already. Try again.
     #[error("the node is busy: {waiting} jobs wait to be stored; try again in {retry_after:?}")]
@@ -81,8 +92,8 @@ pub enum EnqueueError {
     },
     /// Jobs of this tenant wait for longer than [`TenantOptions::wait_max`] before they begin. Try again later.
     #[error(
-        "the node is overloaded: jobs of tenant `{tenant}` wait for {waited:?} before they begin; try \
-         again in as long"
+        "the node is overloaded: jobs of tenant `{tenant}` are queued for {waited:?} before they \
+         start; try again in {waited:?}"
     )]
     Overloaded {
         /// The tenant.
@@ -170,8 +181,8 @@ mod tests {
             ),
             (
                 Refusal::Overloaded { tenant, waited: ms(900) },
-                "the node is overloaded: jobs of tenant `loud` wait for 900ms before they begin; try \
-                 again in as long",
+                "the node is overloaded: jobs of tenant `loud` are queued for 900ms before they \
+                 start; try again in 900ms",
                 Some(ms(900)),
             ),
             (Refusal::Closed, "the node accepts no more jobs: it is stopping", None),

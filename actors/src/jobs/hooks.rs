@@ -130,7 +130,7 @@ fn call(attempt: &Attempt, hook: impl FnOnce()) {
             panic,
             job = %attempt.job.spec.id,
             runbook = "docs/RUNBOOK.md#panic",
-            "a hook of attempts panicked",
+            "an attempt hook panicked; the job is not affected",
         );
     }
 }

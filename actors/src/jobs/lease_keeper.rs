@@ -164,7 +164,7 @@ impl LeaseKeeper {
             interrupted = interrupted.len(),
             dead = dead.len(),
             runbook = "docs/RUNBOOK.md#jobs-taken-over",
-            "a lease was reaped",
+            "reaped the expired lease of a node and released its jobs",
         );
         self.recipients.events.do_send(JobEvent::Requeued { from, buffered, interrupted, dead });
     }
@@ -197,7 +197,7 @@ impl Carrier for LeaseKeeper {
                 tracing::error!(
                     ?reason,
                     runbook = "docs/RUNBOOK.md#lease-lost",
-                    "the lease is lost",
+                    "this node lost its lease; aborting its running jobs and registering again",
                 );
                 metrics.leases_lost.increment();
             }
@@ -218,7 +218,7 @@ impl Carrier for LeaseKeeper {
                 Self::when(ctx, store.register.call(register), Input::Registered);
             }
             Effect::GenerationChanged(generation) => {
-                tracing::info!(%generation, "a new generation is registered");
+                tracing::info!(%generation, "registered a new generation of this node");
                 self.recipients.generation.do_send(GenerationChanged(generation));
             }
             Effect::Yield { to: by } => self.recipients.notices.do_send(NodeNotice::Fenced { by }),
@@ -228,7 +228,7 @@ impl Carrier for LeaseKeeper {
                     jobs = jobs.len(),
                     dead = dead.len(),
                     runbook = "docs/RUNBOOK.md#jobs-taken-over",
-                    "the jobs of an older generation are requeued",
+                    "requeued the jobs of an earlier generation of this node",
                 );
                 self.recipients.events.do_send(JobEvent::Requeued {
                     from: by,
@@ -256,7 +256,7 @@ impl Carrier for LeaseKeeper {
                 tracing::warn!(
                     jobs = jobs.len(),
                     runbook = "docs/RUNBOOK.md#claims-recovered",
-                    "claims without memory were taken up again",
+                    "recovered jobs that this node had claimed but was not tracking",
                 );
                 push.do_send(PushSorted { jobs, source: Source::Readopted });
             }
@@ -322,27 +322,27 @@ fn warn_of_failure(input: &Input) {
             tracing::error!(
                 %error,
                 runbook = "docs/RUNBOOK.md#store-fails",
-                "no new generation could be registered; trying again",
+                "failed to register a new generation of this node; retrying",
             );
         }
         Input::Leases(Err(error)) => tracing::warn!(
             %error,
             runbook = "docs/RUNBOOK.md#store-fails",
-            "the leases could not be listed",
+            "failed to list the leases of other nodes; will retry",
         ),
         Input::Reaped { owner, answer: Err(error) } => {
             tracing::warn!(
                 %error,
                 %owner,
                 runbook = "docs/RUNBOOK.md#store-fails",
-                "a lease could not be reaped",
+                "failed to reap an expired lease; will retry",
             );
         }
         Input::Readopted { answer: Err(error), .. } => {
             tracing::warn!(
                 %error,
                 runbook = "docs/RUNBOOK.md#store-fails",
-                "claims without memory could not be taken up",
+                "failed to recover jobs that this node had claimed but was not tracking; will retry",
             );
         }
         _ => {}

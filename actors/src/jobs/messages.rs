@@ -250,13 +250,16 @@ pub struct AwaitWithin(pub JobId, pub Duration);
 #[non_exhaustive]
 pub enum OutcomeError {
     /// 131,072 callers wait for outcomes already. Ask again.
-    #[error("{AWAITS_MAX} callers wait for outcomes already")]
+    #[error(
+        "too many callers are waiting for job outcomes (the limit is {AWAITS_MAX}); try again \
+         later"
+    )]
     Busy,
     /// The store has no such job.
     #[error("the store has no job {0}")]
     NoSuchJob(JobId),
     /// The job has ended, and its outcome is not what this kind of job has, for this reason.
-    #[error("the outcome does not decode: {0}")]
+    #[error("the job's result cannot be deserialized as the output type of this job: {0}")]
     NotDecoded(String),
     /// The node has stopped. Another one can say.
     #[error("the node has stopped")]

@@ -219,7 +219,7 @@ impl Handler<Answered> for Prefetcher {
                         tracing::warn!(
                             %error,
                             runbook = "docs/RUNBOOK.md#store-fails",
-                            "no jobs could be claimed",
+                            "no jobs could be claimed because the store request failed; will retry",
                         );
                     }
                     ClaimFailed

@@ -109,7 +109,7 @@ impl Failures {
         let Some(untold) = throttle.admit(Clock.now()) else { return };
         match again_in {
             Some(again_in) => {
-                tracing::info!(job = %id, %handler, attempt, error, ?again_in, untold, "an attempt failed");
+                tracing::info!(job = %id, %handler, attempt, error, ?again_in, untold, "job attempt failed; will retry");
             }
             None => tracing::warn!(
                 job = %id,
@@ -118,7 +118,7 @@ impl Failures {
                 error,
                 untold,
                 runbook = "docs/RUNBOOK.md#dead-job",
-                "a job has failed for good",
+                "job failed permanently and will not be retried",
             ),
         }
     }
@@ -134,13 +134,13 @@ pub(super) fn service(metrics: &Metrics, change: ServiceChange) -> JobEvent {
                 %handler,
                 waiting,
                 runbook = "docs/RUNBOOK.md#no-handler",
-                "no node runs this handler: its jobs wait for one",
+                "no node runs this handler; its jobs stay queued until a node does",
             );
             JobEvent::Unserved { handler, waiting }
         }
         ServiceChange::Served(handler) => {
             unserved.set(unserved.value().saturating_sub(1));
-            tracing::info!(%handler, "no job waits any more for a node that runs this handler");
+            tracing::info!(%handler, "this handler is no longer unserved: a node runs it, or it has no queued jobs");
             JobEvent::Served { handler }
         }
     }

@@ -261,7 +261,7 @@ impl Handler<LookedUp> for ResultCollector {
             tracing::warn!(
                 %error,
                 runbook = "docs/RUNBOOK.md#store-fails",
-                "outcomes could not be looked up",
+                "failed to look up job outcomes; will retry",
             );
         }
         self.input(Input::LookedUp { asked, answer }, ctx);

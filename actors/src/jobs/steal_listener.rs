@@ -60,8 +60,8 @@ impl StealListener {
         serves: bool,
         recipients: Recipients,
     ) -> Self {
-        let listener =
-            TcpListener::from_std(listener).expect("the steal listener joins the runtime");
+        let listener = TcpListener::from_std(listener)
+            .expect("failed to register the steal listener with the runtime");
         let victim = Victim { table, limit: RefCell::new(limit), serves, recipients };
         Self { port: Some((listener, endpoint, victim)) }
     }
@@ -115,7 +115,11 @@ impl Victim {
                         break;
                     }
                 }
-                Some(_) => return Err(StreamError::Unexpected("an offer from a thief").into()),
+                Some(_) => {
+                    return Err(
+                        StreamError::Unexpected("an offer from a node that is stealing").into()
+                    );
+                }
             }
         }
         Ok(())

@@ -85,7 +85,10 @@ impl Session {
             let opened = connect(self.connector.as_ref(), self.victim.steal).await?;
             let (opened, peer) = self.endpoint.initiate(Port::Steal, opened).await?;
             if (&peer.node, peer.generation) != (&self.victim.id, self.victim.generation) {
-                return Err(StreamError::Unexpected("the greeting of another node").into());
+                return Err(StreamError::Unexpected(
+                    "a handshake from a different node or generation",
+                )
+                .into());
             }
             *channel = Some(opened);
         }
@@ -107,7 +110,7 @@ impl Session {
                 StealFrame::Offer(offer) if offer.seq != seq => {}
                 StealFrame::Offer(offer) => return Ok(offer),
                 _ => {
-                    return Err(StreamError::Unexpected("no offer").into());
+                    return Err(StreamError::Unexpected("a reply that is not an offer").into());
                 }
             }
         }

@@ -242,7 +242,8 @@ impl TenantExecutor {
                 shard,
                 untold,
                 runbook = "docs/RUNBOOK.md#blocked-thread",
-                "a handler keeps its thread without an await: others begin elsewhere",
+                "a handler is blocking its thread without yielding; new jobs start on other \
+                 threads if there are any",
             );
         }
     }
@@ -268,7 +269,7 @@ fn start_answers(serials: Vec<Serial>, answer: StoreResult<Vec<bool>>) -> Vec<In
             tracing::warn!(
                 %error,
                 runbook = "docs/RUNBOOK.md#store-fails",
-                "jobs are not started yet",
+                "failed to record job starts in the store; will retry",
             );
             return serials.into_iter().map(|serial| Input::StartFailed { serial }).collect();
         }
@@ -277,7 +278,8 @@ fn start_answers(serials: Vec<Serial>, answer: StoreResult<Vec<bool>>) -> Vec<In
                 tracing::warn!(
                     %error,
                     runbook = "docs/RUNBOOK.md#store-refuses",
-                    "jobs could not be started",
+                    "the store rejected a request to start jobs; they will run later, at the latest \
+                     after this node's lease ends",
                 );
             }
             Vec::new()
@@ -297,7 +299,7 @@ fn finish_outcomes(answer: StoreResult<Vec<bool>>) -> Box<dyn Iterator<Item = Fi
                 }
                 tracing::warn!(
                     runbook = "docs/RUNBOOK.md#lease-lost",
-                    "an attempt's end came too late: the job has a new owner",
+                    "discarded the result of an attempt because this node no longer owns the job",
                 );
                 FinishOutcome::TooLate
             }));
@@ -306,7 +308,7 @@ fn finish_outcomes(answer: StoreResult<Vec<bool>>) -> Box<dyn Iterator<Item = Fi
             tracing::warn!(
                 %error,
                 runbook = "docs/RUNBOOK.md#store-fails",
-                "attempts' ends are not recorded yet",
+                "failed to record the results of attempts in the store; will retry",
             );
             FinishOutcome::NotYet
         }
@@ -315,7 +317,8 @@ fn finish_outcomes(answer: StoreResult<Vec<bool>>) -> Box<dyn Iterator<Item = Fi
                 tracing::error!(
                     %error,
                     runbook = "docs/RUNBOOK.md#store-refuses",
-                    "attempts' ends cannot be recorded",
+                    "the store rejected the results of attempts; the jobs will run again, at the \
+                     latest after this node's lease ends",
                 );
             }
             FinishOutcome::Never
@@ -395,7 +398,8 @@ impl Carrier for TenantExecutor {
                         tracing::warn!(
                             %error,
                             runbook = "docs/RUNBOOK.md#store-fails",
-                            "a start could not be taken back",
+                            "failed to undo the start of a job that did not run; will retry if \
+                             the error is transient",
                         );
                     }
                     // What the store will never do ends with the lease.
@@ -431,7 +435,7 @@ impl Carrier for TenantExecutor {
                 self.gather(ctx);
             }
             Effect::Release { claim, generation } => {
-                tracing::debug!(job = %claim.job, "no such handler here: the job is given back");
+                tracing::debug!(job = %claim.job, "this node has no handler for the job; releasing it");
                 let (owner, claims) = (self.owner(generation), vec![claim]);
                 self.recipients.store.release.tell(Release { owner, claims });
             }

@@ -120,8 +120,8 @@ impl TenantShard {
                     polled_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
                     untold,
                     runbook = "docs/RUNBOOK.md#blocked-thread",
-                    "a handler kept its thread for longer than {LONG_POLL:?} without an await: long \
-                     computations belong in job_blocking",
+                    "a handler blocked its thread for more than {LONG_POLL:?} without yielding; \
+                     use job_blocking for long computations",
                 );
             }
         };

@@ -123,8 +123,10 @@ impl GossipSocket {
         bound: Bound,
         recipients: Recipients,
     ) -> Self {
-        let udp = UdpSocket::from_std(bound.udp).expect("the gossip socket joins the runtime");
-        let tcp = TcpListener::from_std(bound.tcp).expect("the gossip listener joins the runtime");
+        let udp = UdpSocket::from_std(bound.udp)
+            .expect("failed to register the gossip socket with the runtime");
+        let tcp = TcpListener::from_std(bound.tcp)
+            .expect("failed to register the gossip listener with the runtime");
         Self {
             datagrams: Datagrams::new(endpoint.identity.mesh.mark(), endpoint.identity.sender()),
             endpoint,
@@ -192,12 +194,12 @@ async fn receive(udp: &UdpSocket, buffer: &mut [u8]) -> Arrived {
             Ok((len, from)) => return Arrived { from, bytes: buffer[..len].to_vec() },
             Err(error) => {
                 if is_of_a_send(&error) {
-                    tracing::debug!(%error, "an earlier datagram was refused");
+                    tracing::debug!(%error, "a peer refused a datagram that was sent earlier");
                 } else {
                     tracing::warn!(
                         %error,
                         runbook = "docs/RUNBOOK.md#system-limits",
-                        "no datagram can be received",
+                        "failed to receive on the gossip socket; retrying",
                     );
                 }
                 sleep(RECEIVE_PAUSE).await;
@@ -292,7 +294,9 @@ async fn resolve(to: &Target, me: SocketAddr) -> Result<Vec<SocketAddr>, DialErr
     };
     let lookup = timeout(SERVE_TIMEOUT, tokio::net::lookup_host(name)).await;
     let found = lookup
-        .map_err(|_| DialError::Unresolved(format!("no answer in {SERVE_TIMEOUT:?}")))?
+        .map_err(|_| {
+            DialError::Unresolved(format!("the DNS lookup timed out after {SERVE_TIMEOUT:?}"))
+        })?
         .map_err(|e| DialError::Unresolved(e.to_string()))?;
     let mut found: Vec<SocketAddr> = found.collect();
     if found.iter().any(|addr| *addr != me) {
@@ -300,7 +304,7 @@ async fn resolve(to: &Target, me: SocketAddr) -> Result<Vec<SocketAddr>, DialErr
     }
     fastrand::shuffle(&mut found);
     if found.is_empty() {
-        return Err(DialError::Unresolved("it has no address".into()));
+        return Err(DialError::Unresolved("the name resolves to no address".into()));
     }
     Ok(found)
 }

@@ -59,9 +59,12 @@ impl Story {
             match change {
                 Change::Isolated => tracing::warn!(
                     runbook = "docs/RUNBOOK.md#cannot-join",
-                    "isolated: no member answers this node",
+                    "this node is isolated: no member answers its probes; it keeps trying to \
+                     reach them",
                 ),
-                Change::Reconnected => tracing::info!("members answer this node again"),
+                Change::Reconnected => tracing::info!(
+                    "this node is no longer isolated: members answer its probes again"
+                ),
                 _ => {}
             }
             return;
@@ -81,20 +84,26 @@ impl Story {
         }
         let (generation, gossip) = (member.generation, member.gossip);
         match (change, before) {
-            (Change::Joined, None) => tracing::info!(member = %id, %generation, %gossip, "joined"),
+            (Change::Joined, None) => {
+                tracing::info!(member = %id, %generation, %gossip, "member joined")
+            }
             (Change::Updated, Some(before)) if before == (gossip, generation) => {
-                tracing::info!(member = %id, tags = %member.tags, "has other tags");
+                tracing::info!(member = %id, tags = %member.tags, "member changed its tags");
             }
             (Change::Joined | Change::Updated, Some((before, _))) => {
-                tracing::info!(member = %id, %generation, %gossip, %before, "came back");
+                tracing::info!(member = %id, %generation, %gossip, %before, "member rejoined");
             }
             (Change::Suspected, _) => {
-                tracing::info!(member = %id, %by, silent_for, "suspected: it answers no probe");
+                tracing::info!(member = %id, %by, silent_for, "member is suspected: it does not answer probes");
             }
-            (Change::Recovered, _) => tracing::info!(member = %id, "refuted: it is alive"),
-            (Change::Died, _) => tracing::info!(member = %id, %generation, silent_for, "died"),
-            (Change::Left, _) => tracing::info!(member = %id, %generation, "left"),
-            _ => tracing::info!(member = %id, change = change.name(), "changed"),
+            (Change::Recovered, _) => {
+                tracing::info!(member = %id, "member refuted the suspicion and is alive")
+            }
+            (Change::Died, _) => {
+                tracing::info!(member = %id, %generation, silent_for, "member declared dead")
+            }
+            (Change::Left, _) => tracing::info!(member = %id, %generation, "member left"),
+            _ => tracing::info!(member = %id, change = change.name(), "member changed"),
         }
     }
 

@@ -82,7 +82,7 @@ pub struct ScanNow;
 
 /// Why a scan was not made.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("the lock file cannot be used: {0}")]
+#[error("cannot use the lock file of the pass directory: {0}")]
 pub struct ScanError(pub(super) String);
 
 /// Something that happened to workers or passes of the directory. Several watchdogs tell of the same

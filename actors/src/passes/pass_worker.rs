@@ -99,7 +99,7 @@ impl Handler<StopWorkers> for PassWorker {
                 tracing::error!(
                     %error,
                     runbook = "docs/RUNBOOK.md#system-limits",
-                    "the workers cannot be waited for",
+                    "failed to wait for the pass worker threads to exit; they may still be running",
                 );
             }
         })

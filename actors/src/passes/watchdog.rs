@@ -74,8 +74,8 @@ impl Watchdog {
             tracing::error!(
                 file = %file.path().display(),
                 runbook = "docs/RUNBOOK.md#pass-files",
-                "the pass file was removed: a process that opens the directory now is not among \
-                 its users; restart every process of it",
+                "the pass file was removed, so new processes cannot reach the running ones; \
+                 restart every process that uses the directory",
             );
         }
     }
@@ -107,7 +107,7 @@ impl Watchdog {
             Some(Err(error)) => tracing::warn!(
                 %error,
                 runbook = "docs/RUNBOOK.md#system-limits",
-                "the end of a process cannot be awaited",
+                "cannot watch a pass worker's process for exit; relying on its heartbeat instead",
             ),
             None => {}
         }
@@ -147,7 +147,8 @@ impl Carrier for Watchdog {
             tracing::error!(
                 %error,
                 runbook = "docs/RUNBOOK.md#pass-files",
-                "the lock file of the passes cannot be used",
+                "cannot use the lock file of the pass directory; recovery of dead workers and \
+                 clients is delayed",
             );
             self.error.get_or_insert(error);
         }

@@ -25,7 +25,7 @@ pub fn drop_guarded<T>(value: T) {
         tracing::error!(
             reason,
             runbook = "docs/RUNBOOK.md#panic",
-            "a value panicked when it was dropped",
+            "a destructor panicked; the panic was caught and the node continues",
         );
     }
 }
@@ -36,7 +36,7 @@ pub fn panic_text(panic: Box<dyn Any + Send>) -> String {
         .downcast_ref::<&str>()
         .map(ToString::to_string)
         .or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "a panic without a text".into());
+        .unwrap_or_else(|| "a panic without a message".into());
     if let Err(another) = catch_unwind(AssertUnwindSafe(|| drop(panic))) {
         // It panics when it is dropped, and so may what it panics with.
         std::mem::forget(another);
@@ -60,7 +60,7 @@ impl<F: Future> Future for Guarded<F> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Some(future) = &mut self.0 else {
-            return Poll::Ready(Err("it was polled after its end".into()));
+            return Poll::Ready(Err("the future was polled after it completed".into()));
         };
         match guarded(|| future.as_mut().poll(cx)) {
             Ok(Poll::Pending) => Poll::Pending,
@@ -107,7 +107,7 @@ mod tests {
     fn a_payload_that_panics_when_it_is_dropped_is_a_panic_like_others() {
         assert_eq!(guarded(|| panic!("{} is unlucky", 13)), Err::<(), _>("13 is unlucky".into()));
         assert_eq!(guarded(|| panic!("no")), Err::<(), _>("no".into()));
-        let without: Result<(), String> = Err("a panic without a text".into());
+        let without: Result<(), String> = Err("a panic without a message".into());
         assert_eq!(guarded(|| panic_any(Bomb(3))), without);
         drop_guarded(Bomb(3));
     }
@@ -117,7 +117,7 @@ mod tests {
         let ready = Guarded::new(async { 7 }).now_or_never();
         assert_eq!(ready, Some(Ok(7)));
         let panics = Guarded::new(async { panic_any(Bomb(2)) }).now_or_never();
-        assert_eq!(panics, Some(Err::<(), _>("a panic without a text".into())));
+        assert_eq!(panics, Some(Err::<(), _>("a panic without a message".into())));
         let waits = Guarded::new(async {
             let _bomb = Bomb(2);
             std::future::pending::<()>().await;
@@ -128,6 +128,6 @@ mod tests {
             8
         });
         let text = returns.now_or_never().unwrap().unwrap_err();
-        assert_eq!(text, "a panic without a text", "its last value panicked on the way out");
+        assert_eq!(text, "a panic without a message", "its last value panicked on the way out");
     }
 }

@@ -55,19 +55,30 @@ pub enum StopReason {
 impl std::fmt::Display for StopReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::ShutDown => f.write_str("it was shut down"),
+            Self::ShutDown => f.write_str("shutdown was requested"),
             Self::IdInUse { holder } => {
-                write!(f, "a live node at {holder} has this id: choose another, or stop that one")
+                write!(
+                    f,
+                    "a live node at {holder} already has this id; choose another id, or stop that \
+                     node"
+                )
             }
             Self::Fenced { by } => {
-                write!(f, "a newer process of this id, generation {by}, has joined")
+                write!(
+                    f,
+                    "a newer process with the same node id (generation {by}) has replaced this one"
+                )
             }
-            Self::StoreGone { reason } => write!(f, "its store is gone: {reason}"),
-            Self::ActorDied { actor, reason } => write!(f, "its {actor} ended: {reason}"),
+            Self::StoreGone { reason } => write!(f, "the store is gone: {reason}"),
+            Self::ActorDied { actor, reason } => write!(f, "the {actor} actor stopped: {reason}"),
             Self::ArbiterBlocked { arbiter } => {
-                write!(f, "its arbiter `{arbiter}` is blocked: what runs there must not block it")
+                write!(
+                    f,
+                    "arbiter `{arbiter}` was blocked for longer than stall_limit; move blocking \
+                     code to job_blocking"
+                )
             }
-            Self::SystemEnded => f.write_str("its System ended"),
+            Self::SystemEnded => f.write_str("the actix System stopped"),
         }
     }
 }
@@ -155,14 +166,14 @@ impl Handler<NodeNotice> for Overseer {
                         seed,
                         reason,
                         runbook = "docs/RUNBOOK.md#cannot-join",
-                        "a seed is of another mesh; it is tried again",
+                        "a seed belongs to a different mesh; will retry",
                     );
                 } else {
                     tracing::warn!(
                         seed,
                         reason,
                         runbook = "docs/RUNBOOK.md#cannot-join",
-                        "a seed cannot be joined; it is tried again",
+                        "failed to join through a seed; will retry",
                     );
                 }
                 self.joining.send_modify(|joining| {

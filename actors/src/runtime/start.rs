@@ -67,10 +67,10 @@ where
                 let end = tokio::select! {
                     end = life => Some(end),
                     // An actor that is to stop is told so by a sender that goes.
-                    struck = stopped => struck.ok().map(|()| Err("it was struck".to_owned())),
+                    struck = stopped => struck.ok().map(|()| Err("a test injected a failure".to_owned())),
                 };
                 watch.end(end.map(|end| match end {
-                    Ok(()) => "it ended by itself".into(),
+                    Ok(()) => "it stopped without being asked to".into(),
                     Err(panic) => panic,
                 }));
                 drop(ended);
@@ -166,10 +166,15 @@ impl Deaths {
     /// Reports an actor's end, or a fault that must end its node.
     pub fn report(&self, actor: &'static str, reason: String) {
         if self.expected.load(Ordering::Relaxed) {
-            tracing::debug!(actor, reason, "an actor ended with its node");
+            tracing::debug!(actor, reason, "an actor stopped during node shutdown");
             return;
         }
-        tracing::error!(actor, reason, runbook = "docs/RUNBOOK.md#node-stops", "an actor ended");
+        tracing::error!(
+            actor,
+            reason,
+            runbook = "docs/RUNBOOK.md#node-stops",
+            "an actor stopped unexpectedly; the node is stopping"
+        );
         // A node that is already gone needs no report.
         let _ = self.sender.send(Death { actor, reason });
     }

@@ -8,6 +8,6 @@ use zeroize::Zeroizing;
 /// When the system has none to give. Nothing can be sealed then, and the node stops with that reason.
 pub fn random<const N: usize>() -> Zeroizing<[u8; N]> {
     let mut bytes = Zeroizing::new([0; N]);
-    getrandom::fill(&mut *bytes).expect("the operating system gives random bytes");
+    getrandom::fill(&mut *bytes).expect("the operating system failed to provide random bytes");
     bytes
 }

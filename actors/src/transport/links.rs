@@ -47,19 +47,19 @@ pub enum LinkError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// No connection within [`CONNECT_TIMEOUT`].
-    #[error("no connection within {CONNECT_TIMEOUT:?}")]
+    #[error("connecting timed out after {CONNECT_TIMEOUT:?}")]
     ConnectTimeout,
     /// No answer within [`RESPONSE_TIMEOUT`].
-    #[error("no answer within {RESPONSE_TIMEOUT:?}")]
+    #[error("no response within {RESPONSE_TIMEOUT:?}")]
     ResponseTimeout,
     /// The peer did not take a frame within [`RESPONSE_TIMEOUT`].
-    #[error("a frame was not taken within {RESPONSE_TIMEOUT:?}")]
+    #[error("sending a frame timed out after {RESPONSE_TIMEOUT:?}")]
     WriteTimeout,
     /// The peer's address has begun too many handshakes, or this one before.
-    #[error("a handshake that is repeated, or one too many of its address")]
+    #[error("handshake rejected: replayed, or rate limit exceeded for this address")]
     OverRate,
     /// The keyring has changed since the handshake.
-    #[error("what the stream began with is no longer accepted")]
+    #[error("the keyring changed and no longer accepts this connection")]
     KeyDropped,
     /// What came is not the protocol's.
     #[error(transparent)]

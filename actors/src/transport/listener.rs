@@ -144,7 +144,7 @@ async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
                 tracing::warn!(
                     %error,
                     runbook = "docs/RUNBOOK.md#system-limits",
-                    "no stream can be accepted",
+                    "failed to accept a TCP connection; retrying",
                 );
                 sleep(ACCEPT_PAUSE).await;
             }

@@ -79,7 +79,7 @@ fn collect(shared: &Shared) {
         tracing::error!(
             reason,
             runbook = "docs/RUNBOOK.md#panic",
-            "the sink of a pass client panicked",
+            "the completion callback of a pass client panicked; collection continues",
         );
     }
 }

@@ -276,7 +276,7 @@ pub enum CallError {
     #[error("cannot start the thread that collects replies: {0}")]
     Collector(std::io::Error),
     /// The client has stopped; the pass may have been run.
-    #[error("the client has stopped")]
+    #[error("the pass client has stopped")]
     Stopped,
 }
 

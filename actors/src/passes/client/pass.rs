@@ -159,22 +159,27 @@ pub enum PassError {
     #[error("the closure panicked: {0}")]
     Panicked(String),
     /// Its workers died.
-    #[error("the workers that ran it died, as often as it may be run")]
+    #[error("the pass is poisoned: its worker died on every allowed attempt")]
     Poisoned,
     /// More bytes than a payload.
-    #[error("the result has {0} bytes, more than fit")]
+    #[error(
+        "the result has {0} bytes, which exceeds the payload limit; return less data or raise \
+         payload_bytes"
+    )]
     TooLong(u64),
     /// Nobody can run it.
-    #[error("no living worker has the closure")]
+    #[error("no live worker has registered the closure; start a worker that does")]
     NoWorker,
     /// Taken back.
-    #[error("it was cancelled")]
+    #[error("the pass was cancelled")]
     Cancelled,
     /// Nonsense in the slot.
-    #[error("the slot held nonsense: something else wrote the pass file")]
+    #[error(
+        "the pass's slot holds invalid data: another program may have written to the pass file"
+    )]
     Unreadable,
     /// The client is gone.
-    #[error("the client has stopped")]
+    #[error("the pass client has stopped")]
     Stopped,
 }
 
@@ -246,7 +251,9 @@ pub enum SubmitError {
     #[error("all {0} slots of the client are in use")]
     Busy(u32),
     /// A batch of more passes than the client has slots.
-    #[error("{passes} passes cannot be in flight together: the client has {slots} slots")]
+    #[error(
+        "the batch has {passes} passes, but the client has only {slots} slots; split the batch"
+    )]
     TooMany {
         /// How many there are.
         passes: usize,
@@ -254,7 +261,10 @@ pub enum SubmitError {
         slots: u32,
     },
     /// More arguments than fit.
-    #[error("the arguments have {bytes} bytes, and {limit} fit")]
+    #[error(
+        "the arguments have {bytes} bytes, at most {limit} are allowed; send less data or raise \
+         payload_bytes"
+    )]
     TooLong {
         /// How many there are.
         bytes: usize,
@@ -262,13 +272,15 @@ pub enum SubmitError {
         limit: usize,
     },
     /// The filesystem has no room for the slot's buffers.
-    #[error("no memory for the pass's bytes: {0}")]
+    #[error("cannot allocate shared memory for the pass: {0}")]
     NoSpace(std::io::Error),
     /// This process was forked from the one that opened the directory.
-    #[error("this process was forked from the one that opened the passes: open them here again")]
+    #[error(
+        "pass handles cannot be used after a fork; open the pass directory again in this process"
+    )]
     Forked,
     /// The actor that would have submitted it has stopped.
-    #[error("the submitter has stopped")]
+    #[error("the pass submitter has stopped")]
     Stopped,
 }
 

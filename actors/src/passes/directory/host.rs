@@ -37,7 +37,7 @@ const FIRST_BEAT: u64 = 1;
 #[non_exhaustive]
 pub enum JoinError {
     /// Every row is held by a living process.
-    #[error("all {rows} places for {role} are taken by living processes")]
+    #[error("the pass directory is full: it allows {rows} {role}, and all are alive")]
     Full {
         /// "workers" or "clients".
         role: &'static str,
@@ -45,7 +45,7 @@ pub enum JoinError {
         rows: u32,
     },
     /// The lock file cannot be used.
-    #[error("cannot lock a place for {role}: {source}")]
+    #[error("cannot lock an entry for {role} in the pass directory's lock file: {source}")]
     Lock {
         /// "workers" or "clients".
         role: &'static str,
@@ -53,10 +53,12 @@ pub enum JoinError {
         source: io::Error,
     },
     /// A client's name that is longer than a row has room for: cut, it would be another's.
-    #[error("the client's name has {0} bytes, and {PASS_NAME_BYTES_MAX} fit")]
+    #[error("the client name has {0} bytes, at most {PASS_NAME_BYTES_MAX} are allowed")]
     LongName(usize),
     /// This process was forked from the one that opened the directory.
-    #[error("this process was forked from the one that opened the passes: open them here again")]
+    #[error(
+        "pass handles cannot be used after a fork; open the pass directory again in this process"
+    )]
     Forked,
     /// The thread cannot be started.
     #[error("cannot start a thread: {0}")]
@@ -117,7 +119,7 @@ impl PassHost {
         }
         let ring = PassRing::mapped(file);
         PassSnapshot::take(&ring, &locks).map_err(|source| OpenError::Io {
-            doing: "look at the locks of",
+            doing: "inspect the locks of",
             path,
             source,
         })

@@ -39,7 +39,11 @@ pub enum OpenError {
         source: HeaderError,
     },
     /// The file was made for other numbers than were asked for.
-    #[error("{} was made for {found:?}, not for {asked:?}", path.display())]
+    #[error(
+        "{} was created with {found:?}, but {asked:?} was requested; request the same geometry or \
+         use another directory",
+        path.display()
+    )]
     Geometry {
         /// The file.
         path: PathBuf,
@@ -58,7 +62,10 @@ pub enum OpenError {
         path: PathBuf,
     },
     /// The directory, or the file, is another user's, who could cut the file while it is mapped.
-    #[error("{} belongs to user {uid}, and this process to another: choose a directory of your own", path.display())]
+    #[error(
+        "{} is owned by another user (uid {uid}); choose a directory that this process's user owns",
+        path.display()
+    )]
     Owner {
         /// The directory or the file.
         path: PathBuf,
@@ -66,25 +73,40 @@ pub enum OpenError {
         uid: u32,
     },
     /// The lock file is not the one that the file was made with, so nobody can tell who is alive.
-    #[error("{} was removed while processes had it open: stop every process of the directory, and remove {FILE_NAME} too", path.display())]
+    #[error(
+        "{} was removed while processes had it open; stop every process that uses the directory, \
+         then remove {FILE_NAME} too",
+        path.display()
+    )]
     LocksReplaced {
         /// The lock file.
         path: PathBuf,
     },
     /// The file is of another boot, and yet somebody uses it.
-    #[error("{} is in use by a process of another boot: do machines share the directory? Choose one of this machine alone", path.display())]
+    #[error(
+        "{} is in use by a process with a different boot id, probably on another machine; choose \
+         a directory that machines do not share",
+        path.display()
+    )]
     OtherBoot {
         /// The file.
         path: PathBuf,
     },
     /// Another process has been making the file for too long.
-    #[error("another process has been making {} for {PASS_MAKING_WAIT:?}: is one stopped?", path.display())]
+    #[error(
+        "timed out after {PASS_MAKING_WAIT:?} waiting for another process to create {}; check \
+         whether that process is suspended",
+        path.display()
+    )]
     Stuck {
         /// The file.
         path: PathBuf,
     },
     /// Too many are open in this process.
-    #[error("{PASS_LOCK_FILES_MAX} pass directories are open in this process already")]
+    #[error(
+        "this process already has {PASS_LOCK_FILES_MAX} pass directories open, which is the \
+         limit; close one first"
+    )]
     TooMany,
     /// There are no passes to look at.
     #[error("no passes at {}: {missing}", path.display())]

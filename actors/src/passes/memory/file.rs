@@ -81,7 +81,7 @@ impl MappedFile {
         };
         if header.boot_id != boot_id()? {
             return Err(nothing(
-                "they ended with the last boot of this machine, and begin again when a process \
+                "the pass file dates from before the last reboot; it is recreated when a process \
                  opens the directory",
             ));
         }
@@ -157,7 +157,7 @@ fn allocate(file: &File, at: u64, length: u64) -> io::Result<()> {
 fn read_own(path: &Path) -> Result<Option<(File, Header, Layout)>, OpenError> {
     let found = read(path)?;
     if let Some((file, ..)) = &found {
-        let metadata = file.metadata().map_err(io_error("look at", path))?;
+        let metadata = file.metadata().map_err(io_error("stat", path))?;
         refuse_strangers(path, &metadata)?;
     }
     Ok(found)
@@ -171,7 +171,7 @@ fn read(path: &Path) -> Result<Option<(File, Header, Layout)>, OpenError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error("open", path)(error)),
     };
-    let metadata = file.metadata().map_err(io_error("look at", path))?;
+    let metadata = file.metadata().map_err(io_error("stat", path))?;
     refuse_others(path, &metadata)?;
     let size = if metadata.is_file() { metadata.len() } else { 0 };
     let mut bytes = [0; 128];
@@ -202,7 +202,10 @@ fn make(
         if found.1.boot_id == boot_id {
             return Ok(found);
         }
-        if locks.is_any_held().map_err(io_error("look at", &directory.join(LOCK_NAME)))? {
+        if locks
+            .is_any_held()
+            .map_err(io_error("inspect the locks of", &directory.join(LOCK_NAME)))?
+        {
             return Err(OpenError::OtherBoot { path });
         }
         // Of a boot that is over: nobody has it mapped, and its passes are gone with their clients.
@@ -238,7 +241,7 @@ fn write_new(
         .create_new(true)
         .mode(0o600)
         .open(new)
-        .map_err(io_error("make", new))?;
+        .map_err(io_error("create", new))?;
     let mut instance_id = [0; 16];
     fastrand::fill(&mut instance_id);
     let header = Header { geometry, boot_id, instance_id };
@@ -273,9 +276,9 @@ pub fn prepare_directory(directory: &Path) -> Result<(), OpenError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(directory);
     made.map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => OpenError::NotADirectory { path: directory.to_owned() },
-        _ => io_error("make the directory", directory)(error),
+        _ => io_error("create the directory", directory)(error),
     })?;
-    let metadata = fs::metadata(directory).map_err(io_error("look at", directory))?;
+    let metadata = fs::metadata(directory).map_err(io_error("stat", directory))?;
     refuse_others(directory, &metadata)?;
     refuse_strangers(directory, &metadata)
 }

@@ -55,7 +55,7 @@ impl LockFile {
             .custom_flags(libc::O_NOFOLLOW)
             .open(path)
             .map_err(io_error("open", path))?;
-        refuse_strangers(path, &file.metadata().map_err(io_error("look at", path))?)?;
+        refuse_strangers(path, &file.metadata().map_err(io_error("stat", path))?)?;
         let file = OpenLocks::Ours(LocalFile::new(file)?);
         Ok(Arc::new(Self { file, held: Mutex::default(), mark: ProcessMark::here() }))
     }

@@ -176,7 +176,8 @@ impl PassRing {
     pub(super) fn assert_here(&self) {
         assert!(
             self.is_here(),
-            "passes cannot be used in a child of a fork: open them again there"
+            "pass handles cannot be used after a fork; open the pass directory again in this \
+             process"
         );
     }
 

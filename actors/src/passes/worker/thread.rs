@@ -172,7 +172,8 @@ fn advertise(ring: &PassRing, worker: WorkerIndex, registry: &PassRegistry) {
                         %known,
                         %id,
                         runbook = "docs/RUNBOOK.md#pass-closures",
-                        "two names of closures have one id: rename one, or passes of either run both",
+                        "two pass closure names hash to the same id, so a pass may run the wrong \
+                         closure; rename one of them",
                     );
                 }
             }
@@ -180,7 +181,8 @@ fn advertise(ring: &PassRing, worker: WorkerIndex, registry: &PassRegistry) {
                 closure = %closure.name,
                 %id,
                 runbook = "docs/RUNBOOK.md#pass-closures",
-                "{PASS_CLOSURES_MAX} closures are known in this directory already: clients will think that nobody runs this one",
+                "the pass directory has reached its limit of {PASS_CLOSURES_MAX} closures; \
+                 clients will see no worker for this closure",
             ),
         }
     }

@@ -29,7 +29,7 @@ pub struct FairHandle<A: Actor> {
 
 /// The actor has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the actor has ended")]
+#[error("the actor has stopped")]
 pub struct Gone;
 
 /// The actor's end of a handle; by default nobody has the other.

@@ -64,13 +64,18 @@ impl<K> fmt::Debug for ExecutorOptions<K> {
 #[non_exhaustive]
 pub enum Refused {
     /// Its tenant has as many as it may have.
-    #[error("the tenant has {0} futures here, which are all that it may have")]
+    #[error(
+        "the tenant has reached its limit of {0} futures on this executor; wait for one to finish \
+         or raise tenant_max"
+    )]
     TenantFull(usize),
     /// All tenants together have as many as there may be.
-    #[error("there are {0} futures here, which are all that there may be")]
+    #[error(
+        "the executor has reached its limit of {0} futures; wait for one to finish or raise max"
+    )]
     Full(usize),
     /// The executor has ended.
-    #[error("the executor has ended")]
+    #[error("the executor has stopped")]
     Ended,
 }
 
@@ -168,7 +173,7 @@ impl<K: TenantKey> FairExecutor<K> {
                     tenant = ?name,
                     reason,
                     runbook = "docs/RUNBOOK.md#panic",
-                    "a future panicked",
+                    "a tenant's future panicked and was dropped; other futures continue",
                 );
             }
         });

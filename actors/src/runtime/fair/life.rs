@@ -55,7 +55,7 @@ impl<A: Actor<Context = FairContext<A>>> FairLife<A> {
     }
 
     pub(super) fn with_lane(mut ctx: FairContext<A>, actor: A, lane: Lane) -> Self {
-        let mailbox = ctx.take_mailbox().expect("a context has one life");
+        let mailbox = ctx.take_mailbox().expect("a FairContext can run only one actor");
         let streak = Streak::new(ctx.budget());
         Self {
             life: ContextFut::new(ctx, actor, mailbox),
@@ -132,7 +132,7 @@ impl<A: Actor<Context = FairContext<A>>> Future for FairLife<A> {
                     actor,
                     reason,
                     runbook = "docs/RUNBOOK.md#panic",
-                    "an actor panicked, and begins again",
+                    "an actor panicked; restarting it",
                 );
                 defer(cx);
                 Poll::Pending

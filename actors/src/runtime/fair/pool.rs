@@ -91,7 +91,9 @@ impl<K: TenantKey> BlockingPool<K> {
         let started = self.0.0.submit(tenant, weight, task);
         async move {
             started.map_err(|error| format!("no thread could be started: {error}"))?;
-            answered.await.unwrap_or_else(|_| Err("it was not run".into()))
+            answered
+                .await
+                .unwrap_or_else(|_| Err("the blocking task was dropped before it ran".into()))
         }
     }
 }

@@ -485,7 +485,8 @@ impl Reader<'_, '_> {
             let (name, id): (Option<&str>, Option<Uuid>) = (row.try_get(0)?, row.try_get(1)?);
             let (Some(name), Some(id)) = (name, id) else { continue };
             let Some(tenant) = known.get(name) else {
-                unreadable.push((id, "its row cannot be read: the tenant is no name".to_owned()));
+                unreadable
+                    .push((id, "its row cannot be read: the tenant name is invalid".to_owned()));
                 continue;
             };
             let (seq, due_ms): (i64, i64) = (row.try_get(2)?, row.try_get(3)?);
@@ -550,7 +551,7 @@ async fn set_aside(tx: &mut Tx<'_>, jobs: Vec<(Uuid, String)>) -> Result<(), Tro
                 %id,
                 error,
                 runbook = "docs/RUNBOOK.md#unreadable-job",
-                "a job cannot be read, and is dead",
+                "a job's row cannot be read; marking the job as dead",
             );
         }
         let (ids, errors): (Vec<Uuid>, Vec<String>) = jobs.into_iter().unzip();

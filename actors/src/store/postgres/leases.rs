@@ -163,8 +163,9 @@ async fn identify(tx: &mut Tx<'_>, Identify { mesh }: &Identify) -> Result<Store
             step!("SELECT id, mesh FROM meshwork.store"),
         ])
         .await?;
-    let row =
-        rows.first().ok_or_else(|| StoreError::Failed("the store has no row of its own".into()))?;
+    let row = rows
+        .first()
+        .ok_or_else(|| StoreError::Failed("the table meshwork.store is empty".into()))?;
     let (id, known): (i64, String) = (row.try_get(0)?, row.try_get(1)?);
     if known != *mesh {
         return Err(StoreError::OtherMesh(known).into());

@@ -30,7 +30,9 @@ pub(super) fn listen(options: PostgresOptions, node: NodeId) -> Notices {
         while !sender.is_closed() {
             match connected(&options, &node, &sender).await {
                 Ok(()) => failures = 0,
-                Err(error) => tracing::debug!(database = %options, error, "no notices"),
+                Err(error) => {
+                    tracing::debug!(database = %options, error, "cannot listen for job notifications; will reconnect")
+                }
             }
             let pause = backoff(RECONNECT_PAUSE, failures, RECONNECT_PAUSE_MAX);
             failures = failures.saturating_add(1);

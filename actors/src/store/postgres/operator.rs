@@ -121,7 +121,7 @@ impl Read for ListJobs {
                     place,
                     error,
                     runbook = "docs/RUNBOOK.md#unreadable-job",
-                    "not listed",
+                    "a job's row cannot be read; omitting the job from the listing",
                 ),
             }
         }

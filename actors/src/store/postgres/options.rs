@@ -51,7 +51,7 @@ pub(super) struct Verify {
 /// A text that is not the URL of a PostgreSQL database.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{reason}; a database is given as postgres://user:password@host:port/database, or as \
+    "{reason}; expected postgres://user:password@host:port/database, or \
      postgres:///database?host=/run/postgresql for a Unix socket"
 )]
 pub struct UrlError {
@@ -70,33 +70,34 @@ impl PostgresOptions {
         }
         let (address, settings) = url.split_once('?').unwrap_or((url, ""));
         if address.matches('@').count() > 1 {
-            return Err(failed("an @ in the user or the password is written as %40"));
+            return Err(failed("an @ in the user name or password must be written as %40"));
         }
         // The driver takes all before the first @ for the user and the password, wherever that stands.
         if settings.contains('@') {
-            return Err(failed("a ? in the password is written as %3F, an @ in a setting as %40"));
+            return Err(failed(
+                "a ? in the password must be written as %3F, and an @ in a parameter as %40",
+            ));
         }
         // It would be shown as a part of the database's name, or of another setting.
         let public = without_password(url);
         if percent_decode_str(&public).decode_utf8_lossy().to_lowercase().contains("password=") {
-            return Err(failed(
-                "a password among the settings is written as ?password= or &password=",
-            ));
+            return Err(failed("a password parameter must be written as ?password= or &password="));
         }
         let (mut rest, mut roots, mut is_verified) = (Vec::new(), None, false);
         for setting in settings.split('&').filter(|setting| !setting.is_empty()) {
             match setting.split_once('=') {
                 Some(("sslrootcert", path)) => {
                     let path = percent_decode_str(path).decode_utf8();
-                    roots =
-                        Some(PathBuf::from(&*path.map_err(|_| failed("sslrootcert is no text"))?));
+                    roots = Some(PathBuf::from(
+                        &*path.map_err(|_| failed("sslrootcert is not valid UTF-8"))?,
+                    ));
                 }
                 Some(("sslmode", "verify-full")) => {
                     is_verified = true;
                     rest.push("sslmode=require");
                 }
                 Some(("sslmode", "verify-ca")) => {
-                    return Err(failed("sslmode=verify-ca is not known; use verify-full"));
+                    return Err(failed("sslmode=verify-ca is not supported; use verify-full"));
                 }
                 _ => rest.push(setting),
             }
@@ -105,7 +106,9 @@ impl PostgresOptions {
         let mut config = Config::from_str(&plain).map_err(|e| {
             // What follows a password may be the rest of it.
             if rest.iter().rev().skip(1).any(|setting| setting.starts_with("password=")) {
-                return failed("a setting is wrong, or an & in the password is not written as %26");
+                return failed(
+                    "a parameter is invalid, or an & in the password is not written as %26",
+                );
             }
             // Its cause names the setting; the text in between says only that it is wrong.
             let cause =
@@ -282,11 +285,14 @@ mod tests {
             ("postgres://ann:s3cret@db/app?port=x", "invalid value for option `port`"),
             ("postgres://ann:s3cret@db:s3cret/app", "invalid value for option `port`"),
             ("postgres://ann:s3cret@db/app?colour=red", "unknown option `colour`"),
-            ("postgres://ann:s3@cret@db/app", "an @ in the user or the password is written as %40"),
+            (
+                "postgres://ann:s3@cret@db/app",
+                "an @ in the user name or password must be written as %40",
+            ),
             ("postgres:///app", "the URL names no host"),
             (
                 "postgres://db/app?sslmode=verify-ca",
-                "sslmode=verify-ca is not known; use verify-full",
+                "sslmode=verify-ca is not supported; use verify-full",
             ),
             ("postgres://db/app?sslrootcert=/ca.pem", "sslrootcert needs sslmode=verify-full"),
         ] {

@@ -27,7 +27,7 @@ use crate::store::limits::{BUSY_WAIT, READERS_MAX};
 pub enum ConnectError {
     /// A newer meshwork wrote it.
     #[error(
-        "{database} has version {found} of the tables, and this meshwork knows up to {known}; \
+        "{database} has schema version {found}, but this meshwork supports only up to {known}; \
          use the newer meshwork that wrote it"
     )]
     #[allow(missing_docs, reason = "named in the message")]
@@ -35,7 +35,7 @@ pub enum ConnectError {
     /// It has no tables of meshwork, or older ones, which were to be left as they are.
     #[error(
         "{database} {}; start a node of this version on it first",
-        if *found == 0 { "has no tables of meshwork".into() } else { format!("has version {found} of the tables") }
+        if *found == 0 { "has no meshwork schema".into() } else { format!("has the older schema version {found}") }
     )]
     #[allow(missing_docs, reason = "named in the message")]
     Older { database: String, found: i32 },
@@ -110,7 +110,7 @@ impl Place {
         let limit = place.options().busy_wait.max(BUSY_WAIT);
         match timeout(limit, prepared).await {
             Ok(prepared) => prepared?,
-            Err(_) => return Err(place.failed(format!("no answer for {limit:?}"))),
+            Err(_) => return Err(place.failed(format!("no response within {limit:?}"))),
         }
         Ok(place)
     }
@@ -168,12 +168,16 @@ impl Place {
         let (id, version): (i64, i32) = match read {
             Ok(read) => read,
             Err(e) if self.0.id.get().is_some() && is_missing(&e) => {
-                return Err(StoreError::Gone(format!("{database} has no store any more")));
+                return Err(StoreError::Gone(format!(
+                    "{database} no longer contains the meshwork schema"
+                )));
             }
             Err(e) => return Err(StoreError::Failed(format!("{database}: {}", explain(&e)))),
         };
         if *self.0.id.get_or_init(|| id) != id {
-            return Err(StoreError::Gone(format!("{database} holds another store than before")));
+            return Err(StoreError::Gone(format!(
+                "{database} now holds a different store than the one this node opened"
+            )));
         }
         self.check_version(version)
     }
@@ -187,7 +191,9 @@ impl Place {
             return Ok(());
         }
         let database = &self.0.options;
-        Err(StoreError::Gone(format!("a newer meshwork has taken {database} over")))
+        Err(StoreError::Gone(format!(
+            "a newer version of meshwork has upgraded the schema of {database}"
+        )))
     }
 
     async fn migrate(&self, client: &mut Client) -> Result<(), ConnectError> {
@@ -223,7 +229,7 @@ impl Place {
             let counted = "UPDATE meshwork.store SET version = $1";
             migration.execute(counted, &[&next]).await.map_err(failed)?;
             migration.commit().await.map_err(failed)?;
-            tracing::info!(database = %self.0.options, version = next, "the tables were made or updated");
+            tracing::info!(database = %self.0.options, version = next, "applied a schema migration");
         }
     }
 

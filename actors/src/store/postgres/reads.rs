@@ -91,11 +91,11 @@ impl Reads {
                     let limit = place.options().busy_wait;
                     let read = timeout(limit, read(&place, &asked.request)).await;
                     read.unwrap_or_else(|_| {
-                        Err(failed(&place, &format!("no answer for {limit:?}")))
+                        Err(failed(&place, &format!("no response within {limit:?}")))
                     })
                 }
                 Err(TryAcquireError::NoPermits) => {
-                    Err(StoreError::Busy(format!("{READS_MAX} reads wait")))
+                    Err(StoreError::Busy(format!("{READS_MAX} reads are already pending")))
                 }
                 Err(TryAcquireError::Closed) => Err(StoreError::Stopped),
             };
@@ -182,7 +182,7 @@ pub(super) fn progress(row: &Row, at: usize) -> Result<Option<Progress>, RowErro
 /// The state of a row: what is claimed and has started runs.
 pub(super) fn state(number: i16, has_started: bool) -> Result<JobState, RowError> {
     let state = u8::try_from(number).ok().and_then(JobState::from_number);
-    match state.ok_or_else(|| format!("there is no state {number}"))? {
+    match state.ok_or_else(|| format!("invalid job state {number}"))? {
         JobState::Claimed if has_started => Ok(JobState::Running),
         state => Ok(state),
     }

@@ -57,6 +57,6 @@ impl ServerFacts {
             });
             facts.map_err(|e| explain(&e))
         });
-        asked.await.unwrap_or_else(|_| Err(format!("no answer for {:?}", options.busy_wait)))
+        asked.await.unwrap_or_else(|_| Err(format!("no response within {:?}", options.busy_wait)))
     }
 }

@@ -207,13 +207,15 @@ impl Session {
                 }
                 Ok(Err(Trouble::Conflict)) => {
                     self.undo(deadline).await;
-                    return Err(self.failed(format_args!("others are faster again and again")));
+                    return Err(self.failed(format_args!(
+                        "the transaction repeatedly conflicted with concurrent transactions"
+                    )));
                 }
                 Ok(Err(Trouble::Postgres(e))) => e,
                 Err(_) => {
                     // The rest of its answers may still be on the way.
                     self.connection = None;
-                    return Err(self.failed(format_args!("no answer for {wait:?}")));
+                    return Err(self.failed(format_args!("no response within {wait:?}")));
                 }
             };
             if is_cut(&error) {
@@ -223,15 +225,19 @@ impl Session {
             self.undo(deadline).await;
             if is_without_tables(&error) {
                 let database = self.place.options();
-                return Err(StoreError::Gone(format!("{database} has no store any more")));
+                return Err(StoreError::Gone(format!(
+                    "{database} no longer contains the meshwork schema"
+                )));
             }
             if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) {
                 self.was_held_up = true;
-                return Err(self.failed(format_args!("somebody keeps a row locked")));
+                return Err(self.failed(format_args!(
+                    "timed out waiting for a lock that another transaction holds"
+                )));
             }
             if is_of_a_value(&error) {
                 return Err(StoreError::Unusable(format!(
-                    "PostgreSQL refuses: {}",
+                    "PostgreSQL rejected a value: {}",
                     explain(&error)
                 )));
             }
@@ -311,7 +317,8 @@ impl Session {
         tracing::warn!(
             database = %self.place.options(),
             runbook = "docs/RUNBOOK.md#store-fails",
-            "the connection broke in a commit",
+            "the database connection broke during a commit; checking whether the transaction was \
+             committed",
         );
         let deadline = Instant::now() + 6 * self.place.options().busy_wait;
         while Instant::now() < deadline {
@@ -349,7 +356,7 @@ impl Session {
                 _ => return Ok(false),
             }
         }
-        Err(self.failed(format_args!("it is not known whether a transaction was committed")))
+        Err(self.failed(format_args!("could not determine whether a transaction was committed")))
     }
 
     /// Leaves a transaction that failed.
@@ -374,7 +381,7 @@ impl Session {
                 }
                 Ok(Err(gone @ StoreError::Gone(_))) => return Err(gone),
                 Ok(Err(error)) => error,
-                Err(_) => self.failed(format_args!("no connection in time")),
+                Err(_) => self.failed(format_args!("timed out while connecting")),
             };
             self.pause(error, deadline).await?;
         }
@@ -390,7 +397,10 @@ impl Session {
     /// Waits before the next connection; where that would be too late, this error is the answer.
     async fn pause(&mut self, error: StoreError, deadline: Instant) -> StoreResult<()> {
         if self.failures == 0 {
-            tracing::warn!(runbook = "docs/RUNBOOK.md#store-fails", "{error}; trying again");
+            tracing::warn!(
+                runbook = "docs/RUNBOOK.md#store-fails",
+                "the database connection failed; reconnecting: {error}"
+            );
         }
         let pause = backoff(RECONNECT_PAUSE, self.failures, RECONNECT_PAUSE_MAX);
         self.failures = self.failures.saturating_add(1);
@@ -405,7 +415,7 @@ impl Session {
     /// The server has done what it was asked: pauses begin with the shortest again.
     fn served(&mut self) {
         if self.failures > 0 {
-            tracing::info!(database = %self.place.options(), "the database is back");
+            tracing::info!(database = %self.place.options(), "the database connection is restored");
             self.failures = 0;
         }
     }
@@ -462,7 +472,7 @@ async fn attempt<T>(
     begin.take_output().transpose()?;
     let sent = sent.take_output().transpose()?;
     // Without an answer nothing was sent, which an error would have said.
-    let sent = sent.ok_or_else(|| StoreError::Failed("no transaction was begun".into()))?;
+    let sent = sent.ok_or_else(|| StoreError::Failed("failed to begin a transaction".into()))?;
     let (id, backend) = (sent.try_get(0)?, sent.try_get(1)?);
     Ok((value?, Sent { id, backend, crashed: *crashed }))
 }

@@ -109,7 +109,7 @@ fn tell(settled: StoreResult<()>) {
         tracing::warn!(
             %error,
             runbook = "docs/RUNBOOK.md#store-fails",
-            "jobs that wait for others, or have expired, are seen to later",
+            "failed to process expired and dependent jobs; will retry",
         );
     }
 }

@@ -65,7 +65,7 @@ impl Starts {
             tracing::warn!(
                 jobs,
                 runbook = "docs/RUNBOOK.md#claims-recovered",
-                "starts that a lost connection had left behind were taken back",
+                "undid job starts that were left unconfirmed by a broken database connection",
             );
         }
     }

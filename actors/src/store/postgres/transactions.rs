@@ -103,7 +103,7 @@ impl Transactions {
             tracing::warn!(
                 error,
                 runbook = "docs/RUNBOOK.md#no-transaction",
-                "a handler has no transaction, and is begun later",
+                "failed to begin a transaction for a handler; its job is postponed",
             );
         }
     }

@@ -155,7 +155,7 @@ impl Writer {
                 let changed = if Instant::now() < until {
                     self.transact(&alone, is_hasty).await
                 } else {
-                    Err(StoreError::Busy("requests before this one took too long".into()))
+                    Err(StoreError::Busy("timed out behind earlier requests".into()))
                 };
                 match changed {
                     Ok(done) => done.answer(alone),

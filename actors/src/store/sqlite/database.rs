@@ -144,7 +144,7 @@ impl Database {
             self.last_checkpoint.set(Some(Instant::now()));
             let moved = self.connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(()));
             if let Err(error) = moved {
-                tracing::debug!(%error, "the log could not be moved to the database");
+                tracing::debug!(%error, "WAL checkpoint failed; will retry");
             }
         }
     }
@@ -182,7 +182,7 @@ impl Database {
             requests,
             untold,
             runbook = "docs/RUNBOOK.md#store-fails",
-            "batch failed: {error}",
+            "a SQLite transaction failed, and so did all requests in it: {error}",
         );
     }
 
@@ -190,9 +190,17 @@ impl Database {
     fn gone(&self) -> Option<StoreError> {
         let restored = || {
             let path = self.path.display();
-            format!("{path} was restored from an older copy, or another one, while it was in use")
+            format!(
+                "{path} was restored from an older copy, or from a different database, while it \
+                 was in use"
+            )
         };
-        let taken_over = || format!("a newer meshwork has taken {} over", self.path.display());
+        let taken_over = || {
+            format!(
+                "a newer version of meshwork has upgraded the schema of {}",
+                self.path.display()
+            )
+        };
         let trouble = self.place.trouble();
         let trouble = trouble.or_else(|| self.clock.is_restored().then(restored));
         let trouble = trouble.or_else(|| self.clock.is_taken_over().then(taken_over));
@@ -266,9 +274,9 @@ impl Database {
             Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => {
                 StoreError::Unusable(format!("{path} is damaged: {e}"))
             }
-            Some(ErrorCode::DatabaseBusy) => {
-                StoreError::Failed(format!("{path}: no turn to write among other processes: {e}"))
-            }
+            Some(ErrorCode::DatabaseBusy) => StoreError::Failed(format!(
+                "{path}: timed out waiting for another process to release the write lock: {e}"
+            )),
             _ => StoreError::Failed(format!("{path}: {e}")),
         }
     }

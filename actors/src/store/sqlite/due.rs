@@ -177,7 +177,7 @@ pub(super) fn set_aside(tx: &Tx<'_>, seq: i64, e: &rusqlite::Error) -> rusqlite:
         seq,
         error = %e,
         runbook = "docs/RUNBOOK.md#unreadable-job",
-        "a job cannot be read, and is dead",
+        "a job's row cannot be read; marking the job as dead",
     );
     let error = format!("its row cannot be read: {e}");
     tx.connection

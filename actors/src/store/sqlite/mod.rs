@@ -83,7 +83,8 @@ impl SqliteStore {
             tracing::warn!(
                 kind,
                 runbook = "docs/RUNBOOK.md#network-filesystem",
-                "the database is on a network filesystem, and may be damaged",
+                "the SQLite database is on a network filesystem, which can corrupt it; move it to \
+                 a local disk",
             );
         }
         Ok(Self { database: Some(database), batcher: Arc::default() })

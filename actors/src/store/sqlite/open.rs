@@ -70,7 +70,8 @@ pub enum OpenError {
     Folder(PathBuf),
     /// It, or the folder that holds it, may not be written.
     #[error(
-        "no permission to write {}; SQLite must also be able to make files beside it (-wal, -shm)",
+        "no permission to write {}; SQLite must also be able to create the -wal and -shm files in \
+         the same folder",
         _0.display()
     )]
     PermissionDenied(PathBuf),
@@ -78,26 +79,29 @@ pub enum OpenError {
     #[error("{} is not a SQLite database; name another file, or move this one away", _0.display())]
     NotSqlite(PathBuf),
     /// It is a SQLite database with something else in it.
-    #[error("{} is a SQLite database, but not one of meshwork; name another file", _0.display())]
+    #[error("{} is a SQLite database, but not a meshwork store; name another file", _0.display())]
     NotMeshwork(PathBuf),
     /// A newer meshwork wrote it.
     #[error(
-        "{} has version {found} of the tables, and this meshwork knows up to {known}; \
-         use the newer meshwork that wrote it",
+        "{} has schema version {found}, but this meshwork supports only up to {known}; use the \
+         newer meshwork that wrote it",
         path.display()
     )]
     #[allow(missing_docs, reason = "named in the message")]
     Newer { path: PathBuf, found: u32, known: u32 },
     /// An older meshwork wrote it, and it is to stay as it is.
     #[error(
-        "{} has version {found} of the tables, and this meshwork has {known}; use the meshwork of \
-         your nodes, or start one of this version, which takes the file over",
+        "{} has schema version {found}, but this meshwork needs {known}; use the same meshwork \
+         version as your nodes, or start a node of this version to upgrade the file",
         path.display()
     )]
     #[allow(missing_docs, reason = "named in the message")]
     Older { path: PathBuf, found: u32, known: u32 },
     /// Another program kept it locked all the time.
-    #[error("{} is locked by another program, and was for {waited:?}", path.display())]
+    #[error(
+        "{} is still locked by another program after {waited:?}; stop that program or try again",
+        path.display()
+    )]
     #[allow(missing_docs, reason = "named in the message")]
     Locked { path: PathBuf, waited: Duration },
     /// It cannot be opened for another reason.
@@ -159,7 +163,9 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<(Connection, Turns, 
     connection.execute_batch("PRAGMA page_size = 2048")?;
     let mode: String = connection.query_row("PRAGMA journal_mode = WAL", [], |row| row.get(0))?;
     if mode != "wal" {
-        let reason = format!("its file system does not support a write-ahead log (it has {mode})");
+        let reason = format!(
+            "its filesystem does not support a write-ahead log (the journal mode is {mode})"
+        );
         return Err(Trouble::Known(OpenError::Failed { path: path.to_owned(), reason }));
     }
     let synchronous = match options.durability {
@@ -188,7 +194,7 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<(Connection, Turns, 
         Trouble::Known(OpenError::Failed { path: path.to_owned(), reason })
     })?;
     let place = Place::new(path, &log).map_err(|e| {
-        let reason = format!("it cannot be looked up: {e}");
+        let reason = format!("its file metadata cannot be read: {e}");
         Trouble::Known(OpenError::Failed { path: path.to_owned(), reason })
     })?;
     let turns = Turns::new(&mut connection, log, options.busy_wait)?;
@@ -237,8 +243,8 @@ fn check_snapshot(path: &Path, connection: &Connection) -> Result<u32, Trouble> 
     if application == APPLICATION_ID {
         let known = MIGRATIONS.len() as u32;
         if found == 0 {
-            let reason = "it is marked as one of meshwork, and its version is 0: it is damaged, or \
-                          another program wrote to it; restore it from a backup";
+            let reason = "it is marked as a meshwork store, but its version is 0, so it is damaged or \
+                 another program wrote to it; restore it from a backup";
             let (path, reason) = (path.to_owned(), reason.to_owned());
             return Err(Trouble::Known(OpenError::Failed { path, reason }));
         }
@@ -267,7 +273,7 @@ fn migrate(path: &Path, connection: &mut Connection, upgrade: bool) -> Result<()
     // Once more: another process may have been first.
     let version = check(path, &transaction)? as usize;
     if version == 0 {
-        tracing::info!(path = %path.display(), "a new database is made");
+        tracing::info!(path = %path.display(), "creating a new SQLite database");
     }
     for migration in &MIGRATIONS[version..] {
         transaction.execute_batch(migration)?;
@@ -304,7 +310,7 @@ pub(super) fn explain(path: &Path, e: &rusqlite::Error) -> OpenError {
         return OpenError::Folder(owned);
     }
     if path.metadata().is_ok_and(|file| !file.is_file()) {
-        let reason = "it is no regular file; name one, such as jobs.db".to_owned();
+        let reason = "it is not a regular file; name a file, such as jobs.db".to_owned();
         return OpenError::Failed { path: owned, reason };
     }
     match e.sqlite_error_code() {

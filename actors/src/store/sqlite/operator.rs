@@ -125,7 +125,7 @@ impl Operation for ListJobs {
                     seq = last,
                     error = %e,
                     runbook = "docs/RUNBOOK.md#unreadable-job",
-                    "not listed",
+                    "a job's row cannot be read; omitting the job from the listing",
                 ),
                 Err(e) => return Err(e),
             }

@@ -96,7 +96,7 @@ impl Place {
         match found {
             Err(trouble) => Some(trouble),
             Ok((_, found, _)) if found.len() > 0 && !begins_as_log(&self.log) => {
-                Some(format!("{} was written over", log.0.display()))
+                Some(format!("{} was overwritten", log.0.display()))
             }
             Ok((found, ..)) => self.written_over(&found),
         }
@@ -121,7 +121,7 @@ impl Place {
         }
         let path = path.display();
         Some(format!(
-            "{path} was written over while it was in use; stop every node, then restore it"
+            "{path} was overwritten while it was in use; stop every node, then restore it"
         ))
     }
 }
@@ -131,7 +131,7 @@ fn look_up((path, identity): &(PathBuf, Identity)) -> Result<Metadata, String> {
     match path.metadata() {
         Ok(file) if Identity::of(&file) == *identity => Ok(file),
         Ok(_) => Err(format!("{} was replaced by another file", path.display())),
-        Err(e) => Err(format!("{} was taken away: {e}", path.display())),
+        Err(e) => Err(format!("{} was removed or moved: {e}", path.display())),
     }
 }
 
