@@ -1,4 +1,8 @@
-//! One attempt of a job: its handler, from its first poll to its end, whatever that does.
+//! Runs one attempt of a job, and enforces its timeout, its cancellation and the node's lease.
+//!
+//! Timeouts and errors returned by the handler are retried according to the handler's options. A
+//! panic is a permanent failure, as are arguments that cannot be deserialized, because both
+//! indicate a bug.
 
 use std::future::Future;
 use std::pin::Pin;

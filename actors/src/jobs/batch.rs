@@ -1,4 +1,4 @@
-//! Many jobs at once: what a user sends to `DequeOwner` for them, and gets back.
+//! [`Batch`], the message that enqueues many jobs atomically, and the tickets that it returns.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -8,42 +8,65 @@ use meshwork_protocol::id::JobId;
 
 use super::enqueue::{Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue};
 
-/// Jobs of any kinds, at most 65,536, that are accepted together: all are stored, or none.
+/// A group of jobs that are enqueued atomically: either all are stored, or none is.
 ///
-/// A batch can be cloned, and sent again after a lost answer: jobs that were stored are not stored
-/// twice.
+/// A batch holds up to 65,536 jobs, which may be of different types. Pass it to
+/// `Mesh::enqueue_batch`, or send it to the actor at `Mesh::deque`. If the reply is lost, send a
+/// clone of the batch: jobs that were already stored are not stored twice.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::jobs::batch::Batch;
+/// # use meshwork_actors::jobs::enqueue::{Enqueue, Job};
+/// # #[derive(serde::Serialize, serde::Deserialize)]
+/// # struct Resize(u32);
+/// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = (); }
+/// # #[derive(serde::Serialize, serde::Deserialize)]
+/// # struct Publish;
+/// # impl Job for Publish { const NAME: &'static str = "publish"; type Output = (); }
+/// let mut batch: Batch = (1..=3).map(|image| Enqueue::new(&Resize(image))).collect();
+/// // Runs once all three images have finished.
+/// let publish = batch.then(Enqueue::new(&Publish));
+/// ```
 #[derive(Clone, Debug, Message)]
 #[rtype(result = "Result<Tickets, EnqueueError>")]
 pub struct Batch {
     jobs: Result<Vec<UntypedEnqueue>, EnqueueError>,
 }
 
-/// The place of a job in a [`Batch`], which its [`Ticket`] is found by once the batch is accepted.
+/// The position of a job in a [`Batch`].
+///
+/// Once the batch is accepted, pass it to [`Tickets::get`] to obtain the job's [`Ticket`].
+#[doc(alias = "batch index")]
 pub struct Place<J: Job> {
     index: usize,
     id: Option<JobId>,
     job: PhantomData<fn() -> J>,
 }
 
-/// The jobs of an accepted [`Batch`], all of them stored, in its order.
+/// The tickets of all jobs in an accepted [`Batch`], in the order in which the jobs were added.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tickets(Vec<Accepted>);
 
 impl Batch {
-    /// A batch without jobs.
+    /// Creates an empty batch.
     pub fn new() -> Self {
         Self { jobs: Ok(Vec::new()) }
     }
 
-    /// Adds a job. What cannot be accepted of it is reported when the batch is sent.
+    /// Adds a job and returns the batch, for chaining.
+    ///
+    /// If the job is invalid, the error is reported when the batch is sent.
     #[must_use]
     pub fn with<J: Job>(mut self, job: Enqueue<J>) -> Self {
         self.push(job);
         self
     }
 
-    /// Adds a job, and returns its place. What cannot be accepted of it is reported when the batch
-    /// is sent.
+    /// Adds a job and returns its position in the batch.
+    ///
+    /// If the job is invalid, the error is reported when the batch is sent.
     pub fn push<J: Job>(&mut self, job: Enqueue<J>) -> Place<J> {
         let job = job.into_untyped();
         let place = Place {
@@ -60,19 +83,23 @@ impl Batch {
         place
     }
 
-    /// Adds a job that begins when all that the batch has so far have ended, whatever became of them: a callback,
-    /// whose handler can read their outcomes. Returns its place.
+    /// Adds a callback job that starts after all jobs added so far have finished, and returns its
+    /// position.
     ///
-    /// They are stored together, so there is no callback without its jobs. It is a job like others: it can be
-    /// cancelled, which cancels none of those before it; and jobs that are added later do not belong to it, and may
-    /// have a callback of their own, after this one too.
+    /// The callback runs whether those jobs succeeded or not, and its handler can read their
+    /// outcomes. It is stored atomically with them. Otherwise it is an ordinary job, and cancelling
+    /// it does not cancel the jobs before it.
+    ///
+    /// The callback does not wait for jobs that are added later. Call `then` again to add a second
+    /// callback, which waits for all earlier jobs including the first callback.
+    #[doc(alias = "callback")]
     pub fn then<J: Job>(&mut self, callback: Enqueue<J>) -> Place<J> {
         let jobs: Vec<JobId> =
             self.jobs.iter().flatten().map(|job: &UntypedEnqueue| job.id).collect();
         self.push(callback.after_end_of(jobs))
     }
 
-    /// Adds a job of a kind that is known at run time only.
+    /// Adds a job whose type is known only at run time.
     pub fn push_untyped(&mut self, job: UntypedEnqueue) {
         if let Ok(jobs) = &mut self.jobs {
             jobs.push(job);
@@ -102,18 +129,19 @@ impl Tickets {
         Self(accepted)
     }
 
-    /// The ticket of the job at this place; `None` when the place is of another batch.
+    /// Returns the ticket of the job at `place`, or `None` if `place` belongs to a different batch.
     pub fn get<J: Job>(&self, place: &Place<J>) -> Option<Ticket<J>> {
         let accepted = self.0.get(place.index).copied()?;
         (Some(accepted.requested) == place.id).then(|| Ticket::accepted(accepted))
     }
 
-    /// The jobs without their types.
+    /// Returns the id and duplicate flag of each job, in batch order.
     pub fn accepted(&self) -> &[Accepted] {
         &self.0
     }
 
-    /// The tickets of a batch whose jobs are all of one kind. That they are is not checked.
+    /// Returns a ticket for each job, assuming that all jobs have type `J`. The type is not
+    /// checked.
     pub fn of_one_kind<J: Job>(&self) -> Vec<Ticket<J>> {
         self.0.iter().copied().map(Ticket::accepted).collect()
     }

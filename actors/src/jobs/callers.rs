@@ -1,4 +1,4 @@
-//! What callers send to `DequeOwner`: the jobs of the node's user, and those of its handlers.
+//! The handlers of `DequeOwner` for enqueue requests, from the application and from running jobs.
 
 use actix::prelude::*;
 use futures_util::future::LocalBoxFuture;

@@ -1,13 +1,31 @@
-//! `DequeOwner`: carries the [`Dispatcher`], the rules of the local deque.
+//! `DequeOwner` manages the deque (the node's local run queue) by driving a [`Dispatcher`].
 //!
-//! Owns the deque, offers in transit, credits. Receives jobs from users and handlers (`callers.rs`),
-//! [`PushSorted`], [`ReleasePermits`], [`AcquireToClaim`], [`AcquirePermits`] and [`SpillDrained`] from the
-//! prefetcher and the stealer, [`LowWater`] from the stealer, [`Credit`] from executors, [`Surrender`] and [`Settle`]
-//! from the steal listener, [`ClearDeque`] and [`UnknownClaims`] from the lease keeper,
-//! [`MembershipChanged`], [`ReadDepths`], [`ReadUnserved`] and [`CloseDeque`] from the node. Sends `Insert`, `Retake`,
-//! `Release`, `HandlersOf` and `Unserved` to the store, [`Run`] to the executor, [`Idle`],
-//! [`LeaveOut`] and [`Nudged`] to the prefetcher, [`JobEvent`] to the result collector, hints to peers. On death the
-//! node stops.
+//! It owns the deque, the steal offers in transit, and the executor's credits. If it dies, the node
+//! stops.
+//!
+//! It receives:
+//!
+//! - enqueue requests from the application and from handlers (see `callers.rs`);
+//! - [`PushSorted`], [`ReleasePermits`], [`AcquireToClaim`], [`AcquirePermits`], [`SpillDrained`]
+//!   and [`LowWater`] from the prefetcher and the stealer;
+//! - [`Credit`] from the executor;
+//! - [`Surrender`] and [`Settle`] from the steal listener;
+//! - [`ClearDeque`] and [`UnknownClaims`] from the lease keeper;
+//! - [`MembershipChanged`] from the membership store;
+//! - [`ReadDepths`], [`ReadUnserved`] and [`CloseDeque`] from the node.
+//!
+//! It sends:
+//!
+//! - `Insert`, `Retake`, `Release`, `HandlersOf` and `Unserved` to the store;
+//! - [`Run`] to the executor;
+//! - [`Idle`], [`LeaveOut`] and [`Nudged`] to the prefetcher;
+//! - [`JobEvent`] to the result collector;
+//! - hints to peers.
+//!
+//! The jobs that arrive in one turn are batched into one insert and one message to the executor. A
+//! request with a unique key gets its own insert, because it may have to wait for a user's
+//! transaction. If the store rejects a combined insert, each caller's jobs are retried separately,
+//! so that one caller's bad value does not fail the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -133,7 +151,9 @@ pub struct Setup {
     pub max_attempts: BTreeMap<HandlerName, u32>,
 }
 
-/// The actor.
+/// The actor that accepts jobs and owns the deque, the node's local run queue.
+///
+/// Send it an [`Enqueue`](super::enqueue::Enqueue) or a [`Batch`](super::batch::Batch).
 pub struct DequeOwner {
     driver: Driver<Dispatcher>,
     setup: Setup,

@@ -1,4 +1,5 @@
-//! What a user sends to `DequeOwner`, and gets back.
+//! The [`Job`] trait, the [`Enqueue`] message that submits a job, and the [`Ticket`] that it
+//! returns.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,103 +19,157 @@ use serde::de::DeserializeOwned;
 pub use crate::jobs::enqueue_error::EnqueueError;
 use crate::runtime::traces;
 
-/// A kind of job: its arguments, the name of its handler, and what that returns.
+/// A type of job: its arguments, the name of its handler, and the handler's output.
 ///
-/// Arguments and results are JSON in the store, so that people and other languages can read them.
+/// Arguments and results are stored as JSON, so that operators and programs in other languages can
+/// read them.
 ///
-/// | when | then |
+/// A job may run more than once, so its handler should be idempotent. Failures are handled as
+/// follows:
+///
+/// | Failure | Result |
 /// |---|---|
-/// | its arguments have more than 1 MiB | it is refused: [`EnqueueError::ArgumentsTooLarge`] |
-/// | the handler returns an error | another attempt, of 5 by default, after 1 s, 2 s, 4 s, up to an hour; 4 KiB of the error are kept |
-/// | an attempt runs out of time, 15 minutes by default | it is dropped at its next await; another attempt |
-/// | the handler panics, the arguments do not decode, or the result has more than 1 MiB | the job is dead at once, until somebody retries it; the node goes on |
-/// | its node crashes | another attempt when the lease is over, 15 s by default; dead when it was alone under 3 crashes (`crash_budget`) |
-/// | its node shuts down before it has returned | it is begun again, and no attempt counts |
+/// | The arguments exceed 1 MiB. | The job is rejected with [`EnqueueError::ArgumentsTooLarge`]. |
+/// | The handler returns an error. | The job is retried. By default it has 5 attempts, with a backoff that starts at 1 s and doubles up to one hour. The first 4 KiB of the error are stored. |
+/// | An attempt times out (after 15 minutes by default). | The handler is dropped at its next `.await`, and the job is retried. |
+/// | The handler panics, the arguments cannot be deserialized, or the result exceeds 1 MiB. | The job is dead until it is retried manually. The node keeps running. |
+/// | The node crashes. | The job is retried after the node's lease expires (15 s by default). It is dead after 3 crashes (`crash_budget`) during which it was the only running job. |
+/// | The node shuts down before the handler returns. | The job runs again, and the interrupted attempt does not count. |
 ///
-/// So a job may run more than once, and its handler has to bear that.
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::jobs::enqueue::Job;
+/// use serde::{Deserialize, Serialize};
+///
+/// #[derive(Serialize, Deserialize)]
+/// struct SendEmail {
+///     to: String,
+/// }
+///
+/// impl Job for SendEmail {
+///     const NAME: &'static str = "send_email";
+///     type Output = ();
+/// }
+/// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a job",
     note = "a handler takes its job by value as its first argument; the type must implement \
          `Serialize`, `Deserialize` and `Job`"
 )]
 pub trait Job: Serialize + DeserializeOwned + 'static {
-    /// The handler's name, 1 to 64 bytes of visible text. It is stored with each job: to rename it
-    /// is to orphan them.
+    /// The name of the handler, 1 to 64 bytes of visible text.
+    ///
+    /// The name is stored with each job. If you change it, jobs stored under the old name have no
+    /// handler.
     const NAME: &'static str;
-    /// The queue that its jobs wait in, where they do not [say otherwise](Enqueue::queue): 1 to 64 bytes of visible
-    /// text.
+    /// The default queue for jobs of this type, 1 to 64 bytes of visible text.
+    ///
+    /// Defaults to `default`. [`Enqueue::queue`] overrides it for one job.
     const QUEUE: &'static str = QueueName::DEFAULT;
-    /// What a successful attempt returns, at most 1 MiB as JSON.
+    /// The value that a successful attempt returns, at most 1 MiB as JSON.
     type Output: Serialize + DeserializeOwned + 'static;
 }
 
-/// A job to be accepted. The caller makes the id, so that a retry after a lost answer stores
-/// nothing twice: keep the `Enqueue`, which can be cloned, and send it again.
+/// A request to enqueue one job, and a builder for the job's options.
 ///
-/// **Order.** On a node, higher priorities begin first, tenants take turns, and equals begin first in, first out; those
-/// that arrive together, as a batch does, in the order in which they were made. With several slots or nodes jobs run
-/// side by side, and one that is stolen or tried again joins a queue at its end. A new job that finds room on its
-/// node does not wait for a look at the store, so it may pass those that other processes have left there. Where one
-/// must end before the next begins, use [`serial`](Self::serial): a [`key`](Self::key) promises no order.
+/// Pass it to `Mesh::enqueue`, or send it as a message to the actor at `Mesh::deque`. The reply is
+/// a [`Ticket`]. The job's id is generated when the request is created, so enqueueing is
+/// idempotent: if the reply is lost, send a clone of the request, and the job is not stored twice.
 ///
-/// What its methods are given is checked when it is sent:
+/// # Ordering
 ///
-/// | | range | default | past it, [`EnqueueError`] is |
+/// On each node, jobs with a higher priority start first, and tenants take turns. Otherwise jobs
+/// start in FIFO order. Jobs that arrive together, as in a batch, start in the order in which they
+/// were created.
+///
+/// This order is not strict. Jobs run concurrently when there are several slots or nodes, and a
+/// stolen or retried job goes to the back of a queue. A new job that fits into its node's local
+/// queue can overtake jobs that other processes have written to the store. If one job must finish
+/// before the next starts, use [`serial`](Self::serial). A [`key`](Self::key) does not guarantee
+/// any order.
+///
+/// # Limits
+///
+/// The builder methods never fail. An invalid value is reported when the request is sent:
+///
+/// | Option | Range | Default | [`EnqueueError`] if out of range |
 /// |---|---|---|---|
-/// | arguments | 1 MiB as JSON | | `ArgumentsTooLarge` |
-/// | `key`, `unique`, `serial` | 256 bytes | none | `KeyTooLong` |
+/// | arguments | up to 1 MiB as JSON | | `ArgumentsTooLarge` |
+/// | `key`, `unique`, `serial` | up to 256 bytes | none | `KeyTooLong` |
 /// | `tenant`, `queue` | 1 to 64 bytes of visible text | `default` | `BadName` |
 /// | `priority` | any `i16` | 0 | |
-/// | `max_attempts` | 1 or more | that of the accepting node's handler: 5 | `NoAttempts` |
-/// | `timeout` | 1 ms or more | the handler's: 15 minutes | `NoTime` |
-/// | jobs of one batch | 65,536 | | `BatchTooLarge` |
-/// | `after`, over a batch | 131,072 jobs | none | `TooManyPrerequisites` |
+/// | `max_attempts` | 1 or more | the handler's option on the accepting node (5) | `NoAttempts` |
+/// | `timeout` | 1 ms or more | the handler's option (15 minutes) | `NoTime` |
+/// | jobs per batch | up to 65,536 | | `BatchTooLarge` |
+/// | `after`, in total per batch | up to 131,072 jobs | none | `TooManyPrerequisites` |
+///
+/// # Examples
+///
+/// ```
+/// # use std::time::Duration;
+/// # use meshwork_actors::jobs::enqueue::{Enqueue, Job};
+/// # #[derive(serde::Serialize, serde::Deserialize)]
+/// # struct SendEmail { to: String }
+/// # impl Job for SendEmail { const NAME: &'static str = "send_email"; type Output = (); }
+/// let request = Enqueue::new(&SendEmail { to: "ops@example.com".into() })
+///     .tenant("acme")
+///     .unique("weekly-report")
+///     .run_after(Duration::from_secs(60))
+///     .max_attempts(3);
+/// ```
 pub struct Enqueue<J: Job> {
     request: Result<UntypedEnqueue, EnqueueError>,
     job: PhantomData<fn() -> J>,
 }
 
-/// A job to be accepted, of a kind that is known at run time only: an [`Enqueue`] without its type.
+/// A request to enqueue a job whose type is known only at run time.
+///
+/// This is the untyped form of [`Enqueue`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct UntypedEnqueue {
-    /// The job's id.
+    /// The id of the job.
     pub id: JobId,
-    /// The handler.
+    /// The name of the handler that runs the job.
     pub handler: HandlerName,
-    /// The arguments as JSON, at most 1 MiB.
+    /// The job's arguments as JSON, at most 1 MiB.
     pub arguments: Arc<str>,
-    /// Places it on the hash ring; at most 256 bytes.
+    /// The routing key that selects the job's node on the hash ring, at most 256 bytes.
     pub key: Option<Arc<str>>,
-    /// The tenant whose job it is.
+    /// The tenant that the job belongs to.
     pub tenant: Tenant,
-    /// Higher runs first.
+    /// The job's priority. Jobs with a higher priority start first.
     pub priority: i16,
-    /// When it is due.
+    /// The earliest time at which the job may start.
     pub due: Due,
-    /// Attempts before it is given up, at least 1; `None`: as its handler's options say.
+    /// The maximum number of attempts, at least 1. `None` uses the handler's option.
     pub max_attempts: Option<u32>,
-    /// What it has in place of other options of its handler.
+    /// The backoff and timeout that override the handler's options for this job.
     pub overrides: Overrides,
-    /// Never given to a thief.
+    /// Whether other nodes are prevented from stealing the job.
     pub pinned: bool,
-    /// How it may be run.
+    /// The job's other options, such as its queue, unique key, expiry and prerequisites.
     pub terms: Terms,
 }
 
-/// Attempts of a job where neither it nor its handler's options say how many.
+/// The maximum number of attempts if neither the job nor its handler's options set one.
 pub const MAX_ATTEMPTS_DEFAULT: u32 = 5;
 
 impl<J: Job> Enqueue<J> {
-    /// A job with these arguments, a fresh id, the default tenant and priority 0, due at once, with
-    /// the attempts that its handler's options give it.
+    /// Creates a request for a job with the given arguments and a new id.
+    ///
+    /// The job belongs to the default tenant, has priority 0, is due immediately, and uses its
+    /// handler's retry options.
     pub fn new(job: &J) -> Self {
         let new = Self { request: UntypedEnqueue::new(J::NAME, job), job: PhantomData };
         if J::QUEUE == QueueName::DEFAULT { new } else { new.queue(J::QUEUE) }
     }
 
-    /// Places it on the hash ring: jobs of one key run on one node while that has time for them. At
-    /// most 256 bytes.
+    /// Sets the routing key, at most 256 bytes, which selects the job's node on the hash ring.
+    ///
+    /// Jobs with the same key run on the same node as long as that node has capacity for them.
+    #[doc(alias = "affinity")]
     #[must_use]
     pub fn key(self, key: impl AsRef<str>) -> Self {
         let key = key.as_ref();
@@ -124,7 +179,8 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// The tenant whose job it is, 1 to 64 bytes of visible text; `default` without this.
+    /// Sets the tenant that the job belongs to, 1 to 64 bytes of visible text. Defaults to
+    /// `default`.
     #[must_use]
     pub fn tenant(self, tenant: impl AsRef<str>) -> Self {
         self.change(|request| {
@@ -134,8 +190,9 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// The queue that it waits in, 1 to 64 bytes of visible text; [`Job::QUEUE`] without this. A queue is there as
-    /// soon as it has a job, and can be paused and resumed over the whole mesh.
+    /// Sets the job's queue, 1 to 64 bytes of visible text. Defaults to [`Job::QUEUE`].
+    ///
+    /// A queue is created by its first job. It can be paused and resumed across the whole mesh.
     #[must_use]
     pub fn queue(self, queue: impl AsRef<str>) -> Self {
         let queue = queue.as_ref();
@@ -147,7 +204,7 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// Higher runs first; 0 without this.
+    /// Sets the job's priority. Jobs with a higher priority start first. Defaults to 0.
     #[must_use]
     pub fn priority(self, priority: i16) -> Self {
         self.change(|request| {
@@ -156,8 +213,10 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// Not before this time of day, in whole milliseconds, by the clock of the store: if that is set,
-    /// the job moves with it.
+    /// Schedules the job to start no earlier than the wall-clock time `time`.
+    ///
+    /// The time is rounded down to milliseconds and compared with the store's clock, so adjusting
+    /// that clock changes when the job starts.
     #[must_use]
     pub fn run_at(self, time: SystemTime) -> Self {
         self.change(|request| {
@@ -166,8 +225,9 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// Not before this long after it was accepted, in whole milliseconds, whatever is done to the time
-    /// of day meanwhile.
+    /// Delays the job until `delay` after it was accepted.
+    ///
+    /// The delay is rounded down to milliseconds. Changes to the wall-clock time do not affect it.
     #[must_use]
     pub fn run_after(self, delay: Duration) -> Self {
         self.change(|request| {
@@ -176,10 +236,12 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// Begun once, or never: one attempt, whatever [`max_attempts`](Self::max_attempts) says, and none
-    /// more where that is cut off by a crash, a lease that ran out or a stop of its node. The job is
-    /// [`Interrupted`](meshwork_protocol::job::Recorded::Interrupted) then, also where its handler was only
-    /// about to begin.
+    /// Guarantees that the job's handler starts at most once.
+    ///
+    /// The job gets a single attempt, regardless of [`max_attempts`](Self::max_attempts). It is not
+    /// retried if a crash, a lease expiry or a node shutdown aborts that attempt. Its outcome is
+    /// then [`Interrupted`](meshwork_protocol::job::Recorded::Interrupted), even if the handler was
+    /// only about to start.
     #[must_use]
     pub fn at_most_once(self) -> Self {
         self.change(|request| {
@@ -188,11 +250,15 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// At most one job of its tenant, its handler and this key at a time, in the whole mesh: while another is
-    /// there, this one is not stored, and its ticket is that of the other. At most 256 bytes.
+    /// Sets a deduplication key, at most 256 bytes.
     ///
-    /// The key is free again as soon as the outcome of its job is on record, so it holds over delays, retries
-    /// and crashes, and not a moment longer.
+    /// Across the mesh, at most one unfinished job can have the same tenant, handler and unique
+    /// key. If such a job exists, the new job is not stored, and the returned ticket refers to the
+    /// existing job.
+    ///
+    /// A job holds its key through delays, retries and crashes, and releases it as soon as its
+    /// outcome is persisted.
+    #[doc(alias = "deduplicate")]
     #[must_use]
     pub fn unique(self, key: impl AsRef<str>) -> Self {
         let key = key.as_ref();
@@ -202,11 +268,13 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// The jobs of its tenant with this key run one after another over the whole mesh, of whatever kinds
-    /// they are, in the order in which they were stored. At most 256 bytes.
+    /// Sets a serial key, at most 256 bytes, so that jobs with the same key run one at a time.
     ///
-    /// Each waits for its time until those ahead of it have their outcomes: through their delays, retries and
-    /// crashes. So one that is due in an hour holds up all behind it for as long.
+    /// Across the mesh, all jobs with the same tenant and serial key run in the order in which they
+    /// were stored, whatever their types. Each job waits until all earlier ones have a final
+    /// outcome, including through their delays, retries and crashes. A job that is due in an hour
+    /// therefore delays all later jobs by an hour.
+    #[doc(alias = "fifo", alias = "sequential")]
     #[must_use]
     pub fn serial(self, key: impl AsRef<str>) -> Self {
         let key = key.as_ref();
@@ -216,19 +284,25 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// It depends on another job, by its ticket or its id, and begins after that has succeeded; called several
-    /// times, after all of them. If one ends in another way, this job never begins, and its outcome is
-    /// [`DependencyFailed`](meshwork_protocol::job::Recorded::DependencyFailed); and so on with those that depend on
-    /// it.
+    /// Makes the job wait until another job, given by its ticket or id, has succeeded.
     ///
-    /// What has ended counts at once. A job that the store does not know counts as failed: one that was never
-    /// stored, or that ended so long ago that it was removed. Its delay, if it has one, begins when it is accepted.
+    /// Call this several times to depend on several jobs. If a prerequisite finishes without
+    /// succeeding, this job never starts, and its outcome is
+    /// [`DependencyFailed`](meshwork_protocol::job::Recorded::DependencyFailed). The failure
+    /// propagates to jobs that depend on this one.
+    ///
+    /// A prerequisite that has already finished takes effect immediately. One that is not in the
+    /// store counts as failed, whether it was never stored or has since been removed. If this job
+    /// has a delay, the delay counts from when the job is accepted.
+    #[doc(alias = "depends_on", alias = "dependency")]
     #[must_use]
     pub fn after(self, job: impl Into<JobId>) -> Self {
         self.wait_for([Prerequisite { job: job.into(), must_succeed: true }])
     }
 
-    /// It begins after these jobs have ended, whatever became of them. Its handler can read that, as after
+    /// Makes the job wait until all of `jobs` have finished, whether they succeeded or not.
+    ///
+    /// The job's handler can read their outcomes, as with
     /// [`Batch::then`](super::batch::Batch::then).
     #[must_use]
     pub fn after_end_of<I: Into<JobId>>(self, jobs: impl IntoIterator<Item = I>) -> Self {
@@ -244,9 +318,12 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// If no handler has begun it this long after it was accepted, in whole milliseconds, it never will,
-    /// and its outcome is [`Expired`](meshwork_protocol::job::Recorded::Expired). Once one has, it may be
-    /// tried again at any time.
+    /// Makes the job expire if it has not started within `delay` after it was accepted.
+    ///
+    /// The delay is rounded down to milliseconds. An expired job never runs, and its outcome is
+    /// [`Expired`](meshwork_protocol::job::Recorded::Expired). Once the first attempt has started,
+    /// the expiry does not apply to retries.
+    #[doc(alias = "ttl")]
     #[must_use]
     pub fn expires_in(self, delay: Duration) -> Self {
         self.change(|request| {
@@ -255,7 +332,10 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// The same at this time of day, by the clock of the store.
+    /// Makes the job expire if it has not started by the wall-clock time `time`, on the store's
+    /// clock.
+    ///
+    /// See [`expires_in`](Self::expires_in) for what expiry means.
     #[must_use]
     pub fn expires_at(self, time: SystemTime) -> Self {
         self.change(|request| {
@@ -264,10 +344,12 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// Part of a trace, by the headers `traceparent` and `tracestate` of
-    /// [W3C Trace Context](https://www.w3.org/TR/trace-context-2/); the second is empty where there is none. The
-    /// handler reads them, and the jobs that it enqueues are part of the same. As the standard has it, an invalid
-    /// `traceparent` is ignored, and begins no trace; so is an invalid `tracestate`.
+    /// Attaches the job to a distributed trace, given by its [W3C Trace
+    /// Context](https://www.w3.org/TR/trace-context-2/) headers.
+    ///
+    /// Pass an empty `tracestate` if there is none. The handler can read both headers, and the jobs
+    /// that it enqueues join the same trace. As the standard requires, an invalid header is
+    /// ignored. With an invalid `traceparent`, the job has no trace context.
     #[must_use]
     pub fn trace_context(self, traceparent: impl AsRef<str>, tracestate: impl AsRef<str>) -> Self {
         self.change(|request| {
@@ -276,7 +358,7 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// Part of this trace, unless it is part of one.
+    /// Attaches the job to `trace`, unless the job already has a trace context.
     #[must_use]
     pub fn within(self, trace: &TraceContext) -> Self {
         self.change(|request| {
@@ -285,9 +367,10 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// Attempts before it is given up, at least 1, in place of those of its handler's options. It is
-    /// begun no more often than this where its node crashes, either; see
-    /// [`at_most_once`](Self::at_most_once) for what else may cut it off.
+    /// Sets the maximum number of attempts, at least 1, overriding the handler's option.
+    ///
+    /// Attempts that are interrupted by a node crash count towards the limit. To rule out a second
+    /// start after any kind of interruption, use [`at_most_once`](Self::at_most_once).
     #[must_use]
     pub fn max_attempts(self, attempts: u32) -> Self {
         self.change(|request| {
@@ -296,8 +379,10 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// The delay after the first failed attempt, which doubles with each further one up to `max`, in
-    /// place of that of its handler's options. To the millisecond.
+    /// Sets the exponential backoff between attempts, overriding the handler's option.
+    ///
+    /// The delay is `first` after the first failed attempt, and doubles after each further one, up
+    /// to `max`. Both are rounded down to milliseconds.
     #[must_use]
     pub fn backoff(self, first: Duration, max: Duration) -> Self {
         self.change(|request| {
@@ -307,8 +392,9 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// Time that an attempt has, at least 1 ms, in place of that of its handler's options. To the
-    /// millisecond.
+    /// Sets the time limit for each attempt, overriding the handler's option.
+    ///
+    /// The limit is rounded down to milliseconds and must be at least 1 ms.
     #[must_use]
     pub fn timeout(self, limit: Duration) -> Self {
         self.change(|request| {
@@ -320,7 +406,7 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// Never given to a thief.
+    /// Prevents other nodes from stealing the job.
     #[must_use]
     pub fn pinned(self) -> Self {
         self.change(|request| {
@@ -329,7 +415,7 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// With an id that the caller made, in place of a fresh one.
+    /// Sets the job's id, replacing the generated one.
     #[must_use]
     pub fn id(self, id: JobId) -> Self {
         self.change(|request| {
@@ -347,10 +433,11 @@ impl<J: Job> Enqueue<J> {
         self
     }
 
-    /// The same without its type.
+    /// Converts the request into its untyped form.
     ///
     /// # Errors
-    /// [`EnqueueError`], when what it was built of cannot be accepted.
+    ///
+    /// Returns the first [`EnqueueError`] caused by the job's arguments or by a builder method.
     pub fn into_untyped(self) -> Result<UntypedEnqueue, EnqueueError> {
         self.request
     }
@@ -402,10 +489,12 @@ impl<J: Job> Message for OfHandler<J> {
 }
 
 impl UntypedEnqueue {
-    /// A job for the handler called `name`, otherwise as [`Enqueue::new`] makes it.
+    /// Creates a request for the handler called `name`, with the same defaults as [`Enqueue::new`].
     ///
     /// # Errors
-    /// [`EnqueueError`] when the name or the arguments cannot be accepted.
+    ///
+    /// Returns an [`EnqueueError`] if the name is invalid, or if the arguments cannot be serialized
+    /// or exceed 1 MiB.
     pub fn new<T: Serialize + ?Sized>(name: &str, arguments: &T) -> Result<Self, EnqueueError> {
         let handler = HandlerName::new(name)
             .map_err(|error| EnqueueError::BadName { what: "handler name", error })?;
@@ -460,12 +549,13 @@ impl UntypedEnqueue {
     }
 }
 
-/// A job that is stored.
+/// Confirmation that a job is stored. This is the untyped form of a [`Ticket`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Accepted {
-    /// Its id: that of the request, or of the job that has its [unique key](Enqueue::unique).
+    /// The id of the stored job. If an existing job holds the request's [unique
+    /// key](Enqueue::unique), this is the id of that job.
     pub id: JobId,
-    /// Whether this job was there before: nothing was stored now.
+    /// Whether the job already existed, in which case nothing new was stored.
     pub duplicate: bool,
     /// The id of the request, by which a batch knows its place.
     pub(crate) requested: JobId,
@@ -483,7 +573,22 @@ impl Accepted {
     }
 }
 
-/// A claim check: the job is stored, and will have one outcome.
+/// A typed handle to a stored job.
+///
+/// Pass it to `Mesh::outcome` to wait for the job's outcome, or to `Mesh::cancel` to cancel the
+/// job. Dropping a ticket does not affect the job.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::jobs::enqueue::{Job, Ticket};
+/// # fn example<SendEmail: Job>(ticket: Ticket<SendEmail>) {
+/// // Keep only the id, for example in your own database, and rebuild the ticket later.
+/// let id = ticket.id();
+/// let ticket = Ticket::<SendEmail>::of(id);
+/// # }
+/// ```
+#[doc(alias = "JobHandle")]
 pub struct Ticket<J: Job> {
     id: JobId,
     duplicate: bool,
@@ -491,14 +596,18 @@ pub struct Ticket<J: Job> {
 }
 
 impl<J: Job> Ticket<J> {
-    /// The ticket of the job with this id, for callers that kept only that. Whether there is such a
-    /// job, and whether it is of this kind, is not checked.
+    /// Creates a ticket from a job id.
+    ///
+    /// This does not check that the job exists or that it has type `J`.
     pub fn of(id: JobId) -> Self {
         Self { id, duplicate: false, job: PhantomData }
     }
 
-    /// The ticket of the job `id` that `meshwork.enqueue` answered for the request of `requested`: where they
-    /// differ, a job that was there before has its [unique key](Enqueue::unique).
+    /// Creates a ticket from the result of the SQL function `meshwork.enqueue`.
+    ///
+    /// `requested` is the id that was passed to the function, and `id` is the id that it returned.
+    /// If they differ, an existing job holds the [unique key](Enqueue::unique), and the ticket is
+    /// marked as a duplicate.
     pub fn of_request(requested: JobId, id: JobId) -> Self {
         Self { id, duplicate: id != requested, job: PhantomData }
     }
@@ -507,13 +616,18 @@ impl<J: Job> Ticket<J> {
         Self { id: accepted.id, duplicate: accepted.duplicate, job: PhantomData }
     }
 
-    /// The job's id: that of the [`Enqueue`], or of the job that has its [unique key](Enqueue::unique).
+    /// Returns the id of the job.
+    ///
+    /// This is the id of the [`Enqueue`] request, unless an existing job held the request's [unique
+    /// key](Enqueue::unique). In that case it is the id of the existing job.
     pub fn id(&self) -> JobId {
         self.id
     }
 
-    /// Whether this job was there before, by its id or its unique key: nothing was stored now. Of a job that was
-    /// enqueued in a transaction of the caller's, only its unique key tells.
+    /// Returns `true` if a job with the same id or unique key already existed, so nothing new was
+    /// stored.
+    ///
+    /// For a job enqueued in the caller's own transaction, only a duplicate unique key is detected.
     pub fn is_duplicate(&self) -> bool {
         self.duplicate
     }

@@ -1,4 +1,4 @@
-//! Why jobs are not accepted, and when to try again.
+//! The error returned when jobs are not accepted, and advice on when to retry.
 
 use std::time::Duration;
 
@@ -11,105 +11,111 @@ use meshwork_protocol::limits::{
 };
 use meshwork_protocol::store::StoreError;
 
-/// Why jobs were not accepted. Nothing was stored, except after [`EnqueueError::Store`], when it
-/// may have been: send the same [`Enqueue`](super::enqueue::Enqueue) or [`Batch`](super::batch::Batch),
-/// with the same ids, again.
+/// The error returned when a job or a batch is not accepted.
+///
+/// Nothing was stored, except possibly after [`EnqueueError::Store`]. In that case, send the same
+/// [`Enqueue`](super::enqueue::Enqueue) or [`Batch`](super::batch::Batch) again: its ids prevent
+/// duplicates.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EnqueueError {
-    /// This node has no such handler, and was not told that another has.
+    /// The handler is neither registered on this node nor declared with `job_elsewhere`.
     #[error(
         "no handler `{0}` on this node: register it with `.job(..)`, or `.job_elsewhere::<..>()` \
          if other nodes run it"
     )]
     UnknownHandler(HandlerName),
-    /// The handler's name, the tenant or the queue is not a name.
+    /// The name of the handler, tenant or queue is invalid.
     #[error("{what}: {error}")]
     BadName {
-        /// `handler name`, `tenant` or `queue`.
+        /// Which name is invalid: `handler name`, `tenant` or `queue`.
         what: &'static str,
-        /// What is wrong with it.
+        /// The reason why the name is invalid.
         error: NameError,
     },
-    /// A key has more than 256 bytes.
+    /// A routing, unique or serial key is longer than 256 bytes.
     #[error(
         "{what}: the key has {bytes} bytes, at most {KEY_BYTES_MAX} are allowed; use a shorter \
          key or a hash of it"
     )]
     KeyTooLong {
-        /// `key`, `unique` or `serial`.
+        /// Which key is too long: `key`, `unique` or `serial`.
         what: &'static str,
-        /// Its length.
+        /// The length of the key, in bytes.
         bytes: usize,
     },
-    /// The arguments have this number of bytes as JSON, more than 1 MiB.
+    /// The arguments exceed 1 MiB as JSON. Contains their size in bytes.
     #[error(
         "the arguments have {0} bytes as JSON, at most {ARGUMENT_BYTES_MAX} are allowed; store \
          large data elsewhere and pass a reference to it"
     )]
     ArgumentsTooLarge(usize),
-    /// The arguments cannot be written as JSON, for this reason.
+    /// The arguments cannot be serialized as JSON. Contains the serializer's error message.
     #[error("the arguments cannot be serialized as JSON: {0}")]
     NotJson(String),
-    /// The job is to have no attempt: `max_attempts(0)`.
+    /// `max_attempts` is 0, but a job needs at least one attempt.
     #[error("max_attempts is 0, must be at least 1")]
     NoAttempts,
-    /// An attempt is to have this time, less than a millisecond.
+    /// The job's timeout is less than 1 ms.
     #[error("timeout is less than 1 ms, must be at least 1 ms")]
     NoTime,
-    /// A batch of this number of jobs, more than 65,536.
+    /// The batch has more than 65,536 jobs. Contains the number of jobs.
     #[error(
         "the batch has {0} jobs, at most {INSERTS_MAX} are allowed; split it into smaller batches"
     )]
     BatchTooLarge(usize),
-    /// The jobs wait for this number of others, all together, more than 131,072.
+    /// The jobs have more than 131,072 prerequisites in total. Contains the number of
+    /// prerequisites.
     #[error(
         "the jobs have {0} prerequisites in total, at most {PREREQUISITES_MAX} are allowed; use \
          fewer prerequisites or smaller batches"
     )]
     TooManyPrerequisites(usize),
-    /// Too many jobs wait for the store already. Try again.
+    /// Too many jobs are already waiting to be written to the store. Try again later.
     #[error("the node is busy: {waiting} jobs wait to be stored; try again in {retry_after:?}")]
     Busy {
-        /// How many.
+        /// The number of jobs waiting to be written.
         waiting: usize,
-        /// How long the store takes now to answer.
+        /// The suggested delay before a retry, which is the store's current response time.
         retry_after: Duration,
     },
-    /// One tenant's share of the jobs that wait for the store would leave too little room for others. Try
-    /// again.
+    /// This tenant has used up its share of the jobs that may wait to be written to the store. Try
+    /// again later.
     #[error(
         "the node is busy: {waiting} jobs of tenant `{tenant}` wait to be stored; try again in \
          {retry_after:?}"
     )]
     TenantBusy {
-        /// The tenant.
+        /// The tenant whose jobs were rejected.
         tenant: Tenant,
-        /// How many of its jobs wait for the store.
+        /// The number of the tenant's jobs waiting to be written.
         waiting: usize,
-        /// How long the store takes now to answer.
+        /// The suggested delay before a retry, which is the store's current response time.
         retry_after: Duration,
     },
-    /// Jobs of this tenant wait for longer than [`TenantOptions::wait_max`] before they begin. Try again later.
+    /// The node is shedding load, because this tenant's jobs are queued for longer than
+    /// [`TenantOptions::wait_max`]. Try again later.
     #[error(
         "the node is overloaded: jobs of tenant `{tenant}` are queued for {waited:?} before they \
          start; try again in {waited:?}"
     )]
     Overloaded {
-        /// The tenant.
+        /// The tenant whose jobs were rejected.
         tenant: Tenant,
-        /// How long the last one that began had waited.
+        /// How long the tenant's most recently started job was queued.
         waited: Duration,
     },
-    /// The node shuts down, or has stopped. What its handlers enqueue is accepted until they have returned.
+    /// The node is shutting down or has stopped.
+    ///
+    /// Handlers that are still running on the node can enqueue jobs until they return.
     #[error("the node accepts no more jobs: it is stopping")]
     Stopping,
-    /// The store did not take it.
+    /// The store failed or rejected the request. The jobs may have been stored anyway.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// Its text, for that is what `unwrap` and a `main` that returns it print.
+/// Prints the same text as `Display`, because `unwrap` and `main` show errors with `Debug`.
 impl std::fmt::Debug for EnqueueError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{self}")
@@ -117,7 +123,7 @@ impl std::fmt::Debug for EnqueueError {
 }
 
 impl EnqueueError {
-    /// Whether the same request may succeed later. It is safe to repeat.
+    /// Returns `true` if the same request may succeed later. Repeating a request is always safe.
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Busy { .. } | Self::TenantBusy { .. } | Self::Overloaded { .. } => true,
@@ -128,9 +134,11 @@ impl EnqueueError {
         }
     }
 
-    /// How long to wait before the same request is sent again, where the node can say: as long as its store takes
-    /// now to answer, or as the jobs of the tenant wait. That is measured, and no promise: the node may be as busy
-    /// then. `None` for all other errors, also where they are retryable.
+    /// Returns the suggested delay before the request is sent again.
+    ///
+    /// The delay is the store's current response time, or the tenant's current queueing time. It is
+    /// an estimate, and the node may still be busy afterwards. Returns `None` for errors other than
+    /// `Busy`, `TenantBusy` and `Overloaded`, even if they are retryable.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Busy { retry_after, .. } | Self::TenantBusy { retry_after, .. } => {

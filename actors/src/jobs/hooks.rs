@@ -1,5 +1,6 @@
-//! Who is told when attempts begin and end: tracing, metrics. Whatever a hook does, the attempt and its node
-//! go on.
+//! Hooks that are called when an attempt starts and finishes, for tracing and metrics.
+//!
+//! A hook that panics affects neither the attempt nor the node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,26 +12,29 @@ use crate::jobs::runner::Attempt;
 use crate::runtime::clock::Clock;
 use crate::runtime::guard::guarded;
 
-/// How an attempt ended, as its node saw it. What becomes of the job is another matter: one that has failed may
-/// have attempts left.
+/// The result of one attempt of a job, as seen by the node that ran it.
+///
+/// This is not the job's final outcome: after a failed attempt, the job may be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AttemptResult<'a> {
-    /// The handler returned a result.
+    /// The handler returned successfully.
     Succeeded,
-    /// It asked for another attempt, for this reason.
+    /// The handler returned a retryable error. Contains the error message.
     Failed(&'a str),
-    /// It said for this reason that no attempt will succeed, or does not take the arguments.
+    /// The handler returned a permanent error, or the arguments could not be deserialized. Contains
+    /// the error message.
     FailedForGood(&'a str),
-    /// It has left off, for this reason, and goes on later.
+    /// The handler postponed the job, which will run again later. Contains the reason.
     Snoozed(&'a str),
-    /// It panicked with this text.
+    /// The handler panicked. Contains the panic message.
     Panicked(&'a str),
-    /// It did not return in time, and was dropped.
+    /// The handler exceeded its timeout and was dropped.
     TimedOut,
-    /// The job was cancelled, and the handler dropped.
+    /// The job was cancelled, and its handler was dropped.
     Cancelled,
-    /// The handler was dropped, for its node has lost its lease or ends.
+    /// The handler was aborted because its node lost its lease or is stopping.
+    #[doc(alias = "Aborted")]
     CutOff,
 }
 
@@ -51,7 +55,7 @@ impl<'a> AttemptResult<'a> {
         }
     }
 
-    /// What went wrong, where the handler has failed.
+    /// Returns the error message if the attempt failed, panicked or timed out.
     pub const fn error(self) -> Option<&'a str> {
         match self {
             Self::Failed(error) | Self::FailedForGood(error) | Self::Panicked(error) => Some(error),
@@ -60,7 +64,8 @@ impl<'a> AttemptResult<'a> {
         }
     }
 
-    /// Its name in a few lower-case words, one of eight: for a label.
+    /// Returns a short lowercase name for the variant, such as `timed out`, for use as a metric
+    /// label.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Succeeded => "succeeded",

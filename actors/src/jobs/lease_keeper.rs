@@ -1,12 +1,20 @@
-//! `LeaseKeeper`: carries [`LeaseHolder`], the life of this node's leases and its watch over others'.
+//! `LeaseKeeper` renews this node's lease and reaps the expired leases of other nodes.
 //!
-//! Owns nothing besides. Receives its own timer, [`MembershipChanged`], [`RegisterAgain`] from the
-//! overseer, [`JobCancelled`] from the socket and the result collector. Sends `Renew`, `Leases`, `Reap`,
-//! `ClaimsOf`, `Readopt` and `Register` to the store, [`UnknownClaims`] and [`PushSorted`] to the deque's
-//! owner, [`JobEvent`] to the result collector, [`NodeNotice`] to the overseer, [`CancelClaims`] to the
-//! executor; on a lost lease [`CancelAll`] to the executor, [`ClearDeque`] to the deque's owner and
-//! [`ForgetSteals`] to the stealer, and [`GenerationChanged`] to the membership store when another
-//! generation is registered. On death the node stops.
+//! It owns a [`LeaseHolder`], which holds the rules. If it dies, the node stops.
+//!
+//! It receives its own timer, [`MembershipChanged`] from the membership store, [`RegisterAgain`]
+//! from the overseer, and [`JobCancelled`] from the gossip socket and the result collector.
+//!
+//! It sends:
+//!
+//! - `Renew`, `Leases`, `Reap`, `ClaimsOf`, `Readopt` and `Register` to the store;
+//! - [`UnknownClaims`] and [`PushSorted`] to the deque owner;
+//! - [`JobEvent`] to the result collector;
+//! - [`NodeNotice`] to the overseer;
+//! - [`CancelClaims`] to the executor;
+//! - when the lease is lost, [`CancelAll`] to the executor, [`ClearDeque`] to the deque owner and
+//!   [`ForgetSteals`] to the stealer;
+//! - when a new generation is registered, [`GenerationChanged`] to the membership store.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! The messages of this group that more than one of its files names. They lie below every actor, so
-//! that no two actors import each other.
+//! The messages that the job actors exchange, and the public job events.
 //!
-//! The deque's capacity is counted in permits, one a job: an actor that looks for
-//! work acquires permits, and releases those that no job has used.
+//! They are defined here so that no two actors import each other.
+//!
+//! The capacity of the deque (the node's local run queue) is counted in permits, one per job. An
+//! actor that looks for work acquires permits, and releases those that it did not use.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -234,121 +235,141 @@ pub struct CancelJobs(pub Vec<JobId>);
 #[rtype(result = "()")]
 pub struct AwaitIdle;
 
-/// Asks `ResultCollector` for the outcome of the job with this id. Answered when the job has ended,
-/// wherever it ran.
+/// A message that waits for the outcome of the job with the given id.
+///
+/// Send it to the recipient at `Mesh::outcomes`. The reply arrives when the job has finished, on
+/// whichever node it ran.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::jobs::messages::Await;
+/// # use meshwork_actors::protocol::id::JobId;
+/// # async fn example(outcomes: actix::Recipient<Await>, id: JobId) {
+/// match outcomes.send(Await(id)).await {
+///     Ok(Ok(outcome)) => println!("the job finished: {outcome:?}"),
+///     Ok(Err(error)) => println!("no outcome: {error}"),
+///     Err(_) => println!("the node has stopped"),
+/// }
+/// # }
+/// ```
 #[derive(Clone, Copy, Debug, Message)]
 #[rtype(result = "Result<Recorded, OutcomeError>")]
 pub struct Await(pub JobId);
 
-/// The same, for as long as this at most: `None` when the job has not ended by then.
+/// Like [`Await`], with a timeout. The reply is `None` if the job has not finished in time.
 #[derive(Clone, Copy, Debug, Message)]
 #[rtype(result = "Result<Option<Recorded>, OutcomeError>")]
 pub struct AwaitWithin(pub JobId, pub Duration);
 
-/// Why nothing can be said of a job's outcome. The job itself is not touched by it.
+/// The error returned when a job's outcome cannot be obtained. The job itself is not affected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OutcomeError {
-    /// 131,072 callers wait for outcomes already. Ask again.
+    /// The limit of 131,072 callers waiting for outcomes on this node is reached. Try again later.
     #[error(
         "too many callers are waiting for job outcomes (the limit is {AWAITS_MAX}); try again \
          later"
     )]
     Busy,
-    /// The store has no such job.
+    /// The store has no job with this id.
     #[error("the store has no job {0}")]
     NoSuchJob(JobId),
-    /// The job has ended, and its outcome is not what this kind of job has, for this reason.
+    /// The job has finished, but its result cannot be deserialized as the job type's output.
+    /// Contains the reason.
     #[error("the job's result cannot be deserialized as the output type of this job: {0}")]
     NotDecoded(String),
-    /// The node has stopped. Another one can say.
+    /// The node has stopped. Request the outcome from another node.
     #[error("the node has stopped")]
     Stopped,
 }
 
 impl OutcomeError {
-    /// Whether asking this node again later may help.
+    /// Returns `true` if the same request to this node may succeed later.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Busy)
     }
 }
 
-/// What a subscriber of the job events of a node gets. The snapshot is the node's counters: what
-/// was missed is in them.
+/// An item in a node's stream of job events.
+///
+/// The snapshot holds the node's counters, which also count any events that the subscriber missed.
 pub type JobDelivery = Delivery<JobEvent, MetricsSnapshot>;
 
-/// Asks `ResultCollector` for the stream of its job events.
+/// A message that subscribes to a node's [`JobEvent`]s.
 pub type SubscribeJobs = Subscribe<JobEvent, MetricsSnapshot>;
 
-/// Something happened to jobs here, for `ResultCollector` and its subscribers.
+/// An event in the life of a job on this node. Subscribe with `Mesh::job_events`.
 #[derive(Clone, Debug, Message)]
 #[rtype(result = "()")]
 #[non_exhaustive]
 pub enum JobEvent {
-    /// An attempt begins: its start is committed.
+    /// An attempt has started, and the start is committed to the store.
     Started {
-        /// The job.
+        /// The id of the job.
         job: JobId,
-        /// The attempt's number, from 1.
+        /// The attempt number, starting at 1.
         attempt: u32,
-        /// Whether it came from another node's deque.
+        /// Whether this node stole the job from another node.
         stolen: bool,
-        /// How long it was in this node's deque.
+        /// How long the job was in this node's local queue.
         waited: Duration,
     },
-    /// A handler has said how far it is, and the store has it. Told once a second at most.
+    /// A handler has reported progress, and the report is stored. Sent at most once per second.
     Progressed {
-        /// The job.
+        /// The id of the job.
         job: JobId,
-        /// The last that it has said.
+        /// The handler's latest progress report.
         progress: Progress,
     },
-    /// An attempt has ended, and its end is committed.
+    /// An attempt has finished, and its result is committed to the store.
     Ended {
-        /// The job.
+        /// The id of the job.
         job: JobId,
-        /// The attempt's number, from 1.
+        /// The attempt number, starting at 1.
         attempt: u32,
-        /// Whether it came from another node's deque.
+        /// Whether this node stole the job from another node.
         stolen: bool,
         /// How long the handler ran.
         ran: Duration,
         /// The node that accepted the job.
         origin: NodeId,
-        /// The job's outcome; `None` when it is to be tried again.
+        /// The job's final outcome, or `None` if the job will run again.
         recorded: Option<Recorded>,
-        /// What failed, if anything did.
+        /// The error message, if the attempt failed.
         error: Option<String>,
     },
-    /// Jobs came from another node's deque.
+    /// This node stole jobs from another node.
     StolenIn {
-        /// The node that held them.
+        /// The node that the jobs were stolen from.
         from: NodeId,
-        /// Their number.
+        /// The number of jobs stolen.
         jobs: usize,
     },
-    /// A dead node's jobs are to be claimed again.
+    /// The jobs of a dead node were released, so that they can be claimed again.
     Requeued {
-        /// The dead node, in the generation that held them.
+        /// The dead node, and the generation of it that held the jobs.
         from: Owner,
-        /// Those that waited in its deque.
+        /// The jobs that were in the dead node's local queue.
         buffered: Vec<JobId>,
-        /// Those that it was running.
+        /// The jobs that the dead node was running, and that will run again.
         interrupted: Vec<JobId>,
-        /// Those that it was running, and that have no attempt left or have crashed once too often: they
-        /// are dead.
+        /// The jobs that the dead node was running, and that are now dead because they have used up
+        /// their attempts or their crash budget.
         dead: Vec<JobId>,
     },
-    /// Jobs of a handler wait, and no present node runs it. Told once, until it is [served](Self::Served).
+    /// A handler has queued jobs, but no live node runs it.
+    ///
+    /// The event is not repeated until the handler has been [served](Self::Served) again.
     Unserved {
-        /// The handler.
+        /// The name of the handler.
         handler: HandlerName,
-        /// How many of its jobs wait.
+        /// The number of jobs waiting for the handler.
         waiting: u64,
     },
-    /// A node runs the handler again, or none of its jobs waits any more.
+    /// A handler is no longer unserved: either a node runs it, or it has no queued jobs left.
     Served {
-        /// The handler.
+        /// The name of the handler.
         handler: HandlerName,
     },
 }

@@ -1,4 +1,4 @@
-//! The actors of jobs: the local deque, what fills it, and what runs its jobs.
+//! The actors that accept, queue, steal and run jobs.
 
 pub mod attempt;
 pub mod batch;

@@ -1,11 +1,15 @@
-//! `Prefetcher`: carries the protocol's [`Prefetcher`](prefetch::Prefetcher).
+//! `Prefetcher` claims due jobs from the store to keep the deque filled.
 //!
-//! Owns the schedule by which the store is asked for due jobs. Receives [`Idle`] and [`LeaveOut`] from the deque's
-//! owner, [`Nudged`] from the deque's owner and the socket, the notices of a database, [`MembershipChanged`],
-//! its own timer.
-//! Sends `ClaimDue` and `NextDue` to the store, [`PushSorted`], [`AcquireToClaim`], [`ReleasePermits`] and
-//! [`SpillDrained`] to the deque's owner, [`FindWork`] with what the claim left of the
-//! permits to the stealer. On death the node stops.
+//! It owns the schedule for polling the store, a [`prefetch::Prefetcher`]. If it dies, the node
+//! stops.
+//!
+//! It receives [`Idle`] and [`LeaveOut`] from the deque owner, [`Nudged`] from the deque owner, the
+//! executor and the gossip socket, notifications from the database, [`MembershipChanged`], and its
+//! own timer.
+//!
+//! It sends `ClaimDue`, `NextDue` and `Release` to the store, and [`PushSorted`],
+//! [`AcquireToClaim`], [`ReleasePermits`] and [`SpillDrained`] to the deque owner. Permits that a
+//! claim did not use go to the stealer in [`FindWork`].
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What is recorded at each step of a job: counters, the node's activity, and spans of the job's trace.
+//! Records metrics, trace spans and log lines at each step of a job.
 
 use std::time::Duration;
 

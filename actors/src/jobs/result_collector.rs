@@ -1,11 +1,23 @@
-//! `ResultCollector`: carries [`Outcomes`], and tells callers the outcomes of their jobs and passes.
+//! `ResultCollector` delivers the outcomes of jobs and passes to the callers that wait for them.
 //!
-//! Owns the callers that wait. Receives [`Await`], [`AwaitWithin`] and [`CancelJobs`] from
-//! callers, [`JobEvent`] and [`JobEvents`] from this node's actors, [`EndedElsewhere`] from the socket,
-//! [`SubscribeJobs`] from subscribers; of passes, [`ExpectPass`] and [`ExpectPasses`] from PassSubmitter
-//! and [`Completed`] from the collector thread of the client. Sends `Lookup` and `Cancel` to the store, a
-//! `Finished` hint to the node that accepted a job which ended here, word of a cancelled job to the node that
-//! runs it ([`JobCancelled`] where that is this one), and job events to subscribers. On death the node stops.
+//! It owns the waiting callers, the subscribers to job events, and an [`Outcomes`] state machine.
+//! It also runs in a process that has passes but no jobs. If it dies, the node stops.
+//!
+//! It receives:
+//!
+//! - [`Await`], [`AwaitWithin`], [`CancelJobs`] and [`SubscribeJobs`] from callers;
+//! - [`JobEvent`] and [`JobEvents`] from this node's actors;
+//! - [`EndedElsewhere`] from the gossip socket;
+//! - [`ExpectPass`] and [`ExpectPasses`] from `PassSubmitter`, and [`Completed`] from the pass
+//!   client's collector thread.
+//!
+//! It sends:
+//!
+//! - `Lookup` and `Cancel` to the store;
+//! - a `Finished` hint to the node that accepted a job, when the job finishes on this node;
+//! - a `Cancelled` hint to the node that runs a cancelled job, or [`JobCancelled`] if that is this
+//!   node;
+//! - job events to subscribers.
 
 use std::collections::HashMap;
 use std::sync::Arc;

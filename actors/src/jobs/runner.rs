@@ -1,4 +1,4 @@
-//! Handlers as the executor sees them: by name, and without their types.
+//! The type-erased interface through which the executor looks up and runs job handlers.
 
 use std::any::{Any, TypeId};
 use std::collections::{BTreeMap, HashMap};

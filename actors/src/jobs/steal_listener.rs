@@ -1,10 +1,12 @@
-//! `StealListener`: the steal port.
+//! `StealListener` serves steal requests from other nodes.
 //!
-//! Owns the TCP listener, one session a connection, the rate limit. Receives connections. Sends
-//! [`Surrender`] and [`Settle`] to the deque's owner. Only present members of this mesh are served;
-//! a thief is who its handshake says, and must be the generation that the member table knows. Anyone
-//! else is answered with an empty offer that the deque's owner never hears of, and so is everyone on
-//! a node that is not stolen from. On death the node stops.
+//! It owns the TCP listener of the steal port, one session per connection, and the rate limit. It
+//! receives connections, and sends [`Surrender`] and [`Settle`] to the deque owner. If it dies, the
+//! node stops.
+//!
+//! The handshake identifies the stealing node, which must be a live member with the generation
+//! recorded in the member table. Any other node gets an empty offer, without involving the deque
+//! owner. So does every node if stealing from this node is disabled.
 
 use std::cell::RefCell;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The connection of a thief to one victim.
+//! The connection from a stealing node (the thief) to one node that it steals from (the victim).
 
 use std::sync::Arc;
 use std::time::Duration;

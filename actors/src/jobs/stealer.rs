@@ -1,10 +1,18 @@
-//! `Stealer`: carries the [`Thief`].
+//! `Stealer` takes queued jobs from busier nodes by driving a [`Thief`].
 //!
-//! Owns the choice of victims and one connection to each victim in use. Receives [`FindWork`] from the
-//! prefetcher, [`LoadChanged`] and [`MembershipChanged`] from the membership store, [`SurplusHinted`]
-//! from the socket, [`PauseStealer`], [`CloseStealer`] and [`ForgetSteals`]. Sends requests and settlements to victims,
-//! `Transfer` and `ClaimsOf` to the store, [`PushSorted`], [`ReleasePermits`], [`AcquirePermits`] and
-//! [`LowWater`] to the deque's owner, [`JobEvent`] to the result collector. On death the node stops.
+//! It owns the choice of victims (the nodes to steal from) and one connection per victim in use. If
+//! it dies, the node stops.
+//!
+//! It receives [`FindWork`] from the prefetcher, [`LoadChanged`] and [`MembershipChanged`] from the
+//! membership store, [`SurplusHinted`] from the gossip socket, [`ForgetSteals`] from the lease
+//! keeper, and [`PauseStealer`] and [`CloseStealer`] from the node.
+//!
+//! It sends:
+//!
+//! - steal requests and settlements to victims;
+//! - `Transfer` and `ClaimsOf` to the store;
+//! - [`PushSorted`], [`ReleasePermits`], [`AcquirePermits`] and [`LowWater`] to the deque owner;
+//! - [`JobEvent`] to the result collector.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,11 +1,23 @@
-//! `TenantExecutor`: carries the [`Executor`], which says when and where handlers run.
+//! `TenantExecutor` decides when and on which shard each handler runs, by driving an [`Executor`].
 //!
-//! Owns the jobs that were started and have not ended. Receives [`Run`] from the deque's owner, against the
-//! credits that it granted, [`CancelAll`] when the lease was lost or a drain's limit is over, [`AwaitIdle`]
-//! from a drain, [`CancelClaims`] from the lease keeper, [`Answered`] from shards. Sends [`Begin`] to a
-//! shard, `Start`, `Finish`, `Unstart` and `Release` to the store, [`Credit`] to the deque's owner,
-//! [`JobEvents`] to the result collector, [`Nudged`] to the prefetcher. While handlers run, it looks whether
-//! one blocks its shard. On death the node stops.
+//! It owns the jobs that have started and not yet finished. While handlers run, it periodically
+//! checks whether one is blocking its shard's thread. If it dies, the node stops.
+//!
+//! It receives:
+//!
+//! - [`Run`] from the deque owner, with one job per credit that it granted;
+//! - [`CancelAll`] when the lease is lost or a drain times out;
+//! - [`AwaitIdle`] during a drain;
+//! - [`CancelClaims`] from the lease keeper;
+//! - [`Answered`] from the shards.
+//!
+//! It sends:
+//!
+//! - [`Begin`] to the shards;
+//! - `Start`, `Finish`, `Unstart` and `Release` to the store;
+//! - [`Credit`] to the deque owner;
+//! - [`JobEvents`] to the result collector, batched per turn;
+//! - [`Nudged`] to the prefetcher.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;

@@ -1,9 +1,12 @@
-//! `TenantShard`: polls the handlers of jobs on one tenant arbiter.
+//! `TenantShard` polls job handlers on one tenant arbiter (a thread).
 //!
-//! Owns the running handlers of its arbiter, each tenant's with its share of the time ([`FairExecutor`]).
-//! Receives [`Begin`] from `TenantExecutor`, and sends it the ends of attempts by [`Answered`], and that it
-//! turns again after a handler had kept it from that. What it polls, and since when, others read from
-//! [`Polling`]. Panics of handlers end their attempt, not the shard. On death the node stops.
+//! It owns the handlers running on that arbiter, and a [`FairExecutor`] that shares the thread's
+//! time among tenants. A handler that panics fails its own attempt, not the shard. If the shard
+//! dies, the node stops.
+//!
+//! It receives [`Begin`] from `TenantExecutor`. It sends [`Answered`] back when an attempt
+//! finishes, and when a handler stops blocking the thread. Other threads can read from [`Polling`]
+//! which handler is being polled, and since when.
 
 use std::cell::RefCell;
 use std::rc::Rc;

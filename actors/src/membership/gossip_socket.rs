@@ -1,10 +1,14 @@
-//! `GossipSocket`: the UDP socket and the TCP listener of the gossip port.
+//! `GossipSocket` does all network I/O on the gossip port.
 //!
-//! Owns both sockets, the keyring, and [`Datagrams`]. Receives datagrams and streams from the network,
-//! [`SetKeyring`] from the node, [`Transmit`] from the prober, [`Dial`] from the prober and the membership store. Sends
-//! [`Received`] to the prober, [`PeerRequest`] to the membership store, and each hint to the actor it is
-//! for. A full mailbox of theirs drops the datagram, and counts it: the network loses them too.
-//! On death the node stops.
+//! It owns the UDP socket, the TCP listener, the keyring and the [`Datagrams`] state. If it dies,
+//! the node stops.
+//!
+//! It receives datagrams and connections from the network, [`SetKeyring`] from the node,
+//! [`Transmit`] from the prober, and [`Dial`] from the prober and the membership store.
+//!
+//! It sends [`Received`] to the prober, [`PeerRequest`] to the membership store, and each hint to
+//! the actor that handles it. If the recipient's mailbox is full, the datagram is dropped and
+//! counted. This is safe because the protocol already tolerates packet loss.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,5 +1,7 @@
-//! Small news to one peer, by datagram: a lost one costs a poll interval, never a job. So a full
-//! mailbox of the socket loses them too, and counts it.
+//! Sends hints: best-effort notifications to one peer, each in a single datagram.
+//!
+//! A lost hint delays work by one poll interval, but never loses a job. Hints are therefore
+//! dropped, and counted, if the gossip socket's mailbox is full.
 
 use std::sync::Arc;
 

@@ -1,27 +1,27 @@
-//! The member table as anyone may read it, without a message.
+//! An immutable snapshot of the member table, which can be read without sending a message.
 
 use std::sync::Arc;
 
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::member::Member;
 
-/// The member table as it was after its latest change.
+/// A snapshot of the mesh's members as this node knows them. Returned by `Mesh::members`.
 #[derive(Clone, Debug, Default)]
 pub struct MemberTable {
-    /// The number of the latest event.
+    /// The sequence number of the latest membership event included in this snapshot.
     pub epoch: u64,
-    /// Every record, tombstones included, by id.
+    /// All member records, sorted by id. This includes the tombstones of members that died or left.
     pub members: Arc<[Member]>,
 }
 
 impl MemberTable {
-    /// The record of `id`.
+    /// Returns the record of the member `id`, which may be a tombstone.
     pub fn get(&self, id: &NodeId) -> Option<&Member> {
         let at = self.members.binary_search_by(|m| m.id.cmp(id)).ok()?;
         self.members.get(at)
     }
 
-    /// The members thought to take part.
+    /// Returns the members that have neither died nor left. Suspected members are included.
     pub fn present(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|m| m.is_present())
     }

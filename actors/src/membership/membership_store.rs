@@ -1,11 +1,26 @@
-//! `MembershipStore`: carries [`Members`].
+//! `MembershipStore` maintains the member table by driving [`Members`].
 //!
-//! Owns the member table, precedence, this node's incarnation, tombstones, joins and state exchange.
-//! Receives [`MembersHeard`], [`MemberVerdict`] and [`IsolationChanged`] from the prober, [`PeerRequest`] from the
-//! socket, [`SubscribeMembership`], [`JoinSeeds`], [`ReadLoads`], [`SetTags`], [`Leave`] and [`GenerationChanged`] from the node. Sends
-//! [`SpreadChanged`] and [`AnnounceLeave`] to the prober, [`Dial`] to the socket,
-//! [`MembershipChanged`] and [`LoadChanged`] to the actors of this node that follow, deliveries to
-//! subscribers, and publishes an `Arc` snapshot that anyone may read. On death the node stops.
+//! It owns the table with its tombstones, this node's incarnation number, and the joins and state
+//! exchanges in progress. It decides which of two conflicting records wins, and publishes the table
+//! as an `Arc` snapshot. If it dies, the node stops.
+//!
+//! It receives:
+//!
+//! - [`MembersHeard`], [`MemberVerdict`] and [`IsolationChanged`] from the prober;
+//! - [`PeerRequest`] from the gossip socket;
+//! - [`GenerationChanged`] from the lease keeper;
+//! - [`SubscribeMembership`], [`JoinSeeds`], [`ReadLoads`], [`SetTags`] and [`Leave`] from the
+//!   node.
+//!
+//! It sends:
+//!
+//! - [`SpreadChanged`] and [`AnnounceLeave`] to the prober;
+//! - [`Dial`] to the gossip socket;
+//! - [`MembershipChanged`] and [`LoadChanged`] to the actors of this node that track members;
+//! - membership events to subscribers.
+//!
+//! [`Leave`] is awaited all the way down to the socket, because an announcement that is still in a
+//! mailbox when the node stops would never be sent.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -57,7 +72,8 @@ struct Dialled {
     result: Result<(Sender, Response), DialError>,
 }
 
-/// The actor.
+/// The actor that maintains the member table. Send it [`SubscribeMembership`] to receive membership
+/// events.
 pub struct MembershipStore {
     driver: Driver<Members>,
     table: Arc<ArcSwap<MemberTable>>,

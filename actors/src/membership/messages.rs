@@ -1,5 +1,7 @@
-//! The messages of membership, and those that the gossip socket passes on to other groups. They lie
-//! below every actor, so that no two actors import each other.
+//! The messages of the membership actors, and the hints that the gossip socket forwards to job
+//! actors.
+//!
+//! They are defined here so that no two actors import each other.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,22 +19,25 @@ use meshwork_protocol::wire::stream::{Request, Response};
 
 use crate::runtime::subscribers::{Delivery, Subscribe};
 
-/// What a subscriber of the membership gets.
+/// An item in a node's stream of membership events.
 pub type MembershipDelivery = Delivery<MembershipEvent, MembershipSnapshot>;
 
-/// Asks `MembershipStore` for the stream of its events.
+/// A message that subscribes to membership events. Send it to the actor at `Mesh::membership`.
 pub type SubscribeMembership = Subscribe<MembershipEvent, MembershipSnapshot>;
 
-/// Sends a message, unsealed, as one datagram, for `GossipSocket`. One that cannot be sent at once is
-/// dropped and counted.
+/// A request to the gossip socket to send one datagram.
+///
+/// The socket encrypts the message if the mesh has a key. A datagram that cannot be sent
+/// immediately is dropped and counted.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Transmit {
-    /// The address to send it to.
+    /// The destination address.
     pub to: SocketAddr,
-    /// The node that it is sealed for.
+    /// The node that the datagram is intended for. An encrypted datagram is valid only for this
+    /// node.
     pub addressee: Addressee,
-    /// The encoded message.
+    /// The encoded message, before encryption.
     pub message: Vec<u8>,
 }
 
@@ -140,7 +145,9 @@ pub struct MembershipChanged(pub MembershipEvent);
 #[rtype(result = "()")]
 pub struct LoadChanged(pub LoadReport);
 
-/// The member that a key belongs to, asked of `RingKeeper`; none while the ring is empty.
+/// A message that looks up which member owns a routing key on the hash ring.
+///
+/// Send it to the actor at `Mesh::ring_keeper`. The reply is `None` while the ring is empty.
 #[derive(Message)]
 #[rtype(result = "Option<NodeId>")]
 pub struct OwnerOf(pub String);

@@ -1,5 +1,7 @@
-//! The actors of membership: they run on the `control` arbiter, which carries nothing that a tenant
-//! can feed.
+//! The actors that track which nodes belong to the mesh.
+//!
+//! They run on the `control` arbiter, which runs no tenant work, so that busy jobs cannot starve
+//! failure detection.
 
 pub mod gossip_socket;
 pub mod hints;

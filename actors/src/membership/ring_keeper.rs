@@ -1,7 +1,8 @@
-//! `RingKeeper`: carries the hash ring.
+//! `RingKeeper` keeps the hash ring up to date with the live members.
 //!
-//! Owns the ring of present members. Receives [`MembershipChanged`] from the membership store,
-//! [`OwnerOf`] from anyone. Publishes an `Arc` snapshot, and sends nothing. On death the node stops.
+//! It owns the ring and publishes it as an `Arc` snapshot. It receives [`MembershipChanged`] from
+//! the membership store and [`OwnerOf`] from any caller, and sends nothing. If it dies, the node
+//! stops.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use meshwork_protocol::membership::hash_ring::HashRing;
 use crate::membership::messages::{MembershipChanged, OwnerOf};
 use crate::runtime::metrics::Metrics;
 
-/// The actor.
+/// The actor that maintains the hash ring. Send it [`OwnerOf`] to find the owner of a key.
 pub struct RingKeeper {
     ring: Arc<ArcSwap<HashRing>>,
     metrics: Arc<Metrics>,

@@ -1,5 +1,4 @@
-//! What a log tells of the membership: each change of a member once, and no more lines than a reader
-//! can follow.
+//! Logs each membership change once, with a rate limit.
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;

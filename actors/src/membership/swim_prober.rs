@@ -1,9 +1,13 @@
-//! `SwimProber`: carries the [`Detector`].
+//! `SwimProber` detects failed members with the SWIM protocol, by driving a [`Detector`].
 //!
-//! Owns the probe cycle, suspicion timers and the dissemination queue. Receives [`Received`] from
-//! the socket, [`SpreadChanged`] and [`AnnounceLeave`] from the membership store, [`ReadRoundTrips`] from the node,
-//! its own timer. Sends [`Transmit`] and [`Dial`] to the socket, [`MembersHeard`], [`MemberVerdict`] and
-//! [`IsolationChanged`] to the membership store. On death the node stops.
+//! It owns the probe cycle, the suspicion timers and the queue of gossip updates. If it dies, the
+//! node stops.
+//!
+//! It receives [`Received`] from the gossip socket, [`SpreadChanged`] and [`AnnounceLeave`] from
+//! the membership store, [`ReadRoundTrips`] from the node, and its own timer.
+//!
+//! It sends [`Transmit`] and [`Dial`] to the gossip socket, and [`MembersHeard`], [`MemberVerdict`]
+//! and [`IsolationChanged`] to the membership store.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The clock of a node, as the protocol's machines see it.
+//! The monotonic clock that drives the protocol's state machines, and the wall clock.
 
 use meshwork_protocol::time::Instant;
 

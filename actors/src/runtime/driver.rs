@@ -1,8 +1,9 @@
-//! How an actor carries a machine of `protocol`.
+//! Connects an actor to a state machine from `meshwork-protocol`.
 //!
-//! The actor turns a message into an input and gives it to [`Carrier::input`]; each effect comes back
-//! by [`Carrier::carry`], where the actor turns it into messages. The machine's deadline is the
-//! actor's one timer. Nothing else is decided here.
+//! The actor translates each message into an input and passes it to [`Carrier::input`]. Each
+//! resulting effect is passed to [`Carrier::carry`], where the actor translates it into messages.
+//! The machine's next deadline sets the actor's single timer. All decisions are made by the state
+//! machine.
 
 use crate::runtime::fair::FairContext;
 use actix::prelude::*;

@@ -1,4 +1,6 @@
-//! What kind of filesystem a path is on. Locks and shared mappings hold only among the processes of one kernel.
+//! Detects the type of filesystem that a path is on.
+//!
+//! File locks and shared memory mappings are reliable only among processes on the same kernel.
 
 use std::io;
 use std::path::Path;

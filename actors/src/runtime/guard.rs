@@ -1,8 +1,8 @@
-//! Where code of users runs: whatever it does, who calls it goes on.
+//! Catches panics in user code, so that the caller keeps running.
 //!
-//! Such code can panic when it is called or polled, when what it leaves is dropped, and when the
-//! panic's own payload is dropped. Each of these ends here. What no catch sees: a panic in a drop that
-//! runs because of another panic, which ends the process (the language says so), and `panic = "abort"`.
+//! User code can panic when it is called or polled, when one of its values is dropped, and when the
+//! panic payload itself is dropped. All of these are caught here. Two cases cannot be caught, and
+//! abort the process: a destructor that panics during unwinding, and `panic = "abort"`.
 
 use std::any::Any;
 use std::future::Future;

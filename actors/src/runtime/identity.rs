@@ -1,4 +1,4 @@
-//! Who this node is, as all its actors see it.
+//! This node's identity and current lease, shared by all its actors.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

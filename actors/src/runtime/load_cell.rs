@@ -1,5 +1,7 @@
-//! This node's load, written by the actors that know and read when a ping is built: tenants never
-//! send anything to the failure detector.
+//! This node's current load, shared through atomics.
+//!
+//! The job actors write it, and the failure detector reads it when it builds a ping. Tenant
+//! activity therefore never adds messages to the failure detector's mailbox.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 

@@ -1,4 +1,4 @@
-//! The messages that the overseer receives from the groups above it, and sends to them.
+//! The messages that the overseer exchanges with the job and membership actors.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,6 @@
-//! What the actors of a node count: counters, all lock-free, and tables, of which the failure detector has its own.
+//! The metrics of a node: lock-free counters, and tables of recent activity.
+//!
+//! The job actors and the failure detector have separate tables, so they never contend for a lock.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,13 +25,16 @@ macro_rules! counters {
             gossip: Mutex<GossipActivity>,
         }
 
-        /// The counters as they were at one moment; each is read atomically.
+        /// A snapshot of a node's counters and gauges. Returned by `Mesh::metrics`.
+        ///
+        /// Counters start at zero when the node starts. Each value is read atomically, but
+        /// different values may be read at slightly different times.
         #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
         #[non_exhaustive]
         pub struct MetricsSnapshot {
             $($(#[doc = $doc])* pub $name: u64,)*
-            /// What tenants used, who used most first: 64 by name, and the others together. To a tenth of a
-            /// second.
+            /// Resource usage per tenant, busiest first, updated about every 100 ms. Up to 64
+            /// tenants have their own row, and one more row sums up the rest.
             pub tenants: Vec<TenantMetrics>,
         }
 
@@ -42,10 +47,10 @@ macro_rules! counters {
         }
 
         impl MetricsSnapshot {
-            /// What each of the [`rows`](Self::rows) means.
+            /// The description of each counter, in the same order as [`rows`](Self::rows).
             pub const HELP: &[&str] = &[$(concat!($($doc),*).trim_ascii(),)*];
 
-            /// Names and values of the counters, in order of declaration.
+            /// Returns the name and value of each counter, in declaration order.
             pub fn rows(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name),)*]
             }
@@ -54,98 +59,103 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Claims that brought at least one job from the store.
+    /// Claim requests that fetched at least one job from the store.
     prefetch_count,
-    /// Jobs that came with them.
+    /// Jobs fetched from the store by claim requests.
     prefetch_jobs,
-    /// Jobs popped from the deque to run here.
+    /// Jobs taken from the local queue to run on this node.
     local_pops,
-    /// Steal requests sent.
+    /// Steal requests sent to other nodes.
     steals_initiated,
-    /// Steal requests that brought at least one job.
+    /// Steal requests that obtained at least one job.
     steals_succeeded,
-    /// Jobs that came with them.
+    /// Jobs that this node stole from other nodes.
     jobs_stolen_in,
-    /// Steal requests that got no answer: no connection, a failed handshake, a time-out.
+    /// Steal requests that failed because of a connection error, a failed handshake or a timeout.
     steals_failed,
-    /// Jobs that thieves transferred from here.
+    /// Jobs that other nodes stole from this node.
     jobs_stolen_out,
-    /// Hash rings computed after a change of membership.
+    /// Times the hash ring was recomputed after a membership change.
     ring_recalculations,
-    /// Attempts started here.
+    /// Job attempts started on this node.
     jobs_started,
-    /// Jobs that succeeded here.
+    /// Jobs that succeeded on this node.
     jobs_succeeded,
-    /// Jobs that failed for good here.
+    /// Jobs that failed permanently on this node.
     jobs_failed,
-    /// Attempts that failed here and are to be repeated.
+    /// Attempts on this node after which the job was scheduled to run again.
     jobs_retried,
-    /// Jobs refused here because those of their tenant waited for too long.
+    /// Jobs that this node rejected because their tenant's queueing time exceeded its limit.
     jobs_shed,
     /// Jobs of dead nodes that this node requeued.
     jobs_requeued,
-    /// Handlers whose jobs wait because no node runs them, now.
+    /// Current number of handlers that have queued jobs but no node to run them.
     handlers_unserved,
-    /// Leases of dead nodes that this node reaped.
+    /// Expired leases of other nodes that this node ended in order to release their jobs.
     leases_reaped,
-    /// Leases that this node lost.
+    /// Times this node lost its own lease.
     leases_lost,
-    /// Datagrams sent.
+    /// Gossip datagrams sent.
     datagrams_sent,
-    /// Datagrams received that were this mesh's.
+    /// Valid gossip datagrams received from this mesh.
     datagrams_received,
-    /// Datagrams dropped because they were not meshwork's, of another version of it, or malformed.
+    /// Datagrams dropped because they were malformed, not from meshwork, or of another protocol
+    /// version.
     datagrams_foreign,
-    /// Datagrams dropped because they were of another mesh.
+    /// Datagrams dropped because they came from a different mesh.
     datagrams_of_other_mesh,
-    /// Datagrams dropped because they had a key that this node lacks, or none where one is required.
+    /// Datagrams dropped because they used an unknown key, or were unencrypted when a key is
+    /// required.
     datagrams_wrong_key,
-    /// Datagrams dropped because their seal did not hold: forged, damaged, or for another node.
+    /// Datagrams dropped because authentication failed: forged, corrupted, or meant for another
+    /// node.
     datagrams_unauthentic,
-    /// Sealed datagrams dropped because they had come before, or were for an earlier process of this node.
+    /// Encrypted datagrams dropped because they were replays, or meant for an earlier process of
+    /// this node.
     datagrams_replayed,
-    /// Datagrams received that were not sent as this node sends: with another of its keys, or in the clear. While it
-    /// grows, some node is at another stage of a rotation.
+    /// Datagrams accepted that were unencrypted or used a key other than this node's sending key,
+    /// unlike its own datagrams. While this grows, some node is at a different stage of a key
+    /// rotation.
     datagrams_other_stage,
-    /// Datagrams dropped because their sender had sent too many.
+    /// Datagrams dropped because their sender exceeded the rate limit.
     datagrams_over_rate,
-    /// Datagrams dropped because this node, or the network under it, could not keep up.
+    /// Datagrams dropped because a mailbox was full or the socket could not send them.
     datagrams_dropped,
     /// Size of the largest datagram sent, in bytes.
     datagram_bytes_max,
-    /// Bytes sent for gossip, in datagrams and in streams, without the headers of IP, UDP and TCP.
+    /// Bytes of gossip sent over UDP and TCP, excluding IP, UDP and TCP headers.
     gossip_bytes_sent,
-    /// Streams closed because of what the peer sent, or did not send or take in time.
+    /// TCP connections closed because the peer sent invalid data or timed out.
     streams_refused,
-    /// Streams closed to make room for newer ones.
+    /// TCP connections closed to make room for newer ones.
     streams_displaced,
-    /// Probes that only a stream answered: datagrams are lost, or a firewall drops them.
+    /// Probes that were answered only over TCP, which suggests UDP packet loss or a firewall.
     probes_answered_by_stream,
-    /// Probes that nobody answered.
+    /// Probes that received no answer.
     probes_failed,
-    /// Those of them that accused a member.
+    /// Failed probes that made this node suspect a member.
     accusations,
-    /// Members that this node accused and that refuted it.
+    /// Suspicions raised by this node that the suspected member refuted.
     false_alarms,
-    /// Accusations of this node that it refuted.
+    /// Times this node refuted a suspicion about itself.
     refutations,
-    /// Pings that were meant for another node, which had this address before.
+    /// Pings received that were meant for a node that previously had this address.
     pings_misaddressed,
-    /// Pings of nodes that are no members, left unanswered because there were too many.
+    /// Pings from non-members that were not answered because of the rate limit.
     stranger_replies_withheld,
-    /// Records of members that nobody can have: no usable address, or a forged number.
+    /// Member records rejected because they had an unusable address or an implausible number.
     records_unusable,
-    /// Exchanges of the member table.
+    /// Exchanges of the full member table with a peer.
     syncs,
-    /// Members that are suspected here, now.
+    /// Current number of members that this node suspects.
     suspects,
-    /// Updates of members that are still to be told, now.
+    /// Current number of membership updates waiting to be gossiped.
     updates_queued,
-    /// The round trip to other members, smoothed, in microseconds; 0 before the first.
+    /// Smoothed round-trip time to other members, in microseconds; 0 until the first measurement.
     round_trip_us,
-    /// Signs that this node itself is slow or hard to reach, now: 0, well, to 8.
+    /// Current local health score, from 0 (healthy) to 8 (this node is slow or hard to reach).
     health_score,
-    /// 1 while nobody answers this node.
+    /// 1 while no member answers this node, otherwise 0.
     isolated,
 }
 

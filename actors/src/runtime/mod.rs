@@ -1,4 +1,4 @@
-//! What the actors of every group stand on: how they start and end, their clock, and what they share.
+//! Infrastructure shared by all actors: startup, supervision, scheduling, clocks and metrics.
 
 pub mod clock;
 pub mod driver;

@@ -1,8 +1,11 @@
-//! `Overseer`: decides when a node must stop, and why.
+//! `Overseer` decides when a node must stop, and why.
 //!
-//! Owns the node's condition. Receives [`NodeNotice`] from the membership store, and the ends of
-//! actors. Sends [`RegisterAgain`] to the lease keeper, and publishes whether the node has joined and
-//! whether it must stop. On death the node stops, for the channel that says so closes.
+//! It turns notices and actor failures into a single decision, so that no other actor needs to know
+//! how a node is stopped. It owns the node's join status and stop reason, and publishes both on
+//! watch channels. If it dies, those channels close and the node stops.
+//!
+//! It receives [`NodeNotice`] from the membership store and the lease keeper, and reports of actors
+//! that died. It sends [`RegisterAgain`] to the lease keeper.
 
 use std::net::SocketAddr;
 
@@ -14,41 +17,43 @@ use tokio::sync::{mpsc, watch};
 use crate::runtime::messages::{NodeNotice, RegisterAgain};
 use crate::runtime::start::Death;
 
-/// Why a node stopped.
+/// The reason why a node stopped. Returned by `Mesh::stopped`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StopReason {
-    /// It was shut down.
+    /// The node was shut down on request.
     ShutDown,
-    /// Another live node has its id.
+    /// Another live node has the same id.
     IdInUse {
-        /// Where that one answers.
+        /// The address of the other node.
         holder: SocketAddr,
     },
-    /// A newer generation of its id is in the mesh.
+    /// A newer process with the same node id has replaced this one.
     Fenced {
-        /// The newer one.
+        /// The generation of the newer process.
         by: Generation,
     },
-    /// Its store is gone: the database was deleted, moved or replaced.
+    /// The database was removed, moved, replaced, restored or upgraded while the node was using it.
+    ///
+    /// A temporary outage of the database does not stop a node.
     StoreGone {
-        /// What has become of it.
+        /// A description of what happened to the database.
         reason: String,
     },
-    /// One of its actors ended.
+    /// One of the node's actors stopped unexpectedly.
     ActorDied {
-        /// Its type.
+        /// The type name of the actor.
         actor: String,
-        /// What it said.
+        /// The panic message, or a description of how the actor stopped.
         reason: String,
     },
-    /// One of its arbiters was blocked for longer than `MeshBuilder::stall_limit`, by a handler that
-    /// does not return to it.
+    /// One of the node's threads was blocked for longer than `MeshBuilder::stall_limit`, for
+    /// example by a handler that never yields.
     ArbiterBlocked {
-        /// Which one: `control`, `work`, or `tenant-0` and so on.
+        /// The name of the blocked arbiter: `control`, `work`, `tenant-0`, `tenant-1` and so on.
         arbiter: String,
     },
-    /// Its `System` ended.
+    /// The actix `System` that the node ran in has stopped.
     SystemEnded,
 }
 
@@ -83,15 +88,15 @@ impl std::fmt::Display for StopReason {
     }
 }
 
-/// How far a node has come with its seeds.
+/// A node's progress in joining the mesh through its seeds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Joining {
-    /// A seed has answered.
+    /// Whether the node has joined through at least one seed.
     pub joined: bool,
-    /// The seeds that did not answer at their last try, and why.
+    /// The seeds for which the last attempt to join failed, as pairs of seed and reason.
     pub unreachable: Vec<(String, String)>,
-    /// Those of them that did answer, and are of another mesh: this node is not one of it as it is set
-    /// up.
+    /// The entries of `unreachable` whose seed responded but belongs to a different mesh. With its
+    /// current configuration, this node cannot join through them.
     pub refused: Vec<(String, String)>,
 }
 

@@ -1,4 +1,5 @@
-//! Names a process to others on its machine, so that they can tell whether it has ended.
+//! Identifies a process, so that other processes on the same machine can check whether it has
+//! exited.
 
 use std::fs;
 

@@ -1,9 +1,11 @@
-//! The one way to start an actor, and to end it.
+//! Starts, supervises and stops the actors of a node.
 //!
-//! The address exists before the actor does ([`Unstarted`]), so actors that know each other need no
-//! second step, on whichever arbiters they run. The future of every actor is watched: one that
-//! panics, ends without being told to, or goes with its arbiter, is reported with its name and reason,
-//! and its node stops; a half-known state is worse than a restart.
+//! An actor's address is created before the actor itself ([`Unstarted`]). Actors that refer to each
+//! other can therefore be constructed in one step, on any arbiters.
+//!
+//! Every actor is supervised. If it panics, stops without being asked to, or is dropped with its
+//! arbiter, its name and the reason are reported and the node stops. Restarting the node is safer
+//! than continuing with partly lost state.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,12 +1,12 @@
-//! Streams of events to those who subscribe, by one policy.
+//! Delivers event streams to subscribers without ever blocking the publisher.
 //!
-//! A subscriber gets a snapshot first, then every event in order. One that has no room for an event
-//! misses it and all that follow; they are counted. When it has room again it is told their number,
-//! and then gets a fresh snapshot that stands for them. It never slows the sender, and nothing is
-//! buffered for it here: its buffer is its own mailbox or channel.
+//! A subscriber first receives a snapshot, then every event in order. Nothing is buffered here: the
+//! subscriber's own mailbox or channel is the buffer. When that is full, events are dropped and
+//! counted. Once there is room again, the subscriber receives the count, followed by a fresh
+//! snapshot.
 //!
-//! What must never be missed between the actors of a node does not go this way: it is sent by
-//! `do_send`, which no full mailbox refuses.
+//! Messages that a node's own actors must never miss do not use this module. They are sent with
+//! `do_send`, which ignores the mailbox capacity.
 
 use std::time::Duration;
 
@@ -19,22 +19,29 @@ use tokio::sync::mpsc::error::TrySendError;
 /// How often one that missed events is tried again. A snapshot is made as often at most.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// What a subscriber gets.
+/// An item in an event stream: a snapshot of type `S`, an event of type `E`, or a count of missed
+/// events.
+///
+/// A stream starts with a snapshot, followed by events in order. A slow subscriber never blocks the
+/// node. It misses events instead, and then receives `Missed` and a fresh snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Delivery<E, S> {
-    /// What all events so far add up to: at first, and after events were missed.
+    /// The current state, including all events so far. Sent first, and again after events were
+    /// missed.
     Snapshot(S),
-    /// The next event.
+    /// The next event in the stream.
     Event(E),
-    /// The number of events that were missed since the last delivery, because the subscriber had no
-    /// room for them. A snapshot that includes them follows; when events are missed before it finds
-    /// room, so does their number.
+    /// The number of events that were dropped because the subscriber's mailbox or channel was full.
+    ///
+    /// A snapshot that includes those events follows. If more events are dropped before there is
+    /// room for the snapshot, another `Missed` comes first.
+    #[doc(alias = "Lagged")]
     Missed(u64),
 }
 
 impl<E, S> Delivery<E, S> {
-    /// The event, if it is one.
+    /// Returns the event, or `None` if this is a snapshot or a count of missed events.
     pub fn event(self) -> Option<E> {
         match self {
             Self::Event(event) => Some(event),
@@ -47,19 +54,37 @@ impl<E: 'static, S: 'static> Message for Delivery<E, S> {
     type Result = ();
 }
 
-/// Where a subscriber's deliveries go.
+/// The destination of a subscription.
 pub enum Sink<E, S>
 where
     E: Send + 'static,
     S: Send + 'static,
 {
-    /// An actor's mailbox. Its capacity bounds what may wait.
+    /// An actor's mailbox, whose capacity limits the number of pending deliveries.
     Actor(Recipient<Delivery<E, S>>),
     /// A bounded channel.
     Channel(mpsc::Sender<Delivery<E, S>>),
 }
 
-/// Asks for the stream of `E`: a snapshot first, then events in order.
+/// A message that subscribes to a stream of events of type `E`, with snapshots of type `S`.
+///
+/// The subscriber receives each item as a [`Delivery`]. The subscription ends when the subscribing
+/// actor stops or the channel's receiver is dropped.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::membership::messages::SubscribeMembership;
+/// # async fn example(membership: actix::Recipient<SubscribeMembership>) {
+/// let (subscribe, mut deliveries) = SubscribeMembership::channel(64);
+/// membership.do_send(subscribe);
+/// while let Some(delivery) = deliveries.recv().await {
+///     if let Some(event) = delivery.event() {
+///         println!("{}: {:?}", event.member.id, event.change);
+///     }
+/// }
+/// # }
+/// ```
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Subscribe<E, S>(pub Sink<E, S>)
@@ -72,12 +97,17 @@ where
     E: Send + 'static,
     S: Send + 'static,
 {
-    /// Deliveries go to `recipient`, whose mailbox bounds what may wait for it.
+    /// Creates a subscription that delivers to an actor.
+    ///
+    /// The actor misses events while its mailbox is full.
     pub fn new(recipient: Recipient<Delivery<E, S>>) -> Self {
         Self(Sink::Actor(recipient))
     }
 
-    /// Deliveries go to a channel, in which at most `capacity` wait, at least one.
+    /// Creates a subscription that delivers to a channel, and returns it with the channel's
+    /// receiver.
+    ///
+    /// The channel buffers up to `capacity` deliveries. A capacity of 0 is treated as 1.
     pub fn channel(capacity: usize) -> (Self, mpsc::Receiver<Delivery<E, S>>) {
         let (sender, receiver) = mpsc::channel(capacity.max(1));
         (Self(Sink::Channel(sender)), receiver)

@@ -1,37 +1,39 @@
-//! What each tenant uses, as people and monitoring read it.
+//! Per-tenant resource usage, in the form that is reported to operators and monitoring.
 
 use meshwork_protocol::fair::{Ledger, Usage};
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::time::micros;
 use serde::{Deserialize, Serialize};
 
-/// What the jobs of a tenant have used of a node since it started. Times are in microseconds.
+/// The resources that one tenant's jobs have used on a node since the node started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TenantMetrics {
-    /// Its name; `None` for all that have no row of their own, which are those that used least.
+    /// The tenant, or `None` for the row that sums up the least active tenants.
     pub tenant: Option<Tenant>,
-    /// Attempts that began.
+    /// The number of attempts started.
     pub attempts: u64,
-    /// Jobs that were refused, because others of it had waited for too long.
+    /// The number of jobs rejected because the tenant's queueing time exceeded its `wait_max`.
     pub shed: u64,
-    /// How long an attempt's job was in the deque, on average.
+    /// The mean time that a job spent in the node's local queue before an attempt, in microseconds.
     pub queued_us_mean: u64,
-    /// The longest.
+    /// The longest time that a job spent in the node's local queue, in microseconds.
     pub queued_us_max: u64,
-    /// Time from a handler's wake-up to its poll, on average.
+    /// The mean delay between waking a handler and polling it, in microseconds.
     pub delay_us_mean: u64,
-    /// The longest.
+    /// The longest delay between waking a handler and polling it, in microseconds.
     pub delay_us_max: u64,
-    /// Time that handlers were polled, or ran in a thread of their own: processor time, where they do not block.
+    /// The total time spent polling async handlers and running blocking handlers, in microseconds.
+    /// This equals CPU time if the handlers never block.
     pub busy_us: u64,
-    /// The longest poll.
+    /// The duration of the longest single poll of a handler, in microseconds.
     pub poll_us_max: u64,
-    /// Polls of handlers.
+    /// The number of times that handlers were polled.
     pub polls: u64,
-    /// Wake-ups of handlers.
+    /// The number of times that handlers were woken.
     pub wakes: u64,
-    /// The most time that it owed to other tenants.
+    /// The largest amount by which the tenant has exceeded its share of thread time, in
+    /// microseconds.
     pub debt_us_max: u64,
 }
 

@@ -1,9 +1,11 @@
-//! Spans of OpenTelemetry, linked across nodes and processes by the trace context of a job or a pass.
+//! OpenTelemetry spans, linked across nodes and processes by the trace context of a job or pass.
 //!
-//! Where code of the user runs, the span is one of `tracing`, which [`adopt`] gives its parent. What lies between,
-//! such as a wait, is known only afterwards, and `tracing` cannot begin a span in the past: [`begin`] makes these.
+//! User code runs inside a `tracing` span, whose parent is set by [`adopt`]. Other intervals, such
+//! as the time in a queue, are known only afterwards. `tracing` cannot start a span in the past, so
+//! [`begin`] creates those spans directly.
 //!
-//! Without the feature `otel` every function here is empty; with it, until `enable` is called, one load of an atomic.
+//! Without the `otel` feature, every function here does nothing. With it, each costs one atomic
+//! load until `enable` is called.
 
 pub use self::spans::*;
 

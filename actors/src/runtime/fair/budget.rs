@@ -1,22 +1,31 @@
-//! How long a turn may last.
+//! Limits how long a task may run before it yields.
 
 use std::cell::Cell;
 use std::task::Context;
 use std::time::{Duration, Instant};
 
-/// What one turn may use: whichever is spent first ends it.
+/// The limits on one turn, which is the work that a task does before it yields to other tasks.
+///
+/// The turn ends as soon as either limit is reached.
+#[doc(alias = "time slice")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// Steps: messages of an actor, polls of a set. At least 1; 0 is taken for 1.
+    /// The maximum number of steps per turn. A step is one message for an actor, or one poll for a
+    /// set of futures. Defaults to 64; 0 is treated as 1.
     pub steps: u32,
-    /// Time. It is looked at between steps, mostly each, and at every eighth where many short ones fit in: a turn
-    /// lasts longer by one step, or by eight that are longer than those before.
+    /// The maximum duration of a turn. Defaults to 100 microseconds.
+    ///
+    /// The clock is checked between steps, but only every eighth step when steps are very short. A
+    /// turn can therefore overrun by one step, or by up to eight if its steps suddenly become
+    /// slower.
     pub time: Duration,
 }
 
 impl Default for Budget {
-    /// 64 steps or 100 microseconds: a hundred busy actors of one thread delay a timer by some 10 ms,
-    /// and a turn costs a small part of what is done in it.
+    /// Returns a budget of 64 steps or 100 microseconds.
+    ///
+    /// With this budget, 100 busy actors on one thread delay a timer by about 10 ms, and the
+    /// overhead of yielding stays small.
     fn default() -> Self {
         Self { steps: 64, time: Duration::from_micros(100) }
     }

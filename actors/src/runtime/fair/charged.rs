@@ -1,4 +1,4 @@
-//! Futures and streams that pay for their own work.
+//! Makes arbitrary futures and streams consume tokio's cooperative scheduling budget.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -7,21 +7,33 @@ use std::task::{Context, Poll, ready};
 use futures_util::Stream;
 use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
-/// A future or a stream that takes from its task's cooperative budget what it costs.
+/// A future or stream that consumes its task's cooperative budget. Created by
+/// [`ChargedExt::charged`].
 ///
-/// Only tokio's own sockets, channels and timers do so by themselves: what is done with their bytes is
-/// free, and a task that does much of it keeps its thread. Where the budget is gone, this is pending until
-/// the task's next turn.
+/// Normally only tokio's own sockets, channels and timers consume the budget. Processing their data
+/// is free, so a task that does a lot of processing can monopolize its thread. Once the budget is
+/// exhausted, this wrapper returns `Pending` until the task has yielded.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::runtime::fair::ChargedExt;
+/// // The task yields after about eight items.
+/// let items = futures_util::stream::iter(0..1_000).charged(16);
+/// ```
+#[doc(alias = "coop")]
 #[derive(Debug)]
 pub struct Charged<T> {
     inner: Pin<Box<T>>,
     cost: u32,
 }
 
-/// Charges any future or stream.
+/// An extension trait that wraps any future or stream in [`Charged`].
 pub trait ChargedExt: Sized {
-    /// Takes `cost` from the budget of its task each time that it does something: for a future each poll,
-    /// for a stream each item. A task has 128 a turn; one is what a read from a socket costs.
+    /// Consumes `cost` units of the task's budget for each poll of a future, or each item of a
+    /// stream.
+    ///
+    /// A task has 128 units per turn. For comparison, a socket read costs one unit.
     fn charged(self, cost: u32) -> Charged<Self> {
         Charged { inner: Box::pin(self), cost }
     }

@@ -1,4 +1,4 @@
-//! The context of a fair actor.
+//! [`FairContext`], an actor context that yields when its budget is spent.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -18,19 +18,37 @@ use super::budget::{Budget, Ended, Turn};
 use super::timers::{Every, Once, later};
 use crate::runtime::clock::Clock;
 
-/// A context whose turns end.
+/// An actor context that limits how long the actor runs before it yields.
 ///
-/// An actor with `type Context = FairContext<Self>` handles messages until the turn's [`Budget`] is
-/// spent; the rest waits until other tasks of the thread, its timers and its sockets have had their
-/// turn. Otherwise it is as actix's own context, with these differences:
+/// An actor with `type Context = FairContext<Self>` handles messages until the [`Budget`] of its
+/// turn is spent. It continues after the thread's other tasks, timers and sockets have been served.
+/// Start such an actor with [`StartFair`](super::StartFair).
 ///
-/// - [`run_interval`](AsyncContext::run_interval) skips the ticks that it missed, where actix fires them
-///   in a burst. Timers go off in each turn, however many messages wait.
-/// - What a handler spawns, or notifies itself of, when the turn is spent begins in the next one: an actor
-///   that notifies itself without an end does not hold its thread.
-/// - [`FairHandle`](super::FairHandle) reaches it past its mailbox.
+/// The context also differs from the standard actix context in these ways:
 ///
-/// Start it by [`StartFair`](super::StartFair).
+/// - [`run_interval`](AsyncContext::run_interval) skips missed ticks instead of firing them in a
+///   burst. Timers are checked in every turn, however many messages are queued.
+/// - Futures spawned and notifications sent after the budget is spent start in the next turn. An
+///   actor that keeps notifying itself therefore cannot monopolize its thread.
+/// - A [`FairHandle`](super::FairHandle) can stop or ping the actor without queueing behind its
+///   mailbox.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::runtime::fair::{FairContext, StartFair};
+/// struct Counter;
+///
+/// impl actix::Actor for Counter {
+///     type Context = FairContext<Self>;
+/// }
+///
+/// actix::System::new().block_on(async {
+///     let counter = Counter.start_fair();
+///     assert!(counter.ping().await.is_ok());
+///     counter.stop();
+/// });
+/// ```
 pub struct FairContext<A: Actor<Context = Self>> {
     parts: ContextParts<A>,
     mailbox: Option<Mailbox<A>>,
@@ -43,7 +61,7 @@ pub struct FairContext<A: Actor<Context = Self>> {
 }
 
 impl<A: Actor<Context = Self>> FairContext<A> {
-    /// A context that takes its messages from `receiver`.
+    /// Creates a context that reads messages from `receiver` and limits each turn to `budget`.
     pub fn with_receiver(receiver: AddressReceiver<A>, budget: Budget) -> Self {
         let mailbox = Mailbox::new(receiver);
         Self {
@@ -55,12 +73,14 @@ impl<A: Actor<Context = Self>> FairContext<A> {
         }
     }
 
-    /// How many messages may wait before senders do. Default 16.
+    /// Sets how many messages the mailbox holds before senders have to wait. Defaults to 16.
     pub fn set_mailbox_capacity(&mut self, messages: usize) {
         self.parts.set_mailbox_capacity(messages);
     }
 
-    /// Whether the turn's budget is spent: a handler that does much may leave the rest for the next.
+    /// Returns `true` if the budget of the current turn is spent.
+    ///
+    /// A long-running handler can check this and defer its remaining work to the next turn.
     pub fn is_spent(&self) -> bool {
         self.turn.is_spent()
     }
@@ -288,10 +308,12 @@ where
 /// How many calls of [`give_way`] make a turn.
 const CALLS_A_TURN: u32 = 32;
 
-/// Ends the turn of a plain actor now and then: a line at the head of the handlers that are called most.
+/// Makes an actor with the standard actix context yield periodically.
 ///
-/// Every 32nd call on a thread makes the actor wait until the runtime has looked after others. Its
-/// timers, and what it has spawned, wait too; a [`FairContext`] does better.
+/// Call this at the start of the actor's busiest handlers. Every 32nd call on a thread suspends the
+/// actor until the runtime has served other tasks. The actor's own timers and spawned futures are
+/// suspended too, so prefer [`FairContext`] if you can change the context type.
+#[doc(alias = "yield_now")]
 pub fn give_way<A: Actor<Context = Context<A>>>(ctx: &mut Context<A>) {
     thread_local! {
         static CALLS: Cell<u32> = const { Cell::new(0) };

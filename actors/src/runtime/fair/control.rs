@@ -1,4 +1,4 @@
-//! What is known of a fair actor, and said to it past its mailbox.
+//! Controls a fair actor without going through its mailbox, and collects its scheduling statistics.
 
 use std::fmt;
 use std::ops::Deref;
@@ -18,16 +18,17 @@ pub(super) enum Order {
     Ping(oneshot::Sender<()>),
 }
 
-/// A fair actor, as others have it: its address, and a lane beside the mailbox.
+/// A handle to an actor that runs in a [`FairContext`](super::FairContext).
 ///
-/// Holding one keeps the actor alive, as an address does.
+/// The handle dereferences to the actor's address. It can also stop or ping the actor without
+/// queueing behind the mailbox. Like an address, it keeps the actor alive.
 pub struct FairHandle<A: Actor> {
     addr: Addr<A>,
     orders: mpsc::UnboundedSender<Order>,
     stats: Arc<Recorder>,
 }
 
-/// The actor has ended.
+/// The error returned by [`FairHandle::ping`] when the actor has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the actor has stopped")]
 pub struct Gone;
@@ -48,33 +49,38 @@ impl<A: Actor> FairHandle<A> {
         (Self { addr, orders, stats: lane.stats.clone() }, lane)
     }
 
-    /// Its address.
+    /// Returns the actor's address.
     pub fn addr(&self) -> &Addr<A> {
         &self.addr
     }
 
-    /// Its address alone.
+    /// Converts the handle into the actor's address.
     pub fn into_addr(self) -> Addr<A> {
         self.addr
     }
 
-    /// Stops it at its next turn, however many messages wait. They are dropped, and their callers told.
+    /// Stops the actor at its next turn, ahead of any queued messages.
+    ///
+    /// The queued messages are dropped, and their senders receive a mailbox error.
     pub fn stop(&self) {
         // One that has ended is stopped.
         let _ = self.orders.send(Order::Stop);
     }
 
-    /// Returns at its next turn, however many messages wait: it lives, and its thread turns.
+    /// Checks that the actor is alive and that its thread is responsive.
+    ///
+    /// Completes at the actor's next turn, ahead of any queued messages.
     ///
     /// # Errors
-    /// [`Gone`].
+    ///
+    /// Returns [`Gone`] if the actor has stopped.
     pub async fn ping(&self) -> Result<(), Gone> {
         let (answer, answered) = oneshot::channel();
         self.orders.send(Order::Ping(answer)).map_err(|_| Gone)?;
         answered.await.map_err(|_| Gone)
     }
 
-    /// What its turns were like so far.
+    /// Returns the actor's scheduling statistics.
     pub fn turns(&self) -> TurnStats {
         self.stats.read()
     }
@@ -101,23 +107,26 @@ impl<A: Actor> fmt::Debug for FairHandle<A> {
     }
 }
 
-/// What the turns of an actor were like, since it started.
+/// Scheduling statistics of a fair actor since it started.
+///
+/// A turn is one uninterrupted run of the actor, limited by its [`Budget`](super::Budget).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TurnStats {
-    /// Turns.
+    /// The number of turns.
     pub turns: u64,
-    /// Of these, turns that ended with their budget, and left the rest for the next one.
+    /// The number of turns that ended because the budget was spent.
     pub spent: u64,
-    /// Messages.
+    /// The number of messages handled.
     pub messages: u64,
-    /// The most messages of one turn.
+    /// The largest number of messages handled in one turn.
     pub messages_max: u64,
-    /// The longest turn.
+    /// The duration of the longest turn.
     pub longest: Duration,
-    /// How long the first message of the last turn had waited, to some milliseconds.
+    /// How long the first message of the latest turn waited in the mailbox, accurate to a few
+    /// milliseconds.
     pub queue_age: Duration,
-    /// The longest that any such had.
+    /// The largest `queue_age` seen so far.
     pub queue_age_max: Duration,
 }
 

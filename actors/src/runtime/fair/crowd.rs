@@ -1,4 +1,4 @@
-//! A crowd of futures: who is in it, and who of them was woken.
+//! A collection of futures that tracks which of them have been woken, and in what order.
 
 use std::collections::VecDeque;
 use std::future::Future;

@@ -1,4 +1,5 @@
-//! Runs the futures of many tenants on one thread, each tenant with its share of the time.
+//! Runs the futures of many tenants on one thread, and shares the thread's time among them by
+//! weight.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
@@ -20,28 +21,32 @@ use super::budget::{Budget, Ended, Streak, defer};
 use super::crowd::{Call, Crowd};
 use crate::runtime::guard::Guarded;
 
-/// What names a tenant.
+/// A type that identifies a tenant. Implemented for every type that meets the bounds.
 pub trait TenantKey: Clone + Ord + Hash + Unpin + Send + Sync + fmt::Debug + 'static {}
 
 impl<K: Clone + Ord + Hash + Unpin + Send + Sync + fmt::Debug + 'static> TenantKey for K {}
 
-/// How a [`FairExecutor`] shares the time of its thread.
+/// Options for a [`FairExecutor`].
 #[derive(Clone)]
 pub struct ExecutorOptions<K = Tenant> {
-    /// Time that a tenant of weight 1 has in each round, 1 microsecond to a second.
+    /// The time that a tenant of weight 1 gets per round, from 1 microsecond to 1 second. Defaults
+    /// to 100 microseconds.
     pub quantum: Duration,
-    /// How long the executor runs futures before others of the thread have a turn: timers, sockets, actors.
+    /// How long the executor runs futures before it yields to the thread's timers, sockets and
+    /// actors. Defaults to [`Budget::default`].
     pub turn: Budget,
-    /// Most futures of one tenant.
+    /// The maximum number of unfinished futures per tenant. Defaults to 32,768.
     pub tenant_max: usize,
-    /// Most futures of all tenants.
+    /// The maximum number of unfinished futures across all tenants. Defaults to 65,536.
     pub max: usize,
-    /// The weight of each tenant, 1 to 1,000.
+    /// A function that returns a tenant's weight, from 1 to 1,000. By default every tenant has
+    /// weight 1.
     pub weight: Rc<dyn Fn(&K) -> u32>,
 }
 
 impl<K> Default for ExecutorOptions<K> {
-    /// Equal shares in quanta of 100 microseconds; 65,536 futures, half of them of one tenant at the most.
+    /// Returns options with equal weights, a quantum of 100 microseconds, and room for 65,536
+    /// futures, at most half of them from one tenant.
     fn default() -> Self {
         Self {
             quantum: TENANT_QUANTUM,
@@ -59,33 +64,49 @@ impl<K> fmt::Debug for ExecutorOptions<K> {
     }
 }
 
-/// Why a future was not taken. It was dropped.
+/// The error returned when a [`FairExecutor`] rejects a future. The future is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refused {
-    /// Its tenant has as many as it may have.
+    /// The tenant has reached [`ExecutorOptions::tenant_max`]. Contains the tenant's number of
+    /// futures.
     #[error(
         "the tenant has reached its limit of {0} futures on this executor; wait for one to finish \
          or raise tenant_max"
     )]
     TenantFull(usize),
-    /// All tenants together have as many as there may be.
+    /// The executor has reached [`ExecutorOptions::max`]. Contains the total number of futures.
     #[error(
         "the executor has reached its limit of {0} futures; wait for one to finish or raise max"
     )]
     Full(usize),
-    /// The executor has ended.
+    /// The executor has stopped.
     #[error("the executor has stopped")]
     Ended,
 }
 
-/// Runs the futures of many tenants on the thread that it was started on, by deficit round robin over the time
-/// that their polls take: a tenant gains nothing by more futures, by more messages, or by longer polls.
+/// A single-threaded executor that shares its thread's time fairly among tenants.
 ///
-/// A tenant that has little to do is next after the present turn, whatever others have. What a single poll
-/// takes nobody can cut short; it is charged to its tenant.
+/// It schedules tenants by deficit round robin over the time that their polls take. A tenant cannot
+/// increase its share with more futures, more messages or longer polls. A mostly idle tenant runs
+/// right after the current turn, however busy the others are. A single poll cannot be preempted,
+/// but its full duration is charged to its tenant.
 ///
-/// Cheap to clone. The futures go on when every clone is dropped, until they end or the thread's runtime does.
+/// The executor is cheap to clone. After the last clone is dropped, its futures keep running until
+/// they complete or the thread's runtime stops.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::runtime::fair::{ExecutorOptions, FairExecutor};
+/// actix::System::new().block_on(async {
+///     let executor = FairExecutor::start(ExecutorOptions {
+///         weight: std::rc::Rc::new(|tenant: &u32| if *tenant == 1 { 4 } else { 1 }),
+///         ..ExecutorOptions::default()
+///     });
+///     executor.spawn(1, async { println!("tenant 1 has four times the share") }).unwrap();
+/// });
+/// ```
 pub struct FairExecutor<K = Tenant> {
     spawned: Rc<RefCell<Spawned<K>>>,
     ledger: Arc<Mutex<Ledger<K>>>,
@@ -106,18 +127,20 @@ struct Spawned<K> {
 type BoxedFuture = Pin<Box<dyn Future<Output = ()>>>;
 
 impl<K: TenantKey> FairExecutor<K> {
-    /// Starts an executor on the present arbiter.
+    /// Starts an executor on the current arbiter.
     ///
     /// # Panics
-    /// Outside of an arbiter.
+    ///
+    /// Panics if called outside an arbiter.
     pub fn start(options: ExecutorOptions<K>) -> Self {
         Self::with_ledger(options, Arc::default())
     }
 
-    /// Starts one that adds what its tenants use to `ledger`.
+    /// Starts an executor on the current arbiter that records each tenant's usage in `ledger`.
     ///
     /// # Panics
-    /// Outside of an arbiter.
+    ///
+    /// Panics if called outside an arbiter.
     pub fn with_ledger(options: ExecutorOptions<K>, ledger: Arc<Mutex<Ledger<K>>>) -> Self {
         let spawned = Rc::new(RefCell::new(Spawned {
             futures: Vec::new(),
@@ -144,10 +167,13 @@ impl<K: TenantKey> FairExecutor<K> {
         Self { spawned, ledger }
     }
 
-    /// Runs `future` for `tenant`. A panic of it is logged, and ends nothing else.
+    /// Spawns `future` on behalf of `tenant`.
+    ///
+    /// If the future panics, the panic is logged and other futures keep running.
     ///
     /// # Errors
-    /// [`Refused`]; the future was dropped.
+    ///
+    /// Returns [`Refused`] and drops the future if a limit is reached or the executor has stopped.
     pub fn spawn(
         &self,
         tenant: K,
@@ -186,18 +212,19 @@ impl<K: TenantKey> FairExecutor<K> {
         Ok(())
     }
 
-    /// Futures that have not ended.
+    /// Returns the number of futures that have not completed.
     pub fn len(&self) -> usize {
         self.spawned.borrow().count
     }
 
-    /// Whether there are none.
+    /// Returns `true` if all spawned futures have completed.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// What each tenant has used, to a tenth of a second; of 64 tenants that used most, and of the others
-    /// together.
+    /// Returns each tenant's usage, which is updated about every 100 ms.
+    ///
+    /// The 64 busiest tenants are listed individually, and the rest are summed up.
     pub fn usage(&self) -> Ledger<K> {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -1,4 +1,4 @@
-//! The life of a fair actor: one turn after another, and another life after a panic.
+//! The future that runs a fair actor turn by turn, and restarts it after a panic.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -15,17 +15,18 @@ use super::context::FairContext;
 use super::control::{Lane, Order};
 use crate::runtime::guard::guarded;
 
-/// How often an actor that panics is begun again.
+/// The limit on how often a supervised actor is restarted after panics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restarts {
-    /// Restarts within [`Self::within`]; past them it ends.
+    /// The maximum number of restarts per [`Self::within`]. One more panic stops the actor.
+    /// Defaults to 10.
     pub max: u32,
-    /// The time that they are counted in.
+    /// The length of the window in which restarts are counted. Defaults to 60 seconds.
     pub within: Duration,
 }
 
 impl Default for Restarts {
-    /// Ten in a minute.
+    /// Returns a limit of 10 restarts per minute.
     fn default() -> Self {
         Self { max: 10, within: Duration::from_secs(60) }
     }
@@ -34,7 +35,10 @@ impl Default for Restarts {
 /// Begins an actor again, if it can be.
 type Restart<A> = fn(&mut ContextFut<A, FairContext<A>>) -> bool;
 
-/// A fair actor as a future, to be spawned on an arbiter. It is ready when the actor has ended.
+/// A future that runs a fair actor, and completes when the actor stops.
+///
+/// Spawn it on an arbiter. [`StartFair`](super::StartFair) does this for you.
+#[doc(alias = "ContextFut")]
 pub struct FairLife<A: Actor<Context = FairContext<A>>> {
     life: ContextFut<A, FairContext<A>>,
     lane: Lane,
@@ -46,10 +50,11 @@ pub struct FairLife<A: Actor<Context = FairContext<A>>> {
 }
 
 impl<A: Actor<Context = FairContext<A>>> FairLife<A> {
-    /// The life of `actor` in `ctx`, which must be new.
+    /// Creates a future that runs `actor` in `ctx`.
     ///
     /// # Panics
-    /// When `ctx` has lived before.
+    ///
+    /// Panics if `ctx` has already been used to run an actor.
     pub fn new(ctx: FairContext<A>, actor: A) -> Self {
         Self::with_lane(ctx, actor, Lane::default())
     }
@@ -67,9 +72,11 @@ impl<A: Actor<Context = FairContext<A>>> FairLife<A> {
         }
     }
 
-    /// Begins the actor again when it panics: [`Supervised::restarting`] is where it takes its first state again.
-    /// Its address and the messages that wait stay; the caller of the one that it panicked at is told that
-    /// there is no answer, and what it had spawned is dropped.
+    /// Restarts the actor when it panics, up to the limit in `restarts`.
+    ///
+    /// Reset the actor's state in [`Supervised::restarting`]. The actor keeps its address and its
+    /// queued messages. The sender of the message that caused the panic receives a mailbox error,
+    /// and the futures that the actor had spawned are dropped.
     #[must_use]
     pub fn supervised(mut self, restarts: Restarts) -> Self
     where

@@ -1,20 +1,21 @@
-//! Turns that end: what keeps one busy actor, or one crowd of futures, from delaying all others of its
+//! Cooperative scheduling that keeps one busy actor, or a large set of futures, from starving its
 //! thread.
 //!
-//! actix drains a mailbox until it is empty, and a set of futures polls all that are ready: for as long
-//! as there is work nobody else has a turn, timers and sockets included. Here a turn has a [`Budget`] of
-//! steps and of time. Where it is spent, the rest waits until the runtime has looked after everybody
-//! else.
+//! actix processes a mailbox until it is empty, and a set of futures polls every future that is
+//! ready. As long as there is work, nothing else on the thread runs, not even timers and sockets.
+//! The types here work in turns instead. Each turn has a [`Budget`] of steps and time. When the
+//! budget is spent, the task yields to the runtime and continues in its next turn.
 //!
-//! - [`FairContext`] is a context for actors; [`StartFair`] starts them.
-//! - [`TenantSet`] polls a crowd of futures as one, within a budget.
-//! - [`FairExecutor`] runs the futures of many tenants, each with its share of the time.
-//! - [`BlockingPool`] runs what does not await, in threads that tenants share.
-//! - [`Charged`] makes a future or a stream pay for its own work, where only sockets would.
-//! - [`give_way`] is a stopgap, of one line, for an actor that keeps actix's own context.
+//! - [`FairContext`] is an actor context with a budget, and [`StartFair`] starts actors that use
+//!   it.
+//! - [`TenantSet`] polls a set of futures within one budget.
+//! - [`FairExecutor`] runs the futures of many tenants, and shares the thread's time among them.
+//! - [`BlockingPool`] runs blocking work on threads that tenants share.
+//! - [`Charged`] makes a future or stream consume tokio's cooperative budget, as a socket does.
+//! - [`give_way`] is a one-line workaround for an actor that uses the standard actix context.
 //!
-//! What none of them can do is to end a single step: a handler, or a poll, that takes long takes all of
-//! it.
+//! None of these can preempt a single step. A slow handler or poll blocks the thread until it
+//! returns.
 
 mod budget;
 mod charged;

@@ -1,4 +1,4 @@
-//! Threads for work that does not await.
+//! A thread pool for blocking work, shared fairly among tenants.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
@@ -15,10 +15,21 @@ use tokio::sync::oneshot;
 use super::executor::TenantKey;
 use crate::runtime::guard::guarded;
 
-/// A bounded number of threads, which tenants share by the time that they use of them.
+/// A bounded thread pool for blocking work, which shares thread time fairly among tenants.
 ///
-/// Threads are started when there is work, and end when there was none for ten seconds. Cheap to clone; what
-/// waits when the last clone is dropped is run still.
+/// Threads start on demand and exit after 10 seconds without work. The pool is cheap to clone. Work
+/// that is queued when the last clone is dropped still runs.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::runtime::fair::BlockingPool;
+/// # actix::System::new().block_on(async {
+/// let pool = BlockingPool::new(4, Default::default());
+/// let sum = pool.run("acme", 1, || (1..=100).sum::<u32>()).await;
+/// assert_eq!(sum, Ok(5050));
+/// # });
+/// ```
 pub struct BlockingPool<K: TenantKey = Tenant>(Arc<Owner<K>>);
 
 /// Lets the threads end with the last handle.
@@ -45,8 +56,9 @@ struct State<K> {
 type Task = Box<dyn FnOnce() -> bool + Send>;
 
 impl<K: TenantKey> BlockingPool<K> {
-    /// A pool of up to `threads_max` threads, at least one, of which none is started yet. What tenants use of
-    /// it is added to `ledger`.
+    /// Creates a pool of up to `threads_max` threads that records each tenant's usage in `ledger`.
+    ///
+    /// No thread starts until there is work. A `threads_max` of 0 is treated as 1.
     pub fn new(threads_max: usize, ledger: Arc<Mutex<Ledger<K>>>) -> Self {
         let state = State {
             waiting: HashMap::new(),
@@ -64,11 +76,16 @@ impl<K: TenantKey> BlockingPool<K> {
         }))))
     }
 
-    /// Runs `work` in a thread, for a tenant of this weight. To drop the future takes it back if it has not
-    /// begun; what has begun runs to its end.
+    /// Runs `work` on a pool thread on behalf of `tenant`, whose share of the pool is set by
+    /// `weight`.
+    ///
+    /// Dropping the returned future cancels the work if it has not started. Work that has started
+    /// runs to completion.
     ///
     /// # Errors
-    /// The text of its panic, or why there is no thread to run it.
+    ///
+    /// Returns the panic message if `work` panics, or the reason if no thread could be started.
+    #[doc(alias = "spawn_blocking")]
     pub fn run<T, W>(
         &self,
         tenant: K,

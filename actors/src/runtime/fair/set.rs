@@ -1,4 +1,4 @@
-//! A crowd of futures that has one turn among others.
+//! [`TenantSet`], a set of futures that share one budget.
 
 use std::fmt;
 use std::future::Future;
@@ -11,19 +11,34 @@ use tokio::task::coop::{has_budget_remaining, poll_proceed};
 use super::budget::{Budget, Ended, Streak, Turn, defer};
 use super::crowd::Crowd;
 
-/// The futures of one tenant, polled as one.
+/// A set of futures that share one scheduling budget, such as the connections of one tenant.
 ///
-/// A stream of what they return, in the order in which they do. It polls only futures that were woken,
-/// the one that was woken first first, and ends its turn when its [`Budget`] or the cooperative budget of
-/// its task is spent: then it asks the runtime for another turn, after timers, sockets and other tasks.
-/// So a tenant gains nothing by more connections, and 2,000 futures that wake together delay nobody by
-/// more than a turn. Each poll also takes one unit of the cooperative budget.
+/// The set is a stream of the futures' outputs, in completion order. It polls only futures that
+/// were woken, in the order in which they were woken. Each poll also consumes one unit of tokio's
+/// cooperative budget. When that budget or the set's own [`Budget`] is spent, the set yields to
+/// timers, sockets and other tasks. A tenant therefore gains nothing by opening more connections,
+/// and 2,000 futures that wake at once delay other tasks by only one turn.
 ///
-/// The same future of `FuturesUnordered` polls all of them, however many are ready: it does not see that
-/// the budget is gone, and each poll of a socket then comes back with nothing.
+/// In contrast, `FuturesUnordered` keeps polling every woken future after the cooperative budget is
+/// exhausted, even though their sockets can then only return `Pending`.
 ///
-/// Pending when nothing is ready, and `None` when the set is empty: a future that is pushed later makes it
-/// go on, where its task is woken by the one that pushes.
+/// The stream yields `None` while the set is empty, and resumes if you push another future. The
+/// caller of [`push`](Self::push) must make sure that the stream is polled again.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::runtime::fair::TenantSet;
+/// use futures_util::StreamExt;
+///
+/// # actix::System::new().block_on(async {
+/// let mut set: TenantSet<_> = (1..=3).map(|n| async move { n * 10 }).collect();
+/// while let Some(output) = set.next().await {
+///     println!("{output}");
+/// }
+/// # });
+/// ```
+#[doc(alias = "FuturesUnordered")]
 pub struct TenantSet<F: Future> {
     crowd: Crowd<F>,
     turn: Turn,
@@ -31,27 +46,27 @@ pub struct TenantSet<F: Future> {
 }
 
 impl<F: Future> TenantSet<F> {
-    /// An empty set with the default budget.
+    /// Creates an empty set with the default [`Budget`].
     pub fn new() -> Self {
         Self::with_budget(Budget::default())
     }
 
-    /// An empty set whose turns have this budget.
+    /// Creates an empty set that limits each turn to `budget`.
     pub fn with_budget(budget: Budget) -> Self {
         Self { crowd: Crowd::new(false), turn: Turn::new(budget), streak: Streak::new(budget) }
     }
 
-    /// Futures in it.
+    /// Returns the number of futures in the set.
     pub fn len(&self) -> usize {
         self.crowd.len()
     }
 
-    /// Whether there are none.
+    /// Returns `true` if the set contains no futures.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Adds a future, which is polled in its turn.
+    /// Adds a future to the set. The future makes progress only while the set is polled.
     pub fn push(&mut self, future: F) {
         self.crowd.push((), future);
     }

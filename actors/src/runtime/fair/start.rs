@@ -1,4 +1,4 @@
-//! How fair actors are started.
+//! Starts actors that run in a [`FairContext`].
 
 use actix::dev::channel;
 use actix::prelude::*;
@@ -12,20 +12,23 @@ use super::life::{FairLife, Restarts};
 /// Messages that wait before senders do, as in actix.
 const CAPACITY: usize = 16;
 
-/// Starts actors whose context is a [`FairContext`].
+/// An extension trait that starts actors whose context is a [`FairContext`].
 pub trait StartFair: Actor<Context = FairContext<Self>> {
-    /// Starts the actor on the present arbiter, with the default [`Budget`].
+    /// Starts the actor on the current arbiter, with the default [`Budget`].
     ///
     /// # Panics
-    /// Outside of an arbiter.
+    ///
+    /// Panics if called outside an arbiter.
     fn start_fair(self) -> FairHandle<Self> {
         Self::create_fair(Budget::default(), |_| self)
     }
 
-    /// Starts on the present arbiter what `make` builds, which may use the context before it returns.
+    /// Builds an actor with `make`, which can use the actor's context, and starts it on the current
+    /// arbiter.
     ///
     /// # Panics
-    /// Outside of an arbiter.
+    ///
+    /// Panics if called outside an arbiter.
     fn create_fair(
         budget: Budget,
         make: impl FnOnce(&mut FairContext<Self>) -> Self,
@@ -35,11 +38,13 @@ pub trait StartFair: Actor<Context = FairContext<Self>> {
         handle
     }
 
-    /// Starts the actor on the present arbiter, and begins it again when it panics; see
-    /// [`FairLife::supervised`].
+    /// Starts the actor on the current arbiter, and restarts it when it panics.
+    ///
+    /// See [`FairLife::supervised`] for what a restart preserves.
     ///
     /// # Panics
-    /// Outside of an arbiter.
+    ///
+    /// Panics if called outside an arbiter.
     fn start_fair_supervised(self, restarts: Restarts) -> FairHandle<Self>
     where
         Self: Supervised,
@@ -49,7 +54,9 @@ pub trait StartFair: Actor<Context = FairContext<Self>> {
         handle
     }
 
-    /// Starts on `arbiter` what `make` builds there. If the arbiter has ended, so has the actor.
+    /// Builds an actor with `make` on `arbiter`, and starts it there.
+    ///
+    /// If the arbiter has already stopped, the returned handle refers to a stopped actor.
     fn start_fair_in_arbiter(
         arbiter: &ArbiterHandle,
         make: impl FnOnce(&mut FairContext<Self>) -> Self + Send + 'static,

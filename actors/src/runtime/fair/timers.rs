@@ -1,4 +1,4 @@
-//! The timers of a fair actor: they go off whatever else it does, and miss a tick rather than repeat it.
+//! Timers for fair actors. They fire however busy the actor is, and skip missed ticks.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
