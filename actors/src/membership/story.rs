@@ -84,7 +84,7 @@ impl Story {
         let (generation, gossip) = (member.generation, member.gossip);
         match (change, before) {
             (Change::Joined, None) => {
-                tracing::info!(member = %id, %generation, %gossip, "member joined")
+                tracing::info!(member = %id, %generation, %gossip, "member joined");
             }
             (Change::Updated, Some(before)) if before == (gossip, generation) => {
                 tracing::info!(member = %id, tags = %member.tags, "member changed its tags");
@@ -93,13 +93,13 @@ impl Story {
                 tracing::info!(member = %id, %generation, %gossip, %before, "member rejoined");
             }
             (Change::Suspected, _) => {
-                tracing::info!(member = %id, %by, silent_for, "member is suspected: it does not answer probes");
+                tracing::info!(member = %id, %by, silent_for, "member is suspected of failure");
             }
             (Change::Recovered, _) => {
-                tracing::info!(member = %id, "member refuted the suspicion and is alive")
+                tracing::info!(member = %id, "member refuted the suspicion and is alive");
             }
             (Change::Died, _) => {
-                tracing::info!(member = %id, %generation, silent_for, "member declared dead")
+                tracing::info!(member = %id, %generation, silent_for, "member declared dead");
             }
             (Change::Left, _) => tracing::info!(member = %id, %generation, "member left"),
             _ => tracing::info!(member = %id, change = change.name(), "member changed"),

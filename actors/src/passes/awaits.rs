@@ -1,4 +1,4 @@
-//! Who awaits which passes, and how the ends of passes reach the collector of results.
+//! Tracks which callers wait for which passes, and delivers each completion to its caller.
 
 use std::cell::RefCell;
 use std::rc::Rc;

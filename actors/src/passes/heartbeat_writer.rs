@@ -1,9 +1,10 @@
-//! `HeartbeatWriter`: makes the rows of this process beat in the heartbeat table.
+//! `HeartbeatWriter` periodically increments the heartbeats of this process's workers and clients.
 //!
-//! Owns nothing but its timer. On death the node stops; its rows stand still, are looked at, and
-//! found alive by their locks.
+//! It owns only its timer, and neither receives nor sends messages. It runs separately from the
+//! worker threads, so a long pass does not stall the heartbeat.
 //!
-//! It runs apart from the workers, so a pass that takes a second, or a day, stops no heartbeat.
+//! If it dies, the node stops. Until the process exits, watchdogs see the stalled heartbeats, check
+//! the locks, and find that the workers are still alive.
 
 use crate::runtime::fair::FairContext;
 use actix::prelude::*;

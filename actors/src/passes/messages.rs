@@ -1,4 +1,4 @@
-//! The messages of passes.
+//! The messages and events of the pass actors.
 
 use std::sync::Arc;
 
@@ -14,18 +14,25 @@ use super::memory::progress::PassProgress;
 use super::worker::registry::{RegisterError, Registered};
 use crate::runtime::subscribers::{Delivery, Subscribe};
 
-/// Submit a pass. Answered when it has ended; `Busy` at once while all slots are in use.
+/// A message that submits a pass to the `PassSubmitter`. The reply is the pass's completion.
+///
+/// If all of the client's slots are in use, the reply is an immediate [`SubmitError::Busy`].
 #[derive(Message)]
 #[rtype(result = "Result<Completion<'static>, SubmitError>")]
 pub struct Submit(pub Pass<'static>);
 
-/// Submit several passes: all, or none. Answered when all have ended, in their order.
+/// A message that submits several passes to the `PassSubmitter`: either all of them, or none.
+///
+/// The reply arrives when all passes have finished, and lists their completions in submission
+/// order.
 #[derive(Message)]
 #[rtype(result = "Result<Vec<Completion<'static>>, SubmitError>")]
 pub struct SubmitBatch(pub Vec<Pass<'static>>);
 
-/// Take back the passes of this tag that no worker has claimed yet. Answered with how many; each ends
-/// as cancelled for the caller that submitted it.
+/// A message to the `PassSubmitter` that cancels all unclaimed passes with the given tag.
+///
+/// The reply is the number of passes cancelled. The submitter of each receives a `Cancelled`
+/// outcome.
 #[derive(Message)]
 #[rtype(result = "usize")]
 pub struct Cancel(pub u64);
@@ -55,67 +62,75 @@ pub struct ExpectPass {
 #[rtype(result = "()")]
 pub struct Completed(pub Vec<Completion<'static>>);
 
-/// Register a closure: the workers of this process take passes of it from now on.
+/// A message to the `PassWorker` that registers a closure with this process's workers.
 #[derive(Message)]
 #[rtype(result = "Result<(), RegisterError>")]
 pub struct RegisterPass {
-    /// Its id.
+    /// The id that passes use to refer to the closure.
     pub id: ClosureId,
-    /// Its name and what it does.
+    /// The closure and its name.
     pub closure: Registered,
 }
 
-/// Start n more workers in this process.
+/// A message to the `PassWorker` that starts the given number of additional worker threads.
+///
+/// The reply lists the indices of the new workers. If one cannot start, none is added.
 #[derive(Message)]
 #[rtype(result = "Result<Vec<WorkerIndex>, JoinError>")]
 pub struct AddWorkers(pub usize);
 
-/// Tell every worker to end after the pass that it runs. Answered when all have.
+/// A message to the `PassWorker` that stops each worker thread after its current pass.
+///
+/// The reply arrives when all threads have exited.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct StopWorkers;
 
-/// Look at everything now.
+/// A message that makes the `Watchdog` scan the whole directory immediately. The reply reports what
+/// it found.
 #[derive(Message)]
 #[rtype(result = "Result<ReclaimReport, ScanError>")]
 pub struct ScanNow;
 
-/// Why a scan was not made.
+/// The error returned when a scan fails because the directory's lock file cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("cannot use the lock file of the pass directory: {0}")]
 pub struct ScanError(pub(super) String);
 
-/// Something that happened to workers or passes of the directory. Several watchdogs tell of the same
-/// worker; of a pass, the one that took it over. A worker that joins in a dead one's row takes over
-/// before any watchdog does: those passes are in the counters of
-/// [`PassSnapshot`](super::directory::snapshot::PassSnapshot) alone.
+/// An event concerning the workers or passes of a pass directory.
+///
+/// Every watchdog reports workers that join or leave, but only the watchdog that recovers a pass
+/// reports that pass. If a new worker takes over a dead worker's row first, it recovers the passes
+/// itself. Those passes produce no event, and appear only in the counters of
+/// [`PassSnapshot`](super::directory::snapshot::PassSnapshot).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PassEvent {
-    /// A worker is there.
+    /// A worker has joined.
     WorkerJoined(WorkerSeen),
-    /// A worker is gone: it died, or left.
+    /// A worker has died or left.
     WorkerLost(WorkerSeen),
-    /// A worker's process was killed because a pass ran past its deadline.
+    /// A worker's process was killed because a pass exceeded its deadline.
     WorkerKilled(WorkerSeen),
-    /// A pass ran past its deadline in a process that cannot be killed from here.
+    /// A pass exceeded its deadline in a process that this watchdog cannot kill.
     WorkerHung(WorkerSeen),
-    /// A pass of a dead worker waits to be run again.
+    /// A pass was queued again because its worker died.
     PassReclaimed(PassId),
-    /// A pass killed the last worker that it may.
+    /// A pass was given up because its worker died on every allowed attempt.
     PassPoisoned(PassId),
-    /// The closure of a pass that this process has submitted says how far it is: the newest, every 50 ms.
+    /// A pass submitted by this process has reported progress. The latest report is sent every 50
+    /// ms, if it has changed.
     Progress(PassProgress),
 }
 
-/// The workers of the directory that a watchdog sees: what its events add up to.
+/// The workers that a watchdog currently sees. This is the snapshot in a stream of [`PassEvent`]s.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WorkersPresent(pub Arc<[WorkerSeen]>);
 
-/// What a subscriber of the passes of a directory gets.
+/// An item in a stream of pass events.
 pub type PassDelivery = Delivery<PassEvent, WorkersPresent>;
 
-/// Asks `Watchdog` for the stream of its events.
+/// A message to the `Watchdog` that subscribes to [`PassEvent`]s.
 pub type SubscribePasses = Subscribe<PassEvent, WorkersPresent>;
 
 /// The process of some workers has ended.

@@ -1,11 +1,12 @@
-//! Passes: small calls between the processes of a host, through shared memory.
+//! Passes: small calls between processes on one host, made through shared memory.
 //!
-//! The rules are [`meshwork_protocol::passes`]; [`memory`] puts them on a file, and its `map` and
-//! `bytes` are the only two files with unsafe code. A process joins a directory by its
-//! [`PassHost`](directory::host::PassHost), as a client ([`client`]), as workers ([`worker`]), or
-//! both; [`directory::recovery`] takes over what the dead left, and [`directory::snapshot`] is what
-//! one who only looks sees. The actors `PassSubmitter`, `PassWorker`, `HeartbeatWriter` and
-//! `Watchdog` carry these.
+//! The rules are in [`meshwork_protocol::passes`]. [`memory`] applies them to a mapped file, and
+//! its `map` and `bytes` modules are the only ones with unsafe code.
+//!
+//! A process opens a pass directory through a [`PassHost`](directory::host::PassHost), and joins it
+//! as a [`client`], as a set of [`worker`]s, or as both. [`directory::recovery`] reclaims the
+//! passes of dead processes, and [`directory::snapshot`] inspects a directory without joining it.
+//! The actors `PassSubmitter`, `PassWorker`, `HeartbeatWriter` and `Watchdog` wrap these parts.
 
 pub mod awaits;
 pub mod client;

@@ -1,11 +1,17 @@
-//! `PassSubmitter`: hands passes to workers of any process.
+//! `PassSubmitter` submits passes on behalf of other actors.
 //!
-//! Owns admission to this process's range of slots. Receives [`Submit`], [`SubmitBatch`] and [`Cancel`]. Sends
-//! `ExpectPass` and `ExpectPasses` to ResultCollector; the collector thread of the client, which it
-//! sets up, sends `Completed` there. On death the node stops; what was submitted
-//! runs on, and waits for the next client of the name.
+//! It owns a client, and with it this process's slots. It receives [`Submit`], [`SubmitBatch`] and
+//! [`Cancel`]. It sends `ExpectPass` and `ExpectPasses` to `ResultCollector`, to which the client's
+//! collector thread sends `Completed`. If it dies, the node stops. Submitted passes keep running,
+//! and their replies wait for the next client with the same name.
 //!
-//! ResultCollector hears of a pass before it is submitted, so its end never comes too early.
+//! Submission has three steps: write the call into a slot (the only step that can fail), notify
+//! `ResultCollector`, and mark the slot as ready. No completion can therefore arrive before it is
+//! expected, and no expected pass can fail to be submitted.
+//!
+//! A spinning worker can reply faster than the collector thread wakes up. So while replies arrive
+//! within 3 microseconds of each other, the actor collects them itself, in a task that yields to
+//! the arbiter's other tasks. It stops doing so when it mostly finds nothing.
 
 use crate::runtime::fair::FairContext;
 use actix::prelude::*;
@@ -24,14 +30,28 @@ pub struct Recipients {
     pub expect_all: Recipient<ExpectPasses>,
 }
 
-/// The actor.
+/// The actor that submits passes. Send it [`Submit`], [`SubmitBatch`] or [`Cancel`].
+///
+/// Get its address from `Passes::submitter`.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::passes::client::pass::Pass;
+/// # use meshwork_actors::passes::{messages::Submit, pass_submitter::PassSubmitter};
+/// # async fn example(submitter: actix::Addr<PassSubmitter>) -> Result<(), Box<dyn std::error::Error>> {
+/// let completion = submitter.send(Submit(Pass::named("reverse", b"hello".to_vec()))).await??;
+/// # Ok(())
+/// # }
+/// ```
 pub struct PassSubmitter {
     client: PassClient,
     recipients: Recipients,
 }
 
 impl PassSubmitter {
-    /// A submitter for a client whose sink is set.
+    /// Creates the actor. The client's [completion callback](PassClient::route_to) must already be
+    /// set.
     pub fn new(client: PassClient, recipients: Recipients) -> Self {
         Self { client, recipients }
     }

@@ -1,7 +1,8 @@
-//! `PassWorker`: the workers of this process.
+//! `PassWorker` manages the pass worker threads of this process.
 //!
-//! Owns the worker threads and the registry of their closures. Receives [`RegisterPass`],
-//! [`AddWorkers`] and [`StopWorkers`]. On death the node stops; the threads end after the pass that each runs.
+//! It owns the threads and the registry of their closures. It receives [`RegisterPass`],
+//! [`AddWorkers`] and [`StopWorkers`], and sends nothing. If it dies, the node stops, and each
+//! thread exits after its current pass.
 
 use std::sync::Arc;
 
@@ -14,7 +15,10 @@ use super::messages::{AddWorkers, RegisterPass, StopWorkers};
 use super::worker::registry::{PassRegistry, RegisterError};
 use super::worker::thread::{WorkerOptions, WorkerThread};
 
-/// The actor.
+/// The actor that manages this process's worker threads.
+///
+/// Send it [`RegisterPass`], [`AddWorkers`] or [`StopWorkers`]. Get its address from
+/// `PassWorkers::address`.
 pub struct PassWorker {
     host: Arc<PassHost>,
     registry: PassRegistry,
@@ -23,7 +27,7 @@ pub struct PassWorker {
 }
 
 impl PassWorker {
-    /// Workers that run already, and whose closures these are.
+    /// Creates the actor from worker threads that are already running the closures in `registry`.
     pub fn new(
         host: Arc<PassHost>,
         registry: PassRegistry,
@@ -33,11 +37,11 @@ impl PassWorker {
         Self { host, registry, options, threads }
     }
 
-    /// Starts `count` worker threads: all, or none.
+    /// Starts `count` worker threads: either all of them, or none.
     ///
     /// # Errors
     ///
-    /// [`JoinError`]; those that had started have ended.
+    /// Returns a [`JoinError`] if a thread cannot start, after stopping those that had started.
     pub fn threads(
         host: &Arc<PassHost>,
         registry: &PassRegistry,

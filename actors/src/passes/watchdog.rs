@@ -1,11 +1,13 @@
-//! `Watchdog`: finds dead workers and clients, and reclaims what they left.
+//! `Watchdog` detects dead workers and clients, and reclaims their passes.
 //!
-//! Carries [`Recovery`], and owns a descriptor of each process that has workers. Receives [`ScanNow`],
-//! [`SubscribePasses`], its timer, the ends of processes. Sends [`PassEvent`]s to subscribers. On
-//! death the node stops; any other watchdog of the directory does the same work.
+//! It owns a [`Recovery`] state machine, and a pidfd for each process that has workers. It receives
+//! [`ScanNow`], [`SubscribePasses`], its own timer, and notifications of process exits. It sends
+//! [`PassEvent`]s to subscribers. If it dies, the node stops, and any other watchdog of the
+//! directory continues the same work.
 //!
-//! The end of a process is known at once from its descriptor, where it is of this namespace of
-//! process numbers; else from a heartbeat that stands still. Either only says whose lock to probe.
+//! The pidfd reports an exit immediately if the process is in the same PID namespace. Otherwise the
+//! watchdog notices a stalled heartbeat. Both are only hints: the row's lock decides whether its
+//! holder is dead.
 
 use std::collections::HashMap;
 use std::io;
@@ -30,7 +32,9 @@ use super::messages::{
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::subscribers::{Publisher, Subscribers};
 
-/// The actor.
+/// The actor that detects dead workers and clients, reclaims their passes, and enforces deadlines.
+///
+/// Send it [`ScanNow`] or [`SubscribePasses`]. Get its address from `PassWorkers::watchdog`.
 pub struct Watchdog {
     host: Arc<PassHost>,
     reclaimer: Reclaimer,
@@ -47,7 +51,9 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// A watchdog of the directory that this host has open. It tells subscribers how far the passes of `client` are.
+    /// Creates a watchdog for the directory of `host`.
+    ///
+    /// If `client` is given, subscribers also receive the progress reports of that client's passes.
     pub fn new(
         host: &Arc<PassHost>,
         options: ReclaimerOptions,

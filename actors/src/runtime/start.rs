@@ -69,7 +69,7 @@ where
                 let end = tokio::select! {
                     end = life => Some(end),
                     // An actor that is to stop is told so by a sender that goes.
-                    struck = stopped => struck.ok().map(|()| Err("a test injected a failure".to_owned())),
+                    struck = stopped => struck.ok().map(|()| Err("injected failure".to_owned())),
                 };
                 watch.end(end.map(|end| match end {
                     Ok(()) => "it stopped without being asked to".into(),

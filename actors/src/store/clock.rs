@@ -1,4 +1,4 @@
-//! The clocks that the stores read.
+//! The clocks that the memory and SQLite stores read.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,10 +9,12 @@ use crate::runtime::clock::{Clock, unix_ms};
 
 type ReadMs = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// What a store reads: the time of day, and how long the machine has been up, in milliseconds.
+/// The pair of clocks that a store reads: wall-clock time and a monotonic clock, both in
+/// milliseconds.
 ///
-/// The time of day says when jobs of a time of day are due; delays are counted by the other, which
-/// nobody sets. No lease depends on either.
+/// Wall-clock time decides when jobs scheduled for a fixed time are due. Delays are measured with
+/// the monotonic clock, so setting the system time does not affect them. Leases depend on neither
+/// clock. Replace the default clocks to control time in tests.
 #[derive(Clone)]
 pub struct StoreClock {
     unix_ms: ReadMs,
@@ -20,8 +22,10 @@ pub struct StoreClock {
 }
 
 impl StoreClock {
-    /// Clocks that are read by these: milliseconds since the Unix epoch, and milliseconds since the
-    /// machine's start, which only go on.
+    /// Creates a clock from two functions.
+    ///
+    /// `unix_ms` returns the milliseconds since the Unix epoch. `uptime_ms` returns the
+    /// milliseconds since boot, and must never decrease.
     pub fn new(
         unix_ms: impl Fn() -> u64 + Send + Sync + 'static,
         uptime_ms: impl Fn() -> u64 + Send + Sync + 'static,
@@ -41,7 +45,7 @@ impl StoreClock {
 }
 
 impl Default for StoreClock {
-    /// The machine's own clocks.
+    /// Returns the system's wall clock and monotonic clock.
     fn default() -> Self {
         Self::new(unix_ms, || Clock.now().as_micros() / 1_000)
     }

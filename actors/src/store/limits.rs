@@ -1,5 +1,6 @@
-//! The bounds of the stores' actors, with their reasons. Those of the rules are in
-//! [`meshwork_protocol::store::limits`].
+//! The limits and timeouts of the store actors, each with its reason.
+//!
+//! Limits that belong to the store protocol are in [`meshwork_protocol::store::limits`].
 
 use std::time::Duration;
 

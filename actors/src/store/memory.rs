@@ -1,8 +1,8 @@
-//! A store without durability: for tests, and for those who need none.
+//! `MemoryStore` keeps jobs in memory, for tests and for applications that need no durability.
 //!
-//! Owns a [`JobTable`]; receives every request of a store, and `Close`; answers at once; sends nothing.
-//! When it dies, all jobs are gone. Several nodes of one process may share one: they hold clones of
-//! one handle.
+//! It owns a [`JobTable`]. It receives every store request and `Close`, replies immediately, and
+//! sends no other messages. If it dies, all jobs are lost. Several nodes in one process can share
+//! it by cloning its handle.
 
 use crate::runtime::fair::FairContext;
 use actix::prelude::*;

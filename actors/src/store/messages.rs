@@ -1,4 +1,5 @@
-//! How a store is asked: each request of [`meshwork_protocol::store`] is a message of its own.
+//! The actor interface of a store. Each request in [`meshwork_protocol::store`] is a separate
+//! message type.
 
 use actix::dev::{RecipientRequest, ToEnvelope};
 use actix::prelude::*;

@@ -1,7 +1,7 @@
-//! The stores: the source of truth for jobs and leases.
+//! The stores, which are the source of truth for jobs and leases.
 //!
-//! Every store answers the requests of [`meshwork_protocol::store`], each in the message
-//! [`Call`](messages::Call), and passes the same conformance suite.
+//! Every store handles the requests in [`meshwork_protocol::store`], each wrapped in a
+//! [`Call`](messages::Call) message, and passes the same conformance test suite.
 
 mod clock;
 pub(crate) mod health;

@@ -1,4 +1,5 @@
-//! Notices of a store: jobs were put into it from outside, or are due because others have ended.
+//! Notifications from a store that jobs were inserted externally, or became due because other jobs
+//! finished.
 
 use meshwork_protocol::jobs::nudge::Nudge;
 use tokio::sync::mpsc;

@@ -1,7 +1,8 @@
-//! A stream after its handshake: messages each way, sealed where the mesh has a key.
+//! A connection after its handshake. It carries messages in both directions, encrypted if the mesh
+//! has a key.
 //!
-//! Invariant: there is no other way to a peer's messages, and a channel carries none once the key that it began with has
-//! left the keyring.
+//! Invariant: a peer's messages can be read only through a channel, and a channel stops working
+//! once the key used in its handshake is removed from the keyring.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! The operating system's randomness: the only source of keys and nonces.
+//! Random bytes from the operating system, which are the only source of keys and nonces.
 
 use zeroize::Zeroizing;
 

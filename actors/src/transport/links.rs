@@ -1,4 +1,5 @@
-//! How streams to other nodes are opened: the seam where tests and demonstrations put a slow network.
+//! Opens connections to other nodes. Tests and demos replace the connector to simulate a slow
+//! network.
 
 use std::future::Future;
 use std::io;
@@ -11,21 +12,21 @@ use meshwork_protocol::wire::stream::StreamError;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// A stream to another node.
+/// A bidirectional byte stream to another node. Implemented for every type that meets the bounds.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
-/// What a connector returns.
+/// The future returned by [`Connector::dial`], which resolves to an open stream.
 pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>>>>>;
 
-/// Opens streams to other nodes.
+/// Opens streams to other nodes. Implement this to intercept a node's outgoing connections.
 pub trait Connector: Send + Sync {
-    /// Opens a stream to `to`. The caller bounds the time.
+    /// Opens a stream to `to`. The caller applies a timeout, so implementations do not need one.
     fn dial(&self, to: SocketAddr) -> Connecting;
 }
 
-/// Plain TCP.
+/// The default [`Connector`], which opens a TCP connection with `TCP_NODELAY` set.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TcpConnector;
 

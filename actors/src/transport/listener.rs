@@ -1,4 +1,6 @@
-//! A port that serves peers which have passed the handshake: carries [`Connections`].
+//! Accepts TCP connections on a port, and serves the peers that complete the handshake.
+//!
+//! [`Connections`] decides which connections are admitted.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -113,13 +115,10 @@ impl Listener {
         use StreamError::{KeyUnknown, NotSealed, OtherMesh, Version};
         self.endpoint.metrics.streams_refused.increment();
         match error {
-            LinkError::Stream(OtherMesh(_)) => {
-                self.refusals.warn("a node of another mesh", from, error);
+            LinkError::Stream(OtherMesh(_) | KeyUnknown(_) | NotSealed | Version(_)) => {
+                self.refusals.warn("a connection", from, error);
             }
-            LinkError::Stream(KeyUnknown(_) | NotSealed | Version(_)) => {
-                self.refusals.warn("a stream", from, error);
-            }
-            _ => tracing::debug!(%from, %error, port = ?self.port, "a stream was closed"),
+            _ => tracing::debug!(%from, %error, port = ?self.port, "closed a connection"),
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Streams between nodes, for the actors of membership and of jobs: how they are opened, accepted and sealed. The rules
-//! are in [`meshwork_protocol::transport`].
+//! Opens, accepts and encrypts the connections between nodes, for the membership and job actors.
+//!
+//! The rules are in [`meshwork_protocol::transport`].
 
 pub mod channel;
 pub mod entropy;

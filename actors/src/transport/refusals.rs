@@ -1,4 +1,4 @@
-//! Tells the operator whom a port refuses, without letting strangers fill the log.
+//! Logs rejected peers, with a rate limit so that unknown hosts cannot flood the log.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -26,7 +26,7 @@ impl Refusals {
             %reason,
             not_logged,
             runbook = "docs/RUNBOOK.md#peer-refused",
-            "{what} was refused",
+            "{what} was refused because the peer's mesh, key or protocol version does not match",
         );
     }
 }

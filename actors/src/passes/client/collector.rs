@@ -1,4 +1,5 @@
-//! The collector thread of a client: waits on the range's futex, and tells ends to who awaits them.
+//! The collector thread of a client, which sleeps on a futex and delivers completions to their
+//! callers.
 
 use std::io;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};

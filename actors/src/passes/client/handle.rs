@@ -1,4 +1,7 @@
-//! The handle of a client.
+//! [`PassClient`], the handle through which a process submits passes.
+//!
+//! `submit` is compiled a second time for passes with small arguments and no deadline or trace, so
+//! that the common case is inlined and keeps its values in registers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::AcqRel;
@@ -16,16 +19,32 @@ use crate::passes::directory::host::{JoinError, PassHost};
 use crate::passes::memory::bytes::WrittenSlot;
 use crate::passes::memory::progress::PassProgress;
 
-/// The handle. Clones are the same client; it leaves when the last is dropped.
+/// A handle for submitting passes (shared-memory calls to worker processes) and collecting their
+/// results.
+///
+/// Get one from `Passes::client`. Clones refer to the same client, which leaves the pass directory
+/// when the last clone is dropped.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::passes::client::{PassClient, pass::Pass};
+/// # async fn example(client: &PassClient) -> Result<(), Box<dyn std::error::Error>> {
+/// let completion = client.call(&Pass::named("reverse", b"hello".to_vec())).await?;
+/// assert_eq!(completion.outcome.into_result()?, b"olleh");
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 pub struct PassClient(Arc<Shared>);
 
 impl PassClient {
-    /// Joins the passes of a directory as a client.
+    /// Joins the pass directory of `host` as a client.
     ///
     /// # Errors
     ///
-    /// [`JoinError`].
+    /// Returns a [`JoinError`] if the directory has no room for another client, the name is too
+    /// long, the lock file cannot be used, or this process was forked after opening the directory.
     pub fn join(host: &Arc<PassHost>, options: ClientOptions) -> Result<Self, JoinError> {
         let range = host.join_client(&options.name)?;
         let adopted = range.done().count();
@@ -33,26 +52,28 @@ impl PassClient {
         Ok(Self(Arc::new(Shared::new(host, range, options))))
     }
 
-    /// Its row.
+    /// Returns the client's index in the directory's table of clients.
     pub fn index(&self) -> ClientIndex {
         self.0.range.client()
     }
 
-    /// The host that it joined by.
+    /// Returns the host through which the client joined.
     pub fn host(&self) -> &Arc<PassHost> {
         &self.0.host
     }
 
-    /// Passes that could be submitted now.
+    /// Returns the number of free slots, which is how many more passes can be submitted right now.
     pub fn room(&self) -> u32 {
         self.0.range.room()
     }
 
-    /// Submits a pass, for [`poll`](Self::poll) or [`recv`](Self::recv).
+    /// Submits a pass without waiting. Collect its completion with [`poll`](Self::poll) or
+    /// [`recv`](Self::recv).
     ///
     /// # Errors
     ///
-    /// [`SubmitError`]; nothing was submitted.
+    /// Returns a [`SubmitError`] if the pass was not submitted, such as `Busy` when all slots are
+    /// in use.
     #[inline(always)]
     pub fn submit(&self, pass: &Pass<'_>) -> Result<PassId, SubmitError> {
         // Both do the same; the first is compiled without what few passes have.
@@ -66,22 +87,28 @@ impl PassClient {
         self.0.submit(pass)
     }
 
-    /// As [`submit`](Self::submit), once there is room, which collecting makes.
+    /// Submits a pass like [`submit`](Self::submit), but waits for a free slot if necessary.
+    ///
+    /// Slots are freed only when completions are collected.
     ///
     /// # Errors
     ///
-    /// Any but `Busy`.
+    /// Returns any [`SubmitError`] except `Busy`.
     pub async fn submit_when_room(&self, pass: &Pass<'_>) -> Result<PassId, SubmitError> {
         let written = self.0.write(self.0.reserve_when_room(pass).await?, pass)?;
         Ok(self.0.publish(written, Delivery::Poll))
     }
 
-    /// Submits a pass, and awaits its end. Dropping the future takes the pass back if no
-    /// worker has claimed it, and forgets its end otherwise.
+    /// Submits a pass and waits for its completion. If all slots are in use, first waits for a free
+    /// one.
+    ///
+    /// Dropping the future cancels the pass if no worker has claimed it. Otherwise the pass keeps
+    /// running and its result is discarded.
     ///
     /// # Errors
     ///
-    /// [`SubmitError`]; nothing was submitted. While all slots are in use it waits for room.
+    /// Returns a [`CallError`] if the pass cannot be submitted or the client stops. A failure of
+    /// the pass itself is reported in [`Completion::outcome`].
     pub async fn call(&self, pass: &Pass<'_>) -> Result<Completion<'static>, CallError> {
         let (_awaits, guard, end) = self.begin_call(pass).await?;
         let completion = end.await.map_err(|_| CallError::Stopped)?;
@@ -89,15 +116,17 @@ impl PassClient {
         Ok(completion)
     }
 
-    /// As [`call`](Self::call), and tells `on_progress` what the closure reports: the newest, every 50 ms at most.
+    /// Submits a pass like [`call`](Self::call), and reports its progress to `on_progress`.
+    ///
+    /// The callback receives the closure's latest report, at most once every 50 ms.
     ///
     /// # Errors
     ///
-    /// As [`call`](Self::call).
+    /// Returns the same errors as [`call`](Self::call).
     ///
     /// # Panics
     ///
-    /// Outside of a Tokio runtime with timers.
+    /// Panics if called outside a tokio runtime with timers enabled.
     pub async fn call_with_progress(
         &self,
         pass: &Pass<'_>,
@@ -131,67 +160,82 @@ impl PassClient {
         Ok((awaits, TakeBack::new(&self.0, id), receiver))
     }
 
-    /// What the closure of a pass has reported last; `None` unless it runs now, and has.
+    /// Returns the latest progress report of a pass, or `None` if it is not running or has not
+    /// reported.
     pub fn progress(&self, pass: PassId) -> Option<PassProgress> {
         self.0.host.ring().progress_of(pass)
     }
 
-    /// Where the ends of routed passes go from now on. The first call counts.
+    /// Sets the callback that receives the completions of [prepared](Self::prepare) passes.
+    ///
+    /// The callback can be set only once. Later calls leave it unchanged.
     ///
     /// # Errors
     ///
-    /// The collector thread cannot be started.
+    /// Returns [`JoinError::Thread`] if the collector thread cannot be started.
     pub fn route_to(&self, sink: Sink) -> Result<(), JoinError> {
         let _ = self.0.sink.set(sink);
         self.0.start_collector().map_err(JoinError::Thread)
     }
 
-    /// Writes a pass into a slot without submitting it, so that its end can be expected first. Without
-    /// a sink, its end is for the next poll.
+    /// Writes a pass into a slot without submitting it, so that the caller learns its id before it
+    /// can complete.
+    ///
+    /// Once the pass is submitted, its completion goes to the callback set by
+    /// [`route_to`](Self::route_to), or to the next [`poll`](Self::poll) if there is none.
     ///
     /// # Errors
     ///
-    /// [`SubmitError`]; nothing was taken.
+    /// Returns a [`SubmitError`] if the pass cannot be written. No slot is used in that case.
     pub fn prepare(&self, pass: &Pass<'_>) -> Result<Prepared<'_>, SubmitError> {
         let slot = self.0.write(self.0.reserve(pass)?, pass)?;
         Ok(Prepared { shared: &self.0, slot })
     }
 
-    /// The same with several: all, or none.
+    /// Prepares several passes like [`prepare`](Self::prepare): either all of them, or none.
     ///
     /// # Errors
     ///
-    /// [`SubmitError`]; nothing was taken.
+    /// Returns a [`SubmitError`] if any pass cannot be written. No slot is used in that case.
     pub fn prepare_all(&self, passes: &[Pass<'_>]) -> Result<PreparedBatch<'_>, SubmitError> {
         Ok(PreparedBatch { shared: &self.0, slots: self.0.write_all(passes)? })
     }
 
-    /// Takes the collector thread's place while replies are expected soon: what a spinning worker does
-    /// at once is back before that thread would have been woken. `None` while another does, or where
-    /// it was mostly unsuccessful.
+    /// Returns a poller that collects replies on the calling thread, in place of the collector
+    /// thread.
+    ///
+    /// This lowers latency for short passes, because a spinning worker can reply faster than the
+    /// collector thread wakes up. Returns `None` if another poller or a [`call`](Self::call) is
+    /// active, or if recent inline polling mostly found nothing.
     pub fn poll_inline(&self) -> Option<InlinePoller> {
         InlinePoller::new(&self.0)
     }
 
-    /// Hands the ends of passes that were submitted for it to `each`, and returns how many there were. A
-    /// thread that submits between two polls, and polls again within 2 microseconds, gets nothing then: each look slows
-    /// the workers down. With 64 or more in flight it may spin for up to 10 microseconds before it looks.
+    /// Calls `each` with every available completion of a [submitted](Self::submit) pass, and
+    /// returns their number.
     ///
-    /// While one thread submits, the ends of the passes of one priority that one worker has run come in the order of
-    /// their submission. Those that were taken back, adopted or run again have no place in it.
+    /// Frequent polling slows the workers down, so it is limited. A poll returns nothing if it
+    /// comes within 2 microseconds of the previous poll and a pass was submitted in between. With
+    /// 64 or more passes in flight, a poll may first spin for up to 10 microseconds.
     ///
-    /// Nobody else collects while `each` runs, so it must not wait for another end of this client. If
-    /// it panics, the reply that it had is handed out again.
+    /// Passes complete in submission order if one thread submitted them with the same priority and
+    /// one worker ran them. This does not apply to passes that were cancelled, rerun, or inherited
+    /// from a previous client.
+    ///
+    /// No other thread can collect while `each` runs, so `each` must not wait for another
+    /// completion from this client. If `each` panics, the completion that it was given is delivered
+    /// again.
     #[inline]
     pub fn poll(&self, each: impl FnMut(Completion<'_>)) -> usize {
         self.0.poll(each)
     }
 
-    /// Awaits the end of one pass that was submitted.
+    /// Waits for the next completion of a pass that was sent with [`submit`](Self::submit).
     ///
     /// # Errors
     ///
-    /// [`CallError::Collector`], and `Forked`.
+    /// Returns [`CallError::Collector`] if the collector thread cannot be started, or
+    /// [`SubmitError::Forked`] in a forked child.
     pub async fn recv(&self) -> Result<Completion<'static>, CallError> {
         if !self.0.host.ring().is_here() {
             return Err(SubmitError::Forked.into());
@@ -211,20 +255,22 @@ impl PassClient {
         }
     }
 
-    /// Takes a pass back that no worker has claimed yet. It ends as [`PassOutcome::Cancelled`], told
-    /// like any other end. False if it is too late.
+    /// Cancels a pass that no worker has claimed yet. Returns `false` if it is too late.
+    ///
+    /// The pass completes with [`PassOutcome::Cancelled`], which is delivered like any other
+    /// completion.
     pub fn cancel(&self, pass: PassId) -> bool {
         self.0.take_back(pass, PassOutcome::Cancelled)
     }
 
-    /// Does so with every pass of this tag. How many were taken back.
+    /// Cancels all unclaimed passes with the given tag, and returns how many were cancelled.
     pub fn cancel_tagged(&self, tag: u64) -> usize {
         let tagged: Vec<PassId> = self.0.range.tagged(tag).collect();
         tagged.into_iter().filter(|pass| self.cancel(*pass)).count()
     }
 }
 
-/// A pass that was written into a slot, and whose end the sink will get. Dropped, it was never submitted.
+/// A pass that is written into a slot but not yet submitted. Dropping it frees the slot.
 #[derive(Debug)]
 pub struct Prepared<'c> {
     shared: &'c Shared,
@@ -232,18 +278,18 @@ pub struct Prepared<'c> {
 }
 
 impl Prepared<'_> {
-    /// Which pass it will be.
+    /// Returns the id that the pass will have.
     pub fn pass(&self) -> PassId {
         self.slot.pass()
     }
 
-    /// Submits it.
+    /// Submits the pass and returns its id.
     pub fn submit(self) -> PassId {
         self.shared.publish(self.slot, self.shared.routed())
     }
 }
 
-/// Passes that were written into slots, as [`Prepared`] is.
+/// Passes that are written into slots but not yet submitted. Dropping the batch frees the slots.
 #[derive(Debug)]
 pub struct PreparedBatch<'c> {
     shared: &'c Shared,
@@ -251,12 +297,12 @@ pub struct PreparedBatch<'c> {
 }
 
 impl PreparedBatch<'_> {
-    /// Which passes they will be, in their order.
+    /// Returns the ids that the passes will have, in order.
     pub fn passes(&self) -> impl Iterator<Item = PassId> {
         self.slots.iter().map(WrittenSlot::pass)
     }
 
-    /// Submits them.
+    /// Submits all passes in the batch.
     pub fn submit(self) {
         let delivery = self.shared.routed();
         for slot in self.slots {
@@ -265,17 +311,17 @@ impl PreparedBatch<'_> {
     }
 }
 
-/// Why the end of a pass cannot be awaited.
+/// The error returned when the completion of a pass cannot be awaited.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// It was not submitted.
+    /// The pass was not submitted.
     #[error(transparent)]
     Submit(#[from] SubmitError),
-    /// The thread that collects replies cannot be started.
+    /// The thread that collects replies could not be started.
     #[error("cannot start the thread that collects replies: {0}")]
     Collector(std::io::Error),
-    /// The client has stopped; the pass may have been run.
+    /// The client has stopped. The pass may or may not have run.
     #[error("the pass client has stopped")]
     Stopped,
 }

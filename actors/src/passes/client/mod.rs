@@ -1,21 +1,24 @@
-//! The direct handle: submits passes and collects their ends, without a mailbox.
+//! The pass client, which submits passes and collects their completions without going through an
+//! actor.
 //!
-//! A pass is submitted in one of three ways, which decide where its end goes:
+//! The way a pass is submitted determines where its completion goes:
 //!
-//! - [`submit`](PassClient::submit): to the thread that calls [`poll`](PassClient::poll) or
-//!   [`recv`](PassClient::recv) next;
-//! - [`call`](PassClient::call): to the future that it returns;
-//! - [`prepare`](PassClient::prepare) and [`prepare_all`](PassClient::prepare_all): to the sink of
-//!   [`route_to`](PassClient::route_to), in batches. The actors use these.
+//! - with [`submit`](PassClient::submit), to the next caller of [`poll`](PassClient::poll) or
+//!   [`recv`](PassClient::recv);
+//! - with [`call`](PassClient::call), to the returned future;
+//! - with [`prepare`](PassClient::prepare) or [`prepare_all`](PassClient::prepare_all), in batches
+//!   to the callback set by [`route_to`](PassClient::route_to). The actors use this way.
 //!
-//! The last two are served by the client's collector thread, which waits on the range's futex; it
-//! starts with the first that needs it. A reply stays in its slot until it was taken, so nothing is
-//! dropped, and who does not collect is `Busy` in the end.
+//! The last two are served by the client's collector thread, which starts on first use. A reply
+//! stays in its slot until it is collected. No reply is dropped, but a client that never collects
+//! eventually gets `Busy`.
 //!
-//! What is awaited needs a tokio runtime with its time driver, as actix has one. Nothing here reclaims
-//! what the dead left: some process must have a watchdog, as one that starts `Passes` or workers has, or a
-//! pass whose worker was killed waits until a worker joins in the dead one's row. In a child of a fork
-//! every handle is an error or a panic that says so.
+//! The async methods need a tokio runtime with timers enabled, such as the one in actix. In a
+//! forked child, every handle returns an error or panics.
+//!
+//! A client does not reclaim the passes of dead workers. Some process must run a watchdog, as any
+//! process that starts `Passes` or workers does. Otherwise a pass whose worker was killed waits
+//! until a new worker takes over that worker's row.
 
 mod collector;
 mod handle;

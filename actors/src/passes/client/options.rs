@@ -1,4 +1,4 @@
-//! How a client behaves, and where it tells ends.
+//! The options of a pass client, and the type of its completion callback.
 
 use std::time::Duration;
 
@@ -7,20 +7,24 @@ use meshwork_protocol::passes::polling::Spin;
 
 use super::pass::Completion;
 
-/// How a client behaves.
+/// Options for a [`PassClient`](super::PassClient).
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
-    /// What it is called, in up to 48 bytes. A client that dies leaves its replies to the next of
-    /// this name; one without a name, to nobody.
+    /// The client's name, at most 48 bytes. Defaults to the empty string.
+    ///
+    /// If a named client dies, the next client with the same name inherits its replies. The replies
+    /// of an unnamed client are discarded.
     pub name: String,
-    /// How long a pass waits while no living worker has its closure; then it comes back as
-    /// [`PassOutcome::NoWorker`](super::pass::PassOutcome::NoWorker).
+    /// How long a pass waits while no live worker has its closure, before it completes with
+    /// [`PassOutcome::NoWorker`](super::pass::PassOutcome::NoWorker). Defaults to 5 seconds.
     pub no_worker_after: Duration,
-    /// How long replies to a predecessor of the name wait for [`poll`](super::PassClient::poll) or
-    /// [`recv`](super::PassClient::recv), from the time when this client joined; then they are dropped, and
-    /// counted as orphaned.
+    /// How long after joining the client keeps the replies that it inherited from a previous client
+    /// with the same name. Defaults to 60 seconds.
+    ///
+    /// Replies not collected by then with [`poll`](super::PassClient::poll) or
+    /// [`recv`](super::PassClient::recv) are dropped and counted as orphaned.
     pub adopted_for: Duration,
-    /// What the collector thread does while there is nothing to collect.
+    /// Whether the collector thread spins or sleeps while idle. Defaults to [`Spin::Adaptive`].
     pub spin: Spin,
 }
 
@@ -35,5 +39,5 @@ impl Default for ClientOptions {
     }
 }
 
-/// Where the ends of routed passes go.
+/// A callback that receives the completions of prepared passes, in batches.
 pub type Sink = Box<dyn Fn(Vec<Completion<'static>>) + Send + Sync>;

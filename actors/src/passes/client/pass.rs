@@ -1,4 +1,4 @@
-//! What a client hands over, and what it gets back.
+//! The request that a client submits ([`Pass`]), and the results and errors that it gets back.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -10,28 +10,44 @@ use meshwork_protocol::trace::TraceContext;
 
 use crate::passes::memory::contents::Arrived;
 
-/// A call, to be run by a worker of any process.
+/// A call to a registered closure, made through shared memory and run by a worker in any local
+/// process.
+///
+/// # Examples
+///
+/// ```
+/// # use std::time::Duration;
+/// # use meshwork_actors::passes::client::pass::Pass;
+/// let pass = Pass::named("reverse", b"hello".to_vec()).tag(7).deadline(Duration::from_secs(1));
+/// ```
+#[doc(alias = "rpc", alias = "ipc")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pass<'a> {
-    /// What to run.
+    /// The id of the closure to run.
     pub closure: ClosureId,
-    /// Its arguments, up to the payload of the directory (64 KiB by default).
+    /// The closure's arguments, at most the directory's payload size (64 KiB by default).
     pub args: Cow<'a, [u8]>,
-    /// The caller's own mark: comes back with the reply, also to a client that adopts it.
+    /// A value of the caller's choice that is returned with the completion, even to a client that
+    /// inherits the reply. Defaults to 0.
     pub tag: u64,
-    /// Before or after others.
+    /// The priority of the pass. Defaults to [`Priority::High`].
     pub priority: Priority,
-    /// How often it may be begun, 1 to 63, by default [`PASS_ATTEMPTS`]: a pass whose workers die that often is poisoned.
+    /// How many times the pass may be started, from 1 to 63. Defaults to [`PASS_ATTEMPTS`] (3).
+    ///
+    /// A pass is restarted only if its worker dies. If that happens on every attempt, the outcome
+    /// is [`PassOutcome::Poisoned`].
     pub attempts: u8,
-    /// How long one run may take. Past it, the worker's *process* is killed, and the pass counts as
-    /// one whose worker died. Workers of the same process as a watchdog are spared by that one.
+    /// The time limit for one attempt. Defaults to no limit.
+    ///
+    /// When the limit is exceeded, a watchdog kills the worker's whole *process*, and the attempt
+    /// counts as a worker death. A watchdog never kills its own process.
     pub deadline: Option<Duration>,
-    /// The trace that it is part of.
+    /// The distributed trace that the pass belongs to, if any.
     pub trace: Option<TraceContext>,
 }
 
 impl<'a> Pass<'a> {
-    /// A pass with the defaults.
+    /// Creates a pass to the closure with the given id, with default options.
     pub fn new(closure: ClosureId, args: impl Into<Cow<'a, [u8]>>) -> Self {
         Self {
             closure,
@@ -44,35 +60,36 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// A pass to a closure that is known by its name.
+    /// Creates a pass to the closure registered under `name`, with default options.
     pub fn named(name: &str, args: impl Into<Cow<'a, [u8]>>) -> Self {
         Self::new(ClosureId::of_name(name), args)
     }
 
-    /// With this tag.
+    /// Sets the tag, a value of the caller's choice that is returned with the completion.
     #[must_use]
     pub fn tag(mut self, tag: u64) -> Self {
         self.tag = tag;
         self
     }
 
-    /// After all that is not.
+    /// Gives the pass low priority, so that workers take high-priority passes first.
     #[must_use]
     pub fn low_priority(mut self) -> Self {
         self.priority = Priority::Low;
         self
     }
 
-    /// Begun so often at most; 0 counts as 1, and more than 63 as 63.
+    /// Sets how many times the pass may be started if its workers die, clamped to between 1 and 63.
     #[must_use]
     pub fn attempts(mut self, attempts: u8) -> Self {
         self.attempts = attempts.clamp(1, PASS_ATTEMPTS_MAX);
         self
     }
 
-    /// As part of a trace, by the headers of W3C Trace Context: its run has a span at level `INFO` with them, and its
-    /// closure gets them. An invalid `traceparent` is left out, and so are the members of a `tracestate` beyond its first 56
-    /// bytes.
+    /// Attaches the pass to a distributed trace, given by its W3C Trace Context headers.
+    ///
+    /// The closure can read the headers, and runs in a span at level `INFO`. An invalid
+    /// `traceparent` is ignored. Entries of `tracestate` beyond its first 56 bytes are dropped.
     #[must_use]
     pub fn trace_context(
         mut self,
@@ -83,7 +100,9 @@ impl<'a> Pass<'a> {
         self
     }
 
-    /// With this limit for one run.
+    /// Sets the time limit for one attempt. When it is exceeded, the worker's whole process is
+    /// killed.
+    #[doc(alias = "timeout")]
     #[must_use]
     pub fn deadline(mut self, limit: Duration) -> Self {
         self.deadline = Some(limit);
@@ -91,35 +110,38 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// How a pass ended.
+/// The outcome of a pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PassOutcome<'a> {
-    /// The closure's result.
+    /// The closure succeeded and returned these bytes.
     Returned(Cow<'a, [u8]>),
-    /// The closure's error.
+    /// The closure returned an error with this message.
     Failed(Cow<'a, str>),
-    /// What the closure panicked with.
+    /// The closure panicked with this message.
     Panicked(Cow<'a, str>),
-    /// The workers that began it died, as often as it may be begun.
+    /// The worker running the pass died on every allowed attempt.
     Poisoned,
-    /// The result had this many bytes, which is more than a payload.
+    /// The result exceeded the directory's payload size. Contains the result's size in bytes.
     TooLong(u64),
-    /// No worker has the closure, for as long as the client waits for one. A dead one counts as there
-    /// until it is reclaimed, which a watchdog does in milliseconds.
+    /// No worker had the closure within the client's `no_worker_after` limit.
+    ///
+    /// A dead worker still counts as present until a watchdog reclaims it, which takes
+    /// milliseconds.
     NoWorker,
-    /// Taken back before a worker claimed it.
+    /// The pass was cancelled before a worker claimed it.
     Cancelled,
-    /// The slot held nonsense: something else wrote the file.
+    /// The pass's slot held invalid data, which suggests that another program wrote to the pass
+    /// file.
     Unreadable,
 }
 
 impl PassOutcome<'_> {
-    /// The result, or what stands in its way, as an error.
+    /// Converts the outcome into the bytes that the closure returned.
     ///
     /// # Errors
     ///
-    /// Every outcome but [`Returned`](Self::Returned).
+    /// Returns the matching [`PassError`] for every outcome except [`Returned`](Self::Returned).
     pub fn into_result(self) -> Result<Vec<u8>, PassError> {
         match self {
             Self::Returned(bytes) => Ok(bytes.into_owned()),
@@ -133,7 +155,7 @@ impl PassOutcome<'_> {
         }
     }
 
-    /// The same, independent of shared memory.
+    /// Copies any data borrowed from shared memory, so that the outcome can be kept.
     pub fn into_owned(self) -> PassOutcome<'static> {
         match self {
             Self::Returned(bytes) => PassOutcome::Returned(Cow::Owned(bytes.into_owned())),
@@ -148,63 +170,63 @@ impl PassOutcome<'_> {
     }
 }
 
-/// Why a pass has no result.
+/// The reason why a pass produced no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PassError {
-    /// The closure returned an error.
+    /// The closure returned an error with this message.
     #[error("the closure failed: {0}")]
     Failed(String),
-    /// The closure panicked.
+    /// The closure panicked with this message.
     #[error("the closure panicked: {0}")]
     Panicked(String),
-    /// Its workers died.
+    /// The worker running the pass died on every allowed attempt.
     #[error("the pass is poisoned: its worker died on every allowed attempt")]
     Poisoned,
-    /// More bytes than a payload.
+    /// The result exceeded the directory's payload size. Contains the result's size in bytes.
     #[error(
         "the result has {0} bytes, which exceeds the payload limit; return less data or raise \
          payload_bytes"
     )]
     TooLong(u64),
-    /// Nobody can run it.
+    /// No live worker has registered the closure.
     #[error("no live worker has registered the closure; start a worker that does")]
     NoWorker,
-    /// Taken back.
+    /// The pass was cancelled before a worker claimed it.
     #[error("the pass was cancelled")]
     Cancelled,
-    /// Nonsense in the slot.
+    /// The pass's slot held invalid data.
     #[error(
         "the pass's slot holds invalid data: another program may have written to the pass file"
     )]
     Unreadable,
-    /// The client is gone.
+    /// The client has stopped.
     #[error("the pass client has stopped")]
     Stopped,
 }
 
 impl PassError {
-    /// Whether running the pass again may help.
+    /// Returns `true` if submitting the pass again may succeed.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Poisoned | Self::NoWorker)
     }
 }
 
-/// The end of a pass.
+/// A finished pass, with its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Completion<'a> {
-    /// Which pass.
+    /// The id of the pass.
     pub pass: PassId,
-    /// The mark that was put with it.
+    /// The tag that the pass was submitted with.
     pub tag: u64,
-    /// Which run it was, from zero.
+    /// The attempt that produced the outcome, counted from 0.
     pub attempt: u8,
-    /// How it ended.
+    /// The outcome of the pass.
     pub outcome: PassOutcome<'a>,
 }
 
 impl Completion<'_> {
-    /// The same, independent of shared memory.
+    /// Copies any data borrowed from shared memory, so that the completion can be kept.
     pub fn into_owned(self) -> Completion<'static> {
         Completion {
             pass: self.pass,
@@ -243,49 +265,50 @@ fn not_returned(status: Result<Status, FrameError>, bytes: &[u8]) -> PassOutcome
     }
 }
 
-/// Why a pass was not accepted. Nothing was submitted.
+/// The error returned when a pass is not accepted. Nothing was submitted.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SubmitError {
-    /// All slots of the client are in use: collect, or await room.
+    /// All of the client's slots are in use. Contains the number of slots. Collect completions to
+    /// free some.
     #[error("all {0} slots of the client are in use")]
     Busy(u32),
-    /// A batch of more passes than the client has slots.
+    /// The batch has more passes than the client has slots.
     #[error(
         "the batch has {passes} passes, but the client has only {slots} slots; split the batch"
     )]
     TooMany {
-        /// How many there are.
+        /// The number of passes in the batch.
         passes: usize,
-        /// How many can be in flight.
+        /// The number of slots that the client has.
         slots: u32,
     },
-    /// More arguments than fit.
+    /// The arguments exceed the directory's payload size.
     #[error(
         "the arguments have {bytes} bytes, at most {limit} are allowed; send less data or raise \
          payload_bytes"
     )]
     TooLong {
-        /// How many there are.
+        /// The size of the arguments, in bytes.
         bytes: usize,
-        /// How many fit.
+        /// The maximum size, in bytes.
         limit: usize,
     },
-    /// The filesystem has no room for the slot's buffers.
+    /// The filesystem has no space for the slot's buffers.
     #[error("cannot allocate shared memory for the pass: {0}")]
     NoSpace(std::io::Error),
-    /// This process was forked from the one that opened the directory.
+    /// This process was forked from the one that opened the directory, and must open it again.
     #[error(
         "pass handles cannot be used after a fork; open the pass directory again in this process"
     )]
     Forked,
-    /// The actor that would have submitted it has stopped.
+    /// The `PassSubmitter` actor has stopped.
     #[error("the pass submitter has stopped")]
     Stopped,
 }
 
 impl SubmitError {
-    /// Whether submitting again later may help.
+    /// Returns `true` if submitting the same pass later may succeed.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Busy(_) | Self::NoSpace(_))
     }

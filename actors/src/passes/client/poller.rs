@@ -1,4 +1,5 @@
-//! A client that submits looks for the reply itself, while replies come sooner than a thread is woken.
+//! Collects replies on the submitting thread, while they arrive faster than the collector thread
+//! can wake up.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Release, SeqCst};
@@ -11,7 +12,7 @@ use super::shared::{Shared, lock};
 /// Looks at the completions between two readings of the clock.
 const LOOKS: u32 = 8;
 
-/// The collector thread's part, taken over for a while. Given back when dropped.
+/// Collects replies in place of the collector thread, until it is dropped.
 pub struct InlinePoller {
     shared: Arc<Shared>,
     /// Whether that thread slept.
@@ -37,8 +38,9 @@ impl InlinePoller {
         (shared.calls.load(SeqCst) == 0).then_some(poller)
     }
 
-    /// Collects what is there. Whether to look again soon: until nothing came for a few microseconds,
-    /// or nothing is in flight.
+    /// Collects the available replies, and returns `true` if the caller should poll again soon.
+    ///
+    /// Returns `false` once no pass is in flight, or no reply has arrived for a few microseconds.
     pub fn look(&mut self) -> bool {
         for _ in 0..LOOKS {
             if self.shared.range.has_news() {

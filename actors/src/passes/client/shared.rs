@@ -1,4 +1,7 @@
-//! What the handles of a client share: its range, and where the end of each slot's pass goes.
+//! The state shared by all clones of a client: its slots, and the destination of each slot's
+//! completion.
+//!
+//! The cache of closure rows is a `DashMap` because every submitting thread reads it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, SeqCst};

@@ -1,4 +1,4 @@
-//! The heartbeats of this process's rows.
+//! Increments the heartbeat counters of this process's workers and clients.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};

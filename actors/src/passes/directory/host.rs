@@ -1,8 +1,8 @@
-//! A process's part in the passes of a directory: joining and leaving, as a client, as a worker, as
-//! one who recovers the dead.
+//! Opens a pass directory, and joins or leaves it as a client or a worker.
 //!
-//! The lock of a row is taken before anything of the row is touched, and a process that takes a worker's
-//! lock recovers the worker before it does anything else: its predecessor in the row may have died.
+//! Each client and worker has a row in the pass file. A process takes a row's lock before it
+//! changes the row. After taking a worker row's lock, it first recovers that row's passes, because
+//! the previous holder may have died.
 
 use std::cell::Cell;
 use std::io;
@@ -32,47 +32,63 @@ use crate::runtime::clock::Clock;
 /// The first beat of a row: any but none.
 const FIRST_BEAT: u64 = 1;
 
-/// Why a process cannot join.
+/// The error returned when a client or worker cannot join a pass directory.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinError {
-    /// Every row is held by a living process.
+    /// The directory already has its maximum number of live workers or clients.
     #[error("the pass directory is full: it allows {rows} {role}, and all are alive")]
     Full {
-        /// "workers" or "clients".
+        /// Which limit was reached: `workers` or `clients`.
         role: &'static str,
-        /// How many there are.
+        /// The maximum number that the directory allows.
         rows: u32,
     },
-    /// The lock file cannot be used.
+    /// Locking the directory's lock file failed.
     #[error("cannot lock an entry for {role} in the pass directory's lock file: {source}")]
     Lock {
-        /// "workers" or "clients".
+        /// The kind of entry that was being locked: `workers` or `clients`.
         role: &'static str,
-        /// Why not.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A client's name that is longer than a row has room for: cut, it would be another's.
+    /// The client's name is longer than 48 bytes. Contains its length.
+    ///
+    /// The name is not truncated, because it could then collide with the name of another client.
     #[error("the client name has {0} bytes, at most {PASS_NAME_BYTES_MAX} are allowed")]
     LongName(usize),
-    /// This process was forked from the one that opened the directory.
+    /// This process was forked from the one that opened the directory, and must open it again.
     #[error(
         "pass handles cannot be used after a fork; open the pass directory again in this process"
     )]
     Forked,
-    /// The thread cannot be started.
+    /// A worker or collector thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
 }
 
 impl JoinError {
-    /// Whether trying again later may help.
+    /// Returns `true` if joining later may succeed.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Full { .. } | Self::Thread(_))
     }
 }
 
-/// The passes of a directory, open in this process.
+/// An open pass directory, through which this process joins as a client or as workers.
+///
+/// The directory holds the shared-memory file and a lock file. Each client and worker has a row in
+/// the shared file and holds that row's lock while it is alive. Most programs use `Passes::builder`
+/// instead of this low-level type.
+///
+/// # Examples
+///
+/// ```no_run
+/// # use meshwork_actors::passes::client::{ClientOptions, PassClient};
+/// # use meshwork_actors::passes::directory::host::PassHost;
+/// let host = PassHost::open("/dev/shm/my-passes".as_ref(), None)?;
+/// let client = PassClient::join(&host, ClientOptions::default())?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
 pub struct PassHost {
     ring: Arc<PassRing>,
@@ -81,12 +97,15 @@ pub struct PassHost {
 }
 
 impl PassHost {
-    /// Opens the passes of a directory, and makes what is not there. With a `geometry`, the file must
-    /// be made for it; without, one that is there is taken as it is.
+    /// Opens a pass directory, creating the directory and its files if necessary.
+    ///
+    /// If `geometry` is given, an existing pass file must match it. With `None`, an existing file
+    /// is used as it is, and a new file gets the default geometry.
     ///
     /// # Errors
     ///
-    /// [`OpenError`].
+    /// Returns an [`OpenError`] if the files cannot be created or opened, are not private to this
+    /// user, or do not match `geometry`.
     pub fn open(directory: &Path, geometry: Option<Geometry>) -> Result<Arc<Self>, OpenError> {
         prepare_directory(directory)?;
         let locks = LockFile::open(&directory.join(LOCK_NAME))?;
@@ -94,7 +113,8 @@ impl PassHost {
         Ok(Self::over(PassRing::mapped(file), locks))
     }
 
-    /// A host over a ring in this process's own memory, and locks for it.
+    /// Creates a host backed by private heap memory instead of a shared file, for tests and memory
+    /// checkers.
     pub fn on_heap(layout: Layout, locks: Arc<LockFile>) -> Arc<Self> {
         Self::over(PassRing::on_heap(layout), locks)
     }
@@ -103,12 +123,14 @@ impl PassHost {
         Arc::new(Self { ring: Arc::new(ring), locks, process: ProcessIdentity::this() })
     }
 
-    /// Looks at the passes of a directory without joining them: makes nothing, locks nothing, writes
-    /// nothing, and so disturbs nobody.
+    /// Takes a snapshot of a pass directory without joining it.
+    ///
+    /// This creates, locks and writes nothing, so it does not disturb running processes.
     ///
     /// # Errors
     ///
-    /// [`OpenError`]; [`OpenError::Nothing`] where there is nothing to look at.
+    /// Returns [`OpenError::Nothing`] if the directory has no current pass file, or another
+    /// [`OpenError`] if its files cannot be read.
     pub fn look(directory: &Path) -> Result<PassSnapshot, OpenError> {
         let file = MappedFile::look(directory)?;
         let path = directory.join(LOCK_NAME);
@@ -125,49 +147,51 @@ impl PassHost {
         })
     }
 
-    /// What is there now, as [`look`](Self::look) sees it.
+    /// Takes a snapshot of this directory, like [`look`](Self::look).
     ///
     /// # Errors
     ///
-    /// The lock file cannot be used.
+    /// Returns an error if the lock file cannot be queried.
     pub fn snapshot(&self) -> io::Result<PassSnapshot> {
         PassSnapshot::take(&self.ring, &self.locks)
     }
 
-    /// The memory.
+    /// Returns the low-level view of the shared memory.
     #[inline(always)]
     pub fn ring(&self) -> &Arc<PassRing> {
         &self.ring
     }
 
-    /// This process.
+    /// Returns the identity of this process.
     pub fn process(&self) -> ProcessIdentity {
         self.process
     }
 
-    /// The lock of a worker's row; `None` while it is alive. A row of this process is.
+    /// Tries to lock a worker's row. Returns `None` if a live worker holds it, even one in this
+    /// process.
     ///
     /// # Errors
     ///
-    /// The kernel's.
+    /// Returns the operating system's error if locking fails for another reason.
     pub fn lock_worker(&self, worker: WorkerIndex) -> io::Result<Option<ByteLock>> {
         self.locks.try_lock(worker.lock_byte())
     }
 
-    /// The lock of a client's row; `None` while it is alive.
+    /// Tries to lock a client's row. Returns `None` if a live client holds it.
     ///
     /// # Errors
     ///
-    /// The kernel's.
+    /// Returns the operating system's error if locking fails for another reason.
     pub fn lock_client(&self, client: ClientIndex) -> io::Result<Option<ByteLock>> {
         self.locks.try_lock(client.lock_byte())
     }
 
-    /// Joins as a worker that is called `name`.
+    /// Takes a free worker row under the given name, after recovering any passes of its previous
+    /// holder.
     ///
     /// # Errors
     ///
-    /// [`JoinError`].
+    /// Returns a [`JoinError`] if no row is free, locking fails, or this process was forked.
     pub fn join_worker(&self, name: &str) -> Result<WorkerSeat, JoinError> {
         let role = "workers";
         if !self.ring.is_here() {
@@ -198,7 +222,9 @@ impl PassHost {
         self.ring.header().roster.fetch_add(1, AcqRel);
     }
 
-    /// Recovers what the row's last holder had claimed, and frees the row. With its lock.
+    /// Requeues or poisons the passes that a dead worker had claimed, and frees its row.
+    ///
+    /// `lock` must be the lock of that row, from [`lock_worker`](Self::lock_worker).
     pub fn reclaim_worker(&self, worker: WorkerIndex, lock: &ByteLock) -> Recovered {
         let row = self.ring.worker(worker);
         let recovered = self.ring.recover_worker(worker, lock);
@@ -234,7 +260,7 @@ impl PassHost {
         self.ring.header().roster.fetch_add(1, AcqRel);
     }
 
-    /// A worker leaves, with nothing claimed.
+    /// Frees the row of a worker that is leaving. The worker must have no claimed pass.
     pub fn leave_worker(&self, seat: WorkerSeat) {
         if self.ring.is_here() {
             // Somebody may have woken this one for a pass that it will not take.
@@ -246,12 +272,15 @@ impl PassHost {
         drop(seat);
     }
 
-    /// Joins as a client that is called `name`: takes the range of a dead client of that name before
-    /// a clean one, and a clean one before that of another dead client.
+    /// Takes a client row under the given name, and returns its slots.
+    ///
+    /// The row of a dead client with the same name is preferred, then an unused row, then the row
+    /// of any other dead client.
     ///
     /// # Errors
     ///
-    /// [`JoinError`].
+    /// Returns a [`JoinError`] if no row is free, the name is too long, locking fails, or this
+    /// process was forked.
     pub fn join_client(&self, name: &str) -> Result<SlotRange, JoinError> {
         let role = "clients";
         if !self.ring.is_here() {
@@ -323,7 +352,7 @@ impl PassHost {
         }
     }
 
-    /// Where a client's beat is in the table.
+    /// Returns the index of a client's entry in the heartbeat table.
     pub fn client_beat(&self, client: ClientIndex) -> usize {
         self.ring.layout().geometry.workers as usize + usize::from(client.0)
     }

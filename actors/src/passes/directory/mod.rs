@@ -1,4 +1,4 @@
-//! The passes of a directory: joining them, recovering what the dead left, and looking at them.
+//! Operations on a pass directory: joining it, recovering from dead processes, and inspecting it.
 
 pub mod heartbeat;
 pub mod host;

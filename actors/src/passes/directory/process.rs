@@ -1,4 +1,4 @@
-//! Which process a row belongs to, and how to reach it when its lock says nothing yet.
+//! Identifies the process that holds a worker or client row, so that it can be watched or killed.
 
 use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,14 +8,15 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use crate::passes::memory::rows::Holder;
 use crate::runtime::process::{namespace, start_of};
 
-/// A process: its number, and what tells it from another of that number.
+/// A process id, together with the data that distinguishes the process from others with the same
+/// id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ProcessIdentity {
-    /// Its number.
+    /// The process id, as seen in the process's own PID namespace.
     pub pid: u32,
-    /// When it started, in ticks since the boot; 0 where `/proc` does not say.
+    /// The process's start time in clock ticks since boot, or 0 if `/proc` does not provide it.
     pub start: u64,
-    /// The namespace of the number; 0 where `/proc` does not say.
+    /// The inode number of the process's PID namespace, or 0 if `/proc` does not provide it.
     pub namespace: u64,
 }
 

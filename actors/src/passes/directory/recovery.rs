@@ -1,7 +1,7 @@
-//! Reclaiming what the dead left. Any process may do it, and several at once do no harm: what is done to
-//! a row is done with the row's lock, and each step can be done again.
+//! Reclaims the passes and rows of dead workers and clients.
 //!
-//! [`Recovery`] decides what; here it is done.
+//! [`Recovery`] decides what to do, and this module does it. Several processes may reclaim at the
+//! same time, because each step holds the row's lock and is idempotent.
 
 use std::io;
 use std::sync::Arc;
@@ -20,12 +20,14 @@ use super::process::ProcessIdentity;
 use crate::passes::memory::range::{Look, SlotRange};
 use crate::runtime::driver::Driver;
 
-/// How a watchdog behaves.
+/// Options for the watchdog that reclaims the passes of dead workers and clients.
 #[derive(Clone, Copy, Debug)]
 pub struct ReclaimerOptions {
-    /// How long a heartbeat stands still before the lock is probed.
+    /// How long a heartbeat may stall before the watchdog checks the process's lock to see whether
+    /// it is dead. Defaults to 300 ms.
     pub grace: Duration,
-    /// How long a dead client's replies wait for a client of its name.
+    /// How long the replies of a dead client are kept for a new client with the same name. Defaults
+    /// to 60 seconds.
     pub orphans_after: Duration,
 }
 
@@ -35,39 +37,40 @@ impl Default for ReclaimerOptions {
     }
 }
 
-/// A worker that came or went.
+/// A worker as observed by a watchdog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerSeen {
-    /// Its row.
+    /// The worker's index in the directory's table of workers.
     pub worker: WorkerIndex,
-    /// What it is called.
+    /// The worker's name.
     pub name: String,
-    /// Its process.
+    /// The process that the worker runs in.
     pub process: ProcessIdentity,
 }
 
-/// What was found and done at one look, or at several.
+/// What a watchdog found and did during one or more scans of a pass directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReclaimReport {
-    /// Workers that were not there at the last look.
+    /// The workers that joined since the previous scan.
     pub joined: Vec<WorkerSeen>,
-    /// Workers that were there at the last look: dead, or gone by themselves.
+    /// The workers that died or left since the previous scan.
     pub lost: Vec<WorkerSeen>,
-    /// Rows whose locks were looked at.
+    /// The number of workers and clients whose locks were checked.
     pub probed: u32,
-    /// Passes of dead workers that wait again.
+    /// The passes of dead workers that were queued again.
     pub requeued: Vec<PassId>,
-    /// Passes whose attempts are over.
+    /// The passes of dead workers that had no attempts left.
     pub poisoned: Vec<PassId>,
-    /// Passes that waited without a hint.
+    /// The number of waiting passes that were missing from the workers' queue and were announced
+    /// again.
     pub rehinted: u32,
-    /// Clients that were found dead.
+    /// The number of clients that were found dead.
     pub clients_lost: u32,
-    /// Replies of dead clients that nobody came for.
+    /// The number of replies to dead clients that were dropped because no client collected them.
     pub orphaned: u32,
-    /// Workers whose process was killed, because a pass ran past its deadline.
+    /// The workers whose process was killed because a pass exceeded its deadline.
     pub killed: Vec<WorkerSeen>,
-    /// Workers with a pass past its deadline whose process cannot be killed from here.
+    /// The workers with a pass past its deadline whose process this watchdog cannot kill.
     pub hung: Vec<WorkerSeen>,
 }
 

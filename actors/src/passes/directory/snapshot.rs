@@ -1,8 +1,8 @@
-//! What one sees who looks at the passes of a directory and takes no part in them.
+//! Read-only snapshots of a pass directory.
 //!
-//! Every number is read by itself while others write, so a snapshot is of about one moment: the
-//! counts of two looks at the slots may differ by what moved between. Whether a participant is alive
-//! is asked of the kernel, by its lock, which is not taken.
+//! Each value is read separately while other processes keep writing, so the counts in a snapshot
+//! may be slightly inconsistent. Liveness is checked by querying each row's lock, without taking
+//! it.
 
 use std::io;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
@@ -18,37 +18,42 @@ use crate::passes::memory::ring::PassRing;
 use crate::passes::memory::rows::{ClosureRow, Holder};
 use crate::runtime::clock::Clock;
 
-/// The passes of a directory at about one moment.
+/// A snapshot of the workers, clients and passes in a pass directory.
+///
+/// Other processes keep running while it is taken, so its counts may be slightly inconsistent.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct PassSnapshot {
-    /// When it was taken, in microseconds since the boot.
+    /// When the snapshot was taken, in microseconds since boot.
     pub taken_us: u64,
-    /// What the file was made for.
+    /// The capacities that the pass file was created with.
     pub geometry: Geometry,
-    /// Rows that some worker has, or had when it died.
+    /// The live workers, and dead workers that have not been reclaimed yet.
     pub workers: Vec<WorkerSnapshot>,
-    /// Rows that some client has, or had when it ended with passes in flight.
+    /// The live clients, and clients that exited with passes still in flight.
     pub clients: Vec<ClientSnapshot>,
-    /// Passes in flight, all clients together.
+    /// The number of passes in flight across all clients.
     pub in_flight: InFlight,
-    /// What has happened since the file was made.
+    /// The directory's counters since the pass file was created.
     pub counters: PassCounters,
 }
 
-/// Whether a participant is there.
+/// Whether a worker or client is alive.
+#[doc(alias = "liveness")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Presence {
-    /// Its lock is held.
+    /// The worker or client is alive: it holds its lock.
     Alive,
-    /// Nobody holds its lock: what it had is taken over by the next observer that finds it.
+    /// The worker or client is dead: its lock is free. The next watchdog to notice reclaims its
+    /// passes.
     Dead,
-    /// A client that has ended, and whose passes run on for the next of its name.
+    /// The client has exited. Its passes keep running, and the next client with the same name
+    /// inherits them.
     Left,
 }
 
 impl Presence {
-    /// As text: `alive`, `dead`, `left`.
+    /// Returns `alive`, `dead` or `left`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Alive => "alive",
@@ -58,84 +63,85 @@ impl Presence {
     }
 }
 
-/// A worker's row.
+/// The state of one worker in a [`PassSnapshot`].
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct WorkerSnapshot {
-    /// Which row.
+    /// The worker's index in the directory's table of workers.
     pub worker: WorkerIndex,
-    /// Which holder of the row this is: no other has the same number.
+    /// A number that distinguishes this worker from other workers that have had the same index.
     pub epoch: u64,
-    /// What it is called.
+    /// The worker's name.
     pub name: String,
-    /// Its process, in that process's namespace of numbers.
+    /// The worker's process id, as seen in its own PID namespace.
     pub pid: u32,
-    /// Whether it is there.
+    /// Whether the worker is alive.
     pub state: Presence,
-    /// How long ago it joined, in microseconds.
+    /// The time since the worker joined, in microseconds.
     pub up_us: u64,
-    /// Its heartbeat: a number that changes while its process runs.
+    /// The worker's heartbeat counter, which keeps increasing while its process runs.
     pub beat: u64,
-    /// Passes it has finished.
+    /// The number of passes that the worker has finished.
     pub finished: u64,
-    /// The closures that it runs: their names, or their ids where they have none.
+    /// The closures that the worker can run, by name, or by id if they have no name.
     pub runs: Vec<String>,
-    /// The pass that it runs now.
+    /// The pass that the worker is running, if any.
     pub running: Option<RunningPass>,
 }
 
-/// A pass that a worker runs.
+/// A pass that a worker is currently running.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct RunningPass {
-    /// The slot of the pass, and its generation.
+    /// The id of the pass.
     pub pass: PassId,
-    /// What it runs: a closure's name, or its id where it has none.
+    /// The name of the closure, or its id if it has no name.
     pub closure: String,
-    /// Which run it is, from zero.
+    /// The attempt number, counted from 0.
     pub attempt: u8,
-    /// How long it may run on, in microseconds, where it is timed; below zero past its deadline.
+    /// The time left until the deadline, in microseconds. Negative if the deadline has passed, and
+    /// `None` if there is no deadline.
     pub left_us: Option<i64>,
-    /// What its closure has reported last.
+    /// The closure's latest progress report, if any.
     pub progress: Option<Progress>,
 }
 
-/// A client's row.
+/// The state of one client in a [`PassSnapshot`].
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ClientSnapshot {
-    /// Which row.
+    /// The client's index in the directory's table of clients.
     pub client: ClientIndex,
-    /// Which holder of the row this is.
+    /// A number that distinguishes this client from other clients that have had the same index.
     pub epoch: u64,
-    /// What it is called.
+    /// The client's name.
     pub name: String,
-    /// Its process, in that process's namespace of numbers.
+    /// The client's process id, as seen in its own PID namespace.
     pub pid: u32,
-    /// Whether it is there.
+    /// Whether the client is alive.
     pub state: Presence,
-    /// How long ago it joined, in microseconds.
+    /// The time since the client joined, in microseconds.
     pub up_us: u64,
-    /// The first slot of its range.
+    /// The index of the client's first slot.
     pub first_slot: u32,
-    /// How many slots it has.
+    /// The number of slots that the client has. Each holds one pass in flight.
     pub slots: u32,
-    /// Those in use, by their state.
+    /// The number of the client's passes in flight, by state.
     pub in_flight: InFlight,
-    /// Replies it has collected.
+    /// The number of replies that the client has collected.
     pub collected: u64,
 }
 
-/// Slots in use, by their state.
+/// The number of passes in flight, by state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct InFlight {
-    /// A call waits for a worker.
+    /// The number of passes waiting for a worker.
     pub ready: u32,
-    /// A worker runs it.
+    /// The number of passes that workers are running.
     pub claimed: u32,
-    /// A reply waits for the client.
+    /// The number of finished passes whose reply has not been collected.
     pub done: u32,
 }
 
 impl InFlight {
-    /// Slots in use.
+    /// Returns the total number of passes in flight.
     pub fn total(self) -> u32 {
         self.ready + self.claimed + self.done
     }
@@ -147,31 +153,30 @@ impl InFlight {
     }
 }
 
-/// What has happened since the file was made.
+/// The counters of a pass directory since its pass file was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct PassCounters {
-    /// Passes of dead workers that waited again.
+    /// The number of passes that were queued again after their worker died.
     pub requeued: u64,
-    /// Passes whose attempts were over.
+    /// The number of passes whose worker died on every allowed attempt.
     pub poisoned: u64,
-    /// Replies that a client took over from its predecessor.
+    /// The number of replies that a client inherited from a previous client with the same name.
     pub adopted: u64,
-    /// Replies that nobody came for.
+    /// The number of replies that were dropped because no client collected them.
     pub orphaned: u64,
 }
 
-/// How fast passes went between two looks.
+/// The throughput of a pass directory between two snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct PassRates {
-    /// Passes that workers finished, a second. What a worker finished that left in between is not
-    /// counted.
+    /// Passes finished per second. Workers that left between the snapshots are not counted.
     pub finished_per_s: f64,
-    /// Replies that clients collected, a second. As with workers.
+    /// Replies collected per second. Clients that left between the snapshots are not counted.
     pub collected_per_s: f64,
 }
 
 impl PassRates {
-    /// The rates between a look and a later one.
+    /// Computes the throughput between two snapshots of the same directory.
     pub fn between(earlier: &PassSnapshot, later: &PassSnapshot) -> Self {
         let finished = |all: &PassSnapshot| -> Vec<(u16, u64, u64)> {
             all.workers.iter().map(|w| (w.worker.0, w.epoch, w.finished)).collect()
@@ -200,11 +205,11 @@ fn grown(earlier: &[(u16, u64, u64)], later: &[(u16, u64, u64)]) -> u64 {
 }
 
 impl PassSnapshot {
-    /// Looks at the memory and the locks of a directory.
+    /// Takes a snapshot from a directory's shared memory and lock file.
     ///
     /// # Errors
     ///
-    /// The lock file cannot be used.
+    /// Returns an error if the lock file cannot be queried.
     pub fn take(ring: &PassRing, locks: &LockFile) -> io::Result<Self> {
         let taken_us = Clock.now().as_micros();
         let mut workers = worker_rows(ring, locks, taken_us)?;

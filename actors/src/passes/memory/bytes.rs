@@ -1,16 +1,16 @@
-//! The bytes of a slot, for who owns them. One of the two files with unsafe code.
+//! Exclusive access to the bytes of a slot. This is one of the two modules with unsafe code.
 //!
-//! Only the bytes of calls and replies are plain memory. They are reached through three tokens, each of
-//! which stands for a state of the slot's word:
+//! The bytes of calls and replies are the only shared memory that is not atomic. They can be
+//! accessed only through three kinds of token, each of which corresponds to a state of the slot:
 //!
-//! | token | state | what it may do | why it is alone |
+//! | Token | State | Allows | Why access is exclusive |
 //! |---|---|---|---|
-//! | [`FreeSlot`], [`WrittenSlot`] | FREE | write the call | the range's lock is held, and the slot's bit in the range's private bitmap was taken |
-//! | [`ClaimedCall`] | CLAIMED | read the call, write the reply | the word was compare-and-set to this worker, whose lock is held |
-//! | [`Arrived`] | DONE | read the reply | the range's lock is held, and its one `Drain` |
+//! | [`FreeSlot`], [`WrittenSlot`] | FREE | writing the call | The client holds its lock, and has cleared the slot's bit in its private bitmap. |
+//! | [`ClaimedCall`] | CLAIMED | reading the call, writing the reply | The worker holds its lock, and has claimed the slot by compare-and-swap. |
+//! | [`Arrived`] | DONE | reading the reply | The client holds its lock, and the thread holds the client's only `Drain`. |
 //!
-//! All are made here, by the two that hold a lock: `OwnedSlots`, a client's, and `OwnedWorker`, a
-//! worker's. That they are alone is argued across this file.
+//! Only `OwnedSlots` (for a client) and `OwnedWorker` (for a worker) create tokens, and both hold a
+//! lock. The whole safety argument is therefore contained in this file.
 
 use std::mem::ManuallyDrop;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};

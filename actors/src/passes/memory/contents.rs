@@ -1,4 +1,4 @@
-//! What a client puts into a slot, and what it finds there.
+//! The call that a client writes into a slot, and the reply that it reads back.
 
 use meshwork_protocol::passes::PassId;
 use meshwork_protocol::passes::frame::{Call, FrameError, Reply};

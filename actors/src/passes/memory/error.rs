@@ -1,4 +1,4 @@
-//! Why passes cannot be used in a directory.
+//! The error returned when a pass directory cannot be opened.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,119 +7,120 @@ use meshwork_protocol::limits::{PASS_LOCK_FILES_MAX, PASS_MAKING_WAIT};
 use meshwork_protocol::passes::files::FILE_NAME;
 use meshwork_protocol::passes::layout::{Geometry, GeometryError, HeaderError};
 
-/// Why passes cannot be used in a directory.
+/// The error returned when a pass directory cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// The operating system refused.
+    /// A filesystem operation failed.
     #[error("cannot {doing} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed, such as `open`.
         doing: &'static str,
-        /// With what.
+        /// The path that the operation was applied to.
         path: PathBuf,
-        /// Why not.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Others may write in the directory, or into its file, and so could hand this process calls and
+    /// Other users can write to the directory or its pass file, so they could inject calls and
     /// results.
     #[error("{} may be written by others (mode {mode:o}): chmod go-w it, or choose another", path.display())]
     Directory {
-        /// The directory or the file.
+        /// The path of the directory or file.
         path: PathBuf,
-        /// Its permissions.
+        /// The permission bits of the directory or file.
         mode: u32,
     },
-    /// The file is not one that this program reads.
+    /// The pass file is damaged or has an unsupported format.
     #[error("{}: {source}; stop every process that uses it, and remove it", path.display())]
     File {
-        /// The file.
+        /// The path of the pass file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem with the file's header.
         source: HeaderError,
     },
-    /// The file was made for other numbers than were asked for.
+    /// The existing pass file has a different geometry than the one requested.
     #[error(
         "{} was created with {found:?}, but {asked:?} was requested; request the same geometry or \
          use another directory",
         path.display()
     )]
     Geometry {
-        /// The file.
+        /// The path of the pass file.
         path: PathBuf,
-        /// What it is for.
+        /// The geometry of the existing file.
         found: Geometry,
-        /// What was asked for.
+        /// The requested geometry.
         asked: Geometry,
     },
-    /// Numbers that no file can be made for.
+    /// The requested geometry is invalid.
     #[error(transparent)]
     Numbers(#[from] GeometryError),
-    /// The place of the directory is taken.
+    /// The path exists but is not a directory.
     #[error("{} is not a directory", path.display())]
     NotADirectory {
-        /// What is there.
+        /// The path that was given as the directory.
         path: PathBuf,
     },
-    /// The directory, or the file, is another user's, who could cut the file while it is mapped.
+    /// The directory or one of its files belongs to another user, who could truncate the file while
+    /// it is mapped.
     #[error(
         "{} is owned by another user (uid {uid}); choose a directory that this process's user owns",
         path.display()
     )]
     Owner {
-        /// The directory or the file.
+        /// The path of the directory or file.
         path: PathBuf,
-        /// The user that it belongs to.
+        /// The user id of the owner.
         uid: u32,
     },
-    /// The lock file is not the one that the file was made with, so nobody can tell who is alive.
+    /// The lock file does not belong to the pass file, so it cannot show which processes are alive.
     #[error(
         "{} was removed while processes had it open; stop every process that uses the directory, \
          then remove {FILE_NAME} too",
         path.display()
     )]
     LocksReplaced {
-        /// The lock file.
+        /// The path of the lock file.
         path: PathBuf,
     },
-    /// The file is of another boot, and yet somebody uses it.
+    /// The pass file has a different boot id but is still in use, probably by another machine.
     #[error(
         "{} is in use by a process with a different boot id, probably on another machine; choose \
          a directory that machines do not share",
         path.display()
     )]
     OtherBoot {
-        /// The file.
+        /// The path of the pass file.
         path: PathBuf,
     },
-    /// Another process has been making the file for too long.
+    /// Another process started to create the pass file and did not finish within 30 seconds.
     #[error(
         "timed out after {PASS_MAKING_WAIT:?} waiting for another process to create {}; check \
          whether that process is suspended",
         path.display()
     )]
     Stuck {
-        /// The file.
+        /// The path of the pass file.
         path: PathBuf,
     },
-    /// Too many are open in this process.
+    /// This process already has the maximum of 256 pass directories open.
     #[error(
         "this process already has {PASS_LOCK_FILES_MAX} pass directories open, which is the \
          limit; close one first"
     )]
     TooMany,
-    /// There are no passes to look at.
+    /// The directory has no current pass file to inspect.
     #[error("no passes at {}: {missing}", path.display())]
     Nothing {
-        /// Where they were looked for.
+        /// The path of the directory.
         path: PathBuf,
-        /// What is not there, and what to do.
+        /// A description of what is missing and what to do about it.
         missing: &'static str,
     },
 }
 
 impl OpenError {
-    /// Whether trying again later may help.
+    /// Returns `true` if opening the directory later may succeed.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Stuck { .. } | Self::TooMany)
     }

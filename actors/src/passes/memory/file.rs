@@ -1,9 +1,13 @@
-//! The pass file: made, checked, mapped.
+//! Creates, validates and maps the pass file.
 //!
-//! It is made beside its place and linked into it when it is whole, so nobody ever sees half of one; it
-//! is checked before it is mapped, and never cut while anyone may have it mapped. Its fixed part has
-//! memory behind it before it is mapped, and a buffer gets some before it is first written
-//! ([`MappedFile::commit`]), so a full filesystem is an error and not a SIGBUS.
+//! The file is written under a temporary name and linked into place when complete, so no process
+//! sees a partial file. It is validated before it is mapped, and never truncated while it may be
+//! mapped.
+//!
+//! Space is allocated for the fixed part before mapping, and for each buffer before its first write
+//! ([`MappedFile::commit`]). A full filesystem therefore causes an error instead of a SIGBUS. A
+//! filesystem without `fallocate` is rejected, because allocating by writing zeros could overwrite
+//! concurrent writes from other processes.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;

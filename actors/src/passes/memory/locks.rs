@@ -1,7 +1,12 @@
-//! The lock file: who holds which row.
+//! The lock file, which shows which workers and clients are alive.
 //!
-//! It is never mapped. Each participant holds an open-file-description lock on the byte of its row, and
-//! the kernel frees it when the process ends, however it ends: that is the proof of death.
+//! Each worker and client holds an open file description (OFD) lock on the byte for its row. The
+//! kernel releases the lock when the process exits for any reason, so a free lock proves that the
+//! holder is gone. The file is never mapped.
+//!
+//! The lock file and the pass file contain the same instance id. A lock file that was deleted and
+//! recreated while in use would make live processes look dead, so a mismatch is rejected. So is a
+//! file that belongs to another user, and a pass file from another boot whose locks are still held.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};

@@ -1,13 +1,14 @@
-//! Memory that several processes map, the locks that the kernel frees with a process, and what happens
-//! to both at `fork`. One of the two files with unsafe code.
+//! Shared memory mappings, OFD locks, and their handling across `fork`. This is one of the two
+//! modules with unsafe code.
 //!
-//! **A mapping** is reached as [`Section`]s of records. A record is made of atomics, so any process may
-//! write any of it at any time; the plain bytes that some records hold, and the buffers behind them,
-//! are handed out as raw pointers alone, to the tokens of [`bytes`](super::bytes).
+//! A mapping is accessed as [`Section`]s of records. Records consist of atomics, so any process may
+//! write them at any time. Non-atomic bytes, in records and in the buffers after them, are exposed
+//! only as raw pointers, and only to the tokens in [`bytes`](super::bytes).
 //!
-//! **A lock** is an open-file-description lock, which belongs to the *open file*, and a forked child
-//! shares that. So a child gives its copy up in the handler that runs at `fork`, has no mapping, and
-//! is refused by every handle, which asks its [`ProcessMark`].
+//! An open file description (OFD) lock belongs to the open file, which a forked child shares with
+//! its parent. A `fork` handler therefore drops the child's copy. The child does not inherit the
+//! mapping either, and every handle detects the fork through its [`ProcessMark`] and refuses to
+//! work.
 
 use std::cell::UnsafeCell;
 use std::fs::File;

@@ -1,9 +1,9 @@
-//! The pass file and its lock file, in this process.
+//! Access to the pass file and its lock file.
 //!
-//! Two files have unsafe code: `map`, the mapping with its locks and what happens to both at `fork`,
-//! and `bytes`, the bytes of a slot with their three tokens. Everything else is safe code over these:
-//! the files (`file`, `locks`), the records (`rows`, `ring`), and the parts in them of a client
-//! (`range`) and of a worker ([`seat`]).
+//! Two modules contain unsafe code: `map` (mappings, locks and `fork` handling) and `bytes` (the
+//! contents of slots). The others are safe code on top of them: `file` and `locks` open the files,
+//! `rows` and `ring` expose the records, `range` is a client's view, and [`seat`] is a worker's
+//! view.
 
 #[allow(unsafe_code, reason = "plain bytes in memory that several processes map")]
 pub mod bytes;

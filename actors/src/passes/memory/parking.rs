@@ -1,4 +1,4 @@
-//! Waiting: for a moment, or until woken, by threads of any process that maps the word.
+//! Spinning and futex waits, for threads in any process that maps the same memory.
 
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Release;

@@ -1,7 +1,8 @@
-//! How far a running pass is: one report in each worker's row, the newest, under a sequence lock.
+//! Progress reports of running passes. Each worker's row holds the latest one, under a seqlock.
 //!
-//! A report names the claim that it is of, and counts only while the slot's word is that claim. So nothing is written
-//! for a pass that reports nothing, and a worker that is killed in the middle of a report holds no reader up.
+//! A report records the claim that it belongs to, and is valid only while the slot still has that
+//! claim. A pass that never reports therefore costs no writes, and a worker killed in the middle of
+//! a report cannot block a reader.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::fence;
@@ -17,17 +18,17 @@ use super::rows::ProgressRecord;
 /// Readings of a report that is being written, before the reader leaves it to its next look.
 const READS_MAX: u32 = 64;
 
-/// What the closure of a running pass has reported last.
+/// The latest progress report of a running pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PassProgress {
-    /// Which pass.
+    /// The id of the pass.
     pub pass: PassId,
-    /// The mark that was put with it.
+    /// The tag that the pass was submitted with.
     pub tag: u64,
-    /// Which run of it, from zero.
+    /// The attempt number, counted from 0.
     pub attempt: u8,
-    /// How far it is.
+    /// The progress that the closure reported.
     pub progress: Progress,
 }
 

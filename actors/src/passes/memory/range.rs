@@ -1,4 +1,5 @@
-//! A client's range of slots: what is free, what waits, what is done and was not taken.
+//! A client's range of slots. Tracks which are free, which are waiting, and which hold an
+//! uncollected reply.
 
 use std::io;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! The pass memory of one directory, in this process: its records, and the rules over them.
+//! A typed view of a pass directory's shared memory.
 //!
-//! The rules are in [`meshwork_protocol::passes`]; here they meet the memory. All records are atomics
-//! ([`rows`](super::rows)); the bytes of calls and replies are reached by the tokens of
-//! [`bytes`](super::bytes) alone.
+//! This module applies the rules in [`meshwork_protocol::passes`] to that memory. All records
+//! consist of atomics (see [`rows`](super::rows)). The bytes of calls and replies are accessed only
+//! through the tokens in [`bytes`](super::bytes).
 
 use std::cell::UnsafeCell;
 use std::fmt;

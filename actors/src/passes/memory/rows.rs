@@ -1,5 +1,7 @@
-//! The records of the pass file as structs of atomics: any process may write any of them at any time,
-//! and this one stays sound. Their offsets are asserted against the table in
+//! The records of the pass file, as structs of atomics.
+//!
+//! Because every field is atomic, another process can write any value at any time without causing
+//! undefined behaviour in this one. Field offsets are checked at compile time against
 //! [`meshwork_protocol::passes::layout`].
 
 use std::cell::UnsafeCell;

@@ -1,4 +1,4 @@
-//! A worker's place.
+//! A worker's locked row in the pass file, through which it claims passes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;

@@ -1,4 +1,4 @@
-//! The users whose files are trusted.
+//! Ownership and permission checks on a pass directory and its files.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

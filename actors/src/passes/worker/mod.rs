@@ -1,4 +1,4 @@
-//! Workers: threads that run the passes of this process's closures.
+//! Pass workers: the threads that run this process's registered closures.
 
 pub mod registry;
 pub mod thread;

@@ -1,7 +1,7 @@
-//! The closures that a process runs passes of, by id and by name.
+//! The registry of closures that this process's workers can run.
 //!
-//! A closure may use the registry while it runs, to run another closure or to register one: no lock
-//! is held during a run.
+//! No lock is held while a closure runs, so a closure may use the registry to call or register
+//! another one.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -16,25 +16,28 @@ use meshwork_protocol::trace::TraceContext;
 use crate::passes::memory::bytes::ReplyWriter;
 use crate::passes::memory::ring::PassRing;
 
-/// What a closure is given.
+/// The arguments and context that a closure receives for one pass.
 #[derive(Clone, Copy, Debug)]
 pub struct PassCall<'a> {
-    /// The arguments, where they lie in shared memory. In a child that the closure forks they are
-    /// not mapped.
+    /// The arguments, borrowed from shared memory. They are not mapped in a child that the closure
+    /// forks.
     pub args: &'a [u8],
-    /// Which pass this is.
+    /// The id of the pass.
     pub pass: PassId,
-    /// Which run of it, from zero: more than zero means that a worker died before.
+    /// The attempt number, counted from 0. A higher number means that a worker died during an
+    /// earlier attempt.
     pub attempt: u8,
-    /// What to fence writes with: greater at every run of the pass, and nobody else's.
+    /// A token that is unique to this attempt and increases with each attempt of the pass. Use it
+    /// to reject writes from stale attempts.
     pub fencing_token: u64,
-    /// The registry that the closure is of.
+    /// The registry that contains the closure.
     pub registry: &'a PassRegistry,
-    /// Where it runs. It is here so that a call can be copied with other arguments.
+    /// An opaque reference to the pass's slot. It is public so that a `PassCall` can be copied with
+    /// different arguments.
     pub place: PassPlace<'a>,
 }
 
-/// The slot of a pass, while a worker runs it.
+/// An opaque reference to the shared-memory slot of a running pass.
 #[derive(Clone, Copy)]
 pub struct PassPlace<'a> {
     pub(super) ring: &'a PassRing,
@@ -48,11 +51,14 @@ impl fmt::Debug for PassPlace<'_> {
 }
 
 impl PassCall<'_> {
-    /// Says how far the closure is: `done` of `total` steps (0 where their number is not known), and what it does, of which
-    /// 256 bytes are kept. Its submitter and `meshwork passes` see it while the pass runs.
+    /// Reports that the closure has completed `done` of `total` steps.
     ///
-    /// It waits for nobody and allocates nothing: each report overwrites the last, and one that nobody has seen by the
-    /// end of the pass is lost. In a child that the closure forks it does nothing.
+    /// Use 0 for `total` if it is unknown. `note` describes the current step and is truncated to
+    /// 256 bytes. The submitter and `meshwork passes` can see the report while the pass runs.
+    ///
+    /// This method neither blocks nor allocates. Each report overwrites the previous one, and a
+    /// report that is still unread when the pass finishes is lost. In a forked child, this method
+    /// does nothing.
     pub fn progress(&self, done: u64, total: u64, note: impl AsRef<str>) {
         let PassPlace { ring, claim } = self.place;
         if ring.is_here() {
@@ -60,36 +66,40 @@ impl PassCall<'_> {
         }
     }
 
-    /// The trace that the submitter gave the pass, if it did; none in a child that the closure forks.
+    /// Returns the trace context that the pass was submitted with, if any. Returns `None` in a
+    /// forked child.
     pub fn trace_context(&self) -> Option<TraceContext> {
         let PassPlace { ring, claim } = self.place;
         ring.is_here().then(|| ring.trace(claim.slot))?
     }
 }
 
-/// Where a closure writes its result, piece by piece.
+/// A writer that lets a closure write its result directly into shared memory.
 #[derive(Debug)]
 pub struct PassReply<'w, 'r>(pub(in crate::passes) &'w mut ReplyWriter<'r>);
 
 impl PassReply<'_, '_> {
-    /// Appends to the result. What is longer than a payload in the end is reported as such, and
-    /// never cut.
+    /// Appends bytes to the result.
+    ///
+    /// A result that exceeds the payload size is never truncated. The pass completes with `TooLong`
+    /// instead.
     #[inline]
     pub fn write(&mut self, bytes: &[u8]) {
         self.0.write(bytes);
     }
 }
 
-/// A closure: reads the call, writes the result, or says why there is none.
+/// A type-erased pass closure. It reads the call, and either writes a result or returns an error
+/// message.
 pub type Closure =
     dyn Fn(&PassCall<'_>, &mut PassReply<'_, '_>) -> Result<(), String> + Send + Sync;
 
-/// A registered closure.
+/// A pass closure together with its name.
 #[derive(Clone)]
 pub struct Registered {
-    /// What it is called; empty for one that is known by its id alone.
+    /// The closure's name, or the empty string if it was registered by id.
     pub name: Arc<str>,
-    /// What it does.
+    /// The function that runs a pass.
     pub run: Arc<Closure>,
 }
 
@@ -99,23 +109,36 @@ impl fmt::Debug for Registered {
     }
 }
 
-/// Why a closure was not registered.
+/// The error returned when a closure cannot be registered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RegisterError {
-    /// Another closure has the id: of the same name, or of a name with the same hash.
+    /// Another closure has the same id, because it has the same name or a name with the same hash.
     #[error("closure {id} ({name:?}) is taken by {by:?}: unregister that, or choose another name")]
     Taken {
-        /// The id.
+        /// The id that is already in use.
         id: ClosureId,
-        /// The name that was to be registered.
+        /// The name of the closure that was being registered.
         name: String,
-        /// The name that has it.
+        /// The name of the closure that already has the id.
         by: String,
     },
 }
 
-/// The registry. Clones are the same registry.
+/// The set of closures that this process's workers can run.
+///
+/// Clones refer to the same registry. Closures can be added and removed while workers are running.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::passes::worker::registry::PassRegistry;
+/// let registry = PassRegistry::new();
+/// registry.register("reverse", |call| {
+///     Ok::<_, String>(call.args.iter().rev().copied().collect::<Vec<u8>>())
+/// })?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Default)]
 pub struct PassRegistry(Arc<Shared>);
 
@@ -147,17 +170,18 @@ impl fmt::Debug for PassRegistry {
 }
 
 impl PassRegistry {
-    /// A registry without closures.
+    /// Creates an empty registry.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Registers a closure by name: it is given the arguments, and returns the result's bytes or an
-    /// error.
+    /// Registers a closure under `name`, and returns the id derived from that name.
+    ///
+    /// The closure receives the call, and returns the bytes of its result or an error.
     ///
     /// # Errors
     ///
-    /// [`RegisterError::Taken`]; the other closure stays.
+    /// Returns [`RegisterError::Taken`] if the id is in use. The existing closure stays registered.
     pub fn register<F, R, E>(&self, name: &str, closure: F) -> Result<ClosureId, RegisterError>
     where
         F: Fn(&PassCall<'_>) -> Result<R, E> + Send + Sync + 'static,
@@ -169,11 +193,11 @@ impl PassRegistry {
         Ok(id)
     }
 
-    /// Registers a closure by an id of the caller's choice.
+    /// Registers an unnamed closure under an id of the caller's choice.
     ///
     /// # Errors
     ///
-    /// As [`register`](Self::register).
+    /// Returns [`RegisterError::Taken`] if the id is in use.
     pub fn register_id<F, R, E>(&self, id: ClosureId, closure: F) -> Result<(), RegisterError>
     where
         F: Fn(&PassCall<'_>) -> Result<R, E> + Send + Sync + 'static,
@@ -183,11 +207,11 @@ impl PassRegistry {
         self.insert(id, "", returning(closure))
     }
 
-    /// Registers a closure that writes its result where it is read, without a buffer between.
+    /// Registers a closure that writes its result directly into shared memory, which avoids a copy.
     ///
     /// # Errors
     ///
-    /// As [`register`](Self::register).
+    /// Returns [`RegisterError::Taken`] if the id derived from `name` is in use.
     pub fn register_writing<F, E>(&self, name: &str, closure: F) -> Result<ClosureId, RegisterError>
     where
         F: Fn(&PassCall<'_>, &mut PassReply<'_, '_>) -> Result<(), E> + Send + Sync + 'static,
@@ -201,11 +225,11 @@ impl PassRegistry {
         Ok(id)
     }
 
-    /// Registers a closure that is boxed already.
+    /// Registers a type-erased closure under the given id and name.
     ///
     /// # Errors
     ///
-    /// As [`register`](Self::register).
+    /// Returns [`RegisterError::Taken`] if the id is in use.
     pub fn insert(
         &self,
         id: ClosureId,
@@ -227,7 +251,8 @@ impl PassRegistry {
         Ok(())
     }
 
-    /// Forgets a closure: workers of this process take no more passes of it. Whether there was one.
+    /// Removes a closure, so that this process's workers stop taking its passes. Returns `true` if
+    /// it was registered.
     pub fn unregister(&self, id: ClosureId) -> bool {
         let was = self.0.write().remove(&id).is_some();
         if was {
@@ -242,17 +267,17 @@ impl PassRegistry {
         watchers.retain(|watcher| watcher());
     }
 
-    /// The closure of an id.
+    /// Returns the closure registered under `id`, if any.
     pub fn find(&self, id: ClosureId) -> Option<Registered> {
         self.0.read().get(&id).cloned()
     }
 
-    /// Every closure.
+    /// Returns all registered closures with their ids, in no particular order.
     pub fn all(&self) -> Vec<(ClosureId, Registered)> {
         self.0.read().iter().map(|(id, closure)| (*id, closure.clone())).collect()
     }
 
-    /// Grows with every change.
+    /// Returns a number that increases whenever a closure is added or removed.
     #[inline(always)]
     pub fn version(&self) -> u64 {
         self.0.version.load(Ordering::Acquire)

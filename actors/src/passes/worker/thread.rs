@@ -1,4 +1,4 @@
-//! A worker: one thread that claims passes, runs their closures and writes the replies.
+//! A worker thread, which claims passes, runs their closures and writes the replies.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -23,16 +23,16 @@ use crate::passes::memory::seat::WorkerSeat;
 use crate::runtime::clock::Clock;
 use crate::runtime::guard::guarded;
 
-/// How a worker behaves.
+/// Options for a [`WorkerThread`].
 #[derive(Clone, Debug, Default)]
 pub struct WorkerOptions {
-    /// What it is called, in up to 48 bytes.
+    /// The worker's name, truncated to 48 bytes. Defaults to the empty string.
     pub name: String,
-    /// What it does while there is nothing to do.
+    /// Whether the worker spins or sleeps while idle. Defaults to [`Spin::Adaptive`].
     pub spin: Spin,
 }
 
-/// A worker that runs.
+/// A handle to a running worker thread. Dropping it stops the worker after its current pass.
 #[derive(Debug)]
 pub struct WorkerThread {
     index: WorkerIndex,
@@ -56,12 +56,15 @@ impl Stop {
 }
 
 impl WorkerThread {
-    /// Joins, and starts the thread. It leaves when it is told to, when this is dropped, or with the
-    /// process.
+    /// Joins the pass directory as a worker, and starts a thread that runs the closures in
+    /// `registry`.
+    ///
+    /// The thread runs until it is stopped, the handle is dropped, or the process exits.
     ///
     /// # Errors
     ///
-    /// [`JoinError`].
+    /// Returns a [`JoinError`] if the worker cannot join the directory or the thread cannot be
+    /// started.
     pub fn spawn(
         host: &Arc<PassHost>,
         registry: PassRegistry,
@@ -89,18 +92,18 @@ impl WorkerThread {
         Ok(Self { index, stop, thread: Some(thread) })
     }
 
-    /// Its row.
+    /// Returns the worker's index in the directory's table of workers.
     pub fn index(&self) -> WorkerIndex {
         self.index
     }
 
-    /// Tells it to leave after the pass that it runs. Does not wait for that.
+    /// Signals the worker to exit after its current pass, and returns without waiting.
     pub fn stop(&self) {
         self.stop.asked.store(true, Release);
         self.stop.wake();
     }
 
-    /// Tells it to leave, and waits until it has.
+    /// Signals the worker to exit after its current pass, and blocks until it has exited.
     pub fn join(mut self) {
         self.stop();
         if let Some(thread) = self.thread.take() {

@@ -1,4 +1,4 @@
-//! The requests that change jobs, and what each is answered once their batch was committed.
+//! The requests that modify jobs, and how each reply is built after its batch has committed.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 

@@ -1,8 +1,8 @@
-//! Claims: which jobs, by the rules of [`ClaimTurns`], and whose they are then.
+//! Claims due jobs for a node, in the order decided by [`ClaimTurns`].
 //!
-//! The rules look at due jobs in a [`Window`]. What they lack is read and locked, so that nobody else takes it
-//! meanwhile; rows that somebody else has locked are passed by. What was locked and is not taken is free again
-//! with the end of the transaction.
+//! The rules see due jobs through a [`Window`], which is filled on demand. Rows are locked as they
+//! are read, so that no other node can claim them, and rows locked by others are skipped. Rows that
+//! were locked but not claimed are released when the transaction ends.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound::{Excluded, Unbounded};

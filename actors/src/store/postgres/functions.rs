@@ -1,5 +1,7 @@
-//! The functions of a meshwork database in PostgreSQL: what other programs call, and what takes several statements
-//! that each have to see what was committed before them.
+//! The SQL functions that meshwork installs in PostgreSQL.
+//!
+//! They provide the interface for other programs, and implement operations whose statements must
+//! each see the latest committed data.
 
 /// What jobs mean to others.
 pub(super) const SETTLE: &str = r#"

@@ -1,4 +1,4 @@
-//! Jobs that are accepted in a transaction of the caller's own.
+//! Enqueues a job inside a transaction that belongs to the caller.
 
 use meshwork_protocol::id::{JobId, NodeId, QueueName};
 use meshwork_protocol::job::{JobSpec, Terms};

@@ -1,4 +1,4 @@
-//! The new jobs of a batch.
+//! Inserts the new jobs of a batch, and detects duplicate ids and unique keys.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,6 +1,7 @@
-//! What waits for one connection, and is done together.
+//! The queue of requests for one connection.
 //!
-//! Carries a [`Batcher`]: while one batch is under the server's hands the next one gathers.
+//! It drives a [`Batcher`]: while the server executes one batch, new requests accumulate for the
+//! next.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,8 +1,9 @@
-//! What changes leases, and takes from a generation that ended what it held.
+//! Registers, renews and reaps leases, and releases the jobs of a generation that has ended.
 //!
-//! A renewal changes no column that a key has, so it does not wait for the transactions that hold the node's
-//! row against those who end its lease. What jobs that ended by this mean to others is settled after the commit: it
-//! undoes no renewal, and keeps nobody from taking a dead node's jobs.
+//! A renewal updates no key column, so it does not wait for transactions that have locked the
+//! node's row to prevent reaping. If jobs finish as a result of a lease operation, their dependants
+//! are updated after the commit. That work can therefore neither roll back a renewal nor delay the
+//! takeover of a dead node's jobs.
 
 use meshwork_protocol::id::{FencingToken, Generation, NodeId, Owner, StoreId};
 use meshwork_protocol::job::Claim;

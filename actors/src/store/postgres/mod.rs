@@ -1,17 +1,18 @@
-//! The store for more than one machine: a PostgreSQL database, or another server that speaks its protocol.
+//! `PostgresStore` keeps jobs in PostgreSQL, or a compatible server, for meshes that span machines.
 //!
-//! Owns four connections and a pool; receives every message of a store; sends nothing. It blocks no thread.
-//! When it dies, what has arrived is still done and answered, and nothing else.
+//! It owns four connections and a pool. It receives every store request, sends only replies, and
+//! never blocks a thread. If it dies, the requests that it has already received still complete.
 //!
-//! Claims have a connection, leases another, which nothing else is ever in front of, what changes jobs a third, and
-//! inserts that may take long or have to wait for somebody a fourth; reads share a pool. What arrives for a connection
-//! while it is busy is done together. Times are the server's, so no clock of a node counts.
+//! The four connections serve claims, leases, job updates, and inserts that may be slow or wait for
+//! a lock. Lease requests therefore never queue behind other work. Reads use the pool. Requests
+//! that arrive while a connection is busy are batched. All times come from the server, so node
+//! clocks do not matter.
 //!
-//! The transactions of users add rows, and lock none that is there: whatever they do, claims, leases, starts and ends
-//! go on.
+//! Users' transactions only add rows and never lock existing ones, so they cannot block claims,
+//! leases, job starts or completions.
 //!
-//! Invariant: an answer is sent after the commit that it depends on, and says what became of it, also where the
-//! connection breaks in the middle.
+//! Invariant: a reply is sent only after the commit that it depends on, and reports the true
+//! outcome of that commit even if the connection breaks during it.
 
 mod answers;
 mod claims;

@@ -1,5 +1,7 @@
-//! What a database says of jobs that came by nobody's deque: those that were accepted in a user's transaction,
-//! or by another program. A notice is a hint; without it a job waits for the next poll.
+//! Listens for PostgreSQL notifications about jobs enqueued in a user's transaction or by another
+//! program.
+//!
+//! A notification is only a hint. If it is lost, the job is found by the next poll.
 
 use std::future::poll_fn;
 

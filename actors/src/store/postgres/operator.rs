@@ -1,4 +1,4 @@
-//! What people ask of the jobs: which there are, and what became of one.
+//! The queries behind operator commands: listing jobs and reading the details of one job.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The address of a PostgreSQL database, and how it is used.
+//! Parses PostgreSQL URLs, and holds the options of the PostgreSQL store.
 
 use std::env;
 use std::fmt;
@@ -13,31 +13,47 @@ use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 
 use crate::store::limits::{BUSY_WAIT, CONNECT_WAIT, CONNECTIONS_MAX, KEEPALIVE, SILENCE_MAX};
 
-/// A PostgreSQL database, and how it is used.
+/// The address and options of a PostgreSQL store.
 ///
-/// Made of a URL, as `psql` takes it: `postgres://user:password@host:port/database`, or
-/// `postgres:///database?host=/run/postgresql` for a Unix socket. After a `?` come the settings of libpq
-/// that [`tokio_postgres::Config`] knows, and `sslrootcert`. `sslmode` means what it means there: `prefer`
-/// (the default) and `require` encrypt, and ask for no certificate that is known; `verify-full` does, of the
-/// system's or those in `sslrootcert`.
+/// The address is a URL as accepted by `psql`: `postgres://user:password@host:port/database`, or
+/// `postgres:///database?host=/run/postgresql` for a Unix socket. The query string may contain
+/// `sslrootcert` and any libpq parameter that [`tokio_postgres::Config`] supports.
 ///
-/// Without a password in it, that of the environment's `PGPASSWORD` is used.
+/// `sslmode` has the same meaning as in libpq. `prefer` (the default) and `require` encrypt the
+/// connection without verifying the server's certificate. `verify-full` verifies it against
+/// `sslrootcert`, or against the system's root certificates if that is not set.
 ///
-/// Its text, by `Display` and `Debug`, has no password.
+/// If the URL has no password, the `PGPASSWORD` environment variable is used. The `Display` and
+/// `Debug` output never includes the password.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::store::postgres::PostgresOptions;
+/// let mut options = PostgresOptions::new("postgres://app@localhost/jobs?sslmode=verify-full")?;
+/// options.connections = 16;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone)]
 pub struct PostgresOptions {
     url: String,
     pub(super) config: Config,
     pub(super) verify: Option<Verify>,
-    /// How long a request waits for the server, be it slow or away, before it fails. Default: 10 s.
+    /// How long a request waits for a slow or unavailable server before it fails. Defaults to 10
+    /// seconds.
     pub busy_wait: Duration,
-    /// Handlers that may have a transaction at once; the others wait. Default: 8. Beside these a node has four
-    /// connections for its store, one that listens, and up to four for reads.
+    /// The maximum number of handlers that can hold a transaction at once. Further handlers wait.
+    /// Defaults to 8.
+    ///
+    /// In addition to these connections, a node uses four for the store, one for notifications, and
+    /// up to four for reads.
     pub connections: usize,
-    /// Whether the tables are made where there are none, and updated where they are older. Default: yes; a
-    /// program that only looks should not lock older nodes out.
+    /// Whether to create a missing schema and migrate an older one. Defaults to `true`.
+    ///
+    /// Set this to `false` in a read-only tool, because a migration locks out nodes of older
+    /// versions.
     pub upgrade: bool,
-    /// What a crash costs the jobs that were running.
+    /// How many node crashes and lease expiries a running job survives before it is marked as dead.
     pub crash_rule: CrashRule,
 }
 
@@ -48,7 +64,7 @@ pub(super) struct Verify {
     pub(super) roots: Option<PathBuf>,
 }
 
-/// A text that is not the URL of a PostgreSQL database.
+/// The error returned when a string is not a valid PostgreSQL URL.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{reason}; expected postgres://user:password@host:port/database, or \
@@ -59,10 +75,12 @@ pub struct UrlError {
 }
 
 impl PostgresOptions {
-    /// The default options for the database at `url`.
+    /// Parses `url` and returns the default options for that database. This does not connect.
     ///
     /// # Errors
-    /// [`UrlError`], which does not repeat the URL.
+    ///
+    /// Returns a [`UrlError`] if the URL is invalid. The error does not include the URL, which may
+    /// contain a password.
     pub fn new(url: &str) -> Result<Self, UrlError> {
         let failed = |reason: &str| UrlError { reason: reason.to_owned() };
         if !["postgres://", "postgresql://"].iter().any(|scheme| url.starts_with(scheme)) {
@@ -155,12 +173,12 @@ impl PostgresOptions {
         })
     }
 
-    /// The URL that it was made of, without the password.
+    /// Returns the original URL without its password.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// The password, for the environment of another process ([`PASSWORD_VARIABLE`]).
+    /// Returns the password, for example to pass it to another process in [`PASSWORD_VARIABLE`].
     pub fn password(&self) -> Option<String> {
         self.config.get_password().map(|password| String::from_utf8_lossy(password).into_owned())
     }

@@ -1,7 +1,7 @@
-//! One database, and the connections to it.
+//! Opens connections to the PostgreSQL database, migrates its schema, and verifies its identity.
 //!
-//! Invariant: every connection is to the database that the store was opened with, by its number; to
-//! another one, nothing is written.
+//! Invariant: the store writes only to the database that it was opened on, which it recognizes by
+//! the store id.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};

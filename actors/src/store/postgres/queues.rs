@@ -1,4 +1,4 @@
-//! Queues: which are paused, and what waits in them.
+//! Pauses, resumes and lists queues.
 
 use meshwork_protocol::id::QueueName;
 use meshwork_protocol::store::{ListQueues, QueueStatus, SetPaused};

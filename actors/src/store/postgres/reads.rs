@@ -1,4 +1,4 @@
-//! What changes nothing. Each read has a connection of the pool, so a slow one holds nobody up.
+//! Read-only requests. Each uses its own pooled connection, so a slow read does not delay writes.
 
 use std::future::Future;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What the new jobs of a batch ask of others, and of each other.
+//! Handles the prerequisites of new jobs, including references to jobs in the same batch.
 
 use std::collections::HashSet;
 

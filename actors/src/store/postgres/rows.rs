@@ -1,5 +1,7 @@
-//! Rows as the protocol knows them: PostgreSQL's numbers have a sign, and its texts any content but zero
-//! bytes.
+//! Converts between PostgreSQL rows and protocol types.
+//!
+//! PostgreSQL integers are signed, and text columns may hold anything except NUL bytes, so values
+//! need checking.
 
 use std::time::Duration;
 

@@ -1,12 +1,13 @@
-//! The tables of a meshwork database in PostgreSQL, one migration a version.
+//! The PostgreSQL schema, as one migration per version.
 //!
-//! They stand in a schema of their own, `meshwork`, so that an application may have its tables in the same
-//! database. `jobs` is append-only and holds what never changes; `job_states` is narrow and holds what does,
-//! under the same `id`. People and other programs read the view `meshwork.job`.
+//! All tables are in the `meshwork` schema, so an application can keep its own tables in the same
+//! database. `jobs` is append-only and holds each job's immutable data. `job_states` is narrow and
+//! holds the mutable state under the same `id`. Operators and other programs read the view
+//! `meshwork.job`.
 //!
-//! A number in column `state` is that of [`JobState`](meshwork_protocol::job::JobState), but for one: a job
-//! that runs is in state 2 and has `started`. So a start changes no column that an index knows, and
-//! PostgreSQL writes a row, and nothing into the indexes.
+//! The `state` column holds the number of a [`JobState`](meshwork_protocol::job::JobState), with
+//! one exception: a running job has state 2 (claimed) and a value in `started`. Starting a job
+//! therefore changes no indexed column, and PostgreSQL does not have to update any index.
 
 use super::functions::{ENQUEUE, SETTLE};
 

@@ -1,4 +1,5 @@
-//! What a server says of itself, with or without tables of meshwork.
+//! Queries a server's settings and the user's privileges, whether or not the meshwork schema
+//! exists.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! A connection of the store's own, and transactions over it.
+//! One of the store's own connections, with transactions that survive reconnection.
 //!
-//! Invariant: a transaction is answered by what became of it. Where the connection breaks before its commit
-//! was sent, the server undoes it, and it is done again; where it breaks afterwards, the server is asked
-//! whether it was committed before anybody is told anything.
+//! Invariant: the caller learns the true outcome of its transaction. If the connection breaks
+//! before the commit is sent, the server rolls back and the transaction is retried. If it breaks
+//! afterwards, the session asks the server whether the commit succeeded before it replies.
 
 use std::borrow::Cow;
 use std::collections::HashMap;

@@ -1,8 +1,10 @@
-//! What jobs mean to others: the next one of a serial key, those that wait for one that has ended.
+//! Releases the jobs that wait for a finished job: its dependants, and the next job with its serial
+//! key.
 //!
-//! That is settled in the transaction that ends or inserts them, as the last thing there. What cannot be done at once,
-//! and what comes by the transactions of others, is left unsettled, for the next claim or renewal of any node. These
-//! have a transaction of their own for it: none of it can cost a node its lease, or its claims.
+//! This is normally the last step of the transaction that finishes or inserts a job. Work that
+//! cannot be done immediately, or that comes from a user's transaction, is recorded as unsettled.
+//! The next claim or lease renewal on any node processes it in a separate transaction, so a failure
+//! cannot cost that node its lease or its claims.
 
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::limits::{EXPIRE_MAX, SETTLE_MAX};

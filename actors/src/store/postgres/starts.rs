@@ -1,8 +1,11 @@
-//! The numbers of starts, and those starts of which nobody knows whether they were committed.
+//! Numbers job starts, and undoes starts whose commit could not be confirmed.
 //!
-//! Where a connection breaks in a commit, and no other can be made for long, who had asked is told that it has failed,
-//! and runs none of those jobs. Should the server have committed it all the same, their starts are taken back later:
-//! their numbers tell them from all others.
+//! A running job is stored as a claimed job with a start number, so that a start changes no indexed
+//! column.
+//!
+//! If the connection breaks during a commit and cannot be restored in time, the caller gets an
+//! error and runs none of the jobs. The server may have committed the starts anyway. They are then
+//! undone later, identified by their numbers.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! The statements that change jobs. Each takes arrays, and answers with the places in them that it changed.
+//! The SQL statements that modify jobs. Each takes arrays and returns the positions that it
+//! changed.
 
 use super::rows::whole_job;
 

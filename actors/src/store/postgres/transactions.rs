@@ -1,8 +1,7 @@
-//! Transactions that end together with a job: what its handler writes is committed with the record of its
-//! success, or neither is.
+//! Transactions that commit a handler's writes atomically with the success of its job.
 //!
-//! Invariant: of the runs of a job, whatever becomes of their nodes, one commits. The commit is fenced by the
-//! token of the run's claim, in the same transaction.
+//! Invariant: at most one attempt of a job commits, whatever happens to the nodes. The transaction
+//! checks the fencing token of the attempt's claim before it commits.
 
 use std::fmt;
 use std::ops::Deref;

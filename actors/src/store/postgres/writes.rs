@@ -1,14 +1,15 @@
-//! What changes jobs, many requests in one transaction.
+//! Executes a batch of job updates in one transaction.
 //!
-//! What the requests of a batch ask for is gathered by kind, and each kind is one statement over arrays:
-//! all are sent in one round trip, whatever the number of requests and jobs. They are concurrent, so the
-//! order of the kinds is as good as any.
+//! Updates are grouped by kind, and each kind is one statement over arrays. All statements are sent
+//! in one round trip, however many requests and jobs there are. The requests are concurrent, so any
+//! order of the kinds is valid.
 //!
-//! Invariant: a request whose owner must have a lease changes nothing without one. The owners' rows are locked
-//! first, against those who end leases and not against renewals.
+//! Invariant: a request that requires a lease changes nothing if its owner has none. The owners'
+//! rows are locked first, in a mode that blocks reaping but not renewal.
 //!
-//! An insert may meet a unique key or an id that somebody else's transaction has not committed yet, and a large one
-//! takes its time. Such inserts have a connection of their own: the starts and ends of jobs wait for neither.
+//! An insert may be large, or may have to wait for an uncommitted transaction with the same id or
+//! unique key. Such inserts use a separate connection, so that they do not delay job starts and
+//! completions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::rc::Rc;

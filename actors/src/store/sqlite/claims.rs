@@ -1,4 +1,4 @@
-//! Claims: which jobs, by the rules of `ClaimTurns`, and whose they are then.
+//! Claims due jobs for a node, in the order decided by `ClaimTurns`.
 
 use meshwork_protocol::job::ClaimedJob;
 use meshwork_protocol::store::ClaimDue;

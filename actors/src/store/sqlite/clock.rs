@@ -1,8 +1,8 @@
-//! The steady clock of a database that the processes of a machine share.
+//! A monotonic clock shared by all processes that use one database.
 //!
-//! Its last reading stands in the file, so that each process, and the next run of the machine, goes on
-//! from there. Within a run all processes read the same: the uptime is the machine's. Readings are
-//! numbered, so a file that has gone back to what it was is known by their number.
+//! Its latest reading is stored in the database, so that it continues across processes and reboots.
+//! Within one boot, all processes agree because they read the same system uptime. Readings are
+//! numbered, which makes it possible to detect a file that was restored from an older copy.
 
 use std::cell::Cell;
 use std::path::Path;

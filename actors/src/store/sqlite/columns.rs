@@ -1,4 +1,5 @@
-//! Numbers and names as columns have them: SQLite's numbers have a sign, and its texts any content.
+//! Converts numbers and names to and from SQLite columns, whose integers are signed and whose text
+//! is unchecked.
 
 use rusqlite::Row;
 use rusqlite::types::Type;

@@ -1,8 +1,7 @@
-//! One connection, and batches of requests in its transactions.
+//! Executes batches of requests in transactions on one SQLite connection.
 //!
-//! Invariant: a request's answer is settled by a transaction that was committed, or it is an error
-//! and the database is as if the request had never been made; unless the error is that the database is
-//! gone.
+//! Invariant: a successful reply comes from a committed transaction. After an error, the database
+//! is as if the request had never been made, unless the error is `StoreError::Gone`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;

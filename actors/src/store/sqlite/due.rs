@@ -1,4 +1,4 @@
-//! The due jobs of a database, as the rules of claims look at them.
+//! Reads due jobs from the database for the claim rules.
 
 use std::collections::BTreeSet;
 

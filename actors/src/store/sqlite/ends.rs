@@ -1,10 +1,13 @@
-//! What the end of a job, whatever ends it, lets happen to others: the next one of its serial key is behind
-//! nobody, and those that wait for it may be due, or end too. And what ends by itself, because nobody has begun
-//! it in time.
+//! Expires jobs, and releases the jobs that wait for a finished job.
 //!
-//! A job that is behind has [`BEHIND`] more than a clock in `due_by`, and one that waits for others
-//! [`AFTER`](super::prerequisites::AFTER), so no statement that looks for due jobs sees it. One job of a key is
-//! always in front: each request that may end jobs sees to that.
+//! When a job finishes for any reason, the next job with its serial key is released, and its
+//! dependants become due or fail. This is done in code because a trigger would add about a tenth to
+//! the cost of every job, including jobs without a serial key.
+//!
+//! The `due_by` column has [`BEHIND`] added while a job waits for its serial key, and
+//! [`AFTER`](super::prerequisites::AFTER) while it waits for prerequisites. Both hide the job from
+//! queries for due jobs. Every request that can finish a job makes sure that the first unfinished
+//! job of each serial key is released.
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobSpec;

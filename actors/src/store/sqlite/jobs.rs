@@ -1,7 +1,8 @@
-//! What changes jobs.
+//! The requests that insert and update jobs.
 //!
-//! Every change of a job that exists is one `UPDATE` whose `WHERE` names the state and the token that
-//! the caller believes in, and the owner where it has one: a stale caller hits no row.
+//! Every update of an existing job is a single `UPDATE`. Its `WHERE` clause checks the state, the
+//! fencing token and, if there is one, the owner that the caller expects. A stale caller therefore
+//! matches no row.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What changes leases, and takes from a generation that ended what it held.
+//! Registers, renews and reaps leases, and releases the jobs of a generation that has ended.
 
 use meshwork_protocol::id::{FencingToken, JobId, StoreId};
 use meshwork_protocol::job::{Claim, JobState};

@@ -1,11 +1,11 @@
-//! The embedded store: one SQLite file, which several processes may share.
+//! `SqliteStore` keeps jobs in one SQLite file, which several processes can share.
 //!
-//! Owns a connection; receives every message of a store; sends nothing. It blocks its thread in each
-//! commit, so it must have an arbiter of its own. When it dies, those who wait get a mailbox
-//! error, and the file is as of the last commit.
+//! It owns one connection. It receives every store request and sends only replies. It blocks its
+//! thread during each commit, so it needs its own arbiter. If it dies, waiting callers get a
+//! mailbox error, and the file keeps its last committed state.
 //!
-//! Carries a [`Batcher`], which says what is committed together. An answer is sent after the commit that
-//! it depends on, never before. A file that another process writes to is taken in turns.
+//! A [`Batcher`] decides which requests are committed together. A reply is sent only after the
+//! commit that it depends on. Processes that share the file take turns writing.
 
 mod claims;
 mod clock;

@@ -1,4 +1,4 @@
-//! Opening a database file: what it must be, and what is said when it is not.
+//! Opens, validates and migrates a SQLite database, and explains why a file cannot be used.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -19,18 +19,27 @@ use crate::store::limits::{BUSY_PAUSE, BUSY_WAIT};
 /// Statements kept prepared: more than there are.
 const STATEMENTS_MAX: usize = 96;
 
-/// How a database is used.
+/// Options for a SQLite store.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::store::sqlite::{Durability, SqliteOptions};
+/// let options = SqliteOptions { durability: Durability::Normal, ..SqliteOptions::default() };
+/// ```
 #[derive(Clone, Debug)]
 pub struct SqliteOptions {
-    /// When a commit counts as done.
+    /// Whether each commit waits for an fsync. Defaults to [`Durability::Full`].
     pub durability: Durability,
-    /// How long to wait for other processes that write, before a batch of requests fails.
+    /// How long to wait for another process to release the write lock before requests fail.
+    /// Defaults to 10 seconds.
     pub busy_wait: Duration,
-    /// What a crash costs the jobs that were running.
+    /// How many node crashes and lease expiries a running job survives before it is marked as dead.
     pub crash_rule: CrashRule,
-    /// The clocks that say what is due.
+    /// The clocks that decide when jobs are due. Defaults to the system's clocks.
     pub clock: StoreClock,
-    /// Whether a file with older tables is taken over, so that no older meshwork opens it any more.
+    /// Whether to migrate a database with an older schema. Older versions of meshwork cannot open
+    /// it afterwards. Defaults to `true`.
     pub upgrade: bool,
 }
 
@@ -46,14 +55,18 @@ impl Default for SqliteOptions {
     }
 }
 
-/// When a commit counts as done.
+/// The durability guarantee of a SQLite commit.
+#[doc(alias = "fsync", alias = "synchronous")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// When it is on the disk (`synchronous=FULL`): what was answered survives a power failure.
+    /// Each commit waits for an fsync (`synchronous=FULL`), so acknowledged writes survive a power
+    /// failure. This is the default.
     #[default]
     Full,
-    /// When the operating system has it (`synchronous=NORMAL`): what was answered survives a crash
-    /// of the process, and a power failure may undo the last commits. Fencing tokens may then repeat.
+    /// Commits do not wait for an fsync (`synchronous=NORMAL`).
+    ///
+    /// Acknowledged writes survive a process crash. A power failure may undo the latest commits,
+    /// and fencing tokens may then be reused.
     Normal,
 }
 

@@ -1,4 +1,4 @@
-//! A request, as the database does it.
+//! The interface through which each type of store request is executed on the database.
 
 use actix::dev::OneshotSender;
 pub(super) use meshwork_protocol::store::batch::Lane;

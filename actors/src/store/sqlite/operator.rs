@@ -1,5 +1,5 @@
-//! What people ask of the jobs: which there are, what became of one, another life for the dead, and
-//! that the old ones are removed.
+//! The requests behind operator commands: listing and inspecting jobs, retrying dead jobs, and
+//! removing old ones.
 
 use std::time::Duration;
 

@@ -1,11 +1,13 @@
-//! Whether the files of a database are still those that were opened, with what was written to them.
+//! Detects database files that were deleted, moved, replaced or overwritten while open.
 //!
-//! SQLite does not look. A file that was deleted, moved or replaced under an open connection takes
-//! writes as before, and they are gone with the connection; one that was written over is a mixture of
-//! two. So the names are looked up after each batch, before anybody is answered: three calls to the
-//! system. Where the time or the size of the database has changed, which is after every checkpoint, its
-//! content is looked at too. Only what no checkpoint can leave behind counts: a node must not stop
-//! because another process is writing.
+//! SQLite does not check this. It keeps writing to a deleted, moved or replaced file, and those
+//! writes are lost when the connection closes. An overwritten file becomes a mixture of two
+//! databases.
+//!
+//! The paths are therefore checked after each batch and before any reply, which costs three system
+//! calls. If the database's modification time or size has changed, as it does after each
+//! checkpoint, its content is checked too. Only changes that no checkpoint could have made count as
+//! damage, because a node must not stop merely because another process is writing.
 
 use std::cell::Cell;
 use std::fs::{File, Metadata};

@@ -1,5 +1,5 @@
-//! The plans of the statements that a busy store runs: each must find its rows by the key or index
-//! that is meant for it, whatever the size of the tables.
+//! Tests the query plans of frequent statements: each must use its intended index, whatever the
+//! table size.
 
 use rusqlite::Connection;
 

@@ -1,6 +1,7 @@
-//! Jobs that wait for others, and what the ends of these mean to them.
+//! Tracks the prerequisites of jobs, and updates dependent jobs when a prerequisite finishes.
 //!
-//! Only where any job waits does the end of another cost more than it did: `ends.rs` asks first.
+//! `ends.rs` first checks whether any job is waiting, so finishing a job costs nothing extra when
+//! none is.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! Queues: which are paused, and which rows the handlers of a set have for them.
+//! Pauses and resumes queues, and determines which queues a node may claim from.
 //!
-//! A handler has a row for each queue that had a job of it. What a claim may take is a list of such rows, which
-//! leaves out those of paused queues: nothing looks at what waits there.
+//! There is one row per pair of handler and queue that has had a job. A claim works from a list of
+//! these rows that excludes paused queues, so it never reads jobs in a paused queue.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What changes nothing.
+//! Read-only requests.
 
 use std::time::Duration;
 

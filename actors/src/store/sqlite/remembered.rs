@@ -1,4 +1,4 @@
-//! What a connection remembers of queues, below the transactions that ask for it.
+//! A connection's cache of queue data, which is kept between transactions.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

@@ -1,9 +1,11 @@
-//! The tables of a meshwork database, one migration a version.
+//! The SQLite schema, as one migration per version.
 //!
-//! `jobs` is append-only and holds what never changes; `job_states` is narrow and holds what does,
-//! under the same `seq`. A number in column `state` is that of
-//! [`JobState`](meshwork_protocol::job::JobState); the partial indexes spell the numbers out, and so
-//! must each statement that is to use them. People and other programs read the view `job`.
+//! `jobs` is append-only and holds each job's immutable data. `job_states` is narrow and holds the
+//! mutable state under the same `seq`. Operators and other programs read the view `job`.
+//!
+//! The `state` column holds the number of a [`JobState`](meshwork_protocol::job::JobState). The
+//! partial indexes use these numbers as literals, so a statement must do the same in order to use
+//! them.
 
 /// `PRAGMA application_id` of a meshwork database: "MESH".
 pub(super) const APPLICATION_ID: i32 = 0x4d45_5348;

@@ -1,15 +1,24 @@
-//! Turns at writing among the processes of one file.
+//! Shares the write lock fairly among the processes that use one database.
 //!
-//! SQLite's write lock goes to the first who asks once it is free. That is most often the one who has
-//! just given it back, since the others are in a pause between two tries. Some commits in a row by one
-//! process are good: each change of the writer costs it the pages that it knew. But one of five busy
-//! processes was seen to wait for a third of all that the others wrote. So a process that has waited for long
-//! raises a flag, and while it is up, a newcomer waits before it tries.
+//! SQLite gives its write lock to the first process that asks. That is usually the last writer,
+//! because the others are sleeping between attempts. Consecutive commits by one process are fast,
+//! since a new writer must reread the changed pages, but they can starve the others. With five busy
+//! processes, one can wait while the others do a third of all their writes.
 //!
-//! The flag is a lock (`flock`) on the log file, which SQLite itself never locks, and which is the same
-//! file for all as long as any of them has the database open. The kernel frees it with a process. It
-//! decides who goes first and nothing else: a process that waits for it too long goes on without. While one is
-//! stopped with its flag up, and where files cannot be locked so, turns are SQLite's alone.
+//! A process that has waited for 10 ms therefore raises a flag, and other processes hold back while
+//! the flag is up. This costs at most a tenth of the throughput, whereas a strict queue would cost
+//! about a quarter.
+//!
+//! The flag is an `flock` on the WAL file. SQLite never locks that file, all processes share it
+//! while the database is open, and the kernel releases the lock when a process exits. The flag
+//! affects only the order of writers, so a process that waits too long for it proceeds anyway. A
+//! flag that is up while SQLite's lock is free belongs to a suspended process: it is waited for
+//! once, then ignored until that process resumes or exits. In that case, and on filesystems without
+//! `flock`, only SQLite's own locking applies.
+//!
+//! The backoff between attempts is a constant 200 microseconds for the first 50 ms, because a
+//! process that sleeps longer gets fewer turns. It then grows to 2 ms, because 64 processes polling
+//! at the initial rate would occupy two CPUs.
 
 use std::cell::Cell;
 use std::fs::{File, TryLockError};

@@ -1,4 +1,4 @@
-//! Whole jobs, as a claim has them.
+//! Reads complete job records, as returned by a claim.
 
 use std::time::Duration;
 
