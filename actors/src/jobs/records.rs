@@ -109,7 +109,15 @@ impl Failures {
         let Some(untold) = throttle.admit(Clock.now()) else { return };
         match again_in {
             Some(again_in) => {
-                tracing::info!(job = %id, %handler, attempt, error, ?again_in, untold, "job attempt failed; will retry");
+                tracing::info!(
+                    job = %id,
+                    %handler,
+                    attempt,
+                    error,
+                    ?again_in,
+                    untold,
+                    "job attempt failed; will retry",
+                );
             }
             None => tracing::warn!(
                 job = %id,
@@ -140,7 +148,10 @@ pub(super) fn service(metrics: &Metrics, change: ServiceChange) -> JobEvent {
         }
         ServiceChange::Served(handler) => {
             unserved.set(unserved.value().saturating_sub(1));
-            tracing::info!(%handler, "this handler is no longer unserved: a node runs it, or it has no queued jobs");
+            tracing::info!(
+                %handler,
+                "this handler is no longer unserved: a node runs it, or it has no queued jobs",
+            );
             JobEvent::Served { handler }
         }
     }

@@ -113,9 +113,8 @@ counters! {
     /// Encrypted datagrams dropped because they were replays, or meant for an earlier process of
     /// this node.
     datagrams_replayed,
-    /// Datagrams accepted that were unencrypted or used a key other than this node's sending key,
-    /// unlike its own datagrams. While this grows, some node is at a different stage of a key
-    /// rotation.
+    /// Datagrams accepted whose key (or lack of one) differs from what this node sends with. While
+    /// this grows, some node is at a different stage of a key rotation.
     datagrams_other_stage,
     /// Datagrams dropped because their sender exceeded the rate limit.
     datagrams_over_rate,

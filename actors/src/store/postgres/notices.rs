@@ -33,7 +33,11 @@ pub(super) fn listen(options: PostgresOptions, node: NodeId) -> Notices {
             match connected(&options, &node, &sender).await {
                 Ok(()) => failures = 0,
                 Err(error) => {
-                    tracing::debug!(database = %options, error, "cannot listen for job notifications; will reconnect")
+                    tracing::debug!(
+                        database = %options,
+                        error,
+                        "cannot listen for job notifications; will reconnect",
+                    );
                 }
             }
             let pause = backoff(RECONNECT_PAUSE, failures, RECONNECT_PAUSE_MAX);

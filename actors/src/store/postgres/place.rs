@@ -35,7 +35,11 @@ pub enum ConnectError {
     /// It has no tables of meshwork, or older ones, which were to be left as they are.
     #[error(
         "{database} {}; start a node of this version on it first",
-        if *found == 0 { "has no meshwork schema".into() } else { format!("has the older schema version {found}") }
+        if *found == 0 {
+            "has no meshwork schema".into()
+        } else {
+            format!("has the older schema version {found}")
+        }
     )]
     #[allow(missing_docs, reason = "named in the message")]
     Older { database: String, found: i32 },
