@@ -1,82 +1,108 @@
-//! The outcome of a job, as its user sees it.
+//! The final outcome of a job, with its result deserialized to the job's output type.
 
 use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_protocol::job::Recorded;
 use serde::de::DeserializeOwned;
 
-/// The outcome of a job that returns a `T`. It is final.
+/// The final outcome of a job whose handler returns a `T`.
+///
+/// Every outcome is final: the job will not run again unless you requeue it with
+/// [`Mesh::retry`](crate::Mesh::retry). In particular, [`Outcome::Failed`] is a permanent failure and
+/// corresponds to [`JobState::Dead`](crate::JobState::Dead). It is not the same as
+/// [`JobState::Failed`](crate::JobState::Failed), which means that an attempt failed and the job will be
+/// retried.
+///
+/// # Examples
+///
+/// ```
+/// use meshwork::Outcome;
+///
+/// fn describe(outcome: Outcome<u64>) -> String {
+///     match outcome {
+///         Outcome::Succeeded(sum) => format!("the sum is {sum}"),
+///         Outcome::Failed { error, attempts } => format!("failed after {attempts} attempts: {error}"),
+///         other => format!("no result: {other:?}"),
+///     }
+/// }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Outcome<T> {
-    /// Its handler returned this.
+    /// The job succeeded, and its handler returned this value.
     Succeeded(T),
-    /// It failed for good: its state is [`JobState::Dead`](crate::JobState::Dead), and not `Failed`, which is that of
-    /// a job to be tried again.
+    /// The job failed permanently and will not be retried automatically.
+    ///
+    /// Its state is [`JobState::Dead`](crate::JobState::Dead). A job in the state
+    /// [`JobState::Failed`](crate::JobState::Failed) is waiting for a retry and has no outcome yet.
     Failed {
-        /// The error of its last attempt, at most 4 KiB.
+        /// The error message of the last attempt, truncated to 4 KiB.
         error: String,
-        /// Attempts begun, at least 1.
+        /// The number of attempts that were started, at least 1.
         attempts: u32,
     },
-    /// Its node ended or fell silent while it may have run, and it has no attempt left. How far its
-    /// handler came is not known.
+    /// The job's node stopped or became unresponsive while the job may have been running, and the job
+    /// has no attempts left. The handler may have done none, some or all of its work.
+    ///
+    /// An at-most-once job that [snoozes](crate::JobError::snooze) also has this outcome.
     Interrupted {
-        /// What happened.
+        /// A description of the interruption.
         error: String,
-        /// Attempts that may have begun, at least 1.
+        /// The number of attempts that may have started, at least 1.
         attempts: u32,
     },
-    /// Somebody has cancelled it, before it ran or while it did.
+    /// The job was cancelled, either before it started or while it was running.
     Cancelled,
-    /// No handler had begun it by the time that it was to begin by.
+    /// The job expired before a handler started it.
     Expired,
-    /// A job that it depends on has not succeeded, so it never began.
+    /// The job never started, because one of its dependencies did not succeed.
     DependencyFailed,
 }
 
-/// Why a job has no result.
+/// The error returned by [`Outcome::into_result`] for a job that finished without a result.
+///
+/// Each variant corresponds to the [`Outcome`] variant of the same name, and is final.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JobFailed {
-    /// It failed for good.
+    /// The job failed permanently and will not be retried automatically.
     #[error("{error}")]
     Failed {
-        /// The error of its last attempt, at most 4 KiB.
+        /// The error message of the last attempt, truncated to 4 KiB.
         error: String,
-        /// Attempts begun, at least 1.
+        /// The number of attempts that were started, at least 1.
         attempts: u32,
     },
-    /// Its node ended or fell silent while it may have run, and it has no attempt left. How far its
-    /// handler came is not known.
+    /// The job's node stopped or became unresponsive while the job may have been running, and the job
+    /// has no attempts left. The handler may have done none, some or all of its work.
     #[error("{error}")]
     Interrupted {
-        /// What happened.
+        /// A description of the interruption.
         error: String,
-        /// Attempts that may have begun, at least 1.
+        /// The number of attempts that may have started, at least 1.
         attempts: u32,
     },
-    /// Somebody has cancelled it, before it ran or while it did.
+    /// The job was cancelled, either before it started or while it was running.
     #[error("the job was cancelled")]
     Cancelled,
-    /// No handler had begun it by the time that it was to begin by.
-    #[error("the job has expired before it began")]
+    /// The job expired before a handler started it.
+    #[error("the job expired before it started")]
     Expired,
-    /// A job that it depends on has not succeeded, so it never began.
-    #[error("a job that this one depends on has not succeeded")]
+    /// The job never started, because one of its dependencies did not succeed.
+    #[error("the job did not run because one of its dependencies did not succeed")]
     DependencyFailed,
 }
 
 impl<T> Outcome<T> {
-    /// The result, if the job succeeded.
+    /// Returns the job's result if the job succeeded, and `None` otherwise.
     pub fn succeeded(self) -> Option<T> {
         self.into_result().ok()
     }
 
-    /// The result, for use with `?`.
+    /// Converts the outcome into a `Result`, for use with `?`.
     ///
     /// # Errors
-    /// [`JobFailed`] when the job has none.
+    /// Returns [`JobFailed`] for every outcome other than [`Succeeded`](Self::Succeeded).
     pub fn into_result(self) -> Result<T, JobFailed> {
         match self {
             Self::Succeeded(result) => Ok(result),
@@ -91,9 +117,10 @@ impl<T> Outcome<T> {
     }
 }
 
-/// Reads what [`Await`](crate::Await) is answered with.
+/// Converts the reply to an [`Await`](crate::Await) message into a typed outcome.
 ///
-/// Fails with [`OutcomeError::NotDecoded`] when the job succeeded and its result is not a `T`.
+/// The conversion fails with [`OutcomeError::NotDecoded`] if the job succeeded but its result cannot be
+/// deserialized as `T`.
 impl<T: DeserializeOwned> TryFrom<Recorded> for Outcome<T> {
     type Error = OutcomeError;
 
@@ -107,7 +134,9 @@ impl<T: DeserializeOwned> TryFrom<Recorded> for Outcome<T> {
             Recorded::Cancelled => Ok(Self::Cancelled),
             Recorded::Expired => Ok(Self::Expired),
             Recorded::DependencyFailed => Ok(Self::DependencyFailed),
-            _ => Err(OutcomeError::NotDecoded("it is of a kind that is newer than this".into())),
+            _ => Err(OutcomeError::NotDecoded(
+                "this version of meshwork does not know this kind of outcome".into(),
+            )),
         }
     }
 }

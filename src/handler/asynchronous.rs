@@ -1,4 +1,4 @@
-//! Handlers that await: they are polled on the arbiters of tenants.
+//! Async job handlers, which are polled on the node's tenant arbiters (threads).
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -15,21 +15,25 @@ use super::{DataType, JobContext, JobError, arguments, end_of};
 #[cfg(feature = "postgres")]
 use super::{TRANSACTIONS, transaction};
 
-/// An async function that runs jobs of one kind.
+/// An async function that runs jobs of one type.
 ///
-/// It takes the job, then up to five values that implement [`FromAttempt`](super::FromAttempt), and returns
-/// `Result<J::Output, JobError>`. Its future need not be `Send`.
+/// This trait is implemented for every async function that takes the job, then up to five arguments that
+/// implement [`FromAttempt`](super::FromAttempt), and returns `Result<J::Output, JobError>`. The future
+/// does not need to be `Send`. Register the function with [`MeshBuilder::job`](crate::MeshBuilder::job).
+/// See [`JobContext`] for an example.
 ///
-/// A job has 5 attempts of 15 minutes at most, unless its [`JobOptions`] say otherwise. One whose handler panics, or
-/// cannot read its arguments, is not tried again: it is dead until somebody [retries](crate::Mesh::retry) it.
+/// By default a job gets 5 attempts of at most 15 minutes each. Use [`JobOptions`] to change that. If
+/// the handler panics, or the job's arguments cannot be deserialized, the job is not retried
+/// automatically. It stays dead until you call [`Mesh::retry`](crate::Mesh::retry).
 #[diagnostic::on_unimplemented(
-    message = "this is no handler: that is an `async fn` of a job and up to five further values, which returns `Result<Job::Output, JobError>`",
-    note = "a function that is not async is given to `job_blocking`"
+    message = "this is not a job handler: expected an `async fn` that takes a job and up to five more arguments, and returns `Result<Job::Output, JobError>`",
+    note = "to register a function that is not async, use `job_blocking`"
 )]
 pub trait JobHandler<J: Job, Args>: Clone + Send + Sync + 'static {
-    /// As [`FromAttempt::needs`](super::FromAttempt::needs), for all that it takes.
+    /// Returns the shared data types that the handler's arguments require. See
+    /// [`FromAttempt::needs`](super::FromAttempt::needs).
     fn needs() -> Vec<DataType>;
-    /// Runs one attempt.
+    /// Extracts the handler's arguments from `cx` and runs one attempt of `job`.
     fn call(&self, job: J, cx: &JobContext)
     -> LocalBoxFuture<'static, Result<J::Output, JobError>>;
 }

@@ -1,4 +1,4 @@
-//! Handlers that do not await: they run in threads of their own.
+//! Blocking job handlers, which run on a thread pool so that they cannot stall async handlers.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -18,18 +18,20 @@ use super::options::JobOptions;
 use super::signature::{Arguments, Function};
 use super::{DataType, JobContext, JobError, arguments, end_of};
 
-/// A function that runs jobs of one kind in a thread, for as long as it takes.
+/// A synchronous function that runs jobs of one type on a pool thread, which it may block.
 ///
-/// It takes the job, then up to five values that implement [`FromAttempt`](super::FromAttempt), and returns
-/// `Result<J::Output, JobError>`.
+/// This trait is implemented for every function that takes the job, then up to five arguments that
+/// implement [`FromAttempt`](super::FromAttempt), and returns `Result<J::Output, JobError>`. Register
+/// the function with [`MeshBuilder::job_blocking`](crate::MeshBuilder::job_blocking).
 pub trait BlockingHandler<J: Job, Args>: Clone + Send + Sync + 'static {
-    /// As [`FromAttempt::needs`](super::FromAttempt::needs), for all that it takes.
+    /// Returns the shared data types that the handler's arguments require. See
+    /// [`FromAttempt::needs`](super::FromAttempt::needs).
     fn needs() -> Vec<DataType>;
 
-    /// Runs one attempt.
+    /// Extracts the handler's arguments from `cx` and runs one attempt of `job`.
     ///
     /// # Errors
-    /// [`JobError`], as the attempt's outcome.
+    /// Returns the handler's error, or the error of an argument that could not be extracted.
     fn call(&self, job: J, cx: &JobContext) -> Result<J::Output, JobError>;
 }
 

@@ -1,4 +1,4 @@
-//! How a node's handlers, and its user, enqueue.
+//! The enqueue path shared by the `Mesh` handle and by handlers that enqueue follow-up jobs.
 
 #[cfg(feature = "postgres")]
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Why an attempt failed, and what is to follow.
+//! The error type of job handlers, which also decides whether and when a job is retried.
 
 use std::error::Error;
 use std::fmt;
@@ -9,11 +9,32 @@ use meshwork_protocol::job::AttemptEnd;
 /// Causes of an error that are told.
 const CAUSES_MAX: usize = 16;
 
-/// Why an attempt failed.
+/// The error that a handler returns. It determines whether and when the job is retried.
 ///
-/// `?` turns any error that is `Send + Sync + 'static` into one that asks for another attempt, with the text of all its
-/// causes: `anyhow::Error`, `Box<dyn Error + Send + Sync>` and strings too. For others there is
-/// `.map_err(JobError::retry)`; say [`JobError::permanent`] where no attempt will succeed. The first 4 KiB are stored.
+/// | Constructor | Effect |
+/// |---|---|
+/// | [`retry`](Self::retry), or `?` | The job is retried after its backoff. |
+/// | [`retry_after`](Self::retry_after), [`retry_at`](Self::retry_at) | The job is retried at a time you choose. |
+/// | [`snooze`](Self::snooze) | The job runs again later, and this attempt is not counted. |
+/// | [`permanent`](Self::permanent) | The job fails without further attempts. |
+///
+/// The `?` operator converts any `Send + Sync + 'static` error into a retryable `JobError` whose message
+/// includes the error's chain of sources. It also converts `anyhow::Error`,
+/// `Box<dyn Error + Send + Sync>` and strings. For other error types, use `.map_err(JobError::retry)`.
+/// The store keeps the first 4 KiB of the message.
+///
+/// # Examples
+///
+/// ```
+/// use meshwork::JobError;
+///
+/// fn read_port(path: &str) -> Result<u16, JobError> {
+///     // An I/O error may be temporary, so `?` requests a retry.
+///     let text = std::fs::read_to_string(path)?;
+///     // Invalid contents would fail on every attempt.
+///     text.trim().parse().map_err(JobError::permanent)
+/// }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobError {
     error: String,
@@ -30,57 +51,67 @@ enum Again {
 }
 
 impl JobError {
-    /// Try again, after the handler's backoff, while the job has attempts left.
+    /// Creates an error that retries the job after its backoff, if the job has attempts left.
     pub fn retry(error: impl fmt::Display) -> Self {
         Self { error: error.to_string(), again: Again::Backoff }
     }
 
-    /// Try again, not before `delay` from now, while the job has attempts left.
+    /// Creates an error that retries the job no sooner than `delay` from now, if the job has attempts
+    /// left.
     pub fn retry_after(delay: Duration, error: impl fmt::Display) -> Self {
         Self { error: error.to_string(), again: Again::After(delay) }
     }
 
-    /// Try again, not before this time of day, while the job has attempts left: for a service that says when it
-    /// takes requests again. By the clock of this node as it is when the handler returns; a time that is over is
-    /// now.
+    /// Creates an error that retries the job no sooner than `time`, if the job has attempts left.
+    ///
+    /// Use this when a remote service tells you when it will accept requests again. When the handler
+    /// returns, the node converts `time` to a delay using its own wall clock. A time in the past means
+    /// no delay.
     pub fn retry_at(time: SystemTime, error: impl fmt::Display) -> Self {
         Self { error: error.to_string(), again: Again::At(time) }
     }
 
-    /// Nothing has failed, and the job goes on later, not before `delay` from now: what it waits for is not there
-    /// yet, or the node [shuts down](crate::JobContext::shutting_down). The attempt does not count, so this may be
-    /// returned any number of times. A job that runs [at most once](crate::Enqueue::at_most_once) ends by it, as
-    /// interrupted.
+    /// Postpones the job by at least `delay` without counting the current attempt.
+    ///
+    /// Use this when nothing has failed but the job cannot continue yet, for example because its input
+    /// is not ready or the node is [shutting down](crate::JobContext::shutting_down). A job can be
+    /// snoozed any number of times. The exception is an [at-most-once](crate::Enqueue::at_most_once)
+    /// job, which cannot run again and finishes as
+    /// [`Outcome::Interrupted`](crate::Outcome::Interrupted).
+    #[doc(alias = "postpone", alias = "reschedule")]
     pub fn snooze(delay: Duration, reason: impl fmt::Display) -> Self {
         Self { error: reason.to_string(), again: Again::Snooze(delay) }
     }
 
-    /// Do not try again.
+    /// Creates an error that fails the job permanently, even if it has attempts left.
     pub fn permanent(error: impl fmt::Display) -> Self {
         Self { error: error.to_string(), again: Again::Never }
     }
 
-    /// What it says.
+    /// Returns the error message, or the reason given to [`snooze`](Self::snooze).
     pub fn message(&self) -> &str {
         &self.error
     }
 
-    /// Whether it asks for another attempt, which counts.
+    /// Returns `true` if this error uses up an attempt and requests a retry, that is, if it is neither
+    /// permanent nor a snooze.
     pub fn is_retry(&self) -> bool {
         !self.is_permanent() && !self.is_snooze()
     }
 
-    /// Whether it was made by [`permanent`](Self::permanent).
+    /// Returns `true` if this error was created by [`permanent`](Self::permanent).
     pub fn is_permanent(&self) -> bool {
         self.again == Again::Never
     }
 
-    /// Whether it was made by [`snooze`](Self::snooze).
+    /// Returns `true` if this error was created by [`snooze`](Self::snooze).
     pub fn is_snooze(&self) -> bool {
         matches!(self.again, Again::Snooze(_))
     }
 
-    /// How long from now the job is to wait; `None` where its backoff says that, or it is not tried again.
+    /// Returns the requested delay before the job runs again, measured from now.
+    ///
+    /// Returns `None` if the job's normal backoff applies, or if the error is permanent.
     pub fn delay(&self) -> Option<Duration> {
         match self.again {
             Again::After(delay) | Again::Snooze(delay) => Some(delay),

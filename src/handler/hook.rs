@@ -1,4 +1,4 @@
-//! What a program is told of each attempt of a job: for tracing and metrics.
+//! Callbacks that run before and after each job attempt, for tracing and metrics.
 
 use std::time::Duration;
 
@@ -7,41 +7,46 @@ use meshwork_actors::jobs::runner::Attempt;
 
 use super::JobContext;
 
-/// Is told when attempts of jobs begin and end on a node, by
-/// [`MeshBuilder::hook`](crate::MeshBuilder::hook).
+/// Callbacks that a node runs before and after each job attempt, for tracing and metrics.
 ///
-/// It is called on the thread of the handler, which waits for it, and within the `attempt` span of `tracing`: there
-/// `before` can give that span its parent, by [`JobContext::trace_context`]. It may panic: that is logged, and costs
-/// neither the attempt nor the node.
+/// Register a hook with [`MeshBuilder::hook`](crate::MeshBuilder::hook). The callbacks run synchronously
+/// on the handler's thread, so keep them short. They run inside the `tracing` span named `attempt`,
+/// which lets `before` set that span's parent from [`JobContext::trace_context`]. A panic in a callback
+/// is logged and affects neither the attempt nor the node.
+///
+/// # Examples
 ///
 /// ```
 /// use std::time::Duration;
 ///
 /// use meshwork::{AttemptHook, AttemptResult, JobContext};
 ///
-/// /// With an `IntGauge` and a `HistogramVec` of the crate `prometheus` in the place of the log.
+/// /// Logs each attempt. A real hook might update a gauge and a histogram instead.
 /// struct Measured;
 ///
 /// impl AttemptHook for Measured {
 ///     fn before(&self, cx: &JobContext) {
-///         eprintln!("{} begins after {:?}", cx.handler(), cx.waited());
+///         eprintln!("{} started after waiting {:?}", cx.handler(), cx.waited());
 ///     }
 ///
 ///     fn after(&self, cx: &JobContext, result: AttemptResult<'_>, ran: Duration) {
-///         eprintln!("{} has {} in {ran:?}", cx.handler(), result.name());
+///         eprintln!("{}: {} after {ran:?}", cx.handler(), result.name());
 ///     }
 /// }
 ///
 /// let node = meshwork::Mesh::builder("worker-1").hook(Measured);
 /// ```
+#[doc(alias = "middleware")]
 pub trait AttemptHook: Send + Sync + 'static {
-    /// The attempt begins: its handler is called next.
+    /// Runs when an attempt starts, just before the handler is called.
     fn before(&self, cx: &JobContext) {
         let _ = cx;
     }
 
-    /// The attempt has ended, this long after it began. It is called once for each attempt that began, also where
-    /// the handler was dropped; the store may still refuse the end that the attempt had.
+    /// Runs when an attempt finishes. `ran` is the time since the attempt started.
+    ///
+    /// This is called exactly once for each started attempt, even if the handler was aborted. It runs
+    /// before the result is persisted, and the store may still reject that result.
     fn after(&self, cx: &JobContext, result: AttemptResult<'_>, ran: Duration) {
         let _ = (cx, result, ran);
     }

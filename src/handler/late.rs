@@ -1,4 +1,4 @@
-//! What handlers share, where it is made after the start of their node.
+//! Support for shared handler data that is supplied after the node has started, through `Mesh::provide`.
 
 use std::any::TypeId;
 use std::sync::Arc;
@@ -36,9 +36,11 @@ impl Runner for Awaiting {
                 tracing::warn!(
                     data = name,
                     runbook = "docs/RUNBOOK.md#data-not-provided",
-                    "jobs wait for a value that was not provided",
+                    "a handler needs data that Mesh::provide has not supplied yet; its jobs cannot run until then",
                 );
-                let reason = format!("Mesh::provide was not given a {name} yet");
+                let reason = format!(
+                    "the handler needs a {name}, which has not been passed to Mesh::provide yet"
+                );
                 return not_begun(attempt.job.spec.terms.at_most_once, reason);
             }
             timed(runner.timeout(&attempt.job.spec), runner.run(attempt).map(Ok)).await

@@ -1,4 +1,5 @@
-//! Handlers as a user writes them: async functions of a job, and of what else they take.
+//! The API for writing job handlers: the job context, shared data, and the extraction of handler
+//! arguments.
 
 pub(crate) mod asynchronous;
 pub(crate) mod blocking;
@@ -34,18 +35,40 @@ pub use self::error::JobError;
 use self::late::LateData;
 use self::prerequisites::Prerequisites;
 
-/// A value that handlers share, given to the builder with `.data(..)`.
+/// A handler argument that gives access to shared application state, such as a connection pool.
+///
+/// Register the value with [`MeshBuilder::data`](crate::MeshBuilder::data). A node holds one value of
+/// each type. `Data<T>` dereferences to `T` and is as cheap to clone as an [`Arc`].
+///
+/// # Examples
+///
+/// ```
+/// use meshwork::prelude::*;
+/// # #[derive(serde::Serialize, serde::Deserialize)]
+/// # struct Greet(String);
+/// # impl Job for Greet { const NAME: &'static str = "greet"; type Output = String; }
+///
+/// struct Greeting(&'static str);
+///
+/// async fn greet(Greet(name): Greet, greeting: Data<Greeting>) -> Result<String, JobError> {
+///     let Greeting(word) = *greeting;
+///     Ok(format!("{word}, {name}"))
+/// }
+///
+/// let node = Mesh::builder("worker-1").data(Greeting("Hello")).job(greet);
+/// ```
+#[doc(alias = "state")]
 pub struct Data<T: ?Sized>(Arc<T>);
 
 impl<T> Data<T> {
-    /// Wraps a value, for tests of a handler.
+    /// Wraps a value, so that a test can call a handler directly.
     pub fn new(value: T) -> Self {
         Self(Arc::new(value))
     }
 }
 
 impl<T: ?Sized> Data<T> {
-    /// The shared value.
+    /// Returns the [`Arc`] that holds the shared value.
     pub fn into_inner(self) -> Arc<T> {
         self.0
     }
@@ -71,51 +94,90 @@ impl<T: ?Sized + fmt::Debug> fmt::Debug for Data<T> {
     }
 }
 
-/// What a handler may know of its attempt.
+/// A handler argument that describes the current job and attempt.
+///
+/// A handler also uses the context to [enqueue](Self::enqueue) follow-up jobs, to report
+/// [progress](Self::progress), and to detect [cancellation](Self::cancelled) or
+/// [shutdown](Self::shutting_down). In tests, create one with
+/// [`testing::context`](crate::testing::context()).
+///
+/// # Examples
+///
+/// ```
+/// use meshwork::prelude::*;
+/// # #[derive(serde::Serialize, serde::Deserialize)]
+/// # struct Export;
+/// # impl Job for Export { const NAME: &'static str = "export"; type Output = (); }
+///
+/// async fn export(_: Export, cx: JobContext) -> Result<(), JobError> {
+///     println!("job {}: attempt {} of {}", cx.id(), cx.attempt(), cx.max_attempts());
+///     for page in 0..10 {
+///         if cx.is_cancelled() {
+///             return Err(JobError::permanent("cancelled"));
+///         }
+///         cx.progress(page, 10, "exporting");
+///     }
+///     Ok(())
+/// }
+///
+/// let node = Mesh::builder("worker-1").job(export);
+/// ```
 #[derive(Clone)]
 pub struct JobContext(pub(crate) Attempt);
 
 impl JobContext {
-    /// The value of this type that the builder was given with `.data(..)`, or the node with `.provide(..)`.
+    /// Returns the shared value of type `T`, or `None` if the node has none.
+    ///
+    /// Values are registered with [`MeshBuilder::data`](crate::MeshBuilder::data) or
+    /// [`Mesh::provide`](crate::Mesh::provide).
     pub fn data<T: Send + Sync + 'static>(&self) -> Option<Data<T>> {
         let late = || self.0.extensions.get::<LateData>()?.0.borrow().get();
         self.0.extensions.get().or_else(late).map(Data)
     }
 
-    /// The job's id.
+    /// Returns the job's id, which is the same for every attempt.
     pub fn id(&self) -> JobId {
         self.0.job.spec.id
     }
 
-    /// The name of its handler.
+    /// Returns the name of the job's handler.
     pub fn handler(&self) -> &str {
         self.0.job.spec.handler.as_str()
     }
 
-    /// How long it was due before this attempt, as far as this node knows: of a stolen job that had a delay, or
-    /// an earlier attempt, the time before the steal is missing.
+    /// Returns how long the job waited between becoming due and the start of this attempt.
+    ///
+    /// If the job was stolen from another node and was delayed or is being retried, the result omits the
+    /// time that it waited before the steal.
     pub fn waited(&self) -> Duration {
         self.0.waited
     }
 
-    /// Which attempt this is; 1 is the first.
+    /// Returns the number of the current attempt, starting at 1.
     pub fn attempt(&self) -> u32 {
         self.0.job.attempt
     }
 
-    /// How many attempts the job has, at least 1.
+    /// Returns the maximum number of attempts for this job, which is at least 1.
     pub fn max_attempts(&self) -> u32 {
         self.0.job.spec.max_attempts
     }
 
-    /// Greater than that of every earlier attempt of the job: a system outside that remembers the greatest
-    /// which it has seen for the job can refuse what a node does that was taken for dead.
+    /// Returns this attempt's fencing token, which is greater than the token of every earlier attempt of
+    /// the job.
+    ///
+    /// A node that was declared dead may still be running an old attempt. To guard against its writes,
+    /// send the token to the external system, and have that system reject any token lower than the
+    /// highest it has seen for this job.
     pub fn fencing_token(&self) -> u64 {
         self.0.job.token.0
     }
 
-    /// Waits until somebody [cancels](crate::Mesh::cancel) the job. The handler has a few seconds from then on
-    /// ([`MeshBuilder::cancel_grace`](crate::MeshBuilder::cancel_grace)) to leave things in order and return.
+    /// Waits until the job is [cancelled](crate::Mesh::cancel).
+    ///
+    /// The handler then has a grace period to clean up and return, after which it is aborted. The period
+    /// is set by [`MeshBuilder::cancel_grace`](crate::MeshBuilder::cancel_grace) and defaults to 5 s. If
+    /// the job is never cancelled, this future never completes.
     pub async fn cancelled(&self) {
         let mut cancelled = self.0.cancelled.clone();
         if cancelled.wait_for(|cancelled| *cancelled).await.is_err() {
@@ -124,60 +186,67 @@ impl JobContext {
         }
     }
 
-    /// Whether somebody has cancelled the job: for handlers that do not await.
+    /// Returns `true` if the job has been cancelled. Blocking handlers can poll this instead of awaiting
+    /// [`cancelled`](Self::cancelled).
     pub fn is_cancelled(&self) -> bool {
         *self.0.cancelled.borrow()
     }
 
-    /// The key that placed it, if it has one.
+    /// Returns the key that was used to place the job on the hash ring, if the job has one.
     pub fn key(&self) -> Option<&str> {
         self.0.job.spec.key.as_deref()
     }
 
-    /// The tenant whose job it is.
+    /// Returns the tenant that the job belongs to.
     pub fn tenant(&self) -> &Tenant {
         &self.0.job.spec.tenant
     }
 
-    /// The queue that it waited in.
+    /// Returns the name of the job's queue.
     pub fn queue(&self) -> &str {
         self.0.job.spec.terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str)
     }
 
-    /// The node that runs it.
+    /// Returns the id of the node that is running this attempt.
     pub fn node(&self) -> &NodeId {
         &self.0.node
     }
 
-    /// The node that accepted it.
+    /// Returns the id of the node on which the job was enqueued.
     pub fn origin(&self) -> &NodeId {
         &self.0.job.spec.origin
     }
 
-    /// Whether the node stole it from another.
+    /// Returns `true` if this node took the job from another node by work stealing.
     pub fn is_stolen(&self) -> bool {
         self.0.stolen
     }
 
-    /// What the job is part of, as [`Enqueue::trace_context`](crate::Enqueue::trace_context) said it: the parent of
-    /// the handler's own spans.
+    /// Returns the job's trace context, if it has one. Use it as the parent of the handler's own spans.
+    ///
+    /// See [`Enqueue::trace_context`](crate::Enqueue::trace_context).
     pub fn trace_context(&self) -> Option<&TraceContext> {
         self.0.job.spec.terms.trace.as_ref()
     }
 
-    /// Accepts another job, as [`Mesh::enqueue`](crate::Mesh::enqueue) does. It is part of the same trace, unless
-    /// it has one of its own.
+    /// Enqueues a follow-up job, like [`Mesh::enqueue`](crate::Mesh::enqueue).
     ///
-    /// It is stored at once, and a further attempt of this job stores another one: unless it has an
-    /// [`id`](crate::Enqueue::id) that follows from this job's, or has not ended by then and has such a
-    /// [`unique`](crate::Enqueue::unique) key. But where the handler takes a `PgTransaction`, the job is part of that:
-    /// there is one if this one succeeds.
+    /// The new job inherits this job's trace context unless it has its own.
     ///
-    /// While the node [shuts down](Self::shutting_down), and `Mesh::enqueue` refuses jobs, those of its handlers are
-    /// stored all the same, and other nodes run them.
+    /// The new job is stored immediately, so a retry of the current job enqueues a duplicate. There are
+    /// three ways to avoid that:
+    ///
+    /// - Give the new job an [`id`](crate::Enqueue::id) derived from the current job's id.
+    /// - Give it a [`unique`](crate::Enqueue::unique) key derived from that id. This prevents duplicates
+    ///   only until the new job has finished.
+    /// - Take a `PgTransaction` argument. The new job is then inserted in that transaction, and exists
+    ///   only if the current job succeeds.
+    ///
+    /// Unlike `Mesh::enqueue`, this method still accepts jobs while the node is
+    /// [shutting down](Self::shutting_down). Other nodes run them.
     ///
     /// # Errors
-    /// [`EnqueueError`].
+    /// Returns an [`EnqueueError`] if the job is invalid or rejected, or if the store fails.
     pub async fn enqueue<J: Job>(&self, job: Enqueue<J>) -> Result<Ticket<J>, EnqueueError> {
         let job = match self.trace_context() {
             Some(trace) => job.within(trace),
@@ -191,8 +260,12 @@ impl JobContext {
         enqueuer.enqueue_of_handler(job).await
     }
 
-    /// What became of the jobs that this one has waited for: those that it [depends
-    /// on](crate::Enqueue::after), or whose [callback](crate::Batch::then) it is.
+    /// Returns a reader for the outcomes of the jobs that this job waited for.
+    ///
+    /// These are the dependencies given to [`Enqueue::after`](crate::Enqueue::after) or, if this job is
+    /// a [batch callback](crate::Batch::then), the jobs of the batch.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use meshwork::prelude::*;
@@ -200,7 +273,7 @@ impl JobContext {
     /// # #[derive(Serialize, Deserialize)]
     /// # struct Summarise;
     /// # impl Job for Summarise { const NAME: &'static str = "summarise"; type Output = u64; }
-    /// /// After jobs that return their bytes.
+    /// /// Adds up the byte counts that the dependencies returned.
     /// async fn summarise(_: Summarise, cx: JobContext) -> Result<u64, JobError> {
     ///     let (mut bytes, mut jobs) = (0, cx.prerequisites()?);
     ///     while let Some(job) = jobs.next().await? {
@@ -211,14 +284,18 @@ impl JobContext {
     /// ```
     ///
     /// # Errors
-    /// [`StoreError::Unusable`], where no node runs the attempt.
+    /// Returns [`StoreError::Unusable`] if this is a test context that has no node.
+    #[doc(alias = "dependencies")]
     pub fn prerequisites(&self) -> Result<Prerequisites, StoreError> {
         Ok(Prerequisites::new(self.enqueuer()?.prerequisites.clone(), self.id()))
     }
 
     fn enqueuer(&self) -> Result<Arc<Enqueuer>, StoreError> {
         self.0.extensions.get().ok_or_else(|| {
-            StoreError::Unusable("this JobContext has no node: use TestMesh::context".into())
+            StoreError::Unusable(
+                "this JobContext is not attached to a node; create it with TestMesh::context"
+                    .into(),
+            )
         })
     }
 
@@ -235,7 +312,13 @@ impl fmt::Debug for JobContext {
     }
 }
 
-/// A value that a handler can take beside its job, made for each attempt of what is known of it.
+/// A type that a handler can take as an argument after the job.
+///
+/// The node calls [`from_attempt`](Self::from_attempt) before each attempt, in the way that a web
+/// framework runs an extractor for each request. [`JobContext`], [`Data`] and `PgTransaction` implement
+/// this trait.
+///
+/// # Examples
 ///
 /// ```
 /// use meshwork::{DataType, FromAttempt, prelude::*};
@@ -253,27 +336,31 @@ impl fmt::Debug for JobContext {
 ///     }
 /// }
 /// ```
+#[doc(alias = "extractor")]
 #[diagnostic::on_unimplemented(
-    message = "a handler cannot take `{Self}` after its job",
-    label = "this handler has an argument of the type `{Self}`",
-    note = "take `Data<{Self}>`, and give the builder the value by `.data(..)`; or make it a field of the job",
-    note = "a handler takes its job first, then `meshwork::Data<T>`, `JobContext`, `PgTransaction`, or what implements `FromAttempt`"
+    message = "`{Self}` is not a valid handler argument",
+    label = "this handler has an argument of type `{Self}`",
+    note = "take `Data<{Self}>` and register the value with `.data(..)` on the builder, or make it a field of the job",
+    note = "a handler takes its job first, followed by any of `meshwork::Data<T>`, `JobContext`, `PgTransaction`, or another type that implements `FromAttempt`"
 )]
 pub trait FromAttempt: Sized + 'static {
-    /// The types of the values that it takes from the builder's `.data(..)`: the start of a node
-    /// fails where one was not given.
+    /// Returns the types of shared data that this argument requires. The default is an empty list.
+    ///
+    /// The node fails to start if one of these types was neither registered with
+    /// [`MeshBuilder::data`](crate::MeshBuilder::data) nor announced with
+    /// [`MeshBuilder::data_later`](crate::MeshBuilder::data_later).
     fn needs() -> Vec<DataType> {
         Vec::new()
     }
 
-    /// The value for one attempt.
+    /// Creates the argument for one attempt.
     ///
     /// # Errors
-    /// [`JobError`], which ends the attempt before its handler runs.
+    /// If this returns an error, the handler is not called and the attempt finishes with that error.
     fn from_attempt(cx: &JobContext) -> Result<Self, JobError>;
 }
 
-/// A type of which the builder may be given a value with `.data(..)`.
+/// Identifies a type of shared [`Data`] that a handler requires. See [`FromAttempt::needs`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataType {
     pub(crate) id: TypeId,
@@ -281,7 +368,7 @@ pub struct DataType {
 }
 
 impl DataType {
-    /// The type `T`.
+    /// Returns the `DataType` that identifies `T`.
     pub fn of<T: 'static>() -> Self {
         Self { id: TypeId::of::<T>(), name: type_name::<T>() }
     }
@@ -318,7 +405,12 @@ impl<T: Send + Sync + 'static> FromAttempt for Data<T> {
     }
 
     fn from_attempt(cx: &JobContext) -> Result<Self, JobError> {
-        let missing = || JobError::permanent(format!("no Data<{}> was given", type_name::<T>()));
+        let missing = || {
+            JobError::permanent(format!(
+                "the handler takes Data<{}>, but no value of that type is registered; add one with .data(..)",
+                type_name::<T>()
+            ))
+        };
         cx.data().ok_or_else(missing)
     }
 }
@@ -341,10 +433,12 @@ pub(crate) fn end_of<J: Job>(returned: Result<J::Output, JobError>) -> AttemptEn
     match serde_json::to_string(&output) {
         Ok(json) if json.len() <= RESULT_BYTES_MAX => AttemptEnd::Succeeded(Arc::from(json)),
         Ok(json) => AttemptEnd::Permanent(format!(
-            "the result has {} bytes as JSON, at most {RESULT_BYTES_MAX} are allowed",
+            "the job's result is {} bytes as JSON, but the limit is {RESULT_BYTES_MAX}; store large results elsewhere and return a reference",
             json.len()
         )),
-        Err(e) => AttemptEnd::Permanent(format!("the result cannot be written as JSON: {e}")),
+        Err(e) => {
+            AttemptEnd::Permanent(format!("failed to serialize the job's result as JSON: {e}"))
+        }
     }
 }
 

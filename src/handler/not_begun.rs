@@ -1,4 +1,5 @@
-//! Attempts whose handler could not begin: the database has no connection for it, or the system no thread.
+//! Decides how an attempt finishes if its handler could not be started, for example because no database
+//! connection or thread was available.
 
 use std::time::Duration;
 

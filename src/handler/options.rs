@@ -1,4 +1,4 @@
-//! How the attempts of a kind of job are bounded and repeated.
+//! Per-job-type options: attempts, timeout, backoff, concurrency and rate limits.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +8,29 @@ use meshwork_actors::jobs::enqueue::MAX_ATTEMPTS_DEFAULT;
 use meshwork_protocol::fair::{Limits, Rate};
 use meshwork_protocol::job::{JobSpec, RetryPolicy};
 
-/// How the attempts of a kind of job are bounded and repeated, where a job itself does not say.
+/// The retry, timeout, concurrency and rate settings for one job type.
+///
+/// Pass the options to [`MeshBuilder::job_with`](crate::MeshBuilder::job_with). An individual job can
+/// override the attempts, timeout and backoff through [`Enqueue`](crate::Enqueue).
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use meshwork::prelude::*;
+/// # #[derive(serde::Serialize, serde::Deserialize)]
+/// # struct SendMail;
+/// # impl Job for SendMail { const NAME: &'static str = "send_mail"; type Output = (); }
+/// # async fn send_mail(_: SendMail) -> Result<(), JobError> { Ok(()) }
+///
+/// let options = JobOptions::new()
+///     .max_attempts(10)
+///     .timeout(Duration::from_secs(30))
+///     .concurrency(4)
+///     .rate(100, Duration::from_secs(60));
+/// let node = Mesh::builder("worker-1").job_with(send_mail, options);
+/// ```
 #[derive(Clone, Debug)]
 pub struct JobOptions {
     max_attempts: u32,
@@ -44,40 +66,47 @@ impl Default for JobOptions {
 }
 
 impl JobOptions {
-    /// 5 attempts of 15 minutes at most; the backoff is 1 s, doubling, an hour at most.
+    /// Returns the default options.
+    ///
+    /// A job gets 5 attempts of at most 15 minutes each. The backoff starts at 1 s and doubles up to one
+    /// hour. There is no concurrency limit and no rate limit.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Attempts before a job is given up, at least 1; 5 without this. A job has those of the node
-    /// that accepted it, and of a kind that runs elsewhere only, 5. [`Enqueue::max_attempts`] goes
-    /// before this.
+    /// Sets how many attempts a job gets before it fails permanently. Must be at least 1. Defaults to 5.
     ///
-    /// [`Enqueue::max_attempts`]: crate::Enqueue::max_attempts
+    /// The limit is fixed when a job is enqueued, from the options on the enqueuing node. If that node
+    /// has no handler for the job type, the default applies.
+    /// [`Enqueue::max_attempts`](crate::Enqueue::max_attempts) overrides this option.
     #[must_use]
     pub fn max_attempts(mut self, attempts: u32) -> Self {
         self.max_attempts = attempts;
         self
     }
 
-    /// An attempt that takes longer is dropped at its next await, and counts as failed. 15 minutes
-    /// without this.
+    /// Sets the time limit for one attempt. Defaults to 15 minutes.
+    ///
+    /// An attempt that exceeds the limit counts as failed. An async handler is aborted at its next
+    /// `.await`. A blocking handler cannot be aborted, and keeps its thread until it returns.
     #[must_use]
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.timeout = Some(limit);
         self
     }
 
-    /// An attempt may take any time.
+    /// Removes the time limit, so that an attempt can run indefinitely.
     #[must_use]
     pub fn no_timeout(mut self) -> Self {
         self.timeout = None;
         self
     }
 
-    /// The delay after the first failed attempt, which doubles with each further one up to `max`. 1 s
-    /// and an hour without this. Up to a quarter less, so that jobs which failed together are not tried again
-    /// together.
+    /// Sets an exponential backoff between attempts. Defaults to 1 s for `first` and one hour for `max`.
+    ///
+    /// The delay is `first` after the first failed attempt, and doubles after each further failure, up
+    /// to `max`. Jitter shortens each delay by up to 25%, so that jobs that failed together are not all
+    /// retried together.
     #[must_use]
     pub fn backoff(mut self, first: Duration, max: Duration) -> Self {
         self.retry = RetryPolicy { backoff: first, backoff_max: max };
@@ -85,15 +114,19 @@ impl JobOptions {
         self
     }
 
-    /// The delay after a failed attempt, by its number: 1 for the first. In place of one that doubles, and kept to
-    /// as it is; [`Enqueue::backoff`](crate::Enqueue::backoff) goes before it.
+    /// Sets a function that computes the delay before a retry, replacing the exponential backoff.
+    ///
+    /// The function receives the number of the failed attempt, starting at 1. No jitter is applied to
+    /// its result. [`Enqueue::backoff`](crate::Enqueue::backoff) overrides this option.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use std::time::Duration;
     ///
     /// use meshwork::JobOptions;
     ///
-    /// // At once, then after a minute, then each hour.
+    /// // Retry immediately, then after a minute, then every hour.
     /// let delays = [0, 60].map(Duration::from_secs);
     /// let hour = Duration::from_secs(3_600);
     /// let options = JobOptions::new()
@@ -105,15 +138,21 @@ impl JobOptions {
         self
     }
 
-    /// Most jobs of this kind that run at once on a node, at least 1. As many as it has slots without this.
+    /// Limits how many jobs of this type run concurrently on each node. Must be at least 1.
+    ///
+    /// By default, only the node's number of [`slots`](crate::MeshBuilder::slots) limits them.
     #[must_use]
     pub fn concurrency(mut self, jobs: u32) -> Self {
         self.limits.concurrency = Some(jobs);
         self
     }
 
-    /// `max` jobs of this kind begin on a node in each `per`, which is 1 ms to an hour, and no more in the long
-    /// run: after a pause `max` begin at once, and as many more in the next `per`.
+    /// Limits each node to starting `max` jobs of this type per interval `per`, on average.
+    ///
+    /// `per` must be between 1 ms and one hour. The limit allows bursts, like a token bucket: after an
+    /// idle period, `max` jobs can start at once, and another `max` during the following interval. By
+    /// default there is no rate limit.
+    #[doc(alias = "rate_limit", alias = "throttle")]
     #[must_use]
     pub fn rate(mut self, max: u32, per: Duration) -> Self {
         self.limits.rate = Some(Rate { max, per });

@@ -1,4 +1,4 @@
-//! What became of the jobs that a job has waited for, as its handler reads it.
+//! Lets a handler read the outcomes of the jobs that its own job depended on.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -14,11 +14,15 @@ use serde::de::DeserializeOwned;
 
 use crate::outcome::Outcome;
 
-/// The jobs that a job has waited for, in the order in which it names them: those of
-/// [`Enqueue::after`](crate::Enqueue::after), and of a batch those before its callback. They are read from the
-/// store as they are asked for, some hundreds at a time, so there may be any number of them.
+/// A reader for the outcomes of a job's dependencies, returned by
+/// [`JobContext::prerequisites`](crate::JobContext::prerequisites).
 ///
-/// One that an operator has given another life since (`meshwork retry`) is left out.
+/// It yields the jobs given to [`Enqueue::after`](crate::Enqueue::after), in the order in which they
+/// were given. For a batch callback, it yields the jobs of the batch that precede the callback. The jobs
+/// are fetched from the store on demand, a few hundred at a time, so there can be any number of them.
+///
+/// A dependency that an operator has requeued (`meshwork retry`) is skipped while it is unfinished.
+#[doc(alias = "dependencies")]
 pub struct Prerequisites {
     store: Recipient<Call<ReadPrerequisites>>,
     job: JobId,
@@ -27,7 +31,8 @@ pub struct Prerequisites {
     from: Option<u32>,
 }
 
-/// A job that has ended.
+/// A finished dependency of the current job, yielded by [`Prerequisites`].
+#[doc(alias = "FinishedJob")]
 #[derive(Clone, Debug)]
 pub struct EndedJob {
     id: JobId,
@@ -39,10 +44,11 @@ impl Prerequisites {
         Self { store, job, read: VecDeque::new(), from: Some(0) }
     }
 
-    /// The next of them; `None` after the last.
+    /// Returns the next dependency, or `None` after the last one.
     ///
     /// # Errors
-    /// [`StoreError`]; asking again goes on at the same place.
+    /// Returns a [`StoreError`] if the store cannot be read. Calling this method again resumes at the
+    /// same position.
     pub async fn next(&mut self) -> Result<Option<EndedJob>, StoreError> {
         while self.read.is_empty()
             && let Some(from) = self.from
@@ -58,10 +64,10 @@ impl Prerequisites {
         Ok(self.read.pop_front())
     }
 
-    /// All that are left.
+    /// Collects all remaining dependencies into a vector.
     ///
     /// # Errors
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store cannot be read.
     pub async fn all(mut self) -> Result<Vec<EndedJob>, StoreError> {
         let mut all = Vec::new();
         while let Some(ended) = self.next().await? {
@@ -78,15 +84,15 @@ impl fmt::Debug for Prerequisites {
 }
 
 impl EndedJob {
-    /// The job's id, as on its ticket.
+    /// Returns the job's id, which equals [`Ticket::id`](crate::Ticket::id).
     pub fn id(&self) -> JobId {
         self.id
     }
 
-    /// Its outcome, where it returns a `T`.
+    /// Returns the job's outcome, deserializing a successful result as `T`.
     ///
     /// # Errors
-    /// [`OutcomeError::NotDecoded`] when its result is none.
+    /// Returns [`OutcomeError::NotDecoded`] if the result cannot be deserialized as `T`.
     pub fn outcome<T: DeserializeOwned>(&self) -> Result<Outcome<T>, OutcomeError> {
         self.recorded.clone().try_into()
     }

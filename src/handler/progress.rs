@@ -1,4 +1,4 @@
-//! What handlers say of how far they are, until it is written.
+//! Buffers the progress reports of running handlers until the node writes them to the store.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -38,11 +38,17 @@ impl ProgressBoard {
 }
 
 impl JobContext {
-    /// Says how far the handler is: `done` of `total` steps (0 where their number is not known), and what it does,
-    /// of which 256 bytes are kept. [`Mesh::lookup`](crate::Mesh::lookup) and `meshwork jobs ID` show it.
+    /// Reports that the handler has completed `done` of `total` steps, with a note on its current
+    /// activity.
     ///
-    /// It costs little, and waits for nothing: once a second the node writes what was said last, of all its
-    /// handlers together. What the store does not take is lost, and so may be what is said right before the end.
+    /// Pass 0 for `total` if the number of steps is unknown. The note is truncated to 256 bytes. You can
+    /// read the progress with [`Mesh::lookup`](crate::Mesh::lookup) or `meshwork jobs ID`.
+    ///
+    /// This call is cheap and does not wait for the store. Once per second, the node writes the latest
+    /// report of every handler in one batch. Reporting is best effort: a report is lost if that write
+    /// fails, and may be lost if the job finishes right after making it.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use meshwork::prelude::*;

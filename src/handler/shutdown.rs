@@ -1,4 +1,4 @@
-//! What a handler hears of the end of its node.
+//! Lets a handler detect that its node is shutting down.
 
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
@@ -9,8 +9,12 @@ use super::JobContext;
 pub(crate) struct ShutdownRequested(pub(crate) watch::Receiver<Option<Instant>>);
 
 impl JobContext {
-    /// Waits until the node begins to [shut down](crate::Mesh::shutdown). A handler may return until that call's
-    /// deadline, and is dropped then: a long one saves how far it is and leaves off.
+    /// Waits until the node starts to [shut down](crate::Mesh::shutdown).
+    ///
+    /// The handler can keep running until the shutdown deadline, and is then aborted. A long-running
+    /// handler should save its progress and return early.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use std::time::Duration;
@@ -25,8 +29,8 @@ impl JobContext {
     /// async fn import(_: Import, cx: JobContext) -> Result<(), JobError> {
     ///     while import_next_file().await? {
     ///         if cx.is_shutting_down() {
-    ///             // Another node goes on, and the attempt does not count.
-    ///             return Err(JobError::snooze(Duration::ZERO, "the node shuts down"));
+    ///             // Another node resumes the job, and this attempt is not counted.
+    ///             return Err(JobError::snooze(Duration::ZERO, "node is shutting down"));
     ///         }
     ///     }
     ///     Ok(())
@@ -43,7 +47,8 @@ impl JobContext {
         std::future::pending::<()>().await;
     }
 
-    /// Whether the node shuts down: for handlers that do not await, or do so in steps.
+    /// Returns `true` if the node is shutting down. Blocking handlers and loops can poll this instead of
+    /// awaiting [`shutting_down`](Self::shutting_down).
     pub fn is_shutting_down(&self) -> bool {
         let requested = self.0.extensions.get::<ShutdownRequested>();
         requested.is_some_and(|requested| requested.0.borrow().is_some())

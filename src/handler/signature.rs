@@ -1,12 +1,14 @@
-//! What a handler's signature consists of. Each part is a trait of its own, so that the compiler names the one that is
-//! wrong; none can be named outside of this crate.
+//! The traits that describe a handler's signature.
+//!
+//! Each part of the signature has its own trait, so that a compiler error names the part that is wrong.
+//! These traits cannot be named outside this crate.
 #![allow(unreachable_pub, reason = "bounds of public implementations")]
 
 use super::{DataType, FromAttempt, JobContext, JobError};
 
 #[diagnostic::on_unimplemented(
-    message = "this is no handler: a handler is a function of a job, and of up to five further values",
-    note = "write it as `async fn send(job: Send, mailer: Data<Mailer>) -> Result<(), JobError>`, with all arguments by value"
+    message = "this is not a job handler: expected a function that takes a job and up to five more arguments",
+    note = "take every argument by value, as in `async fn send(job: SendMail, mailer: Data<Mailer>) -> Result<(), JobError>`"
 )]
 pub trait Function<J, Args> {
     type Returned;

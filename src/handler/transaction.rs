@@ -1,4 +1,4 @@
-//! Handlers whose effects are committed with the end of their job.
+//! Transactional handlers, whose PostgreSQL writes commit atomically with the completion of their job.
 
 use std::fmt;
 use std::ops::Deref;
@@ -14,9 +14,20 @@ use tokio_postgres::Client;
 
 use super::not_begun::not_begun;
 
-/// A transaction of the node's store, for a handler that takes it: what it writes and the job's success are
-/// committed together, once, whatever becomes of the node. A handler that returns an error, or is cut off, has
-/// written nothing; and neither has a run whose job went to another node meanwhile.
+/// A handler argument that provides an open transaction on the node's PostgreSQL database.
+///
+/// The handler's writes and the job's success are committed together, exactly once, even if the node
+/// crashes. The transaction is rolled back if the handler returns an error or is aborted, or if another
+/// node has taken over the job in the meantime. Only async handlers can take this argument.
+///
+/// `PgTransaction` dereferences to a [`tokio_postgres::Client`]. The node commits the transaction. The
+/// handler must not commit it, roll it back, or keep a clone of it after returning.
+///
+/// [`PostgresOptions::connections`](crate::PostgresOptions::connections) limits how many handlers on a
+/// node can have a transaction at once. Further handlers wait for a connection, and that wait does not
+/// count towards their timeout.
+///
+/// # Examples
 ///
 /// ```no_run
 /// use meshwork::{PgTransaction, prelude::*};
@@ -32,12 +43,6 @@ use super::not_begun::not_begun;
 ///     Ok(())
 /// }
 /// ```
-///
-/// It is a [`tokio_postgres::Client`] with an open transaction. The node commits it: a handler neither ends it
-/// nor keeps it for longer than it runs. Its size is bounded by [`PostgresOptions::connections`]: further such
-/// handlers wait, which is no part of the time that they may take.
-///
-/// [`PostgresOptions::connections`]: crate::PostgresOptions::connections
 #[derive(Clone)]
 pub struct PgTransaction(Arc<JobTransaction>);
 
@@ -63,7 +68,9 @@ pub(super) async fn run(
     handler: impl AsyncFnOnce(Attempt) -> AttemptEnd,
 ) -> AttemptEnd {
     let Some(transactions) = attempt.extensions.get::<Transactions>() else {
-        return AttemptEnd::Permanent("the node's store is not in PostgreSQL".into());
+        return AttemptEnd::Permanent(
+            "the handler takes a PgTransaction, but the node's store is not PostgreSQL".into(),
+        );
     };
     let transaction = match transactions.begin(attempt.job.claim()).await {
         Ok(transaction) => transaction,
@@ -101,8 +108,7 @@ async fn run_in(
         }
         // What that does after a commit would be part of nothing.
         (AttemptEnd::Succeeded(_), None) => {
-            let error =
-                "the handler has returned, and something that it began still uses its transaction";
+            let error = "the transaction was not committed because it was still in use after the handler returned; drop every clone of the PgTransaction before returning";
             retry(error.into())
         }
         (end, Some(transaction)) => {
