@@ -1,8 +1,12 @@
-//! Jobs whose handlers run in worker processes: what crashes, leaks or spins there does so outside of
-//! the node.
+//! Runs job handlers in worker processes, so that a handler that crashes, leaks memory or spins cannot
+//! harm the node.
 //!
-//! The node hands an attempt over as a pass that is begun once; the job's own policy says whether and
-//! when it is tried again.
+//! The node sends each attempt to a worker as a pass that is started at most once. The job's own retry
+//! policy decides whether and when the job is retried.
+//!
+//! The job's timeout is the pass's deadline. A node that loses its lease drops its handlers at their
+//! next poll, but the run in the worker continues until it finishes or reaches that deadline. Two runs
+//! of the same job can therefore overlap.
 
 use std::fmt;
 use std::sync::Arc;
@@ -102,31 +106,35 @@ impl Begun {
 
     /// What [`with`](Self::with) wrote: JSON text has no newline of its own.
     fn read(bytes: &[u8]) -> Result<(Self, &[u8]), String> {
-        let end = bytes.iter().position(|byte| *byte == b'\n').ok_or("no line says which job")?;
+        let end =
+            bytes.iter().position(|byte| *byte == b'\n').ok_or("the job header is missing")?;
         let begun = serde_json::from_slice(&bytes[..end]).map_err(|error| error.to_string())?;
         Ok((begun, &bytes[end + 1..]))
     }
 }
 
-/// What a job's handler in a worker process is given beside the job.
+/// The context of a job handler that runs in a worker process. It is the counterpart of
+/// [`JobContext`](crate::JobContext).
 #[derive(Clone, Copy, Debug)]
 pub struct JobCall<'a> {
-    /// The job's id.
+    /// The job's id, which is the same for every attempt.
     pub id: JobId,
-    /// Which attempt this is; 1 is the first.
+    /// The number of the current attempt, starting at 1.
     pub attempt: u32,
-    /// How many attempts the job has.
+    /// The maximum number of attempts for this job.
     pub max_attempts: u32,
-    /// What to fence writes with: greater whenever the job was claimed again, by any node.
+    /// The attempt's fencing token, which increases each time any node claims the job. See
+    /// [`JobContext::fencing_token`](crate::JobContext::fencing_token).
     pub fencing_token: u64,
-    /// The pass that carries the attempt. Its own attempt is always the first.
+    /// The pass that delivered this attempt. Each job attempt is a new pass, so the pass's own attempt
+    /// counter does not count job retries.
     pub pass: &'a PassCall<'a>,
-    /// The trace that the job was enqueued in, if it was.
+    /// The job's trace context, if the job was enqueued within a trace.
     pub trace_context: Option<&'a TraceContext>,
 }
 
 impl JobCall<'_> {
-    /// Says how far the handler is, as [`JobContext::progress`](crate::JobContext::progress) does in a node.
+    /// Reports the handler's progress, like [`JobContext::progress`](crate::JobContext::progress).
     pub fn progress(&self, done: u64, total: u64, note: impl AsRef<str>) {
         self.pass.progress(done, total, note);
     }
@@ -146,14 +154,32 @@ impl Drop for EnteredHere {
     }
 }
 
-/// Registers handlers of jobs in a worker's registry.
+/// An extension trait that registers job handlers in a worker's [`PassRegistry`].
+///
+/// On the node, route the job type to the workers with
+/// [`MeshBuilder::job_in_workers`](crate::MeshBuilder::job_in_workers).
+///
+/// # Examples
+///
+/// ```no_run
+/// use meshwork::passes::{PassRegistry, RegisterJob};
+/// # #[derive(serde::Serialize, serde::Deserialize)]
+/// # struct Square(u64);
+/// # impl meshwork::Job for Square { const NAME: &'static str = "square"; type Output = u64; }
+///
+/// fn main() -> std::process::ExitCode {
+///     let registry = PassRegistry::new();
+///     registry.register_job::<Square>(|Square(n), _| Ok(n * n)).expect("the name is unique");
+///     meshwork::worker_main(registry)
+/// }
+/// ```
 pub trait RegisterJob {
-    /// Registers a handler for jobs of kind `J`. It runs on the worker's thread, and may block it:
-    /// that is what workers are for.
+    /// Registers the handler for jobs of type `J`. The handler runs on a worker thread and may block it.
     ///
     /// # Errors
     ///
-    /// [`RegisterError::Taken`].
+    /// Returns [`RegisterError::Taken`] if the registry already has a handler for `J`, or a closure
+    /// whose name has the same hash.
     fn register_job<J: Job>(
         &self,
         handler: impl Fn(J, &JobCall<'_>) -> Result<J::Output, JobError> + Send + Sync + 'static,
@@ -195,7 +221,7 @@ impl RegisterJob for PassRegistry {
                     Ok(output) => match serde_json::to_string(&output) {
                         Ok(json) => AttemptEnd::Succeeded(Arc::from(json)),
                         Err(error) => AttemptEnd::Permanent(format!(
-                            "the result cannot be written as JSON: {error}"
+                            "failed to serialize the job's result as JSON: {error}"
                         )),
                     },
                 },
@@ -267,17 +293,21 @@ fn ended(outcome: PassOutcome<'_>) -> AttemptEnd {
         PassOutcome::Returned(bytes) => match serde_json::from_slice::<Ended>(&bytes) {
             Ok(ended) => ended.into(),
             Err(error) => AttemptEnd::Permanent(format!(
-                "the worker answered what is no end of an attempt: {error}"
+                "failed to decode the worker's reply as a job result: {error}"
             )),
         },
         PassOutcome::Panicked(text) => AttemptEnd::Panicked(text.into_owned()),
         PassOutcome::TooLong(bytes) => AttemptEnd::Permanent(format!(
-            "the result has {bytes} bytes, more than the passes of this machine carry"
+            "the job's result is {bytes} bytes, which exceeds the pass directory's payload limit (Geometry::payload_bytes)"
         )),
-        PassOutcome::Poisoned => retry("the worker process died while it ran the job"),
-        PassOutcome::NoWorker => retry("no worker process of this machine has the handler"),
+        PassOutcome::Poisoned => retry("the worker process died while running the job"),
+        PassOutcome::NoWorker => {
+            retry("no worker process on this machine has a handler for this job")
+        }
         PassOutcome::Failed(text) => AttemptEnd::Permanent(text.into_owned()),
-        other => retry(format!("the pass ended as {other:?}")),
+        other => {
+            retry(format!("the worker did not return a result; the pass outcome was {other:?}"))
+        }
     }
 }
 
@@ -301,7 +331,7 @@ mod tests {
         let bytes = begun.with(r#"{"text":"a\nb"}"#);
         let (read, arguments) = Begun::read(&bytes).unwrap();
         assert_eq!((read, arguments), (begun, br#"{"text":"a\nb"}"#.as_slice()));
-        assert_eq!(Begun::read(b"{}"), Err("no line says which job".into()));
+        assert_eq!(Begun::read(b"{}"), Err("the job header is missing".into()));
         assert!(Begun::read(b"{}\n{}").unwrap_err().starts_with("missing field `id`"));
     }
 }

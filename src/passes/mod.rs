@@ -1,7 +1,14 @@
-//! Passes: small calls to worker processes of the same machine, through shared memory.
+//! Passes: small calls to worker processes on the same machine, made through shared memory.
 //!
-//! One process opens a directory as a client, others as workers (or one as both); a process
-//! that has [`Passes`] open recovers what dead ones leave.
+//! A *pass* is one call of a named closure, with bytes as its argument and its result. Processes
+//! communicate by opening the same *pass directory*. A *client* submits passes and a *worker* runs them,
+//! and one process can be both. If a process dies, any other process that has [`Passes`] running on the
+//! directory recovers its unfinished passes.
+//!
+//! Use [`Passes`] to submit passes, [`worker_main`] to write a worker program, and [`RegisterJob`] to
+//! run job handlers in workers. This module is available only on Linux.
+//!
+//! # Examples
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -74,25 +81,42 @@ use crate::wiring::passes::{PassParts, WiredPasses, wire_passes};
 use crate::wiring::placement::{Arbiters, Placement};
 use crate::wiring::record::WiringRecord;
 
-/// Why passes did not start. Nothing of them is left running.
+/// The error returned when passes fail to start. No actors or threads are left running.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PassesError {
-    /// There is no actix `System` on this thread.
-    #[error("no actix System runs on this thread: start passes under #[actix::main]")]
+    /// No actix `System` is running on the current thread.
+    #[error("no actix System is running on this thread; start passes under #[actix::main]")]
     NoSystem,
-    /// The directory cannot be used.
+    /// The pass directory could not be opened or created.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// There is no place left in it.
+    /// This process could not join the directory, for example because all client or worker places are
+    /// taken.
     #[error(transparent)]
     Join(#[from] JoinError),
-    /// A thread for the actors cannot be made.
-    #[error("a thread for the actors of the passes cannot be made: {0}")]
+    /// A thread for the pass actors could not be spawned.
+    #[error("failed to spawn a thread for the pass actors: {0}")]
     Arbiter(std::io::Error),
 }
 
-/// A directory of passes that is being configured.
+/// Configures how this process uses a pass directory. Created by [`Passes::builder`].
+///
+/// Finish with [`start`](Self::start) or [`start_workers`](Self::start_workers), or give the builder to
+/// [`MeshBuilder::passes`](crate::MeshBuilder::passes) to run the passes as part of a node.
+///
+/// # Examples
+///
+/// ```no_run
+/// use meshwork::passes::{PassRegistry, Passes};
+///
+/// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// let registry = PassRegistry::new();
+/// registry.register("echo", |call| Ok::<_, String>(call.args.to_vec()))?;
+/// let builder = Passes::builder("/dev/shm/app").name("echo").registry(registry).workers(4);
+/// let workers = builder.start_workers().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "passes run only after start()"]
 pub struct PassesBuilder {
@@ -125,46 +149,55 @@ impl PassesBuilder {
         }
     }
 
-    /// What this process is called, in up to 48 bytes: by its workers, and by its client. When a
-    /// client dies, its replies wait for the next of its name. Default: none.
+    /// Sets the name of this process's client and workers, up to 48 bytes. By default they are unnamed.
+    ///
+    /// If a named client dies, its replies are kept for the next client that joins with the same name.
+    /// See [`orphans_after`](Self::orphans_after).
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.client.name = name.into();
         self.worker.name.clone_from(&self.client.name);
         self
     }
 
-    /// What the directory's file is made for, and must have been made for. Default: what it was made
-    /// for, or 16 clients of 512 slots, 64 workers, 64 KiB.
+    /// Sets the capacity of the directory's shared-memory file. If the file already exists, its geometry
+    /// must match.
+    ///
+    /// By default, an existing file is used as it is. A new file has room for 16 clients with 512 slots
+    /// each, 64 workers, and payloads of 64 KiB.
     pub fn geometry(mut self, geometry: Geometry) -> Self {
         self.geometry = Some(geometry);
         self
     }
 
-    /// The closures that workers of this process run.
+    /// Sets the closures that this process's workers can run. Defaults to an empty registry.
     pub fn registry(mut self, registry: PassRegistry) -> Self {
         self.registry = registry;
         self
     }
 
-    /// Worker threads of this process. Default 0: it submits, and others work.
+    /// Sets the number of worker threads in this process. Defaults to 0, which leaves all passes to
+    /// workers in other processes.
     pub fn workers(mut self, threads: usize) -> Self {
         self.workers = threads;
         self
     }
 
-    /// What a worker does while there is nothing to do.
+    /// Sets whether an idle worker busy-waits or sleeps. Defaults to [`Spin::Adaptive`].
     pub fn spin(mut self, spin: Spin) -> Self {
         self.worker.spin = spin;
         self
     }
 
-    /// How long a pass waits while no living worker has its closure. Default 5 s.
+    /// Sets how long a pass waits if no live worker has its closure. Defaults to 5 s.
+    ///
+    /// After this time, the pass finishes with [`PassOutcome::NoWorker`].
     pub fn no_worker_after(mut self, limit: Duration) -> Self {
         self.client.no_worker_after = limit;
         self
     }
 
-    /// How long the replies of a dead client wait for one of its name. Default 60 s.
+    /// Sets how long the replies to a dead client are kept for a new client with the same name. Defaults
+    /// to 60 s.
     pub fn orphans_after(mut self, limit: Duration) -> Self {
         self.reclaimer.orphans_after = limit;
         self
@@ -175,7 +208,7 @@ impl PassesBuilder {
         (self.client.no_worker_after, self.reclaimer.orphans_after)
     }
 
-    /// Which arbiters the actors run on.
+    /// Sets the arbiters (threads) that run the pass actors. By default, dedicated arbiters are created.
     pub fn placement(mut self, placement: Placement) -> Self {
         self.placement = placement;
         self
@@ -197,23 +230,29 @@ impl PassesBuilder {
         Ok((parts, self.placement))
     }
 
-    /// Starts on the present `System`. Opening the directory blocks the thread: for microseconds, and
-    /// for up to half a minute where another process was stopped while it made the file.
+    /// Opens the directory, joins it as a client, and starts any worker threads. Must be called within
+    /// an actix `System`.
+    ///
+    /// Opening the directory blocks the calling thread, normally for microseconds. It can block for up
+    /// to 30 s if another process was suspended while creating the shared-memory file.
     ///
     /// # Errors
     ///
-    /// [`PassesError`]; nothing is left running.
+    /// Returns a [`PassesError`] if there is no actix `System`, the directory cannot be opened or
+    /// joined, or a thread cannot be spawned. Nothing is left running.
     pub async fn start(self) -> Result<Passes, PassesError> {
         let (submitting, workers) = self.start_as(true)?;
         let (client, submitter) = submitting.expect("a submitter has a client");
         Ok(Passes::new(client, submitter, workers))
     }
 
-    /// Starts workers alone on the present `System`: this process takes no place as a client.
+    /// Opens the directory and starts only the worker threads. Must be called within an actix `System`.
+    ///
+    /// The process does not join as a client, so it cannot submit passes.
     ///
     /// # Errors
     ///
-    /// [`PassesError`]; nothing is left running.
+    /// Fails for the same reasons as [`start`](Self::start). Nothing is left running.
     pub async fn start_workers(self) -> Result<PassWorkers, PassesError> {
         self.start_as(false).map(|(_, workers)| workers)
     }
@@ -249,14 +288,16 @@ async fn watch_deaths(
             actor = death.actor,
             reason = %death.reason,
             runbook = "docs/RUNBOOK.md#node-stops",
-            "the passes stop",
+            "a pass actor failed and will not be restarted; passes in this process must be shut down and started again",
         );
         let Death { actor, reason } = death;
         stop.send_replace(Some(StopReason::ActorDied { actor: actor.into(), reason }));
     }
 }
 
-/// The workers of this process in a directory of passes. Clones are the same.
+/// A handle to this process's workers in a pass directory. Clones refer to the same workers.
+///
+/// Obtain one from [`PassesBuilder::start_workers`] or [`Passes::workers`].
 #[derive(Clone)]
 pub struct PassWorkers(Arc<Inner>);
 
@@ -292,44 +333,50 @@ impl PassWorkers {
         Self(Arc::new(Inner { registry, worker, watchdog, stopped, own: None }))
     }
 
-    /// The closures that they run.
+    /// Returns the registry of closures that the workers can run.
     pub fn registry(&self) -> &PassRegistry {
         &self.0.registry
     }
 
-    /// Takes [`RegisterPass`], [`AddWorkers`] and [`StopWorkers`].
+    /// Returns the address of the actor that handles [`RegisterPass`], [`AddWorkers`] and
+    /// [`StopWorkers`].
     pub fn address(&self) -> &Addr<PassWorker> {
         &self.0.worker
     }
 
-    /// Takes [`SubscribePasses`] and [`ScanNow`].
+    /// Returns the address of the actor that handles [`SubscribePasses`] and [`ScanNow`].
     pub fn watchdog(&self) -> &Addr<Watchdog> {
         &self.0.watchdog
     }
 
-    /// What happens to the workers and passes of the directory: a snapshot of the workers present,
-    /// then each event in order. A reader that lets 256 deliveries wait misses events, is told their
-    /// number, and gets a fresh snapshot. Ends with the watchdog.
+    /// Returns a stream of the directory's worker and pass events.
+    ///
+    /// The stream yields a snapshot of the current workers, then each event in order. If the reader
+    /// falls 256 deliveries behind, further events are dropped. The reader then receives the number of
+    /// missed events and a new snapshot. The stream ends when the [`Watchdog`] actor stops.
     pub fn events(&self) -> impl Stream<Item = PassDelivery> + Send + Unpin + use<> {
         let (subscribe, mut receiver) = SubscribePasses::channel(PASS_EVENTS_WAITING);
         self.0.watchdog.do_send(subscribe);
         futures_util::stream::poll_fn(move |cx| receiver.poll_recv(cx))
     }
 
-    /// What the actors are and who knows whom; `None` where a node has them.
+    /// Returns a description of the pass actors and their connections, or `None` if the passes are part
+    /// of a node.
     pub fn wiring(&self) -> Option<&WiringRecord> {
         self.0.own.as_ref().map(|own| &own.record)
     }
 
-    /// Ends them: waits until each worker has ended the pass that it runs, or until `deadline` from now,
-    /// and stops the actors. Returns whether every worker has ended in time. Passes that were submitted
-    /// run on in other processes. Of a node's passes, nothing: they end with the node, and this waits
-    /// for that.
+    /// Shuts down the workers, waiting up to `deadline` for each to finish its current pass.
     ///
-    /// A closure that hangs is nobody's to end but its process's: end that, and its pass runs elsewhere.
+    /// Returns `true` if every worker finished in time. The pass actors are stopped in either case.
+    /// Passes that were already submitted can still be run by workers in other processes.
     ///
-    /// Until this is called they run on, also when every handle was dropped. A second call waits for
-    /// the first.
+    /// A closure that hangs cannot be aborted. Terminate its process, and the pass is retried on another
+    /// worker.
+    ///
+    /// Dropping all handles does not stop the workers; you must call this method. A second call waits
+    /// for the first to complete. If the passes are part of a node, this method does not stop them, but
+    /// waits until the node has stopped.
     pub async fn shutdown(&self, deadline: Duration) -> bool {
         let Some(own) = &self.0.own else {
             self.stopped().await;
@@ -353,7 +400,8 @@ impl PassWorkers {
         ended.is_ok()
     }
 
-    /// Waits until they have stopped, and says why. A node's stop with it.
+    /// Waits until the workers have stopped, and returns the reason. Workers that are part of a node
+    /// stop with that node.
     pub async fn stopped(&self) -> StopReason {
         let mut stopped = self.0.stopped.clone();
         let reason = stopped.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
@@ -361,7 +409,25 @@ impl PassWorkers {
     }
 }
 
-/// The passes of a directory, running in this process. Clones are the same.
+/// A handle for submitting passes: calls to worker processes on the same machine, made through shared
+/// memory.
+///
+/// Clones share the same client and workers. The [module documentation](crate::passes) explains the
+/// terms.
+///
+/// # Examples
+///
+/// ```no_run
+/// use meshwork::passes::{Pass, Passes};
+///
+/// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// // A worker process has registered "echo" in the same directory.
+/// let passes = Passes::builder("/dev/shm/app").start().await?;
+/// let completion = passes.call(Pass::named("echo", b"hello".as_slice())).await?;
+/// assert_eq!(completion.outcome.into_result()?, b"hello");
+/// # Ok(()) }
+/// ```
+#[doc(alias = "ipc", alias = "shared memory", alias = "process pool")]
 #[derive(Clone, Debug)]
 pub struct Passes {
     client: PassClient,
@@ -370,8 +436,11 @@ pub struct Passes {
 }
 
 impl Passes {
-    /// The passes of a directory, to be configured and started. The directory is made if it is not
-    /// there; on a filesystem in memory (`/dev/shm`, `/run`) passes never wait for a disk.
+    /// Returns a builder for the pass directory at `directory`, which is created at startup if it does
+    /// not exist.
+    ///
+    /// Choose an in-memory filesystem such as `/dev/shm` or `/run`, so that passes never wait for disk
+    /// I/O.
     pub fn builder(directory: impl Into<PathBuf>) -> PassesBuilder {
         PassesBuilder::new(directory.into())
     }
@@ -384,17 +453,21 @@ impl Passes {
         Self { client, submitter, workers }
     }
 
-    /// The direct handle: submits and collects without a mailbox in the way.
+    /// Returns the client, which submits passes and collects replies directly, without going through an
+    /// actor's mailbox.
     pub fn client(&self) -> &PassClient {
         &self.client
     }
 
-    /// Submits a pass by the direct handle, and awaits its end. Waits for room while all slots are in
-    /// use. Where traces are exported, it is part of the trace that the caller is in.
+    /// Submits a pass and waits for it to finish.
+    ///
+    /// If all of the client's slots are in use, this first waits for a free one. If traces are being
+    /// exported, the pass joins the caller's current trace.
     ///
     /// # Errors
     ///
-    /// [`CallError`].
+    /// Returns a [`CallError`] if the pass cannot be submitted, or its reply cannot be collected. A
+    /// failure of the closure itself is reported in the [`Completion`].
     pub async fn call(&self, mut pass: Pass<'_>) -> Result<Completion<'static>, CallError> {
         let _span = traces::is_enabled().then(|| {
             let parent = pass.trace.clone().or_else(traces::current)?;
@@ -410,27 +483,30 @@ impl Passes {
         self.client.call(&pass).await
     }
 
-    /// Takes [`Submit`] and [`SubmitBatch`].
+    /// Returns the address of the actor that handles [`Submit`] and [`SubmitBatch`].
     pub fn submitter(&self) -> &Addr<PassSubmitter> {
         &self.submitter
     }
 
-    /// The workers of this process, their registry, and the watchdog.
+    /// Returns the handle to this process's workers, their registry and the watchdog.
     pub fn workers(&self) -> &PassWorkers {
         &self.workers
     }
 
-    /// As [`PassWorkers::events`].
+    /// Returns a stream of the directory's worker and pass events. See [`PassWorkers::events`].
     pub fn events(&self) -> impl Stream<Item = PassDelivery> + Send + Unpin + use<> {
         self.workers.events()
     }
 
-    /// As [`PassWorkers::shutdown`]. The place as a client is given up with the last handle.
+    /// Shuts down this process's workers, and returns `true` if they all finished within `deadline`.
+    ///
+    /// See [`PassWorkers::shutdown`] for details. The process remains a client of the directory until
+    /// the last handle is dropped.
     pub async fn shutdown(&self, deadline: Duration) -> bool {
         self.workers.shutdown(deadline).await
     }
 
-    /// As [`PassWorkers::stopped`].
+    /// Waits until the passes have stopped, and returns the reason. See [`PassWorkers::stopped`].
     pub async fn stopped(&self) -> StopReason {
         self.workers.stopped().await
     }

@@ -1,4 +1,7 @@
-//! The main function of a worker process.
+//! The entry point of a worker process: argument parsing, signal handling and shutdown.
+//!
+//! Arguments are parsed with lexopt instead of clap, because every program that embeds meshwork compiles
+//! this module.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -14,9 +17,11 @@ use super::{ClosureId, PassRegistry, Passes, PassesBuilder, Registered};
 const USAGE: &str = "\
 usage: PROGRAM DIRECTORY [--workers N] [--name NAME]
 
-Runs passes of the directory in N worker threads (default 1) until SIGTERM or SIGINT; then each ends
-the pass that it runs. A second signal stops them at once. The name (default: the program's and its
-process id) is what `meshwork passes DIRECTORY` shows.";
+Runs the passes submitted to DIRECTORY on N worker threads (default 1). On SIGTERM or SIGINT, each
+worker finishes its current pass and the process exits. A second signal makes it exit immediately.
+NAME appears in `meshwork passes DIRECTORY`. It defaults to the program name and the process id.";
+
+const SECOND_SIGNAL: &str = "received a second signal; exiting without waiting for running passes";
 
 /// What a worker process was told on its command line.
 #[derive(Debug, PartialEq, Eq)]
@@ -31,10 +36,17 @@ enum Command {
     Help,
 }
 
-/// The main function of a worker process: takes the directory and the number of threads from the
-/// command line, runs passes to the closures of `registry`, and recovers what other processes leave
-/// when they die. Returns after SIGTERM or SIGINT, when each worker has ended the pass that it runs, or
-/// with an error on stderr.
+/// Runs a worker process that serves the closures in `registry`. Call this from `main`.
+///
+/// The command line is `PROGRAM DIRECTORY [--workers N] [--name NAME]`, with one worker thread by
+/// default. Besides running passes, the process recovers the unfinished passes of other processes that
+/// die.
+///
+/// On SIGTERM or SIGINT, each worker finishes its current pass and the function returns exit code 0. It
+/// returns 2 for an invalid command line, and 1 after any other error or a second signal. Errors are
+/// printed to stderr.
+///
+/// # Examples
 ///
 /// ```no_run
 /// # use meshwork::passes::PassRegistry;
@@ -83,8 +95,8 @@ async fn run(builder: PassesBuilder) -> Result<(), Box<dyn std::error::Error>> {
         // As long as it takes: what runs is waited for.
         _ = passes.shutdown(Duration::MAX) => {}
         // A second signal means not to wait for what runs; other workers run it again.
-        _ = terminate.recv() => return Err("stopped while passes were running".into()),
-        _ = interrupt.recv() => return Err("stopped while passes were running".into()),
+        _ = terminate.recv() => return Err(SECOND_SIGNAL.into()),
+        _ = interrupt.recv() => return Err(SECOND_SIGNAL.into()),
     }
     failed.map_or(Ok(()), |why| Err(why.into()))
 }
@@ -108,12 +120,12 @@ fn greeting(arguments: &Arguments, registry: &PassRegistry) -> String {
     let more = closures.len().saturating_sub(NAMES_MAX);
     closures.truncate(NAMES_MAX);
     let closures = match (closures.is_empty(), more) {
-        (true, _) => "no closure".to_owned(),
+        (true, _) => "no closures".to_owned(),
         (_, 0) => closures.join(", "),
         _ => format!("{} and {more} more", closures.join(", ")),
     };
     let threads = if *workers == 1 { "worker" } else { "workers" };
-    format!("{name}: {workers} {threads} in {}, for {closures}", directory.display())
+    format!("{name}: {workers} {threads} in {}, serving {closures}", directory.display())
 }
 
 fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, lexopt::Error> {
@@ -126,18 +138,22 @@ fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, lexop
                 let value = parser.value()?;
                 workers = value.parse_with(|text| match text.parse() {
                     Ok(threads @ 1..) => Ok(threads),
-                    _ => Err("--workers is a number from 1 up"),
+                    _ => Err("--workers must be an integer of at least 1"),
                 })?;
             }
             Arg::Long("name") => name = Some(parser.value()?.string()?),
             Arg::Value(value) if directory.is_none() => directory = Some(PathBuf::from(value)),
             Arg::Value(value) => {
-                return Err(format!("one directory is enough: {}", value.display()).into());
+                return Err(format!(
+                    "expected one DIRECTORY, but got a second: {}",
+                    value.display()
+                )
+                .into());
             }
             other => return Err(other.unexpected()),
         }
     }
-    let directory = directory.ok_or("which directory?")?;
+    let directory = directory.ok_or("missing argument DIRECTORY")?;
     let name = name.unwrap_or_else(|| format!("{}-{}", program(), std::process::id()));
     Ok(Command::Run(Arguments { directory, workers, name }))
 }
@@ -174,25 +190,25 @@ mod tests {
     fn a_worker_process_says_what_it_is() {
         let registry = PassRegistry::new();
         let arguments = told(&["/d", "--name", "w"]).unwrap();
-        assert_eq!(greeting(&arguments, &registry), "w: 1 worker in /d, for no closure");
+        assert_eq!(greeting(&arguments, &registry), "w: 1 worker in /d, serving no closures");
         registry.register("resize", |call| Ok::<_, String>(call.args.to_vec())).unwrap();
         registry.register("encode", |call| Ok::<_, String>(call.args.to_vec())).unwrap();
         let arguments = told(&["/d", "--name", "w", "--workers", "4"]).unwrap();
-        assert_eq!(greeting(&arguments, &registry), "w: 4 workers in /d, for encode, resize");
+        assert_eq!(greeting(&arguments, &registry), "w: 4 workers in /d, serving encode, resize");
         for name in ["a", "b", "c", "d", "e", "f", "g"] {
             registry.register(name, |call| Ok::<_, String>(call.args.to_vec())).unwrap();
         }
         let many = greeting(&arguments, &registry);
-        assert_eq!(many, "w: 4 workers in /d, for a, b, c, d, e, encode, f, g and 1 more");
+        assert_eq!(many, "w: 4 workers in /d, serving a, b, c, d, e, encode, f, g and 1 more");
     }
 
     #[test]
     fn what_is_wrong_with_a_command_line_is_named() {
         let error = |arguments: &[&str]| told(arguments).unwrap_err();
-        assert_eq!(error(&[]), "which directory?");
-        assert_eq!(error(&["/d", "/e"]), "one directory is enough: /e");
+        assert_eq!(error(&[]), "missing argument DIRECTORY");
+        assert_eq!(error(&["/d", "/e"]), "expected one DIRECTORY, but got a second: /e");
         assert_eq!(error(&["/d", "--workers"]), "missing argument for option '--workers'");
-        let none = "cannot parse argument \"0\": --workers is a number from 1 up";
+        let none = "cannot parse argument \"0\": --workers must be an integer of at least 1";
         assert_eq!(error(&["/d", "--workers", "0"]), none);
         assert_eq!(error(&["/d", "--threads", "2"]), "invalid option '--threads'");
     }

@@ -1,4 +1,4 @@
-//! One attempt, made up.
+//! Builds a `JobContext` and calls a handler with it, for unit tests that need no node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +15,13 @@ use crate::handler::blocking::BlockingHandler;
 use crate::handler::shutdown::ShutdownRequested;
 use crate::handler::{JobContext, JobError};
 
-/// The first of 5 attempts of a job with a fresh id, on no node. For a handler that enqueues, begin with
-/// [`TestMesh::context`](super::TestMesh::context) instead.
+/// Returns a builder for a [`JobContext`] with which to unit-test a handler.
+///
+/// By default, the context describes attempt 1 of 5 of a job with a new id. It has no node, so a handler
+/// cannot enqueue jobs through it. For a handler that does, use
+/// [`TestMesh::context`](super::TestMesh::context).
+///
+/// # Examples
 ///
 /// ```
 /// let cx = meshwork::testing::context().attempt(3).tenant("acme").data(7_u32).build();
@@ -26,8 +31,27 @@ pub fn context() -> ContextBuilder {
     ContextBuilder::new(&NodeId::new("test").expect("a name"), Extensions::default())
 }
 
-/// A [`JobContext`] that is being made up.
-#[must_use = "build() gives the context"]
+/// A builder for a test [`JobContext`], created by [`context`] or
+/// [`TestMesh::context`](super::TestMesh::context).
+///
+/// # Examples
+///
+/// ```
+/// use meshwork::{prelude::*, testing};
+/// # #[derive(serde::Serialize, serde::Deserialize)]
+/// # struct Fetch;
+/// # impl Job for Fetch { const NAME: &'static str = "fetch"; type Output = bool; }
+///
+/// async fn is_last_attempt(_: Fetch, cx: JobContext) -> Result<bool, JobError> {
+///     Ok(cx.attempt() == cx.max_attempts())
+/// }
+///
+/// # #[actix::main] async fn main() {
+/// let cx = testing::context().attempt(3).max_attempts(3).build();
+/// assert_eq!(testing::run(is_last_attempt, &Fetch, &cx).await, Ok(true));
+/// # }
+/// ```
+#[must_use = "call build() to create the context"]
 pub struct ContextBuilder {
     spec: JobSpec,
     attempt: u32,
@@ -45,58 +69,59 @@ impl ContextBuilder {
         Self { spec, attempt: 1, extensions, is_cancelled: false }
     }
 
-    /// A value that the handler takes as [`Data`](crate::Data).
+    /// Adds a shared value that the handler can take as [`Data`](crate::Data).
     pub fn data<T: Send + Sync + 'static>(mut self, value: T) -> Self {
         self.extensions = self.extensions.with(value);
         self
     }
 
-    /// The job's id.
+    /// Sets the job's id. Defaults to a newly generated id.
     pub fn id(mut self, id: JobId) -> Self {
         self.spec.id = id;
         self
     }
 
-    /// Which attempt it is, from 1; also its fencing token.
+    /// Sets the attempt number, which is also used as the fencing token. Defaults to 1, the first
+    /// attempt.
     pub fn attempt(mut self, attempt: u32) -> Self {
         self.attempt = attempt;
         self
     }
 
-    /// How many attempts the job has.
+    /// Sets the job's maximum number of attempts. Defaults to 5.
     pub fn max_attempts(mut self, attempts: u32) -> Self {
         self.spec.max_attempts = attempts;
         self
     }
 
-    /// The job's key.
+    /// Sets the job's placement key. By default the job has no key.
     pub fn key(mut self, key: &str) -> Self {
         self.spec.key = Some(key.into());
         self
     }
 
-    /// Whose job it is.
+    /// Sets the tenant that the job belongs to.
     ///
     /// # Panics
-    /// Where that is not 1 to 64 bytes of visible text.
+    /// Panics if `tenant` is not 1 to 64 bytes of printable text.
     #[track_caller]
     pub fn tenant(mut self, tenant: &str) -> Self {
-        self.spec.tenant = Tenant::new(tenant).expect("the name of a tenant");
+        self.spec.tenant = Tenant::new(tenant).expect("invalid tenant name");
         self
     }
 
-    /// Somebody has cancelled the job.
+    /// Marks the job as cancelled, so that [`JobContext::is_cancelled`] returns `true`.
     pub fn cancelled(mut self) -> Self {
         self.is_cancelled = true;
         self
     }
 
-    /// The node shuts down.
+    /// Marks the node as shutting down, so that [`JobContext::is_shutting_down`] returns `true`.
     pub fn shutting_down(self) -> Self {
         self.data(ShutdownRequested(watch::channel(Some(Instant::ZERO)).1))
     }
 
-    /// The context.
+    /// Builds the context.
     pub fn build(self) -> JobContext {
         let node = self.spec.origin.clone();
         let job = ClaimedJob {
@@ -122,11 +147,14 @@ pub(super) fn attempt(
     Attempt { job, node, stolen: false, in_deque: Duration::ZERO, waited, extensions, cancelled }
 }
 
-/// Calls a handler as a node would: the job goes through JSON, and the other arguments are taken from `cx`. It has no
-/// time limit, and a panic is the test's.
+/// Calls an async handler once, in the way that a node would.
+///
+/// The job is serialized to JSON and back, and the other arguments are extracted from `cx`. No timeout
+/// applies, and a panic in the handler propagates to the test. See [`ContextBuilder`] for an example.
 ///
 /// # Errors
-/// That of the handler or of an argument; a permanent one where the job does not come back from JSON.
+/// Returns the handler's error, or the error of an argument that could not be extracted. Returns a
+/// permanent error if the job cannot be serialized to JSON and back.
 pub async fn run<J: Job, Args>(
     handler: impl JobHandler<J, Args>,
     job: &J,
@@ -135,10 +163,11 @@ pub async fn run<J: Job, Args>(
     handler.call(as_stored(job)?, cx).await
 }
 
-/// The same for a handler of [`job_blocking`](crate::MeshBuilder::job_blocking), on this thread.
+/// Calls a [blocking handler](crate::MeshBuilder::job_blocking) once on the current thread. This is the
+/// synchronous counterpart of [`run`].
 ///
 /// # Errors
-/// As [`run`].
+/// Fails for the same reasons as [`run`].
 #[expect(
     clippy::needless_pass_by_value,
     reason = "a function is given by its name, as to the builder"
@@ -154,5 +183,5 @@ pub fn run_blocking<J: Job, Args>(
 fn as_stored<J: Job>(job: &J) -> Result<J, JobError> {
     let stored = UntypedEnqueue::new(J::NAME, job).map_err(JobError::permanent)?;
     serde_json::from_str(&stored.arguments)
-        .map_err(|e| JobError::permanent(format!("arguments do not decode: {e}")))
+        .map_err(|e| JobError::permanent(format!("failed to deserialize the job's arguments: {e}")))
 }

@@ -1,4 +1,4 @@
-//! Networks that are not as they should be, between nodes on one machine: far, lossy, cut.
+//! Emulates latency, packet loss and partitions between nodes that run on one machine.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -21,28 +21,33 @@ const CHUNKS_MAX: usize = 64;
 /// How long TCP waits before it sends a lost segment again.
 const RETRANSMIT: Duration = Duration::from_millis(200);
 
-/// What the way to one address is like, as the node at its near end has it.
+/// The emulated network conditions from one node to one remote address. See [`LinkTable`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Link {
-    /// How long one way takes.
+    /// The one-way latency.
     pub one_way: Duration,
-    /// The share of datagrams that are lost, 0 to 1. A piece of a stream is 200 ms late instead.
+    /// The probability that a datagram is lost, from 0 to 1. On TCP connections, a lost chunk of data is
+    /// delayed by 200 ms instead, to imitate a retransmission.
     pub loss: f64,
-    /// Whether what is sent arrives.
+    /// Whether outgoing datagrams and outgoing TCP data are delivered.
     pub sends: bool,
-    /// Whether what is sent back on a stream arrives. Datagrams of the other node are its own link's.
+    /// Whether incoming data is delivered on TCP connections that this node opened. This does not affect
+    /// incoming datagrams, which are governed by the sender's own `Link`.
     pub receives: bool,
 }
 
 impl Link {
-    /// The network as it is.
+    /// A healthy link with no added latency or loss. This is the default.
     pub const WHOLE: Self =
         Self { one_way: Duration::ZERO, loss: 0.0, sends: true, receives: true };
 
-    /// Nothing passes. Streams wait, as those of TCP do until their time is out.
+    /// A partitioned link. Datagrams are dropped, and TCP connections stall until the link is restored
+    /// or they time out.
+    #[doc(alias = "partition")]
     pub const CUT: Self = Self { sends: false, receives: false, ..Self::WHOLE };
 
-    /// One way takes this long.
+    /// Returns a lossless link with the given one-way latency.
+    #[doc(alias = "latency")]
     pub const fn far(one_way: Duration) -> Self {
         Self { one_way, ..Self::WHOLE }
     }
@@ -54,12 +59,17 @@ impl Default for Link {
     }
 }
 
-/// The links of a node to others, by the address that it sends to: [`MeshBuilder::links`](crate::MeshBuilder::links)
-/// takes it. A node has two addresses, one for gossip and one for thieves. Clones are the same table, which may change
-/// at any time.
+/// A network emulator that injects latency, packet loss and partitions into a node's traffic.
 ///
-/// What stands here is between a node and its sockets, and nothing of the node knows of it. So a program's own tests can
-/// cut a node off and see what becomes of its jobs:
+/// The table maps each destination address to a [`Link`]. Addresses without an entry use
+/// [`Link::WHOLE`]. Each node listens on two addresses, one for gossip and one for work stealing, and
+/// each needs its own entry.
+///
+/// Install the table with [`MeshBuilder::links`](crate::MeshBuilder::links). Clones share the same
+/// table, and you can change it while the node runs. The emulation is invisible to the node, so a test
+/// can partition a node and observe what happens to its jobs.
+///
+/// # Examples
 ///
 /// ```no_run
 /// # use meshwork::prelude::*;
@@ -72,16 +82,17 @@ impl Default for Link {
 /// let a = Mesh::builder("a").start().await?;
 /// let b = Mesh::builder("b").seed(a.gossip_addr().to_string()).links(Arc::new(links.clone()));
 /// let b = b.start().await?;
-/// // What b sends to a is lost from now on, and what a would answer.
+/// // Drop all gossip traffic from b to a.
 /// links.set(a.gossip_addr(), Link::CUT);
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias = "fault injection")]
 #[derive(Clone, Debug, Default)]
 pub struct LinkTable(Arc<watch::Sender<HashMap<SocketAddr, Link>>>);
 
 impl LinkTable {
-    /// The way to `to` is like this from now on.
+    /// Sets the network conditions for traffic to the address `to`, with immediate effect.
     pub fn set(&self, to: SocketAddr, link: Link) {
         self.0.send_modify(|links| {
             links.insert(to, link);

@@ -1,7 +1,10 @@
-//! A node whose jobs run when a test says so.
+//! A node for tests, which runs jobs only when the test requests it.
 //!
-//! The node is a real one without slots. Beside it the test has a lease of its own in the same store, and claims, runs
-//! and finishes jobs by the rules that executors follow.
+//! The node is a real node with zero slots, so it never runs jobs itself. The test holds a separate
+//! lease in the same store, and claims, runs and finishes jobs by the same rules as a node's executor.
+//!
+//! The code under test therefore gets a real `Mesh`, and uniqueness, dependencies and backoff are
+//! handled by the store's real implementation.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,13 +31,23 @@ use crate::wiring::placement::Placement;
 /// Attempts of one drain: a job that enqueues itself would never let it end.
 const DRAIN_ATTEMPTS_MAX: usize = 100_000;
 
-/// A node whose jobs run only in [`drain`](Self::drain), by a clock that stands until it is
-/// [advanced](Self::advance). It works under `#[actix::test]` and `#[tokio::test]`, and ends when it is dropped.
+/// A node for tests, with manual job execution and a simulated clock.
 ///
-/// Of its builder it takes the handlers, their options and their data. Whatever else that says, it has a store in
-/// memory and joins nobody. Jobs that take a `PgTransaction` or run in workers can be enqueued, and stay waiting.
-/// Periodic jobs, hooks, and limits of rate and concurrency do not apply, and a handler that runs is not told of a
-/// cancellation. Its methods panic where the node was shut down.
+/// Jobs run only when you call [`drain`](Self::drain), and the store's clock moves only when you call
+/// [`advance`](Self::advance). A `TestMesh` works under `#[actix::test]` and `#[tokio::test]`, and shuts
+/// down when it is dropped.
+///
+/// It uses the handlers, job options and shared data of the builder, but differs from a real node in
+/// these ways:
+///
+/// - It always uses an in-memory store and never joins other nodes.
+/// - Jobs that take a `PgTransaction` or run in worker processes can be enqueued, but never run.
+/// - Periodic jobs, hooks, rate limits and concurrency limits are ignored.
+/// - A running handler is not notified if its job is cancelled.
+///
+/// Methods that access the store panic if the node has been shut down.
+///
+/// # Examples
 ///
 /// ```
 /// use std::time::Duration;
@@ -65,35 +78,36 @@ pub struct TestMesh {
     now_ms: Arc<AtomicU64>,
 }
 
-/// A job that waits.
+/// An unfinished job, as returned by [`TestMesh::enqueued`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Enqueued<J> {
-    /// Its arguments.
+    /// The job's deserialized arguments.
     pub job: J,
-    /// Its id, key, tenant and priority, and when it is due.
+    /// The job's metadata, including its id, key, tenant, priority and due time.
     pub summary: JobSummary,
 }
 
-/// The attempts of one drain, by how they ended.
+/// The results of the attempts that one call of [`TestMesh::drain`] ran.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Drained {
-    /// With a result.
+    /// The number of attempts that succeeded.
     pub succeeded: usize,
-    /// The errors of those that are to be tried again.
+    /// The error messages of failed attempts whose jobs will be retried.
     pub retried: Vec<String>,
-    /// The reasons of those that go on later.
+    /// The reasons given by attempts that [snoozed](crate::JobError::snooze) their jobs.
     pub snoozed: Vec<String>,
-    /// The errors of those that failed for good, by a panic too.
+    /// The error messages of attempts whose jobs failed permanently, including panics.
     pub dead: Vec<String>,
 }
 
 impl TestMesh {
-    /// Starts it, on threads of its own.
+    /// Starts a test node from `builder`. The node runs on its own threads.
     ///
     /// # Errors
-    /// [`StartError`], as a node with these handlers would have.
+    /// Returns a [`StartError`] if a real node with the same handlers would fail to start, for example
+    /// because a handler's shared data is missing.
     pub async fn start(mut builder: MeshBuilder) -> Result<Self, StartError> {
         let now_ms = Arc::new(AtomicU64::new(unix_ms()));
         let shared = now_ms.clone();
@@ -125,32 +139,41 @@ impl TestMesh {
         Ok(Self { mesh, runners, owner, now_ms })
     }
 
-    /// The node, for the code under test. Its [`outcome`](Mesh::outcome) waits for a [`drain`](Self::drain).
+    /// Returns the node, to pass to the code under test.
+    ///
+    /// [`Mesh::outcome`] does not run the job. It waits until a call of [`drain`](Self::drain) has done
+    /// so.
     pub fn mesh(&self) -> &Mesh {
         &self.mesh
     }
 
-    /// A context on this node, with its data: what the handler enqueues waits here.
+    /// Returns a builder for a job context that has this node's shared data. Jobs that a handler
+    /// enqueues through the context are stored in this node.
     pub fn context(&self) -> ContextBuilder {
         ContextBuilder::new(self.mesh.id(), self.runners.extensions.clone())
     }
 
-    /// The time of day by the clock of the store.
+    /// Returns the current wall-clock time according to the store's simulated clock.
     pub fn now(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.now_ms.load(Ordering::SeqCst))
     }
 
-    /// Moves that clock, in whole milliseconds: for delays, backoffs and expiry. Time limits of attempts, and clocks
-    /// that handlers read, stay real; so does that of [`JobError::retry_at`](crate::JobError::retry_at).
+    /// Advances the store's simulated clock by `by`, rounded down to whole milliseconds.
+    ///
+    /// This affects job delays, backoffs and expiry. Attempt timeouts,
+    /// [`JobError::retry_at`](crate::JobError::retry_at) and any clocks that handlers read still use
+    /// real time.
     pub fn advance(&self, by: Duration) {
         let by = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
         self.now_ms.update(Ordering::SeqCst, Ordering::SeqCst, |now| now.saturating_add(by));
     }
 
-    /// Runs all jobs that are due, one after another on this task, and those that become due by that.
+    /// Runs due jobs one at a time on the current task, until no job is due.
+    ///
+    /// This includes jobs that become due during the call, such as follow-up jobs that handlers enqueue.
     ///
     /// # Panics
-    /// After 100,000 attempts.
+    /// Panics after 100,000 attempts, which usually means that a job keeps enqueuing itself.
     pub async fn drain(&self) -> Drained {
         let mut drained = Drained::default();
         for _ in 0..DRAIN_ATTEMPTS_MAX {
@@ -167,7 +190,9 @@ impl TestMesh {
                 _ => {}
             }
         }
-        panic!("jobs are still due after {DRAIN_ATTEMPTS_MAX} attempts: does one enqueue itself?");
+        panic!(
+            "jobs are still due after {DRAIN_ATTEMPTS_MAX} attempts: does a job enqueue itself?"
+        );
     }
 
     async fn run(&self, job: ClaimedJob) -> Option<Disposition> {
@@ -182,10 +207,10 @@ impl TestMesh {
         Some(disposition)
     }
 
-    /// The jobs of a kind that have not ended, in the order in which they were accepted.
+    /// Returns the unfinished jobs of type `J`, in the order in which they were enqueued.
     ///
     /// # Panics
-    /// Where the arguments of one do not decode.
+    /// Panics if the arguments of one of these jobs cannot be deserialized as `J`.
     pub async fn enqueued<J: Job>(&self) -> Vec<Enqueued<J>> {
         let states = JobState::ALL.into_iter().filter(|state| !state.is_final()).collect();
         let filter = JobFilter { states, handler: J::NAME.parse().ok(), ..JobFilter::default() };
@@ -194,7 +219,8 @@ impl TestMesh {
             let page = self.ask(ListJobs { filter: filter.clone(), before, max: LIST_MAX }).await;
             for summary in page.jobs {
                 let record = self.ask(ReadJob { job: summary.id }).await.expect("none is removed");
-                let job = serde_json::from_str(&record.spec.arguments).expect("arguments decode");
+                let job = serde_json::from_str(&record.spec.arguments)
+                    .expect("failed to deserialize the job's arguments");
                 all.push(Enqueued { job, summary });
             }
             next = page.next.map(Some);
@@ -203,30 +229,40 @@ impl TestMesh {
         all
     }
 
-    /// Returns how the one waiting job stands that has these arguments, compared as JSON.
+    /// Asserts that exactly one unfinished job has the same type and arguments as `job`, and returns its
+    /// summary. Arguments are compared as JSON.
     ///
     /// # Panics
-    /// Where there is none, or more than one; with those of its kind that do wait.
+    /// Panics if no job matches, or more than one. The message lists the unfinished jobs of type `J`.
     pub async fn assert_enqueued<J: Job>(&self, job: &J) -> JobSummary {
-        let json = |job: &J| serde_json::to_value(job).expect("arguments are JSON");
+        let json =
+            |job: &J| serde_json::to_value(job).expect("failed to serialize the job's arguments");
         let (wanted, mut waiting) = (json(job), self.enqueued::<J>().await);
         let all: serde_json::Value = waiting.iter().map(|it| json(&it.job)).collect();
         waiting.retain(|it| json(&it.job) == wanted);
-        assert!(waiting.len() == 1, "one `{}` with {wanted} should wait; these do: {all}", J::NAME);
+        assert!(
+            waiting.len() == 1,
+            "expected exactly one unfinished `{}` job with arguments {wanted}, found: {all}",
+            J::NAME
+        );
         waiting.remove(0).summary
     }
 
-    /// The outcome of a job, without waiting; `None` while it has not ended.
+    /// Returns the job's outcome, or `None` if the job has not finished. This does not wait for the job.
     ///
     /// # Panics
-    /// Where its result does not decode.
+    /// Panics if the job's result cannot be deserialized.
     pub async fn outcome<J: Job>(&self, ticket: &Ticket<J>) -> Option<Outcome<J::Output>> {
         let recorded = self.ask(Lookup { jobs: vec![ticket.id()] }).await.pop()?.recorded?;
-        Some(recorded.try_into().expect("the result decodes"))
+        Some(recorded.try_into().expect("failed to deserialize the job's result"))
     }
 
     async fn ask<R: StoreRequest<Response: Send>>(&self, request: R) -> R::Response {
-        self.mesh.store().call(request).await.expect("the node of the TestMesh runs")
+        self.mesh
+            .store()
+            .call(request)
+            .await
+            .expect("the TestMesh's store failed; was its node shut down?")
     }
 }
 

@@ -1,10 +1,10 @@
-//! For the tests of a program that embeds a node.
+//! Utilities for testing programs that use meshwork.
 //!
-//! | to test | use |
+//! | To test | Use |
 //! |---|---|
-//! | one attempt of a handler | [`context`] and [`run`]: no node, no store |
-//! | what is enqueued, retries, delays, chains of jobs | [`TestMesh`]: jobs run when the test says so, by a clock that it moves |
-//! | several nodes on a bad network | [`LinkTable`] |
+//! | one attempt of a handler | [`context`] and [`run`], which need no node or store |
+//! | enqueuing, retries, delays and dependencies | [`TestMesh`], which runs jobs on demand with a simulated clock |
+//! | several nodes on an unreliable network | [`LinkTable`] |
 
 mod context;
 mod links;
