@@ -1,4 +1,4 @@
-//! The actors of jobs: whom they know, and how they start.
+//! Connects and starts the actors that queue, run and steal jobs.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! The actors of membership: whom they know, and how they start.
+//! Connects and starts the actors that track the membership of the mesh.
 
 use actix::prelude::*;
 use actix_rt::ArbiterHandle;

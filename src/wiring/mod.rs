@@ -1,7 +1,8 @@
-//! Who is started, on which arbiter, and who knows whom: decided here and nowhere else.
+//! Creates a node's actors, assigns them to arbiters and connects them. No other module makes these
+//! decisions.
 //!
-//! Each recipient that is handed out is recorded; a test holds the tables in ARCHITECTURE.md against
-//! the [`record`].
+//! Every recipient given to an actor is noted in a [`record`]. A test compares that record with the
+//! actor tables in docs/internals/runtime.md.
 
 mod jobs;
 mod membership;

@@ -1,4 +1,5 @@
-//! A node: every address, then every recipient, then every actor.
+//! Assembles a node in three steps: creates all actor addresses, derives the recipients from them, then
+//! starts the actors.
 
 use std::sync::Arc;
 

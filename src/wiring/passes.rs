@@ -1,4 +1,4 @@
-//! The actors of passes: with a node, or in a process that is none.
+//! Connects and starts the pass actors, either as part of a node or in a standalone process.
 
 use std::sync::Arc;
 

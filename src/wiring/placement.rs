@@ -1,13 +1,29 @@
-//! Which actors share an arbiter.
+//! Assigns a node's actors to arbiters (threads), and creates the arbiters that the user did not supply.
 
 use actix_rt::{Arbiter, ArbiterHandle};
 use meshwork_protocol::limits::TENANT_ARBITERS_MAX;
 
-/// Where a node's actors run.
+/// Chooses the arbiters on which a node's actors run. An arbiter is an actix thread with its own event
+/// loop.
 ///
-/// By default each node has arbiters (threads) of its own: `control` for deadlines, `work` for the
-/// deque and what fills it, `tenant-0` and so on for handlers, one more than there are processors, and one for
-/// an embedded store.
+/// By default, each node creates its own arbiters:
+///
+/// | Arbiter | Runs |
+/// |---|---|
+/// | `control` | time-critical work, such as failure detection and lease renewal |
+/// | `work` | the deque (the node's local run queue), prefetching and work stealing |
+/// | `tenant-0`, `tenant-1`, ... | async job handlers; there is one per CPU, plus one |
+/// | `store` | the embedded store |
+///
+/// # Examples
+///
+/// ```
+/// use meshwork::{Mesh, Placement};
+///
+/// // Run async handlers on four threads, regardless of the number of CPUs.
+/// let node = Mesh::builder("worker-1").placement(Placement::default().tenant_arbiters(4));
+/// ```
+#[doc(alias = "threads")]
 #[derive(Clone, Debug, Default)]
 pub struct Placement {
     control: Option<ArbiterHandle>,
@@ -19,8 +35,10 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Everything on the arbiter where `start` is called: a busy handler then delays the failure
-    /// detector, so this is for tests and tools.
+    /// Returns a placement that runs all actors on the calling thread's arbiter.
+    ///
+    /// Use this only for tests and tools, because a busy handler then delays the failure detector. If
+    /// the calling thread has no arbiter, this returns the default placement.
     pub fn single() -> Self {
         Self::shared(Arbiter::try_current().as_ref())
     }
@@ -37,38 +55,44 @@ impl Placement {
         }
     }
 
-    /// The deadlines of this node on `arbiter`, which other nodes of the process may share.
+    /// Runs the node's time-critical actors, such as the failure detector, on `arbiter`. Several nodes
+    /// in one process can share this arbiter.
     #[must_use]
     pub fn control(mut self, arbiter: ArbiterHandle) -> Self {
         self.control = Some(arbiter);
         self
     }
 
-    /// The deque and what fills it on `arbiter`.
+    /// Runs the deque (the node's local run queue), prefetching and work stealing on `arbiter`.
     #[must_use]
     pub fn work(mut self, arbiter: ArbiterHandle) -> Self {
         self.work = Some(arbiter);
         self
     }
 
-    /// Handlers on `arbiter`, and on those that are given by further calls.
+    /// Adds `arbiter` to the arbiters that run async job handlers. Call this repeatedly to add several.
     #[must_use]
     pub fn tenant(mut self, arbiter: ArbiterHandle) -> Self {
         self.tenants.push(arbiter);
         self
     }
 
-    /// The number of arbiters that the node makes for handlers where none is given: 1 to 1,024, others count as
-    /// the nearest. A tenant's handlers run on half of them. One that blocks its arbiter leaves the others to
-    /// other tenants, and a tenant that does so never gets the last that is free: with three or more, however
-    /// many of its handlers block, others go on.
+    /// Sets how many arbiters the node creates for async job handlers. Defaults to the number of CPUs
+    /// plus one.
+    ///
+    /// `n` is clamped to the range 1 to 1,024. It is ignored if you supply arbiters with
+    /// [`tenant`](Self::tenant).
+    ///
+    /// Each tenant's handlers run on half of the arbiters. A tenant whose handlers block their arbiters
+    /// is never given the last unblocked one. With three or more arbiters, other tenants therefore keep
+    /// running, however many of that tenant's handlers block.
     #[must_use]
     pub fn tenant_arbiters(mut self, n: usize) -> Self {
         self.tenant_arbiters = Some(n);
         self
     }
 
-    /// The store on `arbiter`.
+    /// Runs the embedded store on `arbiter`.
     #[must_use]
     pub fn store(mut self, arbiter: ArbiterHandle) -> Self {
         self.store = Some(arbiter);

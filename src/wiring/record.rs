@@ -1,4 +1,5 @@
-//! What was wired: the actors, and each recipient that one of them was given.
+//! Records a node's actors, the messages that they can send to each other, and the state that they
+//! share.
 
 use std::any::type_name;
 use std::sync::Arc;
@@ -25,47 +26,49 @@ pub(crate) const STORE_BOUND: usize = 4_096;
 /// be another node's too.
 pub(super) const STORE: &str = "Store";
 
-/// What a node's actors are, and who sends what to whom.
+/// A description of a node's actors and the connections between them, for inspection and tests.
+#[doc(alias = "topology", alias = "actor graph")]
 #[derive(Clone, Debug, Default)]
 pub struct WiringRecord {
-    /// Every actor, in the order of their start.
+    /// All actors, in the order in which their addresses were created.
     pub actors: Vec<ActorRecord>,
-    /// Every recipient that was handed out.
+    /// All message routes, one for each recipient that was given to a sender.
     pub edges: Vec<Edge>,
-    /// Every cell of shared state that was handed out.
+    /// All references to shared state that were given to actors and tasks.
     pub shares: Vec<Share>,
 }
 
-/// One actor.
+/// The description of one actor in a [`WiringRecord`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActorRecord {
-    /// Its type.
+    /// The name of the actor's type.
     pub name: &'static str,
-    /// Where it runs by default.
+    /// The name of the arbiter on which the actor runs by default.
     pub arbiter: &'static str,
-    /// Messages that its mailbox holds for senders who wait for room.
+    /// The capacity of the actor's mailbox, in messages. It applies only to senders that wait for free
+    /// space.
     pub bound: usize,
 }
 
-/// One recipient that was handed out.
+/// A message route in a [`WiringRecord`]: one sender can send one message type to one receiver.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Edge {
-    /// The sender: an actor's type, or a task's name, such as `Drain`.
+    /// The sender's name. This is an actor's type name, or the name of a task such as `Drain`.
     pub from: &'static str,
-    /// The message's type.
+    /// The name of the message type.
     pub message: &'static str,
-    /// The receiver: an actor's type, or `Store`.
+    /// The receiver's name. This is an actor's type name, or `Store`.
     pub to: &'static str,
 }
 
-/// One cell of shared state that was handed out.
+/// An entry in a [`WiringRecord`] stating that an actor or task has access to a piece of shared state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Share {
-    /// The holder: an actor's type, or a task's name, such as `Drain`.
+    /// The name of the actor type or task (such as `Drain`) that has access.
     pub holder: &'static str,
-    /// The type of what is shared.
+    /// The type name of the shared state.
     pub state: &'static str,
-    /// Whether the holder changes it; else it only reads.
+    /// `true` if the holder modifies the state, and `false` if it only reads it.
     pub writes: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What the actors of a node share beside messages.
+//! The state that a node's actors share directly, without sending messages.
 
 use std::sync::Arc;
 

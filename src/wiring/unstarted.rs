@@ -1,5 +1,7 @@
-//! The addresses of a node, whose actors are still to be started: they exist before any actor does,
-//! so actors that know each other need no second step.
+//! Creates the addresses of a node's actors before any actor starts.
+//!
+//! Actors that send messages to each other can therefore receive each other's addresses at construction,
+//! with no second initialization step.
 
 use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::lease_keeper::LeaseKeeper;
