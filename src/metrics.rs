@@ -1,5 +1,13 @@
-//! A node's metrics in a registry of [`prometheus_client`], beside those of the program. With the feature `web`,
-//! `/metrics` serves the same.
+//! Prometheus metrics for a node.
+//!
+//! [`register`] adds a node's metrics to a [`prometheus_client`] registry, next to your program's own
+//! metrics. With the `web` feature, the `/metrics` endpoint serves the same node metrics.
+//!
+//! Every series has a `node` label. The first 64 tenants and the first 64 handlers that a node sees get
+//! their own label values, and later ones are aggregated under `other`. Values are computed only when
+//! the registry is encoded.
+//!
+//! # Examples
 //!
 //! ```
 //! use meshwork::metrics::prometheus_client::{encoding::text, registry::Registry};
@@ -14,9 +22,6 @@
 //! assert!(scraped.contains("meshwork_jobs_started_total{node=\"worker-1\"} 0"));
 //! # Ok(()) }
 //! ```
-//!
-//! Each series has the label `node`. The first 64 tenants and handlers that a node meets have labels of their own; later
-//! ones count as `other`. Nothing is computed until the registry is encoded.
 
 use std::fmt;
 use std::time::Duration;
@@ -55,7 +60,10 @@ const BUCKETS_US: [u64; 20] = [
     2_500_000_000,
 ];
 
-/// Adds the metrics of these nodes. Call it once for a registry: a metric may stand there only once.
+/// Adds the metrics of `nodes` to `registry`.
+///
+/// Call this only once per registry, passing all nodes. A second call would register the same metric
+/// names twice.
 pub fn register(registry: &mut Registry, nodes: impl IntoIterator<Item = Mesh>) {
     let nodes: Vec<Mesh> = nodes.into_iter().collect();
     register_samples(registry, move || nodes.iter().map(Mesh::sample).collect());
@@ -210,47 +218,75 @@ impl<'a> Scrape<'a, '_> {
     }
 
     fn of_nodes(&mut self) -> fmt::Result {
-        self.single("members", "Present members, this one too.", |it| Gauge(it.members as u64))?;
-        self.single("slots", "Jobs that can run at once.", |it| Gauge(it.load.slots.into()))?;
-        self.single("slots_used", "Jobs that run, or are about to.", |it| {
-            Gauge(it.load.running.min(it.load.slots).into())
+        self.single("members", "Current members of the mesh, including this node.", |it| {
+            Gauge(it.members as u64)
         })?;
-        self.single("deque_jobs", "Jobs in the deque.", |it| Gauge(it.load.queued.into()))?;
-        self.single("claim_seconds", "Time that the store took for a claim.", |it| {
-            Times(&it.activity.jobs.claims)
-        })?;
-        self.single("steal_seconds", "Time from a steal request to owning its jobs.", |it| {
-            Times(&it.activity.jobs.steals)
+        self.single("slots", "Maximum number of jobs that this node runs concurrently.", |it| {
+            Gauge(it.load.slots.into())
         })?;
         self.single(
+            "slots_used",
+            "Slots held by jobs that are running or about to start.",
+            |it| Gauge(it.load.running.min(it.load.slots).into()),
+        )?;
+        self.single("deque_jobs", "Jobs waiting in this node's local run queue.", |it| {
+            Gauge(it.load.queued.into())
+        })?;
+        self.single("claim_seconds", "Latency of requests to claim jobs from the store.", |it| {
+            Times(&it.activity.jobs.claims)
+        })?;
+        self.single(
+            "steal_seconds",
+            "Time from sending a steal request to owning the stolen jobs.",
+            |it| Times(&it.activity.jobs.steals),
+        )?;
+        self.single(
             "steal_load_age_seconds",
-            "Age of the load that a steal was decided on.",
+            "Age of the load report that was used to choose a node to steal from.",
             |it| Times(&it.activity.jobs.load_ages),
         )?;
-        self.single("probe_round_trip_seconds", "Time from a ping to its answer.", |it| {
-            Times(&it.activity.gossip.round_trips)
-        })
+        self.single(
+            "probe_round_trip_seconds",
+            "Round-trip time of failure detector pings.",
+            |it| Times(&it.activity.gossip.round_trips),
+        )
     }
 
     fn of_tenants(&mut self) -> fmt::Result {
         let mut family = |name, help, value: fn(&'a Flow) -> Value<'a>| {
             self.family(name, help, |it| rows("tenant", &it.activity.jobs.tenants, value))
         };
-        family("tenant_enqueued", "Jobs accepted here.", |it| Counter(it.enqueued))?;
-        family("tenant_shed", "Jobs refused because others waited.", |it| Counter(it.shed))?;
-        family("tenant_stolen", "Jobs taken from other nodes.", |it| Counter(it.stolen))?;
+        family("tenant_enqueued", "Jobs enqueued on this node.", |it| Counter(it.enqueued))?;
+        family(
+            "tenant_shed",
+            "Jobs rejected because the tenant's queued jobs had waited too long.",
+            |it| Counter(it.shed),
+        )?;
+        family("tenant_stolen", "Jobs stolen from other nodes.", |it| Counter(it.stolen))?;
         family("tenant_succeeded", "Attempts that succeeded.", |it| Counter(it.succeeded))?;
         family("tenant_failed", "Attempts that failed.", |it| Counter(it.failed))?;
-        family("tenant_wait_seconds", "Time from due to begun.", |it| Times(&it.waits))?;
-        family("tenant_run_seconds", "Time that slots were held.", |it| Spent(it.ran))?;
-        self.family("tenant_busy_seconds", "Time that handlers kept a thread.", busy)
+        family(
+            "tenant_wait_seconds",
+            "Time from a job becoming due to the start of its attempt.",
+            |it| Times(&it.waits),
+        )?;
+        family(
+            "tenant_run_seconds",
+            "Total time that the tenant's finished attempts held slots.",
+            |it| Spent(it.ran),
+        )?;
+        self.family(
+            "tenant_busy_seconds",
+            "Total time that the tenant's handlers occupied a thread.",
+            busy,
+        )
     }
 
     fn of_handlers(&mut self) -> fmt::Result {
         let mut family = |name, help, value: fn(&'a Runs) -> Value<'a>| {
             self.family(name, help, |it| rows("handler", &it.activity.jobs.handlers, value))
         };
-        family("handler_run_seconds", "Time that an attempt took.", |it| Times(&it.times))?;
+        family("handler_run_seconds", "Duration of attempts.", |it| Times(&it.times))?;
         family("handler_failed", "Attempts that failed.", |it| Counter(it.failed))
     }
 }

@@ -1,15 +1,23 @@
-//! Traces by OpenTelemetry: the trace of a request shows its job, on whichever node or worker process that runs.
+//! Distributed tracing with OpenTelemetry.
+//!
+//! A job appears in the trace of the request that enqueued it, whichever node or worker process runs the
+//! job. The spans are nested as follows:
 //!
 //! ```text
-//! request                  a span of the program, in which Enqueue::new is called
-//! └─ enqueue               until the job is stored, with its place in the trace
-//!    ├─ wait               from due to begun; one for each attempt
-//!    ├─ steal              on the thief, if there is one
-//!    └─ attempt            the handler; its own spans and jobs are children
-//!       ├─ job             in a worker process, where the handler runs in one
+//! request                  your own span, in which Enqueue::new is called
+//! └─ enqueue               lasts until the job and its trace context are stored
+//!    ├─ wait               from the due time to the start; one per attempt
+//!    ├─ steal              on the node that stole the job, if any
+//!    └─ attempt            the handler; parent of the spans and jobs that it creates
+//!       ├─ job             in the worker process, if the handler runs in one
 //!       └─ pass call       Passes::call
 //!          └─ pass         in the worker
 //! ```
+//!
+//! This module requires the `otel` feature, which is off by default because it adds an HTTP client and
+//! protobuf code to the build.
+//!
+//! # Examples
 //!
 //! ```no_run
 //! use tracing_subscriber::prelude::*;
@@ -17,12 +25,13 @@
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let provider = meshwork::otel::provider("shop")?;
 //! tracing_subscriber::registry().with(meshwork::otel::layer(&provider)).init();
-//! // Start the node, and work. At the end, send what is left:
+//! // Start the node and run jobs. Before exiting, flush the remaining spans:
 //! provider.shutdown()?;
 //! # Ok(()) }
 //! ```
 //!
-//! A program that has a layer of `tracing-opentelemetry` 0.34 already calls [`enable`] with its provider instead.
+//! If your program already has a `tracing-opentelemetry` 0.34 layer, call [`enable`] with your existing
+//! provider instead.
 
 use meshwork_actors::runtime::traces;
 use opentelemetry::global::BoxedTracer;
@@ -39,15 +48,17 @@ use tracing_subscriber::registry::LookupSpan;
 /// The instrumentation scope.
 const SCOPE: &str = "meshwork";
 
-/// Exports spans by OTLP over plain HTTP, in batches, from a thread of its own; where the collector does not keep up,
-/// spans are dropped and no job waits.
+/// Creates a tracer provider that exports spans with OTLP over plain HTTP.
 ///
-/// The standard variables hold: `OTEL_EXPORTER_OTLP_ENDPOINT` (`http://localhost:4318` without it),
-/// `OTEL_TRACES_SAMPLER`, and `OTEL_SERVICE_NAME`, which counts more than `service`. For TLS or gRPC, build a provider
-/// of your own.
+/// Spans are sent in batches from a background thread. If the collector cannot keep up, spans are
+/// dropped, so exporting never delays a job. For TLS or gRPC, build your own provider.
+///
+/// The standard environment variables apply: `OTEL_EXPORTER_OTLP_ENDPOINT` (default
+/// `http://localhost:4318`), `OTEL_TRACES_SAMPLER`, and `OTEL_SERVICE_NAME`, which overrides `service`.
 ///
 /// # Errors
-/// [`ExporterBuildError`] where a variable is wrong. The collector is not asked.
+/// Returns [`ExporterBuildError`] if an environment variable is invalid. This function does not contact
+/// the collector, so an unreachable collector is not an error.
 pub fn provider(service: &str) -> Result<SdkTracerProvider, ExporterBuildError> {
     let service = std::env::var("OTEL_SERVICE_NAME").unwrap_or_else(|_| service.into());
     Ok(SdkTracerProvider::builder()
@@ -56,7 +67,9 @@ pub fn provider(service: &str) -> Result<SdkTracerProvider, ExporterBuildError> 
         .build())
 }
 
-/// A layer that gives spans of the level `INFO` and above to `provider`; calls [`enable`].
+/// Returns a `tracing` layer that sends spans at level `INFO` and above to `provider`.
+///
+/// This function also calls [`enable`].
 pub fn layer<S>(provider: &SdkTracerProvider) -> impl Layer<S> + use<S>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
@@ -67,8 +80,10 @@ where
         .with_filter(LevelFilter::INFO)
 }
 
-/// From now on the nodes and workers of this process make spans by `provider`, and jobs are part of the trace in which
-/// they are made. The first call counts.
+/// Enables tracing through `provider` for all nodes and workers in this process.
+///
+/// After this call, each new job joins the trace in which it is created. Only the first call has an
+/// effect.
 pub fn enable(provider: &SdkTracerProvider) {
     traces::enable(BoxedTracer::new(Box::new(provider.tracer(SCOPE))));
 }

@@ -1,4 +1,5 @@
-//! Who may look, and who may change.
+//! Access control for the dashboard: token authentication, and the checks against CSRF and DNS
+//! rebinding.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::{Path, PathBuf};
@@ -23,48 +24,66 @@ const WRONG_TOKENS_MAX: u32 = 5;
 /// Headers by which a proxy says that a request is not its own.
 const OF_PROXIES: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
 
-/// Why there is no page. Nothing was started.
+/// The error returned when the dashboard cannot be configured or started. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WebError {
-    /// The token is too short, or no header can carry it.
-    #[error("a token is 16 to 256 visible ASCII characters; `meshwork keygen` makes one")]
+    /// The token is not 16 to 256 visible ASCII characters.
+    #[error(
+        "the token must be 16 to 256 visible ASCII characters; generate one with `meshwork keygen`"
+    )]
     Token,
-    /// The file of the token cannot be used.
+    /// The token file cannot be read, is readable by other users, or contains an invalid token.
     #[error("{path}: {reason}")]
     TokenFile {
-        /// The file.
+        /// The path of the token file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the problem.
         reason: String,
     },
-    /// Other machines could look without a token.
-    #[error("{0} is no loopback address, and needs a token")]
+    /// [`Access::local`] was used with an address that other machines can reach. Such an address
+    /// requires a token.
+    #[error("{0} is not a loopback address, so serving on it requires a token")]
     NotLoopback(IpAddr),
-    /// The address is none, or cannot be bound.
-    #[error("{address}: {error}; give a free HOST:PORT of this machine, such as 127.0.0.1:0")]
+    /// The listen address is invalid or cannot be bound.
+    #[error(
+        "{address}: cannot listen there: {error}; use a free HOST:PORT on this machine, such as 127.0.0.1:0"
+    )]
     Bind {
-        /// As it was given.
+        /// The address as it was given.
         address: String,
-        /// The system's error.
+        /// The underlying I/O error.
         error: io::Error,
     },
-    /// The system gives no thread.
-    #[error("the page cannot be served: {0}")]
+    /// An operating system call failed, for example to spawn a thread.
+    #[error("failed to start the dashboard: {0}")]
     Io(#[from] io::Error),
 }
 
-/// Who may look, and who may change.
+/// The access policy of a [`Dashboard`](crate::web::Dashboard): who may view it, and who may modify
+/// jobs.
 ///
-/// | | [`local`](Self::local) | with a [`token`](Self::token) |
+/// | Request | [`local`](Self::local) | [`token`](Self::token) |
 /// |---|---|---|
-/// | `/healthz`, `/readyz` | anybody | anybody |
-/// | looking, `/metrics` | programs of this machine | who has the token |
-/// | retrying, cancelling | who has the token that was made | who has the token |
+/// | `/healthz`, `/readyz` | anyone | anyone |
+/// | viewing data, `/metrics` | clients on this machine | requires the token |
+/// | retrying or cancelling jobs | requires the generated token | requires the token |
 ///
-/// The token goes in `Authorization: Bearer ..`. A change also needs `Sec-Fetch-Site: same-origin`, or an `Origin` that
-/// is the `Host`, which no other web page can make a browser send. `Host` must be an IP address, `localhost`, or
-/// [named](Self::host): a page cannot read by pointing its own name at this machine (DNS rebinding).
+/// Clients send the token in the header `Authorization: Bearer TOKEN`.
+///
+/// To prevent cross-site request forgery (CSRF), a request that modifies jobs must also have the header
+/// `Sec-Fetch-Site: same-origin`, or an `Origin` that matches its `Host`. To prevent DNS rebinding,
+/// `Host` must be an IP address, `localhost`, or a name allowed with [`host`](Self::host).
+///
+/// # Examples
+///
+/// ```no_run
+/// use meshwork::web::Access;
+///
+/// let access = Access::token_file("/etc/shop/page.token")?.host("shop.example");
+/// # Ok::<(), meshwork::web::WebError>(())
+/// ```
+#[doc(alias = "auth")]
 pub struct Access {
     token: Zeroizing<String>,
     is_local: bool,
@@ -73,30 +92,40 @@ pub struct Access {
 }
 
 impl Access {
-    /// Every user of this machine may look, at the arguments of jobs too. Not for a server behind a proxy of the same
-    /// machine, whose requests may seem local. The token for changes is random: see [`fragment`](Self::fragment).
+    /// Returns a policy that lets every user of this machine view the dashboard, including job
+    /// arguments.
+    ///
+    /// Modifying jobs requires a randomly generated token; see [`fragment`](Self::fragment). Do not use
+    /// this policy behind a reverse proxy on the same machine, because proxied requests may appear to be
+    /// local.
     pub fn local() -> Self {
         Self::new(format!("{:032x}", u128::from_le_bytes(*random())), true)
     }
 
-    /// Only with this token, from anywhere. It travels as HTTP does: beyond a trusted network, put TLS in front.
+    /// Returns a policy that requires `token` for viewing and for modifying, from any address.
+    ///
+    /// The token is sent over plain HTTP. Outside a trusted network, put a TLS proxy in front of the
+    /// server.
     ///
     /// # Errors
-    /// [`WebError::Token`].
+    /// Returns [`WebError::Token`] unless the token is 16 to 256 visible ASCII characters.
     pub fn token(token: &str) -> Result<Self, WebError> {
         let is_usable =
             (16..=256).contains(&token.len()) && token.bytes().all(|b| b.is_ascii_graphic());
         is_usable.then(|| Self::new(token.into(), false)).ok_or(WebError::Token)
     }
 
-    /// The same with the text of a file that other users cannot read. It is read once.
+    /// Returns the same policy as [`token`](Self::token), with the token read from a file. The file is
+    /// read only once.
     ///
     /// # Errors
-    /// [`WebError::TokenFile`].
+    /// Returns [`WebError::TokenFile`] if the file cannot be read, is readable by other users, or
+    /// contains an invalid token.
     pub fn token_file(path: impl AsRef<Path>) -> Result<Self, WebError> {
         let path = path.as_ref();
         let wrong = |reason| WebError::TokenFile { path: path.into(), reason };
-        let text = read_secret(path, "`meshwork keygen --out FILE` makes one").map_err(wrong)?;
+        let text =
+            read_secret(path, "create one with `meshwork keygen --out FILE`").map_err(wrong)?;
         Self::token(text.trim()).map_err(|error| wrong(error.to_string()))
     }
 
@@ -105,7 +134,8 @@ impl Access {
         Self { token: token.into(), is_local, hosts: Vec::new(), wrong_tokens }
     }
 
-    /// Also answers to this name, at any port.
+    /// Allows requests whose `Host` header is `name`, on any port. IP addresses and `localhost` are
+    /// always allowed.
     #[must_use]
     pub fn host(mut self, name: &str) -> Self {
         self.hosts
@@ -113,8 +143,12 @@ impl Access {
         self
     }
 
-    /// What to put after the page's address so that its buttons work: `#token=..` where the token was made by
-    /// [`local`](Self::local). Empty otherwise: the page asks for it. Browsers send no fragment to anybody.
+    /// Returns the URL fragment that passes the generated token to the dashboard, which enables its
+    /// buttons.
+    ///
+    /// For a [`local`](Self::local) policy this is `#token=..`, to be appended to the dashboard's URL.
+    /// Browsers do not send fragments to servers. For other policies the string is empty, and the
+    /// dashboard prompts for the token.
     pub fn fragment(&self) -> String {
         if self.is_local { format!("#token={}", *self.token) } else { String::new() }
     }
@@ -132,7 +166,7 @@ impl Access {
         {
             return Ok(());
         }
-        let reason = "this Host is not served: name it by --http-host, or by Access::host";
+        let reason = "this Host is not allowed; add it with --http-host or Access::host";
         Err(Refusal(StatusCode::MISDIRECTED_REQUEST, reason.into()))
     }
 
@@ -142,7 +176,10 @@ impl Access {
         if matches!(header(request, "sec-fetch-site"), Some("cross-site" | "same-site"))
             && header(request, "sec-fetch-dest") != Some("document")
         {
-            return Err(Refusal(StatusCode::FORBIDDEN, "other pages may not load this".into()));
+            return Err(Refusal(
+                StatusCode::FORBIDDEN,
+                "cross-origin requests are not allowed".into(),
+            ));
         }
         let is_of_this_machine = peer(request).is_some_and(|peer| peer.is_loopback())
             && !OF_PROXIES.iter().any(|name| request.headers().contains_key(*name));
@@ -157,7 +194,7 @@ impl Access {
             None => origin.zip(authority(request)).is_some_and(|((_, from), to)| to == from),
         };
         if !is_same_origin {
-            let reason = "a change needs the header `Sec-Fetch-Site: same-origin`, or this Origin";
+            let reason = "this request requires the header `Sec-Fetch-Site: same-origin`, or an Origin that matches its Host";
             return Err(Refusal(StatusCode::FORBIDDEN, reason.into()));
         }
         self.check_token(request)
@@ -167,20 +204,20 @@ impl Access {
         let given = header(request, "authorization").and_then(|value| value.split_once(' '));
         let Some((_, given)) = given.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
         else {
-            let reason = "this needs the token, as `Authorization: Bearer TOKEN`";
+            let reason = "a token is required; send it as `Authorization: Bearer TOKEN`";
             return Err(Refusal(StatusCode::UNAUTHORIZED, reason.into()));
         };
         let (now, machine) = (Clock.now(), peer(request).map(machine));
         let mut wrong = self.wrong_tokens.lock().unwrap_or_else(PoisonError::into_inner);
         if wrong.is_spent(now, &machine) {
-            let reason = "too many wrong tokens came from this address; wait a second";
+            let reason = "too many invalid tokens from this address; retry in one second";
             return Err(Refusal(StatusCode::TOO_MANY_REQUESTS, reason.into()));
         }
         if given.as_bytes().ct_eq(self.token.as_bytes()).into() {
             return Ok(());
         }
         wrong.admit(now, machine);
-        Err(Refusal(StatusCode::UNAUTHORIZED, "the token is wrong".into()))
+        Err(Refusal(StatusCode::UNAUTHORIZED, "the token is invalid".into()))
     }
 }
 

@@ -1,4 +1,5 @@
-//! The files of the page, as they stand in `page/`: nothing builds them, and nothing is loaded from elsewhere.
+//! Embeds the dashboard's static files from `page/`. They need no build step and load nothing from other
+//! origins.
 
 /// Scripts, styles and data of the page's own origin, and nothing else. Trusted Types without a policy: a browser refuses
 /// to take any string for markup.

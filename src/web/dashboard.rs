@@ -1,4 +1,4 @@
-//! What all requests to one page share, and the proofs of access that their handlers take.
+//! The state shared by all requests to a dashboard, and the extractors that enforce its access policy.
 
 use std::future::{Ready, ready};
 use std::path::PathBuf;
@@ -22,8 +22,25 @@ use crate::web::source::{OfNode, Source};
 /// How long a report of health is answered again. Anybody may ask, and must not be able to keep the store busy.
 const HEALTH_KEPT: Duration = Duration::from_millis(100);
 
-/// The live page of a node, with its metrics and its health. Make one before the server, and clone it into each worker:
-/// it has a thread, which keeps the last ten minutes, and ends with the last clone.
+/// A node's web dashboard, together with its metrics and health endpoints.
+///
+/// Create one `Dashboard` before the HTTP server, and clone it into each server worker. Mount it in your
+/// own app with [`scope`](crate::web::scope), or run it standalone with [`serve`](crate::web::serve). A
+/// background thread keeps the last ten minutes of statistics, and stops when the last clone is dropped.
+///
+/// # Examples
+///
+/// ```no_run
+/// use meshwork::web::{Access, Dashboard, Listener, serve};
+///
+/// # async fn run(mesh: meshwork::Mesh) -> Result<(), meshwork::web::WebError> {
+/// let access = Access::local();
+/// let listener = Listener::bind("127.0.0.1:8080", &access)?;
+/// let serving = serve(&Dashboard::new(&mesh, access)?, listener)?;
+/// println!("dashboard: {}", serving.url());
+/// mesh.stopped().await;
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct Dashboard(pub(super) Arc<Shared>);
 
@@ -59,18 +76,20 @@ impl Shared {
 }
 
 impl Dashboard {
-    /// The page of `mesh`.
+    /// Creates a dashboard for `mesh`, protected by `access`.
     ///
     /// # Errors
-    /// [`WebError::Io`].
+    /// Returns [`WebError::Io`] if the background thread cannot be spawned.
     pub fn new(mesh: &Mesh, access: Access) -> Result<Self, WebError> {
         Self::of_source(Arc::new(OfNode::new(mesh, None)), access)
     }
 
-    /// The same, with the passes of `directory` in place of the node's own. It only looks at them.
+    /// Creates a dashboard that shows the passes in `directory` instead of the node's own passes. The
+    /// directory is only read.
     ///
     /// # Errors
-    /// [`WebError::Io`]. What is wrong with the directory is said on the page.
+    /// Returns [`WebError::Io`] if the background thread cannot be spawned. Problems with the directory
+    /// are shown in the dashboard instead.
     pub fn with_passes(
         mesh: &Mesh,
         access: Access,
@@ -97,8 +116,10 @@ impl Dashboard {
         })))
     }
 
-    /// Ends the streams of all open pages. Call it before a graceful stop of the server, which would wait for them
-    /// until its time is out.
+    /// Closes the event streams of all connected browsers.
+    ///
+    /// Call this before stopping the HTTP server gracefully. Otherwise the server waits for these
+    /// streams until its shutdown timeout.
     pub fn close(&self) {
         self.0.is_closed.send_replace(true);
     }

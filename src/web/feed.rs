@@ -1,9 +1,13 @@
-//! `Feed`: observes the mesh, and publishes what the page draws.
+//! The `Feed` actor, which samples the mesh and publishes the state that the dashboard displays.
 //!
-//! Owns the [`Model`] and the newest frame. Receives [`Watch`], [`ReadPoints`] and [`FindOwner`] from requests, and its
-//! own timer. The mesh is asked four times a second while anybody reads, however many do, and once otherwise. Each frame
-//! is encoded once, and replaces the one before: a reader has no queue. On death the page says that it is cut off, and
-//! the node goes on.
+//! It owns the [`Model`] and the latest frame. It receives [`Watch`], [`ReadPoints`] and [`FindOwner`]
+//! from HTTP handlers, and ticks from its own timer. It samples the mesh four times per second while
+//! there are readers, regardless of their number, and once per second otherwise. Each frame is encoded
+//! once and replaces the previous one, so nothing queues up for a slow reader. If the actor dies, the
+//! dashboard shows that it is disconnected, and the node keeps running.
+//!
+//! `Feed` belongs to a `Dashboard`, not to the node, and runs on its own thread. It does not subscribe
+//! to job events, so its cost does not grow with the number of jobs.
 
 use std::convert::Infallible;
 use std::io;

@@ -1,4 +1,4 @@
-//! The last ten minutes of the flow of jobs: of all, of each node, of each tenant.
+//! Keeps ten minutes of job statistics as time series: in total, per node and per tenant.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Requests about jobs: what `meshwork jobs`, `retry` and `cancel` do.
+//! HTTP handlers that list, retry and cancel jobs, like the commands `meshwork jobs`, `retry` and
+//! `cancel`.
 
 use std::str::FromStr;
 
@@ -70,7 +71,7 @@ pub(super) async fn read(
     let record = page.read(ReadJob { job: parsed("job", &id)? }).await?;
     record
         .map(Json)
-        .ok_or_else(|| Refusal(StatusCode::NOT_FOUND, format!("the store has no job {id}")))
+        .ok_or_else(|| Refusal(StatusCode::NOT_FOUND, format!("job {id} was not found")))
 }
 
 pub(super) async fn retry(
@@ -78,8 +79,9 @@ pub(super) async fn retry(
     id: Path<String>,
 ) -> Result<Json<Value>, Refusal> {
     let retried = page.source.retry(vec![parsed("job", &id)?]).await?;
-    let not = "the job is neither dead nor cancelled, or another has its unique key";
-    done(if retried.is_empty() { Err(not) } else { Ok("the job is queued again") })
+    let not =
+        "cannot retry the job: it is not dead or cancelled, or another job holds its unique key";
+    done(if retried.is_empty() { Err(not) } else { Ok("the job was requeued") })
 }
 
 pub(super) async fn cancel(
@@ -87,11 +89,11 @@ pub(super) async fn cancel(
     id: Path<String>,
 ) -> Result<Json<Value>, Refusal> {
     let cancelled = page.source.cancel(vec![parsed("job", &id)?]).await?;
-    let not = "the job has ended, or is unknown";
+    let not = "cannot cancel the job: it has already finished or does not exist";
     done(if cancelled.is_empty() {
         Err(not)
     } else {
-        Ok("the job is cancelled; if it runs, it may still finish")
+        Ok("the job was cancelled; if it is running, it may still finish")
     })
 }
 
@@ -101,7 +103,7 @@ pub(super) async fn replay(
     Query(jobs): Query<Selection>,
 ) -> Result<Json<Value>, Refusal> {
     if jobs.state.is_some_and(|state| state != JobState::Dead) {
-        return Err(Refusal::bad("state", "only dead jobs are replayed"));
+        return Err(Refusal::bad("state", "only dead jobs can be replayed"));
     }
     let dead = Selection { state: Some(JobState::Dead), ..jobs }.request(LIST_MAX)?;
     let JobPage { jobs, next } = page.read(dead).await?;

@@ -1,4 +1,9 @@
-//! A node over HTTP: the live page, `/metrics`, `/healthz` and `/readyz`.
+//! A node's HTTP interface: the live dashboard, `/metrics`, `/healthz` and `/readyz`.
+//!
+//! Use [`scope`] to mount a [`Dashboard`] in an existing actix-web app, or [`serve`] if your program has
+//! no HTTP server. [`Access`] controls who may view the dashboard and who may modify jobs.
+//!
+//! # Examples
 //!
 //! ```no_run
 //! use actix_web::{App, HttpServer};
@@ -13,8 +18,6 @@
 //!     .await?;
 //! # Ok(()) }
 //! ```
-//!
-//! A program without a server of its own has [`serve`]. [`Access`] says who may look, and who may change.
 
 mod access;
 mod assets;

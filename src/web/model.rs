@@ -1,4 +1,5 @@
-//! The state that the page draws, made of one observation after another. No clock, no I/O.
+//! Builds the dashboard's state from successive observations of the mesh. This module reads no clock and
+//! does no I/O.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Why a request is not done: a status, and a sentence for people.
+//! The error response of the HTTP API: a status code and a human-readable message.
 
 use actix_web::http::{StatusCode, header};
 use actix_web::{HttpResponse, ResponseError};
@@ -26,7 +26,7 @@ impl From<StoreError> for Refusal {
 
 impl From<actix::MailboxError> for Refusal {
     fn from(_: actix::MailboxError) -> Self {
-        Self::unavailable("the page's feed has stopped")
+        Self::unavailable("the dashboard's background thread has stopped; the node is not affected")
     }
 }
 

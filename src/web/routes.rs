@@ -1,4 +1,5 @@
-//! Every path that is served.
+//! The dashboard's routing table, and the handlers for static files, metrics, health checks and live
+//! events.
 
 use actix_web::dev::HttpServiceFactory;
 use actix_web::http::{StatusCode, header};
@@ -19,8 +20,11 @@ use crate::web::history::Point;
 use crate::web::refusal::Refusal;
 use crate::web::{access, jobs};
 
-/// The page at `path`, such as `/mesh`, with `metrics`, `healthz` and `readyz` below it: for `App::service`. It takes
-/// all requests below that path.
+/// Returns an actix-web service that serves the dashboard at `path`, such as `/mesh`. Pass it to
+/// `App::service`.
+///
+/// The service handles every request under `path`, including the `metrics`, `healthz` and `readyz`
+/// endpoints. See the [module documentation](crate::web) for an example.
 pub fn scope(path: &str, dashboard: &Dashboard) -> impl HttpServiceFactory + use<> {
     let headers = DefaultHeaders::new()
         .add((header::CONTENT_SECURITY_POLICY, POLICY))
@@ -70,7 +74,7 @@ async fn to_the_folder(request: HttpRequest) -> HttpResponse {
 async fn unknown() -> Result<HttpResponse, Refusal> {
     Err(Refusal(
         StatusCode::NOT_FOUND,
-        "no such path; there are /, /metrics, /healthz and /readyz".into(),
+        "path not found; try /, /metrics, /healthz or /readyz".into(),
     ))
 }
 
@@ -83,7 +87,7 @@ async fn metrics(Viewer(page): Viewer, request: HttpRequest) -> Result<HttpRespo
         } else {
             ("text/plain; version=0.0.4", prometheus_text::encode(&mut body, &page.registry))
         };
-    encoded.map_err(|_| Refusal::unavailable("the metrics cannot be encoded"))?;
+    encoded.map_err(|_| Refusal::unavailable("failed to encode the metrics"))?;
     Ok(HttpResponse::Ok().content_type(format!("{kind}; charset=utf-8")).body(body))
 }
 
@@ -100,7 +104,11 @@ fn health(report: &HealthReport) -> HttpResponse {
 }
 
 async fn events(Viewer(page): Viewer) -> Result<HttpResponse, Refusal> {
-    let full = || Refusal::unavailable(format!("the page has {READERS_MAX} readers; close one"));
+    let full = || {
+        Refusal::unavailable(format!(
+            "the dashboard has reached its limit of {READERS_MAX} viewers; close another tab"
+        ))
+    };
     let reader = page.started.feed.send(Watch).await?.ok_or_else(full)?;
     let mut is_closed = page.is_closed.subscribe();
     let closed = async move { is_closed.wait_for(|is_closed| *is_closed).await.is_ok() };

@@ -1,4 +1,7 @@
-//! A server for the page alone. Whatever its clients do, they take one thread and a bounded number of files from the node.
+//! A standalone HTTP server for the dashboard.
+//!
+//! The server uses one thread and a bounded number of file descriptors, so its clients cannot exhaust
+//! the node's resources.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -34,15 +37,19 @@ const SEND_BUFFER_BYTES: usize = 32 << 10;
 #[cfg(target_os = "linux")]
 const STALL_LIMIT_MS: u32 = 30_000;
 
-/// An address that is bound. Bind it before the node starts, so that a wrong one is known before jobs run.
+/// A bound TCP socket on which [`serve`] can run the dashboard.
+///
+/// Bind it before starting the node, so that an unusable address is reported before any job runs.
 #[derive(Debug)]
 pub struct Listener(TcpListener);
 
 impl Listener {
-    /// Binds `host:port`; port 0 is any free one.
+    /// Binds to `address`, given as `host:port`. Port 0 selects any free port.
     ///
     /// # Errors
-    /// [`WebError::Bind`]; [`WebError::NotLoopback`] where `access` is [local](Access::local) and the address is not.
+    /// Returns [`WebError::Bind`] if the address is invalid or cannot be bound. Returns
+    /// [`WebError::NotLoopback`] if `access` is [local](Access::local) but the address is not a loopback
+    /// address.
     pub fn bind(address: &str, access: &Access) -> Result<Self, WebError> {
         let failed = |error| WebError::Bind { address: address.into(), error };
         let addresses: Vec<SocketAddr> = address.to_socket_addrs().map_err(failed)?.collect();
@@ -63,8 +70,8 @@ impl Listener {
     }
 }
 
-/// A page that is served until this is dropped.
-#[must_use = "the page ends with it"]
+/// A handle to a running dashboard server, returned by [`serve`]. Dropping it stops the server.
+#[must_use = "dropping this stops the dashboard server"]
 pub struct Serving {
     address: SocketAddr,
     dashboard: Dashboard,
@@ -72,12 +79,12 @@ pub struct Serving {
 }
 
 impl Serving {
-    /// Where it is served.
+    /// Returns the address on which the server listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// What a person opens; with [`Access::fragment`].
+    /// Returns the URL to open in a browser, including the [`Access::fragment`].
     pub fn url(&self) -> String {
         format!("http://{}/{}", self.address, self.dashboard.0.access.fragment())
     }
@@ -91,13 +98,16 @@ impl Drop for Serving {
     }
 }
 
-/// Serves the page at `/`, on a thread of its own. It handles no signals.
+/// Starts a standalone HTTP server that serves the dashboard at `/`.
+///
+/// The server handles requests on its own thread and installs no signal handlers. It runs until the
+/// returned [`Serving`] is dropped. See [`Dashboard`] for an example.
 ///
 /// # Errors
-/// [`WebError::Io`].
+/// Returns [`WebError::Io`] if the server cannot use the listener.
 ///
 /// # Panics
-/// Outside of an actix `System` or a tokio `LocalSet`.
+/// Panics if called outside an actix `System` or a tokio `LocalSet`.
 pub fn serve(dashboard: &Dashboard, Listener(listener): Listener) -> Result<Serving, WebError> {
     let (address, page) = (listener.local_addr()?, dashboard.clone());
     let server =

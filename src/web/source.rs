@@ -1,4 +1,9 @@
-//! What a page shows: one node and what it knows of the others, or, for the demo, all nodes. Not part of the stable API.
+//! The data source of a dashboard: either one node and its view of the others, or all nodes of the demo.
+//! This module is not part of the stable API.
+//!
+//! A node's dashboard sends no queries to other nodes. It learns their load from gossip and their jobs
+//! from the store. Collecting their metrics would put work for every viewer on the failure detector's
+//! arbiter, and is better left to a monitoring system.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -19,44 +24,44 @@ use serde_json::Value;
 use crate::node::{HealthReport, Mesh, Sample};
 pub use crate::node::{MemberView, Reading};
 
-/// What a page asks.
+/// Provides the data that a dashboard displays, and performs the actions that it offers.
 pub trait Source: Send + Sync + 'static {
-    /// The mesh as it is now.
+    /// Returns the current state of the mesh.
     fn observe(&self) -> LocalBoxFuture<'_, Observation>;
-    /// The figures of the nodes, for metrics.
+    /// Returns one sample of statistics per node, for the `/metrics` endpoint.
     fn samples(&self) -> Vec<Sample>;
-    /// As [`Mesh::liveness`].
+    /// Runs the liveness checks. See [`Mesh::liveness`].
     fn liveness(&self) -> LocalBoxFuture<'_, HealthReport>;
-    /// As [`Mesh::readiness`].
+    /// Runs the readiness checks. See [`Mesh::readiness`].
     fn readiness(&self) -> LocalBoxFuture<'_, HealthReport>;
-    /// For what only reads jobs.
+    /// Returns the store, for read-only job queries.
     fn store(&self) -> &StoreHandle;
-    /// As [`Mesh::retry_all`].
+    /// Requeues dead or cancelled jobs. See [`Mesh::retry_all`].
     fn retry(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>>;
-    /// As [`Mesh::cancel_all`].
+    /// Cancels jobs. See [`Mesh::cancel_all`].
     fn cancel(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>>;
-    /// A button of the demo; what was done, or why nothing was.
+    /// Performs the action of a demo button. Returns a message that describes the result or the failure.
     fn control(&self, _action: String, _of: String) -> LocalBoxFuture<'_, Result<String, String>> {
-        Box::pin(async { Err("this is no demo".into()) })
+        Box::pin(async { Err("this action is available only in the demo".into()) })
     }
 }
 
-/// The mesh at one moment.
+/// The state of the mesh at one point in time.
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
-    /// The node whose view of the membership this is.
+    /// The node whose view of the membership this observation shows.
     pub observer: Option<NodeId>,
-    /// The members that it knows, dead ones too.
+    /// The members known to the observer, including dead ones.
     pub members: BTreeMap<NodeId, MemberView>,
-    /// What it has seen happen since the last observation.
+    /// The membership changes that the observer has seen since the previous observation.
     pub changes: Vec<(NodeId, Change)>,
-    /// Its hash ring.
+    /// The observer's hash ring.
     pub ring: Option<Arc<HashRing>>,
-    /// The nodes that tell their own figures.
+    /// The statistics of each node that reports its own.
     pub readings: BTreeMap<NodeId, Arc<Reading>>,
-    /// A snapshot of passes, or an `error`.
+    /// A snapshot of the pass directory, or an object with an `error` key if it could not be read.
     pub passes: Option<Value>,
-    /// The regions and switches of a demo.
+    /// The demo's regions and switch settings, if this is the demo.
     pub demo: Option<Value>,
 }
 

@@ -19,17 +19,17 @@ async function request(path, { method = "GET", signal = AbortSignal.timeout(30_0
   const token = sessionStorage.getItem("meshwork-token");
   const headers = token ? { Authorization: `Bearer ${token}` } : {};
   const response = await fetch(`api/${path}`, { method, headers, signal }).catch(() => {
-    throw new Error("the node does not answer");
+    throw new Error("the node is not responding");
   });
   if (response.ok) return response;
   if (response.status === 401) {
     sessionStorage.removeItem("meshwork-token");
     byId("sign-in").hidden = false;
     byId("sign-in").elements.token.focus();
-    throw Object.assign(new Error(token ? "the token is wrong" : "a token is needed"), { needsToken: true });
+    throw Object.assign(new Error(token ? "the token is invalid" : "a token is required"), { needsToken: true });
   }
   const body = await response.json().catch(() => ({}));
-  throw new Error(body.error ?? `the answer was ${response.status}`);
+  throw new Error(body.error ?? `the request failed with HTTP status ${response.status}`);
 }
 
 export async function get(path, query = {}, reviver = undefined) {
@@ -62,7 +62,7 @@ async function* events() {
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let rest = ""; ; ) {
       const { done, value } = await reader.read().catch(() => ({ done: true }));
-      if (done) throw new Error("the node does not answer");
+      if (done) throw new Error("the node is not responding");
       clearTimeout(silence);
       silence = setTimeout(() => abort.abort(), SILENCE_MS);
       const whole = (rest + value).split("\n\n");

@@ -14,7 +14,7 @@ function step(most) {
 
 /** Adds a chart to `parent`; returns a function that shows points. A line is [field, name, colour]. */
 export function chart(parent, title, format, lines) {
-  const canvas = element("canvas", { role: "img", ariaLabel: `${title} over time; the newest values follow` });
+  const canvas = element("canvas", { role: "img", ariaLabel: `${title} over time; the legend lists the latest values` });
   const entries = lines.map(([, , colour]) => element("li", { className: `line ${colour}` }));
   const legend = element("ul", { className: "legend" }, ...entries);
   parent.append(element("figure", {}, element("figcaption", {}, title), canvas, legend));
@@ -22,7 +22,7 @@ export function chart(parent, title, format, lines) {
 
   function paint() {
     const { width, height, colours, text, line } = surface(canvas);
-    if (points.length === 0) return text("Nothing was measured yet.", width / 2, height / 2, colours.muted);
+    if (points.length === 0) return text("No data yet.", width / 2, height / 2, colours.muted);
     const last = points.at(-1).at_ms;
     const first = Math.min(points[0].at_ms, last - 30_000);
     const rise = step(Math.max(...points.flatMap((point) => lines.map(([field]) => point[field] ?? 0))));

@@ -9,14 +9,14 @@ const POINTS_MAX = 600;
 const RATES = { enqueued: "blue", started: "purple", done: "green", stolen: "orange", failed: "red", shed: "yellow" };
 
 const charts = [
-  chart(byId("charts"), "Jobs a second", count, Object.entries(RATES).map(([name, colour]) => [name, name, colour])),
-  chart(byId("charts"), "Wait, from due to begun", duration, [["wait_p50_ms", "p50", "blue"], ["wait_p99_ms", "p99", "orange"]]),
-  chart(byId("charts"), "Jobs in deques", count, [["queued", "waiting", "blue"]]),
+  chart(byId("charts"), "Jobs per second", count, Object.entries(RATES).map(([name, colour]) => [name, name, colour])),
+  chart(byId("charts"), "Wait time (from due to started)", duration, [["wait_p50_ms", "p50", "blue"], ["wait_p99_ms", "p99", "orange"]]),
+  chart(byId("charts"), "Jobs in local run queues", count, [["queued", "waiting", "blue"]]),
 ];
 
 const alarming = (name) => (it) => (["failed", "shed"].includes(name) && it[name] > 0 ? "red" : "");
 const COLUMNS = [
-  { title: "Name", text: (it) => it.name + (it.shed > 0 ? " (is shed)" : ""), style: alarming("shed") },
+  { title: "Name", text: (it) => it.name + (it.shed > 0 ? " (shedding load)" : ""), style: alarming("shed") },
   ...Object.keys(RATES).map((name) => ({ title: `${name} /s`, number: true, text: (it) => count(it[name]), style: alarming(name) })),
   { title: "waiting", number: true, text: (it) => count(it.queued) },
   { title: "wait p50", number: true, text: (it) => duration(it.wait_p50_ms) },
@@ -33,7 +33,7 @@ function paint() {
 
 export async function load() {
   const of = chosen();
-  const loaded = await get("flow", { of }).catch(({ message }) => notice(`The past is not shown: ${message}.`));
+  const loaded = await get("flow", { of }).catch(({ message }) => notice(`Failed to load the history: ${message}.`));
   if (of === chosen()) points = loaded ?? [];
   paint();
 }
@@ -46,7 +46,7 @@ export function draw({ flow }) {
   paint();
   const rows = (kind) => names.filter((it) => it.startsWith(kind)).map((it) => ({ ...flow[it], name: it.slice(kind.length) }));
   showTenants(rows("tenant:"), "No tenant has had a job yet.");
-  showNodes(rows("node:"), "No node has told its figures yet.");
+  showNodes(rows("node:"), "No node has reported statistics yet.");
 }
 
 byId("series").onchange = load;

@@ -13,7 +13,7 @@ const show = table("listed", (job) => job.id, [
   { title: "Tenant", text: (job) => job.tenant },
   { title: "Key", text: (job) => job.key ?? "" },
   { title: "Attempts", number: true, text: (job) => `${job.attempts} of ${job.max_attempts}` },
-  { title: "Accepted", text: (job) => moment(job.accepted_ms) },
+  { title: "Enqueued", text: (job) => moment(job.accepted_ms) },
   { title: "Node", text: (job) => job.owner ?? "" },
   { title: "Error", text: (job) => job.error ?? "" },
 ]);
@@ -29,8 +29,8 @@ async function list(filter, place = {}) {
   const asked = (lastAsked = get("jobs", { ...filter, ...place }));
   const { jobs = [], next, message } = await asked.catch((error) => error);
   if (asked !== lastAsked) return;
-  const none = next == null ? "No such jobs." : "No such jobs among those looked at so far.";
-  show(jobs, message ? `The jobs cannot be listed: ${message}.` : none);
+  const none = next == null ? "No matching jobs." : "No matching jobs so far. Older jobs have not been searched yet.";
+  show(jobs, message ? `Failed to list jobs: ${message}.` : none);
   Object.assign(byId("older"), { hidden: next == null, onclick: () => list(filter, { before: next }) });
   Object.assign(byId("replay"), { hidden: filter.state !== "dead" || !jobs.length, onclick: () => replay(filter) });
 }
@@ -42,16 +42,16 @@ export function load() {
 }
 
 async function replay(filter) {
-  if (!confirm("Run every dead job of this filter again, also those further back?")) return;
+  if (!confirm("Retry all dead jobs that match this filter, including older ones that are not shown?")) return;
   let jobs = 0;
   try {
     for (let place = {}; place; ) {
       const { retried, next } = await post("replay", { ...filter, ...place });
-      notice(`Queued again: ${count((jobs += retried))}.`);
+      notice(`Jobs requeued: ${count((jobs += retried))}.`);
       place = next != null && { before: next };
     }
   } catch ({ message }) {
-    notice(`Queued again: ${count(jobs)}; then ${message}.`);
+    notice(`Jobs requeued: ${count(jobs)}. Stopped by an error: ${message}.`);
   }
   load();
 }
@@ -88,7 +88,7 @@ function facts(job) {
 
 function history(job) {
   const steps = [
-    [job.accepted_ms, `accepted by ${job.origin}`],
+    [job.accepted_ms, `enqueued on ${job.origin}`],
     ...job.errors.map((it) => [it.at_ms, `attempt ${it.attempt} on ${it.node}: ${it.error}`]),
     [job.finished_ms, job.state],
   ];

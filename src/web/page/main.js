@@ -18,8 +18,8 @@ let missed = 0;
 function draw(moved) {
   if (!state || document.hidden) return;
   const scope = state.demo
-    ? `Jobs of all regions; members as ${state.observer} sees them.`
-    : `Jobs and steals of ${state.observer} since its start; the other members as it sees them.`;
+    ? `Job totals cover all regions. Membership is shown as seen by ${state.observer}.`
+    : `Job and steal totals cover ${state.observer} since it started. Other members are shown as seen by that node.`;
   say("scope", state.observer ? scope : "The nodes are starting.");
   const tile = (name) =>
     element("div", { className: "card" }, element("dt", {}, name), element("dd", {}, element("b"), element("small")));
@@ -55,7 +55,7 @@ function onState(newest, event) {
   [state, heard] = [newest, Date.now()];
   missed += event.missed ?? 0;
   document.body.classList.toggle("cut-off", false);
-  say("connection", missed ? `Live; ${count(missed)} updates were left out` : "Live");
+  say("connection", missed ? `Live; ${count(missed)} updates skipped` : "Live");
   if (isFirst) view.load?.();
   else if (event.state) catchUp();
   draw(event.moved);
@@ -64,8 +64,8 @@ function onState(newest, event) {
 
 function onCut({ message, needsToken }) {
   document.body.classList.add("cut-off");
-  const since = heard ? `Cut off since ${clock(heard)}` : "Not connected";
-  say("connection", `${since}: ${message}.${needsToken ? "" : " Trying again."}`);
+  const since = heard ? `Disconnected since ${clock(heard)}` : "Not connected";
+  say("connection", `${since}: ${message}.${needsToken ? "" : " Reconnecting."}`);
 }
 
 byId("sign-in").onsubmit = (event) => {

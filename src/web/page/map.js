@@ -87,7 +87,7 @@ function drawNode({ pen, colours, line }, { x, y, radius, state, load }) {
 
 function caption({ state, load }) {
   if (state !== "alive" || !load) return state;
-  return load.queued > 0 ? `${count(load.queued)} wait` : load.running > 0 ? "busy" : "idle";
+  return load.queued > 0 ? `${count(load.queued)} waiting` : load.running > 0 ? "busy" : "idle";
 }
 
 function drawStill(members, steals, demo) {
@@ -168,7 +168,7 @@ export function draw(members, steals, demo, moved) {
   drawStill(members, steals, demo);
   screen = surface(canvas);
   const alive = members.filter(({ state }) => state === "alive").length;
-  set(canvas, { ariaLabel: `The mesh: ${alive} of ${members.length} members are alive; the table below has each` });
+  set(canvas, { ariaLabel: `The mesh: ${alive} of ${members.length} members are alive; the Members table lists them` });
   if (moved && !calm.matches) launch(moved);
   if (isMoving) return;
   isMoving = paint(performance.now());

@@ -19,7 +19,7 @@ const MEMBER = [
   { title: "Slots in use", number: true, text: ({ load }) => (load ? `${Math.min(load.running, load.slots)} of ${load.slots}` : "–") },
   { title: "Waiting", number: true, text: (it) => count(it.load?.queued) },
   { title: "Round trip", number: true, text: (it) => duration(it.round_trip_ms) },
-  { title: "Keys", number: true, text: (it) => percent(it.share) },
+  { title: "Key share", number: true, text: (it) => percent(it.share) },
 ];
 
 /** `of(member)` gives the label, the action, and the life in which a node takes it. */
@@ -33,12 +33,12 @@ const button = (title, of) => ({
 });
 const BUTTONS = [
   button("Work", () => ["Add burst", "burst", "up"]),
-  button("Process", ({ life }) => (life === "up" ? ["Kill", "kill", "up"] : ["Bring back", "revive", "down"])),
+  button("Process", ({ life }) => (life === "up" ? ["Kill", "kill", "up"] : ["Restart", "revive", "down"])),
 ];
 
 const showSteals = table("steals", (it) => `${it.victim}\n${it.thief}`, [
-  { title: "From", text: (it) => it.victim },
-  { title: "By", text: (it) => it.thief },
+  { title: "Stolen from", text: (it) => it.victim },
+  { title: "Stolen by", text: (it) => it.thief },
   { title: "Jobs", number: true, text: (it) => count(it.jobs) },
 ]);
 const showLog = table("log", JSON.stringify, [
@@ -76,9 +76,9 @@ export function draw(state, moved) {
   if (moved && members.length > 12 && performance.now() - tablesAt < TABLES_EVERY_MS) return;
   tablesAt = performance.now();
   reconcile(byId("burst-on"), members.filter(({ life }) => life === "up"), (it) => it.name, (it) => new Option(it.name));
-  showMembers(members, "No member is known yet.");
-  showLog(state.log, "Nobody has joined, left or been suspected yet.");
-  if (byId("steals").parentElement.open) showSteals(steals, "No job was stolen yet.");
+  showMembers(members, "No members yet.");
+  showLog(state.log, "No membership changes yet.");
+  if (byId("steals").parentElement.open) showSteals(steals, "No jobs have been stolen yet.");
 }
 
 byId("burst").onclick = () => control("burst", byId("burst-on").value);

@@ -9,16 +9,16 @@ const SILENT_US = 2_000_000;
 const PROCESS = [
   { title: "Name", text: (it) => it.name },
   { title: "State", text: (it) => it.state, style: (it) => `state ${it.state}` },
-  { title: "Process", number: true, text: (it) => it.pid },
-  { title: "Up for", number: true, text: (it) => duration(it.up_us / 1000) },
+  { title: "PID", number: true, text: (it) => it.pid },
+  { title: "Uptime", number: true, text: (it) => duration(it.up_us / 1000) },
 ];
 
 function call({ running }) {
-  if (!running) return "nothing";
+  if (!running) return "idle";
   const { closure, attempt, progress, left_us } = running;
   return [
     closure,
-    attempt > 0 && `run ${attempt + 1}`,
+    attempt > 0 && `attempt ${attempt + 1}`,
     progress && `${count(progress.done)} of ${count(progress.total)} ${progress.note}`,
     left_us != null && (left_us < 0 ? "overdue" : `${duration(left_us / 1000)} left`),
   ].filter(Boolean).join(", ");
@@ -29,12 +29,12 @@ const showWorkers = table("workers", keyOf, [
   ...PROCESS,
   {
     title: "Heartbeat",
-    text: (it) => (it.silent_us < SILENT_US ? (it.hasBeaten ? "beats" : "–") : `none for ${duration(it.silent_us / 1000)}`),
+    text: (it) => (it.silent_us < SILENT_US ? (it.hasBeaten ? "ok" : "–") : `none for ${duration(it.silent_us / 1000)}`),
     style: (it) => (it.silent_us < SILENT_US ? "" : "red"),
   },
   { title: "Finished", number: true, text: (it) => count(it.finished) },
-  { title: "Runs now", text: call },
-  { title: "Can run", text: (it) => it.runs.join(", ") },
+  { title: "Current pass", text: call },
+  { title: "Closures", text: (it) => it.runs.join(", ") },
 ]);
 const showClients = table("clients", (it) => String(it.client), [
   ...PROCESS,
@@ -50,8 +50,8 @@ let workers = new Map();
 export function draw({ passes, demo }) {
   for (const id of ["workers", "clients"]) byId(id).parentElement.hidden = !passes?.workers;
   if (!passes?.workers) {
-    const none = "There are none here. A node shows its own, or those of the directory that --http-passes names.";
-    return say("passes-summary", passes?.error ?? (demo ? "The demo has no passes: its jobs run in its nodes." : none));
+    const none = "This node has no passes. To show those of another pass directory, start the node with --http-passes.";
+    return say("passes-summary", passes?.error ?? (demo ? "The demo does not use passes. Its jobs run inside the nodes." : none));
   }
   workers = new Map(passes.workers.map((worker) => {
     const before = workers.get(keyOf(worker));
@@ -60,8 +60,8 @@ export function draw({ passes, demo }) {
     return [keyOf(worker), { ...worker, hasBeaten, beat_us, silent_us: passes.taken_us - beat_us }];
   }));
   const { in_flight: { ready, claimed, done }, counters: { requeued, poisoned } } = passes;
-  const figures = { waiting: ready, running: claimed, "to be collected": done, "run again after a death": requeued, "given up": poisoned };
+  const figures = { waiting: ready, running: claimed, "awaiting collection": done, "requeued after a worker died": requeued, "abandoned after worker deaths": poisoned };
   say("passes-summary", Object.entries(figures).map(([name, n]) => `${count(n)} ${name}`).join(" · "));
-  showWorkers([...workers.values()], "No worker is there.");
-  showClients(passes.clients, "No client is there.");
+  showWorkers([...workers.values()], "No workers.");
+  showClients(passes.clients, "No clients.");
 }

@@ -33,7 +33,7 @@ function paint() {
   });
   if (member < 0) {
     text(`${ring.members.length} on the ring`, x, y - 0.6, colours.text);
-    text("point at it, or type a key", x, y + 0.6, colours.muted);
+    text("hover, or type a key", x, y + 0.6, colours.muted);
   } else {
     line([at(chosen.place, radius - 1.6), at(chosen.place, radius + 1.6)], colours.text, 0.18);
     text(chosen.owner.slice(0, 24), x, y - 0.6, colours.text);
@@ -46,7 +46,7 @@ async function lookUp() {
   const found = key ? await get("owner", { of: key }).catch((error) => ({ error })) : undefined;
   if (key !== byId("key").value) return;
   typed = found;
-  say("owner", found?.error?.message ?? (found ? `It belongs to ${found.owner ?? "nobody yet"}.` : ""));
+  say("owner", found?.error?.message ?? (found ? `Owner: ${found.owner ?? "none yet"}` : ""));
   paint();
 }
 
