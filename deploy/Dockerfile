@@ -1,15 +1,15 @@
-# From the root of the repository: docker build -f deploy/Dockerfile -t meshwork .
+# Build from the repository root: docker build -f deploy/Dockerfile -t meshwork .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked --bin meshwork
 
 FROM debian:bookworm-slim
-# A new volume takes its owner and mode from the folder that it is mounted on.
+# A new volume inherits the owner and mode of the directory on which it is mounted.
 RUN groupadd --gid 10001 meshwork \
  && useradd --uid 10001 --gid 10001 --home-dir /var/lib/meshwork --shell /usr/sbin/nologin meshwork \
  && install -d -o meshwork -g meshwork -m 0700 /var/lib/meshwork /etc/meshwork
-# For a database with sslmode=verify-full.
+# The CA certificates are needed to connect to a database with sslmode=verify-full.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /src/target/release/meshwork /usr/local/bin/
 USER 10001:10001

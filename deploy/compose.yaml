@@ -1,4 +1,5 @@
-# Three nodes, one key, one PostgreSQL: see README.md. No port is published, and no secret stands here.
+# Three nodes that share one key and one PostgreSQL database; see README.md. This file publishes no ports
+# and contains no secrets.
 
 x-confined: &confined
   read_only: true
@@ -12,11 +13,11 @@ x-node: &node
   <<: *confined
   image: meshwork:local
   restart: unless-stopped
-  # drain_limit, and 15 s for a database that is away.
+  # Allows for drain_limit, plus 15 s in case the database is unavailable.
   stop_grace_period: 45s
-  # The node's socket.
+  # Holds the node's control socket.
   tmpfs: ["/tmp:mode=1777,size=1m"]
-  # The folder and not the file, so that a reload sees a file that was replaced.
+  # Mount the directory instead of the key file, so that a reload sees a replaced file.
   volumes: ["keys:/etc/meshwork:ro"]
   healthcheck:
     test: [CMD, meshwork, status]
@@ -36,7 +37,7 @@ x-settings: &settings
   PGPASSWORD: &password ${DATABASE_PASSWORD:?write it to .env as README.md shows}
 
 services:
-  # Makes the key at the first start.
+  # Generates the mesh key on the first start.
   keygen:
     <<: *confined
     image: meshwork:local
@@ -61,7 +62,7 @@ services:
     networks:
       mesh: {ipv4_address: 172.29.46.10}
     healthcheck:
-      # Over TCP: while the database is made, a temporary server answers on the Unix socket.
+      # Check over TCP, because a temporary server answers on the Unix socket during initialization.
       test: [CMD, pg_isready, --host=127.0.0.1, --username=meshwork]
       interval: 2s
       retries: 30
@@ -94,7 +95,7 @@ services:
       mesh: {ipv4_address: 172.29.46.13}
 
 networks:
-  # Addresses are fixed because a node advertises an address, not a name.
+  # The addresses are fixed because a node advertises an IP address, not a host name.
   mesh:
     internal: true
     ipam:

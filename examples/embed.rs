@@ -1,5 +1,5 @@
-//! An actix-web service with a node in it: it enqueues from a request, answers the outcome, and
-//! streams membership events.
+//! Embeds a node in an actix-web service. One endpoint enqueues a job and responds with its outcome, and
+//! another streams membership events.
 //!
 //! ```sh
 //! cargo run --release --example embed -- worker-1 127.0.0.1:8080 jobs.db
@@ -16,13 +16,13 @@ use futures_util::StreamExt;
 use meshwork::prelude::*;
 use serde::{Deserialize, Serialize};
 
-/// The arguments of the job: what is counted.
+/// The job: counts the words in `text`.
 #[derive(Serialize, Deserialize)]
 struct CountWords {
     text: String,
 }
 
-/// What it returns, and where it ran.
+/// The job's result: the word counts, and the node that computed them.
 #[derive(Debug, Serialize, Deserialize)]
 struct WordCount {
     words: BTreeMap<String, usize>,
@@ -34,7 +34,7 @@ impl Job for CountWords {
     type Output = WordCount;
 }
 
-/// What all attempts share.
+/// State shared by all attempts.
 struct Limits {
     words_max: usize,
 }
@@ -70,7 +70,7 @@ async fn words(mesh: web::Data<Mesh>, job: web::Json<CountWords>) -> HttpRespons
     }
 }
 
-/// A line of JSON for each delivery: a snapshot, then membership events in order.
+/// Streams one line of JSON per delivery: first a membership snapshot, then each event in order.
 #[get("/events")]
 async fn events(mesh: web::Data<Mesh>) -> HttpResponse {
     let lines = mesh.events().map(|delivery| {
@@ -94,7 +94,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         return Err(usage.into());
     };
 
-    // Before HttpServer::new: its factory runs once for each worker thread.
+    // Start the node outside the `HttpServer::new` factory, which runs once per worker thread.
     let mesh = Mesh::builder(&id)
         .store(Store::sqlite(database))
         .seeds(args)
@@ -109,7 +109,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     })
     .workers(2)
     .shutdown_timeout(1)
-    // The mesh has the signals: see its `serve` below.
+    // `mesh.serve` below handles the signals.
     .disable_signals()
     .bind(http)?;
     for addr in server.addrs() {
@@ -117,9 +117,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let server = server.run();
     let handle = server.handle();
-    // HTTP first, so that nothing new comes in; then the node.
+    // Stop the HTTP server before the node, so that no new requests arrive while it drains.
     let stop = move || handle.stop(true);
     let (_, report) = mesh.serve(server, stop, Duration::from_secs(30)).await?;
-    println!("{id} is shut down, for {}: {report:?}", mesh.stopped().await);
+    println!("{id} stopped ({}): {report:?}", mesh.stopped().await);
     Ok(())
 }

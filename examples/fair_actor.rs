@@ -1,5 +1,7 @@
-//! An actor of your own whose turns end: however many messages it is sent, the timers and the other tasks of
-//! its thread are on time. `cargo run --example fair_actor`
+//! Runs an actor in a `FairContext`, which yields regularly. However many messages the actor receives,
+//! the timers and other tasks on its thread still run on time.
+//!
+//! Run it with `cargo run --example fair_actor`.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +16,7 @@ struct Add(u64);
 struct Sum(u64);
 
 impl Actor for Sum {
-    type Context = FairContext<Self>; // instead of Context<Self>: the one difference
+    type Context = FairContext<Self>; // replaces the usual Context<Self>
 }
 
 impl Handler<Add> for Sum {
@@ -32,7 +34,7 @@ async fn main() {
     (0..1_000_000).for_each(|_| sum.do_send(Add(1)));
     let due = Instant::now() + Duration::from_millis(10);
     actix::clock::sleep_until(due.into()).await;
-    println!("a timer of 10 ms went off {:?} late, beside a million messages", due.elapsed());
+    println!("a 10 ms timer fired {:?} late while a million messages were queued", due.elapsed());
     assert_eq!(sum.send(Add(0)).await, Ok(1_000_000));
     println!("{:?}", sum.turns());
 }

@@ -1,11 +1,12 @@
-//! Counts primes with the help of worker processes, and tells what becomes of them.
+//! Counts primes in worker processes using passes (shared-memory calls), and prints when workers join or
+//! exit.
 //!
 //! ```sh
 //! cargo run --release --example passes_coordinator -- /dev/shm/primes 1000 &
 //! cargo run --release --example passes_worker -- /dev/shm/primes --name worker-1 &
 //! cargo run --release --example passes_worker -- /dev/shm/primes --name worker-2 &
-//! cargo run --release -- passes /dev/shm/primes    # who is there, and how fast it goes
-//! kill -9 %2                                       # nothing is lost
+//! cargo run --release -- passes /dev/shm/primes    # shows the workers and their throughput
+//! kill -9 %2                                       # the other worker takes over; no pass is lost
 //! ```
 
 use std::collections::HashSet;
@@ -16,7 +17,7 @@ use futures_util::StreamExt;
 use meshwork::Delivery;
 use meshwork::passes::{Pass, PassEvent, Passes};
 
-/// Numbers that one pass looks at.
+/// How many numbers each pass tests.
 const STEP: u64 = 20_000;
 
 #[actix::main]
@@ -29,7 +30,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let passes = Passes::builder(directory)
         .name("coordinator")
-        // Workers may be started later: until there is one, passes wait.
+        // Workers may start later. Until one does, passes wait in the queue.
         .no_worker_after(Duration::from_secs(600))
         .start()
         .await?;
@@ -45,14 +46,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                     continue;
                 }
                 Delivery::Missed(events) => {
-                    println!("{events} events were missed");
+                    println!("missed {events} events");
                     continue;
                 }
             };
             match event {
                 PassEvent::WorkerJoined(it) => println!("{} ({}) joined", it.name, it.process.pid),
                 PassEvent::WorkerLost(it) => println!("{} ({}) is gone", it.name, it.process.pid),
-                PassEvent::PassReclaimed(pass) => println!("pass {pass} waits for another worker"),
+                PassEvent::PassReclaimed(pass) => println!("pass {pass} was requeued"),
                 other => println!("{other:?}"),
             }
         }
@@ -62,7 +63,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (mut submitted, mut returned, mut again, mut primes) = (0, 0, 0, 0);
     let mut in_flight = HashSet::new();
     while returned < count {
-        // Fills the client's slots. A caller that submits more gets `Busy`: nothing is ever dropped.
+        // Fill the client's free slots. Submitting more would return `Busy`; passes are never dropped.
         while submitted < count && client.room() > 0 {
             let (first, end) = (submitted * STEP, (submitted + 1) * STEP);
             let args = [first.to_le_bytes(), end.to_le_bytes()].concat();
@@ -71,10 +72,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
         let end = client.recv().await?;
         if !in_flight.remove(&end.pass) {
-            // A coordinator of this name died, and left it to this one.
+            // This reply belongs to an earlier coordinator with the same name, which died.
             continue;
         }
-        // The worker that began it first may have died: then this was a later attempt.
+        // If the first worker died while running the pass, another worker retried it.
         again += u64::from(end.attempt > 0);
         let result: [u8; 8] = end.outcome.into_result()?.as_slice().try_into()?;
         primes += u64::from_le_bytes(result);
@@ -83,7 +84,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             println!("{returned} of {count} returned");
         }
     }
-    println!("all {count} returned, {again} of them after a worker's death");
+    println!("all {count} returned, {again} of them retried after a worker died");
     println!("there are {primes} primes below {}", count * STEP);
     passes.shutdown(Duration::from_secs(5)).await;
     Ok(())

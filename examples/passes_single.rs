@@ -1,4 +1,5 @@
-//! Passes in one process: register a closure, submit to a pool of worker threads, receive the result.
+//! Uses passes (shared-memory calls) within one process: registers a closure, submits calls to a pool of
+//! worker threads, and receives the results.
 //!
 //! ```sh
 //! cargo run --release --example passes_single
@@ -10,7 +11,7 @@ use meshwork::passes::{Pass, PassRegistry, Passes};
 
 #[actix::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // What workers can run: bytes in, bytes or an error out.
+    // Workers run closures that take bytes and return bytes or an error.
     let registry = PassRegistry::new();
     registry.register("reverse", |call| {
         if call.args.is_empty() {
@@ -19,16 +20,16 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Ok(call.args.iter().rev().copied().collect::<Vec<u8>>())
     })?;
 
-    // Any process that opens the same directory shares the workers. On a filesystem in memory, such
-    // as /dev/shm, passes never wait for a disk.
+    // Every process that opens this directory shares the workers. On an in-memory filesystem such as
+    // /dev/shm, passes never wait for disk I/O.
     let directory = std::env::temp_dir().join(format!("passes_single-{}", std::process::id()));
     let passes = Passes::builder(&directory).registry(registry).workers(2).start().await?;
 
-    // One pass, awaited: the answer comes to the caller.
+    // Submit one pass and await its result.
     let end = passes.call(Pass::named("reverse", b"stressed".as_slice())).await?;
     println!("called: {}", String::from_utf8(end.outcome.into_result()?)?);
 
-    // Several at once: they end in any order, and the tag tells which is which.
+    // Submit several passes at once. They finish in any order, so a tag identifies each one.
     let words = ["drawer", "deliver", "stop", ""];
     let client = passes.client();
     for (tag, word) in (0..).zip(words) {

@@ -1,4 +1,5 @@
-# Alerts for the nodes of one mesh, scraped as the job `meshwork`. The times suit jobs that should begin within seconds.
+# Alerts for the nodes of one mesh. They assume that Prometheus scrapes the nodes as the job `meshwork`.
+# The thresholds suit jobs that should start within seconds.
 groups:
   - name: meshwork
     rules:
@@ -7,71 +8,71 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} gives no metrics"
-          action: Read the last lines of its log, which say why it stopped, and start it again. Others have taken its jobs over.
+          summary: "Prometheus cannot scrape {{ $labels.instance }}"
+          action: If the node has stopped, find the reason in the last lines of its log and restart it. Other nodes take over the jobs of a stopped node.
 
       - alert: MeshworkNodeIsolated
         expr: meshwork_isolated == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "No member answers {{ $labels.node }}"
-          action: Check that its gossip port is open for UDP and TCP, and that it has the key of the mesh.
+          summary: "{{ $labels.node }} gets no replies from any other member"
+          action: Check that the node's gossip port is open for UDP and TCP, and that it uses the same key as the other nodes.
 
       - alert: MeshworkMeshSplit
         expr: min(meshwork_members) < count(meshwork_members)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Some nodes that run do not see all others
-          action: Compare `meshwork status` of two nodes; check seeds, keys and firewalls. Jobs are safe, but less evenly shared.
+          summary: Some running nodes do not see all other nodes
+          action: Compare the output of `meshwork status` on two nodes, then check seeds, keys and firewalls. No jobs are lost, but the load is less evenly balanced.
 
       - alert: MeshworkWrongKey
         expr: rate(meshwork_datagrams_wrong_key_total[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }} is sent datagrams with a key that it lacks"
-          action: Its log names the sender. Finish the rotation there (docs/SECURITY.md), or stop that process.
+          summary: "{{ $labels.node }} is receiving datagrams that use an unknown key"
+          action: Find the sender in the node's log. Finish the key rotation on the sender (docs/SECURITY.md), or stop the sending process.
 
       - alert: MeshworkLeaseLost
         expr: increase(meshwork_leases_lost_total[15m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.node }} lost its lease, and its running jobs were cut off"
-          action: The database did not answer for a term, or the process was stopped. Look at both; raise lease_term if such pauses are normal.
+          summary: "{{ $labels.node }} lost its lease and aborted its running jobs"
+          action: Either the database did not respond for a whole lease term, or the node's process was suspended. Check both. If such pauses are normal, increase lease_term.
 
       - alert: MeshworkStoreSlow
         expr: histogram_quantile(0.9, sum by (node, le) (rate(meshwork_claim_seconds_bucket[5m]))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Claims of {{ $labels.node }} take {{ $value | humanizeDuration }}"
-          action: Look for long transactions, a slow or full disk, and in PostgreSQL a vacuum that does not keep up.
+          summary: "{{ $labels.node }} takes {{ $value | humanizeDuration }} to claim jobs from the store (p90)"
+          action: Check the database for long transactions and for a slow or full disk. On PostgreSQL, also check that vacuum is keeping up.
 
       - alert: MeshworkJobsWait
         expr: histogram_quantile(0.5, sum by (tenant, le) (rate(meshwork_tenant_wait_seconds_bucket[5m]))) > 60
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Jobs of {{ $labels.tenant }} wait for {{ $value | humanizeDuration }}"
-          action: If all slots are in use, add slots or nodes. If not, raise the concurrency or the rate of the tenant or its handlers.
+          summary: "Jobs of tenant {{ $labels.tenant }} wait {{ $value | humanizeDuration }} before they start (median)"
+          action: If all slots are in use, add slots or nodes. Otherwise, raise the concurrency limit or rate limit of the tenant or its handlers.
 
       - alert: MeshworkNothingBegins
         expr: meshwork_deque_jobs > 0 and rate(meshwork_jobs_started_total[5m]) == 0
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: "Jobs wait on {{ $labels.node }}, and none begins"
-          action: See what holds the slots by `meshwork jobs --state running`; cancel it, and give its handler a shorter timeout.
+          summary: "{{ $labels.node }} has queued jobs but is not starting any"
+          action: Run `meshwork jobs --state running` to find the jobs that hold the slots. Cancel the stuck jobs, and give their handlers a shorter timeout.
 
       - alert: MeshworkHandlerUnserved
         expr: max(meshwork_handlers_unserved) > 0
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: Jobs wait for a handler that no node has
-          action: "`meshwork status` names it. Deploy a version that has it, or cancel its jobs."
+          summary: Jobs are waiting for a handler that no node has registered
+          action: "Run `meshwork status` to find the handler's name. Deploy a version that registers the handler, or cancel its jobs."
 
       - alert: MeshworkHandlerFails
         expr: >
@@ -80,26 +81,28 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the attempts of {{ $labels.handler }} fail"
-          action: Read the errors by `meshwork jobs --state failed`. `meshwork pause` keeps a queue from using its attempts up.
+          summary: "Handler {{ $labels.handler }} is failing {{ $value | humanizePercentage }} of its attempts"
+          action: Run `meshwork jobs --state failed` to see the errors. To keep jobs from using up their attempts while you fix the cause, pause their queue with `meshwork pause`.
 
       - alert: MeshworkJobsDead
         expr: sum(increase(meshwork_jobs_failed_total[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: Jobs have failed for good
-          action: "`meshwork dead` groups them by error. Mend the cause, then `meshwork retry --dead`."
+          summary: Jobs have failed permanently
+          action: "Run `meshwork dead` to see the jobs grouped by error. Fix the cause, then run `meshwork retry --dead`."
 
       - alert: MeshworkTenantShed
         expr: sum by (tenant) (rate(meshwork_tenant_shed_total[5m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Jobs of {{ $labels.tenant }} are refused"
-          action: It sends more than its share can run. Slow its callers down, or raise its weight or its wait_max.
+          summary: "New jobs of tenant {{ $labels.tenant }} are being rejected (load shedding)"
+          action: The tenant enqueues jobs faster than its share of the slots can run them. Slow down its producers, or increase its weight or its wait_max.
 
-      # The tenant that has most of a node's slots, or keeps half a thread busy, while one that has neither waits.
-      # Waits count when a job begins: where none does, MeshworkNothingBegins fires instead.
+      # A tenant is dominant on a node if it holds more than half of the slots, or keeps a thread busy
+      # more than half of the time. The alert below fires if a tenant that is not dominant has long waits
+      # on that node. Waits are measured when a job starts, so if no job starts, MeshworkNothingBegins
+      # fires instead.
       - record: node_tenant:meshwork_dominance:ratio5m
         expr: >
           max by (node, tenant) (
@@ -115,5 +118,5 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.tenant }} delays other tenants on {{ $labels.node }}"
-          action: Give it a concurrency below the slots of the node. If the log says that its handler keeps a thread, use job_blocking.
+          summary: "Tenant {{ $labels.tenant }} is delaying other tenants on {{ $labels.node }}"
+          action: Set the tenant's concurrency limit below the node's number of slots. If the log reports that one of its handlers blocks a thread, register that handler with job_blocking.

@@ -1,7 +1,7 @@
 # promtool test rules alerts_test.yml
 rule_files: [alerts.yml]
 tests:
-  # On both nodes `flood` holds all slots and waits long. Only on `a` does `quiet` wait too.
+  # On both nodes, `flood` holds all slots and has long waits. `quiet` has long waits only on node `a`.
   - interval: 1m
     input_series:
       - {series: 'meshwork_slots{node="a"}', values: 4+0x20}
@@ -26,5 +26,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, node: a, tenant: flood}
             exp_annotations:
-              summary: flood delays other tenants on a
-              action: Give it a concurrency below the slots of the node. If the log says that its handler keeps a thread, use job_blocking.
+              summary: Tenant flood is delaying other tenants on a
+              action: Set the tenant's concurrency limit below the node's number of slots. If the log reports that one of its handlers blocks a thread, register that handler with job_blocking.
