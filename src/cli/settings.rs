@@ -1,11 +1,12 @@
 //! The settings of `meshwork node`: a flag each, over the environment, over a file.
 
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
-use meshwork::{Mesh, MeshBuilder, Setting};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches, value_parser};
+use meshwork::{Mesh, MeshBuilder, Setting, Store};
 
-use crate::cli::database::FILE_DEFAULT;
+use crate::cli::database::{Database, FILE_DEFAULT};
 
 /// Names the file where `--config` does not.
 const FILE_VARIABLE: &str = "MESHWORK_CONFIG";
@@ -16,7 +17,38 @@ const OWN_DEFAULTS: [(&str, &str); 2] = [("bind", "127.0.0.1:7946"), ("store", F
 /// The settings that flags gave, as text. They are read after those of the file and the environment, by the
 /// same rules, so that clap never shows one: it may have a password.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SettingFlags(Vec<(&'static Setting, String)>);
+pub(crate) struct SettingFlags(Vec<(&'static Setting, OsString)>);
+
+impl SettingFlags {
+    /// Applies the flags to `builder`. An error names the flag.
+    pub(crate) fn apply(&self, mut builder: MeshBuilder) -> Result<MeshBuilder, String> {
+        for (setting, value) in &self.0 {
+            if setting.is_secret() {
+                return Err(format!(
+                    "--{}: all users of a machine can read a command line; generate a new key and pass it \
+                     with --key-file or {}",
+                    setting.flag(),
+                    setting.variable()
+                ));
+            }
+            let set = match value.to_str() {
+                Some(text) => builder.setting(setting.key(), text).map_err(|e| e.to_string()),
+                // Clap lets such a value through only for `--store`.
+                None => sqlite_file(value).map(|store| builder.store(store)),
+            };
+            builder = set.map_err(|error| format!("--{}: {error}", setting.flag()))?;
+        }
+        Ok(builder)
+    }
+}
+
+/// Takes a value that is not UTF-8 as a file. A URL is refused, because its password would become part of a file name.
+fn sqlite_file(path: &OsStr) -> Result<Store, String> {
+    match path.to_string_lossy().parse::<Database>()? {
+        Database::Sqlite(_) => Ok(Store::sqlite(path)),
+        Database::Postgres(_) => Err("a PostgreSQL URL must be valid UTF-8".into()),
+    }
+}
 
 impl Args for SettingFlags {
     fn augment_args(command: Command) -> Command {
@@ -45,6 +77,9 @@ impl Args for SettingFlags {
                     .default_missing_value("true")
             } else if setting.is_list() {
                 arg.action(ArgAction::Append)
+            } else if setting.key() == "store" {
+                // A file name need not be UTF-8.
+                arg.value_parser(value_parser!(OsString))
             } else {
                 arg
             }
@@ -60,8 +95,8 @@ impl Args for SettingFlags {
 impl FromArgMatches for SettingFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         let given = Setting::all().iter().filter_map(|setting| {
-            let values = matches.get_many::<String>(setting.key())?;
-            Some((setting, values.cloned().collect::<Vec<_>>().join(",")))
+            let values = matches.get_raw(setting.key())?;
+            Some((setting, values.collect::<Vec<_>>().join(OsStr::new(","))))
         });
         Ok(Self(given.collect()))
     }
@@ -96,32 +131,28 @@ pub(crate) fn file(config: Option<&Path>) -> Option<PathBuf> {
     config.map(Into::into).or_else(|| variable().map(Into::into))
 }
 
-/// A node with all that was set, each source over the one before; an error names the source. It is called `id`
-/// unless one of them names it.
+/// Returns a builder with the defaults of `meshwork node`.
+pub(crate) fn defaults(id: &str) -> Result<MeshBuilder, String> {
+    let mut builder = Mesh::builder(id);
+    for (key, text) in OWN_DEFAULTS {
+        builder = builder.setting(key, text).map_err(|e| e.to_string())?;
+    }
+    Ok(builder)
+}
+
+/// Applies the settings file, then the environment, then the flags. An error names its source. The node is
+/// called `id` unless one of the sources names it.
 pub(crate) fn configure(
     id: &str,
     config: Option<&Path>,
     flags: &SettingFlags,
 ) -> Result<MeshBuilder, String> {
-    let mut builder = Mesh::builder(id);
-    for (key, text) in OWN_DEFAULTS {
-        builder = builder.setting(key, text).map_err(|e| e.to_string())?;
-    }
+    let mut builder = defaults(id)?;
     if let Some(path) = file(config) {
         builder = builder.settings_file(path).map_err(|e| e.to_string())?;
     }
     builder = builder.settings_env().map_err(|e| e.to_string())?;
-    for (setting, text) in &flags.0 {
-        if setting.is_secret() {
-            return Err(format!(
-                "--{}: all users of a machine can read a command line; use --key-file or {}, with a new key",
-                setting.flag(),
-                setting.variable()
-            ));
-        }
-        let set = builder.setting(setting.key(), text);
-        builder = set.map_err(|error| format!("--{}: {error}", setting.flag()))?;
-    }
+    builder = flags.apply(builder)?;
     if builder.node_id().is_empty() {
         return Err("the node has no name: give it one by --id, MESHWORK_ID, or `id` in the file of --config"
             .into());
