@@ -1,4 +1,7 @@
-//! The command line: what can be said, and what is wrong with what was said.
+//! Defines the commands, their flags and their help text.
+//!
+//! The flags of the job commands, of `sim` and of the node settings are defined beside their
+//! implementations.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -23,34 +26,33 @@ pub(crate) const TENANTS_JOBS_DEFAULT: u32 = 10_200;
 /// Most jobs of one demo: the parent keeps a row of each in memory.
 pub(crate) const JOBS_MAX: u32 = 1_000_000;
 
-/// An actor system that shares work between the nodes of a mesh.
+/// The parsed command line.
 #[derive(Debug, Parser)]
 #[command(
     name = "meshwork",
     version,
-    about = "Shares work between the nodes of a mesh",
-    long_about = "Shares work between the nodes of a mesh.\n\n\
-                  Without a command it runs the demo: five nodes, each a process of its own, find \
-                  each other, take skewed work, steal it level and finish it, with the database \
-                  agreeing to the last row.",
+    about = "A distributed job queue and actor system",
+    long_about = "A distributed job queue and actor system. A mesh is a group of nodes that share \
+                  one job database and balance their load by work stealing.\n\n\
+                  Without a command, meshwork runs the demo: five local nodes even out an \
+                  unbalanced load by work stealing, and the results are checked against the \
+                  database.",
     after_help = "Examples:\n  \
-                  meshwork                              the demo, over the files of this folder\n  \
-                  meshwork demo --kill us-east-1        the same, with a node killed in mid-run\n  \
-                  meshwork node --id a --db jobs.db     one node, until it is interrupted\n  \
-                  meshwork status a                     what that node sees and does\n  \
-                  meshwork enqueue digest '{\"path\": \"/etc/hosts\"}' --db jobs.db\
-                  \n                                        a job for such nodes\n  \
-                  meshwork jobs --db jobs.db            the last jobs, and how they stand\n  \
-                  meshwork sim --nodes 1000             what a mesh of that size will do
-  \
-                  meshwork passes /run/app              who works in that directory, and at what",
+                  meshwork                           run the demo on the files here\n  \
+                  meshwork demo --kill us-east-1     run the demo and kill a node midway\n  \
+                  meshwork node --id a --db jobs.db  run one node until interrupted\n  \
+                  meshwork status a                  show the status of node a\n  \
+                  meshwork enqueue digest '{\"path\": \"/etc/hosts\"}' --db jobs.db\n  \
+                  meshwork jobs --db jobs.db         list the most recent jobs\n  \
+                  meshwork sim --nodes 1000          simulate a mesh of 1,000 nodes\n  \
+                  meshwork passes /run/app           monitor shared-memory calls",
     infer_subcommands = false
 )]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Option<Command>,
 
-    /// How the log on stderr is written; RUST_LOG says how much of it
+    /// Format of the log on stderr; set RUST_LOG to choose the log level
     #[arg(long, global = true, value_enum, value_name = "FORMAT", default_value = "text")]
     pub(crate) log_format: LogFormat,
 }
@@ -58,9 +60,9 @@ pub(crate) struct Cli {
 /// How the log is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -100,40 +102,42 @@ impl Command {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Run nodes on this machine, give them skewed work, and check what they did",
-    long_about = "Runs nodes on this machine, each a process of its own, gives them skewed work, \
-                  and checks what they did.\n\n\
-                  One `digest` job for each regular file under PATH: the XXH3-64 of its bytes, its \
-                  size, its newlines. Links are not followed; `.git` and folders that hold a \
-                  CACHEDIR.TAG are skipped. Four of five jobs go to the first two regions; the \
-                  others steal. Between regions the network is as slow as the real one; the \
-                  database, a file that all nodes share, is not.\n\n\
-                  At the end every job must have exactly one outcome, every digest must equal one \
-                  that is computed directly, and every row of the database must agree. The exit \
-                  status is 0 only when that holds and no job failed, 1 otherwise, 2 when the \
-                  command line is wrong, 130 when interrupted.",
+    about = "Run local nodes on an unbalanced load and verify the results",
+    long_about = "Starts several nodes on this machine, each in its own process, gives them an \
+                  unbalanced load, and verifies the results.\n\n\
+                  Each `digest` job computes the XXH3-64 hash, the size and the line count of one \
+                  regular file under PATH. Symbolic links are not followed; `.git` and directories \
+                  that contain a CACHEDIR.TAG are skipped. The nodes are named after cloud \
+                  regions. The first two receive 80% of the jobs, and the others steal from them. \
+                  Realistic network latency is emulated between regions, but not to the shared \
+                  database.\n\n\
+                  At the end, the demo checks that every job has exactly one outcome, that every \
+                  digest matches one computed directly, and that the database agrees. The exit \
+                  status is 0 if these checks pass and no job failed, 1 otherwise, 2 for an \
+                  invalid command line, and 130 if interrupted.",
     after_help = "Examples:\n  \
-                  meshwork demo                               4,000 jobs over the files here\n  \
-                  meshwork demo --page                        watch it, and play with it\n  \
-                  meshwork demo src --out digests.ndjson      one job a file, one line a job\n  \
-                  meshwork demo --no-steal                    how long it takes without stealing\n  \
-                  meshwork demo --kill us-east-1@50           SIGKILL a node at half of the work\n  \
-                  meshwork demo --tenants                     what a tenant waits beside a flood\n  \
-                  meshwork demo --headless --json | jq        for programs"
+                  meshwork demo                           run 4,000 jobs on the files here\n  \
+                  meshwork demo --page                    keep the live web page open\n  \
+                  meshwork demo src --out digests.ndjson  digest each file, save the results\n  \
+                  meshwork demo --no-steal                compare without work stealing\n  \
+                  meshwork demo --kill us-east-1@50       kill a node when half is done\n  \
+                  meshwork demo --tenants                 measure fairness between tenants\n  \
+                  meshwork demo --headless --json | jq    print the result as JSON"
 )]
 pub(crate) struct DemoArgs {
-    /// Digest the files under this folder, or this one file [default: the current folder]
+    /// File to digest, or directory whose files to digest [default: the current directory]
     pub(crate) path: Option<PathBuf>,
 
-    /// Nodes to start, 1 to 64
+    /// Number of nodes to start, 1 to 64
     #[arg(long, value_name = "N", default_value_t = 5, allow_negative_numbers = true, value_parser = value_parser!(u8).range(1..=64))]
     pub(crate) nodes: u8,
 
-    /// Jobs to enqueue, cycling through the files [default: 4000 without PATH, one a file with it]
+    /// Number of jobs to enqueue; files are reused as needed [default: one per file if PATH is given,
+    /// otherwise 4000]
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = value_parser!(u32).range(1..=i64::from(JOBS_MAX)))]
     pub(crate) jobs: Option<u32>,
 
-    /// Milliseconds that each job also waits, standing for the I/O that a real job does
+    /// Milliseconds that each job sleeps, to simulate I/O
     #[arg(
         long,
         value_name = "MS",
@@ -143,55 +147,58 @@ pub(crate) struct DemoArgs {
     )]
     pub(crate) work_ms: u32,
 
-    /// Turn the emulated latency between regions off
+    /// Disable the emulated latency between regions
     #[arg(long)]
     pub(crate) no_latency: bool,
 
-    /// Turn stealing off, to see how long it takes without
+    /// Disable work stealing, for comparison
     #[arg(long)]
     pub(crate) no_steal: bool,
 
-    /// SIGKILL this node when that share of the jobs is done [default share: 25]
+    /// Kill NODE with SIGKILL once PERCENT of the jobs have finished [default percent: 25]
     #[arg(long, value_name = "NODE[@PERCENT]", value_parser = parse_kill)]
     pub(crate) kill: Option<Kill>,
 
-    /// Give the jobs to two tenants, one with 100 times as many as the other, and compare what the small
-    /// one waits alone and beside the large one [default jobs: 10200]
+    /// Split the jobs between a small tenant and one with 100 times as many, and compare the small tenant's
+    /// latency with and without the large one [default jobs: 10200]
     #[arg(long, conflicts_with = "kill")]
     pub(crate) tenants: bool,
 
-    /// Keep the database: a file, or a PostgreSQL server as postgres://user@host/database
+    /// Use and keep this database: a SQLite file, or a PostgreSQL URL such as postgres://user@host/database
+    /// [default: a temporary file]
     #[arg(long, value_name = "FILE|URL")]
     pub(crate) db: Option<Database>,
 
-    /// Write one line of JSON a job: seq, path, xxh3, bytes, lines, node, stolen
+    /// Write one JSON object per job to this file, with the keys seq, path, xxh3, bytes, lines, node and
+    /// stolen
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
 
-    /// Keep the mesh and its live page up when the work is done, until Ctrl-C; then verify all
+    /// Keep the nodes and the live web page running after the jobs finish; Ctrl-C then verifies the results
+    /// and exits
     #[arg(long)]
     pub(crate) page: bool,
 
-    /// Serve no live page
+    /// Do not serve the live web page
     #[arg(long, conflicts_with_all = ["page", "http"])]
     pub(crate) no_page: bool,
 
     #[command(flatten)]
     pub(crate) http: HttpArgs,
 
-    /// Write a page with plots of the run, which needs no other file
+    /// Write a self-contained HTML report with plots of the run
     #[arg(long, value_name = "FILE.html")]
     pub(crate) report: Option<PathBuf>,
 
-    /// Write those plots into this folder: slots.svg, steals.svg, waits.svg
+    /// Write the plots to this directory as slots.svg, steals.svg and waits.svg
     #[arg(long, value_name = "DIR")]
     pub(crate) svg: Option<PathBuf>,
 
-    /// No progress bar and no lines while it runs
+    /// Hide the progress bar and the live events
     #[arg(long)]
     pub(crate) headless: bool,
 
-    /// Print the result as one JSON object on stdout; the rest goes to stderr
+    /// Print the result as one JSON object on stdout, and all other output on stderr
     #[arg(long)]
     pub(crate) json: bool,
 }
@@ -205,7 +212,7 @@ pub(crate) struct Kill {
 
 fn parse_limit(text: &str) -> Result<Duration, String> {
     let limit = meshwork::parse_duration(text)?;
-    if limit.as_millis() > 0 { Ok(limit) } else { Err("it is at least 1ms".into()) }
+    if limit.as_millis() > 0 { Ok(limit) } else { Err("the timeout must be at least 1ms".into()) }
 }
 
 fn parse_kill(text: &str) -> Result<Kill, String> {
@@ -213,28 +220,29 @@ fn parse_kill(text: &str) -> Result<Kill, String> {
         None => (text, 25),
         Some((node, percent)) => {
             let share = percent.parse().ok().filter(|p| *p <= 99);
-            (node, share.ok_or_else(|| format!("{percent:?} is not a share from 0 to 99"))?)
+            (node, share.ok_or_else(|| format!("{percent:?} is not a percentage from 0 to 99"))?)
         }
     };
     if node.is_empty() {
-        return Err("it names no node".into());
+        return Err("expected a node name, such as us-east-1@50".into());
     }
     Ok(Kill { node: node.into(), percent })
 }
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Run a node whose jobs are commands, until it is interrupted",
-    long_about = "Runs one node until SIGINT or SIGTERM; then it drains and leaves. A second \
-                  signal stops it at once. At SIGHUP a node with --config or --key-file reads its keys \
-                  again; any other leaves, unless it runs under nohup. It prints who joins the mesh, \
-                  is suspected, dies and leaves.\n\n\
-                  It runs the kinds of jobs that --run names, each by its command. Without any it has one to try \
-                  things with, `digest`: {\"path\": FILE, \"wait_ms\": MS}. Nodes of one mesh share one \
-                  database.\n\n\
-                  Each setting may stand in a file (`slots = 8`), in the environment \
-                  (MESHWORK_SLOTS=8), which counts more, and in a flag (--slots 8), which counts most. \
-                  docs/SETTINGS.md has them all.",
+    about = "Run a node that executes jobs as shell commands",
+    long_about = "Runs one node until it receives SIGINT or SIGTERM. The node then drains (lets \
+                  its running jobs finish) and leaves the mesh. A second signal stops it \
+                  immediately. SIGHUP reloads the keys if the node has a settings file or a key \
+                  file; otherwise SIGHUP acts like SIGTERM, except under nohup. The node prints a \
+                  line whenever a member joins, is suspected, dies or leaves.\n\n\
+                  Each --run flag maps a job kind to a shell command. Without --run, the node \
+                  handles one example kind, `digest`, whose arguments are {\"path\": FILE, \
+                  \"wait_ms\": MS}. All nodes of a mesh must use the same database.\n\n\
+                  Each setting can be given in a file (`slots = 8`), in the environment \
+                  (MESHWORK_SLOTS=8) or as a flag (--slots 8). Flags override the environment, \
+                  which overrides the file. See docs/SETTINGS.md for the full list.",
     after_help = "Examples:\n  \
                   meshwork node --id a --db jobs.db --run resize=./resize.py\n  \
                   meshwork node --id b --db jobs.db --bind 127.0.0.1:7947 --seed 127.0.0.1:7946\n  \
@@ -242,35 +250,40 @@ fn parse_kill(text: &str) -> Result<Kill, String> {
                   meshwork node --config node.toml --print-config"
 )]
 pub(crate) struct NodeArgs {
-    /// Run jobs of this kind by this command of /bin/sh; may be repeated [default: the kind `digest` alone]
+    /// Run jobs of KIND by passing COMMAND to /bin/sh; may be repeated [default: handle only `digest` jobs]
     ///
-    /// It reads the job's arguments from stdin, as one line of JSON. With exit status 0 its stdout is the result: JSON,
-    /// or else text, up to 1 MiB. With 65 the job is dead, with any other it is tried again; the end of stderr is the
-    /// error. It has JOB_ID, JOB_KIND, JOB_TENANT, JOB_ATTEMPT and JOB_FENCING_TOKEN in its environment, and a process
-    /// group of its own, which is killed when the attempt or the node ends.
+    /// The command receives the job's arguments on stdin, as one line of JSON. If it exits with status 0,
+    /// its stdout (JSON or plain text, up to 1 MiB) becomes the job's result. Status 65 fails the job
+    /// permanently. Any other status fails the attempt, and the job is retried if it has attempts left. The
+    /// last part of stderr is stored as the error.
+    ///
+    /// JOB_ID, JOB_KIND, JOB_TENANT, JOB_ATTEMPT and JOB_FENCING_TOKEN are set in the command's
+    /// environment. The command runs in its own process group, which is killed when the attempt ends or the
+    /// node exits.
     #[arg(long, value_name = "KIND=COMMAND")]
     pub(crate) run: Vec<RunSpec>,
 
-    /// Time that such a command has, unless its job says otherwise [default: 15m]
+    /// Timeout for each --run command, unless the job sets its own [default: 15m]
     #[arg(long, value_name = "TIME", requires = "run", allow_hyphen_values = true, value_parser = parse_limit)]
     pub(crate) run_timeout: Option<Duration>,
 
-    /// A file of settings, in TOML; MESHWORK_CONFIG may name it too
+    /// Read settings from this TOML file [default: the value of MESHWORK_CONFIG, if set]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 
-    /// Print the settings that the node would start with, as such a file, and exit
+    /// Print the effective settings as TOML and exit
     #[arg(long)]
     pub(crate) print_config: bool,
 
-    /// The Unix socket for `meshwork status` [default: NAME.sock in the runtime folder]
+    /// Path of the Unix socket that `meshwork status` connects to [default: NAME.sock in the runtime
+    /// directory]
     #[arg(long, value_name = "PATH")]
     pub(crate) socket: Option<PathBuf>,
 
     #[command(flatten)]
     pub(crate) http: HttpArgs,
 
-    /// Show the passes of this directory on the page
+    /// Show the passes (shared-memory calls to worker processes) of this directory on the web page
     #[arg(long, value_name = "DIR", requires = "http")]
     pub(crate) http_passes: Option<PathBuf>,
 
@@ -280,65 +293,68 @@ pub(crate) struct NodeArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Show the members, the deque and the counters of a running node",
-    long_about = "Shows the members, the deque and the counters of a node that runs on this machine, \
-                  by itself or within a program, asked by its Unix socket.",
+    about = "Show a running node's members, run queue and counters",
+    long_about = "Shows the mesh members, the deque (local run queue) and the counters of a node \
+                  on this machine. The command connects to the node's Unix socket, so it works for \
+                  both `meshwork node` and nodes embedded in an application.",
     after_help = "Examples:\n  \
-                  meshwork status                    the one node that runs here\n  \
-                  meshwork status us-east-1 --json   that node, for programs\n  \
-                  meshwork status --watch            then what happens, one JSON object a line"
+                  meshwork status                   show the only node on this machine\n  \
+                  meshwork status us-east-1 --json  show the named node as JSON\n  \
+                  meshwork status --watch           stream events as JSON lines"
 )]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     pub(crate) node: WhichNode,
 
-    /// Print one JSON object
+    /// Print the status as one JSON object
     #[arg(long)]
     pub(crate) json: bool,
 
-    /// Print what happens on the node, one JSON object a line, until it stops
+    /// Stream the node's events, one JSON object per line, until the node stops
     #[arg(long, conflicts_with = "json")]
     pub(crate) watch: bool,
 }
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct WhichNode {
-    /// The node's name [default: the one that runs here]
+    /// Name of the node [default: the only node running on this machine]
     #[arg(conflicts_with = "socket")]
     pub(crate) node: Option<NodeId>,
 
-    /// Its Unix socket, if that is not in the runtime folder
+    /// Path of the node's Unix socket, if it is not in the runtime directory
     #[arg(long, value_name = "PATH")]
     pub(crate) socket: Option<PathBuf>,
 }
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Make a key for a mesh",
-    long_about = "Makes a key for a mesh: 32 bytes of the operating system's randomness, in base64.\n\n\
-                  Nodes that have it encrypt and authenticate all that they send each other, and may bind \
-                  any address. docs/SECURITY.md says how a running mesh changes its key.",
+    about = "Generate an encryption key for a mesh",
+    long_about = "Generates an encryption key for a mesh: 32 random bytes from the operating \
+                  system, encoded in base64.\n\n\
+                  Nodes that share a key encrypt and authenticate all traffic between them, and \
+                  may bind to addresses other than loopback. See docs/SECURITY.md for how to \
+                  rotate the key of a running mesh.",
     after_help = "Examples:\n  \
-                  meshwork keygen --out mesh.key    a new file, for meshwork node --key-file\n  \
-                  meshwork keygen >> mesh.key       a second key, to begin a rotation"
+                  meshwork keygen --out mesh.key  create a file for meshwork node --key-file\n  \
+                  meshwork keygen >> mesh.key     append a second key to start a rotation"
 )]
 pub(crate) struct KeygenArgs {
-    /// Write it to this new file, of mode 0600, in place of stdout
+    /// Write the key to this new file, with mode 0600, instead of stdout
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
 }
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Have a running node read its keys again",
-    long_about = "Has a node that runs on this machine read its file of settings and its key file again, \
-                  as SIGHUP does, and says what came of it.\n\n\
-                  The node takes key_file, keys and encryption; other settings that have changed are \
-                  named, and need a restart. Where anything is wrong the node runs on as it was, and the \
-                  exit status is 1.",
+    about = "Reload a running node's encryption keys",
+    long_about = "Makes a node on this machine reread its settings file and key file, as SIGHUP \
+                  does, and prints the result.\n\n\
+                  Only key_file, keys and encryption take effect. Other changed settings are \
+                  listed, and require a restart. If the reload fails, the node keeps its current \
+                  settings and the exit status is 1.",
     after_help = "Examples:\n  \
-                  meshwork reload      the one node that runs here\n  \
-                  meshwork reload a    that node"
+                  meshwork reload    reload the only node on this machine\n  \
+                  meshwork reload a  reload node a"
 )]
 pub(crate) struct ReloadArgs {
     #[command(flatten)]
@@ -348,30 +364,30 @@ pub(crate) struct ReloadArgs {
 #[cfg(target_os = "linux")]
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Show who submits and who runs passes in a directory, and how fast",
-    long_about = "Shows the workers and clients of a directory of passes, what is in flight, and how \
-                  fast it goes.\n\n\
-                  It only looks: it takes no place and no lock, and makes no file. Rates are between \
-                  two looks.",
+    about = "Monitor passes (shared-memory calls to worker processes)",
+    long_about = "Shows the workers and clients that use a pass directory, the passes in flight, \
+                  and the throughput. A pass is a shared-memory call to a worker process.\n\n\
+                  The command is read-only: it does not register as a client, take locks or create \
+                  files. Rates are measured between two samples, taken --interval apart.",
     after_help = "Examples:\n  \
-                  meshwork passes /run/app                 who is there, and what they do\n  \
-                  meshwork passes /run/app --watch         the same, again and again\n  \
-                  meshwork passes /run/app --watch --json  one JSON object a line, for programs"
+                  meshwork passes /run/app                 show workers and clients once\n  \
+                  meshwork passes /run/app --watch         refresh until interrupted\n  \
+                  meshwork passes /run/app --watch --json  print one JSON object per sample"
 )]
 pub(crate) struct PassesArgs {
-    /// The directory that the processes open
+    /// Pass directory that the workers and clients share
     #[arg(value_name = "DIR")]
     pub(crate) directory: PathBuf,
 
-    /// Go on until interrupted
+    /// Keep refreshing until interrupted
     #[arg(long)]
     pub(crate) watch: bool,
 
-    /// Print one JSON object, on one line
+    /// Print each sample as one line of JSON
     #[arg(long)]
     pub(crate) json: bool,
 
-    /// Milliseconds between two looks
+    /// Milliseconds between samples
     #[arg(
         long,
         value_name = "MS",
@@ -384,27 +400,30 @@ pub(crate) struct PassesArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Check all that a node would use, and say what to do",
-    long_about = "Checks all that a node with these settings would use, and says what to do: keys, clock, \
-                  the limit of open files, the database and its filesystem, ports, passes; and whether its \
-                  seeds, and the nodes of its database, answer and agree in version, keys and settings.\n\n\
-                  It makes no database and joins no mesh, and may run beside the node. The exit status is 1 \
-                  where it finds an error; warnings leave it 0.",
+    about = "Check a node's settings and environment, and suggest fixes",
+    long_about = "Checks everything that a node with these settings would use, and suggests a fix \
+                  for each problem. The checks cover the keys, the clock, the open-file limit, the \
+                  database and its filesystem, the ports and the pass directory. The command also \
+                  contacts the seeds and the nodes registered in the database, to check that they \
+                  are reachable and have compatible versions, keys and settings.\n\n\
+                  It does not create a database or join the mesh, and is safe to run while the \
+                  node is running. The exit status is 1 if a check reports an error. Warnings do \
+                  not affect the exit status.",
     after_help = "Examples:\n  \
                   meshwork doctor --config node.toml\n  \
                   meshwork doctor --db jobs.db --bind localhost:0 --passes /run/app"
 )]
 pub(crate) struct DoctorArgs {
-    /// A file of settings, in TOML; MESHWORK_CONFIG may name it too
+    /// Read settings from this TOML file [default: the value of MESHWORK_CONFIG, if set]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 
-    /// Check this directory of passes too
+    /// Also check this pass directory
     #[cfg(target_os = "linux")]
     #[arg(long, value_name = "DIR")]
     pub(crate) passes: Option<PathBuf>,
 
-    /// Print one JSON object a line: severity, topic, text
+    /// Print one JSON object per check, with the keys severity, topic and text
     #[arg(long)]
     pub(crate) json: bool,
 
@@ -414,31 +433,31 @@ pub(crate) struct DoctorArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Say what a warning of a node means, and what to do",
+    about = "Explain a logged warning or error, and how to resolve it",
     after_help = "Examples:\n  meshwork runbook lease-lost"
 )]
 pub(crate) struct RunbookArgs {
-    /// What the log has as `runbook`, or its part after the # [default: all entries]
+    /// Value of the `runbook` field in the log line, or just the part after the # [default: all entries]
     pub(crate) entry: Option<String>,
 }
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Print the script by which a shell completes these commands",
+    about = "Print a shell completion script",
     after_help = "Examples:\n  source <(meshwork completions bash)"
 )]
 pub(crate) struct CompletionsArgs {
-    /// Which shell
+    /// Shell to generate the script for
     pub(crate) shell: clap_complete::Shell,
 }
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Write a manual page for each command",
+    about = "Write a man page for each command",
     after_help = "Examples:\n  meshwork man ~/.local/share/man/man1"
 )]
 pub(crate) struct ManArgs {
-    /// The folder for them; it is made
+    /// Directory to write the pages to; created if it does not exist
     #[arg(value_name = "DIR")]
     pub(crate) folder: PathBuf,
 }
@@ -484,9 +503,9 @@ mod tests {
         assert_eq!(parse_kill("us-east-1"), Ok(kill("us-east-1", 25)));
         assert_eq!(parse_kill("us-east-1@0"), Ok(kill("us-east-1", 0)));
         assert_eq!(parse_kill("a@b@99"), Ok(kill("a@b", 99)));
-        assert_eq!(parse_kill("a@100"), Err("\"100\" is not a share from 0 to 99".into()));
-        assert_eq!(parse_kill("a@"), Err("\"\" is not a share from 0 to 99".into()));
-        assert_eq!(parse_kill("@5"), Err("it names no node".into()));
+        assert_eq!(parse_kill("a@100"), Err("\"100\" is not a percentage from 0 to 99".into()));
+        assert_eq!(parse_kill("a@"), Err("\"\" is not a percentage from 0 to 99".into()));
+        assert_eq!(parse_kill("@5"), Err("expected a node name, such as us-east-1@50".into()));
     }
 
     #[test]

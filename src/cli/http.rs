@@ -1,4 +1,5 @@
-//! The flags of the live page, which a node and the demo share.
+//! Defines the `--http` flags that `meshwork node` and the demo share, and binds the listener for the web
+//! page.
 
 use std::path::PathBuf;
 
@@ -7,22 +8,24 @@ use meshwork::web::{Access, Listener, WebError};
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct HttpArgs {
-    /// Serve the live page, /metrics, /healthz and /readyz here; port 0 is any free one
+    /// Serve the live web page, /metrics, /healthz and /readyz on this address; port 0 picks a free port
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) http: Option<String>,
 
-    /// Only who has the token in this file may look; needed for any address but loopback
+    /// Require HTTP clients to present the token in this file; mandatory unless --http is a loopback
+    /// address
     #[arg(long, value_name = "FILE", requires = "http")]
     http_token_file: Option<PathBuf>,
 
-    /// A name by which the page is reached, beside localhost and IP addresses; may be repeated
+    /// Accept requests for this host name, in addition to localhost and IP addresses; may be repeated
     #[arg(long, value_name = "NAME", requires = "http", value_parser = parse_host)]
     http_host: Vec<String>,
 }
 
 fn parse_host(text: &str) -> Result<String, String> {
     let host = text.parse::<actix_web::http::uri::Authority>();
-    host.map(|it| it.host().into()).map_err(|_| "it is a name alone, such as mesh.example".into())
+    host.map(|it| it.host().into())
+        .map_err(|_| "expected a host name without a scheme or path, such as mesh.example".into())
 }
 
 impl HttpArgs {
@@ -38,7 +41,7 @@ impl HttpArgs {
         match Listener::bind(self.http.as_deref().unwrap_or("127.0.0.1:0"), &access) {
             Ok(listener) => Ok((access, listener)),
             Err(error @ WebError::NotLoopback(_)) => Err(format!(
-                "--http: {error}: make one by `meshwork keygen --out FILE`, and give --http-token-file FILE"
+                "--http: {error}; create a token with `meshwork keygen --out FILE` and pass --http-token-file FILE"
             )),
             Err(error) => Err(format!("--http: {error}")),
         }

@@ -1,4 +1,4 @@
-//! What can be said to the commands that work on the jobs of a store.
+//! Defines the flags and help text of the commands that manage the jobs in a store.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,47 +12,49 @@ use crate::cli::database::Database;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StoreArgs {
-    /// Where the jobs are: a SQLite file, or a PostgreSQL server as postgres://user@host/database [default:
-    /// what MESHWORK_STORE names, or meshwork.db]
+    /// Job database: a SQLite file, or a PostgreSQL URL such as postgres://user@host/database [default: the
+    /// value of MESHWORK_STORE if set, otherwise meshwork.db]
     #[arg(long, value_name = "FILE|URL")]
     pub(crate) db: Option<Database>,
 
-    /// Print JSON, an object a line
+    /// Print JSON, one object per line
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Store jobs for the nodes of a mesh",
-    long_about = "Stores jobs for the nodes of a mesh, without a node of its own. A node that has a slot \
-                  free finds them when it next asks the store, after a second at most.\n\n\
-                  With --from it reads many, an object a line: {\"handler\": NAME, \"arguments\": JSON} and, \
-                  if need be, what the options from --id to --after say, such as \"max_attempts\": 1; \"after\" \
-                  has a list, which may name jobs of earlier lines. What a line does not say is as HANDLER and \
-                  the options have it. Lines that are no jobs are named and left out. A job with an id (a UUID) \
-                  is stored once, however often the same input is read. If the store goes away meanwhile, it \
-                  waits, and then goes on.\n\n\
-                  The exit status is 0 when all is stored, 1 when a job cannot be accepted, a line was left out \
-                  or the store failed, 2 when the command line is wrong, 130 when interrupted. What was stored \
-                  until then is told.",
+    about = "Add jobs to the database",
+    long_about = "Adds jobs directly to the database, without starting a node. A node with spare \
+                  capacity picks them up at its next poll, by default within one second.\n\n\
+                  With --from, jobs are read as one JSON object per line: {\"handler\": NAME, \
+                  \"arguments\": JSON}. A line may also set any of the options from --id to \
+                  --after, with underscores in the key, such as \"max_attempts\": 1. The value of \
+                  \"after\" is a list of job ids, which may refer to earlier lines. HANDLER and \
+                  the options on the command line provide the defaults for every line.\n\n\
+                  Invalid lines are reported and skipped. A job with an id (a UUID) is stored only \
+                  once, so it is safe to import such jobs again. If the database becomes \
+                  unavailable during an import, the command retries until it is back.\n\n\
+                  The exit status is 0 if every job was stored, 1 if a job was rejected, a line \
+                  was skipped or the database failed, 2 for an invalid command line, and 130 if \
+                  interrupted. An import that stops early reports how far it got.",
     after_help = "Examples:\n  \
                   meshwork enqueue resize '{\"file\": \"a.png\"}' --db jobs.db\n  \
                   meshwork enqueue report --at 2030-01-01T06:00:00Z --tenant acme\n  \
-                  meshwork enqueue report --unique hourly    unless one is still there\n  \
+                  meshwork enqueue report --unique hourly  skip if the last one is unfinished\n  \
                   meshwork enqueue --from jobs.ndjson\n  \
                   ls *.png | jq -cR '{arguments: {file: .}}' | meshwork enqueue resize --from -"
 )]
 pub(crate) struct EnqueueArgs {
-    /// Who runs the job: the name under which nodes registered the handler
+    /// Name of the handler (the job kind), as registered on the nodes
     #[arg(required_unless_present = "from")]
     pub(crate) handler: Option<HandlerName>,
 
-    /// Its arguments, as JSON [default: null]
+    /// Arguments of the job, as JSON [default: null]
     #[arg(conflicts_with = "from")]
     pub(crate) arguments: Option<String>,
 
-    /// Read jobs from this file, or from stdin (-), one JSON object a line
+    /// Read jobs from this file, or from stdin (-), one JSON object per line
     #[arg(long, value_name = "FILE|-")]
     pub(crate) from: Option<PathBuf>,
 
@@ -66,102 +68,104 @@ pub(crate) struct EnqueueArgs {
 /// What a job may have besides its handler and arguments.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct JobFlags {
-    /// Its id, a UUID: a job of an id is stored once
+    /// Id of the job; enqueueing the same id again has no effect
     #[arg(long, value_name = "UUID", conflicts_with = "from")]
     pub(crate) id: Option<JobId>,
 
-    /// Jobs of one key run on one node while that has time for them
+    /// Routing key: jobs with the same key run on the same node, as long as that node has capacity
     #[arg(long, value_name = "TEXT")]
     pub(crate) key: Option<String>,
 
-    /// Whose job it is [default: default]
+    /// Tenant that owns the job [default: default]
     #[arg(long, value_name = "NAME")]
     pub(crate) tenant: Option<Tenant>,
 
-    /// The queue that it waits in [default: default]
+    /// Queue to put the job in [default: default]
     #[arg(long, value_name = "NAME")]
     pub(crate) queue: Option<QueueName>,
 
-    /// Higher runs first [default: 0]
+    /// Priority of the job; higher values run first [default: 0]
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) priority: Option<i16>,
 
-    /// Not before this long from now: 30s, 5m, 2h, 7d
+    /// Wait at least this long before running the job, such as 30s, 5m, 2h or 7d
     #[arg(long, value_name = "TIME", conflicts_with = "at", value_parser = parse_duration)]
     pub(crate) delay: Option<Duration>,
 
-    /// Not before this time of day, such as 2030-01-01T06:00:00Z
+    /// Do not run the job before this time, such as 2030-01-01T06:00:00Z
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub(crate) at: Option<u64>,
 
-    /// Never, if no handler has begun it this long after it was stored
+    /// Expire the job if it has not started this long after it was enqueued
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) expires_in: Option<Duration>,
 
-    /// Attempts before it is given up [default: 5]
+    /// Maximum number of attempts before the job fails permanently [default: 5]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     pub(crate) max_attempts: Option<u32>,
 
-    /// Time that an attempt has [default: what its handler was registered with]
+    /// Timeout for each attempt [default: the handler's timeout]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) timeout: Option<Duration>,
 
-    /// Never begin it again where it may have begun, whatever has cut it off
+    /// Never rerun the job once it may have started, even after a crash
     #[arg(long)]
     pub(crate) at_most_once: bool,
 
-    /// Store nothing while another job of its tenant, handler and this key has not ended: the id is that of the
-    /// other
+    /// Uniqueness key: if an unfinished job has the same tenant, handler and key, store nothing and print
+    /// that job's id
     #[arg(long, value_name = "TEXT", conflicts_with = "from")]
     pub(crate) unique: Option<String>,
 
-    /// Jobs of one tenant and this key run one after another, in the order in which they were stored
+    /// Serial key: jobs with the same tenant and key run one at a time, in the order they were enqueued
     #[arg(long, value_name = "TEXT")]
     pub(crate) serial: Option<String>,
 
-    /// Not before these jobs have succeeded, and never if one does not
+    /// Run the job only after all of these jobs have succeeded; if one of them does not succeed, the job is
+    /// cancelled
     #[arg(long, value_name = "UUID", value_delimiter = ',')]
     pub(crate) after: Vec<JobId>,
 }
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "List the jobs of a store, or show one",
-    long_about = "Lists the jobs of a store, the last that was accepted first; or shows one, with its \
-                  arguments, its result and the errors of its last attempts.",
+    about = "List jobs, or show one job in detail",
+    long_about = "Lists the jobs in the database, newest first. Given a job id, shows that job in \
+                  detail, including its arguments, its result and the errors of its most recent \
+                  attempts.",
     after_help = "Examples:\n  \
-                  meshwork jobs --db jobs.db                          the last 20\n  \
-                  meshwork jobs --state running                       what is being done\n  \
-                  meshwork jobs --state failed,dead --since 1h        what went wrong lately\n  \
-                  meshwork jobs 019b2a5e-3c1f-7000-8000-0123456789ab  all that is known of one\n  \
-                  meshwork jobs --handler resize --limit 0 --json     all of them, for programs"
+                  meshwork jobs --db jobs.db                          list the newest 20\n  \
+                  meshwork jobs --state running                       list running jobs\n  \
+                  meshwork jobs --state failed,dead --since 1h        list recent failures\n  \
+                  meshwork jobs 019b2a5e-3c1f-7000-8000-0123456789ab  show one job\n  \
+                  meshwork jobs --handler resize --limit 0 --json     export resize jobs"
 )]
 pub(crate) struct JobsArgs {
-    /// Show this job
+    /// Id of the job to show
     #[arg(conflicts_with_all = ["state", "handler", "tenant", "key", "since", "older_than", "limit"])]
     pub(crate) id: Option<JobId>,
 
-    /// Only jobs with this key
+    /// Only jobs with this routing key
     #[arg(long, value_name = "TEXT")]
     pub(crate) key: Option<String>,
 
-    /// Only jobs in these states: scheduled, queued, claimed, running, succeeded, failed (to be tried again),
-    /// dead (given up), cancelled
+    /// Only jobs in these states: scheduled, queued, claimed, running, succeeded, failed (will be retried),
+    /// dead (failed permanently), cancelled
     #[arg(long, value_name = "STATE", value_delimiter = ',', value_parser = parse_state)]
     pub(crate) state: Vec<JobState>,
 
     #[command(flatten)]
     pub(crate) of: OfArgs,
 
-    /// Only jobs accepted since then: 30m, 2h, 7d
+    /// Only jobs enqueued within this period, such as 30m, 2h or 7d
     #[arg(long, value_name = "AGE", value_parser = parse_duration)]
     pub(crate) since: Option<Duration>,
 
-    /// Only jobs accepted longer ago than this
+    /// Only jobs enqueued more than this long ago
     #[arg(long, value_name = "AGE", value_parser = parse_duration)]
     pub(crate) older_than: Option<Duration>,
 
-    /// The most jobs to list; 0: all
+    /// Maximum number of jobs to list; 0 lists all
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub(crate) limit: usize,
 
@@ -183,28 +187,28 @@ pub(crate) struct OfArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Queue dead and cancelled jobs again",
-    long_about = "Gives dead and cancelled jobs another life: they are queued again, with all of their \
-                  attempts. One stays as it is while another job has its unique key.\n\n\
-                  The exit status is 1 when a job stays as it is, or is unknown.",
+    about = "Requeue dead or cancelled jobs",
+    long_about = "Requeues dead or cancelled jobs and resets their attempt count. A job is not \
+                  requeued while another unfinished job holds its uniqueness key.\n\n\
+                  The exit status is 1 when a job could not be requeued or does not exist.",
     after_help = "Examples:\n  \
                   meshwork retry 019b2a5e-3c1f-7000-8000-0123456789ab\n  \
-                  meshwork retry --dead --handler resize      every dead job of that handler"
+                  meshwork retry --dead --handler resize  requeue all dead resize jobs"
 )]
 pub(crate) struct RetryArgs {
-    /// The jobs
+    /// Ids of the jobs to requeue
     #[arg(required_unless_present = "dead", conflicts_with = "dead")]
     pub(crate) ids: Vec<JobId>,
 
-    /// Every dead job, or those that --handler and --tenant name
+    /// Requeue all dead jobs, optionally filtered by --handler and --tenant
     #[arg(long)]
     pub(crate) dead: bool,
 
-    /// Of the dead, only those of this handler
+    /// With --dead, requeue only jobs of this handler
     #[arg(long, value_name = "NAME", requires = "dead", conflicts_with = "ids")]
     pub(crate) handler: Option<HandlerName>,
 
-    /// Of the dead, only those of this tenant
+    /// With --dead, requeue only jobs of this tenant
     #[arg(long, value_name = "NAME", requires = "dead", conflicts_with = "ids")]
     pub(crate) tenant: Option<Tenant>,
 
@@ -214,18 +218,19 @@ pub(crate) struct RetryArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Cancel jobs, also those that run",
-    long_about = "Cancels jobs that have not ended. What no handler has begun ends at once. A handler that runs \
-                  is told when its node next renews its lease, after 5 s at most by default, and has the node's \
-                  cancel_grace to return; if it returns a result all the same, the job has succeeded.\n\n\
-                  The exit status is 1 when a job had ended, or is unknown.",
+    about = "Cancel jobs, including running ones",
+    long_about = "Cancels unfinished jobs. A job that has not started is cancelled immediately. A \
+                  running job's handler is notified when its node next renews its lease, by \
+                  default within 5 seconds. The handler must then return within the node's \
+                  cancel_grace setting. If it still returns a result, the job counts as succeeded.\n\n\
+                  The exit status is 1 when a job has already finished or does not exist.",
     after_help = "Examples:\n  \
                   meshwork cancel 019b2a5e-3c1f-7000-8000-0123456789ab\n  \
                   meshwork jobs --state scheduled --limit 0 --json |\n    \
                   jq -r .id | xargs meshwork cancel"
 )]
 pub(crate) struct CancelArgs {
-    /// The jobs
+    /// Ids of the jobs to cancel
     #[arg(required = true)]
     pub(crate) ids: Vec<JobId>,
 
@@ -235,13 +240,13 @@ pub(crate) struct CancelArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Show what jobs died of",
-    long_about = "Shows the jobs that failed for good, by handler and error, those first of which there are \
-                  most. Errors that differ in numbers and ids alone are one.",
+    about = "Summarize permanently failed jobs by error",
+    long_about = "Groups dead (permanently failed) jobs by handler and error, largest group first. \
+                  Errors that differ only in numbers or ids are grouped together.",
     after_help = "Examples:\n  \
                   meshwork dead --db jobs.db\n  \
-                  meshwork jobs --state dead --handler resize      each of them\n  \
-                  meshwork retry --dead --handler resize           once the cause is gone"
+                  meshwork jobs --state dead --handler resize  list the individual jobs\n  \
+                  meshwork retry --dead --handler resize       requeue them after a fix"
 )]
 pub(crate) struct DeadArgs {
     #[command(flatten)]
@@ -253,21 +258,21 @@ pub(crate) struct DeadArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Remove jobs that ended long ago",
-    long_about = "Removes jobs that ended long ago, in small steps beside the nodes that use the store. \
-                  Nodes do so by themselves: succeeded and cancelled jobs after 7 days, dead ones after \
-                  30, unless they were built with others.\n\n\
-                  The file keeps its size: what is free in it is used again.",
+    about = "Delete old finished jobs",
+    long_about = "Deletes old finished jobs. The command works in small batches, so nodes can keep \
+                  using the database. Nodes also prune automatically: by default, succeeded and \
+                  cancelled jobs after 7 days, and dead jobs after 30 days.\n\n\
+                  The database file does not shrink; the freed space is reused.",
     after_help = "Examples:\n  \
-                  meshwork prune --older-than 2d                   succeeded and cancelled jobs\n  \
-                  meshwork prune --older-than 90d --state dead     dead letters"
+                  meshwork prune --older-than 2d                delete succeeded and cancelled\n  \
+                  meshwork prune --older-than 90d --state dead  delete dead jobs"
 )]
 pub(crate) struct PruneArgs {
-    /// Only jobs that ended at least this long ago: 12h, 7d
+    /// Only jobs that finished at least this long ago, such as 12h or 7d
     #[arg(long, value_name = "AGE", value_parser = parse_duration)]
     pub(crate) older_than: Duration,
 
-    /// Only jobs that ended so: succeeded, cancelled, dead
+    /// Only jobs in these final states: succeeded, cancelled, dead
     #[arg(
         long,
         value_name = "STATE",
@@ -283,9 +288,9 @@ pub(crate) struct PruneArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Show the queues, and which are paused",
-    long_about = "Shows the queues that are paused or have jobs which wait for a node: scheduled, queued and \
-                  failed ones.",
+    about = "List queues and show which are paused",
+    long_about = "Lists the queues that are paused or have waiting jobs. A job counts as waiting \
+                  if it is scheduled, queued, or failed and due to be retried.",
     after_help = "Examples:\n  \
                   meshwork queues --db jobs.db\n  \
                   meshwork queues --json | jq -r 'select(.paused_ms).queue'"
@@ -297,15 +302,16 @@ pub(crate) struct QueuesArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Let no job of a queue begin, on any node",
-    long_about = "Lets no job of a queue begin, on any node, until it is resumed. New ones are accepted and \
-                  wait; what runs goes on. Jobs that name no queue are in the one called default.",
+    about = "Pause a queue on all nodes",
+    long_about = "Stops all nodes from starting jobs of a queue until the queue is resumed. \
+                  Running jobs continue. New jobs are still accepted, and wait. Jobs enqueued \
+                  without a queue belong to the queue named `default`.",
     after_help = "Examples:\n  \
                   meshwork pause mail --db jobs.db\n  \
-                  meshwork enqueue welcome --queue mail      it waits"
+                  meshwork enqueue welcome --queue mail  waits until mail is resumed"
 )]
 pub(crate) struct PauseArgs {
-    /// The queue
+    /// Name of the queue to pause
     pub(crate) queue: QueueName,
 
     #[command(flatten)]
@@ -314,14 +320,14 @@ pub(crate) struct PauseArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Let the jobs of a paused queue begin again",
-    long_about = "Lets the jobs of a paused queue begin again. A node that has a slot free finds them when it \
-                  next asks the store, after a second at most.",
+    about = "Resume a paused queue",
+    long_about = "Resumes a paused queue. A node with spare capacity picks up the queue's jobs at \
+                  its next poll, by default within one second.",
     after_help = "Examples:\n  \
                   meshwork resume mail --db jobs.db"
 )]
 pub(crate) struct ResumeArgs {
-    /// The queue
+    /// Name of the queue to resume
     pub(crate) queue: QueueName,
 
     #[command(flatten)]
@@ -342,7 +348,7 @@ fn state_among(text: &str, states: &[JobState]) -> Result<JobState, String> {
     let found = states.iter().find(|state| state.name() == text).copied();
     found.ok_or_else(|| {
         let names: Vec<_> = states.iter().map(|state| state.name()).collect();
-        format!("it is one of {}", names.join(", "))
+        format!("expected one of {}", names.join(", "))
     })
 }
 
@@ -350,7 +356,7 @@ fn state_among(text: &str, states: &[JobState]) -> Result<JobState, String> {
 pub(crate) fn parse_time(text: &str) -> Result<u64, String> {
     let time = text.parse::<Timestamp>().ok();
     time.and_then(|time| u64::try_from(time.as_millisecond()).ok()).ok_or_else(|| {
-        "it is a time with its distance from UTC, such as 2030-01-01T06:00:00Z or \
+        "expected a timestamp with a UTC offset, such as 2030-01-01T06:00:00Z or \
          2030-01-01T08:00+02:00"
             .into()
     })

@@ -1,4 +1,4 @@
-//! What can be said to `meshwork sim`.
+//! Defines the flags and help text of `meshwork sim`.
 
 use std::path::PathBuf;
 
@@ -9,48 +9,51 @@ pub(crate) const NODES_MAX: i64 = 5_000;
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Forecast how a mesh of some size forms, notices deaths, and what that costs",
-    long_about = "Simulates the membership of a mesh, with the very code that nodes run, on a clock and a \
-                  network of its own, and says how soon all members know each other, how soon a crash is \
-                  suspected and known to all, how many members are called dead that live, and what a member \
-                  sends for all that.\n\n\
-                  All members start at once, with one seed. Then the mesh stands for a while, with members that \
-                  stall and restart if they are to; then some crash; then some are cut off, for ten times as long \
-                  as a confirmed suspicion lasts, if they are to. Times are in protocol periods and in seconds of that \
-                  clock. The same seed gives the same forecast.",
+    about = "Simulate membership and failure detection for a given mesh size",
+    long_about = "Runs the real membership protocol on a simulated clock and network. The report \
+                  shows how long the members take to discover each other, how long a crash takes \
+                  to be suspected and then known to all, how many live members are wrongly \
+                  declared dead, and how much traffic each member sends.\n\n\
+                  Each run has up to four phases. First, all members start at once and join \
+                  through one seed node. Second, the mesh runs for --periods protocol periods, \
+                  with any stalls and restarts that you request. Third, some members crash. \
+                  Fourth, with --partition, the network is split for ten times the timeout of a \
+                  confirmed suspicion.\n\n\
+                  Times are given in protocol periods and in simulated seconds. The same --seed \
+                  always gives the same results.",
     after_help = "Examples:\n  \
-                  meshwork sim                                 100 members on a good network\n  \
-                  meshwork sim --nodes 1000 --loss 0.05        more, on a bad one\n  \
-                  meshwork sim --stalled 0.1 --partition 0.5   a tenth overloaded, half cut off\n  \
-                  meshwork sim --period-ms 200 --svg mesh.svg  a faster period, and its curves\n  \
-                  meshwork sim --runs 10 --json | jq           medians over runs, for programs"
+                  meshwork sim                                 100 members, no packet loss\n  \
+                  meshwork sim --nodes 1000 --loss 0.05        1,000 members, 5% packet loss\n  \
+                  meshwork sim --stalled 0.1 --partition 0.5   10% stall, 50% are partitioned\n  \
+                  meshwork sim --period-ms 200 --svg mesh.svg  shorter period, with plots\n  \
+                  meshwork sim --runs 10 --json | jq           medians of 10 runs, as JSON"
 )]
 pub(crate) struct SimArgs {
-    /// Members, 2 to 5000
+    /// Number of members, 2 to 5000
     #[arg(long, value_name = "N", default_value_t = 100, allow_negative_numbers = true, value_parser = value_parser!(u16).range(2..=NODES_MAX))]
     pub(crate) nodes: u16,
 
-    /// The share of datagrams that are lost, 0 to 0.9; streams are delayed by it
+    /// Fraction of UDP datagrams that are lost, 0 to 0.9; TCP traffic is delayed instead
     #[arg(long, value_name = "SHARE", default_value = "0", allow_negative_numbers = true, value_parser = share::<90>)]
     pub(crate) loss: f64,
 
-    /// The share of members whose processes stand still again and again, for up to 20 periods each time
+    /// Fraction of members whose process stalls repeatedly, for up to 20 periods each time
     #[arg(long, value_name = "SHARE", default_value = "0", allow_negative_numbers = true, value_parser = share::<90>)]
     pub(crate) stalled: f64,
 
-    /// The share of members that now and then take in what comes up to 40 periods late, for want of processor time
+    /// Fraction of members that are short of CPU time, and sometimes process messages up to 40 periods late
     #[arg(long, value_name = "SHARE", default_value = "0", allow_negative_numbers = true, value_parser = share::<90>)]
     pub(crate) lagging: f64,
 
-    /// The share of members that is cut off from the others at the end
+    /// Fraction of members that are partitioned from the rest in the last phase
     #[arg(long, value_name = "SHARE", default_value = "0", allow_negative_numbers = true, value_parser = share::<90>)]
     pub(crate) partition: f64,
 
-    /// The share of members that restart in a minute
+    /// Fraction of members that restart per minute
     #[arg(long, value_name = "SHARE", default_value = "0", allow_negative_numbers = true, value_parser = share::<100>)]
     pub(crate) churn: f64,
 
-    /// The protocol period of the members
+    /// Protocol period (the interval between probes), in milliseconds
     #[arg(
         long,
         value_name = "MS",
@@ -60,7 +63,7 @@ pub(crate) struct SimArgs {
     )]
     pub(crate) period_ms: u32,
 
-    /// Periods that the mesh stands before members crash, up to a million
+    /// Number of periods to simulate before members crash, up to 1000000
     #[arg(
         long,
         value_name = "N",
@@ -70,19 +73,19 @@ pub(crate) struct SimArgs {
     )]
     pub(crate) periods: u32,
 
-    /// How many times it is run, each with a seed of its own
+    /// Number of runs, each with a different random seed
     #[arg(long, value_name = "N", default_value_t = 3, allow_negative_numbers = true, value_parser = value_parser!(u16).range(1..=1_000))]
     pub(crate) runs: u16,
 
-    /// The seed of the first run; each further one has the next
+    /// Random seed of the first run; it increases by 1 for each further run
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) seed: u64,
 
-    /// Print the medians over the runs as one JSON object on stdout
+    /// Print the medians of all runs as one JSON object
     #[arg(long)]
     pub(crate) json: bool,
 
-    /// Draw how the members get to know each other, and of a crash, as an SVG image
+    /// Write an SVG plot of how fast members discover each other and learn of a crash
     #[arg(long, value_name = "FILE")]
     pub(crate) svg: Option<PathBuf>,
 }
@@ -91,5 +94,5 @@ pub(crate) struct SimArgs {
 fn share<const PERCENT_MAX: u32>(text: &str) -> Result<f64, String> {
     let max = f64::from(PERCENT_MAX) / 100.0;
     let share = text.parse::<f64>().ok().filter(|share| (0.0..=max).contains(share));
-    share.ok_or_else(|| format!("it must be 0 to {max}, such as 0.05 for 5 %"))
+    share.ok_or_else(|| format!("expected a fraction from 0 to {max}, such as 0.05 for 5%"))
 }
