@@ -1,4 +1,6 @@
-//! The `meshwork` binary: a demo, a stand-alone node, an operator's view.
+//! The `meshwork` binary: runs the demo, a stand-alone node, and the commands that operate a mesh.
+//!
+//! This file parses the command line, sets up logging and dispatches to the chosen command.
 #![forbid(unsafe_code)]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 

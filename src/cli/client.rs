@@ -1,4 +1,4 @@
-//! Asks a node of this machine, by its Unix socket.
+//! Sends requests to a node on this machine over its Unix control socket, for `status` and `reload`.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ impl Client {
             let line = to_line(&RequestLine { id: 1, request });
             stream.write_all(&line).await.map_err(|e| nobody(&e))?;
             let mut client = Self { path: path.clone(), stream: BufReader::new(stream) };
-            let line = client.line().await?.ok_or_else(|| nobody(&"it closed the connection"))?;
+            let line = client.line().await?.ok_or_else(|| nobody(&"the connection was closed"))?;
             match serde_json::from_slice(&line).map_err(|e| nobody(&e))? {
                 Response::Error { message, .. } => Err(message),
                 response => Ok((client, response)),
@@ -66,7 +66,7 @@ impl Client {
 
     /// The error for an answer to something else.
     pub(crate) fn unexpected(&self, response: &Response) -> String {
-        nobody(&self.path, &format_args!("it said {response:?}"))
+        nobody(&self.path, &format_args!("unexpected response {response:?}"))
     }
 }
 
@@ -77,7 +77,9 @@ fn nobody(path: &Path, error: &dyn Display) -> String {
 /// The one socket in the runtime folder.
 fn only_socket(folder: &Path) -> Result<PathBuf, String> {
     let shown = folder.display();
-    let none = || format!("no node runs here: {shown} holds no socket; name one with --socket");
+    let none = || {
+        format!("no running node found: {shown} contains no socket; pass its path with --socket")
+    };
     let entries = std::fs::read_dir(folder).map_err(|_| none())?;
     let mut sockets: Vec<_> = entries
         .filter_map(|entry| Some(entry.ok()?.path()))
@@ -94,7 +96,7 @@ fn only_socket(folder: &Path) -> Result<PathBuf, String> {
         several => {
             let names = several.iter().filter_map(|path| path.file_stem());
             let names: Vec<_> = names.map(|name| name.to_string_lossy()).collect();
-            Err(format!("several nodes run here, name one: {}", names.join(", ")))
+            Err(format!("several nodes are running; name one of them: {}", names.join(", ")))
         }
     }
 }
@@ -109,9 +111,9 @@ mod tests {
     fn the_only_socket_is_found() {
         let dir = tempfile::tempdir().unwrap();
         assert!(
-            only_socket(&dir.path().join("gone")).unwrap_err().starts_with("no node runs here")
+            only_socket(&dir.path().join("gone")).unwrap_err().starts_with("no running node found")
         );
-        assert!(only_socket(dir.path()).unwrap_err().starts_with("no node runs here"));
+        assert!(only_socket(dir.path()).unwrap_err().starts_with("no running node found"));
         for name in ["a.sock", "b.txt"] {
             std::fs::write(dir.path().join(name), "").unwrap();
         }
@@ -121,6 +123,6 @@ mod tests {
         assert_eq!(only_socket(dir.path()), Ok(dir.path().join("c.sock")), "nobody answers at a");
         let _d = bind("d.sock");
         let several = only_socket(dir.path()).unwrap_err();
-        assert_eq!(several, "several nodes run here, name one: c, d");
+        assert_eq!(several, "several nodes are running; name one of them: c, d");
     }
 }

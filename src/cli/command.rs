@@ -1,7 +1,8 @@
-//! `meshwork node --run`: a command as the handler of a kind of job.
+//! Runs a shell command as a job handler, for `meshwork node --run`.
 //!
-//! Invariant: no process of an attempt's group outlives the attempt, however that or the node ends. What leaves the
-//! group, by `setsid` or `setpgid`, is on its own, and holds nobody up.
+//! Each attempt runs in its own process group. Invariant: no process in that group outlives the attempt,
+//! however the attempt or the node ends. A process that leaves the group with `setsid` or `setpgid` is not
+//! killed, and cannot block the attempt from finishing.
 
 use std::io;
 use std::process::{ExitStatus, Stdio};
@@ -41,7 +42,7 @@ impl FromStr for RunSpec {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let parts = text.split_once('=').filter(|(_, command)| !command.trim().is_empty());
-        let (kind, command) = parts.ok_or("it is KIND=COMMAND, such as resize=./resize.py")?;
+        let (kind, command) = parts.ok_or("expected KIND=COMMAND, such as resize=./resize.py")?;
         Ok(Self { kind: kind.parse().map_err(|e| format!("KIND: {e}"))?, command: command.into() })
     }
 }
@@ -122,10 +123,14 @@ async fn attempt(
 ) -> Result<Box<RawValue>, JobError> {
     let spawned = spawn(&command, &cx).await;
     let (group, mut child) = spawned.map_err(|error| {
-// The machine's fault, not the job's.
-tracing::warn!(%error, runbook = "docs/RUNBOOK.md#system-limits", "no command can be started");
-JobError::snooze(SPAWN_PAUSE, format!("the command cannot be started: {error}"))
-})?;
+        // The machine's fault, not the job's.
+        tracing::warn!(
+            %error,
+            runbook = "docs/RUNBOOK.md#system-limits",
+            "failed to start a job's command; retrying later, unless the job is at-most-once",
+        );
+        JobError::snooze(SPAWN_PAUSE, format!("failed to start the command: {error}"))
+    })?;
     let pipes = child.stdin.take().zip(child.stdout.take()).zip(child.stderr.take());
     let ((mut stdin, stdout), stderr) = pipes.expect("they are piped");
     let (mut result, mut complaint) = (Vec::new(), Vec::new());

@@ -1,4 +1,4 @@
-//! `--db`: which database, and how a command asks it without a node.
+//! Parses `--db`, and opens the database for commands that work on it without starting a node.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -54,9 +54,11 @@ impl FromStr for Database {
             return Ok(Self::Postgres(Box::new(options)));
         }
         if text == "memory" {
-            return Err("the jobs in a node's memory are seen by that node alone; name a SQLite file, or a \
-                        PostgreSQL server as postgres://user@host/database"
-                .into());
+            return Err(
+                "an in-memory store is only visible to its own node; use a SQLite file, or a \
+                 PostgreSQL URL such as postgres://user@host/database"
+                    .into(),
+            );
         }
         // What is no file is told by the same words as a node's setting is.
         text.parse::<Store>().map(|_| Self::Sqlite(text.into()))
@@ -96,7 +98,7 @@ impl Database {
             return Ok(database.clone());
         }
         let Some(text) = std::env::var_os(VARIABLE) else { return FILE_DEFAULT.parse() };
-        let text = text.into_string().map_err(|_| "its value is no text".to_owned());
+        let text = text.into_string().map_err(|_| "the value is not valid UTF-8".to_owned());
         text.and_then(|text| text.parse()).map_err(|error| format!("{VARIABLE}: {error}"))
     }
 
@@ -139,8 +141,8 @@ impl Database {
             Self::Sqlite(path) => {
                 if !upgrade && !path.exists() {
                     return Err(format!(
-                        "--db: there is no database {self}; name the one of your nodes, or start a \
-                         first node on it: meshwork node --id NAME --db {self}"
+                        "--db: database {self} does not exist; pass the database that your nodes use, or \
+                 create it by starting a node: meshwork node --id NAME --db {self}"
                     ));
                 }
                 let options = SqliteOptions { upgrade, ..SqliteOptions::default() };

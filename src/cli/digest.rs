@@ -1,4 +1,5 @@
-//! The job that the binary's nodes run: a digest of one file.
+//! Implements the example job `digest`, which computes the hash, size and line count of one file. The demo
+//! runs it, and so does a node started without `--run`.
 
 use std::fmt;
 use std::fs::File;
@@ -63,7 +64,9 @@ impl<'de> Deserialize<'de> for Xxh3Digest {
         let text = String::deserialize(d)?;
         let digits = text.len() == 16 && text.bytes().all(|b| b.is_ascii_hexdigit());
         let value = digits.then(|| u64::from_str_radix(&text, 16).ok()).flatten();
-        value.map(Self).ok_or_else(|| serde::de::Error::custom("a digest is 16 hex digits"))
+        value
+            .map(Self)
+            .ok_or_else(|| serde::de::Error::custom("expected a digest of 16 hex digits"))
     }
 }
 

@@ -1,4 +1,4 @@
-//! `meshwork doctor`: what would stand in the way of a node with these settings.
+//! Implements `meshwork doctor`, which reports problems that would affect a node with the given settings.
 
 use std::process::ExitCode;
 

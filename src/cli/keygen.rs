@@ -1,4 +1,4 @@
-//! `meshwork keygen`: a new key, from the operating system's randomness.
+//! Implements `meshwork keygen`, which generates a mesh key from the operating system's random source.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -19,10 +19,10 @@ pub(crate) fn run(args: &KeygenArgs) -> ExitCode {
     let written = match &args.out {
         None => writeln!(io::stdout(), "{}", *text).map_err(|error| format!("stdout: {error}")),
         Some(path) => create(path, &text)
-            .inspect(|()| output::out(&format!("key {id} is in {}", path.display())))
+            .inspect(|()| output::out(&format!("key {id} written to {}", path.display())))
             .map_err(|error| match error.kind() {
                 io::ErrorKind::AlreadyExists => format!(
-                    "--out: {0} is there already; to add a key to it: meshwork keygen >> {0}",
+                    "--out: {0} already exists; to append a key to it, run: meshwork keygen >> {0}",
                     path.display()
                 ),
                 _ => format!("--out: {}: {error}", path.display()),

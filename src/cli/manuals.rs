@@ -1,4 +1,5 @@
-//! `meshwork completions`, `man` and `runbook`: what the binary has to read, also where the repository is not.
+//! Implements `meshwork completions`, `man` and `runbook`. The runbook is compiled into the binary, so it
+//! is available without the repository.
 
 use std::process::ExitCode;
 
@@ -34,7 +35,7 @@ fn entry(link: &str) -> Result<&'static str, String> {
         (RUNBOOK.split("\n### ").skip(1), link.rsplit('#').next().unwrap_or(link));
     entries.clone().find(|entry| name_of(entry) == name).ok_or_else(|| {
         format!(
-            "ENTRY: there is no {name:?}; there are {}",
+            "ENTRY: the runbook has no entry {name:?}; available entries: {}",
             entries.map(name_of).collect::<Vec<_>>().join(", ")
         )
     })

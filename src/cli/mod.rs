@@ -1,4 +1,4 @@
-//! What the binary does beside the demo, and what both share.
+//! Implements every command except the demo, and the helpers that the commands and the demo share.
 
 pub(crate) mod args;
 pub(crate) mod client;

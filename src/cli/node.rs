@@ -1,4 +1,5 @@
-//! `meshwork node`: one node from its settings, until a signal.
+//! Implements `meshwork node`: starts a node from its settings, runs it until a signal arrives, and drains
+//! it.
 
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -46,10 +47,11 @@ pub(crate) fn run(args: &NodeArgs) -> ExitCode {
 
 async fn live(builder: MeshBuilder, args: &NodeArgs) -> Result<ExitCode, String> {
     // From here on a signal ends the node in order, also while it starts.
-    let mut signals = Signals::new().map_err(|e| format!("signals: {e}"))?;
+    let mut signals =
+        Signals::new().map_err(|e| format!("failed to install signal handlers: {e}"))?;
     let reloader = Rc::new(Reloader::new(args, &builder).map_err(|e| not_started(e.into()))?);
     let hangup = reloader.has_file().then(|| signals.take_hangup()).transpose();
-    let hangup = hangup.map_err(|e| format!("signals: {e}"))?;
+    let hangup = hangup.map_err(|e| format!("failed to install signal handlers: {e}"))?;
     let id = NodeId::new(builder.node_id()).map_err(|e| format!("id: {e}"))?;
     let path = args.socket.clone().unwrap_or_else(|| socket::default_path(&id));
     let socket = socket::bind(&path).await.map_err(|e| format!("--socket: {e}"))?;
@@ -102,7 +104,7 @@ async fn live(builder: MeshBuilder, args: &NodeArgs) -> Result<ExitCode, String>
         }
     };
     tokio::select! {
-        () = serve => Err("the socket is no longer served".into()),
+        () = serve => Err("the control socket stopped accepting connections".into()),
         ended = ended => match ended {
             Err(reason) => Err(format!("the node has stopped: {reason}")),
             Ok(_) => Ok(leave(&mesh, &mut signals).await),
@@ -159,8 +161,8 @@ async fn tell_members(mesh: Mesh) {
             Change::Recovered => "has recovered",
             Change::Died => "is dead",
             Change::Left => "left",
-            Change::Isolated => "is isolated: no member answers it",
-            Change::Reconnected => "is answered again",
+            Change::Isolated => "is isolated: no other member responds to it",
+            Change::Reconnected => "has reconnected",
             // Of its record alone.
             _ => continue,
         };
@@ -171,13 +173,13 @@ async fn tell_members(mesh: Mesh) {
 async fn leave(mesh: &Mesh, signals: &mut Signals) -> ExitCode {
     let limit = mesh.drain_limit();
     output::out(&format!(
-        "draining for {} s at most; a second signal stops it at once",
+        "draining for up to {} s; send a second signal to stop immediately",
         limit.as_secs()
     ));
     tokio::select! {
         report = mesh.shutdown(limit) => {
-            let jobs = if report.finished { "all running jobs have ended" } else { "running jobs were cut off" };
-            output::out(&format!("left: {jobs}, {} waiting jobs were given back", report.released));
+            let jobs = if report.finished { "all running jobs finished" } else { "unfinished jobs were aborted" };
+            output::out(&format!("left the mesh: {jobs}, {} queued jobs were released", report.released));
             ExitCode::SUCCESS
         }
         signal = signals.next() => ExitCode::from(signals::exit_status(signal)),

@@ -1,9 +1,9 @@
-//! What the program writes to the terminal and to its log, without ever waiting for a reader.
+//! Writes output and log lines without blocking the caller.
 //!
-//! Each of stdout and stderr has a thread that writes, and a bounded queue of lines before it. A line
-//! that finds the queue full, or that cannot be written (a full disk, a reader that has gone), is
-//! dropped and counted, and the number is told when writing works again. So a log that cannot be
-//! written stops, blocks or delays no node.
+//! Stdout and stderr each have a writer thread and a bounded queue of lines. A line is dropped if the queue
+//! is full or the write fails, for example on a full disk or a closed pipe. Dropped lines are counted, and
+//! the count is printed once writing works again. A log that cannot be written therefore never stops or
+//! delays a node.
 
 use std::io::{self, Write};
 use std::panic::PanicHookInfo;
@@ -90,7 +90,7 @@ pub(crate) fn log_panic(panic: &PanicHookInfo<'_>) {
     let thread = std::thread::current();
     let thread = thread.name().unwrap_or("unnamed");
     let at = panic.location().map(ToString::to_string).unwrap_or_default();
-    let said = panic.payload_as_str().unwrap_or("a panic without a text");
+    let said = panic.payload_as_str().unwrap_or("(no panic message)");
     let trace = std::backtrace::Backtrace::capture();
     if trace.status() == std::backtrace::BacktraceStatus::Captured {
         tracing::error!(

@@ -1,4 +1,5 @@
-//! `meshwork passes`: who works in a directory of passes, and how fast.
+//! Implements `meshwork passes`, which shows the workers, clients and throughput of a pass directory. A
+//! pass is a shared-memory call to a worker process.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -72,7 +73,7 @@ fn show(args: &PassesArgs) -> Result<(), String> {
 fn table(directory: &Path, snapshot: &PassSnapshot, rates: PassRates) -> String {
     let geometry = snapshot.geometry;
     let mut text = format!(
-        "{}: at most {} workers, {} clients of {} slots, {} KiB a payload\n\n",
+        "{}: up to {} workers, {} clients with {} slots each, {} KiB per payload\n\n",
         directory.display(),
         geometry.workers,
         geometry.clients,
@@ -80,18 +81,20 @@ fn table(directory: &Path, snapshot: &PassSnapshot, rates: PassRates) -> String 
         geometry.payload_bytes / 1_024,
     );
     if snapshot.workers.is_empty() {
-        text.push_str("no workers: nothing that is submitted is run\n");
+        text.push_str("no workers: submitted passes will not run\n");
     } else {
         let mut workers = new_table();
         workers
-            .set_header(["worker", "name", "pid", "state", "up", "finished", "runs", "running"])
+            .set_header([
+                "worker", "name", "pid", "state", "uptime", "finished", "closures", "running",
+            ])
             .add_rows(snapshot.workers.iter().map(worker_row));
         align(&mut workers, &[5]);
         push(&mut text, &workers);
     }
     text.push('\n');
     if snapshot.clients.is_empty() {
-        text.push_str("no clients: nobody submits\n");
+        text.push_str("no clients: no process is submitting passes\n");
     } else {
         let mut clients = new_table();
         clients
@@ -100,7 +103,7 @@ fn table(directory: &Path, snapshot: &PassSnapshot, rates: PassRates) -> String 
                 "name",
                 "pid",
                 "state",
-                "up",
+                "uptime",
                 "slots",
                 "ready",
                 "claimed",
@@ -117,7 +120,7 @@ fn table(directory: &Path, snapshot: &PassSnapshot, rates: PassRates) -> String 
         text,
         "\nin flight: {ready} ready, {claimed} claimed, {done} done\n\
          rates: {:.0} finished/s, {:.0} collected/s\n\
-         so far: {} requeued, {} poisoned, {} adopted, {} orphaned\n",
+         totals: {} requeued, {} poisoned, {} adopted, {} orphaned\n",
         rates.finished_per_s,
         rates.collected_per_s,
         counters.requeued,
@@ -283,19 +286,19 @@ mod tests {
         assert_eq!(
             text.lines().collect::<Vec<_>>(),
             [
-                "/run/app: at most 64 workers, 16 clients of 512 slots, 64 KiB a payload",
+                "/run/app: up to 64 workers, 16 clients with 512 slots each, 64 KiB per payload",
                 "",
-                " worker  name  pid   state  up       finished  runs          running",
+                " worker  name  pid   state  uptime   finished  closures      running",
                 " 0       w     4711  alive  1.1 min    123456  echo, resize  resize 5.71, attempt 1, 250 ms left: 3/10 a.png",
                 " 3       a\u{fffd}b   4711  dead   1.1 min         0  -             -",
                 "",
-                " client  name  pid  state  up     slots      ready  claimed  done  collected",
-                " 0       web   99   alive  2.5 s  0..512        12        1     3      98765",
-                " 1       -     99   left   2.5 s  512..1024      0        0     0          0",
+                " client  name  pid  state  uptime  slots      ready  claimed  done  collected",
+                " 0       web   99   alive  2.5 s   0..512        12        1     3      98765",
+                " 1       -     99   left   2.5 s   512..1024      0        0     0          0",
                 "",
                 "in flight: 12 ready, 1 claimed, 3 done",
                 "rates: 1234 finished/s, 1200 collected/s",
-                "so far: 2 requeued, 1 poisoned, 0 adopted, 4 orphaned",
+                "totals: 2 requeued, 1 poisoned, 0 adopted, 4 orphaned",
             ]
         );
     }
@@ -307,15 +310,15 @@ mod tests {
         assert_eq!(
             text.lines().collect::<Vec<_>>(),
             [
-                "d: at most 64 workers, 16 clients of 512 slots, 64 KiB a payload",
+                "d: up to 64 workers, 16 clients with 512 slots each, 64 KiB per payload",
                 "",
-                "no workers: nothing that is submitted is run",
+                "no workers: submitted passes will not run",
                 "",
-                "no clients: nobody submits",
+                "no clients: no process is submitting passes",
                 "",
                 "in flight: 0 ready, 0 claimed, 0 done",
                 "rates: 0 finished/s, 0 collected/s",
-                "so far: 0 requeued, 0 poisoned, 0 adopted, 0 orphaned",
+                "totals: 0 requeued, 0 poisoned, 0 adopted, 0 orphaned",
             ]
         );
     }

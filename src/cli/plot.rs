@@ -1,4 +1,6 @@
-//! Plots as SVG: axes, curves and a legend, in light and dark. Texts are the program's own, and not escaped.
+//! Draws SVG plots with axes, curves and a legend, for light and dark themes.
+//!
+//! Labels are not escaped, so they must never come from user input.
 
 /// Points of a curve; more cannot be seen.
 const POINTS_MAX: usize = 300;

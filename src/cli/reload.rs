@@ -1,4 +1,5 @@
-//! `meshwork reload`, and what a node does for it and for SIGHUP: it reads its settings again, and takes their keys.
+//! Implements both sides of a key reload: the `meshwork reload` command, and the code with which a node
+//! rereads its settings and applies the new keys. SIGHUP triggers the same reload.
 
 use std::process::ExitCode;
 
@@ -63,9 +64,11 @@ impl Reloader {
         let keyring = builder.keyring()?;
         // A file that is read while an editor writes it may have no keys.
         if keyring.encryption().is_none() && mesh.keyring().sends_with().is_some() {
-            return Err("the settings have no key any more; to turn encryption off, go through \
-                        encryption = \"send\" and \"accept\" first"
-                .into());
+            return Err(
+                "the new settings contain no key; to turn encryption off, first reload with \
+                 encryption = \"send\", then with \"accept\", and only then remove the key"
+                    .into(),
+            );
         }
         let keys = keyring.to_string();
         mesh.set_keyring(keyring).await?;

@@ -1,4 +1,5 @@
-//! The settings of `meshwork node`: a flag each, over the environment, over a file.
+//! Generates one flag per node setting, and combines the sources of settings. Flags override the
+//! environment, which overrides the settings file.
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -154,8 +155,9 @@ pub(crate) fn configure(
     builder = builder.settings_env().map_err(|e| e.to_string())?;
     builder = flags.apply(builder)?;
     if builder.node_id().is_empty() {
-        return Err("the node has no name: give it one by --id, MESHWORK_ID, or `id` in the file of --config"
-            .into());
+        return Err(
+            "the node has no name; set --id, MESHWORK_ID, or `id` in the settings file".into()
+        );
     }
     Ok(builder)
 }

@@ -1,4 +1,4 @@
-//! The signals that ask a program to end.
+//! Listens for the signals that request a shutdown: SIGINT, SIGTERM and SIGHUP.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! `meshwork status`: an operator's view of a running node.
+//! Implements `meshwork status`, which prints a running node's status or streams its events.
 
 use std::process::ExitCode;
 
@@ -72,7 +72,7 @@ fn table(status: &Status) -> String {
     push(&mut text, &members);
     let load = status.load;
     text.push_str(&format!(
-        "\ndeque: {} waiting, {} of them stealable; {} running in {} slots; {:.1} ms a job\n\n",
+        "\ndeque: {} waiting, {} of them stealable; {} running in {} slots; {:.1} ms per job\n\n",
         load.queued,
         load.stealable,
         load.running,
@@ -80,7 +80,7 @@ fn table(status: &Status) -> String {
         f64::from(load.service_us) / 1_000.0,
     ));
     match &status.store {
-        None => text.push_str("store: it does not answer\n\n"),
+        None => text.push_str("store: unavailable\n\n"),
         Some(states) => {
             let rows = states.iter().filter(|(_, n)| **n > 0);
             let rows: Vec<_> = rows.map(|(state, n)| format!("{n} {state}")).collect();
@@ -89,9 +89,9 @@ fn table(status: &Status) -> String {
         }
     }
     if !status.unserved.is_empty() {
-        let rows = status.unserved.iter().map(|(handler, n)| format!("{n} of {handler}"));
+        let rows = status.unserved.iter().map(|(handler, n)| format!("{handler} ({n})"));
         let rows = rows.collect::<Vec<_>>().join(", ");
-        text.push_str(&format!("no node here runs: {rows}\n\n"));
+        text.push_str(&format!("jobs with no handler on any node: {rows}\n\n"));
     }
     if !status.tenants.is_empty() {
         push(&mut text, &tenants(&status.tenants));
@@ -111,10 +111,12 @@ fn table(status: &Status) -> String {
 /// How the node judges itself.
 fn health(status: &Status) -> String {
     match (status.health.is_isolated, status.health.score) {
-        (true, _) => "isolated: no member answers this node".into(),
+        (true, _) => "isolated: no other member responds to this node".into(),
         (false, 0) => "healthy".into(),
         (false, score) => {
-            format!("slow, or hard to reach: {score} of 8 signs that it is not the others")
+            format!(
+                "degraded: this node is slow or hard to reach (score {score} of 8; 0 is healthy)"
+            )
         }
     }
 }
@@ -126,14 +128,14 @@ fn tenants(tenants: &[TenantMetrics]) -> Table {
         "tenant",
         "attempts",
         "shed",
-        "queued ms",
-        "longest",
-        "delay ms",
-        "longest",
+        "avg queued ms",
+        "max queued ms",
+        "avg delay ms",
+        "max delay ms",
         "busy ms",
-        "longest poll",
-        "debt",
-        "polls a wake",
+        "max poll ms",
+        "max debt ms",
+        "polls/wake",
     ]);
     let ms = |us: u64| format!("{:.1}", us as f64 / 1_000.0);
     for row in tenants {
@@ -212,14 +214,14 @@ mod tests {
                 " a       alive  2           0            127.0.0.1:1  127.0.0.1:2              zone=eu",
                 " b       dead   2           0            127.0.0.1:1  127.0.0.1:2  2.3 ms      zone=eu",
                 "",
-                "deque: 7 waiting, 5 of them stealable; 4 running in 4 slots; 20.5 ms a job",
+                "deque: 7 waiting, 5 of them stealable; 4 running in 4 slots; 20.5 ms per job",
                 "",
                 "store: 4 running",
                 "",
-                "no node here runs: 3 of archive",
+                "jobs with no handler on any node: archive (3)",
                 "",
-                " tenant  attempts  shed  queued ms  longest  delay ms  longest  busy ms  longest poll  debt  polls a wake",
-                " acme           7     0        1.2      0.0       0.0      0.0     34.0           0.0   0.0          0.00",
+                " tenant  attempts  shed  avg queued ms  max queued ms  avg delay ms  max delay ms  busy ms  max poll ms  max debt ms  polls/wake",
+                " acme           7     0            1.2            0.0           0.0           0.0     34.0          0.0          0.0        0.00",
                 "",
                 " local_pops  12",
             ]

@@ -1,4 +1,4 @@
-//! Where the log goes, and traces, if the environment names a collector.
+//! Sets up logging, and OpenTelemetry trace export if the environment names a collector.
 
 use std::io::IsTerminal;
 
@@ -48,7 +48,7 @@ impl Telemetry {
                 tracing::warn!(
                     variable,
                     runbook = "docs/RUNBOOK.md#traces-not-exported",
-                    "no traces are exported: build meshwork with --features otel",
+                    "an OTLP endpoint is set, but this build cannot export traces; rebuild with --features otel",
                 );
             }
             Ok(Self {})
@@ -63,7 +63,7 @@ impl Drop for Telemetry {
             tracing::warn!(
                 %error,
                 runbook = "docs/RUNBOOK.md#traces-not-exported",
-                "the last spans were not exported",
+                "failed to export the remaining trace spans at shutdown; they are lost",
             );
         }
     }

@@ -1,4 +1,7 @@
-//! Text and tables on stdout, for commands that answer and end: unlike a node, they wait for their reader.
+//! Prints text and tables to stdout, wrapped to the terminal's width.
+//!
+//! These writes block until the reader accepts them, which suits commands that print a result and exit. A
+//! running node uses the non-blocking `output` module instead.
 
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsFd;

@@ -1,4 +1,5 @@
-//! A node of the demo: a process that speaks by its pipes, and exits when its stdin ends.
+//! Runs one demo node in a child process. The node reads requests from stdin, writes responses to stdout,
+//! and exits when stdin closes.
 
 use std::io::{self, BufReader};
 use std::net::SocketAddr;
@@ -59,7 +60,7 @@ pub(crate) fn run(setup: &str) -> ExitCode {
         Ok(setup) => setup,
         Err(e) => {
             output::err(&format!(
-                "demo-node: the setup does not read: {e}; `meshwork demo` starts this command"
+                "demo-node: invalid setup: {e}; this command is internal, run `meshwork demo` instead"
             ));
             return ExitCode::from(2);
         }
@@ -86,7 +87,9 @@ async fn live(setup: Setup) -> ExitCode {
                 actix_rt::spawn(socket::serve(socket, service.clone()));
             }
             // The demo goes on without: nothing but a person asks there.
-            Err(error) => tracing::warn!(%error, "no socket"),
+            Err(error) => {
+                tracing::warn!(%error, "failed to bind the status socket; the node continues without it")
+            }
         }
     }
     let (gossip, steal) = addresses(&mesh);
@@ -143,7 +146,7 @@ fn service(setup: &Setup, mesh: &Mesh, links: LinkTable) -> Service {
         if !seeds.is_empty()
             && let Err(error) = joiner.join(seeds)
         {
-            tracing::error!(%error, "the parent named a seed that is none");
+            tracing::error!(%error, "the demo supplied an invalid seed address; not joining");
         }
     };
     Service::with_start(mesh.clone(), Rc::new(start))
@@ -165,7 +168,7 @@ fn read_requests() -> mpsc::Receiver<Vec<u8>> {
             match read_line_blocking(&mut stdin, &mut line) {
                 Ok(Some(())) if sender.try_send(line.clone()).is_ok() => {}
                 Ok(Some(())) => {
-                    output::err(&format!("more than {REQUESTS_MAX} requests wait"));
+                    output::err(&format!("more than {REQUESTS_MAX} requests are pending; exiting"));
                     break 1;
                 }
                 Ok(None) => break 0,

@@ -1,4 +1,4 @@
-//! The regular files under a folder.
+//! Finds the regular files under a directory, which are the demo's input.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -36,7 +36,10 @@ pub(crate) fn regular_files(
         return Ok(found);
     }
     if !metadata.is_dir() {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "neither a folder nor a file"));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            "not a directory or a regular file",
+        ));
     }
     // Names are shown without the `./` of the current folder.
     let base = if root == Path::new(".") { PathBuf::new() } else { root.into() };

@@ -1,6 +1,6 @@
-//! The nodes' processes: started, spoken to by their pipes, and ended whatever happens.
+//! Starts the demo's node processes, exchanges messages with them over pipes, and stops them.
 //!
-//! A node whose stdin ends exits at once, so that none outlives this process, however it ends.
+//! A node exits as soon as its stdin closes, so no node outlives the parent, even if the parent is killed.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! What a person is told before a run: what is done, where, and what in it is not as it would be in
-//! earnest.
+//! Builds the summary printed before a run: the workload, the settings, and the ways in which the demo
+//! differs from a real deployment.
 
 use std::path::Path;
 
@@ -25,7 +25,7 @@ pub(crate) fn text(
     let busy = work.names[..plan::busy_nodes(nodes)].join(" and ");
     let version = env!("CARGO_PKG_VERSION");
     let mut text = format!(
-        "meshwork {version}: {} of {} slots, {} over {} of {}, {} ms of waiting each\n",
+        "meshwork {version}: {} with {} slots each, {} over {} in {}, {} ms of simulated I/O per job\n",
         counted(nodes as u64, "node"),
         plan::SLOTS,
         counted(work.jobs as u64, "job"),
@@ -40,13 +40,13 @@ pub(crate) fn text(
         line("regions", &format!("{}, .. {}", work.names[..5].join(", "), work.names[nodes - 1]));
     }
     if args.no_latency {
-        line("latency", "none, all is loopback");
+        line("latency", "none; all traffic uses loopback");
     } else {
         let round_trip = regions::longest_round_trip(nodes).as_millis();
         line(
             "latency",
             &format!(
-                "emulated between regions, round trips of up to {round_trip} ms; the database has none"
+                "emulated between regions, round trips of up to {round_trip} ms; none to the database"
             ),
         );
     }
@@ -54,7 +54,7 @@ pub(crate) fn text(
         "database",
         &format!(
             "{db}{}{}",
-            if db.file().is_some() { ", one SQLite file for all" } else { "" },
+            if db.file().is_some() { ", a SQLite file shared by all nodes" } else { "" },
             if args.db.is_some() { "" } else { ", removed at the end" }
         ),
     );
@@ -62,7 +62,7 @@ pub(crate) fn text(
         line(
             "work",
             &format!(
-                "4 of 5 jobs go to {busy}, whose deques hold them all: idle nodes steal rather than claim"
+                "80% of the jobs are queued locally on {busy}, so idle nodes must steal to get more work"
             ),
         );
     }
@@ -71,7 +71,7 @@ pub(crate) fn text(
         line(
             "tenants",
             &format!(
-                "the small one has {small} alone, then {small} beside {large} of the large one"
+                "the small tenant runs {small} alone, then {small} while the large tenant runs {large}"
             ),
         );
     }
@@ -81,23 +81,27 @@ pub(crate) fn text(
         line(
             "stealing",
             &format!(
-                "{} jobs at most, asked for when {} or fewer wait, {} times a second from one peer{}",
+                "up to {} jobs per steal, when {} or fewer are queued; up to {} requests per second per peer{}",
                 stealing.batch,
                 stealing.threshold,
                 stealing.rate_limit,
-                if args.no_latency { "" } else { "; set for these round trips" },
+                if args.no_latency { "" } else { "; tuned for this latency" },
             ),
         );
     }
     line("lease", &format!("{} s", plan::lease(nodes).as_secs()));
     if let Some(socket) = socket_path(folder, &work.names[0]) {
-        line("look", &format!("meshwork status --socket {}", socket.display()));
+        line("inspect", &format!("meshwork status --socket {}", socket.display()));
     }
     text
 }
 
 /// Its last lines, where a page is served.
 pub(crate) fn page(args: &DemoArgs, url: &str) -> String {
-    let lasts = if args.page { "until Ctrl-C" } else { "while the work lasts; --page keeps it up" };
+    let lasts = if args.page {
+        "available until Ctrl-C"
+    } else {
+        "available while jobs run; pass --page to keep it open"
+    };
     format!("  page      {url}\n            {lasts}\n")
 }

@@ -1,8 +1,8 @@
-//! What the nodes said of each job.
+//! Records what the nodes report about each job.
 //!
-//! The parent's own record, built from the nodes' events alone: the database is compared with it,
-//! never the source of it. The one exception is counted: what a killed node did and could no longer
-//! tell is looked up.
+//! The ledger is built from the nodes' events and not from the database, so that comparing the two is an
+//! independent check. There is one exception, which is counted in the report: outcomes that a node could
+//! not report, for example because it was killed, are read from the database.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -35,7 +35,7 @@ impl From<&Recorded> for Outcome {
                 Self::Failed(error.clone())
             }
             Recorded::Cancelled => Self::Cancelled,
-            _ => Self::Failed("it was withdrawn".into()),
+            _ => Self::Failed("the job expired, or one of its prerequisites failed".into()),
         }
     }
 }

@@ -1,4 +1,6 @@
-//! The demo: nodes on this machine, skewed work, and a check of what they did.
+//! Implements the demo: starts local nodes, gives them an unbalanced load, and verifies the results.
+//!
+//! The parent process starts each node as a child process and controls it over pipes.
 
 use std::fs::Permissions;
 use std::io::BufWriter;
@@ -73,11 +75,11 @@ pub(crate) fn run(args: &DemoArgs) -> ExitCode {
 /// the temporary folder is gone.
 async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, Stop> {
     let failed = |what: &str, e: &dyn std::fmt::Display| Stop::Failed(format!("{what}: {e}"));
-    let signals = Signals::new().map_err(|e| failed("signals", &e))?;
+    let signals = Signals::new().map_err(|e| failed("failed to install signal handlers", &e))?;
     let http = (!args.no_page).then(|| args.http.bind()).transpose().map_err(Stop::Failed)?;
     let private = Permissions::from_mode(0o700);
     let folder = tempfile::Builder::new().prefix("meshwork-").permissions(private).tempdir();
-    let folder = folder.map_err(|e| failed("temporary folder", &e))?;
+    let folder = folder.map_err(|e| failed("failed to create a temporary directory", &e))?;
     let db = args.db.clone().unwrap_or_else(|| Database::Sqlite(folder.path().join("jobs.db")));
     let db = db.absolute().map_err(|e| failed("--db", &e))?;
     let (store, _arbiter) = db.open(Make::Yes).await.map_err(Stop::Failed)?;
@@ -94,7 +96,7 @@ async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, S
         screen.text(&header::page(args, &serving.url()))?;
     }
     for folder in &work.found.unreadable {
-        screen.problem(&format!("  not read: {folder}"));
+        screen.problem(&format!("  skipped unreadable directory {folder}"));
     }
     let files = std::mem::take(&mut work.found.files);
     let (sender, direct) = tokio::sync::oneshot::channel();
@@ -103,13 +105,14 @@ async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, S
     std::thread::Builder::new()
         .name("digests".into())
         .spawn(move || sender.send(Direct::compute(file_list)))
-        .map_err(|e| failed("thread", &e))?;
+        .map_err(|e| failed("failed to start a thread", &e))?;
 
     let ids: Vec<JobId> = (0..work.jobs).map(|_| JobId::new()).collect();
     let nodes = work.names.iter().map(NodeId::new).collect::<Result<Vec<_>, _>>();
-    let nodes = nodes.map_err(|e| failed("node names", &e))?;
+    let nodes = nodes.map_err(|e| failed("invalid node name", &e))?;
     let setups = setups(args, &nodes, work.jobs, stealing, folder.path(), &db);
-    let program = std::env::current_exe().map_err(|e| failed("this program's path", &e))?;
+    let program =
+        std::env::current_exe().map_err(|e| failed("failed to locate the meshwork binary", &e))?;
     let fleet = Fleet::new(program, setups);
     let wait_ms = args.work_ms;
     let mut run = Run::new(Parts {
@@ -208,21 +211,21 @@ fn tell(screen: &Screen, report: &Report, findings: &Findings) -> Result<(), Sto
         text.push_str(&format!("failed, {}: {reason}\n", counted(*jobs as u64, "job")));
     }
     if let more @ 1.. = findings.failures.len().saturating_sub(FAILURES_TOLD) {
-        text.push_str(&format!("and {more} more reasons\n"));
+        text.push_str(&format!("and {more} other errors\n"));
     }
     if report.looked_up > 0 {
         text.push_str(&format!(
-            "{} outcomes are the database's word: the node that recorded them was killed before it told\n",
+            "{} outcomes were read from the database because no node reported them, as happens after a kill\n",
             report.looked_up
         ));
     }
     for path in &findings.changed {
-        text.push_str(&format!("changed while the demo ran: {}\n", path.display()));
+        text.push_str(&format!("file changed during the run: {}\n", path.display()));
     }
     if report.verified {
         text.push_str(
-            "verified: each job has one outcome, each digest equals a direct one, and each row of \
-             the database agrees\n",
+            "verified: each job has one outcome, each digest matches one computed directly, and the \
+                 database agrees\n",
         );
     }
     screen.text(&text)?;

@@ -1,4 +1,5 @@
-//! The demo's side of the live page: the run writes what its nodes tell, and is sent what people press.
+//! Connects the demo to the live web page. The page reads the nodes' latest figures from here, and button
+//! presses are forwarded to the run.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -82,6 +83,6 @@ impl Source for Page {
 
     fn control(&self, action: String, of: String) -> LocalBoxFuture<'_, Result<String, String>> {
         let asked = self.ask(|answer| Pressed::Control { action, of, answer });
-        Box::pin(async { asked.await.unwrap_or_else(|| Err("the demo is ending".into())) })
+        Box::pin(async { asked.await.unwrap_or_else(|| Err("the demo is shutting down".into())) })
     }
 }

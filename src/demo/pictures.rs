@@ -1,4 +1,4 @@
-//! A run in pictures: for `--svg`, each by itself, and for `--report`, on one page that needs nothing else.
+//! Plots a run, as separate SVG files for `--svg` and as a self-contained HTML page for `--report`.
 
 use std::fs;
 
@@ -33,14 +33,15 @@ fn page(report: &Report, plots: &[String]) -> String {
     format!(
         "{REPORT_START}
 <meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">
-<title>meshwork: a run of the demo</title>
+<title>meshwork demo report</title>
 <style>
   :root {{ color-scheme: light dark; font: 16px/1.5 system-ui, sans-serif }}
   body {{ max-width: 100rem; margin: auto; padding: 1rem }} pre {{ overflow-x: auto }}
   main {{ display: grid; grid-template-columns: repeat(auto-fit, minmax(min(100%, 26rem), 1fr)) }}
 </style>
-<h1>A run of the demo: {}</h1>
-<p>The dashed lines are the bound of theory: all work is there at once, no slot is ever idle, and nothing else takes time.
+<h1>Demo report: {}</h1>
+<p>Dashed lines show the theoretical best case: all jobs are available at the start, no slot is ever idle,
+and there is no overhead.
 <main>\n{}</main>\n<pre>\n{}</pre>\n</html>\n",
         if report.verified { "verified" } else { "NOT verified" },
         plots.concat(),
@@ -72,7 +73,7 @@ fn spread(steps: &mut [f64], step_us: u64, (from_us, to_us): (u64, u64)) {
 }
 
 fn slots(report: &Report, ledger: &Ledger) -> String {
-    const TITLE: &str = "Slots in use, one region upon the other";
+    const TITLE: &str = "Slots in use, stacked by region";
     let ends = ledger.nodes.iter().flat_map(|node| &node.runs_us).map(|(_, end)| *end);
     let step_us = ends.max().unwrap_or(0) / STEPS as u64 + 1;
     let ms = |step: usize| (step as f64 + 0.5) * step_us as f64 / 1e3;
@@ -90,12 +91,12 @@ fn slots(report: &Report, ledger: &Ledger) -> String {
         plot.name(&format!("c{region}"), name);
     }
     plot.curve("bound", &[(0.0, slots), (bound_ms, slots), (bound_ms, 0.0)]);
-    plot.name("bound", &format!("bound: {} ms", grouped(bound_ms as u64)));
+    plot.name("bound", &format!("ideal: {} ms", grouped(bound_ms as u64)));
     image(TITLE, &[plot.svg])
 }
 
 fn steals(ledger: &Ledger) -> String {
-    const TITLE: &str = "Jobs stolen: from the row, by the column";
+    const TITLE: &str = "Jobs stolen (row: victim, column: thief)";
     let mut stolen = [[0; REGIONS.len()]; REGIONS.len()];
     for (&(victim, thief), jobs) in &ledger.stolen_between {
         stolen[victim % REGIONS.len()][thief % REGIONS.len()] += jobs;
@@ -125,7 +126,7 @@ fn steals(ledger: &Ledger) -> String {
 }
 
 fn waits(report: &Report, ledger: &Ledger) -> String {
-    const TITLE: &str = "Jobs that began within a wait, by where they ran";
+    const TITLE: &str = "Cumulative distribution of wait times, by region";
     let longest_us = ledger.nodes.iter().flat_map(|node| &node.waits_us).copied().fold(0, u64::max);
     let (_, bound_ms) = bound(report);
     let x = Axis::up_to(bound_ms.max(longest_us as f64 / 1e3), " ms");
@@ -139,7 +140,7 @@ fn waits(report: &Report, ledger: &Ledger) -> String {
         plot.name(&format!("c{region}"), name);
     }
     plot.curve("bound", &[(0.0, 0.0), (bound_ms, 100.0)]);
-    plot.name("bound", "bound, of all jobs");
+    plot.name("bound", "ideal, all jobs");
     image(TITLE, &[plot.svg])
 }
 

@@ -1,4 +1,5 @@
-//! Who gets what: the skew of the work, and the settings that stealing needs on such links.
+//! Assigns the jobs unevenly to the nodes, and chooses work-stealing settings that suit the emulated
+//! latency.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! The regions, and how far apart they are.
+//! Defines the emulated regions, the latency between them, and the node names derived from them.
 
 use std::time::Duration;
 

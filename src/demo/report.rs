@@ -1,4 +1,4 @@
-//! The outcome of a run, for programs and for people.
+//! Summarizes the results of a run as a table or as JSON, and writes the per-job rows for `--out`.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -170,8 +170,7 @@ impl TenantsReport {
         }
         let times = |ratio: Option<f64>| ratio.map_or("-".into(), |ratio| format!("{ratio:.2}"));
         format!(
-            "{}\nenqueue to outcome of the small tenant, beside the large one over alone: median {}, \
-             p99 {}\n",
+            "{}\nslowdown of the small tenant under load (enqueue to outcome): median {}, p99 {}\n",
             lines(table),
             times(self.ratio_median),
             times(self.ratio_p99),
@@ -277,7 +276,7 @@ impl Report {
         };
         line(String::new());
         line(format!(
-            "{}: {} succeeded, {} failed, {} lost, {} with two outcomes; {} run again, {} requeued",
+            "{}: {} succeeded, {} failed, {} lost, {} with two outcomes; {} rerun, {} requeued",
             counted(self.jobs as u64, "job"),
             grouped(self.succeeded),
             grouped(self.failed),
@@ -288,20 +287,20 @@ impl Report {
         ));
         if self.added + self.cancelled > 0 {
             line(format!(
-                "from the page: {} added, {} cancelled",
+                "from the web page: {} added, {} cancelled",
                 grouped(self.added),
                 grouped(self.cancelled)
             ));
         }
         line(format!(
-            "{} brought {}; converged in {}, first stolen job after {}",
+            "{} moved {}; membership converged in {}, first stolen job started after {}",
             counted(self.steals, "steal"),
             counted(self.stolen, "job"),
             milliseconds(self.converged_ms),
             milliseconds(self.first_steal_ms),
         ));
         line(format!(
-            "elapsed {}, {} of the time of all {} slots",
+            "elapsed {}, {} utilization of {} slots",
             milliseconds(self.elapsed_ms),
             self.efficiency.map_or("-".into(), |e| format!("{:.1} %", e * 100.0)),
             self.slots_per_node * self.nodes as u64,
@@ -490,9 +489,9 @@ mod tests {
                 " us-west-2 (killed)         0    1          1           0       2.0 ms    2.0 ms",
                 " total                      2    2          1           1",
                 "",
-                "2 jobs: 1 succeeded, 1 failed, 0 lost, 0 with two outcomes; 0 run again, 0 requeued",
-                "1 steal brought 1 job; converged in 700 ms, first stolen job after 2.0 ms",
-                "elapsed 25 ms, 10.0 % of the time of all 8 slots",
+                "2 jobs: 1 succeeded, 1 failed, 0 lost, 0 with two outcomes; 0 rerun, 0 requeued",
+                "1 steal moved 1 job; membership converged in 700 ms, first stolen job started after 2.0 ms",
+                "elapsed 25 ms, 10.0 % utilization of 8 slots",
             ]
         );
     }
@@ -516,7 +515,7 @@ mod tests {
                 " small, beside large     1           1.0 ms         12 ms              25 ms           25 ms",
                 " large                 100           1.0 ms         12 ms                  -               -",
                 "",
-                "enqueue to outcome of the small tenant, beside the large one over alone: median 1.25, p99 1.25",
+                "slowdown of the small tenant under load (enqueue to outcome): median 1.25, p99 1.25",
             ]
         );
     }

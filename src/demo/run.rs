@@ -1,5 +1,5 @@
-//! One run, as the parent lives it: start the nodes, give them work, hear what they do, and end
-//! them, whatever happens. Every wait has a bound.
+//! Drives one run from the parent process: starts the nodes, enqueues the jobs, processes the events that
+//! the nodes send, and stops the nodes even if the run fails. A run that makes no progress times out.
 
 mod controls;
 mod showing;
@@ -68,7 +68,7 @@ impl From<io::Error> for Stop {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Self::OutputClosed,
-            _ => Self::Failed(format!("the output cannot be written: {error}")),
+            _ => Self::Failed(format!("failed to write the output: {error}")),
         }
     }
 }
@@ -229,15 +229,15 @@ impl Run {
         for node in 0..self.nodes.len() {
             self.send_batches(node);
         }
-        let done = self.until("jobs to end", |run| run.parts.ledger.is_done()).await;
+        let done = self.until("jobs to finish", |run| run.parts.ledger.is_done()).await;
         self.parts.screen.flush_steals()?;
         self.parts.screen.end_bar();
         done?;
         if self.parts.lingers {
             self.parts
                 .screen
-                .text("the work is done, and the page stays: Ctrl-C verifies all, and ends\n")?;
-            self.until("jobs to end", |run| !run.parts.lingers && run.parts.ledger.is_done())
+                .text("all jobs have finished; the web page stays open. Press Ctrl-C to verify and exit\n")?;
+            self.until("jobs to finish", |run| !run.parts.lingers && run.parts.ledger.is_done())
                 .await?;
         }
         self.ask_statuses().await
@@ -306,7 +306,7 @@ impl Run {
         if !self.parts.ledger.is_done() {
             self.parts
                 .screen
-                .text("the last jobs are being done; a second Ctrl-C ends at once\n")?;
+                .text("waiting for the remaining jobs; press Ctrl-C again to exit immediately\n")?;
         }
         Ok(())
     }
@@ -318,7 +318,7 @@ impl Run {
 
     fn start_next(&mut self) -> Result<(), Stop> {
         let started = self.parts.fleet.start_next();
-        started.map_err(|e| Stop::Failed(format!("a node cannot be started: {e}")))
+        started.map_err(|e| Stop::Failed(format!("failed to start a node: {e}")))
     }
 
     fn ask(&mut self, node: usize, request: Request) -> u64 {
@@ -361,16 +361,18 @@ impl Run {
             // It may have been killed in the middle of a line.
             Heard::Garbled(_) if self.nodes[node].life == Life::Ending => Ok(()),
             Heard::Garbled(what) => {
-                Err(self.fault(node, &format!("says what no node says: {what}")))
+                Err(self.fault(node, &format!("sent an invalid message: {what}")))
             }
             Heard::Exited(_) if self.nodes[node].life == Life::Ending => {
                 self.nodes[node].life = Life::Down;
                 Ok(())
             }
             Heard::Exited(Ok(status)) => {
-                Err(self.fault(node, &format!("has ended by itself: {status}")))
+                Err(self.fault(node, &format!("exited unexpectedly: {status}")))
             }
-            Heard::Exited(Err(e)) => Err(self.fault(node, &format!("cannot be waited for: {e}"))),
+            Heard::Exited(Err(e)) => {
+                Err(self.fault(node, &format!("has an unknown exit status: {e}")))
+            }
         }
     }
 
@@ -419,7 +421,7 @@ impl Run {
                     self.parts.batches[node].push_front(batch);
                 }
                 None if self.nodes[node].life == Life::Ending => {}
-                _ => return Err(self.fault(node, &format!("refuses: {message}"))),
+                _ => return Err(self.fault(node, &format!("rejected a request: {message}"))),
             },
             Response::Membership { at_us, change, member, present } => {
                 self.membership(node, at_us, present as usize);
@@ -436,7 +438,9 @@ impl Run {
             Response::Missed { events } => {
                 self.untold = Some(node);
                 let name = &self.parts.names[node];
-                self.parts.screen.problem(&format!("  {name} could not tell {events} events"));
+                self.parts.screen.problem(&format!(
+                    "  {name} dropped {events} events because the demo read them too slowly"
+                ));
             }
             Response::Stopped { reason } => {
                 return Err(self.fault(node, &format!("has stopped: {reason}")));
@@ -468,7 +472,7 @@ impl Run {
                     let by = &self.parts.names[node];
                     let (buffered, interrupted) = (buffered.len(), interrupted.len());
                     self.parts.screen.live(&format!(
-                        "{by} requeues the jobs of {from}: {} that waited, {} that ran",
+                        "{by} requeues the jobs of {from}: {} queued, {} interrupted",
                         grouped(buffered as u64),
                         grouped(interrupted as u64),
                     ))?;
@@ -524,7 +528,8 @@ impl Run {
     }
 
     async fn look_up(&self, ids: &[JobId]) -> Result<Vec<JobRow>, Stop> {
-        let failed = |what: String| Stop::Failed(format!("the database does not answer: {what}"));
+        let failed =
+            |what: String| Stop::Failed(format!("failed to read jobs from the database: {what}"));
         let mut rows = Vec::with_capacity(ids.len());
         for ids in ids.chunks(LOOK_UP_JOBS) {
             let sent = self.parts.store.call(Lookup { jobs: ids.to_vec() });
@@ -554,7 +559,7 @@ impl Run {
     /// Says where things are when nothing moves.
     async fn stuck(&mut self, what: &str) -> Stop {
         let waited = self.progress.elapsed().as_secs();
-        let mut text = format!("nothing has moved for {waited} s while waiting for {what}\n");
+        let mut text = format!("no progress for {waited} s while waiting for {what}\n");
         if let Err(stop @ Stop::Interrupted(_)) = self.ask_statuses().await {
             return stop;
         }
@@ -563,15 +568,15 @@ impl Run {
             let unsent = self.parts.batches[index].len();
             let says = match (&node.status, node.life == Life::Down) {
                 (_, true) => "killed".into(),
-                (None, _) if node.addresses.is_none() => "has not said that it is ready".into(),
-                (None, _) => "does not answer".into(),
+                (None, _) if node.addresses.is_none() => "has not reported ready".into(),
+                (None, _) => "not responding".into(),
                 (Some(s), _) => format!(
                     "deque {}, running {}, sees {} nodes",
                     s.load.queued, s.load.running, node.present
                 ),
             };
             text.push_str(&format!(
-                "  {}: {says}; {ended} jobs ended, {} requests unanswered, {unsent} unsent\n",
+                "  {}: {says}; {ended} jobs finished, {} requests unanswered, {unsent} unsent\n",
                 self.parts.names[index], node.unanswered
             ));
         }
@@ -585,7 +590,7 @@ impl Run {
                 let rows: Vec<_> = JobState::ALL.into_iter().filter_map(row).collect();
                 text.push_str(&format!("  database: {}", rows.join(", ")));
             }
-            _ => text.push_str("  database: it does not answer"),
+            _ => text.push_str("  database: not responding"),
         }
         Stop::Failed(text)
     }

@@ -1,7 +1,7 @@
-//! What a person sees of a run: text, a progress bar, and a line when something happens.
+//! Prints the demo's terminal output: text, a progress bar, and live events.
 //!
-//! The bar is drawn on stderr, and only on a terminal. Text goes to stdout, or to stderr when
-//! stdout is for a program.
+//! The progress bar is drawn on stderr, and only on a terminal. Text goes to stdout, or to stderr if
+//! `--json` reserves stdout for the result.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -178,7 +178,7 @@ impl Screen {
             return Ok(());
         }
         let (steals, jobs) = (counted(untold, "more steal"), counted(untold_jobs, "job"));
-        self.live_in(Color::Cyan, &format!("{steals} brought {jobs}"))
+        self.live_in(Color::Cyan, &format!("{steals} moved {jobs}"))
     }
 
     /// A node saw a change of the membership. It is told when the first node sees it.
@@ -190,11 +190,11 @@ impl Screen {
             Change::Snapshot | Change::Updated => return Ok(()),
             Change::Joined => (Color::Green, "has joined"),
             Change::Suspected => (Color::Yellow, "is suspected"),
-            Change::Recovered => (Color::Green, "has refuted"),
+            Change::Recovered => (Color::Green, "has recovered"),
             Change::Died => (Color::Red, "is dead"),
             Change::Left => (Color::Yellow, "has left"),
             Change::Isolated => (Color::Red, "is isolated"),
-            Change::Reconnected => (Color::Green, "is answered again"),
+            Change::Reconnected => (Color::Green, "has reconnected"),
         };
         let is_of_itself = matches!(change, Change::Isolated | Change::Reconnected);
         if (by == member && !is_of_itself)
@@ -202,7 +202,7 @@ impl Screen {
         {
             return Ok(());
         }
-        self.live_in(color, &format!("{member} {words}, says {by}"))
+        self.live_in(color, &format!("{member} {words}, reported by {by}"))
     }
 
     fn paint(&self, color: Color, text: &str) -> String {

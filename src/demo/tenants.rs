@@ -1,5 +1,5 @@
-//! A run of two tenants: the small one has some jobs alone, one after another; then the large one
-//! enqueues a hundred times as many at once, and the small one goes on beside them.
+//! Schedules the jobs of `--tenants`. The small tenant first runs some jobs alone, one at a time. Then the
+//! large tenant enqueues 100 times as many at once, while the small tenant keeps enqueueing.
 
 use meshwork::Tenant;
 

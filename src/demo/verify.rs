@@ -1,4 +1,5 @@
-//! Whether the run did what it should have: the nodes' events, the database and the files agree.
+//! Verifies a run by comparing the nodes' events, the database, and digests computed directly from the
+//! files.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -99,7 +100,7 @@ pub(crate) fn verify(
         }
         let Some(outcome) = &job.outcome else {
             findings.lost += 1;
-            let state = row.map_or("not there", |row| row.state.name());
+            let state = row.map_or("missing", |row| row.state.name());
             findings.problem(format!("{}: no outcome; in the database it is {state}", name()));
             continue;
         };
@@ -112,13 +113,13 @@ pub(crate) fn verify(
                     let after = now.entry(path).or_insert_with(|| direct(path));
                     if after == before {
                         findings.problem(format!(
-                            "{}: it answered {} of {} bytes, and a direct digest is {}",
+                            "{}: the job returned digest {} ({} bytes), but the directly computed digest is {}",
                             name(),
                             answer.xxh3,
                             answer.bytes,
                             match after {
-                                Ok(after) => format!("{} of {} bytes", after.xxh3, after.bytes),
-                                Err(e) => format!("not to be had: {e}"),
+                                Ok(after) => format!("{} ({} bytes)", after.xxh3, after.bytes),
+                                Err(e) => format!("unavailable: {e}"),
                             }
                         ));
                     } else {
@@ -129,7 +130,7 @@ pub(crate) fn verify(
             Outcome::Cancelled => findings.cancelled += 1,
             Outcome::Garbled(text) => {
                 findings.failed += 1;
-                findings.problem(format!("{}: its result is no answer: {text}", name()));
+                findings.problem(format!("{}: the result is not a valid digest: {text}", name()));
             }
             Outcome::Failed(reason) => {
                 findings.failed += 1;
@@ -142,7 +143,7 @@ pub(crate) fn verify(
             }
         }
         match row {
-            None => findings.problem(format!("{}: the database does not have it", name())),
+            None => findings.problem(format!("{}: missing from the database", name())),
             Some(row) => {
                 let final_state = match outcome {
                     Outcome::Failed(_) => JobState::Dead,
@@ -153,7 +154,7 @@ pub(crate) fn verify(
                     && row.recorded.as_ref().is_some_and(|r| Outcome::from(r) == *outcome);
                 if !agrees {
                     findings.problem(format!(
-                        "{}: its node said {outcome:?}, the database says {} {:?}",
+                        "{}: the node reported {outcome:?}, but the database has {} {:?}",
                         name(),
                         row.state,
                         row.recorded

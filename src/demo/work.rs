@@ -1,4 +1,4 @@
-//! What a run has to do: the files, the jobs over them, and who does them.
+//! Validates the demo's command line and works out the input files, the number of jobs and the node names.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -31,14 +31,12 @@ impl Work {
         let kill = match &args.kill {
             None => None,
             Some(_) if names.len() < 2 => {
-                return Err("--kill: the only node's jobs would have nobody to run them; \
-                            raise --nodes"
-                    .into());
+                return Err("--kill: cannot kill the only node; set --nodes to 2 or more".into());
             }
             Some(kill) => {
                 Some(names.iter().position(|name| *name == kill.node).ok_or_else(|| {
                     format!(
-                        "--kill: there is no node {:?}; there are {}",
+                        "--kill: there is no node {:?}; the nodes are {}",
                         kill.node,
                         names.join(", ")
                     )
@@ -58,20 +56,20 @@ impl Work {
             .map_err(|e| format!("PATH: {shown}: {e}"))?;
         if found.files.is_empty() {
             return Err(format!(
-                "PATH: {shown} holds no regular file (`.git` and folders with a CACHEDIR.TAG are skipped)"
+                "PATH: {shown} contains no regular files (`.git` and directories with a CACHEDIR.TAG are skipped)"
             ));
         }
         let one_a_file = args.path.is_some() && args.jobs.is_none() && !args.tenants;
         if one_a_file && found.more {
             return Err(format!(
-                "PATH: {shown} holds more than {} files; name a smaller folder, or give --jobs",
+                "PATH: {shown} contains more than {} files; choose a smaller directory, or pass --jobs",
                 grouped(u64::from(JOBS_MAX))
             ));
         }
         let jobs = if one_a_file { found.files.len() } else { wanted };
         if args.tenants && jobs < tenants::JOBS_MIN {
             return Err(format!(
-                "--tenants: {jobs} jobs cannot be shared out a hundred to one; give --jobs {} or more",
+                "--tenants: {jobs} jobs are too few to split 100 to 1; pass --jobs {} or more",
                 tenants::JOBS_MIN
             ));
         }
@@ -83,7 +81,7 @@ impl Work {
         ];
         let named: Vec<_> = named.into_iter().flatten().flat_map(std::path::absolute).collect();
         if named.iter().collect::<BTreeSet<_>>().len() < named.len() {
-            return Err("--out, --report and --db: each needs a file of its own".into());
+            return Err("--out, --report and --db must name different files".into());
         }
         let out = args.out.as_deref().map(|path| create("--out", path, ROW_START)).transpose()?;
         if let Some(path) = &args.report {
@@ -102,7 +100,7 @@ fn create(flag: &str, path: &Path, start: &[u8]) -> Result<File, String> {
     let failed = |e: std::io::Error| format!("{flag}: {}: {e}", path.display());
     if is_something_else(path, start).map_err(failed)? {
         return Err(format!(
-            "{flag}: {} exists and holds something else; name another file",
+            "{flag}: {} exists and is not the output of an earlier demo; choose another file",
             path.display()
         ));
     }

@@ -1,4 +1,4 @@
-//! `meshwork retry`, `cancel` and `prune`: what an operator changes.
+//! Implements `meshwork retry`, `cancel` and `prune`, which modify or delete existing jobs.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -39,7 +39,8 @@ pub(crate) fn run_retry(args: RetryArgs) -> ExitCode {
         while let Some(jobs) = pages.next(LIST_MAX).await? {
             let jobs: Vec<JobId> = jobs.into_iter().map(|job| job.id).collect();
             let replayed = store.call(Replay { jobs: jobs.clone() }).await;
-            let replayed = replayed.map_err(|e| format!("{e}; {queued} jobs were queued again"))?;
+            let replayed = replayed
+                .map_err(|e| format!("{e}; {queued} jobs were requeued before this error"))?;
             queued += replayed.len();
             // Somebody else may have queued the others meanwhile.
             let others = lookup(store, &without(&jobs, &replayed)).await?;
@@ -53,7 +54,9 @@ pub(crate) fn run_retry(args: RetryArgs) -> ExitCode {
         if left == 0 {
             return Ok(ExitCode::SUCCESS);
         }
-        output::err(&format!("{left} stay dead: other jobs have their unique keys"));
+        output::err(&format!(
+            "dead jobs not requeued because other jobs hold their unique keys: {left}"
+        ));
         Ok(ExitCode::FAILURE)
     })
 }
@@ -61,8 +64,8 @@ pub(crate) fn run_retry(args: RetryArgs) -> ExitCode {
 /// Why a job in this state was not queued again.
 fn why_not_queued(state: JobState) -> &'static str {
     match state {
-        JobState::Dead | JobState::Cancelled => "another job has its unique key",
-        _ => "only dead and cancelled jobs are retried",
+        JobState::Dead | JobState::Cancelled => "another unfinished job holds its unique key",
+        _ => "only dead or cancelled jobs can be retried",
     }
 }
 
@@ -78,7 +81,7 @@ pub(crate) fn run_cancel(args: &CancelArgs) -> ExitCode {
 }
 
 fn why_not_cancelled(_: JobState) -> &'static str {
-    "only jobs that have not ended are cancelled"
+    "only unfinished jobs can be cancelled"
 }
 
 /// Tells what was done to jobs that were named, and of each other one why it was not.
@@ -106,7 +109,7 @@ async fn named(
     for id in left {
         output::err(&match known.iter().find(|row| row.id == id) {
             Some(row) => format!("{id} is {}: {}", row.state, why_not(row.state)),
-            None => format!("{id} is unknown"),
+            None => format!("{id} was not found"),
         });
     }
     Ok(ExitCode::FAILURE)
@@ -132,13 +135,15 @@ fn tell_removed(jobs: usize, json: bool) {
 /// Removes old jobs.
 pub(crate) fn run_prune(args: &PruneArgs) -> ExitCode {
     database::ask(args.store.db.as_ref(), async |store| {
-        let mut signals = Signals::new().map_err(|e| format!("signals: {e}"))?;
+        let mut signals =
+            Signals::new().map_err(|e| format!("failed to install signal handlers: {e}"))?;
         let mut removed = 0;
         for &state in &args.state {
             loop {
                 let prune = Prune { state, age: args.older_than, max: PRUNE_MAX };
                 let step = store.call(prune).await;
-                let step = step.map_err(|e| format!("{e}; {removed} jobs were removed"))?;
+                let step = step
+                    .map_err(|e| format!("{e}; {removed} jobs were removed before this error"))?;
                 removed += step;
                 if step < PRUNE_MAX {
                     break;

@@ -1,4 +1,4 @@
-//! `meshwork dead`: what jobs died of.
+//! Implements `meshwork dead`, which groups permanently failed jobs by handler and error.
 
 use std::collections::HashMap;
 use std::process::ExitCode;
@@ -65,7 +65,7 @@ pub(crate) fn run(args: &DeadArgs) -> ExitCode {
 
 fn table(causes: &[Cause], now_ms: u64) -> String {
     let mut table = new_table();
-    table.set_header(["jobs", "handler", "last", "error"]);
+    table.set_header(["jobs", "handler", "last failure", "error"]);
     for Cause { handler, error, jobs, last_ms } in causes {
         let last = format!("{} ago", show::age(now_ms, *last_ms));
         table.add_row([jobs.to_string(), handler.to_string(), last, show::in_a_line(error)]);

@@ -1,4 +1,4 @@
-//! `meshwork enqueue`: jobs for the nodes of a mesh, from the command line, a file or stdin.
+//! Implements `meshwork enqueue`, which stores one job from the command line, or many from a file or stdin.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
@@ -66,7 +66,7 @@ async fn one(
     let (owner, id) = (owner(maker), job.spec.id);
     let inserted = store.call(Insert { owner, jobs: vec![job] }).await;
     let inserted = inserted.map_err(|e| {
-        format!("{e}; whether the job is stored all the same, `meshwork jobs {id}` says")
+        format!("{e}; the job may still have been stored; check with `meshwork jobs {id}`")
     })?;
     let (id, there_before) = match inserted.first() {
         Some(Inserted::Duplicate) => (id, Some("id")),
@@ -78,7 +78,7 @@ async fn one(
     } else {
         output::out(&id.to_string());
         if let Some(what) = there_before {
-            output::err(&format!("a job of this {what} was there before; nothing was stored"));
+            output::err(&format!("a job with this {what} already exists; nothing was stored"));
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -139,7 +139,8 @@ async fn many(
     from: &Path,
     json: bool,
 ) -> Result<ExitCode, String> {
-    let mut signals = Signals::new().map_err(|e| format!("signals: {e}"))?;
+    let mut signals =
+        Signals::new().map_err(|e| format!("failed to install signal handlers: {e}"))?;
     let (input, length): (Box<dyn Read + Send>, _) = if from.as_os_str() == "-" {
         (Box::new(io::stdin()), None)
     } else {
@@ -196,7 +197,7 @@ async fn many(
             break Some(Stopped::interrupted(signal));
         }
         if stored.bad > BAD_LINES_MAX {
-            break Some(Stopped::new(1, format!("more than {BAD_LINES_MAX} lines are no jobs")));
+            break Some(Stopped::new(1, format!("more than {BAD_LINES_MAX} lines are invalid")));
         }
     };
     bar.finish_and_clear();
@@ -231,7 +232,7 @@ async fn store_all(
             Err(e) => return Err(Stopped::new(1, e.to_string())),
         };
         if failures == 0 {
-            let told = format!("{error}; this goes on by itself when the store answers again");
+            let told = format!("{error}; retrying until the store is available");
             bar.suspend(|| output::err(&told));
         }
         tokio::select! {
@@ -251,7 +252,7 @@ fn tell(stored: &Stored, stopped: Option<Stopped>, json: bool) -> ExitCode {
         output::out(&told.to_string());
     } else {
         let mut told = format!("stored: {jobs}");
-        for (n, what) in [(duplicates, "there before"), (bad, "left out")] {
+        for (n, what) in [(duplicates, "duplicates"), (bad, "skipped")] {
             if *n > 0 {
                 told.push_str(&format!(", {what}: {n}"));
             }
@@ -261,9 +262,9 @@ fn tell(stored: &Stored, stopped: Option<Stopped>, json: bool) -> ExitCode {
     match stopped {
         Some(Stopped { status, reason, unknown }) => {
             let unknown =
-                unknown.map(|last| format!("; lines {} to {last} may be stored", line + 1));
+                unknown.map(|last| format!("; lines {} to {last} may already be stored", line + 1));
             let unknown = unknown.unwrap_or_default();
-            output::err(&format!("error: {reason}; go on after line {line}{unknown}"));
+            output::err(&format!("error: {reason}; resume after line {line}{unknown}"));
             ExitCode::from(status)
         }
         None => ExitCode::from(u8::from(*bad > 0)),
@@ -288,7 +289,7 @@ fn read(
             batch.line += 1;
             batch.bytes += text.len() + rest;
             if is_cut {
-                let error = format!("it is longer than {LINE_BYTES_MAX} bytes");
+                let error = format!("the line exceeds the limit of {LINE_BYTES_MAX} bytes");
                 batch.bad.push((batch.line, error));
             } else if !text.trim_ascii().is_empty() {
                 match maker.of_line(&text) {

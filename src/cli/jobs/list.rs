@@ -1,4 +1,4 @@
-//! `meshwork jobs`: which jobs a store has, and all of one.
+//! Implements `meshwork jobs`, which lists the jobs in a store or shows one in detail.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -96,7 +96,7 @@ async fn list(store: &StoreHandle, args: &JobsArgs) -> Result<ExitCode, String> 
         print(text.as_bytes())?;
     }
     if left == 0 && pages.next(1).await?.is_some_and(|jobs| !jobs.is_empty()) {
-        output::err(&format!("there are more than {limit}; --limit 0 lists all"));
+        output::err(&format!("more jobs match than the {limit} shown; use --limit 0 to list all"));
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -1,4 +1,4 @@
-//! The commands that work on the jobs of a store, without a node.
+//! Implements the commands that manage jobs directly in the store, without starting a node.
 
 pub(crate) mod args;
 pub(crate) mod change;

@@ -1,4 +1,4 @@
-//! `meshwork queues`, `pause` and `resume`: what may begin, over the whole mesh.
+//! Implements `meshwork queues`, `pause` and `resume`. Pausing a queue affects every node of the mesh.
 
 use std::process::ExitCode;
 
@@ -22,7 +22,7 @@ pub(crate) fn run_queues(args: &QueuesArgs) -> ExitCode {
             let line = |it: &QueueStatus| json!({ "queue": it.queue, "paused_ms": it.paused_ms, "waiting": it.waiting });
             queues.iter().map(|queue| format!("{}\n", line(queue))).collect()
         } else if queues.is_empty() {
-            "no queue is paused, and none has jobs that wait\n".into()
+            "no queue is paused or has waiting jobs\n".into()
         } else {
             table(&queues, unix_ms())
         };
@@ -48,8 +48,8 @@ fn set_paused(queue: &QueueName, is_paused: bool, args: &StoreArgs) -> ExitCode 
         output::out(&if args.json {
             json!({ "queue": queue, "paused": is_paused, "changed": has_changed }).to_string()
         } else {
-            let before = if has_changed { "" } else { ", as before" };
-            format!("{queue} is {}{before}", if is_paused { "paused" } else { "not paused" })
+            let note = if has_changed { "" } else { " (no change)" };
+            format!("{queue} is {}{note}", if is_paused { "paused" } else { "not paused" })
         });
         Ok(ExitCode::SUCCESS)
     })

@@ -1,4 +1,4 @@
-//! Jobs as people and as programs read them.
+//! Formats jobs as tables, as detailed text and as JSON.
 
 use std::time::Duration;
 
@@ -59,8 +59,9 @@ pub(super) fn to_json(value: &impl Serialize) -> String {
 /// A job a line; on a narrow terminal with the rest below it, in words.
 pub(super) fn table(jobs: &[JobSummary], now_ms: u64) -> String {
     let mut table = new_table();
-    table
-        .set_header(["job", "state", "handler", "tenant", "attempts", "accepted", "then", "error"]);
+    table.set_header([
+        "job", "state", "handler", "tenant", "attempts", "accepted", "detail", "error",
+    ]);
     for job in jobs {
         table.add_row([
             job.id.to_string(),
@@ -141,16 +142,20 @@ pub(super) fn record(
         text.push_str(&format!("  {name:<10} {}\n", value.replace('\n', "\n             ")));
     }
     if !after.is_empty() {
-        text.push_str("\nafter these jobs, the first ones\n");
+        text.push_str("\nprerequisites (long lists are truncated)\n");
     }
     for (id, state) in after {
         text.push_str(&format!("  {id} {state}\n"));
     }
     if !job.errors.is_empty() {
-        text.push_str("\nattempts that failed, the last ones\n");
+        text.push_str("\nmost recent failed attempts\n");
     }
     for AttemptError { at_ms, attempt, node, error } in &job.errors {
-        text.push_str(&format!("  {} {attempt} on {node}: {}\n", time(*at_ms), clean(error)));
+        text.push_str(&format!(
+            "  {} attempt {attempt} on {node}: {}\n",
+            time(*at_ms),
+            clean(error)
+        ));
     }
     text
 }
@@ -234,7 +239,7 @@ mod tests {
         assert_eq!(
             table(&[running, dead, failed], 181_000).lines().collect::<Vec<_>>(),
             [
-                " job                                   state    handler  tenant  attempts  accepted  then          error",
+                " job                                   state    handler  tenant  attempts  accepted  detail        error",
                 " 00000000-0003-7000-8000-000000000000  running  resize   acme    1/5       3m ago    on b",
                 &format!(
                     " 00000000-0002-7000-8000-000000000000  dead     resize   acme    1/5       3m ago    ended 2m ago  {cut}"

@@ -1,4 +1,4 @@
-//! Jobs as a command line or a line of JSON has them, and as a store takes them.
+//! Validates a job given as flags or as a line of JSON, and converts it to the form that the store inserts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,7 +76,7 @@ impl Maker {
     /// The job of a command line.
     pub(super) fn of_flags(&self, arguments: &str) -> Result<NewJob, String> {
         let arguments: &RawValue = serde_json::from_str(arguments).map_err(|e| {
-            format!("ARGUMENTS: not JSON: {e}; a text needs quotes of its own: '\"a\"'")
+            format!("ARGUMENTS: not JSON: {e}; a JSON string needs its own quotes, as in '\"a\"'")
         })?;
         self.make(None, Some(arguments), &self.flags)
     }
@@ -91,7 +91,7 @@ impl Maker {
         let delay = time("delay", line.delay)?;
         let at = line.at.as_deref().map(parse_time).transpose().map_err(|e| format!("at: {e}"))?;
         if delay.is_some() && at.is_some() {
-            return Err("delay and at: a job has one of them".into());
+            return Err("delay and at cannot be used together".into());
         }
         // One that the line has stands in place of either flag.
         let has_time = delay.is_some() || at.is_some();
@@ -122,7 +122,7 @@ impl Maker {
         flags: &JobFlags,
     ) -> Result<NewJob, String> {
         let handler = handler.or_else(|| self.handler.clone());
-        let handler = handler.ok_or("handler: neither the line nor the command names one")?;
+        let handler = handler.ok_or("no handler: set `handler` in the line, or pass HANDLER")?;
         let accepted = UntypedEnqueue::new(handler.as_str(), arguments.unwrap_or(RawValue::NULL));
         let accepted = accepted.map_err(|e| e.to_string())?;
         for (what, key) in
@@ -195,7 +195,7 @@ fn unplaced(e: &serde_json::Error) -> String {
     let text = e.to_string();
     let place = format!(" at line {} column {}", e.line(), e.column());
     let what = text.strip_suffix(&place).unwrap_or(&text);
-    let kind = if e.is_data() { "" } else { "it is not JSON: " };
+    let kind = if e.is_data() { "" } else { "invalid JSON: " };
     match e.line() {
         1 => format!("{kind}{what}, at column {}", e.column()),
         // The end of the line was read too.
@@ -268,14 +268,14 @@ mod tests {
             ("", "EOF while parsing a value"),
             ("7", "invalid type: integer `7`"),
             (r#"{"handler":"a","argument":1}"#, "unknown field `argument`"),
-            (r#"{"arguments":1}"#, "handler: neither the line nor the command names one"),
+            (r#"{"arguments":1}"#, "no handler: set `handler` in the line, or pass HANDLER"),
             (r#"{"handler":"a b"}"#, "visible text"),
             (r#"{"handler":"a","id":7}"#, "invalid type"),
             (r#"{"handler":"a","delay":"soon"}"#, "delay: it is a length of time"),
-            (r#"{"handler":"a","at":"noon"}"#, "at: it is a time"),
+            (r#"{"handler":"a","at":"noon"}"#, "at: expected a timestamp"),
             (
                 r#"{"handler":"a","delay":"1s","at":"2030-01-01T06:00:00Z"}"#,
-                "a job has one of them",
+                "cannot be used together",
             ),
             (r#"{"handler":"a","max_attempts":0}"#, "max_attempts is 0"),
             (r#"{"handler":"a","timeout":"soon"}"#, "timeout: it is a length of time"),

@@ -1,4 +1,5 @@
-//! The curves of a forecast, as an SVG image: how members get to know each other, and of a crash.
+//! Plots the simulation results as SVG: how fast members discover each other, and how fast they learn of a
+//! crash.
 
 use std::time::Duration;
 
@@ -22,9 +23,9 @@ pub(crate) fn draw(runs: &[Run], period: Duration) -> String {
             .chain((0..heard.len()).map(|at| (periods(heard[at]), share(at))))
             .collect()
     });
-    let joining = panel("c0", "What members know of each other, after a start at once", joining);
-    let crash = panel("c1", "Members that know of a crash", crash);
-    image("How members get to know each other, and of a crash", &[joining, crash])
+    let joining = panel("c0", "Membership discovered after a simultaneous start", joining);
+    let crash = panel("c1", "Members that have learned of a crash", crash);
+    image("Spread of membership and crash information", &[joining, crash])
 }
 
 /// By the time in periods, a percentage.

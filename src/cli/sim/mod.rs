@@ -1,4 +1,4 @@
-//! `meshwork sim`: what a mesh of some size will do, for who plans one.
+//! Implements `meshwork sim`, which simulates the membership protocol to help plan a mesh of a given size.
 
 pub(crate) mod args;
 mod chart;

@@ -1,4 +1,4 @@
-//! The figures of several runs: medians, and how far the runs lie apart.
+//! Summarizes the simulation runs as medians and ranges, in a table or as JSON.
 
 use std::time::Duration;
 
@@ -146,44 +146,44 @@ impl Report {
     pub(crate) fn to_text(&self, args: &SimArgs) -> String {
         let runs = if args.runs == 1 { "one run".into() } else { format!("{} runs", args.runs) };
         let mut text = format!(
-            "{} members that start at once with one seed, a period of {} ms, {} % of datagrams lost; {runs}\n\n",
+            "{} members starting at once from one seed node, {} ms protocol period, {}% packet loss; {runs}\n\n",
             args.nodes,
             args.period_ms,
             args.loss * 100.0,
         );
         let mut table = new_table();
-        table.set_header(["", "periods", "seconds", "runs, in periods"]);
+        table.set_header(["", "periods", "seconds", "range (periods)"]);
         let mut times = |what: &str, figure: &Figure| {
             let seconds = figure.median().map(|periods| periods * self.period.as_secs_f64());
             let seconds = seconds.map(|seconds| format!("{seconds:.1}")).unwrap_or_default();
             table.add_row([what, &figure.text(1), &seconds, &figure.spread(1)]);
         };
-        times("all know all", &self.full_membership);
-        times("a crash is suspected, median", &self.detect[0]);
-        times("  99 of 100", &self.detect[1]);
-        times("all know of it, median", &self.disseminate[0]);
-        times("  99 of 100", &self.disseminate[1]);
+        times("full membership reached", &self.full_membership);
+        times("crash first suspected, median", &self.detect[0]);
+        times("  99th percentile", &self.detect[1]);
+        times("crash known to all, median", &self.disseminate[0]);
+        times("  99th percentile", &self.disseminate[1]);
         if args.partition > 0.0 {
-            times("all know all after a partition", &self.healed);
+            times("recovery from a partition", &self.healed);
         }
         align(&mut table, &[1, 2, 3]);
         push(&mut text, &table);
         text.push('\n');
         let mut table = new_table();
-        table.set_header(["", "median", "runs"]);
+        table.set_header(["", "median", "range"]);
         for (what, figure, decimals) in [
-            ("members called dead that live and never stood still", &self.false_positives, 0),
-            ("  by members that never stood still either", &self.false_positives_healthy, 0),
-            ("messages that a member sends in a second", &self.messages_per_s, 1),
-            ("bytes that a member sends in a second", &self.bytes_per_s, 0),
-            ("bytes that a member sends until all know all", &self.joining_bytes, 0),
+            ("healthy members wrongly declared dead", &self.false_positives, 0),
+            ("  counting only verdicts of healthy members", &self.false_positives_healthy, 0),
+            ("messages sent per member per second", &self.messages_per_s, 1),
+            ("bytes sent per member per second", &self.bytes_per_s, 0),
+            ("bytes sent per member until full membership", &self.joining_bytes, 0),
         ] {
             table.add_row([what, &figure.text(decimals), &figure.spread(decimals)]);
         }
         align(&mut table, &[1, 2]);
         push(&mut text, &table);
-        let memory = self.peak_mb.map(|mb| format!(", {mb} MB of memory")).unwrap_or_default();
-        text.push_str(&format!("\nsimulated in {} s a run{memory}\n", self.wall_s.text(1)));
+        let memory = self.peak_mb.map(|mb| format!(", {mb} MB peak memory")).unwrap_or_default();
+        text.push_str(&format!("\nsimulation took {} s per run{memory}\n", self.wall_s.text(1)));
         text
     }
 }

@@ -1,4 +1,4 @@
-//! What is done to a run from outside: by `--kill`, and by the buttons of the page.
+//! Applies interventions to a running demo: `--kill`, and the buttons on the web page.
 
 use meshwork::JobId;
 use meshwork::control::protocol::{Arrangement, Peer, Request};
@@ -40,7 +40,11 @@ impl Run {
                 self.arrange(|_| None);
                 Ok(format!("{action} is {of}"))
             }
-            _ => Err("the demo knows burst, kill and revive of a node, and stealing and latency on or off".into()),
+            _ => Err(
+                "unknown action; expected burst, kill or revive with a node name, or stealing or \
+                 latency with on or off"
+                    .into(),
+            ),
         }
     }
 
@@ -66,7 +70,7 @@ impl Run {
         if is == life {
             Ok(())
         } else {
-            Err(format!("{} is {}", self.parts.names[node], is.name()))
+            Err(format!("{} is {}, but must be {}", self.parts.names[node], is.name(), life.name()))
         }
     }
 
@@ -74,7 +78,10 @@ impl Run {
         self.expect(node, Life::Up)?;
         let jobs = plan::burst(self.parts.work);
         if self.parts.ledger.jobs.len() + jobs > JOBS_MAX as usize {
-            return Err(format!("a demo has at most {} jobs", grouped(JOBS_MAX.into())));
+            return Err(format!(
+                "the burst would exceed the demo's limit of {} jobs",
+                grouped(JOBS_MAX.into())
+            ));
         }
         let seqs = self.parts.ledger.add((0..jobs).map(|_| JobId::new()), now_us());
         // Before those that wait for their turn.
@@ -100,7 +107,7 @@ impl Run {
         self.expect(node, Life::Up)?;
         let mut others = (node + 1..self.nodes.len()).chain(0..node);
         let next = others.find(|other| self.nodes[*other].life == Life::Up);
-        let next = next.ok_or("the last node stays: its jobs would have nobody to run them")?;
+        let next = next.ok_or("cannot kill the last node: no other node could run its jobs")?;
         self.parts.fleet.kill(node);
         self.parts.ledger.nodes[node].was_killed = true;
         self.nodes[node].life = Life::Ending;
@@ -118,14 +125,14 @@ impl Run {
         self.send_batches(next);
         let [done, of] =
             [self.parts.ledger.done, self.parts.ledger.jobs.len()].map(|n| grouped(n as u64));
-        Ok(format!("{} is killed (SIGKILL) with {done} of {of} jobs done", self.parts.names[node]))
+        Ok(format!("{} was killed (SIGKILL) with {done} of {of} jobs done", self.parts.names[node]))
     }
 
     fn revive(&mut self, node: usize) -> Result<String, String> {
         self.expect(node, Life::Down)?;
-        self.parts.fleet.restart(node).map_err(|e| format!("it cannot be started: {e}"))?;
+        self.parts.fleet.restart(node).map_err(|e| format!("failed to restart the node: {e}"))?;
         self.nodes[node] = Node::default();
-        Ok(format!("{} is started again", self.parts.names[node]))
+        Ok(format!("{} is restarting", self.parts.names[node]))
     }
 
     async fn retry(&mut self, jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {

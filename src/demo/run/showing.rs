@@ -1,5 +1,7 @@
-//! What a run tells its page. Every node gives its own figures; the membership is as one of them sees it, so a killed
-//! node is shown dead when gossip has found that out.
+//! Collects the data that the demo's web page shows.
+//!
+//! Each node reports its own figures. Membership is shown as one observer node sees it, so a killed node
+//! appears dead only after the gossip protocol has detected the failure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
