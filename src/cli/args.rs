@@ -2,6 +2,10 @@
 //!
 //! The flags of the job commands, of `sim` and of the node settings are defined beside their
 //! implementations.
+//!
+//! The binary uses clap, which also generates the shell completions and man pages. The library's
+//! `worker_main` uses the smaller lexopt, because it is compiled into every application that embeds
+//! meshwork.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -3,6 +3,10 @@
 //! Each attempt runs in its own process group. Invariant: no process in that group outlives the attempt,
 //! however the attempt or the node ends. A process that leaves the group with `setsid` or `setpgid` is not
 //! killed, and cannot block the attempt from finishing.
+//!
+//! The group's leader is a shell that waits for a pipe to close and then kills the group. The kernel closes
+//! the pipe when the node exits, so even `kill -9` leaves no command running alongside the job's next
+//! attempt. A parent-death signal would need unsafe code, and would reach only one process.
 
 use std::io;
 use std::process::{ExitStatus, Stdio};

@@ -1,4 +1,7 @@
 //! Sets up logging, and OpenTelemetry trace export if the environment names a collector.
+//!
+//! Trace export requires the `otel` feature. That feature is off by default, so that running the demo does
+//! not require building an HTTP client and protobuf code.
 
 use std::io::IsTerminal;
 

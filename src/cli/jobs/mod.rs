@@ -1,4 +1,12 @@
 //! Implements the commands that manage jobs directly in the store, without starting a node.
+//!
+//! The commands therefore work while no node is running, and cost running nodes only a database
+//! transaction. They do not join a mesh, never assign the database to a mesh (`Identify`), and leave schema
+//! migrations to the nodes.
+//!
+//! A job enqueued here has no origin node to notify, and no node is woken for it: an idle node finds it at
+//! its next poll, by default within one second. Its preferred node is the owner of its key, or of its id if
+//! it has no key, on the hash ring of the nodes that hold a lease.
 
 pub(crate) mod args;
 pub(crate) mod change;
