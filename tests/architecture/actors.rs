@@ -1,4 +1,4 @@
-//! Holds the actor table of ARCHITECTURE.md against what the wiring recorded.
+//! Checks the actor tables of docs/internals/runtime.md and ARCHITECTURE.md against the wiring's record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,10 +7,13 @@ use std::time::Duration;
 use meshwork::Passes;
 use meshwork::{Mesh, WiringRecord};
 
+use crate::sources::workspace;
+
 /// The receiver of what a store is asked, whichever it is.
 const STORE: &str = "Store";
 
-const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
+/// The page with the full tables of messages and shared state.
+const RUNTIME: &str = "docs/internals/runtime.md";
 
 #[derive(Clone, Debug)]
 struct Row {
@@ -20,9 +23,10 @@ struct Row {
     sends: String,
 }
 
-/// The cells of the table whose head begins so, line by line.
-fn table<const CELLS: usize>(head: &str) -> Vec<[String; CELLS]> {
-    let table = ARCHITECTURE.split(head).nth(1).unwrap_or_else(|| panic!("no table {head}"));
+/// Returns the rows of the table in `page` whose header begins with `head`.
+fn table<const CELLS: usize>(page: &str, head: &str) -> Vec<[String; CELLS]> {
+    let text = std::fs::read_to_string(workspace().join(page)).unwrap();
+    let table = text.split(head).nth(1).unwrap_or_else(|| panic!("{page} has no table {head}"));
     let lines = table.split("\n\n").next().unwrap_or_default().lines().skip(2);
     lines
         .map(|line| {
@@ -37,7 +41,7 @@ fn table<const CELLS: usize>(head: &str) -> Vec<[String; CELLS]> {
 /// The rows of the actor table, by actor; what has no arbiter of its own is a task.
 fn rows() -> BTreeMap<String, Row> {
     let mut rows = BTreeMap::new();
-    for [actors, arbiter, bound, receives, sends, _] in table("| actor | arbiter |") {
+    for [actors, arbiter, bound, receives, sends] in table(RUNTIME, "| actor | arbiter |") {
         for actor in actors.split(", ") {
             let row = Row {
                 arbiter: arbiter.clone(),
@@ -53,7 +57,7 @@ fn rows() -> BTreeMap<String, Row> {
 
 /// What each task sends.
 fn tasks() -> BTreeMap<String, BTreeSet<(String, String)>> {
-    let tasks = table("| task | sends |").into_iter();
+    let tasks = table(RUNTIME, "| task | sends |").into_iter();
     tasks.map(|[task, sends]| (task.trim_matches('`').to_owned(), sent(&sends))).collect()
 }
 
@@ -106,11 +110,24 @@ async fn the_actor_table_says_what_the_wiring_does() {
     assert!(unknown.is_empty(), "no row says what these send: {unknown:?}");
 }
 
+#[test]
+fn the_overview_lists_the_same_actors_and_arbiters_as_the_full_table() {
+    let mut overview = BTreeMap::new();
+    for [actors, arbiter, _role] in table("ARCHITECTURE.md", "| actor | arbiter |") {
+        for actor in actors.split(", ") {
+            overview.insert(actor.trim_matches('`').to_owned(), arbiter.clone());
+        }
+    }
+    let full: BTreeMap<String, String> =
+        rows().into_iter().map(|(actor, row)| (actor, row.arbiter)).collect();
+    assert_eq!(overview, full, "ARCHITECTURE.md (left) and {RUNTIME} (right)");
+}
+
 #[actix::test]
 async fn the_table_of_shared_state_says_what_the_wiring_does() {
     let record = recorded().await;
     let mut documented = BTreeSet::new();
-    for [state, _, writers, readers] in table("| state | what it is |") {
+    for [state, _, writers, readers] in table(RUNTIME, "| state | what it is |") {
         for (holders, writes) in [(writers, true), (readers, false)] {
             for holder in holders.split(", ").filter(|holder| !holder.is_empty()) {
                 documented.insert((state.trim_matches('`').to_owned(), writes, holder.to_owned()));

@@ -1,16 +1,19 @@
-//! The flows and the invariants of ARCHITECTURE.md lead to code: each file that they name is there, and
-//! has the item that they name beside it; and its tree is the folders that there are.
+//! Checks the architecture documentation against the code: every file and item that it cites exists, and
+//! the tree in ARCHITECTURE.md lists exactly the source folders.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use walkdir::WalkDir;
 
-use crate::sources::texts;
+use crate::sources::{texts, workspace};
 
-fn architecture() -> String {
-    let found = texts(&["md"]).into_iter().find(|(path, _)| path == "ARCHITECTURE.md");
-    found.expect("the file is there").1
+const ARCHITECTURE: &str = "ARCHITECTURE.md";
+const FAILURES: &str = "docs/FAILURES.md";
+const TESTING: &str = "docs/internals/testing.md";
+
+fn read(page: &str) -> String {
+    std::fs::read_to_string(workspace().join(page))
+        .unwrap_or_else(|error| panic!("{page}: {error}"))
 }
 
 /// What stands between a heading and the next of its level or above.
@@ -44,45 +47,62 @@ fn defines(source: &str, item: &str) -> bool {
 }
 
 #[test]
-fn flows_and_invariants_lead_to_code() {
-    let text = architecture();
+fn every_cited_file_and_item_exists() {
+    let cites_code = |page: &str| {
+        [ARCHITECTURE, FAILURES].contains(&page) || page.starts_with("docs/internals/")
+    };
+    let pages: Vec<_> = texts(&["md"]).into_iter().filter(|(page, _)| cites_code(page)).collect();
+    assert!(pages.len() >= 9, "only {} pages were found", pages.len());
     let mut wrong = String::new();
-    for heading in [
-        "### A job, from `Enqueue` to its commit",
-        "### A membership change, from a datagram to the ring",
-        "### A pass, from a caller to a worker and back",
-        "### Scenarios of membership",
-        "## Invariants",
-        "## Failures",
-    ] {
-        let places = places(section(&text, heading));
-        assert!(places.len() >= 7, "{heading}: only {places:?}");
-        for (path, item) in places {
-            let full = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
-            let Ok(source) = std::fs::read_to_string(full) else {
-                wrong.push_str(&format!("{heading}: there is no {path}\n"));
+    for (page, text) in &pages {
+        for (path, item) in places(text) {
+            let Ok(source) = std::fs::read_to_string(workspace().join(path)) else {
+                wrong.push_str(&format!("{page}: there is no {path}\n"));
                 continue;
             };
             if let Some(item) = item.filter(|item| !defines(&source, item)) {
-                wrong.push_str(&format!("{heading}: {path} has no {item}\n"));
+                wrong.push_str(&format!("{page}: {path} has no {item}\n"));
             }
         }
-    }
-    let invariants = section(&text, "## Invariants");
-    for line in invariants.lines().filter(|line| line.starts_with(|char: char| char.is_numeric())) {
-        let kept = line.contains("Kept by `") && line.contains("shown by `");
-        assert!(kept, "no line keeps it, or nothing shows it: {line}");
-    }
-    let failures = section(&text, "## Failures");
-    for row in failures.lines().filter(|row| row.starts_with("| ")).skip(1) {
-        assert_eq!(places(row).iter().filter(|(_, test)| test.is_some()).count(), 1, "{row}");
     }
     assert!(wrong.is_empty(), "\n{wrong}");
 }
 
 #[test]
+fn flows_and_invariants_lead_to_code() {
+    for (page, heading) in [
+        (ARCHITECTURE, "### A job, from `Enqueue` to its commit"),
+        (ARCHITECTURE, "### A steal, from an idle node to a busy one"),
+        (ARCHITECTURE, "### A membership change, from a datagram to the ring"),
+        (ARCHITECTURE, "### A pass, from a caller to a worker and back"),
+        (ARCHITECTURE, "## Invariants"),
+        (TESTING, "### Scenarios of membership"),
+        (FAILURES, "# Failures"),
+    ] {
+        let text = read(page);
+        let places = places(section(&text, heading));
+        assert!(places.len() >= 7, "{page}, {heading}: only {places:?}");
+    }
+    let text = read(ARCHITECTURE);
+    let invariants = section(&text, "## Invariants");
+    for line in invariants.lines().filter(|line| line.starts_with(|char: char| char.is_numeric())) {
+        let is_cited = line.contains("Enforced by `") && line.contains("checked by `");
+        assert!(is_cited, "the invariant must name its code and its test: {line}");
+    }
+}
+
+#[test]
+fn every_failure_names_one_test() {
+    let text = read(FAILURES);
+    let is_row = |line: &&str| line.starts_with("| ") && !line.starts_with("| failure |");
+    for row in text.lines().filter(is_row) {
+        assert_eq!(places(row).iter().filter(|(_, test)| test.is_some()).count(), 1, "{row}");
+    }
+}
+
+#[test]
 fn the_tree_is_the_folders_that_there_are() {
-    let text = architecture();
+    let text = read(ARCHITECTURE);
     let tree = section(&text, "## Crates").split("```").nth(1).expect("a tree").to_owned();
     let mut named = BTreeSet::new();
     let mut root = "";
@@ -95,8 +115,8 @@ fn the_tree_is_the_folders_that_there_are() {
         }
     }
     let mut there = BTreeSet::new();
+    let base = workspace();
     for root in ["protocol/src", "actors/src", "src"] {
-        let base = Path::new(env!("CARGO_MANIFEST_DIR"));
         for entry in WalkDir::new(base.join(root)).min_depth(1) {
             let entry = entry.unwrap();
             // A folder of tests alone is no room of its own.
@@ -105,12 +125,10 @@ fn the_tree_is_the_folders_that_there_are() {
             let is_room =
                 |name: std::ffi::OsString| name != "tests.rs" && name != "interleavings.rs";
             if entry.file_type().is_dir() && files().any(is_room) {
-                let path = entry.path().strip_prefix(base).unwrap();
+                let path = entry.path().strip_prefix(&base).unwrap();
                 there.insert(path.display().to_string());
             }
         }
     }
-    // What is one machine's own, beside its file, is named by the file.
-    there.remove("protocol/src/jobs/outcomes");
     assert_eq!(named, there, "ARCHITECTURE.md (left) and the folders (right)");
 }
