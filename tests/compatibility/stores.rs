@@ -1,0 +1,25 @@
+//! Opens a copy of each released SQLite store, compares its jobs with the listing, and runs the open ones.
+//!
+//! The PostgreSQL store gets the same checks in `tests/system`.
+
+use std::fs;
+
+use meshwork_test_support::released::{check_store, store_file};
+
+fn check_sqlite(name: &str) {
+    let folder = tempfile::tempdir().unwrap();
+    let copy = folder.path().join("jobs.db");
+    // `fs::copy` would keep the permissions of a read-only checkout.
+    fs::write(&copy, fs::read(store_file(&format!("{name}.db"))).unwrap()).unwrap();
+    check_store(name, copy.to_str().unwrap());
+}
+
+#[test]
+fn released_sqlite_1_store_opens() {
+    check_sqlite("sqlite-1");
+}
+
+#[test]
+fn released_sqlite_6_store_opens_and_runs() {
+    check_sqlite("sqlite-6");
+}

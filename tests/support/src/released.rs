@@ -1,0 +1,386 @@
+//! Checks the current build against the stores and listings in `tests/released`.
+//!
+//! `tests/released/README.md` describes those files. The checks live in this crate because the SQLite
+//! tests and the PostgreSQL tests are in different packages.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Command, Output, Stdio};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::program::meshwork;
+use crate::wait::until;
+use crate::workspace;
+
+/// Statements about an interface, one line each, such as `meshwork jobs --json`.
+pub type Facts = BTreeSet<String>;
+
+/// Names the release whose listings `tests/released/freeze` is writing.
+const FREEZE: &str = "MESHWORK_FREEZE";
+/// A store's listing was taken at most this long after its jobs were accepted.
+const LISTED_WITHIN_MS: u64 = 60_000;
+
+/// Asserts that `current` contains every line of the file `listing` of every release.
+///
+/// # Panics
+///
+/// Panics with the missing facts, or if a release has no such listing.
+pub fn assert_nothing_removed(listing: &str, current: &Facts) {
+    assert_none_missing(listing, current, |_| false);
+}
+
+/// Works like [`assert_nothing_removed`], but also accepts a fact for which `still_holds` returns true.
+///
+/// # Panics
+///
+/// Panics with the missing facts, or if a release has no such listing.
+pub fn assert_none_missing(listing: &str, current: &Facts, still_holds: impl Fn(&str) -> bool) {
+    let released = workspace().join("tests/released");
+    if let Some(release) = std::env::var_os(FREEZE) {
+        let path = released.join(release).join(listing);
+        // An existing listing is frozen: it is checked below, and never rewritten.
+        if !path.exists() {
+            let lines: Vec<_> = current.iter().map(|fact| format!("{fact}\n")).collect();
+            fs::write(path, lines.concat()).expect("the folder of the new release is writable");
+        }
+    }
+    let entries = fs::read_dir(&released).expect("tests/released exists");
+    let releases: Vec<_> = entries
+        .map(|entry| entry.expect("tests/released is readable").path())
+        .filter(|path| path.is_dir() && !path.ends_with("stores"))
+        .collect();
+    assert!(!releases.is_empty(), "{} contains no release", released.display());
+    let mut missing = Vec::new();
+    for path in releases.iter().map(|release| release.join(listing)) {
+        let name = path.display();
+        let frozen = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{name}: {error}"));
+        assert!(!frozen.is_empty(), "{name} is empty");
+        let gone = frozen.lines().filter(|fact| !current.contains(*fact) && !still_holds(fact));
+        missing.extend(gone.map(|fact| format!("{name}: {fact}")));
+    }
+    assert!(missing.is_empty(), "released, but missing from this build:\n{}", missing.join("\n"));
+}
+
+/// A private working and runtime directory for `meshwork` commands.
+pub struct Sandbox(TempDir);
+
+impl Default for Sandbox {
+    fn default() -> Self {
+        Self(tempfile::tempdir().expect("a temporary directory can be created"))
+    }
+}
+
+impl Sandbox {
+    /// Returns the absolute path of a file in the directory.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// Returns a `meshwork` command that runs in the directory and inherits no settings.
+    pub fn command(&self, args: &[&str]) -> Command {
+        let mut command = meshwork();
+        for (name, _) in std::env::vars_os() {
+            let text = name.to_string_lossy();
+            if ["MESHWORK_", "OTEL_", "RUST_LOG"].iter().any(|prefix| text.starts_with(prefix)) {
+                command.env_remove(&name);
+            }
+        }
+        command.env("XDG_RUNTIME_DIR", self.0.path()).env("TMPDIR", self.0.path());
+        command.args(args).current_dir(self.0.path()).stdin(Stdio::null());
+        command
+    }
+
+    /// Runs a command to its end, whatever its exit status.
+    pub fn run(&self, args: &[&str]) -> Output {
+        self.command(args).output().expect("meshwork starts")
+    }
+
+    /// Runs a command and parses each line of its standard output as JSON.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the command fails.
+    pub fn json(&self, args: &[&str]) -> Vec<Value> {
+        let Output { status, stdout, stderr } = self.run(args);
+        assert!(status.success(), "{args:?}: {status}: {}", String::from_utf8_lossy(&stderr));
+        json_lines(&String::from_utf8_lossy(&stdout))
+    }
+
+    /// Starts a command in the background. Its output goes to `NAME.out` and `NAME.err`.
+    pub fn spawn(&self, name: &str, command: &mut Command) -> Process {
+        let [stdout, stderr] = ["out", "err"].map(|end| self.path(&format!("{name}.{end}")));
+        let create = |path| File::create(path).expect("the directory is writable");
+        let child = command.stdout(create(&stdout)).stderr(create(&stderr)).spawn();
+        Process { child: child.expect("meshwork starts"), stdout, stderr }
+    }
+
+    /// Starts a node on a free loopback port, and waits until it answers `meshwork status`.
+    pub fn node(&self, id: &str, args: &[&str]) -> Process {
+        let mut command = self.command(&["node", "--id", id, "--bind", "127.0.0.1:0"]);
+        let mut node = self.spawn(id, command.args(args));
+        node.wait_until("the node answers", |_| self.run(&["status", id]).status.success());
+        node
+    }
+}
+
+/// A background command, which is killed on drop.
+pub struct Process {
+    child: Child,
+    stdout: PathBuf,
+    stderr: PathBuf,
+}
+
+impl Process {
+    /// Returns the complete lines that the process has written to standard output.
+    pub fn stdout(&self) -> String {
+        complete_lines(fs::read(&self.stdout).unwrap_or_default().as_slice())
+    }
+
+    /// Returns the complete lines that the process has written to standard error.
+    pub fn stderr(&self) -> String {
+        complete_lines(fs::read(&self.stderr).unwrap_or_default().as_slice())
+    }
+
+    /// Polls `holds` until it returns true.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the process exits first, or if the deadline of [`until`] passes.
+    pub fn wait_until(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
+        until(what, || {
+            let exit = self.child.try_wait().expect("the process can be waited for");
+            assert!(exit.is_none(), "{exit:?} while waiting until {what}");
+            holds(self)
+        });
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        if std::thread::panicking() {
+            eprintln!("{}:\n{}", self.stderr.display(), self.stderr());
+        }
+    }
+}
+
+fn complete_lines(bytes: &[u8]) -> String {
+    let end = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+    String::from_utf8_lossy(&bytes[..end]).into_owned()
+}
+
+/// Parses each line as JSON.
+///
+/// # Panics
+///
+/// Panics if a line is not JSON.
+pub fn json_lines(text: &str) -> Vec<Value> {
+    let parse = |line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{line}: {error}"));
+    text.lines().map(parse).collect()
+}
+
+/// Returns the path of a file in `tests/released/stores`. Copy a store before opening it.
+pub fn store_file(name: &str) -> PathBuf {
+    workspace().join("tests/released/stores").join(name)
+}
+
+/// Compares a store with its listing, runs the unfinished jobs, and checks every outcome.
+///
+/// `db` is the `--db` argument for a copy of the store `name`, such as `sqlite-6`.
+///
+/// # Panics
+///
+/// Panics if a job differs from its listing, or does not reach the expected state.
+pub fn check_store(name: &str, db: &str) {
+    let listing = fs::read_to_string(store_file(&format!("{name}.ndjson")));
+    let listed = json_lines(&listing.expect("the store has a listing"));
+    let store = Store { sandbox: Sandbox::default(), db, listed: &listed };
+    store.migrate();
+    store.assert_has_only_the_listed_jobs();
+    listed.iter().for_each(|job| store.assert_unchanged(job));
+    store.recover_running_jobs();
+    store.run_open_jobs();
+    store.assert_has_only_the_listed_jobs();
+}
+
+struct Store<'a> {
+    sandbox: Sandbox,
+    db: &'a str,
+    listed: &'a [Value],
+}
+
+impl Store<'_> {
+    fn json(&self, args: &[&str]) -> Vec<Value> {
+        self.sandbox.json(&[args, &["--db", self.db, "--json"]].concat())
+    }
+
+    fn read(&self, job: &Value) -> Value {
+        self.json(&["jobs", text(job, "id")]).remove(0)
+    }
+
+    fn ids(&self, filter: &[&str]) -> Vec<String> {
+        sorted_ids(&self.json(&[&["jobs", "--limit", "0"], filter].concat()))
+    }
+
+    /// Starts a node that never prunes: the fixtures get older than any retention period.
+    fn node(&self, id: &str, args: &[&str]) -> Process {
+        let keep =
+            ["--retention-succeeded=none", "--retention-cancelled=none", "--retention-dead=none"];
+        self.sandbox.node(id, &[&["--db", self.db], &keep[..], args].concat())
+    }
+
+    /// Upgrades the tables, which only a node does. This node runs no jobs and lets no lease expire.
+    fn migrate(&self) {
+        drop(self.node("migration", &["--slots=0", "--lease-term=1h"]));
+    }
+
+    fn assert_has_only_the_listed_jobs(&self) {
+        assert_eq!(self.ids(&[]), sorted_ids(self.listed));
+    }
+
+    fn assert_unchanged(&self, listed: &Value) {
+        let (before, actual, after) = (unix_ms(), self.read(listed), unix_ms());
+        let mut expected = listed.clone();
+        // `due_in_ms` counts down, so compare the time that it points to.
+        if let Some(due) = earliest_due_ms(listed) {
+            let latest = due + LISTED_WITHIN_MS;
+            if after < due {
+                let range = due - after..=latest - before;
+                let due_in = actual["due_in_ms"].as_u64();
+                assert!(due_in.is_some_and(|ms| range.contains(&ms)), "not in {range:?}: {actual}");
+            } else if actual["state"] == "queued" {
+                expected["state"] = json!("queued");
+            }
+            expected["due_in_ms"] = actual["due_in_ms"].clone();
+        }
+        assert_contains(&actual, &expected, text(listed, "id"));
+    }
+
+    /// Lets the leases of the killed nodes expire.
+    ///
+    /// The short lease term keeps this quick. On a busy machine the node may lose its own lease too, so it
+    /// runs no jobs.
+    fn recover_running_jobs(&self) {
+        if self.listed.iter().any(|job| job["state"] == "running") {
+            let mut node = self.node("recovery", &["--slots=0", "--lease-term=1s"]);
+            node.wait_until("the jobs of the killed node are released", |_| {
+                self.ids(&["--state", "claimed,running"]).is_empty()
+            });
+        }
+    }
+
+    fn run_open_jobs(&self) {
+        // Each handler returns its arguments, and appends them to the file `ran`.
+        let handlers: BTreeSet<_> = self.listed.iter().map(|job| text(job, "handler")).collect();
+        let run: Vec<_> = handlers.iter().map(|name| format!("--run={name}=tee -a ran")).collect();
+        let mut args = vec!["--slots=4", "--poll-interval=50ms"];
+        args.extend(run.iter().map(String::as_str));
+        let mut node = self.node("new", &args);
+
+        let (finished, open): (Vec<_>, Vec<_>) = self.listed.iter().partition(|job| is_final(job));
+        let (timed, open): (Vec<_>, Vec<_>) =
+            open.into_iter().partition(|job| earliest_due_ms(job).is_some());
+        // The listings do not record pauses. The only paused queue of the fixtures is `reports`.
+        let (paused, ready): (Vec<_>, Vec<_>) =
+            open.into_iter().partition(|job| job["queue"] == "reports");
+
+        ready.iter().for_each(|job| self.assert_succeeds(&mut node, job));
+        for job in &paused {
+            self.assert_unchanged(job);
+        }
+        if !paused.is_empty() {
+            assert_eq!(self.json(&["resume", "reports"])[0]["changed"], true);
+        }
+        paused.iter().for_each(|job| self.assert_succeeds(&mut node, job));
+        let mut expected_runs = [ready, paused].concat();
+        for job in timed {
+            if earliest_due_ms(job).is_some_and(|due| due <= unix_ms() + LISTED_WITHIN_MS) {
+                self.assert_succeeds(&mut node, job);
+                expected_runs.push(job);
+            } else {
+                self.assert_unchanged(job);
+            }
+        }
+        finished.iter().for_each(|job| self.assert_unchanged(job));
+        self.assert_ran_once_in_order(&expected_runs);
+    }
+
+    fn assert_succeeds(&self, node: &mut Process, job: &Value) {
+        let (id, mut actual) = (text(job, "id"), Value::Null);
+        node.wait_until(&format!("job {id} has finished"), |_| {
+            actual = self.read(job);
+            is_final(&actual)
+        });
+        let mut expected = json!({
+            "state": "succeeded", "outcome": "succeeded", "owner": "new", "result": job["arguments"],
+        });
+        for key in ["handler", "tenant", "queue", "key", "priority", "accepted_ms", "arguments"] {
+            expected[key] = job[key].clone();
+        }
+        assert_contains(&actual, &expected, id);
+    }
+
+    /// Checks that exactly `jobs` ran, each after its prerequisites and its predecessors in a series.
+    fn assert_ran_once_in_order(&self, jobs: &[&Value]) {
+        let ran = json_lines(&fs::read_to_string(self.sandbox.path("ran")).unwrap_or_default());
+        assert_eq!(ran.len(), jobs.len(), "the handlers received {ran:?}");
+        let position = |job: &Value| ran.iter().position(|it| *it == job["arguments"]);
+        for job in jobs {
+            let prerequisites = job["after"].as_array().map(Vec::as_slice).unwrap_or_default();
+            for other in jobs {
+                let precedes = prerequisites.iter().any(|it| it["id"] == other["id"])
+                    || !job["serial"].is_null()
+                        && other["serial"] == job["serial"]
+                        && other["accepted_ms"].as_u64() < job["accepted_ms"].as_u64();
+                assert!(!precedes || position(other) < position(job), "out of order: {ran:?}");
+            }
+        }
+    }
+}
+
+/// Asserts that `actual` equals `expected`, except that objects at any depth may have more keys.
+fn assert_contains(actual: &Value, expected: &Value, path: &str) {
+    match (actual, expected) {
+        (Value::Object(actual), Value::Object(expected)) => {
+            for (key, expected) in expected {
+                let actual = actual.get(key).unwrap_or_else(|| panic!("{path}.{key} is missing"));
+                assert_contains(actual, expected, &format!("{path}.{key}"));
+            }
+        }
+        (Value::Array(actual), Value::Array(expected)) if actual.len() == expected.len() => {
+            for (index, (actual, expected)) in actual.iter().zip(expected).enumerate() {
+                assert_contains(actual, expected, &format!("{path}[{index}]"));
+            }
+        }
+        _ => assert_eq!(actual, expected, "{path}"),
+    }
+}
+
+/// Returns the earliest Unix time at which a job that was listed with a countdown becomes due.
+fn earliest_due_ms(listed: &Value) -> Option<u64> {
+    let due_in = listed["due_in_ms"].as_u64().filter(|ms| *ms > 0)?;
+    Some(listed["accepted_ms"].as_u64()? + due_in)
+}
+
+fn is_final(job: &Value) -> bool {
+    matches!(text(job, "state"), "succeeded" | "dead" | "cancelled")
+}
+
+fn sorted_ids(jobs: &[Value]) -> Vec<String> {
+    let mut ids: Vec<_> = jobs.iter().map(|job| text(job, "id").to_owned()).collect();
+    ids.sort();
+    ids
+}
+
+fn text<'a>(job: &'a Value, key: &str) -> &'a str {
+    job[key].as_str().unwrap_or_else(|| panic!("`{key}` is not a string in {job}"))
+}
+
+fn unix_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+}
