@@ -24,6 +24,12 @@ const INTERFACE: &str = "
     ) AS facts (fact)
     WHERE r.routine_schema = 'meshwork' AND r.routine_name = 'enqueue' AND fact IS NOT NULL";
 
+/// Keeps the jobs that were due at the time of the dump due on a machine whose clock is set before that
+/// time. On any other machine it changes nothing.
+const KEEP_DUE: &str = "
+    UPDATE meshwork.job_states SET due_ms = now.unix_ms FROM meshwork.clock() AS now
+    WHERE due_ms BETWEEN now.unix_ms AND 1798223100000";
+
 fn interface(server: &Server, database: &str) -> Facts {
     server.ask(database, INTERFACE).lines().map(Into::into).collect()
 }
@@ -35,6 +41,7 @@ fn released_postgres_1_store_opens_and_runs() {
     // A dump contains `COPY ... FROM stdin`, so psql has to read it as a script.
     let dump = fs::canonicalize(store_file("postgres-1.sql")).expect("the dump exists");
     server.ask("released", &format!("\\i '{}'", dump.display().to_string().replace('\'', "''")));
+    server.ask("released", KEEP_DUE);
     check_store("postgres-1", &server.url("released"));
     assert_nothing_removed("sql.txt", &interface(&server, "released"));
 }
