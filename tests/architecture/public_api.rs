@@ -1,9 +1,13 @@
-//! What users of `meshwork` may name, with signatures, held against a golden file: nothing becomes
-//! public, goes, or changes by accident.
+//! Checks the public API of `meshwork`: every name that a user can reach, with its signature.
 //!
-//! Follows `pub mod` and `pub use` of the root crate into the lower crates, and lists each item with
-//! its public fields, variants, methods and traits. `MESHWORK_BLESS=1 cargo test --test architecture`
-//! rewrites the file; the change then belongs into the CHANGELOG.
+//! The listing follows `pub mod` and `pub use` of the root crate into the lower crates, and shows each item
+//! with its public fields, variants, methods and traits. Two checks use it:
+//!
+//! - It must equal `tests/golden/public_api.txt`, so that nothing becomes public or changes by accident.
+//!   `MESHWORK_BLESS=1 cargo test --test architecture` rewrites that file; record the change in the CHANGELOG.
+//! - It must contain everything in `tests/released/*/public_api.txt`. Those files are never rewritten.
+//!
+//! Types that a macro defines, and items of the inline modules `fair` and `prelude`, are listed by name only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -11,9 +15,9 @@ use std::fmt::Write as _;
 use quote::ToTokens;
 use syn::{Attribute, Fields, ImplItem, Item, TraitItem, Type, UseTree, Visibility};
 
-use crate::sources::{Crate, SourceFile, crates, is_test};
+use crate::sources::{Crate, SourceFile, crates, is_test, workspace};
 
-const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/public_api.txt");
+const GOLDEN: &str = "tests/golden/public_api.txt";
 
 /// The libraries, by the name that a path begins with.
 struct Libraries(BTreeMap<String, Crate>);
@@ -44,8 +48,9 @@ impl Libraries {
             Some("crate") => (from.library, modules[1..].to_vec()),
             Some("self") => (from.library, [&from.file.module, &modules[1..]].concat()),
             Some("super") => {
-                let above = from.file.module.split_last().map(|(_, above)| above.to_vec())?;
-                (from.library, [above, modules[1..].to_vec()].concat())
+                let levels = modules.iter().take_while(|name| *name == "super").count();
+                let above = &from.file.module[..from.file.module.len().checked_sub(levels)?];
+                (from.library, [above, &modules[levels..]].concat())
             }
             Some(first) if self.0.contains_key(first) => (first, modules[1..].to_vec()),
             _ => (from.library, [&from.file.module, modules].concat()),
@@ -245,7 +250,13 @@ fn list(libraries: &Libraries, module: Module<'_>, at: &str, api: &mut BTreeMap<
             Item::Mod(child) if is_public(&child.vis) => {
                 let path = format!("{at}::{}", child.ident);
                 let names = child.content.as_ref().map(|(_, items)| items.as_slice());
-                let shown = names.unwrap_or_default().iter().map(|item| line(item) + "\n");
+                let shown = names.unwrap_or_default().iter().map(|item| {
+                    let mut bare = item.clone();
+                    if let Item::Use(item) = &mut bare {
+                        item.attrs.clear();
+                    }
+                    line(&bare) + "\n"
+                });
                 api.insert(path, shown.collect());
             }
             _ => {}
@@ -284,18 +295,23 @@ fn list(libraries: &Libraries, module: Module<'_>, at: &str, api: &mut BTreeMap<
     }
 }
 
-#[test]
-fn the_public_api_is_as_it_was() {
+/// Returns the listing of the sources: one paragraph for each public name.
+fn listing() -> String {
     let libraries = Libraries::read();
     let root = libraries.module("crate", &[]).unwrap();
     let mut api = BTreeMap::new();
     list(&libraries, root, "meshwork", &mut api);
     assert!(api.len() > 100, "only {} names: this test looks in the wrong place", api.len());
-    let text: String = api.iter().map(|(name, about)| format!("{name}\n{about}\n")).collect();
+    api.iter().map(|(name, about)| format!("{name}\n{about}\n")).collect()
+}
+
+#[test]
+fn the_public_api_is_as_it_was() {
+    let (text, path) = (listing(), workspace().join(GOLDEN));
     if std::env::var_os("MESHWORK_BLESS").is_some() {
-        std::fs::write(GOLDEN, &text).unwrap();
+        std::fs::write(&path, &text).unwrap();
     }
-    let golden = std::fs::read_to_string(GOLDEN).unwrap_or_default();
+    let golden = std::fs::read_to_string(&path).unwrap_or_default();
     let entries = |text: &str| -> BTreeSet<String> {
         text.split("\n\n").map(|entry| entry.trim().to_owned()).collect()
     };
@@ -309,4 +325,229 @@ fn the_public_api_is_as_it_was() {
         gone.concat(),
         new.concat()
     );
+}
+
+/// Splits a line of a listing into tokens, without the spellings that make no difference to a caller.
+///
+/// Module paths and trailing commas are dropped. `io::` stays, because it tells `io::Error` from other errors.
+fn tokens(line: &str) -> Vec<&str> {
+    let is_word = |c: char| c.is_alphanumeric() || c == '_' || c == '\'';
+    let (mut tokens, mut rest) = (Vec::<&str>::new(), line.trim());
+    while let Some(first) = rest.chars().next() {
+        let length = if is_word(first) {
+            rest.find(|c| !is_word(c)).unwrap_or(rest.len())
+        } else if ["::", "->", ".."].iter().any(|pair| rest.starts_with(pair)) {
+            2
+        } else {
+            first.len_utf8()
+        };
+        let (token, previous) = (&rest[..length], tokens.last().copied().unwrap_or_default());
+        rest = rest[length..].trim_start();
+        if token == "::" && previous.starts_with(char::is_lowercase) && previous != "io" {
+            tokens.pop();
+        } else if token != "," || !(rest.is_empty() || rest.starts_with([')', '}', '>', '{'])) {
+            tokens.push(token);
+        }
+    }
+    tokens
+}
+
+/// Returns the position of the first `wanted` token that is not inside brackets.
+fn find(tokens: &[&str], wanted: &str) -> Option<usize> {
+    let mut depth = 0;
+    tokens.iter().position(|token| {
+        let is_found = depth == 0 && *token == wanted;
+        match *token {
+            "(" | "[" | "{" | "<" => depth += 1,
+            ")" | "]" | "}" | ">" => depth -= 1,
+            _ => {}
+        }
+        is_found
+    })
+}
+
+/// The tokens before a pair of brackets, the comma-separated parts inside it, and the tokens after it.
+type Bracketed<'a> = (&'a [&'a str], Vec<&'a [&'a str]>, &'a [&'a str]);
+
+/// Splits `tokens` at the first pair of these brackets that is not inside other brackets.
+fn bracketed<'a>(tokens: &'a [&'a str], [open, close]: [&str; 2]) -> Option<Bracketed<'a>> {
+    let start = find(tokens, open)?;
+    let end = start + 1 + find(&tokens[start + 1..], close)?;
+    let (mut parts, mut inside) = (Vec::new(), &tokens[start + 1..end]);
+    while !inside.is_empty() {
+        let length = find(inside, ",").unwrap_or(inside.len());
+        parts.push(&inside[..length]);
+        inside = inside.get(length + 1..).unwrap_or_default();
+    }
+    Some((&tokens[..start], parts, &tokens[end + 1..]))
+}
+
+/// Returns the facts of a function. Parameter names are left out, because callers cannot use them.
+fn function_facts(tokens: &[&str]) -> Vec<String> {
+    let (head, parameters, tail) =
+        bracketed(tokens, ["(", ")"]).expect("a function has parameters");
+    let types = parameters.iter().map(|parameter| match find(parameter, ":") {
+        Some(colon) if !parameter[..colon].contains(&"self") => parameter[colon + 1..].join(" "),
+        _ => parameter.strip_prefix(&["mut"]).unwrap_or(parameter).join(" "),
+    });
+    let types = types.collect::<Vec<_>>().join(", ");
+    let provided = tail.strip_suffix(&["{", "..", "}"]);
+    let constant = head.strip_prefix(&["const"]);
+    let (head, tail) = (constant.unwrap_or(head).join(" "), provided.unwrap_or(tail).join(" "));
+    let mut facts = vec![format!("{head}({types}) {tail}").trim_end().to_owned()];
+    facts.extend(provided.map(|_| format!("{head} has a default body")));
+    facts.extend(constant.map(|_| format!("{head} is const")));
+    facts
+}
+
+/// Returns the facts of one line of a listing, such that an addition to the line only adds facts.
+fn line_facts(line: &str) -> Vec<String> {
+    let tokens = tokens(line);
+    let (mut facts, mut rest, mut is_exhaustive) = (Vec::new(), tokens.as_slice(), true);
+    while rest.first() == Some(&"#") {
+        let (_, attribute, after) = bracketed(rest, ["[", "]"]).expect("an attribute has brackets");
+        is_exhaustive &= attribute[0] != ["non_exhaustive"];
+        if let Some((["derive"], traits, _)) = bracketed(attribute[0], ["(", ")"]) {
+            // A derived trait may become a handwritten one, and the reverse.
+            facts.extend(traits.iter().map(|name| format!("impl {}", name.join(" "))));
+        }
+        rest = after;
+    }
+    let rest = rest.strip_prefix(&["pub"]).unwrap_or(rest);
+    if is_exhaustive && matches!(rest, ["struct" | "enum", ..]) {
+        facts.push("is not #[non_exhaustive]".into());
+    }
+    match (rest, bracketed(rest, ["{", "}"])) {
+        // The paragraph's name is the fact. The module that defines the item is private.
+        (["from", ..], _) => {}
+        (["fn", ..] | ["async" | "const" | "unsafe", "fn", ..], _) => {
+            facts.extend(function_facts(rest));
+        }
+        (["impl", "Deserialize", ..], _) => facts.push("impl Deserialize".into()),
+        // A struct, or a variant with named fields.
+        (_, Some((head, fields, _))) => {
+            let head = head.join(" ");
+            for (index, field) in fields.iter().enumerate().filter(|(_, it)| **it != [".."]) {
+                let field = field.strip_prefix(&["pub"]).unwrap_or(field);
+                let position =
+                    if field.contains(&":") { String::new() } else { format!("{index}: ") };
+                facts.push(format!("{head} has field {position}{}", field.join(" ")));
+            }
+            facts.push(format!("{head} {{}}"));
+        }
+        _ => facts.push(rest.join(" ")),
+    }
+    facts
+}
+
+/// Breaks a listing into single facts: one for each name, field, variant, signature and trait.
+fn facts(listing: &str) -> BTreeSet<String> {
+    let mut facts = BTreeSet::new();
+    for paragraph in listing.split("\n\n") {
+        let mut lines = paragraph.trim().lines();
+        let Some(name) = lines.next() else { continue };
+        for line in lines {
+            if line.starts_with("pub use ") {
+                let tokens = tokens(line);
+                let names = tokens.windows(2).filter(|pair| [",", "}", ";"].contains(&pair[1]));
+                let names = names.map(|pair| pair[0]).filter(|name| *name != "}");
+                facts.extend(names.map(|item| format!("{name}::{item}")));
+            } else {
+                facts.insert(name.to_owned());
+                facts.extend(line_facts(line).iter().map(|fact| format!("{name}: {fact}")));
+            }
+        }
+    }
+    facts
+}
+
+fn removed(released: &str, current: &str) -> Vec<String> {
+    facts(released).difference(&facts(current)).cloned().collect()
+}
+
+#[test]
+fn released_public_api_exists() {
+    let current = listing();
+    let folders = std::fs::read_dir(workspace().join("tests/released")).unwrap();
+    let mut releases: Vec<_> = folders.map(|entry| entry.unwrap().path()).collect();
+    releases.retain(|path| path.is_dir() && !path.ends_with("stores"));
+    assert!(!releases.is_empty(), "tests/released contains no release");
+    for path in releases.iter().map(|release| release.join("public_api.txt")) {
+        let name = path.display();
+        let released = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{name}: {e}"));
+        assert!(!released.is_empty(), "{name} is empty");
+        let gone = removed(&released, &current);
+        assert!(gone.is_empty(), "in {name}, but removed or changed:\n{}", gone.join("\n"));
+    }
+}
+
+const SAMPLE: &str = "\
+m::A
+# [derive(Clone, Debug)] struct A { pub x: Map<u8, u16>, pub y: io::Error }
+    impl fmt::Display
+    pub fn set(mut self, to: impl Fn(u8, u8) -> u8) -> Self
+
+m::E
+enum E
+    Unit
+    Pair(u8, u16)
+    Named { at: u64, }
+
+m::Id
+from private::id::Id
+
+m::T
+trait T: Send
+    fn call(&self) { .. }
+
+m::prelude
+pub use crate::{ A, E, };
+";
+
+fn removed_by(old: &str, new: &str) -> Vec<String> {
+    assert_eq!(SAMPLE.matches(old).count(), 1, "{old}");
+    removed(SAMPLE, &SAMPLE.replace(old, new))
+}
+
+#[test]
+fn additions_and_internal_changes_are_compatible() {
+    for (old, new) in [
+        ("Clone, Debug", "Clone, Copy, Debug"),
+        ("# [derive(Clone, Debug)]", "# [must_use] # [derive(Clone)] # [derive(std::fmt::Debug)]"),
+        ("pub x:", "pub w: u8, pub x:"),
+        ("io::Error }", "std::io::Error, .. }"),
+        ("    impl fmt::Display", "    impl Default\n    impl std::fmt::Display"),
+        ("pub fn set(mut self, to:", "pub const fn set(self, value:"),
+        ("-> u8) -> Self", "-> u8,) -> Self\n    pub fn get(&self)"),
+        ("    Unit", "    New\n    Unit"),
+        ("at: u64,", "at: u64, by: u8"),
+        ("private::id::Id", "other::Id"),
+        ("crate::{ A, E, };", "crate::{ A, Id };\npub use crate::inner::E;"),
+    ] {
+        assert_eq!(removed_by(old, new), [""; 0], "{old} -> {new}");
+    }
+}
+
+#[test]
+fn removals_and_changed_signatures_are_reported() {
+    let set = "m::A: fn set(self, impl Fn ( u8 , u8 ) -> u8) -> Self";
+    for (old, new, fact) in [
+        ("Clone, Debug", "Debug", "m::A: impl Clone"),
+        ("    impl fmt::Display\n", "", "m::A: impl Display"),
+        ("u8, u16>", "u8, u32>", "m::A: struct A has field x : Map < u8 , u16 >"),
+        ("pub y: io::Error", "..", "m::A: struct A has field y : io :: Error"),
+        ("mut self", "&mut self", set),
+        ("Fn(u8, u8)", "Fn(u8)", set),
+        ("-> Self", "-> Option<Self>", set),
+        ("enum E", "# [non_exhaustive] enum E", "m::E: is not #[non_exhaustive]"),
+        ("    Unit\n", "", "m::E: Unit"),
+        ("Pair(u8, u16)", "Pair(u8)", "m::E: Pair ( u8 , u16 )"),
+        ("at: u64", "when: u64", "m::E: Named has field at : u64"),
+        ("m::Id\nfrom private::id::Id\n\n", "", "m::Id"),
+        ("T: Send", "T: Send + Sync", "m::T: trait T : Send"),
+        (" { .. }", "", "m::T: fn call has a default body"),
+        ("A, E,", "A,", "m::prelude::E"),
+    ] {
+        assert_eq!(removed_by(old, new), [fact], "{old} -> {new}");
+    }
 }
