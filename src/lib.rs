@@ -114,10 +114,24 @@ struct Settings;
 #[doc = include_str!("../docs/SECURITY.md")]
 struct SecurityPage;
 
-/// Compiles the examples on the jobs page.
-#[cfg(all(doctest, feature = "periodic", feature = "postgres"))]
-#[doc = include_str!("../docs/JOBS.md")]
-struct JobsPage;
+/// Compiles the examples on the pages about jobs.
+#[cfg(doctest)]
+mod job_pages {
+    #[doc = include_str!("../docs/JOBS.md")]
+    struct Jobs;
+    #[doc = include_str!("../docs/ATTEMPTS.md")]
+    struct Attempts;
+    #[doc = include_str!("../docs/BATCHES.md")]
+    struct Batches;
+    #[doc = include_str!("../docs/TENANTS.md")]
+    struct Tenants;
+    #[cfg(feature = "postgres")]
+    #[doc = include_str!("../docs/TRANSACTIONS.md")]
+    struct Transactions;
+    #[cfg(feature = "periodic")]
+    #[doc = include_str!("../docs/PERIODIC.md")]
+    struct Periodic;
+}
 
 /// Compiles the example on the monitoring page.
 #[cfg(all(doctest, feature = "web"))]

@@ -10,8 +10,7 @@ trap 'kill -KILL $(jobs -p) 2>/dev/null || true; rm -rf "$scratch"' EXIT
 unset "${!MESHWORK_@}"
 export CARGO_TARGET_DIR=$target/newcomer CARGO_PROFILE_DEV_DEBUG=0 XDG_RUNTIME_DIR=$scratch PATH=$target/debug:$PATH
 cd "$scratch"
-mkdir .cargo
-printf '[patch.crates-io]\nmeshwork = { path = "%s" }\n' "$repo" >.cargo/config.toml
+ln -s "$repo" meshwork
 
 fail() { echo "newcomer: $*" >&2; tail -n 20 "$scratch"/*.log >&2; exit 1; }
 has() { [[ $1 == *"$2"* ]] || fail "no '$2' in: $1"; }

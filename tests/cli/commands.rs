@@ -47,7 +47,7 @@ fn a_shell_script_tells_its_outcome_by_its_status() {
     let script = Script::new(text, "");
     assert_eq!(script.run("0 --tenant acme")["result"], "it of acme");
     assert_eq!(script.run("65")["error"], "exit status: 65: attempt 1");
-    script.place.until("grep 'WARN.*failed for good.*exit status: 65.*#dead-job' log");
+    script.place.until("grep 'WARN.*failed permanently.*exit status: 65.*#dead-job' log");
     assert_eq!(
         script.run("3 --max-attempts 2")["error"],
         "exit status: 3: attempt 2 (attempt 2 of 2)"

@@ -140,10 +140,10 @@ fn without_a_word_the_demo_runs_over_this_folder() {
     let stdout = text(&output.stdout);
     assert_eq!(output.status.code(), Some(0), "{stdout}{}", text(&output.stderr));
     for says in [
-        "5 nodes of 4 slots, 4,000 jobs over 20 files of ., 20 ms of waiting each",
-        "emulated between regions, round trips of up to 326 ms; the database has none",
-        "idle nodes steal rather than claim",
-        "ap-southeast-1 has joined, says ",
+        "5 nodes with 4 slots each, 4,000 jobs over 20 files in ., 20 ms of simulated I/O per job",
+        "emulated between regions, round trips of up to 326 ms; none to the database",
+        "so idle nodes must steal to get more work",
+        "ap-southeast-1 has joined, reported by ",
         "all 5 nodes see each other after",
         " steals ",
         "4,000 jobs: 4,000 succeeded, 0 failed, 0 lost, 0 with two outcomes",
@@ -263,11 +263,11 @@ fn what_cannot_be_done_is_said_with_the_flag() {
         (
             &["--kill", "mars"],
             1,
-            "--kill: there is no node \"mars\"; there are us-east-1, us-west-2",
+            "--kill: there is no node \"mars\"; the nodes are us-east-1, us-west-2",
         ),
-        (&["--kill", "us-east-1", "--nodes", "1"], 1, "--kill: the only node"),
+        (&["--kill", "us-east-1", "--nodes", "1"], 1, "--kill: cannot kill the only node"),
         (&["--tenants", "--kill", "us-east-1"], 2, "'--tenants' cannot be used with '--kill <"),
-        (&["--tenants", "--jobs", "101"], 1, "--tenants: 101 jobs cannot be shared out"),
+        (&["--tenants", "--jobs", "101"], 1, "--tenants: 101 jobs are too few to split"),
         (&["--out", "/nowhere/out"], 1, "--out: /nowhere/out: No such file"),
         (&["--db", "/nowhere/jobs.db"], 1, "--db: "),
         (&["--db", &letter_text], 1, "--db: "),
@@ -279,7 +279,7 @@ fn what_cannot_be_done_is_said_with_the_flag() {
         assert!(stderr.contains(says), "{args:?}: {stderr}");
     }
     for (path, says) in [
-        (&*empty, "holds no regular file"),
+        (&*empty, "contains no regular files"),
         ("/nowhere", "PATH: /nowhere: No such file or directory"),
     ] {
         let output = meshwork(temp.path()).args(["demo", path]).output().expect("it runs");

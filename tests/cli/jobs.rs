@@ -23,19 +23,19 @@ fn of_a_unique_key_one_job_is_there_and_no_retry_brings_a_second() {
     tell(temp, &[&enqueue[..], &[ID]].concat());
     let (stdout, stderr, status) = run(temp, &[&enqueue[..], &[OTHER]].concat());
     assert_eq!((stdout, status), (format!("{ID}\n"), Some(0)));
-    assert_eq!(stderr, "a job of this unique key was there before; nothing was stored\n");
+    assert_eq!(stderr, "a job with this unique key already exists; nothing was stored\n");
     let shown = tell(temp, &["jobs", ID]);
     assert!(shown.contains("\n  unique     u\n  serial     s\n"), "{shown}");
     tell(temp, &["cancel", ID]);
     assert_eq!(tell(temp, &[&enqueue[..], &[OTHER]].concat()), format!("{OTHER}\n"));
     let (stdout, stderr, status) = run(temp, &["retry", ID]);
     assert_eq!((&*stdout, status), ("queued: 0\n", Some(1)));
-    assert_eq!(stderr, format!("{ID} is cancelled: another job has its unique key\n"));
+    assert_eq!(stderr, format!("{ID} is cancelled: another unfinished job holds its unique key\n"));
     let line =
         "{\"handler\":\"report\",\"unique\":\"u\"}\n{\"handler\":\"report\",\"unique\":\"v\"}\n";
     fs::write(temp.join("jobs.ndjson"), line).expect("a file");
     let stored = tell(temp, &["enqueue", "--from", "jobs.ndjson"]);
-    assert_eq!(stored, "stored: 1, there before: 1\n");
+    assert_eq!(stored, "stored: 1, duplicates: 1\n");
 }
 
 #[test]
@@ -50,21 +50,21 @@ fn the_database_is_that_of_the_nodes_of_the_same_shell() {
     assert_eq!(run(&["jobs"], "../meshwork.db"), ("no jobs\n".into(), String::new(), Some(0)));
     let (_, stderr, status) = run(&["jobs", "--db", "other.db"], "../meshwork.db");
     assert_eq!(status, Some(1));
-    assert!(stderr.starts_with("error: --db: there is no database other.db; "), "{stderr}");
+    assert!(stderr.starts_with("error: --db: database other.db does not exist; "), "{stderr}");
     let (_, stderr, status) = run(&["jobs"], "memory");
     assert_eq!(status, Some(2));
-    assert!(stderr.starts_with("error: MESHWORK_STORE: the jobs in a node's memory "), "{stderr}");
+    assert!(stderr.starts_with("error: MESHWORK_STORE: an in-memory store is only "), "{stderr}");
 }
 
 #[test]
 fn queues_are_paused_and_resumed_without_a_node() {
     let temp = database();
     let temp = temp.path();
-    assert_eq!(tell(temp, &["queues"]), "no queue is paused, and none has jobs that wait\n");
+    assert_eq!(tell(temp, &["queues"]), "no queue is paused or has waiting jobs\n");
     tell(temp, &["enqueue", "welcome", "--queue", "mail", "--id", ID]);
     tell(temp, &["enqueue", "report", "--queue", "default"]);
     assert_eq!(tell(temp, &["pause", "mail"]), "mail is paused\n");
-    assert_eq!(tell(temp, &["pause", "mail"]), "mail is paused, as before\n");
+    assert_eq!(tell(temp, &["pause", "mail"]), "mail is paused (no change)\n");
     let mut queues = lines(&tell(temp, &["queues", "--json"]));
     assert!(queues[1]["paused_ms"].take().is_u64());
     let status = |queue, waiting| json!({ "queue": queue, "paused_ms": null, "waiting": waiting });
@@ -90,7 +90,7 @@ fn a_file_of_jobs_is_stored_once_and_its_bad_lines_are_named() {
     fs::write(temp.join("jobs.ndjson"), text).expect("a file");
     let enqueue = ["enqueue", "resize", "--from", "jobs.ndjson"];
     let (stdout, stderr, status) = run(temp, &enqueue);
-    assert_eq!((&*stdout, status), ("stored: 2501, left out: 2\n", Some(1)));
+    assert_eq!((&*stdout, status), ("stored: 2501, skipped: 2\n", Some(1)));
     let named: Vec<&str> = stderr.lines().filter_map(|line| line.split(':').next()).collect();
     assert_eq!(named, ["line 2502", "line 2503"], "{stderr}");
     let (stdout, ..) = run(temp, &[&enqueue[..], &["--json"]].concat());
@@ -102,8 +102,8 @@ fn a_file_of_jobs_is_stored_once_and_its_bad_lines_are_named() {
 
     fs::write(temp.join("letter"), "Dear database,\n".repeat(300)).expect("a file");
     let (stdout, stderr, status) = run(temp, &["enqueue", "--from", "letter"]);
-    assert_eq!((stdout.starts_with("stored: 0, left out: "), status), (true, Some(1)), "{stdout}");
-    let last = "error: more than 100 lines are no jobs; go on after line 101";
+    assert_eq!((stdout.starts_with("stored: 0, skipped: "), status), (true, Some(1)), "{stdout}");
+    let last = "error: more than 100 lines are invalid; resume after line 101";
     assert_eq!((stderr.lines().count(), stderr.lines().next_back()), (102, Some(last)));
 }
 
@@ -115,8 +115,8 @@ fn a_line_that_is_too_long_is_left_out_and_those_after_it_are_stored() {
     fs::write(temp.join("jobs.ndjson"), ["{}\n", &long, "null\n", "{}\n"].concat())
         .expect("a file");
     let (stdout, stderr, status) = run(temp, &["enqueue", "resize", "--from", "jobs.ndjson"]);
-    assert_eq!((&*stdout, status), ("stored: 2, left out: 2\n", Some(1)));
-    let named = "line 2: it is longer than 2097152 bytes\n\
+    assert_eq!((&*stdout, status), ("stored: 2, skipped: 2\n", Some(1)));
+    let named = "line 2: the line exceeds the limit of 2097152 bytes\n\
                  line 3: invalid type: null, expected an object, at column 4\n";
     assert_eq!(stderr, named);
 }
@@ -133,7 +133,8 @@ fn a_line_may_wait_for_those_before_it() {
     assert_eq!(tell(temp, &["enqueue", "--from", "jobs.ndjson"]), "stored: 2\n");
     let last = tell(temp, &["enqueue", "c", "--after", &format!("{ID},{OTHER}")]);
     let shown = tell(temp, &["jobs", last.trim_end()]);
-    let after = format!("\nafter these jobs, the first ones\n  {ID} queued\n  {OTHER} scheduled\n");
+    let after =
+        format!("\nprerequisites (long lists are truncated)\n  {ID} queued\n  {OTHER} scheduled\n");
     assert!(shown.ends_with(&after), "{shown}");
     assert_eq!(tell(temp, &["cancel", ID]), "cancelled: 1\n");
     let other = lines(&tell(temp, &["jobs", OTHER, "--json"])).remove(0);
@@ -171,7 +172,7 @@ fn who_is_interrupted_is_told_what_is_stored() {
     kill_process(Pid::from_child(&enqueue), Signal::INT).expect("it is there");
     let (stdout, stderr, status) = said(&enqueue.wait_with_output().expect("it ends"));
     assert_eq!((&*stdout, status), ("stored: 3\n", Some(130)));
-    assert_eq!(stderr, "error: interrupted; go on after line 3\n");
+    assert_eq!(stderr, "error: interrupted; resume after line 3\n");
 }
 
 /// An import of three jobs into a store that refuses them, and what it says of that.
@@ -198,8 +199,7 @@ fn an_import_outlives_an_outage_of_its_store() {
     other.busy_timeout(Duration::from_secs(10)).expect("it is idle");
     let away =
         "CREATE TRIGGER away BEFORE INSERT ON jobs BEGIN SELECT RAISE(ABORT, 'no disk'); END";
-    let told = "the store failed: meshwork.db: no disk; this goes on by itself when the store answers \
-                again\n";
+    let told = "the store failed: meshwork.db: no disk; retrying until the store is available\n";
 
     other.execute_batch(away).expect("it is no node's turn");
     let (enqueue, mut stderr, line) = import_without_a_store(temp);
@@ -207,7 +207,10 @@ fn an_import_outlives_an_outage_of_its_store() {
     kill_process(Pid::from_child(&enqueue), Signal::INT).expect("it is there");
     let mut rest = String::new();
     stderr.read_to_string(&mut rest).expect("stderr is text");
-    assert_eq!(rest, "error: interrupted; go on after line 0; lines 1 to 3 may be stored\n");
+    assert_eq!(
+        rest,
+        "error: interrupted; resume after line 0; lines 1 to 3 may already be stored\n"
+    );
     let (stdout, _, status) = said(&enqueue.wait_with_output().expect("it ends"));
     assert_eq!((&*stdout, status), ("stored: 0\n", Some(130)));
 
@@ -262,7 +265,7 @@ fn a_running_node_finds_what_is_enqueued_and_the_dead_live_again() {
     tell(temp, &[&unique[..], &["--delay", "1h"]].concat());
     let (stdout, stderr, status) = run(temp, &["retry", "--dead", "--json"]);
     assert_eq!((&*stdout, status), ("{\"left\":1,\"queued\":0}\n", Some(1)));
-    assert_eq!(stderr, "1 stay dead: other jobs have their unique keys\n");
+    assert_eq!(stderr, "dead jobs not requeued because other jobs hold their unique keys: 1\n");
 }
 
 #[test]
@@ -271,13 +274,17 @@ fn what_cannot_be_done_is_told_with_what_to_do() {
     let temp = temp.path();
     fs::write(temp.join("letter"), "Dear database, ".repeat(100)).expect("a file");
     for (args, code, says) in [
-        (&["jobs", "--db", "typo.db"][..], 1, "--db: there is no database typo.db; name the one"),
-        (&["jobs", "--db", "mysql://host/jobs"], 2, "keeps no jobs in mysql databases"),
+        (
+            &["jobs", "--db", "typo.db"][..],
+            1,
+            "--db: database typo.db does not exist; pass the database",
+        ),
+        (&["jobs", "--db", "mysql://host/jobs"], 2, "does not support mysql databases"),
         (&["jobs", "--db", "letter"], 1, "--db: letter is not a SQLite database"),
         (&["jobs", "7"], 2, "[ID]"),
         (&["jobs", ID], 1, "the store has no job 019b2a5e"),
         (&["jobs", ID, "--state", "dead"], 2, "cannot be used with"),
-        (&["jobs", "--state", "asleep"], 2, "it is one of scheduled, queued, claimed, running"),
+        (&["jobs", "--state", "asleep"], 2, "expected one of scheduled, queued, claimed, running"),
         (&["jobs", "--since", "yesterday"], 2, "'--since <AGE>'"),
         (&["enqueue"], 2, "<HANDLER>"),
         (&["enqueue", "two words"], 2, "[HANDLER]"),

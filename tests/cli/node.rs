@@ -200,7 +200,7 @@ fn a_node_runs_jobs_is_looked_at_and_leaves_in_order() {
     let socket = node.socket.clone();
     let (code, said) = node.stop(Signal::TERM);
     assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("left: all running jobs have ended"), "{said}");
+    assert!(said.contains("left the mesh: all running jobs finished"), "{said}");
     assert!(!socket.exists());
     let mut rest = String::new();
     watched.read_to_string(&mut rest).expect("it prints text");
@@ -253,7 +253,7 @@ fn a_node_under_nohup_outlives_its_terminal() {
     // Were the first one taken, this would be the second, which stops it at once.
     let (code, said) = node.stop(Signal::TERM);
     assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("left: all running jobs have ended"), "{said}");
+    assert!(said.contains("left the mesh: all running jobs finished"), "{said}");
 }
 
 #[test]
@@ -331,7 +331,7 @@ fn what_no_node_can_be_started_from_is_told() {
         (&["--id", "a", "--bind", "127.0.0.1:0", "--db", "letter"], 1, "letter"),
         (&["--id", "a", "--bind", "127.0.0.1:0", "--db", "/nowhere/x"], 1, "/nowhere/x"),
         (&["--id", "a", "--bind", "127.0.0.1:0", "--seed", "nowhere"], 2, "error: --seeds: "),
-        (&["--id", "a", "--bind", "127.0.0.1:0", "--socket", "letter"], 1, "is no socket"),
+        (&["--id", "a", "--bind", "127.0.0.1:0", "--socket", "letter"], 1, "is not a socket"),
     ] {
         let output = run(temp.path(), &[&["node"], args].concat());
         let stderr = text(&output.stderr);
@@ -347,9 +347,9 @@ fn help_and_version_are_for_people() {
     for (args, says) in [
         (&["--version"][..], "meshwork 0.1.0"),
         (&["--help"], "Examples:"),
-        (&["--help"], "Run a node whose jobs are commands"),
+        (&["--help"], "Run a node that executes jobs as shell commands"),
         (&["demo", "--help"], "--kill <NODE[@PERCENT]>"),
-        (&["demo", "--help"], "Runs nodes on this machine, each a process"),
+        (&["demo", "--help"], "Starts several nodes on this machine, each in its own process"),
         (&["node", "--help"], "--seeds <VALUE>"),
         (&["status", "--help"], "--json"),
     ] {
@@ -374,7 +374,7 @@ fn two_nodes_change_their_key_by_signal_and_by_command_and_never_show_it() {
     assert_eq!(fs::metadata(&file).unwrap().mode() & 0o777, 0o600);
     let (old, new) = (fs::read_to_string(&file).unwrap(), text(&run(temp, &["keygen"]).stdout));
     assert!(old != new && new.len() == 45);
-    assert!(text(&run(temp, &["keygen", "--out", "mesh.key"]).stderr).contains("is there already"));
+    assert!(text(&run(temp, &["keygen", "--out", "mesh.key"]).stderr).contains("already exists"));
 
     let configure = |keys: &[&String], more: &str| {
         let keys: Vec<_> = keys.iter().map(|key| key.trim()).collect();
@@ -398,7 +398,7 @@ fn two_nodes_change_their_key_by_signal_and_by_command_and_never_show_it() {
         let reloaded = a.says("reloaded: ");
         assert_eq!(reloaded.contains(&format!("sends with key {old_id}")), sends_old, "{reloaded}");
         let of_b = text(&run(temp, &["reload", "b"]).stdout);
-        assert_eq!(of_b, format!("{reloaded}\nbuffer has changed: that needs a restart\n"));
+        assert_eq!(of_b, format!("{reloaded}\nbuffer has changed; restart the node to apply it\n"));
         shown += &text(&run(temp, &["status", "b"]).stdout);
         shown += &text(
             &run(temp, &["node", "--id", "b", "--config", "b.toml", "--print-config"]).stdout,
@@ -446,14 +446,14 @@ fn a_key_that_is_given_wrongly_is_refused_with_what_to_do_and_is_not_shown() {
             None,
             "--key-file: open: other users have access to it (mode 0640)",
         ),
-        (&["--key-file", "cut"], None, "--key-file: cut: line 2: these 40 characters are no key"),
-        (&["--key-file", "twice"], None, "is there twice"),
+        (&["--key-file", "cut"], None, "--key-file: cut: line 2: invalid key of 40 characters"),
+        (&["--key-file", "twice"], None, "is listed twice"),
         (&["--key-file", "empty"], None, "there is no key"),
         (&["--key-file", "gone"], None, "there is no such file"),
-        (&["--key-file", "/dev/zero"], None, "no regular file"),
-        (&["--key-file", key], None, "that is a key itself"),
-        (&["--encryption", key], None, "that is a key itself"),
-        (&["--encryption", "require"], None, "encryption is set, and there is no key"),
+        (&["--key-file", "/dev/zero"], None, "not a regular file"),
+        (&["--key-file", key], None, "the value is an encryption key"),
+        (&["--encryption", key], None, "the value is an encryption key"),
+        (&["--encryption", "require"], None, "encryption is set, but there is no key"),
         (&["--key", key], None, "all users of a machine can read a command line"),
         (&[key], None, "unexpected argument"),
         (&["--config", "open.toml"], None, "open.toml:1: other users have access"),
@@ -464,9 +464,9 @@ fn a_key_that_is_given_wrongly_is_refused_with_what_to_do_and_is_not_shown() {
         (&["--bind", &url], None, "`***`"),
         (&["--slots", &url], None, "`***`"),
         (&["--config", "good"], None, "good:1: "),
-        (&["--config", "/dev/zero"], None, "it has more than 1048576 bytes"),
+        (&["--config", "/dev/zero"], None, "the file exceeds 1048576 bytes"),
         (&[], Some(""), "MESHWORK_KEYS: keys: number 1: these 0 characters"),
-        (&[], Some(&key[..43]), "these 43 characters are no key"),
+        (&[], Some(&key[..43]), "invalid key of 43 characters"),
         (&["--key-file", "good"], Some(key), "both key_file and keys are set"),
     ] {
         let mut node = meshwork(temp, &["node", "--id", "a", "--print-config"]);

@@ -108,7 +108,9 @@ fn a_live_directory_is_shown_to_people_and_to_programs() {
     let lines: Vec<_> = said.lines().collect();
     assert_eq!(
         lines[0],
-        format!("{directory}: at most 64 workers, 16 clients of 512 slots, 64 KiB a payload")
+        format!(
+            "{directory}: up to 64 workers, 16 clients with 512 slots each, 64 KiB per payload"
+        )
     );
     assert_eq!(
         lines[6].split_whitespace().take(3).collect::<Vec<_>>(),
@@ -210,7 +212,7 @@ fn what_cannot_be_shown_is_told_and_nothing_is_made() {
             &[&torn],
             1,
             format!(
-                "error: {map}: the file is no pass file: it does not begin with the magic; stop \
+                "error: {map}: the file is not a pass file: its magic number is wrong; stop \
                  every process that uses it, and remove it"
             ),
         ),

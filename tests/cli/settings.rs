@@ -161,19 +161,19 @@ fn flags_count_more_than_the_environment_and_that_more_than_the_file() {
 fn what_is_wrong_in_a_file_is_named_with_its_line() {
     let temp = tempfile::tempdir().expect("a temporary folder");
     for (file, says) in [
-        ("db = 'jobs.db'", "1: `db` is no setting; did you mean `store`?"),
-        ("slotz = 8", "1: `slotz` is no setting; did you mean `slots`?"),
-        ("\n\nfrobnicate = 8", "3: `frobnicate` is no setting; docs/SETTINGS.md lists them"),
-        ("[swim]\nslots = 8", "2: `swim.slots` is no setting; did you mean `slots`?"),
-        ("dead = '7d'", "1: `dead` is no setting; did you mean `retention.dead`?"),
-        ("[retentoin]\ndead = '7d'", "1: `retentoin` is no setting; did you mean `retention`?"),
+        ("db = 'jobs.db'", "1: `db` is not a setting; did you mean `store`?"),
+        ("slotz = 8", "1: `slotz` is not a setting; did you mean `slots`?"),
+        ("\n\nfrobnicate = 8", "3: `frobnicate` is not a setting; see docs/SETTINGS.md"),
+        ("[swim]\nslots = 8", "2: `swim.slots` is not a setting; did you mean `slots`?"),
+        ("dead = '7d'", "1: `dead` is not a setting; did you mean `retention.dead`?"),
+        ("[retentoin]\ndead = '7d'", "1: `retentoin` is not a setting; did you mean `retention`?"),
         (
             "[tenant.acme]\nwait = 3\nwieght = 2",
-            "2: `tenant.acme.wait` is no setting; docs/SETTINGS.md lists them",
+            "2: `tenant.acme.wait` is not a setting; see docs/SETTINGS.md",
         ),
         (
             "[tenant.acme]\nwieght = 2",
-            "2: `tenant.acme.wieght` is no setting; did you mean `tenant.acme.weight`?",
+            "2: `tenant.acme.wieght` is not a setting; did you mean `tenant.acme.weight`?",
         ),
         ("[tenant.acme]\nweight = 0", "2: tenant.acme.weight is 0, must be 1 to 1000"),
         ("slots = 'many'", "1: slots: `many` is not a whole number"),
@@ -192,7 +192,7 @@ fn what_is_wrong_in_a_file_is_named_with_its_line() {
         ("poll_interval = '1ms'", "1: poll_interval is 1ms, must be 10ms or more"),
         (
             "[tenants]\nrate = 100",
-            "2: tenants.rate: `100` is not a number of jobs in a time, such as 100/1s",
+            "2: tenants.rate: `100` is not a rate in jobs per period, such as 100/1s",
         ),
         (
             "bind = 'localhost'",
@@ -202,7 +202,10 @@ fn what_is_wrong_in_a_file_is_named_with_its_line() {
             "seeds = ['a:1', 'b']",
             "1: seed: `b` is not a host with a port, like node-1:7946 or [::1]:7946",
         ),
-        ("id = 'two words'", "1: node id: a name is visible text without spaces, this one has ' '"),
+        (
+            "id = 'two words'",
+            "1: node id: a name must be visible text without spaces, but this one contains ' '",
+        ),
         ("slots = 1\nslots = 2", "2: duplicate key"),
     ] {
         fs::write(temp.path().join("node.toml"), file).expect("a file");
@@ -220,9 +223,9 @@ fn a_wrong_variable_or_flag_is_named() {
     for (name, value, says) in [
         ("MESHWORK_SLOTS", "many", "slots: `many` is not a whole number"),
         ("MESHWORK_SLOTS", "70000", "slots is 70000, must be 0 to 65536"),
-        ("MESHWORK_SLOT", "8", "it is no setting; did you mean MESHWORK_SLOTS?"),
-        ("MESHWORK_DB", "jobs.db", "it is no setting; did you mean MESHWORK_STORE?"),
-        ("MESHWORK_COLOR", "red", "it is no setting; docs/SETTINGS.md lists them"),
+        ("MESHWORK_SLOT", "8", "unknown setting; did you mean MESHWORK_SLOTS?"),
+        ("MESHWORK_DB", "jobs.db", "unknown setting; did you mean MESHWORK_STORE?"),
+        ("MESHWORK_COLOR", "red", "unknown setting; see docs/SETTINGS.md"),
     ] {
         let said = print_config(temp.path(), &["--id", "a"], &[(name, value)]);
         assert_eq!(said, Err(format!("2error: {name}: {says}\n")));
@@ -243,8 +246,8 @@ fn a_wrong_variable_or_flag_is_named() {
     let said =
         print_config(temp.path(), &["--id", "a", "--buffer", "4", "--steal-threshold", "5"], &[]);
     assert_eq!(said, Err("1error: --steal-threshold is 5, must be 0 to 4\n".into()));
-    let says = "2error: the node has no name: give it one by --id, MESHWORK_ID, or `id` in the file of \
-                --config\n";
+    let says =
+        "2error: the node has no name; set --id, MESHWORK_ID, or `id` in the settings file\n";
     assert_eq!(print_config(temp.path(), &[], &[]), Err(says.into()));
 }
 

@@ -52,9 +52,13 @@ fn a_person_gets_a_table_and_an_image() {
     let path = folder.path().join("mesh.svg");
     let (status, out, err) = sim(&["--nodes", "5", "--runs", "1", "--svg", path.to_str().unwrap()]);
     assert_eq!((status, err.as_str()), (Some(0), ""), "no bar where nobody looks");
-    for text in
-        ["5 members", "500 ms", "all know all", "a crash is suspected", "bytes that a member"]
-    {
+    for text in [
+        "5 members",
+        "500 ms",
+        "full membership reached",
+        "crash first suspected",
+        "bytes sent per member",
+    ] {
         assert!(out.contains(text), "{out}");
     }
     assert!(!out.contains("partition"), "none was asked for: {out}");
@@ -67,7 +71,7 @@ fn what_cannot_be_simulated_is_named() {
     for (args, says) in [
         (&["--nodes", "1"][..], "2..=5000"),
         (&["--nodes", "5001"], "2..=5000"),
-        (&["--loss", "5"], "it must be 0 to 0.9, such as 0.05 for 5 %"),
+        (&["--loss", "5"], "expected a fraction from 0 to 0.9, such as 0.05 for 5%"),
         (&["--stalled", "-0.1"], "'--stalled <SHARE>'"),
         (&["--churn", "NaN"], "'--churn <SHARE>'"),
         (&["--runs", "0"], "'--runs <N>'"),

@@ -63,6 +63,6 @@ fn completions_and_manuals_have_the_commands_for_people_and_no_others() {
 #[test]
 fn the_demo_does_not_stumble_over_its_own_output() {
     let place = Place::new();
-    place.says(0, "echo >file; meshwork demo --jobs 200 >out 2>err && cat out", "over 1 file of");
+    place.says(0, "echo >file; meshwork demo --jobs 200 >out 2>err && cat out", "over 1 file in");
     place.says(0, "meshwork demo --jobs 400 | tee out", "\nverified");
 }

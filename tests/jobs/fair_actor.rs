@@ -9,7 +9,7 @@ fn a_fair_actor_ends_its_turns() {
     let output = Command::new(example("fair_actor")).output().unwrap();
     let said = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{said}");
-    assert!(said.contains("beside a million messages"), "{said}");
+    assert!(said.contains("while a million messages were queued"), "{said}");
     let most = said.split("messages_max: ").nth(1).unwrap().split(',').next().unwrap();
     assert!(most.parse::<u64>().unwrap() <= 64, "{said}");
 }

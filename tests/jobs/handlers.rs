@@ -132,7 +132,9 @@ async fn a_test_runs_jobs_by_the_rules_of_a_node_and_by_its_own_clock() {
 }
 
 #[actix::test]
-#[should_panic(expected = "one `step` with 7 should wait; these do: [0]")]
+#[should_panic(
+    expected = "expected exactly one unfinished `step` job with arguments 7, found: [0]"
+)]
 async fn an_assertion_that_fails_says_what_was_enqueued_instead() {
     let test = TestMesh::start(Mesh::builder("a").job(step)).await.unwrap();
     testing::run(step, &Step(3), &test.context().build()).await.unwrap();

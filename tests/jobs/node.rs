@@ -143,7 +143,7 @@ async fn what_cannot_run_is_refused_or_fails_without_a_retry() {
     let Outcome::Failed { error, attempts: 1 } = outcome else {
         panic!("bad arguments fail at the first attempt: {outcome:?}");
     };
-    assert!(error.starts_with("arguments do not decode: "), "{error}");
+    assert!(error.starts_with("failed to decode the arguments: "), "{error}");
     let nobody = Ticket::<Add>::of(JobId::from_bytes([7; 16]));
     assert_eq!(mesh.outcome(&nobody).await, Err(OutcomeError::NoSuchJob(nobody.id())));
     mesh.shutdown(Duration::from_secs(5)).await;
@@ -221,7 +221,7 @@ async fn a_flood_is_done_to_the_last_job() {
 #[actix::test]
 async fn a_handler_without_its_data_is_found_when_the_node_starts() {
     let error = Mesh::builder("worker-1").job(add).start().await.unwrap_err();
-    assert!(error.to_string().contains("takes Data<node::Offset>"), "{error}");
+    assert!(error.to_string().contains("takes Data<jobs::node::Offset>"), "{error}");
     let error = worker().job(add).start().await.unwrap_err();
     assert_eq!(error.to_string(), "handler `add` is registered twice");
 }

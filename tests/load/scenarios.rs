@@ -263,8 +263,8 @@ fn of_64_nodes_48_agree_that_16_were_killed_while_every_processor_is_busy() {
 }
 
 #[test]
-fn the_list_stands_in_architecture() {
-    let text = include_str!("../../ARCHITECTURE.md");
+fn every_scenario_is_documented() {
+    let text = include_str!("../../docs/internals/testing.md");
     let missing = all().into_iter().filter(|scenario| !text.contains(scenario.name));
     assert_eq!(missing.map(|scenario| scenario.name).collect::<Vec<_>>(), [""; 0]);
 }

@@ -275,7 +275,10 @@ fn forker(words: &[&str]) {
     let client = join(&host, "before");
     nix::unistd::daemon(true, true).unwrap();
     let error = client.submit(&Pass::named("echo", vec![])).unwrap_err();
-    assert!(error.to_string().ends_with("open them here again"), "{error}");
+    assert!(
+        error.to_string().ends_with("open the pass directory again in this process"),
+        "{error}"
+    );
     // Most probably where the parent's mapping was, which the child does not have.
     let again = PassHost::open(Path::new(words[0]), None).unwrap();
     drop(client);
@@ -410,7 +413,7 @@ fn full_filesystem() {
         }
     };
     assert!(matches!(error, SubmitError::NoSpace(_)) && error.is_retryable(), "{error:?}");
-    let text = "no memory for the pass's bytes: No space left on device (os error 28)";
+    let text = "cannot allocate shared memory for the pass: No space left on device (os error 28)";
     assert_eq!(error.to_string(), text);
     // The worker joins and works on a full disk.
     let mut worker = start_worker(mounted.path(), &["echo"]);
@@ -453,7 +456,7 @@ fn read_only_filesystem() {
     let below = mounted.path().join("below");
     let error = PassHost::open(&below, None).unwrap_err().to_string();
     let text = format!(
-        "cannot make the directory {}: Read-only file system (os error 30)",
+        "cannot create the directory {}: Read-only file system (os error 30)",
         below.display()
     );
     assert_eq!(error, text);
@@ -480,31 +483,35 @@ fn not_a_pass_file() {
     let mut random = vec![0; 100_000];
     fastrand::Rng::with_seed(1).fill(&mut random);
     let cut =
-        |to: usize| format!("the file has {to} bytes where {whole} are needed: it was cut short");
+        |to: usize| format!("the file is truncated or damaged: expected {whole} bytes, found {to}");
     let cases = [
         (
             "empty",
             vec![],
-            "the file has 0 bytes where 4096 are needed: it was cut short".to_owned(),
+            "the file is truncated or damaged: expected 4096 bytes, found 0".to_owned(),
         ),
         (
             "one byte",
             vec![1],
-            "the file has 1 bytes where 4096 are needed: it was cut short".into(),
+            "the file is truncated or damaged: expected 4096 bytes, found 1".into(),
         ),
         ("cut after its header", good[..4_096].to_vec(), cut(4_096)),
         ("cut by a byte", good[..whole - 1].to_vec(), cut(whole - 1)),
-        ("random", random, "the file is no pass file: it does not begin with the magic".into()),
+        ("random", random, "the file is not a pass file: its magic number is wrong".into()),
         (
             "not finished",
             vec![0; whole],
-            "the file is no pass file: it does not begin with the magic".into(),
+            "the file is not a pass file: its magic number is wrong".into(),
         ),
-        ("version", version, "the file has layout 9, this program reads layout 2".into()),
+        (
+            "version",
+            version,
+            "the file has layout version 9, but this program requires version 2".into(),
+        ),
         (
             "build",
             build,
-            "the file's records are laid out differently: it was made by another build".into(),
+            "the file was created by an incompatible build: its record layout differs".into(),
         ),
         (
             "numbers",
@@ -552,8 +559,8 @@ fn another_users() {
     for given in [path.join("passes.map"), path.to_owned()] {
         std::os::unix::fs::chown(&given, Some(65_534), None).unwrap();
         let error = PassHost::open(path, None).unwrap_err().to_string();
-        let text = "belongs to user 65534, and this process to another: choose a directory of your \
-                    own";
+        let text = "is owned by another user (uid 65534); choose a directory that this process's \
+                    user owns";
         assert_eq!(error, format!("{} {text}", given.display()));
     }
     // Looking disturbs nobody.
@@ -568,8 +575,8 @@ fn removed_lock_file() {
     let locks = directory.path().join("passes.lock");
     fs::remove_file(&locks).unwrap();
     let text = format!(
-        "{} was removed while processes had it open: stop every process of the directory, and remove \
-         passes.map too",
+        "{} was removed while processes had it open; stop every process that uses the directory, \
+         then remove passes.map too",
         locks.display()
     );
     assert_eq!(PassHost::open(directory.path(), None).unwrap_err().to_string(), text);
@@ -595,8 +602,8 @@ fn another_boot_in_use() {
     file.read_exact_at(&mut byte, 32).unwrap();
     file.write_all_at(&[byte[0] ^ 1], 32).unwrap();
     let error = PassHost::open(directory.path(), None).unwrap_err().to_string();
-    let text = "is in use by a process of another boot: do machines share the directory? Choose one of \
-                this machine alone";
+    let text = "is in use by a process with a different boot id, probably on another machine; \
+                choose a directory that machines do not share";
     assert_eq!(error, format!("{} {text}", path.display()));
     drop(worker);
     // Nobody has it any more.
@@ -634,7 +641,7 @@ fn bomb() {
     let client = join(&host, "client");
     let worker = start_worker(directory.path(), &["bomb", "whose"]);
     client.submit(&Pass::named("bomb", vec![])).unwrap();
-    let said = PassOutcome::Panicked("a panic without a text".into());
+    let said = PassOutcome::Panicked("a panic without a message".into());
     assert_eq!(collect(&client, 1)[0].outcome, said);
     client.submit(&Pass::named("whose", vec![])).unwrap();
     let pid = worker.pid().to_string();

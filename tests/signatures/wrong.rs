@@ -25,9 +25,9 @@ fn blocking(_: Remind, _: String) -> Result<(), JobError> {
 
 fn main() {
     let node = || Mesh::builder("a");
-    let _ = node().job(bare); // error: a handler cannot take `Mailer` after its job
+    let _ = node().job(bare); // error: `Mailer` is not a valid handler argument
     let _ = node().job(swapped); // error: JobContext` is not a job
     let _ = node().job(other_result); // error: but it resolves to `Result<u8, JobError>`
     let _ = node().job(not_async); // error: is not a future
-    let _ = node().job_blocking(blocking); // error: a handler cannot take `String` after its job
+    let _ = node().job_blocking(blocking); // error: `String` is not a valid handler argument
 }

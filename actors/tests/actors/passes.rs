@@ -63,7 +63,10 @@ fn arguments_and_results_of_every_size_come_whole() {
         assert!(end.outcome == PassOutcome::Returned(args.into()), "{bytes} bytes");
     }
     let error = client.submit(&Pass::named("echo", vec![0; 65_537])).unwrap_err();
-    assert_eq!(error.to_string(), "the arguments have 65537 bytes, and 65536 fit");
+    assert_eq!(
+        error.to_string(),
+        "the arguments have 65537 bytes, at most 65536 are allowed; send less data or raise payload_bytes"
+    );
     client.submit(&Pass::named("long", vec![0; 65_536])).unwrap();
     assert_eq!(next(&client).outcome, PassOutcome::TooLong(65_537));
 }
@@ -401,7 +404,7 @@ fn a_name_that_would_be_cut_is_refused() {
     let host = open(directory.path());
     assert!(PassClient::join(&host, named(&"n".repeat(48))).is_ok());
     let error = PassClient::join(&host, named(&"n".repeat(49))).unwrap_err();
-    assert_eq!(error.to_string(), "the client's name has 49 bytes, and 48 fit");
+    assert_eq!(error.to_string(), "the client name has 49 bytes, at most 48 are allowed");
 }
 
 #[tokio::test]

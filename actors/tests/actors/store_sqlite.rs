@@ -161,7 +161,7 @@ fn a_database_of_a_newer_version_is_refused_and_kept() {
     assert_eq!(
         error.to_string(),
         format!(
-            "{} has version 9 of the tables, and this meshwork knows up to 6; \
+            "{} has schema version 9, but this meshwork supports only up to 6; \
              use the newer meshwork that wrote it",
             path.display()
         )
@@ -291,7 +291,7 @@ async fn a_transaction_that_fails_changes_nothing_and_says_why() {
         assert_eq!(
             error,
             StoreError::Failed(format!(
-                "{}: no turn to write among other processes: database is locked",
+                "{}: timed out waiting for another process to release the write lock: database is locked",
                 path.display()
             ))
         );
@@ -329,7 +329,7 @@ async fn a_flood_is_refused_at_a_bound_and_lease_operations_pass_it() {
     // Each is of 1,025 units. 64 of them fill the bound; then a batch of 4 is committed at once, and
     // makes room for 4.
     assert_eq!((inserted.len(), refused.len()), (68, 132));
-    assert_eq!(refused[0], Err(StoreError::Busy("64 requests wait".into())));
+    assert_eq!(refused[0], Err(StoreError::Busy("64 requests are queued".into())));
     let total = ask(&store, CountJobs).await.unwrap().total();
     assert_eq!(total, 68, "what was refused is not there");
     store.close().await;

@@ -600,10 +600,10 @@ fn a_full_table_travels_in_frames_that_fit_and_a_fuller_one_is_refused() {
     assert_eq!(read_ask(&frames), Ok(request));
 
     members.push(widest_member(MEMBERS_MAX));
-    let over = Err(StreamError::Unexpected("a member table over its bound"));
+    let over = Err(StreamError::Unexpected("the member table exceeds the size limit"));
     assert_eq!(read_ask(&request_frames(&Request::Tell { members: members.clone() })), over);
     let answer = Response::State { members, highest: None };
-    let over = Err(StreamError::Unexpected("a member table over its bound"));
+    let over = Err(StreamError::Unexpected("the member table exceeds the size limit"));
     assert_eq!(read_answer(&response_frames(&answer)), over);
 }
 

@@ -271,16 +271,16 @@ mod tests {
             (r#"{"arguments":1}"#, "no handler: set `handler` in the line, or pass HANDLER"),
             (r#"{"handler":"a b"}"#, "visible text"),
             (r#"{"handler":"a","id":7}"#, "invalid type"),
-            (r#"{"handler":"a","delay":"soon"}"#, "delay: it is a length of time"),
+            (r#"{"handler":"a","delay":"soon"}"#, "delay: expected a length of time"),
             (r#"{"handler":"a","at":"noon"}"#, "at: expected a timestamp"),
             (
                 r#"{"handler":"a","delay":"1s","at":"2030-01-01T06:00:00Z"}"#,
                 "cannot be used together",
             ),
             (r#"{"handler":"a","max_attempts":0}"#, "max_attempts is 0"),
-            (r#"{"handler":"a","timeout":"soon"}"#, "timeout: it is a length of time"),
+            (r#"{"handler":"a","timeout":"soon"}"#, "timeout: expected a length of time"),
             (r#"{"handler":"a","timeout":"0s"}"#, "timeout is less than 1 ms"),
-            (r#"{"handler":"a","expires_in":"1"}"#, "expires_in: it is a length of time"),
+            (r#"{"handler":"a","expires_in":"1"}"#, "expires_in: expected a length of time"),
         ] {
             let error = maker.of_line(line.as_bytes()).unwrap_err();
             assert!(error.contains(says), "{line}: {error}");

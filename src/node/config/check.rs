@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(check(|_| {}), "fine");
         assert_eq!(
             check(|c| c.id = "a b".into()),
-            "node id: a name is visible text without spaces, this one has ' '"
+            "node id: a name must be visible text without spaces, but this one contains ' '"
         );
         assert!(check(|c| c.bind = "localhost".into()).starts_with("bind: `localhost` is not"));
         assert!(check(|c| c.bind = "0.0.0.0:1".into()).contains("not a loopback address"));

@@ -116,7 +116,10 @@ async fn a_closure_and_workers_can_come_later() {
     let added = worker.send(AddWorkers(2)).await.unwrap().unwrap();
     assert_eq!(added, [WorkerIndex(1), WorkerIndex(2)]);
     let full = worker.send(AddWorkers(64)).await.unwrap().unwrap_err();
-    assert_eq!(full.to_string(), "all 64 places for workers are taken by living processes");
+    assert_eq!(
+        full.to_string(),
+        "the pass directory is full: it allows 64 workers, and all are alive"
+    );
     passes.shutdown(Duration::from_secs(5)).await;
 }
 

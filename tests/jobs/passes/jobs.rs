@@ -111,8 +111,8 @@ async fn a_job_runs_in_another_process_and_its_result_is_typed() {
         panic!()
     };
     assert!(
-        error.starts_with("the result has 70")
-            && error.ends_with("the passes of this machine carry"),
+        error.starts_with("the job's result is 70")
+            && error.ends_with("payload limit (Geometry::payload_bytes)"),
         "{error}"
     );
     drained(mesh, directory.path()).await;
@@ -128,11 +128,11 @@ async fn a_handler_that_aborts_its_process_is_tried_again_and_the_node_lives() {
     let events = mesh.job_events(64);
     let ticket = mesh.enqueue(Enqueue::new(&Abort { times: 2 })).await.unwrap();
     assert_eq!(mesh.outcome(&ticket).await.unwrap(), Outcome::Succeeded(3));
-    assert_eq!(failures(events).await, ["the worker process died while it ran the job"; 2]);
+    assert_eq!(failures(events).await, ["the worker process died while running the job"; 2]);
 
     // With no attempt left it has failed, and says why.
     let ticket = mesh.enqueue(Enqueue::new(&Abort { times: 9 }).max_attempts(1)).await.unwrap();
-    let error = "the worker process died while it ran the job".into();
+    let error = "the worker process died while running the job".into();
     assert_eq!(mesh.outcome(&ticket).await.unwrap(), Outcome::Failed { error, attempts: 1 });
     for process in &mut processes {
         assert_eq!(process.ended().0.signal(), Some(Signal::ABORT.as_raw()));
@@ -208,7 +208,7 @@ async fn a_job_waits_for_a_worker_by_its_retries() {
             break error.unwrap();
         }
     };
-    assert_eq!(error, "no worker process of this machine has the handler");
+    assert_eq!(error, "no worker process on this machine has a handler for this job");
     let worker = Workers::of(directory.path()).start("late");
     let outcome = mesh.outcome(&ticket).await.unwrap();
     assert_eq!(outcome, Outcome::Succeeded(Squared { square: 25, pid: worker.pid() }));
@@ -238,7 +238,7 @@ async fn a_node_that_does_not_start_leaves_no_one_in_the_directory() {
     let nowhere = Mesh::builder("a").passes(passes(Path::new("/dev/null/passes")));
     let error = nowhere.start().await.unwrap_err();
     assert!(
-        error.to_string().starts_with("cannot make the directory /dev/null/passes: "),
+        error.to_string().starts_with("cannot create the directory /dev/null/passes: "),
         "{error}"
     );
 }

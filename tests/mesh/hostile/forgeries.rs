@@ -201,7 +201,7 @@ async fn a_stranger_at_the_address_of_a_seed_learns_nothing_and_stops_no_start()
     let in_the_clear = b"\0\0\0\x05mw\x05\0\0".to_vec();
     let forged = [&b"\0\0\0\x47mw\x05\x9b"[..], &[7; 0x43]].concat();
     for (reply, why) in [
-        (Vec::new(), "no answer in time"),
+        (Vec::new(), "timed out waiting for a response"),
         (vec![0, 1, 0, 0], "does not speak meshwork"),
         (in_the_clear, "forged"),
         (forged, "forged"),

@@ -69,21 +69,21 @@ async fn stops_in(folder: &Path, before: &[&dyn Fn(&Path)], strike: impl FnOnce(
 #[actix::test]
 async fn a_node_whose_database_is_taken_away_refuses_jobs_and_stops() {
     let deleted = stops_after(|folder| fs::remove_file(folder.join("jobs.db")).unwrap()).await;
-    assert!(deleted.contains("jobs.db was taken away"), "{deleted}");
+    assert!(deleted.contains("jobs.db was removed or moved"), "{deleted}");
     let moved =
         |folder: &Path| fs::rename(folder.join("jobs.db"), folder.join("other.db")).unwrap();
-    assert!(stops_after(moved).await.contains("taken away"));
+    assert!(stops_after(moved).await.contains("removed or moved"));
     let replaced = |folder: &Path| {
         fs::copy(folder.join("jobs.db"), folder.join("backup")).unwrap();
         fs::rename(folder.join("backup"), folder.join("jobs.db")).unwrap();
     };
     assert!(stops_after(replaced).await.contains("replaced by another file"));
     let log = |folder: &Path| fs::remove_file(folder.join("jobs.db-wal")).unwrap();
-    assert!(stops_after(log).await.contains("jobs.db-wal was taken away"));
+    assert!(stops_after(log).await.contains("jobs.db-wal was removed or moved"));
     let index = |folder: &Path| fs::remove_file(folder.join("jobs.db-shm")).unwrap();
-    assert!(stops_after(index).await.contains("jobs.db-shm was taken away"));
+    assert!(stops_after(index).await.contains("jobs.db-shm was removed or moved"));
     let all = |folder: &Path| fs::rename(folder, folder.with_file_name("elsewhere")).unwrap();
-    assert!(stops_after(all).await.contains("taken away"));
+    assert!(stops_after(all).await.contains("removed or moved"));
 }
 
 /// Moves what is in the log to the database's file, as any process of a mesh does now and then.
@@ -106,13 +106,13 @@ fn write_over(path: &Path, bytes: &[u8]) {
 
 #[actix::test]
 async fn a_node_whose_database_is_written_over_refuses_jobs_and_stops() {
-    let over = "was written over while it was in use";
+    let over = "was overwritten while it was in use";
     let emptied = stops_after(|folder| write_over(&folder.join("jobs.db"), b"")).await;
     assert!(emptied.contains(over) && emptied.contains("jobs.db"), "{emptied}");
     let garbage = |folder: &Path| write_over(&folder.join("jobs.db"), &[b'?'; 1 << 16]);
     assert!(stops_after(garbage).await.contains(over));
     let log = |folder: &Path| write_over(&folder.join("jobs.db-wal"), &[0; 1 << 16]);
-    assert!(stops_after(log).await.contains("jobs.db-wal was written over"));
+    assert!(stops_after(log).await.contains("jobs.db-wal was overwritten"));
 
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup");
@@ -161,7 +161,7 @@ async fn a_node_whose_file_system_is_unmounted_refuses_jobs_and_stops() {
     // Lazily: a file system in use is not unmounted otherwise.
     let unmount = |folder: &Path| umount2(folder, MntFlags::MNT_DETACH).unwrap();
     let reason = stops_in(folder.path(), &[], unmount).await;
-    assert!(reason.contains("jobs.db was taken away"), "{reason}");
+    assert!(reason.contains("jobs.db was removed or moved"), "{reason}");
 }
 
 #[actix::test]
@@ -196,5 +196,5 @@ async fn what_is_no_database_is_said_to_be_none() {
     let error = node("one", folder.path()).start().await.unwrap_err().to_string();
     assert!(error.contains("its version is 0") && !error.contains("CREATE TABLE"), "{error}");
     let null = Mesh::builder("one").store(Store::sqlite("/dev/null")).start().await.unwrap_err();
-    assert!(null.to_string().contains("no regular file"), "{null}");
+    assert!(null.to_string().contains("not a regular file"), "{null}");
 }

@@ -130,19 +130,23 @@ fn a_log_tells_the_story_of_a_mesh_each_part_once() {
         command.spawn().unwrap()
     };
     let mut other = start();
-    until("the join is logged", || told("joined", "other") == 1);
+    until("the join is logged", || told("member joined", "other") == 1);
     other.kill().unwrap();
     other.wait().unwrap();
-    until("the death is logged", || told("died", "other") == 1);
-    assert_eq!(told("suspected", "other"), 1);
-    until("the reaping is logged", || told("a lease was reaped", "") == 1);
+    until("the death is logged", || told("member declared dead", "other") == 1);
+    assert_eq!(told("member is suspected", "other"), 1);
+    until("the reaping is logged", || told("reaped the expired lease", "") == 1);
     let mut other = start();
-    until("the return is logged", || told("came back", "other") == 1);
+    until("the return is logged", || told("member rejoined", "other") == 1);
     signal(&other, Signal::TERM);
     assert_eq!(ends(&mut other).code(), Some(0));
-    until("the leave is logged", || told("left", "other") == 1);
+    until("the leave is logged", || told("member left", "other") == 1);
     signal(&teller, Signal::TERM);
     assert_eq!(ends(&mut teller).code(), Some(0));
     assert_eq!((told("draining", ""), told("drained", "")), (1, 1));
-    assert_eq!((told("joined", "other"), told("died", "other")), (1, 1), "each once");
+    assert_eq!(
+        (told("member joined", "other"), told("member declared dead", "other")),
+        (1, 1),
+        "each once"
+    );
 }

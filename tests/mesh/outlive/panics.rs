@@ -130,7 +130,7 @@ async fn an_attempt_that_panics_anywhere_ends_and_its_slot_comes_back() {
     let builder = node("one", folder.path()).slots(1);
     let builder = builder.job_with(mine, short.clone()).job_with(extracting, short);
     let mesh = builder.start().await.unwrap();
-    let none = "a panic without a text";
+    let none = "a panic without a message";
     let cases = [
         (Place::Call, "before the first poll"),
         (Place::Poll, "in poll"),

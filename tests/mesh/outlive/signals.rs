@@ -122,6 +122,6 @@ fn a_server_that_ends_the_system_first_is_told_of() {
     let started = start(folder.path(), "run", 600_000);
     signal(&started.0, Signal::INT);
     let said = rest(started);
-    assert!(said.contains("the System ended before the node did"), "{said}");
+    assert!(said.contains("the actix System stopped before the node was shut down"), "{said}");
     assert!(said.contains("false false"), "{said}");
 }

@@ -224,7 +224,7 @@ async fn a_stopped_process_is_no_crash_and_a_killed_one_is() {
         })
         .await;
         let said = last_error().await.unwrap();
-        assert_eq!(said, "its node's lease ran out while it ran");
+        assert_eq!(said, "interrupted by the expiry of its node's lease");
         child.signal(Signal::CONT);
         child.await_line("begun ");
     }

@@ -27,7 +27,7 @@ async fn a_blocked_thread_is_named_and_a_silent_store_costs_only_readiness() {
     for (arbiter, live, words, ready) in [
         (tenant, 200, ": tenant-0", 200),
         (work, 503, ": work", 503),
-        (store, 200, "all 4 answer", 503),
+        (store, 200, "all 4 threads respond", 503),
     ] {
         let (_release, held) = std::sync::mpsc::channel::<()>();
         arbiter.spawn_fn(move || assert!(held.recv().is_err()));
@@ -54,7 +54,7 @@ async fn a_node_is_ready_from_its_join_until_it_drains() {
     says(&page, "/metrics", 200, "meshwork_jobs_started_total{node=\"a\"} 1").await;
     tokio::join!(mesh.shutdown(LIMIT), async {
         says(&page, "/readyz", 503, "draining").await;
-        says(&page, "/healthz", 200, "answer").await;
+        says(&page, "/healthz", 200, "threads respond").await;
         RELEASE.notify_one();
     });
     says(&page, "/healthz", 503, "stopped").await;

@@ -13,6 +13,7 @@ pub mod harness;
 pub mod passes;
 pub mod postgres;
 pub mod program;
+pub mod released;
 pub mod role;
 pub mod specimens;
 #[cfg(feature = "actors")]

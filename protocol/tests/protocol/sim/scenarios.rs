@@ -1,5 +1,5 @@
 //! The list of scenarios, played by the simulator: 200 seeds each, and 20 of large meshes.
-//! Real nodes play the same list in `tests/scenarios.rs` of the root crate.
+//! Real nodes play the same list in `tests/load/scenarios.rs` of the root crate.
 
 use meshwork_protocol::sim::for_seeds;
 use meshwork_protocol::sim::scenario::all;

@@ -102,7 +102,7 @@ pub fn manage_jobs(db: &[&str]) {
     assert_eq!(tell(&args), format!("{ID}\n"));
     let (stdout, stderr, status) = run(&args);
     assert_eq!((&*stdout, status), (&*format!("{ID}\n"), Some(0)));
-    assert_eq!(stderr, "a job of this id was there before; nothing was stored\n");
+    assert_eq!(stderr, "a job with this id already exists; nothing was stored\n");
     let later = ["enqueue", "report", "--at", "2100-01-01T00:00:00Z", "--json", "--id", OTHER];
     assert_eq!(tell(&later), format!("{{\"duplicate\":false,\"id\":\"{OTHER}\"}}\n"));
 
@@ -127,7 +127,7 @@ pub fn manage_jobs(db: &[&str]) {
     assert_eq!(ids(&["--tenant", "acme", "--since", "1h"]), [ID]);
     assert_eq!(ids(&["--older-than", "1h"]), [""; 0]);
     let (_, stderr, _) = run(&["jobs", "--limit", "1"]);
-    assert_eq!(stderr, "there are more than 1; --limit 0 lists all\n");
+    assert_eq!(stderr, "more jobs match than the 1 shown; use --limit 0 to list all\n");
 
     let shown = tell(&["jobs", ID]);
     let shown: Vec<&str> = shown.lines().filter(|line| !line.contains("accepted")).collect();
@@ -149,14 +149,14 @@ pub fn manage_jobs(db: &[&str]) {
     let (stdout, stderr, status) = run(&["cancel", OTHER, ID, "--json"]);
     let told = format!("{{\"cancelled\":1,\"ids\":[\"{OTHER}\"]}}\n");
     assert_eq!((stdout, status), (told, Some(1)));
-    let why = "only jobs that have not ended are cancelled";
+    let why = "only unfinished jobs can be cancelled";
     assert_eq!(stderr, format!("{ID} is cancelled: {why}\n"));
     assert_eq!(tell(&["retry", ID]), "queued: 1\n");
     let unknown = OTHER.replace('2', "3");
     let (stdout, stderr, status) = run(&["retry", ID, &unknown]);
     assert_eq!((&*stdout, status), ("queued: 0\n", Some(1)));
-    let why = "only dead and cancelled jobs are retried";
-    assert_eq!(stderr, format!("{ID} is queued: {why}\n{unknown} is unknown\n"));
+    let why = "only dead or cancelled jobs can be retried";
+    assert_eq!(stderr, format!("{ID} is queued: {why}\n{unknown} was not found\n"));
     assert_eq!(tell(&["prune", "--older-than", "1h"]), "removed: 0\n");
     assert_eq!(tell(&["prune", "--older-than", "0s", "--state", "dead"]), "removed: 0\n");
     assert_eq!(tell(&["prune", "--older-than", "0s"]), "removed: 1\n");

@@ -133,8 +133,10 @@ pub(super) async fn what_runs_at_most_once_is_over_by_whatever_cuts_it_off(t: Su
     let reaped = ask(&t.store, reaped).await.unwrap().unwrap();
     assert_eq!((reaped.buffered, reaped.dead), (vec![id(4)], vec![id(3)]));
     assert_eq!(ask(&t.store, Retire { owner: b }).await, Ok(1));
-    let [lapsed, stopped] =
-        ["its node's lease ran out while it ran", "cut off by the stop of its node"];
+    let [lapsed, stopped] = [
+        "interrupted by the expiry of its node's lease",
+        "interrupted by the shutdown of its node",
+    ];
     assert_eq!(
         recorded(&t, [1, 3, 5]).await,
         [
@@ -166,7 +168,7 @@ pub(super) async fn a_lapse_is_no_crash(t: Subject) {
         token = job.token.0;
     }
     let row = &ask(&t.store, Lookup { jobs: vec![id(1)] }).await.unwrap()[0];
-    assert_eq!(row.last_error.as_deref(), Some("its node's lease ran out while it ran"));
+    assert_eq!(row.last_error.as_deref(), Some("interrupted by the expiry of its node's lease"));
 }
 
 pub(super) async fn a_lease_ends_as_it_was_foretold(t: Subject) {

@@ -330,7 +330,8 @@ fn check(rows: &[JobRow], runs: &Runs, database: &Database) -> Tally {
                 tally.succeeded += 1;
             }
             Some(Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. }) => {
-                let reasons = ["interrupted by the crash", "its node's lease ran out"];
+                let reasons =
+                    ["interrupted by the crash", "interrupted by the expiry of its node's lease"];
                 let is_stated = reasons.iter().any(|reason| error.starts_with(reason));
                 assert!(is_stated, "{row:?} is dead for no fault of its nodes");
                 tally.dead += 1;

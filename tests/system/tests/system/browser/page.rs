@@ -60,7 +60,7 @@ async fn the_demo_is_watched_and_played_with_and_still_verifies() {
     tab.prefers("color-scheme", "dark").await;
     tab.screenshot("demo-killed").await;
     tab.press("#stealing").await;
-    tab.press("[aria-label='Bring back: us-east-1']").await;
+    tab.press("[aria-label='Restart: us-east-1']").await;
     tab.until("all('#members .alive').length == 5").await;
     tab.press("#latency").await;
     tab.until("parseFloat(text('#members [data-key=ap-southeast-1] td:nth-child(5)')) < 140").await;
@@ -110,9 +110,9 @@ async fn in_an_app_it_asks_for_the_token_shows_names_as_text_and_reconnects() {
     };
     let (port, server, dashboard) = app(0);
     tab.open(&format!("http://127.0.0.1:{port}/a/mesh")).await;
-    tab.shows("#connection", "a token is needed").await;
+    tab.shows("#connection", "a token is required").await;
     tab.write("#sign-in input", "a-guess").await;
-    tab.shows("#connection", "the token is wrong").await;
+    tab.shows("#connection", "the token is invalid").await;
     tab.write("#sign-in input", TOKEN).await;
     tab.until("all('#members .alive').length == 2").await;
     let refusals = tab.complaints();
@@ -122,7 +122,7 @@ async fn in_an_app_it_asks_for_the_token_shows_names_as_text_and_reconnects() {
     tab.screenshot("node").await;
 
     tab.view("jobs").await;
-    tab.shows("#listed", "No such jobs").await;
+    tab.shows("#listed", "No matching jobs").await;
     let dead = Enqueue::new(&Script(Some(ERROR.into()), u64::MAX)).key("k").tenant("<i>");
     let dead = mesh.enqueue(dead).await.unwrap();
     mesh.outcome(&dead).await.unwrap();
@@ -158,7 +158,7 @@ async fn in_an_app_it_asks_for_the_token_shows_names_as_text_and_reconnects() {
 
     dashboard.close();
     server.stop(true).await;
-    tab.shows("#connection", "Cut off since").await;
+    tab.shows("#connection", "Disconnected since").await;
     let _again = app(port);
     tab.shows("#connection", "Live").await;
     tab.complaints();
@@ -183,11 +183,11 @@ async fn a_pass_is_seen_while_it_runs() {
     let call = mesh.passes().unwrap().call(Pass::named("resize", b"".as_slice()));
     let (called, ()) = tokio::join!(call, async {
         tab.shows("#passes-summary", "1 running").await;
-        tab.shows("#workers", "beats0resize").await;
+        tab.shows("#workers", "ok0resize").await;
         tab.screenshot("passes").await;
         release.send(Vec::new()).unwrap();
     });
     called.unwrap();
-    tab.shows("#workers", "beats1nothing").await;
+    tab.shows("#workers", "ok1idle").await;
     tab.close().await;
 }

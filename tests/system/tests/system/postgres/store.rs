@@ -66,7 +66,7 @@ async fn tables_of_another_version_are_refused_or_left_alone() {
     SERVER.ask(&database, "UPDATE meshwork.store SET version = 99");
     let error = connect(PostgresOptions::new(&url).unwrap()).await.err().unwrap();
     assert!(
-        error.to_string().contains("has version 99 of the tables, and this meshwork knows up to")
+        error.to_string().contains("has schema version 99, but this meshwork supports only up to")
     );
 }
 
@@ -116,7 +116,9 @@ async fn another_database_under_the_same_name_is_not_written_to() {
     SERVER.create(&database, None);
     open(&SERVER.url(&database)).await;
     let renewed = ask(&store, Renew { owner: a.clone() }).await;
-    assert!(matches!(&renewed, Err(StoreError::Gone(reason)) if reason.contains("another store")));
+    assert!(
+        matches!(&renewed, Err(StoreError::Gone(reason)) if reason.contains("a different store"))
+    );
     let inserted = ask(&store, Insert { owner: a, jobs: vec![unclaimed(spec(1), "a")] }).await;
     assert!(matches!(inserted, Err(StoreError::Gone(_))));
     assert_eq!(SERVER.ask(&database, "SELECT count(*) FROM meshwork.jobs"), "0");
@@ -437,7 +439,7 @@ async fn a_node_whose_tables_were_removed_is_told_that_they_are_gone() {
     let renewed = ask(&t.store, Renew { owner: a }).await;
     for gone in [renewed.map(drop), ask(&t.store, insert).await.map(drop)] {
         assert!(
-            matches!(&gone, Err(StoreError::Gone(why)) if why.contains("no store any more")),
+            matches!(&gone, Err(StoreError::Gone(why)) if why.contains("no longer contains the meshwork schema")),
             "{gone:?}"
         );
     }
