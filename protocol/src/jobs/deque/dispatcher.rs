@@ -20,9 +20,7 @@
 //! keeps out a job of higher priority: if no permit is free, the newest job of the lowest priority
 //! is released to the store.
 
-mod accept;
 mod effect;
-mod room;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -38,8 +36,8 @@ use super::spilled::Spilled;
 use super::unserved::UnservedWatch;
 use crate::fair::{AtLimit, HeldUp, Overload, Sharing};
 use crate::handlers::{HandlerSet, HandlersDigest};
-use crate::id::{HandlerName, JobId, NodeId, Owner, Tenant};
-use crate::job::{Claim, ClaimedJob, JobSpec};
+use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Tenant};
+use crate::job::{Claim, ClaimedJob, Due, JobSpec};
 use crate::jobs::nudge::Nudge;
 use crate::jobs::placement::{KnownHandlers, Placement, Refusal};
 use crate::limits::{
@@ -47,6 +45,7 @@ use crate::limits::{
 };
 use crate::load::Load;
 use crate::machine::Machine;
+use crate::store::Inserted;
 use crate::time::Instant;
 
 pub use effect::{Effect, Input, OfferPlan, Plan, Source};
@@ -239,6 +238,23 @@ impl Dispatcher {
         self.counters
     }
 
+    /// The places that each tenant has.
+    pub fn depths(&self) -> Vec<(Tenant, usize)> {
+        self.deque.depths().map(|(tenant, jobs)| (tenant.clone(), jobs)).collect()
+    }
+
+    /// How long it takes now until the store has a job that is accepted, in whole milliseconds, at least 1.
+    pub fn insert_time(&self, now: Instant) -> Duration {
+        self.insert_time.get(now)
+    }
+
+    /// The sets of handlers of the present members, this node included.
+    pub fn handlers_of_members(&self) -> Vec<HandlersDigest> {
+        self.placement.runners().digests().into_iter().collect()
+    }
+
+    // Calls that return an answer immediately.
+
     /// Accepts `jobs`, all or none, and says how each is to be inserted. None of a tenant is accepted whose
     /// jobs wait for longer than its options allow. The plans come back in
     /// [`Input::Inserted`], whatever became of the insert.
@@ -290,28 +306,34 @@ impl Dispatcher {
         Ok(specs.into_iter().map(|spec| self.plan(now, spec, now_unix_ms)).collect())
     }
 
-    /// Says who is at a limit, before anything that a claim may follow from.
-    fn tell_at_limit(&mut self) {
-        let at_limit = self.deque.take_at_limit().unwrap_or_else(|| (*self.at_limit).clone());
-        let at_limit = AtLimit { kinds: self.held_up.clone(), ..at_limit };
-        if at_limit != *self.at_limit {
-            self.at_limit = Arc::new(at_limit);
-            self.effects.push_back(Effect::AtLimit(self.at_limit.clone()));
-        }
-    }
-
-    fn nudge_self(&mut self, nudge: Nudge) {
+    /// Acquires permits for one who knows where work is, without waiting for [`Effect::Idle`]. 0 when
+    /// the deque is above its mark, or full, or closed; an `Idle` follows when that has changed.
+    ///
+    /// For a job of priority `above` there is one permit whenever a job here has a lower priority: if
+    /// none is free, that job gives way.
+    pub fn acquire(&mut self, above: Option<i16>) -> usize {
         self.tell_at_limit();
-        self.effects.push_back(Effect::NudgeSelf(nudge));
+        if self.is_low() {
+            let permits = self.acquire_some();
+            self.armed |= permits == 0;
+            if permits > 0 {
+                return permits;
+            }
+        }
+        let lowest = self.deque.lowest().filter(|_| !self.closed);
+        let Some(above) = above.filter(|above| lowest.is_some_and(|lowest| lowest < *above)) else {
+            return 0;
+        };
+        let acquired = self.capacity.acquire_one(self.taken())
+            || (self.give_way(|deque| deque.pop_below(above))
+                && self.capacity.acquire_one(self.taken()));
+        usize::from(acquired)
     }
 
-    fn runs_here(&self, handler: &HandlerName) -> bool {
-        self.placement.runners().here(handler)
-    }
-
-    /// The sets of handlers of the present members, this node included.
-    pub fn handlers_of_members(&self) -> Vec<HandlersDigest> {
-        self.placement.runners().digests().into_iter().collect()
+    /// The same to claim jobs from the store: the permits, and how many of the jobs their claim may start.
+    pub fn acquire_to_claim(&mut self, above: Option<i16>) -> (usize, usize) {
+        let permits = self.acquire(above);
+        (permits, self.reserve_starts(permits))
     }
 
     /// Offers jobs to a thief: half of those that can be stolen and that it runs, up to `max` and the largest batch,
@@ -333,28 +355,6 @@ impl Dispatcher {
         self.offer(now, thief, max.min(even))
     }
 
-    fn offer(&mut self, now: Instant, thief: &Owner, max: usize) -> OfferPlan {
-        let expires_after = self.config.offer_expiry;
-        let empty = OfferPlan { offer: 0, jobs: Vec::new(), expires_after };
-        if self.closed || thief.node == self.me {
-            return empty;
-        }
-        let runners = self.placement.runners();
-        let runs = |handler: &HandlerName| runners.runs(&thief.node, handler);
-        let half = self.deque.stealable_where(runs).div_ceil(2);
-        let max = half.min(max).min(self.config.max_steal_batch);
-        let entries = self.deque.steal_where(max, runs);
-        if entries.is_empty() {
-            self.lifelines.remember(&thief.node);
-            return empty;
-        }
-        self.lifelines.forget(&thief.node);
-        let jobs = entries.iter().map(|entry| entry.job.clone()).collect();
-        let offer = self.transit.offer(thief.clone(), entries, now + expires_after);
-        self.advance(now);
-        OfferPlan { offer, jobs, expires_after }
-    }
-
     /// Closes the deque and returns what is left, to be released. Nothing is handed out afterwards, and nothing
     /// accepted but [what handlers enqueue](Self::enqueue_of_handler); what still comes in, or comes back from
     /// thieves, leaves as [`Effect::Release`].
@@ -363,6 +363,98 @@ impl Dispatcher {
         self.placement.leave();
         self.deque.drain().iter().map(|entry| entry.job.claim()).collect()
     }
+
+    // Newly enqueued jobs: planning the insert and processing its result.
+
+    fn plan(&mut self, now: Instant, spec: Arc<JobSpec>, now_unix_ms: u64) -> Plan {
+        let affinity = self.placement.place(&spec);
+        let due_in = match spec.due {
+            Due::AtOnce => Duration::ZERO,
+            Due::At { unix_ms } => Duration::from_millis(unix_ms.saturating_sub(now_unix_ms)),
+            Due::After { ms } => Duration::from_millis(ms),
+        };
+        let runs_here = self.runs_here(&spec.handler);
+        if affinity == self.me && !runs_here {
+            self.unserved.accepted(&spec.handler);
+            self.unplaced = true;
+        }
+        let is_free = spec.terms.prerequisites().is_empty();
+        let is_mine = affinity == self.me && runs_here && !self.closed;
+        let mine_now = is_free && due_in.is_zero() && is_mine;
+        let overtakes = self.spilled.is_before(&spec.tenant, spec.priority);
+        let may_begin = self.deque.is_open(&spec) && !self.is_held_up(&spec);
+        let claim = mine_now && may_begin && !overtakes && self.reserve(&spec);
+        if mine_now && !claim {
+            self.spilled.add(&spec.tenant, spec.priority);
+        }
+        let start = claim && self.may_start(&spec);
+        self.credits -= usize::from(start);
+        let (generation, epoch) = (Generation::default(), self.epoch);
+        Plan { spec, affinity, claim, start, generation, accepted_at: now, due_in, epoch }
+    }
+
+    /// Whether a job that is inserted now goes to an executor as soon as it is there. Then one commit does for its
+    /// insert and its start. One with limits or terms is started when it is known to be in the store.
+    fn may_start(&self, spec: &JobSpec) -> bool {
+        let has_its_turn = self.credits > 0 && self.begins_at_once();
+        has_its_turn && spec.terms.may_start_at_once() && !self.deque.has_limits(spec)
+    }
+
+    fn inserted(&mut self, now: Instant, plans: Vec<Plan>, outcomes: Option<Vec<Inserted>>) {
+        if let Some(plan) = plans.first() {
+            self.insert_time.answered(now, plan.accepted_at);
+        }
+        for plan in &plans {
+            self.placement.answered(&plan.spec);
+            if plan.claim {
+                self.capacity.end_reservation();
+            }
+            self.credits += usize::from(plan.start);
+        }
+        let mut entries = Vec::new();
+        let mut nudges = BTreeMap::<NodeId, Nudge>::new();
+        for (plan, outcome) in plans.into_iter().zip(outcomes.unwrap_or_default()) {
+            match outcome {
+                // A claim made under a lease that was lost since is nobody's to run.
+                Inserted::Claimed(token) if plan.epoch == self.epoch => {
+                    entries.push(inserted_here(now, plan.spec, token, None));
+                }
+                // It has the credit that was kept for it. An executor that is closed gives it back.
+                Inserted::Started(token) if plan.epoch == self.epoch => {
+                    self.run(now, inserted_here(now, plan.spec, token, Some(plan.generation)));
+                }
+                // What nobody runs waits without anybody's work.
+                Inserted::Unclaimed
+                    if plan.affinity != self.me || self.runs_here(&plan.spec.handler) =>
+                {
+                    let priority = plan.spec.priority;
+                    // One that waits for others is due by now if they have ended.
+                    let is_free = plan.spec.terms.prerequisites().is_empty();
+                    if is_free && plan.affinity == self.me && plan.due_in.is_zero() {
+                        self.spilled.add(&plan.spec.tenant, priority);
+                        self.spilled.stored_at = now;
+                        if self.deque.await_opening(&plan.spec) || self.is_held_up(&plan.spec) {
+                            continue;
+                        }
+                    }
+                    let nudge = Nudge { priority, due_in: plan.due_in };
+                    let of_node = nudges.entry(plan.affinity).or_insert(nudge);
+                    *of_node = of_node.and(nudge);
+                }
+                _ => {}
+            }
+        }
+        for (node, nudge) in nudges {
+            if node == self.me {
+                self.nudge_self(nudge);
+            } else if self.nudges.cause(now, &node, nudge) {
+                self.effects.push_back(Effect::Nudge { node, nudge });
+            }
+        }
+        self.add(now, entries);
+    }
+
+    // Adding jobs to the deque and handing them to executors.
 
     fn push_sorted(&mut self, now: Instant, jobs: Vec<ClaimedJob>, source: Source) {
         if source != Source::Readopted {
@@ -387,23 +479,6 @@ impl Dispatcher {
         self.add(now, entries);
     }
 
-    /// An offer has ended; `None` when it had before.
-    fn end_offer(&mut self, now: Instant, ended: Option<Settled>) {
-        if let Some(Settled { returned, gone }) = ended {
-            self.counters.jobs_stolen_out += gone as u64;
-            self.add(now, returned);
-        }
-    }
-
-    fn lease_lost(&mut self) {
-        self.deque.drain();
-        self.transit.clear();
-        self.epoch += 1;
-        self.spilled = Spilled::default();
-        self.armed = true;
-        self.ask_when_low();
-    }
-
     fn add(&mut self, now: Instant, entries: Vec<Entry>) {
         if self.closed {
             let claims: Vec<Claim> = entries.iter().map(|entry| entry.job.claim()).collect();
@@ -424,6 +499,223 @@ impl Dispatcher {
         }
     }
 
+    fn advance(&mut self, now: Instant) {
+        if self.closed {
+            return;
+        }
+        while self.credits > 0 {
+            let Some(entry) = self.deque.pop(now) else { break };
+            self.run(now, entry);
+        }
+        if let Some(priority) = self.deque.take_awaited(now) {
+            self.nudge_self(Nudge::now(priority));
+        }
+        self.ask_when_low();
+    }
+
+    /// Hands a job to an executor.
+    fn run(&mut self, now: Instant, entry: Entry) {
+        self.credits = self.credits.saturating_sub(1);
+        self.counters.local_pops += 1;
+        let waited = now.saturating_since(entry.queued_at);
+        // How long a stolen one had waited elsewhere is not known.
+        if !entry.stolen {
+            let due_for = entry.job.due_for + waited;
+            self.overload.observe(now, &entry.job.spec.tenant, due_for);
+        }
+        if entry.job.is_suspect {
+            self.suspects.insert(entry.job.spec.id);
+        }
+        self.effects.push_back(Effect::Run { entry, waited });
+    }
+
+    fn lease_lost(&mut self) {
+        self.deque.drain();
+        self.transit.clear();
+        self.epoch += 1;
+        self.spilled = Spilled::default();
+        self.armed = true;
+        self.ask_when_low();
+    }
+
+    // Capacity: allocating permits to inserts, prefetching and stealing, and evicting jobs that are
+    // outranked or cannot start.
+
+    /// Reserves a permit for a job; one that is less urgent, or of a tenant that has more than its share, may
+    /// have to give way.
+    fn reserve(&mut self, spec: &JobSpec) -> bool {
+        let gives_way = |deque: &mut Deque| deque.pop_for(&spec.tenant, spec.priority);
+        self.capacity.reserve(self.taken())
+            || (self.give_way(gives_way) && self.capacity.reserve(self.taken()))
+    }
+
+    /// Gives a job back to the store, if there is one that does give way.
+    fn give_way(&mut self, pop: impl FnOnce(&mut Deque) -> Option<Entry>) -> bool {
+        if !self.capacity.would_free(self.taken()) {
+            return false;
+        }
+        let Some(entry) = pop(&mut self.deque) else { return false };
+        let below = entry.job.spec.priority;
+        self.spilled.add(&entry.job.spec.tenant, below);
+        self.effects.push_back(Effect::Release { claims: vec![entry.job.claim()] });
+        if !self.deque.await_opening(&entry.job.spec) {
+            self.nudge_self(Nudge::now(below));
+        }
+        true
+    }
+
+    /// Acquires permits. Where none is free, jobs that a limit holds up make room.
+    fn acquire_some(&mut self) -> usize {
+        let permits = self.capacity.acquire(self.taken());
+        if permits > 0 || self.capacity.max() == 0 {
+            return permits;
+        }
+        let held_up = self.deque.pop_held_up(self.capacity.lacking(self.taken()));
+        for entry in &held_up {
+            self.spilled.add(&entry.job.spec.tenant, entry.job.spec.priority);
+            self.deque.await_opening(&entry.job.spec);
+        }
+        if !held_up.is_empty() {
+            let claims = held_up.iter().map(|entry| entry.job.claim()).collect();
+            self.effects.push_back(Effect::Release { claims });
+        }
+        self.capacity.acquire(self.taken())
+    }
+
+    /// Of the jobs that are claimed for these permits, this number would begin as soon as they are here: one commit
+    /// does for their claim and their start. Half of the credits, rounded up, is reserved for them until the claim is
+    /// answered ([`Source::Claimed`]); the others stay for what is enqueued here meanwhile.
+    fn reserve_starts(&mut self, permits: usize) -> usize {
+        // What a claim will find is not known: it may be what a limit holds up.
+        let may_begin = self.begins_at_once() && !self.deque.has_any_limits();
+        // One claim at a time has them: the next one would take half of what the first has left.
+        let starts = match may_begin && !self.closed && self.reserved_starts == 0 {
+            true => self.credits.div_ceil(2).min(permits),
+            false => 0,
+        };
+        self.credits -= starts;
+        self.reserved_starts += starts;
+        starts
+    }
+
+    /// Whether a job that came now would begin before all others, given a credit.
+    fn begins_at_once(&self) -> bool {
+        self.deque.may_begin() == 0 && self.suspects.is_empty()
+    }
+
+    /// Permits that jobs have taken.
+    fn taken(&self) -> usize {
+        self.deque.len() + self.transit.jobs()
+    }
+
+    /// Jobs so short that the configured capacity is worked off before a claim could fill it again have more
+    /// room: as many as will have run soon anyway.
+    fn set_ahead(&mut self, jobs: usize) {
+        self.ahead = jobs;
+        if self.config.capacity > 0 {
+            self.capacity.set_max(self.config.capacity.max(jobs));
+        }
+    }
+
+    fn is_low(&self) -> bool {
+        let trip = self.low_water.max(self.ahead / 4);
+        let mark = self.config.steal_threshold.max(trip.min(self.capacity.max() / 2));
+        !self.closed && self.deque.may_begin() <= mark
+    }
+
+    fn ask_when_low(&mut self) {
+        if !self.is_low() {
+            self.armed = true;
+        } else if self.armed {
+            let permits = self.acquire_some();
+            if permits > 0 {
+                self.armed = false;
+                self.tell_at_limit();
+                let starts = self.reserve_starts(permits);
+                self.effects.push_back(Effect::Idle { permits, starts });
+            }
+        }
+    }
+
+    // Tenants and handlers that are at a limit or held up.
+
+    /// Says who is at a limit, before anything that a claim may follow from.
+    fn tell_at_limit(&mut self) {
+        let at_limit = self.deque.take_at_limit().unwrap_or_else(|| (*self.at_limit).clone());
+        let at_limit = AtLimit { kinds: self.held_up.clone(), ..at_limit };
+        if at_limit != *self.at_limit {
+            self.at_limit = Arc::new(at_limit);
+            self.effects.push_back(Effect::AtLimit(self.at_limit.clone()));
+        }
+    }
+
+    fn nudge_self(&mut self, nudge: Nudge) {
+        self.tell_at_limit();
+        self.effects.push_back(Effect::NudgeSelf(nudge));
+    }
+
+    fn is_held_up(&self, job: &JobSpec) -> bool {
+        !self.held_up.is_empty()
+            && self.held_up.contains(&(job.tenant.clone(), job.handler.clone()))
+    }
+
+    /// Executors cannot begin jobs of these kinds now. Those that are here would be in the way of others.
+    fn hold_up(&mut self, now: Instant, held_up: HeldUp) {
+        let some_are_free = !self.held_up.is_subset(&held_up);
+        let entries = self
+            .deque
+            .take_where(|job| held_up.contains(&(job.tenant.clone(), job.handler.clone())));
+        self.held_up = held_up;
+        self.release_held_up(&entries);
+        if some_are_free {
+            // Which priorities wait is not known.
+            self.nudge_self(Nudge::now(i16::MIN));
+        }
+        self.advance(now);
+    }
+
+    fn release_held_up(&mut self, entries: &[Entry]) {
+        for entry in entries {
+            self.spilled.add(&entry.job.spec.tenant, entry.job.spec.priority);
+        }
+        let claims: Vec<Claim> = entries.iter().map(|entry| entry.job.claim()).collect();
+        if !claims.is_empty() {
+            self.effects.push_back(Effect::Release { claims });
+        }
+    }
+
+    // Offers and hints to thieves.
+
+    fn offer(&mut self, now: Instant, thief: &Owner, max: usize) -> OfferPlan {
+        let expires_after = self.config.offer_expiry;
+        let empty = OfferPlan { offer: 0, jobs: Vec::new(), expires_after };
+        if self.closed || thief.node == self.me {
+            return empty;
+        }
+        let runners = self.placement.runners();
+        let runs = |handler: &HandlerName| runners.runs(&thief.node, handler);
+        let half = self.deque.stealable_where(runs).div_ceil(2);
+        let max = half.min(max).min(self.config.max_steal_batch);
+        let entries = self.deque.steal_where(max, runs);
+        if entries.is_empty() {
+            self.lifelines.remember(&thief.node);
+            return empty;
+        }
+        self.lifelines.forget(&thief.node);
+        let jobs = entries.iter().map(|entry| entry.job.clone()).collect();
+        let offer = self.transit.offer(thief.clone(), entries, now + expires_after);
+        self.advance(now);
+        OfferPlan { offer, jobs, expires_after }
+    }
+
+    /// An offer has ended; `None` when it had before.
+    fn end_offer(&mut self, now: Instant, ended: Option<Settled>) {
+        if let Some(Settled { returned, gone }) = ended {
+            self.counters.jobs_stolen_out += gone as u64;
+            self.add(now, returned);
+        }
+    }
+
     /// Tells lifelines of what they could get.
     fn hint(&mut self, now: Instant) {
         let count = |jobs| u32::try_from(jobs).unwrap_or(u32::MAX);
@@ -432,6 +724,18 @@ impl Dispatcher {
             |thief: &NodeId| count(deque.stealable_where(|handler| runners.runs(thief, handler)));
         for (thief, stealable) in self.lifelines.hints(now, count(deque.stealable()), stealable) {
             self.effects.push_back(Effect::Hint { thief, stealable });
+        }
+    }
+
+    // Tracking which members run which handlers.
+
+    fn runs_here(&self, handler: &HandlerName) -> bool {
+        self.placement.runners().here(handler)
+    }
+
+    fn members(&mut self, now: Instant, others: BTreeMap<NodeId, HandlersDigest>) {
+        if self.placement.runners_mut().set_others(now, others) {
+            self.unserved.want();
         }
     }
 
@@ -451,12 +755,6 @@ impl Dispatcher {
         }
     }
 
-    fn members(&mut self, now: Instant, others: BTreeMap<NodeId, HandlersDigest>) {
-        if self.placement.runners_mut().set_others(now, others) {
-            self.unserved.want();
-        }
-    }
-
     /// Asks the store what it is to be asked now of handlers and those who run them.
     fn ask_of_handlers(&mut self, now: Instant) {
         while let Some(digest) = self.placement.runners_mut().next_read(now) {
@@ -465,36 +763,6 @@ impl Dispatcher {
         if !self.closed && self.unserved.ask(now) {
             self.effects.push_back(Effect::ReadUnserved { by: self.handlers_of_members() });
         }
-    }
-
-    /// Hands a job to an executor.
-    fn run(&mut self, now: Instant, entry: Entry) {
-        self.credits = self.credits.saturating_sub(1);
-        self.counters.local_pops += 1;
-        let waited = now.saturating_since(entry.queued_at);
-        // How long a stolen one had waited elsewhere is not known.
-        if !entry.stolen {
-            let due_for = entry.job.due_for + waited;
-            self.overload.observe(now, &entry.job.spec.tenant, due_for);
-        }
-        if entry.job.is_suspect {
-            self.suspects.insert(entry.job.spec.id);
-        }
-        self.effects.push_back(Effect::Run { entry, waited });
-    }
-
-    fn advance(&mut self, now: Instant) {
-        if self.closed {
-            return;
-        }
-        while self.credits > 0 {
-            let Some(entry) = self.deque.pop(now) else { break };
-            self.run(now, entry);
-        }
-        if let Some(priority) = self.deque.take_awaited(now) {
-            self.nudge_self(Nudge::now(priority));
-        }
-        self.ask_when_low();
     }
 }
 
@@ -588,6 +856,24 @@ impl Machine for Dispatcher {
         let deadlines = [self.transit.next_deadline(), self.nudges.next_deadline(), limits];
         deadlines.into_iter().chain([unserved, handlers]).flatten().min()
     }
+}
+
+/// A job that this node has accepted and claimed.
+fn inserted_here(
+    now: Instant,
+    spec: Arc<JobSpec>,
+    token: FencingToken,
+    started_in: Option<Generation>,
+) -> Entry {
+    let job = ClaimedJob {
+        spec,
+        token,
+        attempt: 1,
+        due_for: Duration::ZERO,
+        started_in,
+        is_suspect: false,
+    };
+    Entry { job, owned: true, queued_at: now, stolen: false }
 }
 
 #[cfg(test)]
