@@ -25,7 +25,6 @@
 mod effect;
 mod shards;
 mod solitude;
-mod starts;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -33,7 +32,7 @@ use std::time::Duration;
 
 pub use self::effect::{Effect, FinishOutcome, Input, Serial};
 use self::shards::Shards;
-use self::solitude::Solitude;
+use self::solitude::{First, Solitude};
 use super::credit::CreditLine;
 use crate::fair::HeldUp;
 use crate::id::{Generation, HandlerName};
@@ -184,53 +183,97 @@ impl Executor {
         std::mem::take(&mut self.left)
     }
 
-    /// Somebody has cancelled the jobs of these claims: what has not begun never will, and what runs is told.
-    fn cancel(&mut self, claims: &[Claim]) {
-        let is_new = |held: &Held| !held.is_cancelled && claims.contains(&held.job.claim());
-        let cancelled = self.jobs.iter().filter(|(_, held)| is_new(held));
-        for serial in cancelled.map(|(serial, _)| *serial).collect::<Vec<_>>() {
-            let Some(held) = self.jobs.get_mut(&serial) else { continue };
-            held.is_cancelled = true;
-            match held.stage {
-                Stage::Running { .. } => self.effects.push_back(Effect::Cancel { serial }),
-                Stage::Ready { .. } => {
-                    self.ready.retain(|ready| *ready != serial);
-                    self.end_unbegun(serial);
-                }
-                // It has not begun, or has ended.
-                Stage::Waiting { .. }
-                | Stage::Starting { .. }
-                | Stage::Recording { .. }
-                | Stage::Returning => {}
-            }
+    // From a job's arrival until its start is committed.
+
+    fn run(
+        &mut self,
+        now: Instant,
+        job: ClaimedJob,
+        generation: Generation,
+        waited: Duration,
+        stolen: bool,
+    ) {
+        let runs = !self.closed && self.config.policies.contains_key(&job.spec.handler);
+        if !runs && job.started_in.is_none() {
+            // Nobody who looks for work brings a job without a handler: a victim with old knowledge of
+            // this node's handlers may. It costs no attempt, and no claim here takes it again.
+            self.effects.push_back(Effect::Release { claim: job.claim(), generation });
+            self.left.push(job.spec);
+            self.take_back_credits(1);
+            return;
+        }
+        let serial = Serial(self.next_serial);
+        self.next_serial += 1;
+        self.in_hand += 1;
+        let (is_started, generation) =
+            (job.started_in.is_some(), job.started_in.unwrap_or(generation));
+        let job = Arc::new(job);
+        let stage =
+            if is_started { Stage::Ready { since: now } } else { Stage::Waiting { since: now } };
+        let (is_repaid, is_cancelled) = (false, false);
+        let held = Held { job, generation, waited, stolen, is_repaid, is_cancelled, stage };
+        self.jobs.insert(serial, held);
+        if !is_started {
+            self.waiting.push_back(serial);
+        } else if runs && self.solitude.leaves_room(now, serial, &self.shards) {
+            self.ready.push_back(serial);
+            self.fill_slots(now);
+        } else {
+            self.give_back([serial]);
         }
     }
 
-    /// A job that is started in the store was cancelled before it began.
-    fn end_unbegun(&mut self, serial: Serial) {
-        let Some(held) = self.jobs.get_mut(&serial) else { return };
-        let (disposition, ran) = (Disposition::Cancelled, Duration::ZERO);
-        held.stage = Stage::Recording { disposition, ran };
-        let owed = usize::from(!std::mem::replace(&mut held.is_repaid, true));
-        self.left.push(held.job.spec.clone());
-        self.in_hand -= 1;
-        self.record(serial);
-        self.take_back_credits(owed);
+    /// Asks for the starts of those whose turn has come.
+    fn start_waiting(&mut self, now: Instant) {
+        self.solitude.follow(self.jobs.first_key_value().map(|(serial, _)| *serial));
+        while let (Some(&serial), Some(&last)) = (self.waiting.front(), self.waiting.back()) {
+            let is_any_here = self.jobs.len() > self.waiting.len();
+            if let Some(Held { job, stage: Stage::Waiting { since }, .. }) = self.jobs.get(&serial)
+            {
+                let first =
+                    First { serial, since: *since, is_suspect: job.is_suspect, is_any_here };
+                if !self.solitude.admits(now, first, last, &self.shards) {
+                    return;
+                }
+                self.ask_start(now, serial);
+            }
+            self.waiting.pop_front();
+        }
     }
 
-    /// A job is started in the store, and will not begin here.
-    fn unstart(&mut self, serial: Serial) {
+    /// The token fences it, so it can be asked for again.
+    fn ask_start(&mut self, now: Instant, serial: Serial) {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
-        held.stage = Stage::Returning;
-        self.in_hand -= 1;
-        self.ask_unstart(serial);
-    }
-
-    fn ask_unstart(&mut self, serial: Serial) {
-        let Some(held) = self.jobs.get(&serial) else { return };
+        let is_again = matches!(held.stage, Stage::Starting { .. });
+        held.stage = Stage::Starting { since: now, is_again };
         let (generation, claim) = (held.generation, held.job.claim());
-        self.effects.push_back(Effect::Unstart { serial, generation, claim });
+        self.effects.push_back(Effect::Start { serial, generation, claim });
     }
+
+    fn start_answered(&mut self, now: Instant, serial: Serial, may_run: bool) {
+        let Some(held) = self.jobs.get_mut(&serial) else { return };
+        let Stage::Starting { since, is_again } = held.stage else { return };
+        self.credits.observe_start(now.saturating_since(since));
+        if may_run && held.is_cancelled {
+            self.end_unbegun(serial);
+        } else if may_run && self.closed {
+            self.unstart(serial);
+        } else if may_run {
+            held.stage = Stage::Ready { since: now };
+            self.ready.push_back(serial);
+            self.fill_slots(now);
+        } else if is_again {
+            // It may have been started before, by a commit whose answer was lost. Then nobody else would end it.
+            self.give_back([serial]);
+        } else {
+            self.left.push(held.job.spec.clone());
+            self.in_hand -= 1;
+            self.forget(serial);
+            self.take_back_credits(1);
+        }
+    }
+
+    // Running jobs and recording their results.
 
     fn fill_slots(&mut self, now: Instant) {
         let mut passed_by = 0;
@@ -258,141 +301,6 @@ impl Executor {
                 stolen: held.stolen,
                 shard,
             });
-        }
-    }
-
-    /// The handler of `serial` does not await. What stands still beside it makes room for others.
-    fn blocked(&mut self, now: Instant, shard: usize, serial: Serial) {
-        let Some(blocks) = self.jobs.get(&serial) else { return };
-        let is_there = matches!(blocks.stage, Stage::Running { shard: of, .. } if of == shard);
-        if !is_there {
-            return;
-        }
-        if self.shards.block(shard, blocks.job.spec.clone()) {
-            // Before the credits that come back.
-            self.tell_held_up();
-            self.make_room_beside(shard, serial);
-        }
-        self.give_back_held_up();
-        self.fill_slots(now);
-    }
-
-    fn tell_held_up(&mut self) {
-        let held_up = self.shards.held_up();
-        if held_up != self.held_up {
-            self.held_up.clone_from(&held_up);
-            self.effects.push_back(Effect::HeldUp(held_up));
-        }
-    }
-
-    /// What has not begun on the shard is recalled, and what has does not count, but for the job that
-    /// blocks it.
-    fn make_room_beside(&mut self, shard: usize, serial: Serial) {
-        let mut repaid = 0;
-        // The last one first: each comes back to the head of those that wait.
-        for (other, held) in self.jobs.iter_mut().rev() {
-            let Stage::Running { shard: of, has_slot, .. } = &mut held.stage else { continue };
-            if *other == serial || *of != shard || !std::mem::replace(has_slot, false) {
-                continue;
-            }
-            self.running -= 1;
-            repaid += usize::from(!std::mem::replace(&mut held.is_repaid, true));
-            self.effects.push_back(Effect::Recall { serial: *other });
-        }
-        self.take_back_credits(repaid);
-    }
-
-    /// Jobs that wait for a blocked shard are the store's again. Here they would hold credits that others
-    /// could use the free slots by, as many as their tenant has jobs.
-    fn give_back_held_up(&mut self) {
-        if self.running >= self.config.slots || !self.shards.is_any_free() {
-            return;
-        }
-        let (shards, jobs) = (&self.shards, &self.jobs);
-        let is_held_up = |serial: &Serial| {
-            jobs.get(serial).is_some_and(|held| shards.choose(&held.job.spec).is_none())
-        };
-        let (held_up, ready) = self.ready.iter().copied().partition(is_held_up);
-        self.ready = ready;
-        self.give_back(held_up);
-    }
-
-    /// Until when the first of those that were started ahead has a slot; `None` while there are free ones.
-    fn ahead_until(&self) -> Option<Instant> {
-        let first = self.ready.front().filter(|_| self.running >= self.config.slots)?;
-        match self.jobs.get(first)?.stage {
-            Stage::Ready { since } => Some(since + self.credits.ahead_wait()),
-            _ => None,
-        }
-    }
-
-    /// What has waited for a slot for too long is given back, and what runs tells how long jobs take now.
-    fn give_back_late(&mut self, now: Instant) {
-        if self.ahead_until().is_none_or(|until| now < until) {
-            return;
-        }
-        let wait = self.credits.ahead_wait();
-        let ran = self.jobs.values().filter_map(|held| match held.stage {
-            Stage::Running { since, has_slot: true, .. } => Some(now.saturating_since(since)),
-            _ => None,
-        });
-        let slots = u32::try_from(self.running).unwrap_or(u32::MAX).max(1);
-        self.credits.observe_running(ran.sum::<Duration>() / slots);
-        let jobs = &self.jobs;
-        let is_late = |serial: &Serial| {
-            let held = jobs.get(serial);
-            held.is_some_and(|held| match held.stage {
-                Stage::Ready { since } => since + wait <= now,
-                _ => false,
-            })
-        };
-        let (late, ready): (VecDeque<Serial>, _) = self.ready.iter().copied().partition(is_late);
-        self.ready = ready;
-        self.give_back(late);
-    }
-
-    /// Jobs that were started are the store's again, and their credits are for others.
-    fn give_back(&mut self, jobs: impl IntoIterator<Item = Serial>) {
-        let mut owed = 0;
-        for serial in jobs {
-            let Some(held) = self.jobs.get_mut(&serial) else { continue };
-            owed += usize::from(!std::mem::replace(&mut held.is_repaid, true));
-            self.left.push(held.job.spec.clone());
-            self.unstart(serial);
-        }
-        self.take_back_credits(owed);
-    }
-
-    fn unblocked(&mut self, now: Instant, shard: usize) {
-        self.shards.unblock(shard);
-        self.tell_held_up();
-        for held in self.jobs.values_mut() {
-            if let Stage::Running { shard: of, has_slot, .. } = &mut held.stage
-                && *of == shard
-                && !std::mem::replace(has_slot, true)
-            {
-                self.running += 1;
-                self.credits.take_again(usize::from(std::mem::take(&mut held.is_repaid)));
-            }
-        }
-        self.fill_slots(now);
-    }
-
-    fn recalled(&mut self, now: Instant, serial: Serial) {
-        let Some(held) = self.jobs.get_mut(&serial) else { return };
-        let Stage::Running { shard, has_slot, .. } = held.stage else { return };
-        held.stage = Stage::Ready { since: now };
-        self.shards.end(shard);
-        self.running -= usize::from(has_slot);
-        let is_held_up = self.shards.is_any_free() && self.shards.choose(&held.job.spec).is_none();
-        if held.is_cancelled {
-            self.end_unbegun(serial);
-            self.fill_slots(now);
-        } else if self.closed || (is_held_up && self.running < self.config.slots) {
-            self.give_back([serial]);
-        } else {
-            self.ready.push_front(serial);
-            self.fill_slots(now);
         }
     }
 
@@ -481,6 +389,195 @@ impl Executor {
         self.effects.extend(next);
     }
 
+    // Blocked arbiters.
+
+    /// The handler of `serial` does not await. What stands still beside it makes room for others.
+    fn blocked(&mut self, now: Instant, shard: usize, serial: Serial) {
+        let Some(blocks) = self.jobs.get(&serial) else { return };
+        let is_there = matches!(blocks.stage, Stage::Running { shard: of, .. } if of == shard);
+        if !is_there {
+            return;
+        }
+        if self.shards.block(shard, blocks.job.spec.clone()) {
+            // Before the credits that come back.
+            self.tell_held_up();
+            self.make_room_beside(shard, serial);
+        }
+        self.give_back_held_up();
+        self.fill_slots(now);
+    }
+
+    fn tell_held_up(&mut self) {
+        let held_up = self.shards.held_up();
+        if held_up != self.held_up {
+            self.held_up.clone_from(&held_up);
+            self.effects.push_back(Effect::HeldUp(held_up));
+        }
+    }
+
+    /// What has not begun on the shard is recalled, and what has does not count, but for the job that
+    /// blocks it.
+    fn make_room_beside(&mut self, shard: usize, serial: Serial) {
+        let mut repaid = 0;
+        // The last one first: each comes back to the head of those that wait.
+        for (other, held) in self.jobs.iter_mut().rev() {
+            let Stage::Running { shard: of, has_slot, .. } = &mut held.stage else { continue };
+            if *other == serial || *of != shard || !std::mem::replace(has_slot, false) {
+                continue;
+            }
+            self.running -= 1;
+            repaid += usize::from(!std::mem::replace(&mut held.is_repaid, true));
+            self.effects.push_back(Effect::Recall { serial: *other });
+        }
+        self.take_back_credits(repaid);
+    }
+
+    /// Jobs that wait for a blocked shard are the store's again. Here they would hold credits that others
+    /// could use the free slots by, as many as their tenant has jobs.
+    fn give_back_held_up(&mut self) {
+        if self.running >= self.config.slots || !self.shards.is_any_free() {
+            return;
+        }
+        let (shards, jobs) = (&self.shards, &self.jobs);
+        let is_held_up = |serial: &Serial| {
+            jobs.get(serial).is_some_and(|held| shards.choose(&held.job.spec).is_none())
+        };
+        let (held_up, ready) = self.ready.iter().copied().partition(is_held_up);
+        self.ready = ready;
+        self.give_back(held_up);
+    }
+
+    fn unblocked(&mut self, now: Instant, shard: usize) {
+        self.shards.unblock(shard);
+        self.tell_held_up();
+        for held in self.jobs.values_mut() {
+            if let Stage::Running { shard: of, has_slot, .. } = &mut held.stage
+                && *of == shard
+                && !std::mem::replace(has_slot, true)
+            {
+                self.running += 1;
+                self.credits.take_again(usize::from(std::mem::take(&mut held.is_repaid)));
+            }
+        }
+        self.fill_slots(now);
+    }
+
+    fn recalled(&mut self, now: Instant, serial: Serial) {
+        let Some(held) = self.jobs.get_mut(&serial) else { return };
+        let Stage::Running { shard, has_slot, .. } = held.stage else { return };
+        held.stage = Stage::Ready { since: now };
+        self.shards.end(shard);
+        self.running -= usize::from(has_slot);
+        let is_held_up = self.shards.is_any_free() && self.shards.choose(&held.job.spec).is_none();
+        if held.is_cancelled {
+            self.end_unbegun(serial);
+            self.fill_slots(now);
+        } else if self.closed || (is_held_up && self.running < self.config.slots) {
+            self.give_back([serial]);
+        } else {
+            self.ready.push_front(serial);
+            self.fill_slots(now);
+        }
+    }
+
+    // Undoing the starts of jobs that will not run here.
+
+    /// Until when the first of those that were started ahead has a slot; `None` while there are free ones.
+    fn ahead_until(&self) -> Option<Instant> {
+        let first = self.ready.front().filter(|_| self.running >= self.config.slots)?;
+        match self.jobs.get(first)?.stage {
+            Stage::Ready { since } => Some(since + self.credits.ahead_wait()),
+            _ => None,
+        }
+    }
+
+    /// What has waited for a slot for too long is given back, and what runs tells how long jobs take now.
+    fn give_back_late(&mut self, now: Instant) {
+        if self.ahead_until().is_none_or(|until| now < until) {
+            return;
+        }
+        let wait = self.credits.ahead_wait();
+        let ran = self.jobs.values().filter_map(|held| match held.stage {
+            Stage::Running { since, has_slot: true, .. } => Some(now.saturating_since(since)),
+            _ => None,
+        });
+        let slots = u32::try_from(self.running).unwrap_or(u32::MAX).max(1);
+        self.credits.observe_running(ran.sum::<Duration>() / slots);
+        let jobs = &self.jobs;
+        let is_late = |serial: &Serial| {
+            let held = jobs.get(serial);
+            held.is_some_and(|held| match held.stage {
+                Stage::Ready { since } => since + wait <= now,
+                _ => false,
+            })
+        };
+        let (late, ready): (VecDeque<Serial>, _) = self.ready.iter().copied().partition(is_late);
+        self.ready = ready;
+        self.give_back(late);
+    }
+
+    /// Jobs that were started are the store's again, and their credits are for others.
+    fn give_back(&mut self, jobs: impl IntoIterator<Item = Serial>) {
+        let mut owed = 0;
+        for serial in jobs {
+            let Some(held) = self.jobs.get_mut(&serial) else { continue };
+            owed += usize::from(!std::mem::replace(&mut held.is_repaid, true));
+            self.left.push(held.job.spec.clone());
+            self.unstart(serial);
+        }
+        self.take_back_credits(owed);
+    }
+
+    /// A job is started in the store, and will not begin here.
+    fn unstart(&mut self, serial: Serial) {
+        let Some(held) = self.jobs.get_mut(&serial) else { return };
+        held.stage = Stage::Returning;
+        self.in_hand -= 1;
+        self.ask_unstart(serial);
+    }
+
+    fn ask_unstart(&mut self, serial: Serial) {
+        let Some(held) = self.jobs.get(&serial) else { return };
+        let (generation, claim) = (held.generation, held.job.claim());
+        self.effects.push_back(Effect::Unstart { serial, generation, claim });
+    }
+
+    // Cancellation.
+
+    /// Somebody has cancelled the jobs of these claims: what has not begun never will, and what runs is told.
+    fn cancel(&mut self, claims: &[Claim]) {
+        let is_new = |held: &Held| !held.is_cancelled && claims.contains(&held.job.claim());
+        let cancelled = self.jobs.iter().filter(|(_, held)| is_new(held));
+        for serial in cancelled.map(|(serial, _)| *serial).collect::<Vec<_>>() {
+            let Some(held) = self.jobs.get_mut(&serial) else { continue };
+            held.is_cancelled = true;
+            match held.stage {
+                Stage::Running { .. } => self.effects.push_back(Effect::Cancel { serial }),
+                Stage::Ready { .. } => {
+                    self.ready.retain(|ready| *ready != serial);
+                    self.end_unbegun(serial);
+                }
+                // It has not begun, or has ended.
+                Stage::Waiting { .. }
+                | Stage::Starting { .. }
+                | Stage::Recording { .. }
+                | Stage::Returning => {}
+            }
+        }
+    }
+
+    /// A job that is started in the store was cancelled before it began.
+    fn end_unbegun(&mut self, serial: Serial) {
+        let Some(held) = self.jobs.get_mut(&serial) else { return };
+        let (disposition, ran) = (Disposition::Cancelled, Duration::ZERO);
+        held.stage = Stage::Recording { disposition, ran };
+        let owed = usize::from(!std::mem::replace(&mut held.is_repaid, true));
+        self.left.push(held.job.spec.clone());
+        self.in_hand -= 1;
+        self.record(serial);
+        self.take_back_credits(owed);
+    }
+
     /// Ends that wait to be recorded stay: the token fences them, no lease does.
     fn cancel_all(&mut self) {
         let unfinished =
@@ -505,6 +602,8 @@ impl Executor {
         self.in_hand = 0;
         self.take_back_credits(owed);
     }
+
+    // Bookkeeping for jobs that have left.
 
     fn forget(&mut self, serial: Serial) {
         self.jobs.remove(&serial);
