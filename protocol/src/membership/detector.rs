@@ -22,20 +22,18 @@ use crate::membership::health::{Health, LocalHealth, is_late};
 use crate::membership::parts::Parts;
 use crate::membership::records::Records;
 use crate::membership::round_trip::RoundTrips;
-use crate::membership::suspicion::Suspicions;
-use crate::membership::{Changed, Heard, SwimConfig};
+use crate::membership::suspicion::{self, Suspicions, Timing};
+use crate::membership::{Changed, Heard, SwimConfig, Verdict};
 use crate::time::Instant;
 use crate::wire::datagram::{Addressee, Body, Datagram, Sender};
 
 mod composer;
 mod effect;
 mod isolation;
-mod news;
 mod others;
 mod probes;
 mod relay;
 mod round;
-mod suspects;
 
 #[cfg(test)]
 mod tests;
@@ -57,6 +55,25 @@ const KNOWN_PERIODS: u32 = 10;
 
 /// Periods that a member has to answer its first ping while nobody has answered any: it may be far.
 const FIRST_ANSWER_PERIODS: u32 = 2;
+
+/// Times in a period that news is told.
+const TELLS_PER_PERIOD: u32 = 5;
+
+/// How many others are told each time.
+const TOLD_AT_ONCE: usize = 3;
+
+/// Members that passed on an accusation of this node, and are told of its refutation, beside others at random.
+const INFORMANTS_MAX: usize = 8;
+
+/// Periods of this node, as long as they are, that a suspicion lasts at least.
+const SUSPECT_PERIODS: u32 = 3;
+
+/// Suspects that this node's own probes accused and that it goes on pinging, once a period each: a
+/// suspicion must not stand because one datagram was lost.
+const ACCUSED_MAX: usize = 8;
+
+/// Members that are asked whether they hear this node, after each probe without a word of anybody.
+const PINGED_AT_ONCE: usize = 3;
 
 /// The failure detector of one node.
 ///
@@ -88,44 +105,6 @@ pub struct Detector {
     stream_id: u64,
     counters: Counters,
     effects: VecDeque<Effect>,
-}
-
-impl Machine for Detector {
-    type Input = Input;
-    type Effect = Effect;
-
-    fn handle(&mut self, now: Instant, input: Input) {
-        match input {
-            Input::Start => self.start(now),
-            Input::Load(load) => self.composer.load = Some(load),
-            Input::Changed(changed) => self.handle_changed(now, changed),
-            Input::Datagram { from, datagram } => self.handle_datagram(now, from, datagram),
-            Input::StreamPinged { id, by } => self.handle_stream_pinged(now, id, by),
-            Input::Leave => self.handle_leave(now),
-        }
-    }
-
-    fn handle_timeout(&mut self, now: Instant) {
-        self.notice_lateness(now);
-        self.send_nacks(now);
-        self.end_suspicions(now);
-        self.end_probes(now);
-        if self.period_at.is_some_and(|at| at <= now) {
-            self.turn_period(now);
-        }
-        while let Some((seq, probe)) = self.probes.take_indirect(now) {
-            self.probe_indirectly(now, seq, &probe);
-        }
-        self.tell_news(now);
-    }
-
-    fn poll_effect(&mut self) -> Option<Effect> {
-        self.effects.pop_front()
-    }
-
-    fn poll_timeout(&self) -> Option<Instant> {
-        [self.next_duty(), self.news_at].into_iter().flatten().min()
-    }
 }
 
 impl Detector {
@@ -164,11 +143,11 @@ impl Detector {
         self.peers.records = records;
     }
 
-    fn start(&mut self, now: Instant) {
-        self.composer.set_me(self.me().clone(), self.known_at(now));
-        let phase = self.rng.u64(0..=crate::time::micros(self.config.protocol_period));
-        self.period_at = Some(now + Duration::from_micros(phase));
-        self.want_to_tell(now);
+    /// Leaves out parts of Lifeguard, to see what they are worth. Before the first input.
+    #[cfg(feature = "sim")]
+    pub fn keep_only(&mut self, parts: Parts) {
+        self.parts = parts;
+        self.composer.has_buddy = parts.buddy;
     }
 
     /// The last probe that began, while it is in flight: its number, and whom it is of.
@@ -201,13 +180,6 @@ impl Detector {
         self.suspicions.len()
     }
 
-    /// Leaves out parts of Lifeguard, to see what they are worth. Before the first input.
-    #[cfg(feature = "sim")]
-    pub fn keep_only(&mut self, parts: Parts) {
-        self.parts = parts;
-        self.composer.has_buddy = parts.buddy;
-    }
-
     /// Updates still to be spread.
     pub fn queued_updates(&self) -> usize {
         self.composer.queue.len()
@@ -218,10 +190,13 @@ impl Detector {
         self.relays.len()
     }
 
-    /// When something is due of which the lateness counts.
-    fn next_duty(&self) -> Option<Instant> {
-        let (relays, suspicions) = (self.relays.next_at(), self.suspicions.next_deadline());
-        [self.period_at, self.probes.next_at(), relays, suspicions].into_iter().flatten().min()
+    // Inputs.
+
+    fn start(&mut self, now: Instant) {
+        self.composer.set_me(self.me().clone(), self.known_at(now));
+        let phase = self.rng.u64(0..=crate::time::micros(self.config.protocol_period));
+        self.period_at = Some(now + Duration::from_micros(phase));
+        self.want_to_tell(now);
     }
 
     fn handle_changed(&mut self, now: Instant, changed: Changed) {
@@ -237,6 +212,53 @@ impl Detector {
             }
         }
     }
+
+    fn handle_datagram(&mut self, now: Instant, from: SocketAddr, datagram: Datagram) {
+        self.notice_lateness(now);
+        let Datagram { from: sender, body, updates, loads } = datagram;
+        if sender.node == self.me().id && sender.generation == self.me().generation {
+            self.counters.echoes += 1;
+            return;
+        }
+        self.note_informant(&sender, from, &updates);
+        self.hear(now, &sender, updates, loads);
+        if matches!(body, Body::Ack { .. } | Body::AckRelay { .. } | Body::Nack { .. }) {
+            self.note_contact(now);
+        }
+        match body {
+            Body::Ping { seq, to } => self.answer_ping(now, from, &sender, seq, &to),
+            Body::Ack { seq } => self.take_ack(now, seq, &sender),
+            Body::AckRelay { seq, target } => self.take_answer(seq, &target),
+            Body::Nack { seq } => self.take_nack(now, seq),
+            Body::PingReq { seq, target, addr } => {
+                self.begin_relay(now, from, sender, seq, &target, addr);
+            }
+            _ => {}
+        }
+    }
+
+    fn handle_stream_pinged(&mut self, now: Instant, id: u64, by: Option<Sender>) {
+        self.notice_lateness(now);
+        // A stream that is led back to this node shows nothing of others.
+        let Some(by) = by.filter(|by| by.node != self.me().id) else {
+            self.probes.stream_failed(now, id);
+            return;
+        };
+        self.note_contact(now);
+        if let Some(seq) = self.probes.of_stream(id) {
+            let before = self.counters.probes_answered;
+            self.take_answer(seq, &by);
+            self.counters.probes_answered_by_stream += self.counters.probes_answered - before;
+        }
+    }
+
+    fn handle_leave(&mut self, now: Instant) {
+        let me = Member { state: MemberState::Left, ..self.me().clone() };
+        self.composer.set_me(me, self.known_at(now));
+        self.announce_leave(now);
+    }
+
+    // The detector's copy of the member table.
 
     fn adopt_own(&mut self, now: Instant, member: Member) {
         let is_next = member.generation_at() == self.me().generation_at()
@@ -315,29 +337,7 @@ impl Detector {
         self.peers.present() + 1
     }
 
-    fn handle_datagram(&mut self, now: Instant, from: SocketAddr, datagram: Datagram) {
-        self.notice_lateness(now);
-        let Datagram { from: sender, body, updates, loads } = datagram;
-        if sender.node == self.me().id && sender.generation == self.me().generation {
-            self.counters.echoes += 1;
-            return;
-        }
-        self.note_informant(&sender, from, &updates);
-        self.hear(now, &sender, updates, loads);
-        if matches!(body, Body::Ack { .. } | Body::AckRelay { .. } | Body::Nack { .. }) {
-            self.note_contact(now);
-        }
-        match body {
-            Body::Ping { seq, to } => self.answer_ping(now, from, &sender, seq, &to),
-            Body::Ack { seq } => self.take_ack(now, seq, &sender),
-            Body::AckRelay { seq, target } => self.take_answer(seq, &target),
-            Body::Nack { seq } => self.take_nack(now, seq),
-            Body::PingReq { seq, target, addr } => {
-                self.begin_relay(now, from, sender, seq, &target, addr);
-            }
-            _ => {}
-        }
-    }
+    // Received datagrams.
 
     /// Passes on to members what they do not know yet.
     fn hear(
@@ -460,32 +460,12 @@ impl Detector {
         self.transmit(now, addr, target, None, body, Piggyback::All);
     }
 
-    fn handle_stream_pinged(&mut self, now: Instant, id: u64, by: Option<Sender>) {
-        self.notice_lateness(now);
-        // A stream that is led back to this node shows nothing of others.
-        let Some(by) = by.filter(|by| by.node != self.me().id) else {
-            self.probes.stream_failed(now, id);
-            return;
-        };
-        self.note_contact(now);
-        if let Some(seq) = self.probes.of_stream(id) {
-            let before = self.counters.probes_answered;
-            self.take_answer(seq, &by);
-            self.counters.probes_answered_by_stream += self.counters.probes_answered - before;
-        }
-    }
+    // Timers and probes.
 
-    fn handle_leave(&mut self, now: Instant) {
-        let me = Member { state: MemberState::Left, ..self.me().clone() };
-        self.composer.set_me(me, self.known_at(now));
-        self.announce_leave(now);
-    }
-
-    fn announce_leave(&mut self, now: Instant) {
-        self.probes.clear();
-        for (id, addr) in self.peers.choose(&mut self.rng, LEAVE_FANOUT, None) {
-            self.transmit(now, addr, &id, None, Body::Leave, Piggyback::All);
-        }
+    /// When something is due of which the lateness counts.
+    fn next_duty(&self) -> Option<Instant> {
+        let (relays, suspicions) = (self.relays.next_at(), self.suspicions.next_deadline());
+        [self.period_at, self.probes.next_at(), relays, suspicions].into_iter().flatten().min()
     }
 
     /// A node that was stalled has heard nobody: the probes in flight prove nothing, and no
@@ -536,6 +516,13 @@ impl Detector {
         }
     }
 
+    /// A period as long as this node's health asks for. Who hears nobody is to know soon whether it is cut off, and when
+    /// it is so no longer: it does not ask less often.
+    fn own_period(&self) -> Duration {
+        let period = self.config.protocol_period;
+        if self.isolation.is_doubtful() { period } else { self.health.stretched(period) }
+    }
+
     fn begin_probe(&mut self, now: Instant, target: &NodeId, period: Duration) {
         let seq = self.next_seq();
         let member = &self.peers[target];
@@ -565,6 +552,176 @@ impl Detector {
         self.effects.push_back(Effect::StreamPing { id: stream, to: addr, target });
     }
 
+    // Suspicions: which members this node suspects, and when each suspicion times out.
+
+    fn end_probes(&mut self, now: Instant) {
+        while let Some(probe) = self.probes.take_failed(now) {
+            self.counters.probes_failed += 1;
+            if self.parts.local_health {
+                self.health.probe_failed(probe.helpers - probe.nacks);
+            }
+            if !self.testifies(now, &probe) {
+                self.counters.accusations_withheld += 1;
+                continue;
+            }
+            self.counters.accusations += 1;
+            if self.accused.len() < ACCUSED_MAX {
+                self.accused.insert(probe.target.clone());
+            }
+            self.effects.push_back(Effect::Verdict(Verdict {
+                id: probe.target,
+                generation: probe.process.generation,
+                incarnation: probe.incarnation,
+                state: MemberState::Suspect,
+            }));
+        }
+    }
+
+    /// Whether a probe that failed says something of its target, and not of this node alone.
+    fn testifies(&mut self, now: Instant, probe: &Probe) -> bool {
+        if !self.isolation.is_silent_since(probe.began) || !self.parts.own_verdicts {
+            return true;
+        }
+        if self.isolation.unanswered(now) {
+            self.effects.push_back(Effect::Isolated(true));
+        }
+        // They may be dead, and others live.
+        for (id, addr) in self.peers.choose(&mut self.rng, PINGED_AT_ONCE, Some(&probe.target)) {
+            let seq = self.next_seq();
+            let body = Body::Ping { seq, to: id.clone() };
+            self.transmit(now, addr, &id, None, body, Piggyback::All);
+        }
+        // Where there is nobody else to ask, its silence is all that there is to go by.
+        self.isolation.is_isolated() || probe.helpers == 0
+    }
+
+    /// Somebody has answered: it heard this node, and is heard.
+    fn note_contact(&mut self, now: Instant) {
+        let Some(since) = self.isolation.answered(now) else { return };
+        self.effects.push_back(Effect::Isolated(false));
+        // What this node believes of them it has told nobody yet, them neither.
+        self.suspicions.postpone(now.saturating_since(since));
+        for suspect in self.peers.suspects().cloned().collect::<Vec<_>>() {
+            self.composer.queue.push(suspect);
+        }
+        self.want_to_tell(now);
+    }
+
+    /// How long suspicions stand now. While this node does not trust itself, and asks less often, a suspect is asked
+    /// some times all the same.
+    fn suspicion_timing(&self) -> Timing {
+        let (period, members) = (self.config.protocol_period, self.members());
+        let min = suspicion::timeout(self.config.suspicion_multiplier, members, period);
+        let min = min.max(SUSPECT_PERIODS * self.own_period());
+        let others = u32::try_from(members.saturating_sub(2)).unwrap_or(u32::MAX);
+        Timing {
+            min,
+            max: suspicion::MAX_FACTOR * min,
+            expected: if self.parts.confirmations {
+                others.min(suspicion::CONFIRMATIONS)
+            } else {
+                0
+            },
+            pause: period / suspicion::starts_max(members),
+            period,
+        }
+    }
+
+    fn end_suspicions(&mut self, now: Instant) {
+        let timing = self.suspicion_timing();
+        while let Some((id, suspicion)) = self.suspicions.pop_ended(now, &timing) {
+            self.effects.push_back(Effect::Verdict(Verdict {
+                id,
+                generation: suspicion.generation,
+                incarnation: suspicion.incarnation,
+                state: MemberState::Dead,
+            }));
+        }
+    }
+
+    // Gossip updates and refutations between probes.
+    //
+    // Pings and acks carry updates, but they are infrequent. While updates are pending, a node also
+    // sends them to a few peers several times per protocol period, so that all members learn of a
+    // death within two periods. Each update is sent sooner but no more often, and a mesh without
+    // updates sends no extra traffic.
+
+    /// There is news. It is told while this node takes part.
+    fn want_to_tell(&mut self, now: Instant) {
+        if self.period_at.is_some() && self.me().state != MemberState::Left {
+            let pause = self.config.protocol_period / TELLS_PER_PERIOD;
+            self.news_at.get_or_insert(now + pause);
+        }
+    }
+
+    /// Tells news, if it is time to, and there still is some.
+    fn tell_news(&mut self, now: Instant) {
+        // Of two neither has to be told of the other.
+        let has_readers = !self.composer.queue.is_empty() && self.members() > 2;
+        if self.news_at.take_if(|at| *at <= now).is_none() || !has_readers {
+            return;
+        }
+        for _ in 0..TOLD_AT_ONCE {
+            let Some(id) = self.round.any(&mut self.rng) else { return };
+            let addr = self.peers[&id].gossip;
+            self.transmit(now, addr, &id, None, Body::Updates, Piggyback::All);
+        }
+        self.want_to_tell(now);
+    }
+
+    /// Tells those who passed an accusation on, if any did, and some others what this node says of itself now, without
+    /// waiting for a ping: a suspicion may run.
+    fn announce_own_record(&mut self, now: Instant) {
+        let mut told = std::mem::take(&mut self.informants);
+        for (id, addr) in self.peers.choose(&mut self.rng, self.config.indirect_ping_count, None) {
+            told.entry(id).or_insert(addr);
+        }
+        for (id, addr) in told {
+            let seq = self.next_seq();
+            let body = Body::Ping { seq, to: id.clone() };
+            self.transmit(now, addr, &id, None, body, Piggyback::All);
+        }
+    }
+
+    fn announce_leave(&mut self, now: Instant) {
+        self.probes.clear();
+        for (id, addr) in self.peers.choose(&mut self.rng, LEAVE_FANOUT, None) {
+            self.transmit(now, addr, &id, None, Body::Leave, Piggyback::All);
+        }
+    }
+
+    fn note_informant(&mut self, sender: &Sender, from: SocketAddr, updates: &[Member]) {
+        let accuses = |update: &Member| {
+            update.generation_at() == self.me().generation_at()
+                && update.precedence() > self.me().precedence()
+        };
+        if updates.iter().any(|update| update.id == self.me().id && accuses(update))
+            && self.informants.len() < INFORMANTS_MAX
+        {
+            self.informants.insert(sender.node.clone(), from);
+        }
+    }
+
+    /// What somebody else says needs not be told to them: it counts as if it had been. And who has an older record of
+    /// this node gets the newest.
+    fn note_known(&mut self, now: Instant, updates: &[Member]) {
+        let me = self.me();
+        if updates.iter().any(|it| it.id == me.id && it.precedence() < me.precedence()) {
+            self.composer.set_me(me.clone(), self.known_at(now));
+        }
+        let limit = self.send_limit();
+        let is_known = |update: &&Member| {
+            self.peers.get(&update.id).is_some_and(|known| {
+                known.precedence() == update.precedence() && !update.accusers.lacks(&known.accusers)
+            })
+        };
+        for update in updates.iter().filter(is_known) {
+            self.composer.queue.heard(&update.id, limit);
+        }
+    }
+
+    // Sending datagrams.
+
     /// How often an update is sent.
     fn send_limit(&self) -> u32 {
         send_limit(self.config.retransmit_multiplier, self.members())
@@ -590,5 +747,43 @@ impl Detector {
         let addressee =
             Addressee { node: receiver.clone(), generation: generation.unwrap_or_default() };
         self.effects.push_back(Effect::Transmit { to, addressee, message });
+    }
+}
+
+impl Machine for Detector {
+    type Input = Input;
+    type Effect = Effect;
+
+    fn handle(&mut self, now: Instant, input: Input) {
+        match input {
+            Input::Start => self.start(now),
+            Input::Load(load) => self.composer.load = Some(load),
+            Input::Changed(changed) => self.handle_changed(now, changed),
+            Input::Datagram { from, datagram } => self.handle_datagram(now, from, datagram),
+            Input::StreamPinged { id, by } => self.handle_stream_pinged(now, id, by),
+            Input::Leave => self.handle_leave(now),
+        }
+    }
+
+    fn handle_timeout(&mut self, now: Instant) {
+        self.notice_lateness(now);
+        self.send_nacks(now);
+        self.end_suspicions(now);
+        self.end_probes(now);
+        if self.period_at.is_some_and(|at| at <= now) {
+            self.turn_period(now);
+        }
+        while let Some((seq, probe)) = self.probes.take_indirect(now) {
+            self.probe_indirectly(now, seq, &probe);
+        }
+        self.tell_news(now);
+    }
+
+    fn poll_effect(&mut self) -> Option<Effect> {
+        self.effects.pop_front()
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        [self.next_duty(), self.news_at].into_iter().flatten().min()
     }
 }

@@ -2,7 +2,6 @@
 
 use proptest::prelude::*;
 
-use super::suspects::SUSPECT_PERIODS;
 use super::*;
 use crate::handlers::HandlersDigest;
 use crate::id::Incarnation;
