@@ -15,29 +15,28 @@
 //! - A member that has left is never dialled.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::id::{Generation, NodeId};
+use crate::id::{Generation, Incarnation, NodeId};
 use crate::limits::{
-    ADMISSIONS_MAX, CONNECT_TIMEOUT, GENERATION_HEARD_MAX, MEMBERS_MAX, RESPONSE_TIMEOUT,
-    SEEDS_MAX, SYNC_DIALS_MAX,
+    ADMISSION_WAIT, ADMISSIONS_MAX, ADMITTER_MEMBERS_MAX, CONNECT_TIMEOUT, GENERATION_HEARD_MAX,
+    MEMBERS_MAX, RESPONSE_TIMEOUT, SEEDS_MAX, SYNC_DIALS_MAX,
 };
 use crate::load::LoadTable;
 use crate::machine::Machine;
 use crate::member::{Accusers, Member, MemberState};
 use crate::membership::parts::Parts;
 use crate::membership::records::Records;
-use crate::membership::sync::{Redials, Seeds, Syncs};
+use crate::membership::sync::{Redials, Seeds, Syncs, spread_max};
 use crate::membership::table::Table;
 use crate::membership::{Changed, Heard, MembershipSnapshot, SwimConfig, Verdict};
+use crate::tags::Tags;
 use crate::time::Instant;
 use crate::wire::datagram::Sender;
 use crate::wire::stream::{Request, Response, StreamError};
 
-mod admission;
 mod effect;
-mod exchange;
-mod own_record;
 #[cfg(test)]
 mod tests;
 
@@ -127,67 +126,6 @@ enum Source {
     State,
 }
 
-impl Machine for Members {
-    type Input = Input;
-    type Effect = Effect;
-
-    fn handle(&mut self, now: Instant, input: Input) {
-        match input {
-            Input::Start => self.start(now),
-            Input::Heard(heard) => self.handle_heard(now, heard),
-            Input::Verdict(verdict) => self.handle_verdict(now, &verdict),
-            Input::Request { id, from, request } => self.handle_request(now, id, &from, request),
-            Input::Response { id, result } => self.handle_response(now, id, result),
-            Input::GenerationChanged(generation) => self.set_generation(now, generation),
-            Input::JoinSeeds(seeds) => self.add_seeds(now, seeds),
-            Input::Isolated(is_isolated) => self.set_isolated(is_isolated),
-            Input::SetTags(tags) => self.set_tags(now, tags),
-            Input::Leave => self.leave(now),
-        }
-    }
-
-    fn handle_timeout(&mut self, now: Instant) {
-        let expired = self.dials.iter().filter(|(_, dial)| dial.expires <= now);
-        let expired: Vec<u64> = expired.map(|(id, _)| *id).collect();
-        for id in expired {
-            self.handle_response(now, id, Err(DialError::TimedOut));
-        }
-        if self.is_over() {
-            return;
-        }
-        while let Some(id) = self.table.pop_expired(now, self.config.tombstone_retention) {
-            self.forget(id);
-        }
-        self.dial_seeds(now);
-        if self.syncs.take_due(now, &mut self.rng)
-            && let Some(member) = self.sync_partner()
-        {
-            self.sync_with(now, Purpose::Sync, member.gossip);
-        }
-        while let Some(id) = self.redials.take_due(now) {
-            match self.table.get(&id).map(|member| member.gossip) {
-                Some(addr) => self.sync_with(now, Purpose::Redial(id), addr),
-                None => self.redials.remove(&id),
-            }
-        }
-        self.flush();
-    }
-
-    fn poll_effect(&mut self) -> Option<Effect> {
-        self.effects.pop_front()
-    }
-
-    fn poll_timeout(&self) -> Option<Instant> {
-        let dials = self.dials.values().map(|dial| dial.expires).min();
-        if self.is_over() {
-            return dials;
-        }
-        let expiry = self.table.next_expiry(self.config.tombstone_retention);
-        let (seeds, syncs) = (self.seeds.next_at(), self.syncs.next_at());
-        [dials, expiry, seeds, syncs, self.redials.next_at()].into_iter().flatten().min()
-    }
-}
-
 impl Members {
     /// The membership of `me`, which joins by `seeds` (host names or addresses, with a port). Its
     /// randomness is from `seed`. It does nothing before [`Input::Start`].
@@ -225,17 +163,6 @@ impl Members {
     #[cfg(feature = "sim")]
     pub fn keep_only(&mut self, parts: Parts) {
         self.parts = parts;
-    }
-
-    fn start(&mut self, now: Instant) {
-        self.syncs.restart(now, &mut self.rng);
-        self.flush();
-        self.dial_seeds(now);
-    }
-
-    fn add_seeds(&mut self, now: Instant, seeds: Vec<String>) {
-        self.counters.seeds_ignored += self.seeds.add(now, seeds) as u64;
-        self.dial_seeds(now);
     }
 
     /// Every record, tombstones included, by id.
@@ -277,6 +204,19 @@ impl Members {
     /// What was counted.
     pub fn counters(&self) -> &Counters {
         &self.counters
+    }
+
+    // Inputs.
+
+    fn start(&mut self, now: Instant) {
+        self.syncs.restart(now, &mut self.rng);
+        self.flush();
+        self.dial_seeds(now);
+    }
+
+    fn add_seeds(&mut self, now: Instant, seeds: Vec<String>) {
+        self.counters.seeds_ignored += self.seeds.add(now, seeds) as u64;
+        self.dial_seeds(now);
     }
 
     fn handle_heard(&mut self, now: Instant, heard: Heard) {
@@ -349,10 +289,6 @@ impl Members {
         }
     }
 
-    fn respond(&mut self, id: u64, response: Response) {
-        self.effects.push_back(Effect::Respond { id, response });
-    }
-
     fn handle_response(
         &mut self,
         now: Instant,
@@ -361,6 +297,329 @@ impl Members {
     ) {
         let Some(dial) = self.dials.remove(&id) else { return };
         self.finish_dial(now, dial.purpose, result);
+    }
+
+    fn leave(&mut self, now: Instant) {
+        if self.is_over() {
+            return;
+        }
+        self.phase = Phase::Left;
+        let me = Member { state: MemberState::Left, ..self.me().clone() };
+        self.put(now, me);
+        self.flush();
+    }
+
+    // This node's own membership record. Only this node advances the record, and no peer's report
+    // can stop the node.
+
+    /// Joins again with the generation that was asked for by [`Effect::GenerationTooLow`].
+    fn set_generation(&mut self, now: Instant, generation: Generation) {
+        if self.is_over() {
+            return;
+        }
+        let me = Member { generation, incarnation: Incarnation(0), ..self.me().clone() };
+        (self.phase, self.asked) = (Phase::Joining { asked: None }, None);
+        // What is asked under the old generation proves nothing for the new one.
+        self.dials.retain(|_, d| !matches!(d.purpose, Purpose::Seed { .. } | Purpose::Join));
+        self.put(now, me);
+        self.flush();
+        self.syncs.restart(now, &mut self.rng);
+        self.seeds.restart(now);
+        self.dial_seeds(now);
+        if self.seeds.is_empty()
+            && let Some(member) = self.random_other()
+        {
+            let request = Request::Join { me: self.me().clone() };
+            self.dial(now, Purpose::Join, Target::Addr(member.gossip), request, DIAL_EXPIRY);
+        }
+    }
+
+    fn set_isolated(&mut self, is_isolated: bool) {
+        if self.is_over() {
+            return;
+        }
+        let me = self.me().clone();
+        self.effects.push_back(Effect::Event(self.table.set_isolated(is_isolated, &me)));
+    }
+
+    /// Others believe it by this node's next incarnation.
+    fn set_tags(&mut self, now: Instant, tags: Tags) {
+        if self.is_over() || tags == self.me().tags {
+            return;
+        }
+        let me = self.me();
+        let (generation, is_last) = (me.generation, me.incarnation.0 >= GENERATION_HEARD_MAX);
+        let incarnation = if is_last { me.incarnation } else { me.incarnation.next() };
+        self.put(now, Member { incarnation, tags, ..me.clone() });
+        self.flush();
+        if is_last {
+            // Nobody would believe the next one.
+            self.outranked(generation);
+        }
+    }
+
+    /// What others say of this node. An accusation is refuted by a higher incarnation; of a newer process
+    /// the store is asked.
+    fn hear_of_myself(&mut self, now: Instant, said: &Member) {
+        let me = self.me();
+        if said.generation > me.generation {
+            self.outranked(said.generation);
+        } else if said.generation_at() == me.generation_at() && said.precedence() > me.precedence()
+        {
+            if said.incarnation.0 == GENERATION_HEARD_MAX {
+                // Nobody would believe the next one.
+                return self.outranked(me.generation);
+            }
+            let me = Member { incarnation: said.incarnation.next(), ..me.clone() };
+            self.counters.refutations += 1;
+            self.put(now, me);
+        }
+    }
+
+    /// The mesh knows a process of this name that is newer. It may be this node's own past, of a store
+    /// that was lost, or somebody else's present: the store that grants generations says which, when it
+    /// is asked for one above.
+    fn outranked(&mut self, by: Generation) {
+        // Above half of what others believe there is room for the generations that follow.
+        if by.0 > GENERATION_HEARD_MAX / 2 {
+            return;
+        }
+        let asked = match &mut self.phase {
+            Phase::Joining { asked } => asked,
+            Phase::Member => &mut self.asked,
+            Phase::Left | Phase::Stopped => return,
+        };
+        let at_least = by.next();
+        if asked.is_none_or(|asked| asked < at_least) {
+            *asked = Some(at_least);
+            self.effects.push_back(Effect::GenerationTooLow { at_least });
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        matches!(self.phase, Phase::Left | Phase::Stopped)
+    }
+
+    // Admission of joining nodes, and name conflicts.
+    //
+    // If no present member has the newcomer's name, the newcomer is admitted immediately, from any
+    // address. Otherwise the address on record is pinged first, and a process that answers there keeps
+    // the name.
+
+    fn handle_join(&mut self, now: Instant, id: u64, newcomer: Member) {
+        if newcomer.id == self.me {
+            // A generation is unique in one store: two stores may give the same.
+            let me = self.me();
+            let itself =
+                newcomer.generation_at() == me.generation_at() && newcomer.gossip == me.gossip;
+            let response = if itself {
+                Response::State { members: Vec::new(), highest: None }
+            } else {
+                self.counters.newcomers_refused += 1;
+                Response::Refused { holder: self.me().gossip }
+            };
+            self.respond(id, response);
+            return;
+        }
+        match self.table.get(&newcomer.id) {
+            Some(holder) if holder.is_present() && holder.gossip != newcomer.gossip => {
+                self.ask_holder(now, id, newcomer, holder.clone());
+            }
+            _ => self.admit(now, id, newcomer),
+        }
+    }
+
+    /// A name that someone present has at another address: the process that answers there keeps it.
+    fn ask_holder(&mut self, now: Instant, request: u64, newcomer: Member, holder: Member) {
+        let pending =
+            self.dials.values().filter(|d| matches!(d.purpose, Purpose::Admission { .. })).count();
+        if pending >= ADMISSIONS_MAX {
+            self.effects.push_back(Effect::Decline { id: request });
+            return;
+        }
+        let to = Target::Addr(holder.gossip);
+        let (newcomer, holder) = (newcomer.into(), holder.into());
+        let purpose = Purpose::Admission { request, newcomer, holder };
+        self.dial(now, purpose, to, Request::Ping, ADMISSION_WAIT);
+    }
+
+    /// Admits a newcomer, from whatever address, unless the mesh knows a process of its name that is
+    /// not older: then it is told to come back above that.
+    fn admit(&mut self, now: Instant, id: u64, newcomer: Member) {
+        let known = self.table.get(&newcomer.id);
+        let same_process = |k: &&Member| {
+            k.generation_at() == newcomer.generation_at() && k.state != MemberState::Left
+        };
+        let highest = known.filter(|k| !same_process(k)).map(|known| known.generation);
+        if highest.is_some_and(|highest| highest >= newcomer.generation) {
+            self.respond(id, Response::State { members: Vec::new(), highest });
+            return;
+        }
+        let name = newcomer.id.clone();
+        self.merge(now, newcomer, Source::State);
+        if self.table.get(&name).is_none() {
+            self.effects.push_back(Effect::Decline { id });
+            return;
+        }
+        if self.phase == (Phase::Joining { asked: None }) && self.seeds.is_empty() {
+            self.phase = Phase::Member;
+        }
+        self.flush();
+        self.respond_with_state(id, highest);
+    }
+
+    fn decide_admission(
+        &mut self,
+        now: Instant,
+        request: u64,
+        newcomer: Member,
+        holder: &Member,
+        result: Result<(Sender, Response), DialError>,
+    ) {
+        if self.is_over() {
+            self.effects.push_back(Effect::Decline { id: request });
+            return;
+        }
+        let held = result.is_ok_and(|(by, response)| {
+            // The newcomer itself may answer at its old address, as the newer process that it is.
+            let itself = by.generation == newcomer.generation && by.generation > holder.generation;
+            response == Response::Pong
+                && by.node == holder.id
+                && by.generation >= holder.generation
+                && !itself
+        });
+        if held {
+            self.counters.newcomers_refused += 1;
+            self.respond(request, Response::Refused { holder: holder.gossip });
+        } else {
+            self.admit(now, request, newcomer);
+        }
+    }
+
+    // State exchange (anti-entropy): two nodes reconcile their member tables.
+    //
+    // The initiator sends a digest of its table. If the peer's digest is equal, the exchange is over.
+    // Otherwise the peer sends its table, and the initiator replies with the records that the peer
+    // lacks.
+    //
+    // If an exchange brings many changes, they are not gossiped, because they would fill datagrams for
+    // minutes. Suspicions are the exception, since the suspect must learn of them. Instead the node
+    // soon starts another exchange with a different peer, and repeats this until few changes remain.
+
+    /// With whom to exchange state next: any other member. At first it is the one that admitted this node, which knows
+    /// of all who came at the same moment; but not in a large mesh, where it would be asked for too much at once.
+    fn sync_partner(&mut self) -> Option<Member> {
+        let first = self.admitted_by.take().filter(|_| self.table.len() <= ADMITTER_MEMBERS_MAX);
+        let first = first.and_then(|id| self.table.get(&id)).filter(|member| member.is_present());
+        first.cloned().or_else(|| self.random_other())
+    }
+
+    fn sync_with(&mut self, now: Instant, purpose: Purpose, addr: SocketAddr) {
+        let request = self.sync_request();
+        self.dial_within_bound(now, purpose, addr, request);
+    }
+
+    fn dial_within_bound(
+        &mut self,
+        now: Instant,
+        purpose: Purpose,
+        addr: SocketAddr,
+        request: Request,
+    ) {
+        let is_exchange =
+            |d: &&Dial| matches!(d.purpose, Purpose::Sync | Purpose::Tell | Purpose::Redial(_));
+        if self.dials.values().filter(is_exchange).count() >= SYNC_DIALS_MAX {
+            self.dial_failed(now, purpose, DialError::TimedOut);
+            return;
+        }
+        self.dial(now, purpose, Target::Addr(addr), request, DIAL_EXPIRY);
+    }
+
+    fn sync_request(&self) -> Request {
+        Request::Sync { digest: self.table.digest() }
+    }
+
+    fn respond_with_state(&mut self, id: u64, highest: Option<Generation>) {
+        let members = self.table.iter().cloned().collect();
+        self.respond(id, Response::State { members, highest });
+    }
+
+    fn take_state(
+        &mut self,
+        now: Instant,
+        purpose: &Purpose,
+        by: &Sender,
+        members: Vec<Member>,
+        highest: Option<Generation>,
+    ) {
+        self.counters.syncs += 1;
+        let mine = self.me().generation;
+        if purpose.joins() {
+            if let Some(highest) = highest.filter(|highest| *highest >= mine) {
+                self.outranked(highest);
+            } else if self.phase == (Phase::Joining { asked: None }) {
+                self.phase = Phase::Member;
+                self.admitted_by = Some(by.node.clone());
+                self.effects.push_back(Effect::Joined);
+                self.syncs.joined(now, &mut self.rng);
+            }
+        } else if let Some(highest) = highest.filter(|highest| *highest > mine) {
+            self.outranked(highest);
+        }
+        let lacks = if purpose.joins() { Vec::new() } else { self.table.beyond(&members) };
+        self.merge_state(now, members);
+        if let Some(addr) = self.table.get(&by.node).map(|by| by.gossip)
+            && !lacks.is_empty()
+            && !self.is_over()
+        {
+            let request = Request::Tell { members: lacks };
+            self.dial_within_bound(now, Purpose::Tell, addr, request);
+        }
+    }
+
+    /// Takes in records of another's table.
+    fn merge_state(&mut self, now: Instant, members: Vec<Member>) {
+        self.flush();
+        for member in members {
+            self.merge(now, member, Source::State);
+        }
+        if self.changed.members.len() > spread_max(self.table.len()) {
+            self.changed.by_exchange = true;
+            self.syncs.hurry(now, &mut self.rng);
+        }
+        self.flush();
+    }
+
+    // Streams: dialling peers and responding to them.
+
+    fn dial_seeds(&mut self, now: Instant) {
+        if self.is_over() {
+            return;
+        }
+        loop {
+            let (me, table) = (&self.me, &self.table);
+            let present = |id: &NodeId| id == me || table.get(id).is_some_and(Member::is_present);
+            let Some((index, seed)) = self.seeds.take_due(now, present) else { return };
+            let join = matches!(self.phase, Phase::Joining { .. });
+            let request =
+                if join { Request::Join { me: self.me().clone() } } else { self.sync_request() };
+            let purpose = Purpose::Seed { index, join };
+            self.dial(now, purpose, Target::Seed(seed), request, DIAL_EXPIRY);
+        }
+    }
+
+    fn dial(
+        &mut self,
+        now: Instant,
+        purpose: Purpose,
+        to: Target,
+        request: Request,
+        within: Duration,
+    ) {
+        self.next_dial += 1;
+        let id = self.next_dial;
+        self.dials.insert(id, Dial { purpose, expires: now + within });
+        self.effects.push_back(Effect::Dial { id, to, request });
     }
 
     fn finish_dial(
@@ -425,48 +684,8 @@ impl Members {
         }
     }
 
-    fn leave(&mut self, now: Instant) {
-        if self.is_over() {
-            return;
-        }
-        self.phase = Phase::Left;
-        let me = Member { state: MemberState::Left, ..self.me().clone() };
-        self.put(now, me);
-        self.flush();
-    }
-
-    fn is_over(&self) -> bool {
-        matches!(self.phase, Phase::Left | Phase::Stopped)
-    }
-
-    fn dial_seeds(&mut self, now: Instant) {
-        if self.is_over() {
-            return;
-        }
-        loop {
-            let (me, table) = (&self.me, &self.table);
-            let present = |id: &NodeId| id == me || table.get(id).is_some_and(Member::is_present);
-            let Some((index, seed)) = self.seeds.take_due(now, present) else { return };
-            let join = matches!(self.phase, Phase::Joining { .. });
-            let request =
-                if join { Request::Join { me: self.me().clone() } } else { self.sync_request() };
-            let purpose = Purpose::Seed { index, join };
-            self.dial(now, purpose, Target::Seed(seed), request, DIAL_EXPIRY);
-        }
-    }
-
-    fn dial(
-        &mut self,
-        now: Instant,
-        purpose: Purpose,
-        to: Target,
-        request: Request,
-        within: Duration,
-    ) {
-        self.next_dial += 1;
-        let id = self.next_dial;
-        self.dials.insert(id, Dial { purpose, expires: now + within });
-        self.effects.push_back(Effect::Dial { id, to, request });
+    fn respond(&mut self, id: u64, response: Response) {
+        self.effects.push_back(Effect::Respond { id, response });
     }
 
     fn random_other(&mut self) -> Option<Member> {
@@ -474,6 +693,8 @@ impl Members {
         let others: Vec<&Member> = self.table.present().filter(|m| m.id != *me).collect();
         self.rng.choice(others).cloned()
     }
+
+    // Writing to the table.
 
     /// Takes in a record by precedence.
     fn merge(&mut self, now: Instant, mut member: Member, source: Source) {
@@ -555,6 +776,67 @@ impl Members {
         if changed != Changed::default() {
             self.effects.push_back(Effect::Changed(changed));
         }
+    }
+}
+
+impl Machine for Members {
+    type Input = Input;
+    type Effect = Effect;
+
+    fn handle(&mut self, now: Instant, input: Input) {
+        match input {
+            Input::Start => self.start(now),
+            Input::Heard(heard) => self.handle_heard(now, heard),
+            Input::Verdict(verdict) => self.handle_verdict(now, &verdict),
+            Input::Request { id, from, request } => self.handle_request(now, id, &from, request),
+            Input::Response { id, result } => self.handle_response(now, id, result),
+            Input::GenerationChanged(generation) => self.set_generation(now, generation),
+            Input::JoinSeeds(seeds) => self.add_seeds(now, seeds),
+            Input::Isolated(is_isolated) => self.set_isolated(is_isolated),
+            Input::SetTags(tags) => self.set_tags(now, tags),
+            Input::Leave => self.leave(now),
+        }
+    }
+
+    fn handle_timeout(&mut self, now: Instant) {
+        let expired = self.dials.iter().filter(|(_, dial)| dial.expires <= now);
+        let expired: Vec<u64> = expired.map(|(id, _)| *id).collect();
+        for id in expired {
+            self.handle_response(now, id, Err(DialError::TimedOut));
+        }
+        if self.is_over() {
+            return;
+        }
+        while let Some(id) = self.table.pop_expired(now, self.config.tombstone_retention) {
+            self.forget(id);
+        }
+        self.dial_seeds(now);
+        if self.syncs.take_due(now, &mut self.rng)
+            && let Some(member) = self.sync_partner()
+        {
+            self.sync_with(now, Purpose::Sync, member.gossip);
+        }
+        while let Some(id) = self.redials.take_due(now) {
+            match self.table.get(&id).map(|member| member.gossip) {
+                Some(addr) => self.sync_with(now, Purpose::Redial(id), addr),
+                None => self.redials.remove(&id),
+            }
+        }
+        self.flush();
+    }
+
+    fn poll_effect(&mut self) -> Option<Effect> {
+        self.effects.pop_front()
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        let dials = self.dials.values().map(|dial| dial.expires).min();
+        if self.is_over() {
+            return dials;
+        }
+        let expiry = self.table.next_expiry(self.config.tombstone_retention);
+        let (seeds, syncs) = (self.seeds.next_at(), self.syncs.next_at());
+        [dials, expiry, seeds, syncs, self.redials.next_at()].into_iter().flatten().min()
     }
 }
 
