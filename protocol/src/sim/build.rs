@@ -1,4 +1,7 @@
 //! Constructors for simulated worlds.
+//!
+//! They choose the invariants to check, and the invariants import [`World`]. Defining them in
+//! `world` would therefore create an import cycle.
 
 use crate::membership::SwimConfig;
 use crate::membership::parts::Parts;
