@@ -13,7 +13,6 @@ mod statements;
 mod watched;
 
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use actix::Arbiter;

@@ -88,7 +88,7 @@ async fn live(setup: Setup) -> ExitCode {
             }
             // The demo goes on without: nothing but a person asks there.
             Err(error) => {
-                tracing::warn!(%error, "failed to bind the status socket; the node continues without it")
+                tracing::warn!(%error, "failed to bind the status socket; the node continues without it");
             }
         }
     }

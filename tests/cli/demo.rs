@@ -9,13 +9,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 use meshwork_test_support::folder_in_memory as temp;
+use meshwork_test_support::program;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The binary, with a folder of its own for temporary files.
 fn meshwork(temp: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_meshwork"));
+    let mut command = program::meshwork();
     command.env("TMPDIR", temp).env_remove("RUST_LOG").stdin(Stdio::null());
     command
 }

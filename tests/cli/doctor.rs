@@ -43,7 +43,7 @@ fn it_says_in_what_a_peer_differs() {
         (0, "--key-file key", "`a` answers"),
         (0, "--key-file key --id a", "needs another id"),
         (0, "--key-file key --seed 127.0.0.1:1", "start that node"),
-        (1, "--key-file other", "give both the same keys"),
+        (1, "--key-file other", "give both nodes the same keys"),
         (1, "", "requires encryption"),
         (1, "--key-file key --lease-term 9s", "lease_term"),
         (1, "--key-file key --db other.db", "ERROR    peers"),

@@ -293,14 +293,16 @@ fn idle_connections_and_silent_sockets_keep_nobody_from_looking() {
     let mut process = meshwork(temp.path(), &[&["node"], &args[..]].concat())
         .env("RUST_LOG", "info")
         .stdout(Stdio::piped())
-        .stderr(std::fs::File::create(&log).unwrap())
+        .stderr(fs::File::create(&log).unwrap())
         .spawn()
         .expect("the binary runs");
     let mut stdout = BufReader::new(process.stdout.take().expect("stdout is piped"));
     let mut line = String::new();
     stdout.read_line(&mut line).expect("stdout is text");
     until("the node skips the seed", || {
-        std::fs::read_to_string(&log).unwrap().contains("a seed is this node itself")
+        fs::read_to_string(&log)
+            .unwrap()
+            .contains("skipping a seed that refers to this node itself")
     });
     let socket = PathBuf::from(line.trim().rsplit_once("socket ").expect("it says where").1);
     let idle: Vec<UnixStream> =
@@ -465,7 +467,7 @@ fn a_key_that_is_given_wrongly_is_refused_with_what_to_do_and_is_not_shown() {
         (&["--slots", &url], None, "`***`"),
         (&["--config", "good"], None, "good:1: "),
         (&["--config", "/dev/zero"], None, "the file exceeds 1048576 bytes"),
-        (&[], Some(""), "MESHWORK_KEYS: keys: number 1: these 0 characters"),
+        (&[], Some(""), "MESHWORK_KEYS: keys: number 1: invalid key of 0 characters"),
         (&[], Some(&key[..43]), "invalid key of 43 characters"),
         (&["--key-file", "good"], Some(key), "both key_file and keys are set"),
     ] {

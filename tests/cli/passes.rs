@@ -10,11 +10,12 @@ use std::sync::{Arc, mpsc};
 use meshwork::passes::{
     ClientOptions, Pass, PassClient, PassHost, PassRegistry, WorkerOptions, WorkerThread,
 };
+use meshwork_test_support::program;
 use meshwork_test_support::workers::hold;
 use serde_json::{Value, json};
 
 fn meshwork(args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_meshwork"));
+    let mut command = program::meshwork();
     command.arg("passes").args(args).env_remove("RUST_LOG").stdin(Stdio::null());
     command
 }

@@ -1,15 +1,11 @@
 //! What other users of the machine must not get from the binary: its files, and the database's password.
 #![cfg(target_os = "linux")]
 
-use std::fs::{self, File, Permissions};
-use std::io::{BufRead, BufReader};
+use std::fs::{File, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use meshwork_test_support::cli::secrets::{Running, mode, run};
-use rustix::process::{Pid, Signal, kill_process};
 
 fn database_modes(folder: &Path) -> [String; 3] {
     ["jobs.db", "jobs.db-wal", "jobs.db-shm"].map(|name| mode(&folder.join(name)))

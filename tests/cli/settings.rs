@@ -5,6 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use meshwork_test_support::program;
+
 /// All settings of a node, none of them as by default.
 const ALL: &str = r#"id = "worker-1"
 mesh_name = "ours"
@@ -17,7 +19,7 @@ steal_bind = "127.0.0.2:0"
 advertise = "127.0.0.1:0"
 key_file = "none"
 keys = "none"
-# encryption: `require`, where there is a key
+# encryption: `require` if there is a key
 insecure = true
 seeds = ["127.0.0.1:1", "[::1]:1"]
 tags = ["role=db", "zone=eu"]
@@ -71,10 +73,7 @@ wait_max = "none"
 "#;
 
 fn meshwork(temp: &Path, args: &[&str], variables: &[(&str, &str)]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_meshwork"));
-    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("MESHWORK_")) {
-        command.env_remove(name);
-    }
+    let mut command = program::meshwork();
     command
         .arg("node")
         .args(args)
@@ -297,7 +296,7 @@ fn the_databases_password_is_in_no_output() {
         }
         // Also where it stands in the place of the command.
         for args in [&["jobs", "--db", wrong][..], &[wrong], &["jobs"]] {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_meshwork"));
+            let mut command = program::meshwork();
             let output =
                 command.args(args).env("MESHWORK_STORE", wrong).current_dir(&temp).output();
             let output = output.expect("the binary runs");

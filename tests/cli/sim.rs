@@ -1,12 +1,13 @@
 //! `meshwork sim`, as who plans a mesh meets it.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
+use meshwork_test_support::program;
 use serde_json::Value;
 
 /// The exit status, stdout and stderr.
 fn sim(args: &[&str]) -> (Option<i32>, String, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_meshwork"));
+    let mut command = program::meshwork();
     let output = command.arg("sim").args(args).env_remove("RUST_LOG").stdin(Stdio::null()).output();
     let output = output.unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();

@@ -72,6 +72,6 @@ async fn each_periodic_job_of_a_node_has_a_name_of_its_own() {
     let node = Mesh::builder("a").job_elsewhere::<Tick>().periodic("tick", every_second(), at);
     let started = node.periodic("tick", every_second(), at).start().await;
     let error = started.err().map(|error| error.to_string());
-    let says = "periodic job `tick` is given twice: each needs a name of its own";
+    let says = "periodic job `tick` is registered twice: give each a different name";
     assert_eq!(error.as_deref(), Some(says));
 }

@@ -4,11 +4,11 @@
 use std::cell::RefCell;
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use actix::clock::{sleep, timeout};
+use actix::clock::sleep;
 use actix::{Arbiter, System};
 use meshwork::prelude::*;
 use meshwork::testing::{Link, LinkTable};
@@ -17,6 +17,7 @@ use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::sim::scenario::{Act, Scenario, Seen, View, all};
+use meshwork_test_support::sized;
 use meshwork_test_support::wait::within_ticks;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -99,7 +100,11 @@ impl Cluster {
         let period = self.scenario.period;
         let nodes = |who: &Range<usize>| who.clone();
         match act {
-            Act::Pass(periods) => sleep(*periods * period).await,
+            // A stall keeps its length, because the others must have time to declare the death.
+            Act::Pass(periods) if self.nodes.iter().any(|node| node.stopped.is_some()) => {
+                sleep(*periods * period).await;
+            }
+            Act::Pass(periods) => sleep(shortened(*periods) * period).await,
             Act::Deafen(of) => self.link(|_, to| to != *of),
             Act::Mute(of) => self.link(|from, _| from != *of),
             Act::Heal => self.link(|_, _| true),
@@ -130,9 +135,9 @@ impl Cluster {
                 };
                 let count = || self.nodes.iter().map(suspected).sum::<usize>();
                 let before = count();
-                sleep(*periods * period).await;
+                sleep(shortened(*periods) * period).await;
                 let (name, count) = (self.scenario.name, count() - before);
-                println!("{name}: {count} suspicions in {periods} periods");
+                println!("{name}: {count} suspicions in {} periods", shortened(*periods));
             }
         }
     }
@@ -174,6 +179,11 @@ async fn note_events(mesh: Mesh, events: Rc<RefCell<Vec<MembershipEvent>>>, chan
         }
         changed.notify_one();
     }
+}
+
+/// Returns how long a phase lasts in which the test only watches. A quick run watches for at most 15 periods.
+fn shortened(periods: u32) -> u32 {
+    sized(periods.min(15), periods)
 }
 
 fn scenario(name: &str) -> Scenario {

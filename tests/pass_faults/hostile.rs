@@ -28,7 +28,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
-use meshwork_test_support::harness::{self, Named, Process, Role, tell, told};
+use meshwork_test_support::harness::{Named, Process, Role, tell, told};
 use meshwork_test_support::passes::{collect, join, open, open_for};
 use meshwork_test_support::skip;
 use meshwork_test_support::wait::until;

@@ -1,12 +1,15 @@
 //! Runs a scenario with many seeds, and reports a failing seed so that it can be replayed.
 
-/// Runs of the whole mesh, where nobody says otherwise.
+/// The number of runs that the seed counts of all scenarios are stated for. `./tests/run` asks for this many.
 pub const RUNS: u64 = 1_000;
 
-/// Runs `scenario` with each of the first `default` seeds.
+/// The number of runs if `MESHWORK_SEEDS` is not set, as under a plain `cargo test`.
+const QUICK_RUNS: u64 = 50;
+
+/// Runs `scenario` once per seed, starting at 1. It gets `default` seeds for every [`RUNS`] runs, and at least one.
 ///
-/// `MESHWORK_SEEDS=n` asks for `n` runs of the whole mesh in place of [`RUNS`]; each scenario has as many more, or
-/// fewer. `MESHWORK_SEED=s` runs that one alone. A seed that fails is printed with the command that replays it.
+/// `MESHWORK_SEEDS` sets the number of runs, which defaults to 50. `MESHWORK_SEED=s` runs that seed alone. A seed that
+/// fails is printed with the command that replays it.
 ///
 /// # Panics
 /// When either variable is not a number, and whenever `scenario` does.
@@ -18,7 +21,7 @@ pub fn for_seeds(default: u64, mut scenario: impl FnMut(u64)) {
     };
     let seeds = match number("MESHWORK_SEED") {
         Some(seed) => seed..=seed,
-        None => 1..=seeds(default, number("MESHWORK_SEEDS").unwrap_or(RUNS)),
+        None => 1..=seeds(default, number("MESHWORK_SEEDS").unwrap_or(QUICK_RUNS)),
     };
     for seed in seeds {
         let _replay = Replay(seed);

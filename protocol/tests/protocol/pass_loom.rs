@@ -24,6 +24,7 @@ use meshwork_protocol::passes::frame::Call;
 use meshwork_protocol::passes::ring::Claim;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClosureId, Priority, WorkerIndex};
+use meshwork_test_support::sized;
 
 loom::thread_local! {
     /// Steps that this thread has left to live; `None`: no end.
@@ -125,7 +126,8 @@ fn in_every_order(preemptions: Option<usize>, model: impl Fn() + Send + Sync + '
     let count = orders.clone();
     let start = std::time::Instant::now();
     let mut checker = loom::model::Builder::new();
-    checker.preemption_bound = preemptions;
+    // Each further preemption multiplies the orders by about ten.
+    checker.preemption_bound = sized(Some(preemptions.unwrap_or(2).min(2)), preemptions);
     checker.max_branches = 10_000;
     checker.check(move || {
         count.fetch_add(1, Relaxed);

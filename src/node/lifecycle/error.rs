@@ -47,7 +47,7 @@ pub enum StartError {
     DuplicateHandler(String),
     /// Two periodic jobs have the same name.
     #[cfg(feature = "periodic")]
-    #[error("periodic job `{0}` is given twice: each needs a name of its own")]
+    #[error("periodic job `{0}` is registered twice: give each a different name")]
     DuplicatePeriodic(String),
     /// More handlers were registered than a node supports.
     #[error(transparent)]

@@ -31,7 +31,7 @@ pub(crate) async fn write(board: Arc<ProgressBoard>, recipients: ProgressRecipie
             }
             Err(StoreError::Stopped | StoreError::Gone(_)) => return,
             Err(error) => {
-                tracing::debug!(%error, "failed to store job progress; dropping these reports")
+                tracing::debug!(%error, "failed to store job progress; dropping these reports");
             }
         }
         actix_rt::time::sleep(EVERY).await;

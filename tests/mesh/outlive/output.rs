@@ -6,19 +6,14 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use meshwork_test_support::program;
 use meshwork_test_support::wait::until;
 use rustix::process::{Pid, Signal, kill_process};
 
 fn node(folder: &Path, id: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_meshwork"));
+    let mut command = program::meshwork();
     let args = ["node", "--id", id, "--db", "jobs.db", "--bind", "127.0.0.1:0"];
     command.args(args).current_dir(folder).env("XDG_RUNTIME_DIR", folder).env_remove("RUST_LOG");
-    // Those of tests are no settings of a node.
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("MESHWORK_") {
-            command.env_remove(name);
-        }
-    }
     command.stdin(Stdio::null());
     command
 }
@@ -80,7 +75,7 @@ fn a_log_that_cannot_be_written_ends_no_node_and_neither_does_the_death_of_anoth
 }
 
 fn status(folder: &Path, socket: &Path) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_meshwork"));
+    let mut command = program::meshwork();
     let output = command.arg("status").arg("--socket").arg(socket).current_dir(folder).output();
     String::from_utf8_lossy(&output.unwrap().stdout).into_owned()
 }

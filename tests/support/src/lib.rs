@@ -45,6 +45,11 @@ pub fn skip(reason: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "SKIPPED at {caller}: {reason}");
 }
 
+/// Chooses the size of a long test: `quick` under a plain `cargo test`, and `full` under `./tests/run`.
+pub fn sized<T>(quick: T, full: T) -> T {
+    if std::env::var_os("MESHWORK_THOROUGH").is_some() { full } else { quick }
+}
+
 /// Creates a temporary folder, in memory if possible: on a busy disk, one fsync can outlast a lease.
 pub fn folder_in_memory() -> tempfile::TempDir {
     let memory = Path::new("/dev/shm");

@@ -1,7 +1,7 @@
 //! A rolling deployment on virtual time: hosts restart one after the other with another version of
 //! the application, which has other kinds of job, while jobs of all kinds are submitted everywhere.
 //!
-//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as the default.
+//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run`.
 
 use std::time::Duration;
 

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use meshwork_protocol::sim::World;
+use meshwork_test_support::sized;
 
 const SEEDS: u64 = 200;
 
@@ -17,20 +18,22 @@ const SEEDS: u64 = 200;
 fn hold(golden: &str, mut run: impl FnMut(u64) -> World) {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(golden);
     let mut digests = String::new();
-    for seed in 1..=SEEDS {
+    let bless = std::env::var_os("MESHWORK_BLESS").is_some();
+    let seeds = if bless { SEEDS } else { sized(40, SEEDS) };
+    for seed in 1..=seeds {
         let world = run(seed);
         let (digest, datagrams) = (world.digest(), world.datagrams());
         writeln!(digests, "{seed} {digest:016x} {datagrams}").expect("a string takes all");
     }
-    if std::env::var_os("MESHWORK_BLESS").is_some() {
+    if bless {
         std::fs::write(&golden, &digests).expect("the golden file can be written");
     }
     let golden = std::fs::read_to_string(&golden).expect("the golden file is there");
     let differs = |(was, is): &(&str, &str)| was != is;
     let changed = golden.lines().zip(digests.lines()).filter(differs).count();
     let first = golden.lines().zip(digests.lines()).find(differs);
-    assert!(changed == 0, "{changed} of {SEEDS} runs differ; the first (was, is): {first:?}");
-    assert_eq!(golden.lines().count(), digests.lines().count());
+    assert!(changed == 0, "{changed} of {seeds} runs differ; the first (was, is): {first:?}");
+    assert_eq!(golden.lines().count(), SEEDS as usize);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The whole mesh with jobs on virtual time: scenarios over many seeds, each step held to the
 //! invariants.
 //!
-//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as the default; `MESHWORK_SEED=s` replays one, and with
+//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run`; `MESHWORK_SEED=s` replays one, and with
 //! `MESHWORK_TRACE=1` tells each step of it.
 
 use std::collections::BTreeSet;
@@ -198,13 +198,14 @@ fn what_a_limit_held_up_begins_without_waiting_for_a_poll() {
 
 /// Runs chaos over a store that is broken in one way, until the invariant called `by` sees it.
 fn assert_seen(sabotage: Sabotage, by: &str) {
-    let seen = (1..=400).any(|seed| {
+    let seen = (1..=400).find(|&seed| {
         let run = || settle(&mut chaos(seed, |world| world.sabotage_store(sabotage)));
         let panic = catch_unwind(AssertUnwindSafe(run)).err();
         let said = panic.and_then(|panic| panic.downcast::<String>().ok());
         said.is_some_and(|said| said.starts_with(by))
     });
-    assert!(seen, "`{by}` has not noticed {sabotage:?}");
+    println!("{sabotage:?} is seen with seed {seen:?}");
+    assert!(seen.is_some(), "`{by}` has not noticed {sabotage:?}");
 }
 
 #[test]

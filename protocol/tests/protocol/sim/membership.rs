@@ -1,6 +1,6 @@
 //! Membership proven on virtual time: scenarios over many seeds, each step held to the invariants.
 //!
-//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as the default; `MESHWORK_SEED=s` replays one, and with
+//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run`; `MESHWORK_SEED=s` replays one, and with
 //! `MESHWORK_TRACE=1` tells each step of it.
 
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! cannot be reached: every job ends once, and its client is told so.
 //!
 //! The table in `jobs/steal/thief.rs` says what follows from each; the invariants of the simulator are
-//! looked at after every step. `MESHWORK_SEEDS=20000` runs twenty times as many seeds as the default.
+//! looked at after every step. `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run`.
 
 use std::time::Duration;
 

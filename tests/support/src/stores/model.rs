@@ -444,10 +444,13 @@ async fn one_owner_a_claim(t: &Subject, rows: &[JobRow], leases: &[LeaseRow]) {
     assert_eq!(listed, claimed.collect::<Vec<_>>());
 }
 
-/// Checks that the stores which `open` returns answer 96 random conversations as the memory store does.
+/// Checks that the stores which `open` returns answer random conversations as the memory store does.
 pub fn check(open: impl AsyncFn(CrashRule) -> Subject) {
-    let config =
-        ProptestConfig { cases: 96, source_file: Some(file!()), ..ProptestConfig::default() };
+    let config = ProptestConfig {
+        cases: crate::sized(24, 96),
+        source_file: Some(file!()),
+        ..ProptestConfig::default()
+    };
     let conversations = proptest::collection::vec((step(), some_aim()), 1..80);
     let checked = TestRunner::new(config).run(&conversations, |steps| {
         System::new().block_on(async { converse(open(CRASH_RULE).await, steps).await });

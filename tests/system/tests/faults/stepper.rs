@@ -42,7 +42,6 @@ use meshwork_protocol::passes::layout::Geometry;
 use meshwork_protocol::passes::recovery::Input;
 use meshwork_protocol::passes::{ClosureId, WorkerIndex};
 use meshwork_test_support::harness::{self, Named, Role};
-use meshwork_test_support::passes;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::sys::personality::{self, Persona};
 use nix::sys::ptrace;

@@ -3,18 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_protocol::fair::{AtLimit, TenantOptions, Tenants};
-use meshwork_protocol::handlers::HandlersDigest;
-use meshwork_protocol::id::{FencingToken, Generation, JobId, Owner};
-use meshwork_protocol::job::{
-    Claim, ClaimedJob, Disposition, Due, JobSpec, JobState, Overrides, Prerequisite, Recorded,
-    RetryPolicy, Terms,
-};
-use meshwork_protocol::progress::Progress;
-use meshwork_protocol::store::limits::{ATTEMPT_ERRORS_MAX, CLAIM_MAX, PROMOTE_MAX, SETTLE_MAX};
-use meshwork_protocol::store::rules::{Charges, INTERRUPTED, LeaseEnd};
+use meshwork_protocol::job::{Disposition, Due, JobSpec, JobState, Recorded, Terms};
+use meshwork_protocol::store::limits::{CLAIM_MAX, SETTLE_MAX};
 use meshwork_protocol::store::*;
-use meshwork_protocol::trace::TraceContext;
 
 use crate::stores::*;
 

@@ -1,13 +1,10 @@
 //! A node of the torture: a process of its own, or the one that enqueues.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use meshwork::prelude::*;
 use meshwork::{MeshBuilder, PgTransaction};
-use nix::sys::prctl::set_pdeathsig;
-use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
 
