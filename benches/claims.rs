@@ -1,9 +1,10 @@
-//! What does a claim cost a node of many handlers, beside a million jobs that it cannot run?
+//! Measures the cost of a claim for a node with many handlers, when the store holds a million jobs
+//! that it cannot run.
 //!
-//! `cargo bench --bench claims [-- --json]`. One claim of one due job at a time, over SQLite in
-//! memory: by a node of one handler and nothing else in the store, by a node of twenty, and by the
-//! latter with 1,000,000 queued jobs of a kind that it has no handler for. The three take turns in
-//! one run; the ratios count.
+//! Run with `cargo bench --bench claims [-- --json]`. Each claim takes one due job from an
+//! in-memory SQLite store. Three cases alternate within one run, so compare their ratios: one
+//! handler and an otherwise empty store, twenty handlers, and twenty handlers with 1,000,000 queued
+//! jobs for a handler that the node lacks.
 
 #[path = "common/median.rs"]
 mod median;

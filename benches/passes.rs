@@ -1,10 +1,11 @@
-//! What does a pass cost, what does a worker cost that has none, how soon does another take over?
+//! Measures the cost of a pass, the CPU use of an idle worker, and failover time.
 //!
-//! `cargo bench --bench passes [-- --json]`. Progress goes to stderr, the table to stdout; with
-//! `--json` the last line of stdout is one object. Workers are processes: this program, run again.
+//! Run with `cargo bench --bench passes [-- --json]`. Progress goes to stderr and the table to
+//! stdout. With `--json`, the last line of stdout is a JSON object. Workers are child processes
+//! that run this same program.
 //!
-//! Floors, and what stands beside them, are measured on two pinned processors, in both placements. It fails where a floor
-//! exceeds its figure.
+//! The floors (hardware baselines) and the results compared with them are measured on two pinned
+//! CPUs, in both placements. The benchmark fails if a result is faster than its floor.
 
 #[path = "passes/actors.rs"]
 mod actors;
@@ -220,7 +221,7 @@ const STEPPED: &str = "--stepped";
 
 #[cfg(target_arch = "x86_64")]
 fn count() -> Option<Counted> {
-    eprintln!("transfers of lines, step by step");
+    eprintln!("cache line transfers, single-stepped");
     let [deep, single] = ["512", "1"].map(|depth| {
         let program = std::env::current_exe().expect("this program has a path");
         let (mut command, directory) =
@@ -247,7 +248,7 @@ fn print(report: &Report, beside: &Beside) {
     println!("floors of this run: {}, pinned", report.cpu);
     println!("  cache line, round trip     {line:.0} ns");
     println!("  the same after 5 ms idle   {:.0} ns", report.line_rtt_idle_ns);
-    println!("  futex wake, nobody waits   {:.0} ns", beside.floors.wake_nobody_ns);
+    println!("  futex wake, no waiter      {:.0} ns", beside.floors.wake_nobody_ns);
     println!("  futex wake to run, idle    {:.1} us", report.futex_wake_us);
     println!("passes of 48 bytes to a worker process");
     println!("  accepted                   {:.3} (all: 1.000)", report.accepted);
@@ -309,7 +310,7 @@ fn print(report: &Report, beside: &Beside) {
         );
     }
     println!(
-        "on {} processors: thousand passes a second (Jain's index among clients)",
+        "on {} CPUs: thousand passes per second (Jain's index among clients)",
         pinning::ALLOWED.len()
     );
     println!(

@@ -44,3 +44,14 @@ install_missing() {
   as_root "apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends ${missing[*]}"
   missing=()
 }
+
+# Unpacks promtool into target/tools. It is not installed, because its package may start a Prometheus server.
+unpack_promtool() (
+  if command -v promtool >/dev/null || [ -x target/tools/usr/bin/promtool ]; then return; fi
+  echo 'Fetching promtool from the package prometheus. Any promtool on the PATH would do as well.'
+  download() { apt-get download -q promtool 2>/dev/null || apt-get download -q prometheus; }
+  mkdir -p target/tools
+  cd target/tools || exit
+  download || { as_root 'apt-get update -q' && download; }
+  dpkg -x prom*.deb .
+)

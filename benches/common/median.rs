@@ -1,4 +1,4 @@
-//! The figure of several measurements.
+//! Computes the median of several measurements.
 
 /// The middle value; of an even number, the upper one of the two.
 pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> f64 {

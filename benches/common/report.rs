@@ -1,4 +1,4 @@
-//! What every benchmark prints: a table for people, and with `--json` a last line for programs.
+//! Prints a benchmark's results as a table and, with `--json`, as a final line of JSON.
 
 use serde::Serialize;
 

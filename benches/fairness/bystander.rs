@@ -1,4 +1,4 @@
-//! Somebody else on the same thread.
+//! The bystander: an unrelated task on the same thread, whose delay is measured.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

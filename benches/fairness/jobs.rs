@@ -1,4 +1,4 @@
-//! The whole path: a job of one tenant beside a backlog of another's.
+//! Measures the end-to-end latency of one tenant's job while another tenant has a backlog.
 
 use std::time::{Duration, Instant};
 

@@ -1,19 +1,20 @@
-//! How long does a busy actor, or a crowd of futures, keep others of its thread waiting?
+//! Measures how long a busy actor, or many busy futures, delay other tasks on the same thread.
 //!
-//! `cargo bench --bench fairness [-- --json]`. Each way of doing the same work runs in a process of its
-//! own, in turns with the others, five times; medians count. Beside the work a bystander of the same thread
-//! waits for a timer of 10 ms, and says how late it was; `idle` is the bystander alone, which bounds what the
-//! others can reach. So does the jitter of the machine in that process: how late a thread wakes that does
-//! nothing else.
+//! Run with `cargo bench --bench fairness [-- --json]`. Each variant runs five times in its own
+//! process, interleaved with the others, and the median is reported. A *bystander* on the same
+//! thread waits for a 10 ms timer and records how late it fires. Two baselines bound the results:
+//! `idle` is the bystander alone, and jitter is how late an otherwise idle thread wakes in that
+//! process.
 //!
-//! - *flood*: for two seconds another thread keeps an actor's mailbox full; a message takes a microsecond.
-//! - *storm*: 2,000 futures wait for a message each; all get one at once, and each takes 50 microseconds.
-//! - *tenants*: 32 tenants of 500 futures each that never rest; the bystander is a tenant too.
-//! - *sockets*: 2,000 connections of one tenant that all send at once, again and again; the bystander is a
-//!   client of another tenant, with a request each 10 ms.
+//! - *flood*: another thread keeps an actor's mailbox full for two seconds. Each message takes a
+//!   microsecond.
+//! - *storm*: 2,000 futures each receive a message at the same time. Each takes 50 microseconds.
+//! - *tenants*: 32 tenants each run 500 always-busy futures. The bystander is another tenant.
+//! - *sockets*: 2,000 connections of one tenant send continuously. The bystander is another
+//!   tenant's client, which sends a request every 10 ms.
 //!
-//! And the whole path: 10,000 jobs of 2 ms of one tenant wait on a node of 4 slots, over a SQLite file, while
-//! another tenant enqueues one job after another, and awaits its outcome.
+//! An end-to-end scenario queues 10,000 jobs of 2 ms for one tenant on a node with 4 slots and a
+//! SQLite file. Meanwhile, another tenant enqueues one job at a time and awaits each outcome.
 
 mod bystander;
 mod flood;

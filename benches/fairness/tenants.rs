@@ -1,4 +1,4 @@
-//! Many tenants that never rest, beside one that has little to do.
+//! Runs many always-busy tenants alongside one mostly idle tenant.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
-//! The case of a proxy: connections of one popular tenant, with small and frequent messages, beside the requests
-//! of another.
+//! Models a proxy: one popular tenant sends small, frequent messages while another sends requests.
 //!
-//! Real sockets on loopback. The clients are threads of their own; the server is one thread, whose work on a
-//! message is ten times what its sockets cost, as wrappers and protocols make it.
+//! Uses real loopback sockets. The clients run on their own threads and the server on a single
+//! thread. To model middleware and protocol overhead, the server's work per message is ten times
+//! the cost of its socket I/O.
 
 use std::io::{Read, Write};
 use std::net::TcpStream as Client;

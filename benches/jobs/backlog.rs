@@ -1,7 +1,8 @@
-//! What jobs cost that wait: claims beside them, the memory of a node, and how soon an urgent one starts.
+//! Measures how a backlog affects claim time, node memory and the start latency of an urgent job.
 //!
-//! One store is filled for all of this. Half of its jobs have one priority, the other half random ones, and a queue of
-//! their own: a claim is of one kind while the queue of the other is paused.
+//! All measurements share one store. Half of its jobs have the same priority. The other half have
+//! random priorities and are in a separate queue. One queue is paused while claims from the other
+//! are measured.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,5 +1,6 @@
-//! The floor under whole jobs: the same rows and indexes, written by bare SQL. What a disk and a processor are
-//! worth is in it too, so figures of two machines compare by their ratio to it.
+//! The baseline for end-to-end throughput: writes the same rows and indexes with plain SQL.
+//!
+//! The baseline reflects disk and CPU speed, so ratios to it are comparable between machines.
 
 use std::time::Instant;
 

@@ -1,11 +1,16 @@
-//! How many jobs does a node do in a second, over each store, and how soon does one start?
+//! Measures a node's job throughput and start latency with each store.
 //!
-//! `cargo bench --bench jobs [-- --json] [-- STORE ..]`, the stores being `memory`, `sqlite`, `sqlite-normal`
-//! and `postgres`: five to six minutes for all of them on two processors. Handlers do nothing, arguments have 256
-//! bytes. SQLite's file lies in the folder for temporary files, and so does the PostgreSQL server that the benchmark
-//! starts, with the default promise: a commit is on the disk. There claims and ends have a connection each, so what a
-//! node works off is the figure of two connections. Progress goes to stderr, the table to stdout; with `--json` the
-//! last line of stdout is one object, in which null is what a store has not.
+//! Run with `cargo bench --bench jobs [-- --json] [-- STORE ..]`. The stores are `memory`,
+//! `sqlite`, `sqlite-normal` and `postgres`. Running all of them takes five to six minutes on two
+//! CPUs.
+//!
+//! Handlers do nothing, and arguments are 256 bytes. The SQLite file and the PostgreSQL server that
+//! the benchmark starts are in the temporary directory. PostgreSQL fsyncs every commit, as it does
+//! by default. Claims and completions each use one PostgreSQL connection, so its backlog results
+//! measure two connections.
+//!
+//! Progress goes to stderr and the table to stdout. With `--json`, the last line of stdout is a
+//! JSON object. A null means that the measurement does not apply to that store.
 
 mod backlog;
 mod bare;
@@ -69,11 +74,11 @@ type Row = (&'static str, fn(&Figures) -> f64);
 const ROWS: [Row; 22] = [
     ("enqueued, 64 callers, jobs/s", |of| of.enqueue_per_s_64),
     ("enqueued, 512 callers", |of| of.enqueue_per_s_512),
-    ("whole jobs, 64 callers", |of| of.e2e_per_s_64),
-    ("whole jobs, 512 callers", |of| of.e2e_per_s_512),
-    ("the same, room for all in the deque", |of| of.claimed_e2e_per_s),
-    ("the same rows by bare SQL, 256 a commit", |of| of.bare_per_s),
-    ("whole jobs, 512 callers, over bare SQL", |of| of.e2e_over_bare),
+    ("end to end, 64 callers", |of| of.e2e_per_s_64),
+    ("end to end, 512 callers", |of| of.e2e_per_s_512),
+    ("end to end, all jobs fit in the deque", |of| of.claimed_e2e_per_s),
+    ("plain SQL baseline, 256 per commit", |of| of.bare_per_s),
+    ("end to end, 512 callers / plain SQL", |of| of.e2e_over_bare),
     ("a backlog, 64 slots, claims of 64 and more", |of| of.burn_down_per_s_small_buffer),
     ("a backlog, 64 slots, claims of 256 and more", |of| of.burn_down_per_s),
     ("a backlog, 4 slots, claims of 64 and more", |of| of.burn_down_per_s_4_slots_small_buffer),
@@ -82,13 +87,13 @@ const ROWS: [Row; 22] = [
     ("a claim of 64 beside 1,000,000 jobs, us", |of| of.claim_us_1m),
     ("random priorities, 10,000 jobs, us", |of| of.random_claim_us_10k),
     ("random priorities, 1,000,000 jobs, us", |of| of.random_claim_us_1m),
-    ("an urgent job behind these, start, median, us", |of| of.urgent_start_p50_us),
+    ("urgent job start with backlog, median, us", |of| of.urgent_start_p50_us),
     ("the same, 99th percentile, us", |of| of.urgent_start_p99_us),
     ("a node's memory beside 10,000 jobs, MB", |of| of.node_mb_10k),
     ("a node's memory beside 1,000,000 jobs, MB", |of| of.node_mb_1m),
-    ("enqueued here, started there, median, us", |of| of.start_p50_us),
+    ("start on another node, median, us", |of| of.start_p50_us),
     ("the same, 99th percentile, us", |of| of.start_p99_us),
-    ("a burst here, first stolen start, median, us", |of| of.steal_start_p50_us),
+    ("first stolen start of a burst, median, us", |of| of.steal_start_p50_us),
 ];
 
 fn main() {

@@ -1,4 +1,4 @@
-//! What a node has in memory, seen in a process of its own.
+//! Measures a node's memory use in a separate process.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;

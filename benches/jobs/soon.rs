@@ -1,4 +1,4 @@
-//! How soon a job starts on another node, and what a mesh without work costs.
+//! Measures how soon a job starts on another node, and the overhead of an idle mesh.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! A new store of each kind.
+//! Creates an empty store of each kind.
 
 use std::path::PathBuf;
 use std::sync::LazyLock;

@@ -1,4 +1,4 @@
-//! Jobs a second.
+//! Measures throughput in jobs per second.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,8 +1,8 @@
-//! How fast do nodes find each other, how soon does idle capacity get work, how well is it used? What does that cost the
-//! database, and what does it cost to watch?
+//! Measures membership convergence, steal latency, slot utilization, database load and monitoring
+//! overhead.
 //!
-//! `cargo bench --bench mesh [-- --json]`. Progress goes to stderr, the table to stdout; with
-//! `--json` the last line of stdout is one object.
+//! Run with `cargo bench --bench mesh [-- --json]`. Progress goes to stderr and the table to
+//! stdout. With `--json`, the last line of stdout is a JSON object.
 
 #[path = "../common/median.rs"]
 mod median;
@@ -125,7 +125,7 @@ fn quantile_ms(times: &Histogram, share: f64) -> f64 {
 }
 
 fn print(report: &Report) {
-    println!("64 nodes in one process, 100 ms period, one seed: all see all");
+    println!("64 nodes in one process, 100 ms period, one seed: time to converge");
     println!(
         "  converged                  {} of {}",
         report.nodes_64_converged, report.nodes_64_runs
@@ -134,16 +134,16 @@ fn print(report: &Report) {
     println!("  largest datagram           {} bytes (at most 1400)", report.datagram_bytes_max);
     println!("burst on one of five idle nodes, loopback");
     println!("  first stolen job starts    {:.1} ms (at most 10)", report.first_steal_ms);
-    println!("demo, 4000 jobs of 20 ms, five nodes of 4 slots: share of the slots' time in use");
+    println!("demo, 4000 jobs of 20 ms, five nodes of 4 slots: slot utilization");
     println!("  emulated latency           {:.2} (at least 0.80)", report.efficiency);
     println!("  no latency                 {:.2} (at least 0.90)", report.efficiency_no_latency);
     println!("  no stealing, latency       {:.2}", report.efficiency_no_steal);
-    println!("the same with page, scrapes and 10 or 100 readers: throughput over that without");
+    println!("with dashboard, scrapes and 10 or 100 readers: relative throughput");
     println!("  jobs of 20 ms              {:.3?} (at least 0.97)", report.watched_throughput);
-    println!("  processors saturated       {:.3?}", report.watched_throughput_saturated);
-    println!("{:<42}{:>9}{:>9}{:>9}", "600 jobs a second in PostgreSQL; nodes", 5, 16, 64);
+    println!("  CPUs saturated             {:.3?}", report.watched_throughput_saturated);
+    println!("{:<42}{:>9}{:>9}{:>9}", "600 jobs/s on PostgreSQL; nodes", 5, 16, 64);
     for (name, figures) in [
-        ("statements a job, mesh", &report.by_nodes.statements_per_job_mesh),
+        ("statements per job, mesh", &report.by_nodes.statements_per_job_mesh),
         ("  polling alone, each 50 ms", &report.by_nodes.statements_per_job_poll),
         ("  polling alone, each second", &report.by_nodes.statements_per_job_slow_poll),
         ("median wait in ms, mesh", &report.by_nodes.wait_p50_ms_mesh),

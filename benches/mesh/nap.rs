@@ -1,4 +1,4 @@
-//! The job of these runs, and the wait for their mesh.
+//! The job that these benchmarks run, and a helper that waits for the mesh to form.
 
 use std::time::Duration;
 

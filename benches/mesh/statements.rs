@@ -1,7 +1,9 @@
-//! What does a job cost the database, in a mesh and with polling alone? How old is the load that a steal is decided on?
+//! Measures database statements per job, with a mesh and with polling alone, and the age of the
+//! load reports that steals are based on.
 //!
-//! Statements are counted by PostgreSQL (`pg_stat_statements`): all that clients send, with `BEGIN` and `COMMIT`, leases
-//! and polls. Two nodes are given 600 jobs of 20 ms a second, in batches of 60; each node has 4 slots.
+//! PostgreSQL's `pg_stat_statements` counts every statement that clients send, including `BEGIN`,
+//! `COMMIT`, lease renewals and polls. Two nodes receive 600 jobs per second in batches of 60. Each
+//! job takes 20 ms, and each node has 4 slots.
 
 use std::time::Duration;
 
@@ -77,6 +79,6 @@ pub(crate) async fn measure(server: &Server, count: usize, way: Way) -> Measured
         load_ages.merge(&activity.load_ages);
     }
     join_all(nodes.iter().map(|node| node.shutdown(Duration::from_secs(1)))).await;
-    eprintln!("{count} nodes, {way:?}: {statements_per_job:.2} statements a job");
+    eprintln!("{count} nodes, {way:?}: {statements_per_job:.2} statements per job");
     Measured { statements_per_job, waits, load_ages }
 }

@@ -1,4 +1,4 @@
-//! What does it cost the demo to be watched?
+//! Measures how much monitoring slows down the demo.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;

@@ -1,4 +1,5 @@
-//! What the mailboxes cost: one pass at a time through PassSubmitter beside a bare echo, and batches.
+//! Measures mailbox overhead: single passes through `PassSubmitter` compared with a plain echo, and
+//! batches.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

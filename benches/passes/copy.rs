@@ -1,10 +1,10 @@
-//! 64 KiB from one process to another as passes, and from one thread to another by hand.
+//! Compares sending 64 KiB between processes as passes with a hand-written copy between threads.
 //!
-//! By hand: [`DEPTH`] buffers that two threads of this process have, each with a word that says whose
-//! turn it is. One thread copies in, the other copies out. Both sides copy as a pass does, once in and
-//! once out, between the same two processors, so the ratio is what passes cost beyond the copying. It
-//! is a floor for what two processes could do by hand in memory that both map: that has the same copies
-//! and the same words, and a translation of addresses for each process.
+//! The hand-written version shares [`DEPTH`] buffers between two threads, each buffer with a word
+//! that marks its current owner. One thread copies in and the other copies out. Both versions make
+//! the same two copies on the same two CPUs, so their ratio is the overhead of passes. The
+//! hand-written version is also a lower bound for two processes with shared memory, which would add
+//! address translation for each process.
 
 use std::hint::{black_box, spin_loop};
 use std::sync::atomic::Ordering::{Acquire, Release};

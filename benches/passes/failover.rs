@@ -1,4 +1,5 @@
-//! How long after `kill -9` of a worker its pass runs in another: by the Watchdog of one who submits.
+//! Measures the time from `kill -9` of a worker until another worker runs its pass, with recovery
+//! by the submitter's `Watchdog`.
 
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};

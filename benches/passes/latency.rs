@@ -1,4 +1,4 @@
-//! Round trips back to back, and what is spent on nothing.
+//! Measures back-to-back round trips and the CPU use of an idle worker.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Several clients and worker processes, on all processors that there are: how many passes, and whose.
+//! Measures throughput and fairness with several clients and worker processes on all CPUs.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,12 +1,13 @@
-//! What a pass costs on any machine: how often a cache line changes sides, and how many instructions lock one.
+//! Counts the machine-independent costs of a pass: cache line transfers and locked instructions.
 //!
-//! A process plays a client and a worker in turns, with the code that real ones run, and is stepped one instruction at a
-//! time. Each access to the pass file is decoded, prefetches too. It is a transfer where the other side touched that line
-//! last, unless both have only read it since it was written; a line that is met for the first time counts as one.
+//! One process alternates between the production client and worker code and is single-stepped.
+//! Every access to the pass file is decoded, including prefetches. An access counts as a transfer
+//! if the other side touched that line last, unless both sides have only read it since it was
+//! written. The first access to a line also counts.
 //!
-//! The worker's turn is 16 passes, the client's all that it can collect and submit, and a side that finds nothing looks
-//! once. Sides that run at once also look while the other is in the middle of a pass, as often as their speeds have it:
-//! that is not counted, for it is the machine's.
+//! The worker runs 16 passes per turn, and the client collects and submits as many as it can. A
+//! side that finds no work polls once. Concurrent sides would also poll in the middle of each
+//! other's passes. Those polls depend on the machine's speed and are not counted.
 
 use std::collections::HashMap;
 use std::ffi::c_void;

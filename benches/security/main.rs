@@ -1,6 +1,7 @@
-//! What does it cost that a mesh lets no one in?
+//! Measures the overhead of encryption and authentication.
 //!
-//! `cargo bench --bench security [-- --json]`. Sealed and clear take turns within one run; ratios are medians of pairs.
+//! Run with `cargo bench --bench security [-- --json]`. Encrypted and plaintext measurements
+//! alternate within one run. Each ratio is the median over those pairs.
 
 mod datagram;
 #[path = "../common/median.rs"]
@@ -34,15 +35,15 @@ fn main() {
         System::new().block_on(mesh::junk());
     println!("a datagram of 1,400 bytes");
     println!("  nonce, seal and open       {seal_open_us:.2} µs (at most 6)");
-    println!("  longer than in the clear   {datagram_overhead_bytes} bytes (at most 45)");
-    println!("64 nodes that only gossip, 100 ms period: processor time");
-    println!("  in the clear               {clear_cores:.3} cores");
-    println!("  sealed over clear          {sealed_over_clear_cpu:.2} (at most 1.3)");
+    println!("  size overhead              {datagram_overhead_bytes} bytes (at most 45)");
+    println!("64 nodes that only gossip, 100 ms period: CPU time");
+    println!("  plaintext                  {clear_cores:.3} cores");
+    println!("  encrypted / plaintext      {sealed_over_clear_cpu:.2} (at most 1.3)");
     println!("a steal of 16 jobs over an open connection on loopback, store in memory");
-    println!("  in the clear               {clear_steal_us:.0} µs");
-    println!("  sealed over clear          {sealed_steal_over_clear:.2} (at most 1.3)");
-    println!("forged datagrams of 1,400 bytes with a true header, at one of four nodes");
-    println!("  read and refused           {junk_per_s:.0} a second (at least 50000)");
+    println!("  plaintext                  {clear_steal_us:.0} µs");
+    println!("  encrypted / plaintext      {sealed_steal_over_clear:.2} (at most 1.3)");
+    println!("forged datagrams of 1,400 bytes with a valid header, sent to one of four nodes");
+    println!("  read and refused           {junk_per_s:.0} per second (at least 50000)");
     println!("  lost before they were read {junk_lost}");
     println!("  probes failed, or by stream {junk_missed_probes} (none)");
     report::print_json(&Report {

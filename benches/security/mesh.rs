@@ -1,4 +1,4 @@
-//! Whole meshes: what they take of the processors, and what a flood does to their probes.
+//! Measures the CPU use of whole meshes, and the effect of a datagram flood on their probes.
 
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};

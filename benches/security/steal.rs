@@ -1,7 +1,9 @@
-//! Whole steals from a real node: request, offer, transfer in the store, settlement.
+//! Measures complete steals from a real node: request, offer, transfer in the store, and
+//! settlement.
 //!
-//! The thief is driven from here, in the name of a second member, so that nothing but the steal is in the time. The store
-//! is in memory and the network is loopback: any other makes the share of the seal smaller.
+//! The benchmark acts as the thief under a second member's name, so only the steal is timed. It
+//! uses an in-memory store and loopback. With a slower store or network, encryption would take a
+//! smaller share of the time.
 
 use std::time::Instant;
 

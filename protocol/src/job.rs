@@ -54,8 +54,10 @@ pub struct JobSpec {
 }
 
 impl JobSpec {
-    /// Returns `true` if serializing the job loses nothing, so that it can be sent whole in a steal
-    /// offer. This is the case if `overrides` and `terms` have their default values.
+    /// Returns `true` if `overrides` and `terms` have their default values.
+    ///
+    /// Those two fields are not serialized, so only such a job can be sent in full to a node that
+    /// steals it.
     pub fn travels(&self) -> bool {
         self.overrides.is_empty() && self.terms == Terms::default()
     }

@@ -16,7 +16,7 @@ pub trait Function<J, Args> {
     fn apply(&self, job: J, arguments: Args) -> Self::Returned;
 }
 
-/// All that a handler takes after its job.
+/// The parameters of a handler that follow the job itself.
 pub trait Arguments: Sized {
     fn needs() -> Vec<DataType>;
 

@@ -309,7 +309,7 @@ impl MeshBuilder {
     /// and enqueue jobs. If the socket cannot be created, the node logs the error and runs without
     /// it.
     ///
-    /// Defaults to `<id>.sock` in `$XDG_RUNTIME_DIR/meshwork`, or in a private folder of the
+    /// Defaults to `<id>.sock` in `$XDG_RUNTIME_DIR/meshwork`, or in a private subdirectory of the
     /// temporary directory if that variable is not set.
     #[doc(alias = "control_socket")]
     pub fn status_socket(mut self, path: Option<&Path>) -> Self {

@@ -61,7 +61,8 @@ pub struct Observation {
     pub readings: BTreeMap<NodeId, Arc<Reading>>,
     /// A snapshot of the pass directory, or an object with an `error` key if it could not be read.
     pub passes: Option<Value>,
-    /// The demo's regions and switch settings, if this is the demo.
+    /// Extra state for the demo's dashboard, such as its regions and the state of its controls.
+    /// `None` outside the demo.
     pub demo: Option<Value>,
 }
 

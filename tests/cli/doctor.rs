@@ -11,7 +11,7 @@ fn it_makes_nothing_and_names_what_the_machine_lacks() {
     assert_eq!(place.run(0, "ls -A"), "");
     place.says(0, &format!("ulimit -n 100; {DOCTOR}"), "raise `ulimit -n`");
     place.says(0, &format!("{DOCTOR} --db /dev/shm/none.db"), "gone when the machine restarts");
-    place.says(1, &format!("{DOCTOR} --db no/jobs.db"), "create the folder");
+    place.says(1, &format!("{DOCTOR} --db no/jobs.db"), "create the directory");
     place.says(1, &format!("seq 999 >text; {DOCTOR} --db text"), "not a SQLite database");
     place.says(1, &format!("{DOCTOR} --passes text"), "ERROR    passes");
     place.says(

@@ -205,7 +205,7 @@ fn what_cannot_be_shown_is_told_and_nothing_is_made() {
             &[&empty],
             1,
             format!(
-                "error: no passes at {empty}: no process has opened the directory for passes yet"
+                "error: no passes at {empty}: no process has used this as a pass directory yet"
             ),
         ),
         (&[&letter], 1, format!("error: cannot open {letter}/passes.map: Not a directory")),

@@ -1,9 +1,23 @@
 //! What a person reads.
 
 use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::skip;
+
+/// Returns true, and reports a skip, if a program that nearly every Linux system has is missing.
+#[track_caller]
+fn lacks(program: &str) -> bool {
+    let is_missing = std::process::Command::new(program).arg("--version").output().is_err();
+    if is_missing {
+        skip(format_args!("`{program}` is not installed"));
+    }
+    is_missing
+}
 
 #[test]
 fn nothing_is_wider_than_a_terminal_of_80_columns() {
+    if lacks("script") {
+        return;
+    }
     let place = Place::new();
     let _node = place.node("--tag zone=somewhere");
     let id = place
@@ -50,6 +64,9 @@ fn errors_name_the_flag() {
 
 #[test]
 fn completions_and_manuals_have_the_commands_for_people_and_no_others() {
+    if lacks("bash") {
+        return;
+    }
     let place = Place::new();
     place.run(
         0,

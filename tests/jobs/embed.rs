@@ -6,6 +6,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use meshwork_test_support::program::example;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 /// A running service; ended with the test, whatever happens.
@@ -55,8 +56,7 @@ impl Service {
 
     /// Ends it as an operator would, and returns what it said.
     fn interrupt(mut self) -> String {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
+        kill_process(Pid::from_child(&self.child), Signal::INT).unwrap();
         let mut said = String::new();
         self.stdout.read_to_string(&mut said).unwrap();
         assert!(self.child.wait().unwrap().success());

@@ -236,7 +236,7 @@ impl Carrier for LeaseKeeper {
                     jobs = jobs.len(),
                     dead = dead.len(),
                     runbook = "docs/RUNBOOK.md#jobs-taken-over",
-                    "requeued the jobs of an earlier generation of this node",
+                    "requeued jobs that this node held before it restarted or lost its lease",
                 );
                 self.recipients.events.do_send(JobEvent::Requeued {
                     from: by,

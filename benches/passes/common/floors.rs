@@ -1,4 +1,4 @@
-//! What the machine does at best, in the same run: the figures are read beside these.
+//! Measures the floors: hardware baselines from the same run, against which results are compared.
 
 use std::hint::{black_box, spin_loop};
 use std::sync::Arc;

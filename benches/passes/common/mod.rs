@@ -1,4 +1,4 @@
-//! What the benchmark of passes and the comparison with peers (`benches/peers`) both use.
+//! Code shared by the passes benchmark and the comparison in `benches/peers`.
 
 pub(crate) mod echo;
 pub(crate) mod floors;

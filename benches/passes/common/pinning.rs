@@ -1,5 +1,5 @@
-//! Which processors the two sides run on. Left to the scheduler they share one for a while, and a floor then exceeds what
-//! it should bound.
+//! Pins the two sides to separate CPUs. Otherwise the scheduler sometimes puts both on one CPU, and
+//! a floor can then be slower than the result that it should bound.
 
 use std::sync::LazyLock;
 use std::sync::atomic::AtomicBool;

@@ -1,4 +1,4 @@
-//! This program in another process, where it works until this one ends it.
+//! Runs this program as a child process until the parent stops it.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,4 +1,4 @@
-//! A watchdog's look at the heartbeat table, with no one dead. All rows that are taken beat.
+//! Measures a watchdog scan of the heartbeat table when every occupied row has a live heartbeat.
 
 use std::hint::black_box;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What each side is asked to do, in code that is the same for all.
+//! The scenario code shared by all compared implementations.
 
 use std::time::Instant;
 

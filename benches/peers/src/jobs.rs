@@ -1,5 +1,5 @@
-//! The comparison of job queues: whole jobs a second over SQLite and over PostgreSQL, each measurement in a
-//! process of its own, sides taking turns.
+//! Compares the end-to-end throughput of job queues on SQLite and PostgreSQL. Each measurement runs
+//! in its own process, and the libraries alternate.
 
 mod apalis;
 mod flexiq;
@@ -12,9 +12,9 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use meshwork_test_support::postgres::Server;
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
+use meshwork_test_support::postgres::Server;
 use serde::Serialize;
 
 use self::median::median;

@@ -1,4 +1,4 @@
-//! The same scenarios on meshwork and on what others run, in one process and one run.
+//! Runs the same scenarios on meshwork and on comparable libraries, in one process and one run.
 #![forbid(unsafe_code)]
 
 mod faults;
@@ -14,7 +14,7 @@ mod scenario;
 use clap::{Parser, Subcommand};
 
 #[derive(Parser)]
-#[command(about = "The same scenarios on meshwork and on what others run, in one run.")]
+#[command(about = "Runs the same scenarios on meshwork and on comparable libraries.")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

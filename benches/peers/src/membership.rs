@@ -125,13 +125,13 @@ fn table(sides: &[(&str, Figures)], options: &Options) -> String {
     );
     sides.iter().for_each(|(name, _)| text.push_str(&format!("{name:>12}")));
     let rows: [(&str, fn(&Figures) -> Option<f64>); 8] = [
-        ("all know all, periods", |it| it.full_membership_periods),
+        ("time to converge, periods", |it| it.full_membership_periods),
         ("a crash is suspected, periods, mean", |it| it.detect_first_periods_mean),
-        ("all know of it, periods, 99 of 100", |it| it.disseminate_periods_p99),
-        ("whole again after a partition, periods", |it| it.healed_periods),
-        ("members called dead that live", |it| it.false_positives),
-        ("bytes that each sends until all know all", |it| it.joining_bytes_per_node),
-        ("bytes that each sends in a second afterwards", |it| it.bytes_per_node_per_s),
+        ("crash known to all, periods, p99", |it| it.disseminate_periods_p99),
+        ("recovery from a partition, periods", |it| it.healed_periods),
+        ("live members declared dead", |it| it.false_positives),
+        ("bytes sent per node until convergence", |it| it.joining_bytes_per_node),
+        ("bytes/s per node after convergence", |it| it.bytes_per_node_per_s),
         ("messages", |it| it.messages_per_node_per_s),
     ];
     for (what, of) in rows {

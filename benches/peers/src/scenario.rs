@@ -1,4 +1,4 @@
-//! What both sides are asked to do: one set of figures, one way to wait, one way to take ports.
+//! Parameters, waiting and port allocation shared by both sides of the comparison.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::time::{Duration, Instant};

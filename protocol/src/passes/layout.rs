@@ -283,7 +283,7 @@ pub enum GeometryError {
     #[error("payload_bytes must be a multiple of 4096 and under {PASS_PAYLOAD_BYTES_END}, not {0}")]
     Payload(u32),
     /// The total number of slots is too large.
-    #[error("clients times slots_per_client must be at most {PASS_SLOTS_MAX}, not {0}")]
+    #[error("clients * slots_per_client must be at most {PASS_SLOTS_MAX}, not {0}")]
     AllSlots(u32),
 }
 

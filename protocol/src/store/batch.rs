@@ -67,7 +67,7 @@ pub enum Effect<T, C> {
     Closed(Vec<C>),
 }
 
-/// What is done together.
+/// A group of store operations that are processed together.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Batch<T> {
     /// In one transaction, in this order.

@@ -132,11 +132,11 @@ pub struct Orphaned {
 }
 
 impl CrashRule {
-    /// What becomes of all that a node of `slots` slots holds when its lease ends, in the order of `held`.
+    /// Decides what happens to each job that a node holds when its lease ends, in the order of `held`.
     ///
-    /// Starts are committed ahead of free slots: the first `slots` of them had begun. One more had, for
-    /// each whose handler had returned while its end was not recorded: so what must not be begun again is
-    /// taken for begun.
+    /// A node commits starts before slots are free, so only the first `slots` started jobs are assumed
+    /// to have run. A later one may also have run, if an earlier handler returned before its result was
+    /// recorded. A started job that must not run twice is therefore always treated as having run.
     pub fn orphan(self, end: LeaseEnd, slots: u32, held: &[HeldJob]) -> Vec<Orphaned> {
         let mut starts: Vec<u64> = held.iter().filter_map(|job| job.started).collect();
         starts.sort_unstable();

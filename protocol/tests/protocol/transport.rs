@@ -1,4 +1,4 @@
-//! Keys, sealed datagrams and handshakes, without a socket. `tests/hostile` of the root crate attacks real nodes.
+//! Keys, sealed datagrams and handshakes, without a socket. `tests/mesh/hostile` of the root crate attacks real nodes.
 
 use std::net::SocketAddr;
 

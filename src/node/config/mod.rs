@@ -187,8 +187,8 @@ pub enum ConfigError {
     /// The node would listen on a non-loopback address without requiring a key.
     #[error(
         "{what}: {addr} is not a loopback address and the node does not require a key, so any \
-         process that reaches it could join; set key_file (create one with `meshwork keygen --out \
-         FILE`) and leave encryption at `require`, or, if the network is trusted, call \
+         process that reaches it could join the mesh. Create a key with `meshwork keygen --out \
+         FILE`, set key_file, and leave encryption at `require`. Or, on a trusted network, call \
          `.insecure()`"
     )]
     NotLoopback {

@@ -224,7 +224,7 @@ pub struct Status {
     pub tenants: Vec<TenantMetrics>,
 }
 
-/// A description of a keyring that contains no secrets.
+/// A summary of a keyring. It lists the key ids, never the keys themselves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Keys {
     /// The key ids, with the primary key first.

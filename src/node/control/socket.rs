@@ -45,13 +45,13 @@ pub enum SocketError {
     #[error("{0} already exists and is not a socket; remove it or choose another path")]
     NotASocket(PathBuf),
     #[error(
-        "{path} must be a folder owned by this user with mode 0700; set XDG_RUNTIME_DIR, or \
+        "{path} must be a directory owned by this user with mode 0700; set XDG_RUNTIME_DIR, or \
          choose another socket path"
     )]
     UnsafeFolder { path: PathBuf },
     #[error(
         "failed to create the control socket for `meshwork status` at {path}: {error}; set \
-         XDG_RUNTIME_DIR to an existing folder, or choose another socket path"
+         XDG_RUNTIME_DIR to an existing directory, or choose another socket path"
     )]
     Io { path: PathBuf, error: io::Error },
 }

@@ -59,7 +59,7 @@ pub(super) fn usable(folder: &Path, bytes: u64) -> Result<Filesystem, String> {
     let writable = access(folder, Access::WRITE_OK | Access::EXEC_OK).map_err(std::io::Error::from);
     let found = writable.and_then(|()| Filesystem::of(folder));
     let found =
-        found.map_err(|e| format!("{e}; create the folder and make it writable for this user"));
+        found.map_err(|e| format!("{e}; create the directory and make it writable for this user"));
     found
         .and_then(|it| judge(it, bytes))
         .map_err(|reason| format!("{}: {reason}", folder.display()))
@@ -68,7 +68,7 @@ pub(super) fn usable(folder: &Path, bytes: u64) -> Result<Filesystem, String> {
 fn judge(filesystem: Filesystem, bytes: u64) -> Result<Filesystem, String> {
     match filesystem {
         Filesystem { medium: Medium::Network(kind), .. } => Err(format!(
-            "the folder is on {kind}, where unreliable locks and shared memory can corrupt data; \
+            "the directory is on {kind}, where unreliable locks and shared memory can corrupt data; \
              use a local filesystem"
         )),
         Filesystem { free_bytes, .. } if free_bytes < bytes => Err(format!(
@@ -127,7 +127,7 @@ fn examine_passes(
     if filesystem.medium != Medium::Memory {
         found.push(Severity::Warning.of(
             "passes",
-            "the folder is not on a memory filesystem, so passes may wait for disk I/O; use \
+            "the directory is not on a memory filesystem, so passes may wait for disk I/O; use \
                  /dev/shm or /run",
         ));
     }
@@ -167,7 +167,7 @@ mod tests {
                 2_048,
             )
         };
-        assert!(with(0x6969, 1 << 40).unwrap_err().starts_with("the folder is on NFS"));
+        assert!(with(0x6969, 1 << 40).unwrap_err().starts_with("the directory is on NFS"));
         assert_eq!(
             with(0xef53, 1_024).unwrap_err(),
             "only 1 KiB are free, but 2 KiB are needed; free some space"

@@ -9,8 +9,8 @@ use meshwork_protocol::limits::{
     HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX,
 };
 use meshwork_protocol::transport::handshake::Port;
-use meshwork_test_support::role;
 use meshwork_test_support::wait::eventually;
+use meshwork_test_support::{role, sized};
 use tokio::io::AsyncWriteExt;
 
 use super::attacker::{answer_to, until_closed};
@@ -35,7 +35,7 @@ fn a_million_random_datagrams_cost_no_member_and_no_memory() {
 }
 
 async fn flood_with_datagrams() {
-    const READ: u64 = 1_000_000;
+    let to_read: u64 = sized(250_000, 1_000_000);
     let cluster = Cluster::start(4, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
     let good = attacker.ping();
@@ -43,9 +43,9 @@ async fn flood_with_datagrams() {
     let flood = tokio::task::spawn_blocking(move || {
         let (mut random, mut bytes, began) =
             (fastrand::Rng::with_seed(1), [0; 1_400], thread_time());
-        for sent in 1..20 * READ as u32 {
+        for sent in 1..20 * to_read as u32 {
             // What the system drops is made up for.
-            if sent.is_multiple_of(10_000) && attacker.refused() >= READ {
+            if sent.is_multiple_of(10_000) && attacker.refused() >= to_read {
                 return (attacker, sent, (thread_time() - began) / sent);
             }
             let len = random.usize(..=bytes.len());
@@ -156,7 +156,7 @@ async fn a_recorded_opening_is_answered_once_from_however_many_addresses() {
     let cluster = Cluster::start(2, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
     let (_, recorded) = attacker.opening(Port::Gossip);
-    for sent in 0..2_000 {
+    for sent in 0..sized(500, 2_000) {
         let reply = answer_to(attacker.connect(Port::Gossip).await, &[&recorded]).await;
         assert_eq!(reply.is_empty(), sent > 0);
     }

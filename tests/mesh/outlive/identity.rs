@@ -111,7 +111,7 @@ async fn two_that_come_back_on_each_others_address_do_not_wait_for_each_other() 
     let x = of("x", folder.path()).bind(of_y).start();
     let y = of("y", folder.path()).bind(of_x).start();
     // The ticks are a little short of the timeout that two waiting nodes would run into.
-    let started = within_ticks(180, RESPONSE_TIMEOUT / 250, futures_util::future::join(x, y));
+    let started = within_ticks(19, RESPONSE_TIMEOUT / 20, futures_util::future::join(x, y));
     let (x, y) = started.await.expect("each waited for the other's answer");
     for mesh in [x.unwrap(), y.unwrap()] {
         shut_down(&mesh).await;

@@ -197,7 +197,7 @@ async fn a_closure_that_panics_anywhere_gives_an_end_and_its_worker_goes_on() {
     for case in ["payload", "drop", "error", "result"] {
         let end = within(passes.call(Pass::named("mine", case.as_bytes()))).await.unwrap();
         let error = end.outcome.into_result().unwrap_err().to_string();
-        assert!(error.contains("panic") || error.contains("in "), "{case}: {error}");
+        assert!(error.contains("panic"), "{case}: {error}");
     }
     let end = within(passes.call(Pass::named("mine", b"fine".as_slice()))).await.unwrap();
     assert_eq!(end.outcome.into_result().unwrap(), b"fine");

@@ -79,7 +79,7 @@ impl MappedFile {
         let path = directory.join(FILE_NAME);
         let Some((file, header, layout)) = read(&path)? else {
             return Err(nothing(match fs::metadata(directory) {
-                Ok(_) => "no process has opened the directory for passes yet",
+                Ok(_) => "no process has used this as a pass directory yet",
                 Err(_) => "there is no such directory; name the one that the processes open",
             }));
         };

@@ -74,17 +74,17 @@ pub enum Durability {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// The folder that should hold it is not there.
-    #[error("cannot open {}: there is no folder {}; create it first", path.display(), folder.display())]
+    /// The parent directory does not exist.
+    #[error("cannot open {}: the directory {} does not exist; create it first", path.display(), folder.display())]
     #[allow(missing_docs, reason = "named in the message")]
     NoFolder { path: PathBuf, folder: PathBuf },
-    /// It is a folder.
-    #[error("{} is a folder; name a file in it, such as {}", _0.display(), _0.join("jobs.db").display())]
+    /// The path is a directory.
+    #[error("{} is a directory; name a file in it, such as {}", _0.display(), _0.join("jobs.db").display())]
     Folder(PathBuf),
-    /// It, or the folder that holds it, may not be written.
+    /// The file or its parent directory is not writable.
     #[error(
         "no permission to write {}; SQLite must also be able to create the -wal and -shm files in \
-         the same folder",
+         the same directory",
         _0.display()
     )]
     PermissionDenied(PathBuf),

@@ -1,5 +1,5 @@
-//! One measurement of meshwork for `meshwork-peers jobs`: whole jobs a second, over the file or the address of
-//! an empty database.
+//! Runs one measurement of meshwork for `meshwork-peers jobs`: end-to-end jobs per second, given
+//! the path or URL of an empty database.
 #![forbid(unsafe_code)]
 
 #[path = "../../src/jobs/scenario.rs"]

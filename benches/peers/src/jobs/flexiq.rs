@@ -14,7 +14,7 @@ const CLAIM: usize = 256;
 
 /// Jobs a second. A commit is not synced to the disk: it sets `synchronous` to `NORMAL`.
 pub(super) async fn run(file: &Path, jobs: usize) -> Result<f64> {
-    let file = file.to_str().context("the path is no text")?;
+    let file = file.to_str().context("the path is not valid UTF-8")?;
     let storage = StorageBackend::Sqlite(SqliteStorage::new(file)?);
     let left = Left::new(jobs);
     let handled = left.clone();

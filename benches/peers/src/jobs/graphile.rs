@@ -41,7 +41,7 @@ pub(super) async fn run(url: &str, jobs: usize) -> Result<f64> {
         let spec = JobSpec::default();
         for _ in 0..jobs / BATCH {
             let batch = vec![(Nothing(arguments()), &spec); BATCH];
-            ensure!(sink.add_jobs(&batch).await?.len() == BATCH, "it has not taken all");
+            ensure!(sink.add_jobs(&batch).await?.len() == BATCH, "not all jobs were enqueued");
         }
         Ok(())
     };

@@ -1,4 +1,5 @@
-//! What each side is asked to do: whole jobs, from their enqueueing until their ends are on record.
+//! The scenario that every library runs: jobs are timed from enqueue until their results are
+//! persisted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,7 +1,7 @@
-//! A watchdog's look at the heartbeat table, with no one dead.
+//! Measures a watchdog scan of the heartbeat table when all workers are alive.
 //!
-//! Ours is timed with the reading of the clock that it needs; the peer's has none, since it counts
-//! its own scans. All rows beat every 10 ms.
+//! The time for meshwork includes reading the clock. The peer needs no clock, because it counts its
+//! own scans. Every row's heartbeat is updated every 10 ms.
 
 use std::fmt;
 

@@ -197,8 +197,10 @@ fn what_a_limit_held_up_begins_without_waiting_for_a_poll() {
 }
 
 /// Runs chaos over a store that is broken in one way, until the invariant called `by` sees it.
-fn assert_seen(sabotage: Sabotage, by: &str) {
-    let seen = (1..=400).find(|&seed| {
+///
+/// The seed `likely` is tried first. It only saves time, so it may go stale when the simulator changes.
+fn assert_seen(sabotage: Sabotage, by: &str, likely: u64) {
+    let seen = std::iter::once(likely).chain(1..=400).find(|&seed| {
         let run = || settle(&mut chaos(seed, |world| world.sabotage_store(sabotage)));
         let panic = catch_unwind(AssertUnwindSafe(run)).err();
         let said = panic.and_then(|panic| panic.downcast::<String>().ok());
@@ -210,15 +212,15 @@ fn assert_seen(sabotage: Sabotage, by: &str) {
 
 #[test]
 fn a_store_that_does_not_compare_tokens_is_seen() {
-    assert_seen(Sabotage::StaleTokens, "no stale write");
+    assert_seen(Sabotage::StaleTokens, "no stale write", 88);
 }
 
 #[test]
 fn a_store_that_loses_what_it_accepted_is_seen() {
-    assert_seen(Sabotage::LostInserts, "nothing that was accepted is lost");
+    assert_seen(Sabotage::LostInserts, "nothing that was accepted is lost", 1);
 }
 
 #[test]
 fn a_store_that_does_not_renew_leases_is_seen() {
-    assert_seen(Sabotage::LostRenewals, "two runs of a job do not overlap");
+    assert_seen(Sabotage::LostRenewals, "two runs of a job do not overlap", 335);
 }
