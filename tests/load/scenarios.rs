@@ -245,14 +245,14 @@ async fn steal_over(name: &str) {
 fn what_befalls_some_costs_nobody_else_its_life() {
     let _processors = processors();
     let names = [
-        "one of 30 is cut off",
-        "one of 6 hears nothing",
-        "one of 10 hears nothing",
-        "one of 20 hears nothing",
-        "one of 8 is not heard",
-        "half of 8 stand still",
-        "each way takes 300 ms",
-        "three of ten datagrams",
+        "1 of 30 nodes is partitioned",
+        "1 of 6 nodes can send",
+        "1 of 10 nodes can send",
+        "1 of 20 nodes can send",
+        "1 of 8 nodes can receive",
+        "4 of 8 nodes stall",
+        "one-way latency is 300 ms",
+        "30 % of datagrams",
     ];
     let mut played = Vec::new();
     for name in names {
@@ -269,7 +269,7 @@ fn what_befalls_some_costs_nobody_else_its_life() {
 #[test]
 fn of_64_nodes_48_agree_that_16_were_killed_while_every_processor_is_busy() {
     let _processors = processors();
-    System::new().block_on(play("16 of 64 are killed"));
+    System::new().block_on(play("16 of 64 nodes are killed"));
 }
 
 #[test]

@@ -98,7 +98,7 @@ pub fn all() -> Vec<Scenario> {
     };
     vec![
         Scenario {
-            name: "one of 30 is cut off until it takes all others for dead",
+            name: "1 of 30 nodes is partitioned until it declares all others dead",
             members: 30,
             acts: story(
                 &[
@@ -110,31 +110,31 @@ pub fn all() -> Vec<Scenario> {
             deaths: vec![(7..8, 0..30), (0..30, 7..8)],
             ..base.clone()
         },
-        one_that("one of 6 hears nothing, and is heard", 6, Act::Deafen(3)),
-        one_that("one of 10 hears nothing, and is heard", 10, Act::Deafen(3)),
-        one_that("one of 20 hears nothing, and is heard", 20, Act::Deafen(3)),
-        one_that("one of 8 is not heard, and hears", 8, Act::Mute(3)),
+        one_that("1 of 6 nodes can send but not receive", 6, Act::Deafen(3)),
+        one_that("1 of 10 nodes can send but not receive", 10, Act::Deafen(3)),
+        one_that("1 of 20 nodes can send but not receive", 20, Act::Deafen(3)),
+        one_that("1 of 8 nodes can receive but not send", 8, Act::Mute(3)),
         Scenario {
-            name: "half of 8 stand still for 60 periods",
+            name: "4 of 8 nodes stall for 60 periods",
             acts: story(&[Act::Stop(4..8), Act::Pass(60), Act::Continue(4..8)]),
             deaths: vec![(0..4, 4..8)],
             ..base.clone()
         },
         Scenario {
-            name: "each way takes 300 ms, more than half a period",
+            name: "one-way latency is 300 ms, more than half a period",
             period: 5 * PERIOD,
             network: Link { one_way: Duration::from_millis(300), loss: 0.0 },
             acts: vec![Act::Await(Seen::Everybody, 10), Act::Pass(20), Act::Calm(120)],
             ..base.clone()
         },
         Scenario {
-            name: "three of ten datagrams are lost",
+            name: "30 % of datagrams are lost",
             network: Link { one_way: Duration::from_millis(1), loss: 0.3 },
             acts: vec![Act::Await(Seen::Everybody, 200), Act::Pass(300)],
             ..base.clone()
         },
         Scenario {
-            name: "16 of 64 are killed at once",
+            name: "16 of 64 nodes are killed at once",
             members: 64,
             period: 5 * PERIOD,
             // A member's turn comes within two rounds; the suspicion lasts 17 periods and is told in some more.
