@@ -71,7 +71,10 @@ impl Client {
 }
 
 fn nobody(path: &Path, error: &dyn Display) -> String {
-    format!("no node answers at {}: {error}", path.display())
+    format!(
+        "no node answers at {}: {error}; check that the node is running and that its name or socket path is correct",
+        path.display()
+    )
 }
 
 /// The one socket in the runtime folder.

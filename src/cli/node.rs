@@ -124,7 +124,9 @@ fn with_handlers(node: MeshBuilder, args: &NodeArgs) -> MeshBuilder {
 fn not_started(error: StartError) -> String {
     match error {
         StartError::Store(error) => format!("--db: {error}"),
-        StartError::DuplicateHandler(kind) => format!("--run: the kind `{kind}` is given twice"),
+        StartError::DuplicateHandler(kind) => format!(
+            "--run: the job kind `{kind}` has more than one command; use one --run flag per kind"
+        ),
         error => settings::with_flag(&error.to_string()),
     }
 }

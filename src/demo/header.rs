@@ -71,7 +71,7 @@ pub(crate) fn text(
         line(
             "tenants",
             &format!(
-                "the small tenant runs {small} alone, then {small} while the large tenant runs {large}"
+                "the small tenant runs {small} alone, then another {small} while the large tenant runs {large}"
             ),
         );
     }
@@ -81,7 +81,8 @@ pub(crate) fn text(
         line(
             "stealing",
             &format!(
-                "up to {} jobs per steal, when {} or fewer are queued; up to {} requests per second per peer{}",
+                "up to {} jobs per steal, when a node has {} or fewer queued; up to {} requests \
+                 per second per peer{}",
                 stealing.batch,
                 stealing.threshold,
                 stealing.rate_limit,

@@ -69,7 +69,8 @@ impl Work {
         let jobs = if one_a_file { found.files.len() } else { wanted };
         if args.tenants && jobs < tenants::JOBS_MIN {
             return Err(format!(
-                "--tenants: {jobs} jobs are too few to split 100 to 1; pass --jobs {} or more",
+                "--tenants: {jobs} jobs are too few to give the large tenant 100 times as many as \
+                 the small one; pass --jobs {} or more",
                 tenants::JOBS_MIN
             ));
         }

@@ -288,7 +288,7 @@ async fn watch_deaths(
             actor = death.actor,
             reason = %death.reason,
             runbook = "docs/RUNBOOK.md#node-stops",
-            "a pass actor failed and will not be restarted; passes in this process must be shut down and started again",
+            "an actor that handles passes (calls to worker processes) failed and will not be restarted; restart this process's pass workers and clients",
         );
         let Death { actor, reason } = death;
         stop.send_replace(Some(StopReason::ActorDied { actor: actor.into(), reason }));

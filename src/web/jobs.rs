@@ -79,8 +79,7 @@ pub(super) async fn retry(
     id: Path<String>,
 ) -> Result<Json<Value>, Refusal> {
     let retried = page.source.retry(vec![parsed("job", &id)?]).await?;
-    let not =
-        "cannot retry the job: it is not dead or cancelled, or another job holds its unique key";
+    let not = "cannot retry the job: it must be dead or cancelled, and no other job may hold its unique key";
     done(if retried.is_empty() { Err(not) } else { Ok("the job was requeued") })
 }
 

@@ -268,7 +268,11 @@ fn what_cannot_be_done_is_said_with_the_flag() {
         ),
         (&["--kill", "us-east-1", "--nodes", "1"], 1, "--kill: cannot kill the only node"),
         (&["--tenants", "--kill", "us-east-1"], 2, "'--tenants' cannot be used with '--kill <"),
-        (&["--tenants", "--jobs", "101"], 1, "--tenants: 101 jobs are too few to split"),
+        (
+            &["--tenants", "--jobs", "101"],
+            1,
+            "--tenants: 101 jobs are too few to give the large tenant",
+        ),
         (&["--out", "/nowhere/out"], 1, "--out: /nowhere/out: No such file"),
         (&["--db", "/nowhere/jobs.db"], 1, "--db: "),
         (&["--db", &letter_text], 1, "--db: "),

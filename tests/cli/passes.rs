@@ -157,8 +157,8 @@ fn a_watcher_sees_passes_go_by_and_the_directory_go() {
     assert_eq!(
         String::from_utf8(output.stderr).unwrap(),
         format!(
-            "error: no passes at {directory}: there is no such directory; name the one that the \
-             processes open\n"
+            "error: cannot read the pass directory {directory}: there is no such directory; use \
+             the path that the workers and clients open\n"
         )
     );
 }
@@ -200,12 +200,17 @@ fn what_cannot_be_shown_is_told_and_nothing_is_made() {
         (&[&gone, "--interval", "-5"], 2, "'--interval <MS>'".into()),
         (&[&gone, &empty], 2, "unexpected argument".into()),
         (&[&gone, "--frobnicate"], 2, "'--frobnicate'".into()),
-        (&[&gone], 1, format!("error: no passes at {gone}: there is no such directory;")),
+        (
+            &[&gone],
+            1,
+            format!("error: cannot read the pass directory {gone}: there is no such directory;"),
+        ),
         (
             &[&empty],
             1,
             format!(
-                "error: no passes at {empty}: no process has used this as a pass directory yet"
+                "error: cannot read the pass directory {empty}: no process has used this as a \
+                 pass directory yet"
             ),
         ),
         (&[&letter], 1, format!("error: cannot open {letter}/passes.map: Not a directory")),

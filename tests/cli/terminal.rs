@@ -53,7 +53,11 @@ fn errors_name_the_flag() {
     for (status, flags, words) in [
         (2, "--slots -1", "--slots: slots is -1, must be 0 to 65536"),
         (2, "--run resize", "KIND=COMMAND"),
-        (1, "--run a=b --run a=c", "--run: the kind `a` is given twice"),
+        (
+            1,
+            "--run a=b --run a=c",
+            "--run: the job kind `a` has more than one command; use one --run flag per kind",
+        ),
         (1, "--buffer 4 --steal-threshold 5", "--steal-threshold is 5"),
         (1, "--bind 192.0.2.1:1", "pass --insecure"),
         (1, "--bind localhost:0 --db no/jobs.db", "--db: "),

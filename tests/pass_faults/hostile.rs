@@ -621,8 +621,7 @@ fn limited_file_size() {
     let directory = tempfile::tempdir().unwrap();
     let limited = Process::start("limited", &[directory.path().to_str().unwrap()]);
     let error = limited.next_line().unwrap();
-    let text =
-        "the limit on the size of files (ulimit -f) is 1048576 bytes, and 1076187136 are needed";
+    let text = "the file size limit (ulimit -f) is 1048576 bytes, but 1076187136 are needed";
     assert!(error.ends_with(text), "{error}");
     assert_eq!(files(directory.path()), ["passes.lock"]);
 }
@@ -659,7 +658,10 @@ fn no_fallocate() {
     let error = PassHost::open(directory.path(), None).map(drop);
     umount2(directory.path(), MntFlags::MNT_DETACH).unwrap();
     let error = error.unwrap_err().to_string();
-    assert!(error.contains("its filesystem has no fallocate: choose a directory"), "{error}");
+    assert!(
+        error.contains("its filesystem does not support fallocate; choose a directory"),
+        "{error}"
+    );
 }
 
 fn writable_by_others() {
@@ -669,7 +671,7 @@ fn writable_by_others() {
         fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
         let error = PassHost::open(path, None).unwrap_err().to_string();
         let text = format!(
-            "{} may be written by others (mode {mode:o}): chmod go-w it, or choose another",
+            "{} is writable by other users (mode {mode:o}); run `chmod go-w` on it, or choose another path",
             path.display(),
         );
         assert_eq!(error, text);
@@ -681,7 +683,8 @@ fn writable_by_others() {
     let file = path.join("passes.map");
     fs::set_permissions(&file, Permissions::from_mode(0o666)).unwrap();
     let error = PassHost::open(path, None).unwrap_err().to_string();
-    let text = "may be written by others (mode 666): chmod go-w it, or choose another";
+    let text =
+        "is writable by other users (mode 666); run `chmod go-w` on it, or choose another path";
     assert_eq!(error, format!("{} {text}", file.display()));
 }
 

@@ -519,7 +519,7 @@ impl Handler<RetakeAnswered> for DequeOwner {
             tracing::warn!(
                 %error,
                 runbook = "docs/RUNBOOK.md#store-fails",
-                "failed to reclaim the jobs of an expired steal offer; will retry",
+                "failed to reclaim jobs that were offered to another node but not taken in time; will retry",
             );
         }
         self.input(Input::Retaken { offer, held: answer.ok() }, ctx);

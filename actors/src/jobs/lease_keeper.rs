@@ -226,7 +226,7 @@ impl Carrier for LeaseKeeper {
                 Self::when(ctx, store.register.call(register), Input::Registered);
             }
             Effect::GenerationChanged(generation) => {
-                tracing::info!(%generation, "registered a new generation of this node");
+                tracing::info!(%generation, "registered this node in the store and acquired a new lease");
                 self.recipients.generation.do_send(GenerationChanged(generation));
             }
             Effect::Yield { to: by } => self.recipients.notices.do_send(NodeNotice::Fenced { by }),
@@ -330,7 +330,7 @@ fn warn_of_failure(input: &Input) {
             tracing::error!(
                 %error,
                 runbook = "docs/RUNBOOK.md#store-fails",
-                "failed to register a new generation of this node; retrying",
+                "failed to register this node in the store and acquire a new lease; retrying",
             );
         }
         Input::Leases(Err(error)) => tracing::warn!(

@@ -150,7 +150,7 @@ pub(super) fn service(metrics: &Metrics, change: ServiceChange) -> JobEvent {
             unserved.set(unserved.value().saturating_sub(1));
             tracing::info!(
                 %handler,
-                "this handler is no longer unserved: a node runs it, or it has no queued jobs",
+                "jobs no longer wait for a node with this handler: a node runs it, or none of its jobs are queued",
             );
             JobEvent::Served { handler }
         }

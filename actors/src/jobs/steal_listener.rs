@@ -118,9 +118,10 @@ impl Victim {
                     }
                 }
                 Some(_) => {
-                    return Err(
-                        StreamError::Unexpected("an offer from a node that is stealing").into()
-                    );
+                    return Err(StreamError::Unexpected(
+                        "an offer of jobs from the node that asked to steal them",
+                    )
+                    .into());
                 }
             }
         }

@@ -86,7 +86,7 @@ impl Session {
             let (opened, peer) = self.endpoint.initiate(Port::Steal, opened).await?;
             if (&peer.node, peer.generation) != (&self.victim.id, self.victim.generation) {
                 return Err(StreamError::Unexpected(
-                    "a handshake from a different node or generation",
+                    "a handshake from a different node, or from another run of the expected node",
                 )
                 .into());
             }

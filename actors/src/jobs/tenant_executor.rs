@@ -410,7 +410,7 @@ impl Carrier for TenantExecutor {
                         tracing::warn!(
                             %error,
                             runbook = "docs/RUNBOOK.md#store-fails",
-                            "failed to undo the start of a job that did not run; will retry if \
+                            "failed to clear the started mark of a job that did not run; will retry if \
                              the error is transient",
                         );
                     }

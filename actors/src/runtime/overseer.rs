@@ -171,7 +171,7 @@ impl Handler<NodeNotice> for Overseer {
                         seed,
                         reason,
                         runbook = "docs/RUNBOOK.md#cannot-join",
-                        "a seed belongs to a different mesh; will retry",
+                        "a seed belongs to a different mesh; will retry, unless this node is starting and every seed rejects it",
                     );
                 } else {
                     tracing::warn!(

@@ -145,7 +145,8 @@ fn a_look_takes_no_lock_and_makes_no_file() {
     assert_eq!(
         error(&gone).to_string(),
         format!(
-            "no passes at {}: there is no such directory; name the one that the processes open",
+            "cannot read the pass directory {}: there is no such directory; use the path that the \
+             workers and clients open",
             gone.display()
         )
     );

@@ -17,7 +17,7 @@ pub enum StoreError {
     LeaseLost(Owner),
     /// Another process registered a generation under the same node name at the same time.
     #[error(
-        "another process registered generation {1} of node {0} at the same time; give each node \
+        "another process registered as node {0} at the same time (both as generation {1}); give each node \
          its own id"
     )]
     Taken(NodeId, Generation),

@@ -173,7 +173,7 @@ pub enum KeyringError {
     #[error("there is no key; generate one with `meshwork keygen`")]
     Empty,
     /// The list has more than 8 keys.
-    #[error("there are more than {KEYS_MAX} keys; remove those that no node sends with")]
+    #[error("there are more than {KEYS_MAX} keys; remove the keys that no node uses for sending")]
     TooMany,
     /// The key with this id is listed twice, probably by mistake in place of another key.
     #[error("key {0} is listed twice; remove the duplicate")]

@@ -106,13 +106,13 @@ pub enum Difference {
     Store { ours: StoreId, theirs: StoreId },
     /// A setting of its hash ring.
     #[error(
-        "the peer has virtual_nodes {theirs}, this node {ours}: set the same value on all nodes, \
+        "virtual_nodes is {theirs} on the peer but {ours} on this node: set the same value on all nodes, \
          or they would disagree about which node owns a key"
     )]
     VirtualNodes { ours: u32, theirs: u32 },
     /// A setting of its leases.
     #[error(
-        "the peer has a lease_term of {theirs} ms, this node of {ours} ms: set the same value on \
+        "lease_term is {theirs} ms on the peer but {ours} ms on this node: set the same value on \
          all nodes, or the node with the shorter term would treat the other as dead and run its \
          jobs again"
     )]

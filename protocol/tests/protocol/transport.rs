@@ -192,7 +192,7 @@ fn a_peer_of_another_kind_is_refused_at_the_greeting() {
     for (name, store, points, said) in [
         ("another", 9, 150, "another name"),
         ("meshwork", 2, 150, "another store (0000000000000002; this node: 0000000000000009)"),
-        ("meshwork", 9, 7, "virtual_nodes 7, this node 150"),
+        ("meshwork", 9, 7, "virtual_nodes is 7 on the peer but 150 on this node"),
     ] {
         b.local.mesh = MeshIdentity::new(name, StoreId(store), points);
         let error = handshake(&a, &b).unwrap_err();

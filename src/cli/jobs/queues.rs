@@ -49,7 +49,7 @@ fn set_paused(queue: &QueueName, is_paused: bool, args: &StoreArgs) -> ExitCode 
             json!({ "queue": queue, "paused": is_paused, "changed": has_changed }).to_string()
         } else {
             let note = if has_changed { "" } else { " (no change)" };
-            format!("{queue} is {}{note}", if is_paused { "paused" } else { "not paused" })
+            format!("{queue} is {}{note}", if is_paused { "paused" } else { "resumed" })
         });
         Ok(ExitCode::SUCCESS)
     })

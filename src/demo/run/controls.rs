@@ -40,11 +40,11 @@ impl Run {
                 self.arrange(|_| None);
                 Ok(format!("{action} is {of}"))
             }
-            _ => Err(
-                "unknown action; expected burst, kill or revive with a node name, or stealing or \
-                 latency with on or off"
-                    .into(),
-            ),
+            _ => {
+                Err("unknown action; the actions burst, kill and revive take a node name, and the \
+                 actions stealing and latency take on or off"
+                    .into())
+            }
         }
     }
 

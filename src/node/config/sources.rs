@@ -119,7 +119,7 @@ pub(crate) fn to_toml(config: &Config) -> Result<String, ConfigError> {
                 text.push_str(&format!("# {key}: not shown; the node {keyring}\n"));
             }
             None if key == "store" => {
-                text.push_str("# store: started by the program, so it has no path or URL\n");
+                text.push_str("# store: supplied by the application, so it has no path or URL\n");
             }
             None => text.push_str(&format!("# {key}: {}\n", setting.default())),
         }

@@ -19,7 +19,10 @@ const FILES_A_SLOT: u64 = 6;
 
 pub(super) fn clock() -> Finding {
     if unix_ms() >= PLAUSIBLE_FROM_MS {
-        return Severity::Ok.of("clock", "the wall clock is set; leases and delays do not use it");
+        return Severity::Ok.of(
+            "clock",
+            "the wall clock shows a plausible date; leases and delays do not depend on it",
+        );
     }
     Severity::Warning.of(
         "clock",
@@ -120,15 +123,15 @@ fn examine_passes(
     if filesystem.is_noexec {
         found.push(Severity::Ok.of(
             "passes",
-            "the filesystem is mounted noexec; passes work, but worker executables must be stored \
+            "the filesystem is mounted noexec; the directory is usable, but worker executables must be stored \
              elsewhere",
         ));
     }
     if filesystem.medium != Medium::Memory {
         found.push(Severity::Warning.of(
             "passes",
-            "the directory is not on a memory filesystem, so passes may wait for disk I/O; use \
-                 /dev/shm or /run",
+            "the directory is not on a memory filesystem, so calls to worker processes may wait \
+             for disk I/O; use /dev/shm or /run",
         ));
     }
     let of_a_client = layout.file_bytes as u64 / u64::from(layout.geometry.clients);
@@ -138,9 +141,9 @@ fn examine_passes(
         if let Some(bytes) = bytes.filter(|bytes| *bytes < of_a_client) {
             let (free, needed) = (bytes >> 20, of_a_client.div_ceil(1 << 20));
             let text = format!(
-                "only {free} MiB of {what} are free, but each client that sends large passes \
-                 needs up to {needed} MiB; provide more (--shm-size in a container), or use a \
-                 smaller Geometry"
+                "only {free} MiB of {what} are free, but each client that sends large payloads \
+                 needs up to {needed} MiB; provide more space (--shm-size in a container), or use \
+                 a smaller Geometry"
             );
             found.push(Severity::Warning.of("passes", text));
         }

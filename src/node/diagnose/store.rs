@@ -136,8 +136,8 @@ async fn postgres(
         off => Severity::Warning.of(
             "clock",
             format!(
-                "this machine's clock is {off} s off the database's, which decides when jobs are \
-                 due; run NTP on both"
+                "this machine's clock differs by {off} s from the database's clock, which decides \
+                 when jobs are due; run NTP on both"
             ),
         ),
     });

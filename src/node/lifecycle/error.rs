@@ -26,9 +26,9 @@ pub enum StartError {
     NoSystem,
     /// `start` was called on a worker thread instead of the `System`'s main thread.
     #[error(
-        "start() was called on a worker thread of the System. In the factory of HttpServer::new it \
-         would start one node for each worker: start the mesh before HttpServer::new, and move a \
-         clone into the factory. Elsewhere, call start_on_own_thread()"
+        "start() was called on a worker thread of the System. If the call is in the \
+         HttpServer::new closure, which runs once per worker, start the mesh before \
+         HttpServer::new and move a clone into the closure. Otherwise, call start_on_own_thread()"
     )]
     NotOnSystemArbiter,
     /// The configuration is invalid.
@@ -77,7 +77,9 @@ pub enum StartError {
     },
     /// A handler takes a [`PgTransaction`](crate::PgTransaction), but the store is not PostgreSQL.
     #[cfg(feature = "postgres")]
-    #[error("handler `{0}` takes a PgTransaction: give the builder .store(Store::postgres(..)?)")]
+    #[error(
+        "handler `{0}` takes a PgTransaction, which needs PostgreSQL: call .store(Store::postgres(..)?) on the builder"
+    )]
     NoTransactions(String),
     /// A blocking handler takes a [`PgTransaction`](crate::PgTransaction), which only async
     /// handlers can use.
@@ -130,7 +132,7 @@ pub enum StartError {
     /// A job type was registered with `job_in_workers`, but the node has no passes through which to
     /// reach the workers.
     #[cfg(target_os = "linux")]
-    #[error("handler `{0}` runs in worker processes: give the builder .passes(..) too")]
+    #[error("handler `{0}` runs in worker processes: also call .passes(..) on the builder")]
     NoPasses(String),
     /// The node stopped before startup was complete.
     #[error("the node stopped during startup: {0}")]

@@ -142,7 +142,7 @@ impl Periodic {
                         %tick,
                         %error,
                         runbook = "docs/RUNBOOK.md#periodic-job-missed",
-                        "failed to enqueue a periodic job; this node skips the tick",
+                        "failed to enqueue a periodic job; this node skips the scheduled run",
                     );
                 }
                 Ok(()) => {}
@@ -165,7 +165,7 @@ impl Periodic {
                         %tick,
                         panic,
                         runbook = "docs/RUNBOOK.md#panic",
-                        "the function that creates a periodic job panicked; this node skips the tick",
+                        "the function that creates a periodic job panicked; this node skips the scheduled run",
                     );
                     return Ok(());
                 }

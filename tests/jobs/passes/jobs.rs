@@ -222,7 +222,7 @@ async fn handlers_in_workers_need_passes() {
     assert!(matches!(error, StartError::NoPasses(_)));
     assert_eq!(
         error.to_string(),
-        "handler `square` runs in worker processes: give the builder .passes(..) too"
+        "handler `square` runs in worker processes: also call .passes(..) on the builder"
     );
 }
 

@@ -36,7 +36,7 @@ async fn a_node_of_another_store_name_or_ring_is_refused_and_told_why() {
     let other_name = refused(of_another).await;
     assert!(other_name.contains("another name"), "the seed says so: {other_name}");
     let points = refused(of("two", a.path()).virtual_nodes(7).seed(&seed)).await;
-    assert!(points.contains("virtual_nodes 150, this node 7"), "{points}");
+    assert!(points.contains("virtual_nodes is 150 on the peer but 7 on this node"), "{points}");
     assert_eq!(one.members().present().count(), 1, "none of them was a member for a moment");
     let two = of("two", a.path()).seed(&seed).start().await.unwrap();
     assert!(two.joining().joined);
@@ -145,6 +145,9 @@ async fn nodes_of_different_lease_terms_do_not_take_each_other_for_dead() {
     let one = of("one", folder.path()).start().await.unwrap();
     let short = of("two", folder.path()).lease_term(Duration::from_secs(1));
     let error = refused(short.seed(one.gossip_addr().to_string())).await;
-    assert!(error.contains("lease_term of 15000 ms, this node of 1000 ms"), "{error}");
+    assert!(
+        error.contains("lease_term is 15000 ms on the peer but 1000 ms on this node"),
+        "{error}"
+    );
     shut_down(&one).await;
 }

@@ -37,7 +37,7 @@ const FIRST_BEAT: u64 = 1;
 #[non_exhaustive]
 pub enum JoinError {
     /// The directory already has its maximum number of live workers or clients.
-    #[error("the pass directory is full: it allows {rows} {role}, and all are alive")]
+    #[error("the pass directory is full: it allows {rows} {role}, and that many are running")]
     Full {
         /// Which limit was reached: `workers` or `clients`.
         role: &'static str,

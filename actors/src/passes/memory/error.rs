@@ -23,7 +23,7 @@ pub enum OpenError {
     },
     /// Other users can write to the directory or its pass file, so they could inject calls and
     /// results.
-    #[error("{} may be written by others (mode {mode:o}): chmod go-w it, or choose another", path.display())]
+    #[error("{} is writable by other users (mode {mode:o}); run `chmod go-w` on it, or choose another path", path.display())]
     Directory {
         /// The path of the directory or file.
         path: PathBuf,
@@ -110,7 +110,7 @@ pub enum OpenError {
     )]
     TooMany,
     /// The directory has no current pass file to inspect.
-    #[error("no passes at {}: {missing}", path.display())]
+    #[error("cannot read the pass directory {}: {missing}", path.display())]
     Nothing {
         /// The path of the directory.
         path: PathBuf,

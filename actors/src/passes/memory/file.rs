@@ -80,7 +80,9 @@ impl MappedFile {
         let Some((file, header, layout)) = read(&path)? else {
             return Err(nothing(match fs::metadata(directory) {
                 Ok(_) => "no process has used this as a pass directory yet",
-                Err(_) => "there is no such directory; name the one that the processes open",
+                Err(_) => {
+                    "there is no such directory; use the path that the workers and clients open"
+                }
             }));
         };
         if header.boot_id != boot_id()? {
@@ -148,8 +150,7 @@ fn allocate(file: &File, at: u64, length: u64) -> io::Result<()> {
             Ok(()) => return Ok(()),
             Err(rustix::io::Errno::INTR) => {}
             Err(rustix::io::Errno::OPNOTSUPP) => {
-                let why = "its filesystem has no fallocate: choose a directory on another, such as \
-                           one in /dev/shm";
+                let why = "its filesystem does not support fallocate; choose a directory on another filesystem, such as /dev/shm";
                 return Err(io::Error::new(io::ErrorKind::Unsupported, why));
             }
             Err(error) => return Err(error.into()),
@@ -265,7 +266,7 @@ fn refuse_limit(bytes: u64) -> io::Result<()> {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Fsize).current;
     match limit {
         Some(limit) if limit < bytes => Err(io::Error::other(format!(
-            "the limit on the size of files (ulimit -f) is {limit} bytes, and {bytes} are needed"
+            "the file size limit (ulimit -f) is {limit} bytes, but {bytes} are needed"
         ))),
         _ => Ok(()),
     }

@@ -114,7 +114,9 @@ impl fmt::Debug for Registered {
 #[non_exhaustive]
 pub enum RegisterError {
     /// Another closure has the same id, because it has the same name or a name with the same hash.
-    #[error("closure {id} ({name:?}) is taken by {by:?}: unregister that, or choose another name")]
+    #[error(
+        "closure {id} ({name:?}) has the same id as the registered closure {by:?}; unregister that closure, or choose another name"
+    )]
     Taken {
         /// The id that is already in use.
         id: ClosureId,
@@ -328,7 +330,7 @@ mod tests {
         let registry = PassRegistry::new();
         registry.register("echo", echo).unwrap();
         let error = registry.register("echo", echo).unwrap_err().to_string();
-        let text = "is taken by \"echo\": unregister that, or choose another name";
+        let text = "has the same id as the registered closure \"echo\"; unregister that closure, or choose another name";
         assert!(error.ends_with(text), "{error}");
         assert!(registry.unregister(ClosureId::of_name("echo")));
         assert!(!registry.unregister(ClosureId::of_name("echo")));

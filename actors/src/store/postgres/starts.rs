@@ -68,7 +68,7 @@ impl Starts {
             tracing::warn!(
                 jobs,
                 runbook = "docs/RUNBOOK.md#claims-recovered",
-                "undid job starts that were left unconfirmed by a broken database connection",
+                "marked jobs as not started because the database connection broke before their start was confirmed",
             );
         }
     }

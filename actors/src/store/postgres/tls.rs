@@ -46,14 +46,14 @@ fn roots(verify: &Verify) -> Result<RootCertStore, String> {
                 roots.add(certificate).map_err(|e| failed(e.to_string()))?;
             }
             if roots.is_empty() {
-                return Err(failed("it has no certificate in PEM".into()));
+                return Err(failed("the file contains no PEM certificate".into()));
             }
         }
         None => {
             // Some of a system's certificates may be unreadable, and none of them needed.
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             if roots.is_empty() {
-                return Err("the system has no certificates; name some by sslrootcert".into());
+                return Err("the system has no root certificates; set sslrootcert to a file of CA certificates".into());
             }
         }
     }

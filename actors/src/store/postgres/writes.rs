@@ -156,7 +156,7 @@ impl Writer {
                 let changed = if Instant::now() < until {
                     self.transact(&alone, is_hasty).await
                 } else {
-                    Err(StoreError::Busy("timed out behind earlier requests".into()))
+                    Err(StoreError::Busy("timed out waiting for earlier requests to finish".into()))
                 };
                 match changed {
                     Ok(done) => done.answer(alone),

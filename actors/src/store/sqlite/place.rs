@@ -123,7 +123,7 @@ impl Place {
         }
         let path = path.display();
         Some(format!(
-            "{path} was overwritten while it was in use; stop every node, then restore it"
+            "{path} was overwritten while it was in use; stop every node, then restore the file"
         ))
     }
 }

@@ -49,9 +49,8 @@ pub enum LeaseConfigError {
     Term(Duration),
     /// Too little of the term is left to the holder.
     #[error(
-        "after allowing for clock drift and the safety margin, only {valid:?} of the {term:?} \
-         lease term is usable; at least two thirds must be, because the lease is renewed every \
-         third of the term"
+        "only {valid:?} of the {term:?} lease term is usable after allowing for clock drift and \
+         the safety margin, but at least two thirds of the term must be usable; use a longer term"
     )]
     TooLittleLeft {
         /// The term.

@@ -391,7 +391,8 @@ async fn a_node_without_postgres_has_no_transactions_to_give() {
     let error = started.err().map(|error| error.to_string()).unwrap();
     assert_eq!(
         error,
-        "handler `add` takes a PgTransaction: give the builder .store(Store::postgres(..)?)"
+        "handler `add` takes a PgTransaction, which needs PostgreSQL: call \
+         .store(Store::postgres(..)?) on the builder"
     );
     assert!(matches!(StartError::NoTransactions("add".into()).to_string(), text if text == error));
 }
