@@ -1,4 +1,4 @@
-//! A crowd of connections that are woken together.
+//! Simulates many connections that all wake at once.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};

@@ -1,4 +1,4 @@
-//! The worker processes, and the closures that they have.
+//! The benchmark's worker processes and their closures.
 
 use std::cell::RefCell;
 use std::ffi::OsString;

@@ -1,4 +1,4 @@
-//! One full datagram.
+//! Measures the cost of encryption for one full-size datagram.
 
 use std::hint::black_box;
 use std::time::Instant;

@@ -26,7 +26,8 @@ impl fmt::Display for HandlersDigest {
     }
 }
 
-/// A node was given this number of handlers, more than [`HANDLERS_MAX`].
+/// The error returned when a node has more than [`HANDLERS_MAX`] handlers. Contains the number of
+/// handlers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} handlers are registered, but a node can have at most {HANDLERS_MAX}")]
 pub struct TooManyHandlers(pub usize);

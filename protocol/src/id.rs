@@ -208,7 +208,8 @@ impl fmt::Display for StoreId {
     }
 }
 
-/// A node in one specific generation. Claims on jobs and leases belong to an owner.
+/// A node's name and generation, which together identify the holder of a lease or of a claim on a
+/// job.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Owner {
     /// The name of the node.

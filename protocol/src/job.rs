@@ -110,14 +110,14 @@ pub struct Terms {
 pub struct Prerequisite {
     /// The id of the job to wait for.
     pub job: JobId,
-    /// Whether the prerequisite has to succeed. If it has to and does not, the waiting job is
-    /// cancelled without running.
+    /// Whether the prerequisite must succeed. If `true`, any other outcome cancels the waiting job
+    /// before it runs.
     pub must_succeed: bool,
 }
 
 impl Terms {
-    /// Returns `true` if the job can be inserted and started in a single write, because it has no
-    /// constraint that needs checking first.
+    /// Returns `true` if the job can be inserted and started in a single write to the store. This
+    /// is possible only if no constraint has to be checked first.
     pub fn may_start_at_once(&self) -> bool {
         let Self { at_most_once, unique, expires, serial, after, trace: _, queue: _ } = self;
         !at_most_once
@@ -132,8 +132,8 @@ impl Terms {
         self.after.as_deref().unwrap_or_default()
     }
 
-    /// Returns the effective attempt limit for a configured limit of `max`: 1 at most for an
-    /// at-most-once job, and `max` otherwise.
+    /// Returns the attempt limit that applies if `max` is configured. For an at-most-once job, the
+    /// limit is capped at 1.
     pub fn attempts(&self, max: u32) -> u32 {
         if self.at_most_once { max.min(1) } else { max }
     }
@@ -558,8 +558,8 @@ pub enum Recorded {
         /// The number of attempts made.
         attempts: u32,
     },
-    /// The job's node stopped, crashed or lost its lease while the job may have been running, and
-    /// the job may not be retried. The handler may have done none, some or all of its work.
+    /// The job's node stopped, crashed or lost its lease during an attempt, and the job is not
+    /// allowed another attempt. The handler may have done none, some or all of its work.
     Interrupted {
         /// A description of the interruption.
         error: String,

@@ -17,7 +17,8 @@ use crate::time::Instant;
 /// A node's backlog and capacity, as reported to its peers for work stealing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
-    /// A version number that increases with each change within one generation of the node.
+    /// The version of this load report. It increases whenever the load changes, and is comparable
+    /// only within one generation of the node.
     pub version: u64,
     /// The number of jobs in the node's local run queue that other nodes may steal.
     pub stealable: u32,
@@ -33,8 +34,8 @@ pub struct Load {
 }
 
 impl Load {
-    /// Returns how many jobs this node would have to give to `thief` for both to have the same
-    /// number of queued and running jobs per slot.
+    /// Returns how many jobs this node would have to give to `thief` to balance their loads. Load
+    /// is the number of queued and running jobs per slot.
     ///
     /// Returns 0 if `thief` is at least as busy. The result is rounded down, so two nodes never
     /// steal the same work back and forth.

@@ -19,12 +19,13 @@ pub struct Member {
     pub id: NodeId,
     /// The generation of the node, which increases when it restarts.
     pub generation: Generation,
-    /// A counter that the node increments within a generation when it refutes a suspicion or
-    /// changes its tags.
+    /// The version of this record within one generation. The node increments it to refute a
+    /// suspicion or to publish new tags.
     pub incarnation: Incarnation,
     /// Whether the node is considered alive, suspect or dead, or has left.
     pub state: MemberState,
-    /// The members whose probes the node failed to answer, if it is suspect or dead.
+    /// The members that suspect this node because it did not answer their probes. Applies only if
+    /// the node is suspect or dead.
     pub accusers: Accusers,
     /// The node's gossip address, which receives UDP datagrams as well as TCP connections for joins
     /// and state exchanges.
@@ -100,8 +101,8 @@ impl Member {
     }
 }
 
-/// The members whose own probes of a suspected node went unanswered. The set holds up to four names
-/// ([`ACCUSERS_MAX`]).
+/// The members that suspect a node because it did not answer their probes. The set holds up to four
+/// names ([`ACCUSERS_MAX`]).
 ///
 /// As in the Lifeguard extensions to SWIM, each independent accuser shortens the time until the
 /// suspect is declared dead.
@@ -180,7 +181,8 @@ impl<'de> Deserialize<'de> for Accusers {
     }
 }
 
-/// Identifies one run of a node among all that have used its name. Greater values are newer.
+/// A node's generation and gossip address, which distinguish it from other processes that have used
+/// the same name. Greater values are newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GenerationAt {
     /// The generation of the node.

@@ -147,8 +147,8 @@ impl JobContext {
 
     /// Returns how long the job waited between becoming due and the start of this attempt.
     ///
-    /// If the job was stolen from another node and was delayed or is being retried, the result omits the
-    /// time that it waited before the steal.
+    /// For a delayed or retried job that this node stole, the result includes only the time since
+    /// the steal.
     pub fn waited(&self) -> Duration {
         self.0.waited
     }

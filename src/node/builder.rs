@@ -507,8 +507,7 @@ impl MeshBuilder {
         self
     }
 
-    /// Sets how many times a node's lease may expire while a job is running before that job is
-    /// marked dead.
+    /// Sets how many lease expiries may interrupt a running job before the job is marked dead.
     ///
     /// Use the same value on every node. Defaults to 100.
     ///
@@ -572,8 +571,8 @@ impl MeshBuilder {
     /// Sets how often the oldest queued job is started regardless of its priority, which prevents
     /// starvation.
     ///
-    /// With a value of `n`, every `n`th start that would skip the oldest job takes that job
-    /// instead. 0 disables this. Defaults to 8.
+    /// With a value of `n`, the node starts the oldest job after higher-priority jobs have
+    /// overtaken it `n - 1` times in a row. 0 disables this. Defaults to 8.
     ///
     /// Range: 0 or more.
     #[doc(alias = "starvation")]
@@ -584,8 +583,8 @@ impl MeshBuilder {
 
     /// Sets how long newer jobs may overtake an older job of the same priority.
     ///
-    /// The node starts the newest job first, because its data is likely to be cached, until the
-    /// oldest job has waited this long. Defaults to zero, which means first in, first out.
+    /// Until the oldest job has waited this long, the node starts the newest job first, because
+    /// that job's data is likely to be cached. Defaults to zero, which means first in, first out.
     ///
     /// Range: 0s or more.
     #[doc(alias = "lifo")]
@@ -594,7 +593,8 @@ impl MeshBuilder {
         self
     }
 
-    /// Sets the number of queued jobs at or below which the node looks for more work.
+    /// Sets the low-water mark of the local queue. The node looks for more work when it has this
+    /// many queued jobs or fewer.
     ///
     /// It must not exceed [`buffer`](Self::buffer). Defaults to 2.
     ///
@@ -646,8 +646,8 @@ impl MeshBuilder {
         self
     }
 
-    /// Sets how long the node's lease, and with it the node's claim on its jobs, stays valid after
-    /// each renewal.
+    /// Sets how long the node's lease stays valid after each renewal. The node keeps its claimed
+    /// jobs only while its lease is valid.
     ///
     /// This is also how long the jobs of a dead node may wait before they are requeued. The value
     /// must be the same on every node. Defaults to 15 s.

@@ -188,7 +188,7 @@ impl PassesBuilder {
         self
     }
 
-    /// Sets how long a pass waits if no live worker has its closure. Defaults to 5 s.
+    /// Sets how long a pass waits for a live worker that can run its closure. Defaults to 5 s.
     ///
     /// After this time, the pass finishes with [`PassOutcome::NoWorker`].
     pub fn no_worker_after(mut self, limit: Duration) -> Self {

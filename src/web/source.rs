@@ -57,7 +57,7 @@ pub struct Observation {
     pub changes: Vec<(NodeId, Change)>,
     /// The observer's hash ring.
     pub ring: Option<Arc<HashRing>>,
-    /// The statistics of each node that reports its own.
+    /// The statistics of each node for which they are available.
     pub readings: BTreeMap<NodeId, Arc<Reading>>,
     /// A snapshot of the pass directory, or an object with an `error` key if it could not be read.
     pub passes: Option<Value>,

@@ -32,9 +32,9 @@ pub(super) const STORE: &str = "Store";
 pub struct WiringRecord {
     /// All actors, in the order in which their addresses were created.
     pub actors: Vec<ActorRecord>,
-    /// All message routes, one for each recipient that was given to a sender.
+    /// All message routes from senders to receivers.
     pub edges: Vec<Edge>,
-    /// All references to shared state that were given to actors and tasks.
+    /// The shared state that each actor or task can access.
     pub shares: Vec<Share>,
 }
 

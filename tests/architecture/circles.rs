@@ -1,8 +1,7 @@
-//! No two files of a crate need each other, and no two folders: who reads one need not have read
-//! the other.
+//! Checks that no crate has an import cycle between its files or between its folders.
 //!
-//! At each level of a crate the parts are what a folder has: its own file (`mod.rs`), the other
-//! files, the folders. Their imports form no circle, so neither files nor folders do.
+//! The check runs on each folder. Its parts are the folder's `mod.rs`, its other files and its
+//! subfolders, and the imports among those parts must be acyclic.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Links between pages lead somewhere, and so does each warning of a node.
+//! Checks that links between documentation pages resolve, as does the runbook link of each warning.
 
 use std::path::Path;
 

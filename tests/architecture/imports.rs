@@ -1,8 +1,8 @@
-//! Which file of a crate needs which other: every `use`, and every path in a body, a signature or a
-//! macro's arguments, followed through re-exports to the file that has the item.
+//! Builds the import graph of a crate's files. It includes every `use`, and every path in a body, a
+//! signature or a macro's arguments. Re-exports are followed to the file that defines the item.
 //!
-//! A `mod x;` and a `pub use x::Y` are no import: a parent may declare and show its children while
-//! they build on it.
+//! `mod x;` and `pub use x::Y` do not count as imports, so a parent may declare and re-export
+//! children that depend on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

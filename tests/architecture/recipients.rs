@@ -1,5 +1,5 @@
-//! Every recipient that the code of an actor holds, and every cell of state that it shares, is one
-//! that the wiring gave it, and recorded.
+//! Checks that every recipient and every piece of shared state that an actor holds was supplied and
+//! recorded by the wiring.
 
 use std::collections::{BTreeMap, BTreeSet};
 

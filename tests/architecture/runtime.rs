@@ -1,5 +1,5 @@
-//! The runtime is actix's, and is named so: arbiters, systems, spawning, timers and signals come from
-//! `actix_rt`, where a reader finds what runs on which thread.
+//! Checks that arbiters, systems, spawning, timers and signals are all imported from `actix_rt`, so
+//! that readers can tell which thread runs what.
 
 use crate::sources::texts;
 

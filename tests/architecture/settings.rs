@@ -1,5 +1,5 @@
-//! Holds the table of docs/SETTINGS.md against the list of settings in the code, and that list against the
-//! methods of the builders.
+//! Checks the table in docs/SETTINGS.md against the list of settings in the code, and that list
+//! against the builders' methods.
 
 use std::collections::BTreeSet;
 

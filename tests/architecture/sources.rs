@@ -1,4 +1,5 @@
-//! The sources of the workspace: the modules of each crate, parsed, and every text by its path.
+//! Loads the workspace's sources: the parsed modules of each crate, and the text of each file by
+//! path.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! `meshwork node --run`.
+//! Tests `meshwork node --run`.
 
 use serde_json::{Value, json};
 

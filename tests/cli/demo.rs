@@ -1,4 +1,4 @@
-//! The binary's demo, run as a person or a program would run it.
+//! Tests the demo, both as a person and as a program would run it.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,4 @@
-//! `meshwork doctor`, on what is really wrong.
+//! Tests `meshwork doctor` against real misconfigurations.
 
 use meshwork_test_support::cli::place::Place;
 

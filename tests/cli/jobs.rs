@@ -1,4 +1,4 @@
-//! The commands that work on the jobs of a store, by real processes on a real file.
+//! Tests the job management commands, with real processes and a real database file.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

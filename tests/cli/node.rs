@@ -1,4 +1,4 @@
-//! The binary's stand-alone node, and what an operator sees of it.
+//! Tests the standalone node and the output that an operator sees.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

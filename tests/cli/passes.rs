@@ -1,4 +1,4 @@
-//! `meshwork passes`, as an operator meets it.
+//! Tests the `meshwork passes` command.
 #![cfg(target_os = "linux")]
 
 use std::fs;

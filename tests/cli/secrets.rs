@@ -1,4 +1,5 @@
-//! What other users of the machine must not get from the binary: its files, and the database's password.
+//! Checks that the binary exposes neither its files nor the database password to other users of the
+//! machine.
 #![cfg(target_os = "linux")]
 
 use std::fs::{File, Permissions};

@@ -1,4 +1,4 @@
-//! `meshwork sim`, as who plans a mesh meets it.
+//! Tests the `meshwork sim` command.
 
 use std::process::Stdio;
 

@@ -1,4 +1,4 @@
-//! What a person reads.
+//! Tests terminal output: line width, error messages, shell completions and manual pages.
 
 use meshwork_test_support::cli::place::Place;
 use meshwork_test_support::skip;

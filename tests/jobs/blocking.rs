@@ -1,4 +1,4 @@
-//! Handlers that do not await, and what it costs others: nothing.
+//! Tests that handlers which block instead of awaiting do not delay other work.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, channel};

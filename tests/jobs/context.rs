@@ -1,5 +1,5 @@
-//! What a handler and its surroundings are given: the signal of a shutdown, pauses of its own making, hooks,
-//! the trace that it is part of, somebody who hears how far it is.
+//! Tests the features around a handler: shutdown notification, custom backoff, hooks, trace context
+//! and progress reports.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

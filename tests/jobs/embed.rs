@@ -1,4 +1,4 @@
-//! The example service, as its user meets it: two processes, HTTP, one database.
+//! Tests the example service end to end, with two processes, HTTP and one database.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! The example of a fair actor, as its reader runs it.
+//! Runs the fair actor example.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Jobs that wait for others: those that depend on some, and the callback of a batch.
+//! Tests job dependencies and batch callbacks.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! What the author of a handler relies on: errors, order, the node, late data, and the tools for tests.
+//! Tests the API that handlers rely on: errors, ordering, access to the node, data provided after
+//! startup, and the testing tools.
 
 use std::error::Error;
 use std::sync::Mutex;

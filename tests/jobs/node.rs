@@ -1,4 +1,4 @@
-//! One node and its user: jobs, outcomes, and what goes wrong.
+//! Tests jobs, outcomes and failures on a single node.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Periodic jobs: each tick once, however many nodes know of it.
+//! Tests that each tick of a periodic job runs once, however many nodes have the schedule.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};

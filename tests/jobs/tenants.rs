@@ -1,4 +1,4 @@
-//! What tenants and handlers get of a node, as its user sees it.
+//! Tests how a node's capacity is shared among tenants and handlers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,5 @@
-//! What a job may ask of the whole mesh: to be alone of its key, to be ended, not to begin too late.
+//! Tests job features that apply across the mesh: unique and serial keys, cancellation, manual
+//! retries and expiry.
 
 use std::collections::BTreeSet;
 use std::path::Path;

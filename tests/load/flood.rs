@@ -1,10 +1,9 @@
-//! One tenant floods a node of eight: nobody is suspected, no lease is missed, and the jobs of other
-//! tenants do not wait behind the flood.
+//! Floods one of eight nodes with one tenant's jobs. No member may be suspected, no lease may
+//! expire, and other tenants' jobs must not wait behind the flood.
 //!
-//! Each node is a process of its own, this test program once more, with a node's default settings; they
-//! share a SQLite file. On each, a quiet tenant enqueues one job after another all the while, and no
-//! processor is free while the flood lasts.
-//! `MESHWORK_FLOOD_JOBS` says how many jobs the flood has.
+//! Each node runs this test program in its own process, with default settings and a shared SQLite
+//! file. On each node, a quiet tenant enqueues one job at a time throughout. All CPUs are busy
+//! during the flood. `MESHWORK_FLOOD_JOBS` sets the number of jobs in the flood.
 
 use std::cell::{Cell, RefCell};
 use std::io::{BufRead, BufReader, Write};

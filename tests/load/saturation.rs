@@ -1,4 +1,4 @@
-//! A machine with no processor time to spare.
+//! Tests nodes on a machine whose CPUs are saturated.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,5 +1,5 @@
-//! The scenarios of `protocol/src/sim/scenario.rs`, played by real, sealed nodes over real sockets on loopback. The simulator
-//! plays the same list, from many seeds.
+//! Runs the scenarios of `protocol/src/sim/scenario.rs` on real nodes, with encryption and loopback
+//! sockets. The simulator runs the same list with many seeds.
 
 use std::cell::RefCell;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Several nodes: they find each other, share work, survive each other.
+//! Tests that nodes discover each other, share work and survive each other's failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

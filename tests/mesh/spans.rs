@@ -1,5 +1,4 @@
-//! What a program that traces its node sees: a span for each attempt of a job, each steal and each
-//! probe, from its begin to its end.
+//! Tests that a node emits a tracing span that covers each job attempt, each steal and each probe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

@@ -10,22 +10,22 @@
 //! | cancelling `t` | before it takes `t` back, which may be too late |
 //! | returned `t` | when it is handed the end of `t`, before the slot is free |
 //!
-//! A client does one thing at a time, so a kill leaves exactly one thing in doubt: what its last
-//! record was about. What is claimed, then, after a phase without faults in which all slots became
-//! free:
+//! A client does one thing at a time, so a kill leaves only the operation in its last record
+//! uncertain. After a fault-free phase in which all slots become free, the test checks the
+//! following:
 //!
-//! - every token that was accepted returned, to a client of the name that had submitted it, once;
-//! - one that its client had begun to take back when it was killed returned once or never: nobody else
-//!   can know that it was taken back;
-//! - one that was in doubt (the last record of a killed client was "about") returned once or never;
-//! - one whose return was the last record of a killed client may have returned once more, to the
-//!   successor: the kill fell before the slot was free. No other did;
-//! - no token returned that was not submitted, or was refused;
-//! - every end is the one that the closure gives for these arguments, or "cancelled" for a token that
-//!   was to be taken back; also of closures that hang at their first run, whose worker is killed when
-//!   its time is over.
+//! - Every accepted token returned exactly once, to a client with the submitter's name.
+//! - A token returned at most once if its client was killed while cancelling it, because no other
+//!   process can know whether it was cancelled.
+//! - A token returned at most once if its client's last record was "about".
+//! - A token may have returned a second time, to the successor, only if its return was the last record
+//!   of a killed client. In that case the kill came before the slot was freed.
+//! - No token returned that was refused or never submitted.
+//! - Every result is the closure's result for those arguments, or "cancelled" if the client cancelled
+//!   the token. This includes closures that hang on their first run until their worker is killed at
+//!   the deadline.
 //!
-//! Knobs: `MESHWORK_TORTURE_S`, how long (5 s); `MESHWORK_SEED`, for the order of the faults.
+//! `MESHWORK_TORTURE_S` sets the duration (5 s by default), and `MESHWORK_SEED` the order of the faults.
 #![allow(clippy::zombie_processes, reason = "they are awaited by their number, with their status")]
 
 use std::collections::HashMap;

@@ -169,7 +169,7 @@ pub struct DequeOwner {
 }
 
 impl DequeOwner {
-    /// An actor that carries `dispatcher`.
+    /// Creates the actor that drives the `dispatcher` state machine.
     pub fn new(dispatcher: Dispatcher, setup: Setup, recipients: Recipients) -> Self {
         Self {
             driver: Driver::new(dispatcher),

@@ -270,10 +270,10 @@ impl<J: Job> Enqueue<J> {
 
     /// Sets a serial key, at most 256 bytes, so that jobs with the same key run one at a time.
     ///
-    /// Across the mesh, all jobs with the same tenant and serial key run in the order in which they
-    /// were stored, whatever their types. Each job waits until all earlier ones have a final
-    /// outcome, including through their delays, retries and crashes. A job that is due in an hour
-    /// therefore delays all later jobs by an hour.
+    /// Jobs with the same tenant and serial key run in the order in which they were stored, across
+    /// all nodes and job types. A job starts only after every earlier one has a final outcome, so
+    /// it also waits while an earlier job is delayed or being retried. For example, a job that is
+    /// due in an hour delays all later jobs by an hour.
     #[doc(alias = "fifo", alias = "sequential")]
     #[must_use]
     pub fn serial(self, key: impl AsRef<str>) -> Self {
@@ -291,9 +291,9 @@ impl<J: Job> Enqueue<J> {
     /// [`DependencyFailed`](meshwork_protocol::job::Recorded::DependencyFailed). The failure
     /// propagates to jobs that depend on this one.
     ///
-    /// A prerequisite that has already finished takes effect immediately. One that is not in the
-    /// store counts as failed, whether it was never stored or has since been removed. If this job
-    /// has a delay, the delay counts from when the job is accepted.
+    /// If the prerequisite has already finished, its outcome applies immediately. A prerequisite
+    /// that is not in the store counts as failed, whether it was never stored or has been deleted.
+    /// If this job has a delay, the delay starts when the job is accepted.
     #[doc(alias = "depends_on", alias = "dependency")]
     #[must_use]
     pub fn after(self, job: impl Into<JobId>) -> Self {
@@ -518,7 +518,9 @@ impl UntypedEnqueue {
         })
     }
 
-    /// As `origin` accepts it at `now_ms`, whose handlers have these attempts.
+    /// Converts the request into the job that node `origin` accepts at the wall-clock time
+    /// `now_ms`. If the request sets no attempt limit, its handler's entry in `attempts` is used,
+    /// or else the default.
     #[doc(hidden)]
     pub fn into_spec(
         self,

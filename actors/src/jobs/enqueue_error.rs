@@ -79,8 +79,8 @@ pub enum EnqueueError {
         /// The suggested delay before a retry, which is the store's current response time.
         retry_after: Duration,
     },
-    /// This tenant has used up its share of the jobs that may wait to be written to the store. Try
-    /// again later.
+    /// Too many of this tenant's jobs are already waiting to be written to the store. Try again
+    /// later.
     #[error(
         "the node is busy: {waiting} jobs of tenant `{tenant}` wait to be stored; try again in \
          {retry_after:?}"
@@ -102,7 +102,7 @@ pub enum EnqueueError {
     Overloaded {
         /// The tenant whose jobs were rejected.
         tenant: Tenant,
-        /// How long the tenant's most recently started job was queued.
+        /// The queueing delay of the tenant's most recently started job.
         waited: Duration,
     },
     /// The node is shutting down or has stopped.

@@ -266,7 +266,7 @@ pub struct AwaitWithin(pub JobId, pub Duration);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OutcomeError {
-    /// The limit of 131,072 callers waiting for outcomes on this node is reached. Try again later.
+    /// This node already has the maximum of 131,072 callers waiting for outcomes. Try again later.
     #[error(
         "too many callers are waiting for job outcomes (the limit is {AWAITS_MAX}); try again \
          later"
@@ -348,14 +348,14 @@ pub enum JobEvent {
     },
     /// The jobs of a dead node were released, so that they can be claimed again.
     Requeued {
-        /// The dead node, and the generation of it that held the jobs.
+        /// The name and generation of the dead node that held the jobs.
         from: Owner,
         /// The jobs that were in the dead node's local queue.
         buffered: Vec<JobId>,
         /// The jobs that the dead node was running, and that will run again.
         interrupted: Vec<JobId>,
-        /// The jobs that the dead node was running, and that are now dead because they have used up
-        /// their attempts or their crash budget.
+        /// The interrupted jobs that failed permanently, because they had used up their attempts or
+        /// their crash budget.
         dead: Vec<JobId>,
     },
     /// A handler has queued jobs, but no live node runs it.
@@ -367,7 +367,8 @@ pub enum JobEvent {
         /// The number of jobs waiting for the handler.
         waiting: u64,
     },
-    /// A handler is no longer unserved: either a node runs it, or it has no queued jobs left.
+    /// A handler that was reported as `Unserved` now has a node that runs it, or has no queued jobs
+    /// left.
     Served {
         /// The name of the handler.
         handler: HandlerName,

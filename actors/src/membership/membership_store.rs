@@ -87,7 +87,8 @@ pub struct MembershipStore {
 }
 
 impl MembershipStore {
-    /// An actor that carries `members` and publishes its table in `table`.
+    /// Creates the actor that drives the `members` state machine and publishes the member table in
+    /// `table`.
     pub fn new(
         members: Members,
         table: Arc<ArcSwap<MemberTable>>,

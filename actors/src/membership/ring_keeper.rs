@@ -22,7 +22,8 @@ pub struct RingKeeper {
 }
 
 impl RingKeeper {
-    /// An actor that publishes in `ring`, and begins with what is there.
+    /// Creates the actor that keeps the shared hash ring `ring` up to date, starting from its
+    /// current value.
     pub fn new(ring: Arc<ArcSwap<HashRing>>, metrics: Arc<Metrics>) -> Self {
         Self { ring, metrics }
     }

@@ -99,10 +99,10 @@ pub struct ScanError(pub(super) String);
 
 /// An event concerning the workers or passes of a pass directory.
 ///
-/// Every watchdog reports workers that join or leave, but only the watchdog that recovers a pass
-/// reports that pass. If a new worker takes over a dead worker's row first, it recovers the passes
-/// itself. Those passes produce no event, and appear only in the counters of
-/// [`PassSnapshot`](super::directory::snapshot::PassSnapshot).
+/// Every watchdog reports the workers that join or leave. A recovered pass is reported only by the
+/// watchdog that recovered it. A new worker that replaces a dead one may recover that worker's
+/// passes before any watchdog does. Those passes produce no event, and appear only in the counters
+/// of [`PassSnapshot`](super::directory::snapshot::PassSnapshot).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PassEvent {
@@ -116,7 +116,7 @@ pub enum PassEvent {
     WorkerHung(WorkerSeen),
     /// A pass was queued again because its worker died.
     PassReclaimed(PassId),
-    /// A pass was given up because its worker died on every allowed attempt.
+    /// A pass failed permanently because its worker died on every allowed attempt.
     PassPoisoned(PassId),
     /// A pass submitted by this process has reported progress. The latest report is sent every 50
     /// ms, if it has changed.

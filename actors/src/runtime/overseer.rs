@@ -95,8 +95,8 @@ pub struct Joining {
     pub joined: bool,
     /// The seeds for which the last attempt to join failed, as pairs of seed and reason.
     pub unreachable: Vec<(String, String)>,
-    /// The entries of `unreachable` whose seed responded but belongs to a different mesh. With its
-    /// current configuration, this node cannot join through them.
+    /// The seeds that responded but belong to a different mesh. They are also listed in
+    /// `unreachable`. With its current configuration, this node cannot join through them.
     pub refused: Vec<(String, String)>,
 }
 

@@ -69,17 +69,18 @@ pub trait StoreRequest: Request + Send + Sized + 'static {
 
 macro_rules! store_handle {
     ($($field:ident: $request:ident),* $(,)?) => {
-        /// A store, by what it can be asked. Cheap to clone; valid on any arbiter.
+        /// A handle to a store, with one recipient for each type of request. It is cheap to clone
+        /// and can be used on any arbiter.
         #[derive(Clone)]
         pub struct StoreHandle {
             $(#[doc = concat!("Takes [`", stringify!($request), "`].")]
             pub $field: Recipient<Call<$request>>,)*
-            /// Takes [`Close`].
+            /// The recipient of [`Close`].
             pub close: Recipient<Close>,
         }
 
         impl StoreHandle {
-            /// The handle of the store actor at `addr`.
+            /// Creates a handle to the store actor at `addr`.
             pub fn of<A>(addr: &Addr<A>) -> Self
             where
                 A: Actor + Handler<Close> $(+ Handler<Call<$request>>)*,
@@ -136,12 +137,13 @@ store_handle! {
 }
 
 impl StoreHandle {
-    /// Asks the store, as [`AskStore::call`] does.
+    /// Sends a request to the store and returns its reply, like [`AskStore::call`].
     pub fn call<R: StoreRequest<Response: Send>>(&self, request: R) -> Answer<R> {
         R::recipient(self).call(request)
     }
 
-    /// Closes the store, after what was asked before. The future waits until its files are closed.
+    /// Closes the store after all earlier requests. The future completes when the store's files are
+    /// closed.
     pub fn close(&self) -> impl Future<Output = ()> + Send + use<> {
         // A store that is gone is closed.
         self.close.send(Close).map(drop)

@@ -1,4 +1,5 @@
-//! Turns that end: what is counted is messages, polls and turns, never time.
+//! Tests that fair actors and futures yield when their budget is spent. The tests count messages,
+//! polls and turns instead of measuring time.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};

@@ -1,4 +1,5 @@
-//! Each tenant has its share of a thread, whatever its futures do: what is counted is polls and turns.
+//! Tests that each tenant gets its share of a thread, whatever its futures do. The tests count
+//! polls and turns.
 
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};

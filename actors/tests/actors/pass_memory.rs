@@ -1,8 +1,8 @@
-//! Passes over a ring that lies in this process's own memory.
+//! Tests passes over a ring in private heap memory.
 //!
-//! By itself this is a test of what comes back. Under a checker of memory (`./tests/run` uses
-//! valgrind; Miri needs a nightly toolchain) it also shows that no step touches a byte outside of the
-//! ring or one that nobody wrote: the ring is an allocation there, and everything else is not.
+//! On its own, this checks the replies. Under a memory checker (`./tests/run` uses valgrind; Miri
+//! needs a nightly toolchain), it also detects out-of-bounds accesses and reads of uninitialized
+//! memory, because the ring is a heap allocation.
 #![cfg(target_os = "linux")]
 
 use std::collections::HashMap;

@@ -1,4 +1,4 @@
-//! What a look at a directory shows.
+//! Tests the contents of a pass directory's snapshot.
 #![cfg(target_os = "linux")]
 
 use std::path::Path;

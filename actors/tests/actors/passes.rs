@@ -1,4 +1,5 @@
-//! Passes within one process: submitted, run, collected, on the real file with real locks.
+//! Tests submitting, running and collecting passes within one process, with a real file and real
+//! locks.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;

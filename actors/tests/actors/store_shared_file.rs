@@ -1,4 +1,4 @@
-//! One SQLite file under several processes.
+//! Tests one SQLite file that several processes share.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Lines, Read, Write};

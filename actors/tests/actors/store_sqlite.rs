@@ -1,5 +1,5 @@
-//! What is particular to the SQLite store: the files that it opens and refuses, batches that fail in
-//! part or as a whole, and what other programs read.
+//! Tests behaviour specific to the SQLite store: which files it opens or rejects, batches that fail
+//! partly or completely, and the data that other programs can read.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Our side of the scenarios: passes whose result is their arguments.
+//! The meshwork side of the scenarios: passes that echo their arguments.
 
 use std::path::Path;
 

@@ -1,6 +1,7 @@
-//! The faults of flexiq-mesh 2.1.0 that the README names, each shown on its public API.
+//! Reproduces each flexiq-mesh 2.1.0 bug that the README lists, through that crate's public API.
 //!
-//! A fault that no longer shows makes the run fail, so the README cannot outlive a fix unnoticed.
+//! The run fails if a bug does not reproduce, so the README cannot keep listing a bug that has been
+//! fixed.
 
 use std::time::{Duration, Instant};
 

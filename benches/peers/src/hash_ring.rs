@@ -1,4 +1,4 @@
-//! Lookups in, and changes of, the two hash rings: rounds of both, interleaved, in one run.
+//! Compares lookups and membership changes on the two hash rings, in interleaved rounds of one run.
 
 use std::time::Instant;
 

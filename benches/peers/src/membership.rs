@@ -1,5 +1,5 @@
-//! Membership on a virtual network: the machines of meshwork, and foca 2.0.0, with the same period, the same time for
-//! a suspicion, the same faults and the same largest datagram.
+//! Compares meshwork's membership state machines with foca 2.0.0 on a simulated network. Both use
+//! the same protocol period, suspicion timeout, faults and maximum datagram size.
 
 mod foca;
 

@@ -1,4 +1,4 @@
-//! Our half: the same scenarios on meshwork.
+//! Runs the scenarios of the flexiq-mesh comparison on meshwork.
 
 use std::hint::black_box;
 use std::sync::Arc;

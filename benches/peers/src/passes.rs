@@ -1,5 +1,5 @@
-//! The comparison of passes with subetha-cxc and with `sync_channel`: every scenario on all sides,
-//! paired, in one run.
+//! Compares passes with subetha-cxc and `sync_channel`. Each scenario is measured in pairs, within
+//! one run.
 
 mod channel;
 #[path = "../../passes/common/mod.rs"]

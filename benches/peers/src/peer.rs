@@ -1,10 +1,11 @@
-//! The peer's half: flexiq-mesh, driven through its public API as its own worker drives it.
+//! Runs the scenarios on flexiq-mesh, calling its public API in the way that its own worker does.
 //!
-//! Its worker makes a [`MeshNode`], calls `spawn_gossip` and `spawn_steal_server` on a runtime of
-//! two threads, and calls `try_steal` from its dispatch loop. Here it gets every benefit of the
-//! doubt: the seed is answering before any other node starts (the peer sends its join once, so a
-//! seed that comes later is never found), and idle nodes try to steal every 10 ms, where its own
-//! loop tries once and then sleeps until its scheduler hands it a job.
+//! That worker creates a [`MeshNode`], calls `spawn_gossip` and `spawn_steal_server` on a
+//! two-thread runtime, and calls `try_steal` from its dispatch loop. This benchmark favours
+//! flexiq-mesh in two ways. First, the seed is running before any other node starts, because
+//! flexiq-mesh sends its join only once and never finds a later seed. Second, idle nodes try to
+//! steal every 10 ms, whereas its own loop tries once and then sleeps until the scheduler delivers
+//! a job.
 
 use std::hint::black_box;
 use std::sync::Arc;

@@ -20,13 +20,13 @@ pub const OTHER: &str = "other";
 pub struct ByName<V>(BTreeMap<String, V>);
 
 impl<V: Default> ByName<V> {
-    /// Returns the name of the row that counts `name`: either `name` itself, or `other` if the
-    /// table is full.
+    /// Returns the label under which `name` is counted. This is `name` itself, or `other` if `name`
+    /// has no row and the table is full.
     pub fn label<'a>(&self, name: &'a str) -> &'a str {
         if self.0.len() < LABELS_MAX || self.0.contains_key(name) { name } else { OTHER }
     }
 
-    /// Returns the row that counts `name`, creating it if necessary.
+    /// Returns the row in which `name` is counted, creating the row if necessary.
     pub fn row(&mut self, name: &str) -> &mut V {
         let name = self.label(name);
         if !self.0.contains_key(name) {

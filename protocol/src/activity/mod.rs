@@ -115,7 +115,7 @@ pub struct JobActivity {
     /// The latency of each successful steal, from sending the request until this node owned the
     /// jobs.
     pub steals: Histogram,
-    /// The age of the load report on which each choice of a node to steal from was based, excluding
+    /// For each steal request, the age of the target node's latest load report. The age excludes
     /// network transit time.
     pub load_ages: Histogram,
     /// The number of jobs that this node stole from each peer.

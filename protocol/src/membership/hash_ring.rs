@@ -161,8 +161,8 @@ impl HashRing {
         self.owner_of_hash(Self::hash_of(key))
     }
 
-    /// Returns the owner of `key` among the members for which `may` returns `true`, or `None` if
-    /// there is no such member.
+    /// Returns the owner of `key`, considering only the members that the predicate `may` accepts.
+    /// Returns `None` if it accepts no member.
     ///
     /// `may` is called at most once per member, in ring order, until it first returns `true`.
     pub fn owner_among(&self, key: &str, may: impl Fn(&NodeId) -> bool) -> Option<&NodeId> {

@@ -29,7 +29,7 @@ pub struct LocalHealth {
     /// higher the score, the less often the node probes its peers and the more time it gives
     /// suspects.
     pub score: u32,
-    /// Whether no peer answers this node, in which case it assumes that it is partitioned from the
+    /// `true` if no peer answers this node. The node then assumes that it is partitioned from the
     /// mesh.
     ///
     /// The flag stays set until a peer answers. It is also set if all other nodes stopped without

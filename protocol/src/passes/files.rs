@@ -24,14 +24,14 @@ const _: () = assert!(WORKER_BYTES + PASS_WORKERS_MAX as u64 <= CLIENT_BYTES);
 const _: () = assert!(CLIENT_BYTES + PASS_CLIENTS_MAX as u64 <= MAKING_BYTE);
 
 impl WorkerIndex {
-    /// The byte of the lock file that the worker of this row holds.
+    /// Returns the offset of the byte that this worker locks in the lock file.
     pub fn lock_byte(self) -> u64 {
         WORKER_BYTES + u64::from(self.0)
     }
 }
 
 impl ClientIndex {
-    /// The byte of the lock file that the client of this row holds.
+    /// Returns the offset of the byte that this client locks in the lock file.
     pub fn lock_byte(self) -> u64 {
         CLIENT_BYTES + u64::from(self.0)
     }

@@ -15,7 +15,7 @@ pub enum StoreError {
     /// jobs.
     #[error("the lease of {0} has expired and was revoked by another node")]
     LeaseLost(Owner),
-    /// Another process registered a generation under the same node name at the same time.
+    /// Another process registered with the same node name at the same time.
     #[error(
         "another process registered as node {0} at the same time (both as generation {1}); give each node \
          its own id"
@@ -53,5 +53,5 @@ impl StoreError {
     }
 }
 
-/// A store's answer to a request.
+/// The result of a request to the store.
 pub type StoreResult<T> = Result<T, StoreError>;

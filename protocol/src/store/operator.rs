@@ -70,8 +70,7 @@ impl JobFilter {
         self.states.is_empty() || self.states.contains(&state)
     }
 
-    /// Returns `true` if the filter names at least one state, and all the states that it names are
-    /// in `states`.
+    /// Returns `true` if the filter's states are a non-empty subset of `states`.
     pub fn is_within(&self, states: &[JobState]) -> bool {
         !self.states.is_empty() && self.states.iter().all(|state| states.contains(state))
     }
@@ -168,8 +167,8 @@ pub struct JobRecord {
 pub struct AttemptError {
     /// The time at which the attempt ended, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// The number that the attempt had while it ran, starting at 1. A number can appear twice,
-    /// because some interrupted attempts are not counted.
+    /// The attempt number, starting at 1. A number can appear twice in a job's history, because
+    /// some interrupted attempts are not counted.
     pub attempt: u32,
     /// The node that ran the attempt.
     pub node: NodeId,

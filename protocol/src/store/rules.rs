@@ -93,7 +93,7 @@ impl Default for CrashRule {
 /// The number of node crashes and lease expiries counted against a job. See [`CrashRule`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Charges {
-    /// The number of times that a node crashed while this was the only job it had started.
+    /// The number of node crashes during which this was the only started job on that node.
     pub crashes: u32,
     /// The number of times that a node's lease expired while this job was running.
     pub lapses: u32,
@@ -134,9 +134,10 @@ pub struct Orphaned {
 impl CrashRule {
     /// Decides what happens to each job that a node holds when its lease ends, in the order of `held`.
     ///
-    /// A node commits starts before slots are free, so only the first `slots` started jobs are assumed
-    /// to have run. A later one may also have run, if an earlier handler returned before its result was
-    /// recorded. A started job that must not run twice is therefore always treated as having run.
+    /// A node marks jobs as started in the store before it has free slots for them. Only the first
+    /// `slots` of those jobs are therefore assumed to have run. That assumption can be wrong if a
+    /// handler returned but its result was not yet recorded. For safety, a started job that must
+    /// not run twice is always treated as having run.
     pub fn orphan(self, end: LeaseEnd, slots: u32, held: &[HeldJob]) -> Vec<Orphaned> {
         let mut starts: Vec<u64> = held.iter().filter_map(|job| job.started).collect();
         starts.sort_unstable();

@@ -1,6 +1,6 @@
-//! The fuzz targets of `fuzz/`, on their seeds, and on damaged ones.
+//! Runs the fuzz targets of `fuzz/` on their seed inputs, and on corrupted copies of them.
 //!
-//! `MESHWORK_BLESS=1` writes the seeds again, after a change of the wire.
+//! `MESHWORK_BLESS=1` regenerates the seeds after a change to the wire format.
 
 use std::fs;
 use std::path::PathBuf;

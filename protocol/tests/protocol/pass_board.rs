@@ -1,5 +1,5 @@
-//! What a board promises, exactly: order, priority, recovery, and that nothing in its memory can
-//! make it panic, hang, or claim a slot that is not there.
+//! Tests the guarantees of the pass board: ordering, priority and recovery. Also checks that
+//! corrupt memory cannot make the board panic, hang or claim a nonexistent slot.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;

@@ -1,4 +1,4 @@
-//! The words of a board on the heap, of whatever kind.
+//! Heap-allocated memory for a pass board, generic over the type of atomic word.
 
 use std::sync::atomic::Ordering::Relaxed;
 

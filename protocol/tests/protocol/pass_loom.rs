@@ -1,10 +1,10 @@
-//! The passes' protocol under a model checker: every order of the steps of a few threads, with a
-//! thread killed before its first step, its second, and so on to its last.
+//! Model-checks the pass protocol. It explores every interleaving of a few threads, and kills one
+//! thread before each of its steps in turn.
 //!
-//! A step is one access to an atomic word, and a thread that is killed leaves the words as they are.
-//! Arguments and replies are cells that the checker watches: two threads that could touch one at the
-//! same time fail the model. A death is known to others through a join, where processes have the lock
-//! that the kernel frees.
+//! A step is one access to an atomic word. A killed thread leaves the words unchanged. Arguments
+//! and replies are cells that the checker tracks, so a data race on one fails the model. Other
+//! threads detect a death by joining the thread, which stands in for the file lock that the kernel
+//! releases when a process dies.
 
 use std::cell::Cell as StdCell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};

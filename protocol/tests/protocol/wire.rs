@@ -1,4 +1,4 @@
-//! Properties of the wire: what is sent is what is read, and nothing that is read does harm.
+//! Property tests of the wire format: messages round-trip, and decoding arbitrary input is safe.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::sync::Arc;

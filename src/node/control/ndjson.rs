@@ -5,9 +5,8 @@ use std::io;
 use serde::Serialize;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The maximum length of a line in bytes, including the newline. This is several times the size of
-/// a batch of jobs that each carry a path, or of a batch of finished jobs that each carry a 4 KiB
-/// error.
+/// The maximum length of a line in bytes, including the newline. This leaves ample room for a batch
+/// of jobs with a file path each, or a batch of job events with a 4 KiB error each.
 pub const LINE_BYTES_MAX: usize = 4 << 20;
 
 /// Reads one line into `line`, without the newline. Returns `None` at the end of the stream, even

@@ -23,7 +23,7 @@ use serde_json::Value;
 /// A request together with its id.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RequestLine {
-    /// The id that the response repeats in `re`.
+    /// The request id, which the response echoes in its `re` field.
     #[serde(default)]
     pub id: u64,
     #[serde(flatten)]
@@ -89,18 +89,18 @@ pub enum Response {
     /// A demo node has opened its sockets and its store, and is waiting for `arrange`. `requeued`
     /// counts the jobs that were recovered from its previous process.
     Ready { id: NodeId, gossip: SocketAddr, steal: SocketAddr, requeued: u64 },
-    /// Answers `arrange`.
+    /// The response to an `arrange` request.
     Arranged { re: u64 },
-    /// Answers `read`.
+    /// The response to a `read` request, with the node's metrics.
     #[cfg(feature = "web")]
     Read { re: u64, reading: Box<Reading>, members: BTreeMap<NodeId, MemberView> },
-    /// Answers `enqueue`: all are stored.
+    /// The response to an `enqueue` request. All of its jobs are stored.
     Enqueued { re: u64, accepted: u32, duplicates: u32 },
-    /// Answers `status`.
+    /// The response to a `status` request.
     Status { re: u64, status: Box<Status> },
-    /// Answers `watch`.
+    /// The response to a `watch` request. Events follow.
     Watching { re: u64 },
-    /// Answers `reload`.
+    /// The response to a `reload` request.
     Reloaded { re: u64, reloaded: Reloaded },
     /// The request failed.
     Error { re: u64, message: String, retryable: bool },
@@ -176,7 +176,7 @@ pub enum JobNews {
         attempt: u32,
         stolen: bool,
         ran_us: u64,
-        /// None when the job is to be tried again.
+        /// The job's final outcome, or `None` if the job will run again.
         recorded: Option<Recorded>,
         error: Option<String>,
     },

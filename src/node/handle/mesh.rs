@@ -508,7 +508,7 @@ impl Mesh {
         self.0.store.call(CountJobs).await
     }
 
-    /// Lists the handlers that have waiting jobs but that no live node runs, sorted by name.
+    /// Lists the handlers that have waiting jobs but no live node to run them, sorted by name.
     ///
     /// These jobs, including scheduled ones, stay in the store until a node with the handler joins.
     ///
@@ -767,9 +767,9 @@ impl Mesh {
 
     /// Checks that the node's threads are responsive, for use as a liveness probe.
     ///
-    /// The check passes if both threads of the node's own actors and at least one handler thread
-    /// respond within 2 s. Restart a node that fails it repeatedly. The store is not checked,
-    /// because restarting the node cannot fix a database outage.
+    /// The check passes if the `control` and `work` threads and at least one handler thread respond
+    /// within 2 s. Restart a node that fails it repeatedly. The store is not checked, because
+    /// restarting the node cannot fix a database outage.
     pub async fn liveness(&self) -> HealthReport {
         health::liveness(&self.0.arbiters, &self.0.shutdown).await
     }

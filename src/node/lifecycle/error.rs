@@ -129,8 +129,8 @@ pub enum StartError {
     #[cfg(target_os = "linux")]
     #[error(transparent)]
     Passes(#[from] PassesError),
-    /// A job type was registered with `job_in_workers`, but the node has no passes through which to
-    /// reach the workers.
+    /// A job type was registered with `job_in_workers`, but passes were not enabled with
+    /// `MeshBuilder::passes`.
     #[cfg(target_os = "linux")]
     #[error("handler `{0}` runs in worker processes: also call .passes(..) on the builder")]
     NoPasses(String),

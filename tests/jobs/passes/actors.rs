@@ -1,4 +1,4 @@
-//! The messages that the actors of passes take, and what they answer.
+//! Tests the messages that the pass actors handle, and their replies.
 
 use std::path::Path;
 use std::sync::Arc;

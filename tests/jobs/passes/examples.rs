@@ -1,4 +1,4 @@
-//! The examples of passes, as a user meets them.
+//! Runs the examples that use passes.
 
 use std::os::unix::process::ExitStatusExt;
 

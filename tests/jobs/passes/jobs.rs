@@ -1,4 +1,4 @@
-//! Jobs whose handlers run in worker processes: what goes wrong there does not go wrong here.
+//! Tests jobs that run in worker processes, and that a worker's failure does not affect the node.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};

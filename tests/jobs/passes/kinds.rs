@@ -1,4 +1,4 @@
-//! What the node enqueues, and its worker processes run.
+//! The job types that the node enqueues and its worker processes run.
 
 use meshwork::prelude::*;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! In which order passes begin and their ends are told, from `submit` to `poll`.
+//! Tests the order in which passes start and their completions are delivered, from `submit` to
+//! `poll`.
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU32;

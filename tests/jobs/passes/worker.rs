@@ -1,4 +1,4 @@
-//! The worker process of the test beside it: handlers that do what none should.
+//! The worker process for the tests in this folder. Its handlers misbehave on purpose.
 
 mod kinds;
 

@@ -1,5 +1,5 @@
-//! A peer that speaks the wire by itself. With the mesh's key it stands for a member whose bytes somebody on the path
-//! records or changes.
+//! A test peer that implements the wire protocol directly. Given the mesh's key, it simulates a
+//! member whose traffic is recorded or modified in transit.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;

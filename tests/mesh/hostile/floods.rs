@@ -1,4 +1,5 @@
-//! What strangers can cost a sealed mesh that works: no member, and bounded memory, descriptors and processor time.
+//! Tests that floods from outsiders cost an encrypted mesh no members, and only bounded memory,
+//! file descriptors and CPU time.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! What is made up, changed or played again changes nothing in a sealed mesh.
+//! Tests that forged, modified or replayed messages have no effect on an encrypted mesh.
 
 use std::time::Duration;
 

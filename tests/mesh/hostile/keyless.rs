@@ -1,4 +1,4 @@
-//! A mesh without a key keeps nobody out, but outlives bytes that are not its own.
+//! Tests that a mesh without a key, which anyone can join, still survives invalid traffic.
 
 use meshwork::Keyring;
 use meshwork_protocol::id::StoreId;

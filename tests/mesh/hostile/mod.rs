@@ -1,4 +1,5 @@
-//! What real nodes do with a hostile peer, over real sockets on loopback: they count it, drop it, and go on.
+//! Tests real nodes against a hostile peer, over loopback sockets. The nodes must count and drop
+//! its traffic, and keep running.
 //!
 //! `-- --nocapture` prints what each attack has cost.
 

@@ -1,4 +1,4 @@
-//! A mesh gets its first key, and changes it, while it works (serf 579).
+//! Tests adding the first key to a running mesh, and rotating it (serf 579).
 
 use std::time::Duration;
 

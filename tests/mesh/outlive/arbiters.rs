@@ -1,4 +1,4 @@
-//! Arbiters that stop, or are blocked, under a node.
+//! Tests a node whose arbiters stop or are blocked.
 
 use std::path::Path;
 use std::sync::Arc;

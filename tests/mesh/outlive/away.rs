@@ -1,4 +1,4 @@
-//! A store that is away for several leases, and comes back.
+//! Tests recovery from a store outage that lasts several lease terms.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

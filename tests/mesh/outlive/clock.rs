@@ -1,4 +1,4 @@
-//! A time of day that is set while jobs wait.
+//! Tests changes to the wall-clock time while jobs are waiting.
 
 use std::path::Path;
 use std::sync::Arc;

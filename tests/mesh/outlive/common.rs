@@ -1,4 +1,4 @@
-//! Nodes over one SQLite file, and how to wait for what they do.
+//! Helpers that start nodes on one SQLite file and wait for their results.
 
 use std::future::Future;
 use std::path::Path;

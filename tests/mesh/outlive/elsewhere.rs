@@ -1,4 +1,5 @@
-//! Jobs that a node cannot run, while others that can are there, are not yet, or are no more.
+//! Tests jobs for which a node has no handler, when the nodes that have one are running, have not
+//! started yet, or have stopped.
 
 use std::time::{Duration, Instant};
 

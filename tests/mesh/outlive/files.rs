@@ -1,4 +1,4 @@
-//! A database that is taken away under its nodes.
+//! Tests removing a database while nodes are using it.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Nodes that are set up for different meshes, and meet.
+//! Tests contact between nodes that are configured for different meshes.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! What a node outlives: one module a kind of trouble.
+//! Tests how a node survives faults, with one module for each kind of fault.
 
 mod arbiters;
 mod away;

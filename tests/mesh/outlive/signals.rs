@@ -1,4 +1,4 @@
-//! A program that is asked to end: a node beside a server, by real signals.
+//! Tests graceful shutdown on real signals, in a program that runs a node alongside a server.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;

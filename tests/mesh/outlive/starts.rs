@@ -1,4 +1,5 @@
-//! What counts as begun, what a crash is, and who goes first.
+//! Tests which jobs are charged an attempt after a shutdown or a crash, and the order in which jobs
+//! start.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};

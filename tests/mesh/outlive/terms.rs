@@ -1,4 +1,4 @@
-//! What jobs ask of the whole mesh holds when their node is killed in the middle.
+//! Tests that a job's mesh-wide guarantees hold if its node is killed while it runs.
 
 use std::path::Path;
 use std::time::Duration;

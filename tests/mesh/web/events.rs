@@ -1,4 +1,4 @@
-//! The event stream behind the page.
+//! Tests the dashboard's event stream.
 
 use meshwork_test_support::wait::LIMIT;
 use meshwork_test_support::web::{crowd, send};

@@ -1,4 +1,4 @@
-//! Each way in which a node is not well, and what it says then.
+//! Tests what the health endpoints report for each way in which a node can be unhealthy.
 
 use actix_rt::Arbiter;
 use meshwork::prelude::*;

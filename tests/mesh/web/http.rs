@@ -1,4 +1,4 @@
-//! Clients that are no browser, or mean harm.
+//! Tests the HTTP server with non-browser and malicious clients.
 
 use futures_util::future::join_all;
 use meshwork_test_support::wait::eventually;

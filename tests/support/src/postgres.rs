@@ -1,5 +1,6 @@
-//! A PostgreSQL server of a test's own, from the installed binaries: in a temporary folder, on a Unix socket
-//! and a port of 127.0.0.1. It ends with the process that started it, however that ends.
+//! Starts a private PostgreSQL server for a test, from the installed binaries. The server uses a
+//! temporary folder, and listens on a Unix socket and on 127.0.0.1. It stops when the process that
+//! started it exits, even after a crash.
 
 use std::io::Write;
 use std::net::TcpListener;

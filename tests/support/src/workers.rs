@@ -1,4 +1,5 @@
-//! Worker processes, as a user starts them, and a closure that runs until it is let go.
+//! Starts worker processes as a user would, and provides a closure that runs until the test
+//! releases it.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;

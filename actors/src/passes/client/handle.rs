@@ -57,7 +57,7 @@ impl PassClient {
         self.0.range.client()
     }
 
-    /// Returns the host through which the client joined.
+    /// Returns the open pass directory that this client joined.
     pub fn host(&self) -> &Arc<PassHost> {
         &self.0.host
     }

@@ -15,11 +15,12 @@ pub struct ClientOptions {
     /// If a named client dies, the next client with the same name inherits its replies. The replies
     /// of an unnamed client are discarded.
     pub name: String,
-    /// How long a pass waits while no live worker has its closure, before it completes with
-    /// [`PassOutcome::NoWorker`](super::pass::PassOutcome::NoWorker). Defaults to 5 seconds.
+    /// How long a pass waits for a live worker that can run its closure. After this time, the pass
+    /// completes with [`PassOutcome::NoWorker`](super::pass::PassOutcome::NoWorker). Defaults to 5
+    /// seconds.
     pub no_worker_after: Duration,
-    /// How long after joining the client keeps the replies that it inherited from a previous client
-    /// with the same name. Defaults to 60 seconds.
+    /// How long the client keeps replies inherited from a previous client with the same name,
+    /// measured from when it joins. Defaults to 60 seconds.
     ///
     /// Replies not collected by then with [`poll`](super::PassClient::poll) or
     /// [`recv`](super::PassClient::recv) are dropped and counted as orphaned.

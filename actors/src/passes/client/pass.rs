@@ -27,8 +27,8 @@ pub struct Pass<'a> {
     pub closure: ClosureId,
     /// The closure's arguments, at most the directory's payload size (64 KiB by default).
     pub args: Cow<'a, [u8]>,
-    /// A value of the caller's choice that is returned with the completion, even to a client that
-    /// inherits the reply. Defaults to 0.
+    /// A caller-defined value that is returned with the pass's completion. It is preserved if
+    /// another client inherits the reply. Defaults to 0.
     pub tag: u64,
     /// The priority of the pass. Defaults to [`Priority::High`].
     pub priority: Priority,
@@ -124,7 +124,7 @@ pub enum PassOutcome<'a> {
     Poisoned,
     /// The result exceeded the directory's payload size. Contains the result's size in bytes.
     TooLong(u64),
-    /// No worker had the closure within the client's `no_worker_after` limit.
+    /// No worker that can run the closure appeared within the client's `no_worker_after` limit.
     ///
     /// A dead worker still counts as present until a watchdog reclaims it, which takes
     /// milliseconds.

@@ -12,7 +12,8 @@ use super::shared::{Shared, lock};
 /// Looks at the completions between two readings of the clock.
 const LOOKS: u32 = 8;
 
-/// Collects replies in place of the collector thread, until it is dropped.
+/// A poller that collects a client's replies on the calling thread. The client's collector thread
+/// takes over again when the poller is dropped.
 pub struct InlinePoller {
     shared: Arc<Shared>,
     /// Whether that thread slept.

@@ -167,8 +167,8 @@ impl PassHost {
         self.process
     }
 
-    /// Tries to lock a worker's row. Returns `None` if a live worker holds it, even one in this
-    /// process.
+    /// Tries to lock a row of the worker table. Returns `None` if a live worker holds the lock,
+    /// even a worker in this process.
     ///
     /// # Errors
     ///
@@ -177,7 +177,7 @@ impl PassHost {
         self.locks.try_lock(worker.lock_byte())
     }
 
-    /// Tries to lock a client's row. Returns `None` if a live client holds it.
+    /// Tries to lock a row of the client table. Returns `None` if a live client holds the lock.
     ///
     /// # Errors
     ///
@@ -186,8 +186,8 @@ impl PassHost {
         self.locks.try_lock(client.lock_byte())
     }
 
-    /// Takes a free worker row under the given name, after recovering any passes of its previous
-    /// holder.
+    /// Registers a worker called `name` in a free row of the worker table. Any passes left by the
+    /// row's previous worker are recovered first.
     ///
     /// # Errors
     ///
@@ -222,7 +222,8 @@ impl PassHost {
         self.ring.header().roster.fetch_add(1, AcqRel);
     }
 
-    /// Requeues or poisons the passes that a dead worker had claimed, and frees its row.
+    /// Recovers the passes that a dead worker had claimed, and frees its row in the worker table.
+    /// Each pass is requeued, or completes as `Poisoned` if it has no attempts left.
     ///
     /// `lock` must be the lock of that row, from [`lock_worker`](Self::lock_worker).
     pub fn reclaim_worker(&self, worker: WorkerIndex, lock: &ByteLock) -> Recovered {
@@ -260,7 +261,7 @@ impl PassHost {
         self.ring.header().roster.fetch_add(1, AcqRel);
     }
 
-    /// Frees the row of a worker that is leaving. The worker must have no claimed pass.
+    /// Removes an exiting worker from the worker table. The worker must not have a claimed pass.
     pub fn leave_worker(&self, seat: WorkerSeat) {
         if self.ring.is_here() {
             // Somebody may have woken this one for a pass that it will not take.
@@ -272,7 +273,8 @@ impl PassHost {
         drop(seat);
     }
 
-    /// Takes a client row under the given name, and returns its slots.
+    /// Registers a client called `name` in a row of the client table, and returns the client's
+    /// slots.
     ///
     /// The row of a dead client with the same name is preferred, then an unused row, then the row
     /// of any other dead client.

@@ -8,8 +8,8 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use crate::passes::memory::rows::Holder;
 use crate::runtime::process::{namespace, start_of};
 
-/// A process id, together with the data that distinguishes the process from others with the same
-/// id.
+/// A process id, together with the start time and PID namespace that identify the process even if
+/// the id is reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ProcessIdentity {
     /// The process id, as seen in the process's own PID namespace.
@@ -21,13 +21,13 @@ pub struct ProcessIdentity {
 }
 
 impl ProcessIdentity {
-    /// This process.
+    /// Returns the identity of the current process.
     pub fn this() -> Self {
         let pid = std::process::id();
         Self { pid, start: start_of(pid), namespace: namespace("pid") }
     }
 
-    /// The process that a row names.
+    /// Reads the process identity that is stored in a worker's or client's row.
     pub fn of(holder: &Holder) -> Self {
         Self {
             pid: holder.pid.load(Relaxed),
@@ -36,15 +36,16 @@ impl ProcessIdentity {
         }
     }
 
-    /// Writes it into a row.
+    /// Stores this identity in a worker's or client's row.
     pub fn write(&self, holder: &Holder) {
         holder.pid.store(self.pid, Relaxed);
         holder.pid_start.store(self.start, Relaxed);
         holder.pid_namespace.store(self.namespace, Relaxed);
     }
 
-    /// A descriptor that becomes readable when the process ends; `None` if it is gone, or its number
-    /// means nothing here.
+    /// Opens a pidfd, which becomes readable when the process exits. `here` is the identity of the
+    /// calling process. Returns `None` if the process has exited, is in another PID namespace, or
+    /// cannot be identified.
     pub fn open(&self, here: &Self) -> Option<OwnedFd> {
         if self.namespace == 0 || self.namespace != here.namespace || self.start == 0 {
             return None;
@@ -55,13 +56,16 @@ impl ProcessIdentity {
         (start_of(self.pid) == self.start).then_some(opened)
     }
 
-    /// Whether it has certainly ended; false where its number means nothing here.
+    /// Returns `true` if the process is known to have exited. Returns `false` if it cannot be
+    /// identified from `here`, the calling process, for example because it is in another PID
+    /// namespace.
     pub fn is_gone(&self, here: &Self) -> bool {
         let is_known = self.namespace != 0 && self.namespace == here.namespace && self.start != 0;
         is_known && start_of(self.pid) != self.start
     }
 
-    /// Kills the process. False if it is gone, is this one, or cannot be reached from here.
+    /// Sends SIGKILL to the process. Returns `false` if the process has exited, is the calling
+    /// process `here`, or cannot be signalled.
     pub fn kill(&self, here: &Self) -> bool {
         self.pid != here.pid
             && self.open(here).is_some_and(|fd| pidfd_send_signal(&fd, Signal::KILL).is_ok())

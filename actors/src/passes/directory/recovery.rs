@@ -57,11 +57,11 @@ pub struct ReclaimReport {
     pub lost: Vec<WorkerSeen>,
     /// The number of workers and clients whose locks were checked.
     pub probed: u32,
-    /// The passes of dead workers that were queued again.
+    /// The passes that were requeued because their worker died.
     pub requeued: Vec<PassId>,
-    /// The passes of dead workers that had no attempts left.
+    /// The passes that failed permanently because their worker died during their last attempt.
     pub poisoned: Vec<PassId>,
-    /// The number of waiting passes that were missing from the workers' queue and were announced
+    /// The number of waiting passes that were missing from the workers' queue and were added to it
     /// again.
     pub rehinted: u32,
     /// The number of clients that were found dead.
@@ -70,7 +70,7 @@ pub struct ReclaimReport {
     pub orphaned: u32,
     /// The workers whose process was killed because a pass exceeded its deadline.
     pub killed: Vec<WorkerSeen>,
-    /// The workers with a pass past its deadline whose process this watchdog cannot kill.
+    /// The workers that exceeded a pass's deadline, but whose process this watchdog cannot kill.
     pub hung: Vec<WorkerSeen>,
 }
 

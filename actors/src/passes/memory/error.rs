@@ -73,7 +73,8 @@ pub enum OpenError {
         /// The user id of the owner.
         uid: u32,
     },
-    /// The lock file does not belong to the pass file, so it cannot show which processes are alive.
+    /// The lock file was not created for this pass file, so it cannot be used to detect which
+    /// processes are alive.
     #[error(
         "{} was removed while processes had it open; stop every process that uses the directory, \
          then remove {FILE_NAME} too",

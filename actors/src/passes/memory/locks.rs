@@ -37,7 +37,7 @@ enum OpenLocks {
     Looked(File),
 }
 
-/// A byte of the lock file, held. Released when dropped, or when the process ends.
+/// A lock on one byte of the lock file. It is released on drop, or when the process exits.
 #[derive(Debug)]
 pub struct ByteLock {
     file: Arc<LockFile>,
@@ -155,7 +155,7 @@ impl LockFile {
 }
 
 impl ByteLock {
-    /// Whether it is this byte's.
+    /// Returns `true` if this is the lock on the byte at offset `byte`.
     pub fn is_of(&self, byte: u64) -> bool {
         self.byte == byte
     }

@@ -51,7 +51,7 @@ impl PassRing {
         record.version.store(version.wrapping_add(2), Release);
     }
 
-    /// The last report of each of a client's passes that run now and have made one.
+    /// Iterates over the latest progress reports of a client's running passes.
     pub fn progress(&self, client: ClientIndex) -> impl Iterator<Item = PassProgress> {
         self.workers().iter().filter_map(move |row| {
             let slot = u32::try_from(row.progress.slot.load(Relaxed)).ok()?;
@@ -63,7 +63,8 @@ impl PassRing {
         })
     }
 
-    /// The last report of a pass that runs now.
+    /// Returns the latest progress report of a pass, or `None` if it is not running or has not
+    /// reported.
     pub fn progress_of(&self, pass: PassId) -> Option<PassProgress> {
         let claim = (pass.slot < self.layout().slot_count()).then(|| self.word(pass.slot))?;
         let record = &self.workers().get(usize::from(claim.worker().0))?.progress;

@@ -23,7 +23,7 @@ use super::rows::Line;
 /// What a place in the order of submissions grows by: below it is the slot's place in its range.
 const ORDER_STEP: u64 = PASS_CLIENT_SLOTS_MAX as u64;
 
-/// A client's range of slots, with its lock.
+/// The slots of one client, together with the lock on the client's row.
 #[derive(Debug)]
 pub struct SlotRange {
     slots: OwnedSlots,
@@ -85,13 +85,13 @@ impl SlotRange {
         range
     }
 
-    /// The memory.
+    /// Returns the shared memory that contains the slots.
     #[inline(always)]
     pub fn ring(&self) -> &PassRing {
         self.slots.ring()
     }
 
-    /// The client that it belongs to.
+    /// Returns the client that owns the slots.
     #[inline(always)]
     pub fn client(&self) -> ClientIndex {
         self.slots.client()
@@ -101,13 +101,13 @@ impl SlotRange {
         self.ring().range(self.client())
     }
 
-    /// A slot's word.
+    /// Loads the state word of a slot.
     #[inline(always)]
     pub fn word(&self, slot: u32) -> SlotWord {
         SlotWord::from_bits(self.ring().table().word(slot).load(Acquire))
     }
 
-    /// Whether a slot holds a pass of another client, which is dead.
+    /// Returns `true` if the slot holds a pass left by a different client that has died.
     #[inline]
     pub fn is_inherited(&self, slot: u32) -> bool {
         let (index, bit) = self.slots.place(slot);
@@ -121,18 +121,18 @@ impl SlotRange {
         self.ring().header().orphaned.fetch_add(1, AcqRel);
     }
 
-    /// A free slot; `None` while all are in use.
+    /// Reserves a free slot, or returns `None` if all slots are in use.
     #[inline(always)]
     pub fn reserve(&self) -> Option<FreeSlot<'_>> {
         self.slots.reserve()
     }
 
-    /// `count` free slots; `None` while there are fewer.
+    /// Reserves `count` free slots, or returns `None` if fewer are free.
     pub fn reserve_all(&self, count: usize) -> Option<Vec<FreeSlot<'_>>> {
         self.slots.reserve_all(count)
     }
 
-    /// Slots that could be reserved now.
+    /// Returns the number of slots that can be reserved right now.
     #[inline]
     pub fn room(&self) -> u32 {
         self.slots.room()
@@ -142,18 +142,18 @@ impl SlotRange {
     ///
     /// # Errors
     ///
-    /// There is no memory for the slot's buffers.
+    /// Returns an error if space for the slot's buffers cannot be allocated.
     #[inline(always)]
     pub fn write<'s>(&self, slot: FreeSlot<'s>, new: &NewCall<'_>) -> io::Result<WrittenSlot<'s>> {
         self.make_room(slot.slot(), new.arguments.len())?;
         Ok(slot.write(new))
     }
 
-    /// The same in several slots: all, or none.
+    /// Writes one call into each of several slots. Either all calls are written, or none is.
     ///
     /// # Errors
     ///
-    /// There is no memory for the slots' buffers.
+    /// Returns an error if space for the buffers of any slot cannot be allocated.
     pub fn write_all<'s, 'a>(
         &self,
         slots: Vec<FreeSlot<'s>>,
@@ -162,7 +162,7 @@ impl SlotRange {
         slots.into_iter().zip(new).map(|(slot, new)| self.write(slot, &new)).collect()
     }
 
-    /// Makes a call ready that was written into a slot of this range. Then a worker is to be woken.
+    /// Makes a written call available to workers. The caller must then wake a worker.
     #[inline(always)]
     pub fn publish(&self, slot: WrittenSlot<'_>) -> PassId {
         let place = slot.pass().slot - self.slots.first();
@@ -172,13 +172,14 @@ impl SlotRange {
         slot.publish()
     }
 
-    /// While one pass is in flight, its slot, if that is one for [`Look::At`].
+    /// Returns the slot to poll with [`Look::At`], if only one pass is in flight and its slot can
+    /// be polled that way.
     #[inline(always)]
     pub fn leading(&self) -> Option<u32> {
         self.slots.leading()
     }
 
-    /// Whether a slot is done; then its lines are asked for.
+    /// Returns `true` if the slot holds a reply, in which case its cache lines are also prefetched.
     #[inline(always)]
     pub fn watch(&self, slot: u32) -> bool {
         let is_done = self.ring().word(slot).is_done();
@@ -231,7 +232,8 @@ impl SlotRange {
         Ok(())
     }
 
-    /// Takes back a call that no worker has claimed: its tag, and its slot. `None` if it is too late.
+    /// Cancels a call that no worker has claimed, and returns its tag and the freed slot. Returns
+    /// `None` if it is too late.
     pub fn take_back(&self, pass: PassId) -> Option<(u64, FreeSlot<'_>)> {
         let taken = self.slots.take_back(pass)?;
         if self.is_inherited(pass.slot) {
@@ -246,22 +248,23 @@ impl SlotRange {
         self.slots.hold(slot);
     }
 
-    /// Lets a slot be used that was held.
+    /// Makes a held slot available again.
     pub fn release(&self, slot: u32) {
         self.slots.release(slot);
     }
 
-    /// Slots that hold a reply to this client.
+    /// Iterates over the slots that hold a reply to this client.
     pub fn done(&self) -> impl Iterator<Item = u32> + '_ {
         self.all().filter(|slot| self.word(*slot).is_done() && !self.is_inherited(*slot))
     }
 
-    /// Whether nothing is in any slot.
+    /// Returns `true` if all slots are free.
     pub fn is_all_free(&self) -> bool {
         self.all().all(|slot| self.word(slot).state() == Some(SlotState::Free))
     }
 
-    /// Slots whose call waits, and how often it was begun.
+    /// Iterates over the passes that are waiting for a worker, each with its closure and attempt
+    /// number.
     pub fn waiting(&self) -> impl Iterator<Item = (PassId, ClosureId, u8)> + '_ {
         self.all().filter_map(|slot| {
             let word = self.word(slot);
@@ -271,32 +274,32 @@ impl SlotRange {
         })
     }
 
-    /// Slots whose call waits, and has this tag.
+    /// Iterates over the waiting passes that have the given tag.
     pub fn tagged(&self, tag: u64) -> impl Iterator<Item = PassId> + '_ {
         let table = self.ring().table();
         let has_tag = move |pass: &PassId| table.slot(pass.slot).tag.load(Relaxed) == tag;
         self.waiting().map(|(pass, ..)| pass).filter(has_tag)
     }
 
-    /// The right to collect; `None` while another thread has it.
+    /// Acquires the exclusive right to collect replies. Returns `None` if another thread holds it.
     #[inline]
     pub fn drain(&self) -> Option<Drain<'_>> {
         Some(Drain { range: self, slots: self.slots.drain()? })
     }
 
-    /// Whether any slot may be done.
+    /// Returns `true` if any slot may hold a reply.
     #[inline]
     pub fn has_news(&self) -> bool {
         self.ring().completions_of(self.client()).iter().any(|line| line.0.load(SeqCst) != 0)
     }
 
-    /// Whether any reply was left by who did not want it.
+    /// Returns `true` if a collecting thread skipped a reply and left it in its slot.
     #[inline]
     pub fn has_left(&self) -> bool {
         self.left.iter().any(|word| word.load(Relaxed) != 0)
     }
 
-    /// Slots that are done though nobody said so: found by looking at each.
+    /// Scans all slots for replies that no worker announced, and marks them for collection.
     pub fn find_unannounced(&self) {
         for (first, guessed) in self.all().step_by(WORD_SLOTS as usize).zip(&self.guessed) {
             let done = (0..WORD_SLOTS).filter(|bit| self.word(first + bit).is_done());

@@ -97,7 +97,7 @@ impl Memory for SlotTable {
     }
 }
 
-/// The pass memory of one directory, in this process.
+/// This process's view of the shared memory of one pass directory.
 #[derive(Debug)]
 pub struct PassRing {
     table: SlotTable,
@@ -116,14 +116,14 @@ pub struct PassRing {
 }
 
 impl PassRing {
-    /// The ring in a mapped file.
+    /// Creates a view of a memory-mapped pass file.
     pub fn mapped(file: MappedFile) -> Self {
         let (layout, map) = (*file.layout(), Arc::clone(file.mapping()));
         Self::over(map, Some(file), layout)
     }
 
-    /// A ring in this process's own memory, where every buffer has memory from the start. What reads
-    /// or writes outside of it is outside of an allocation, which checkers of memory see.
+    /// Creates a ring in private heap memory, with all buffers allocated up front. This lets memory
+    /// checkers detect out-of-bounds accesses.
     pub fn on_heap(layout: Layout) -> Self {
         Self::over(Arc::new(Mapping::on_heap(layout.file_bytes)), None, layout)
     }
@@ -154,18 +154,19 @@ impl PassRing {
         }
     }
 
-    /// Where everything lies.
+    /// Returns the offsets and sizes of the sections of the shared memory.
     #[inline(always)]
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// The file, if it is one.
+    /// Returns the mapped file, or `None` if the ring is in heap memory.
     pub fn file(&self) -> Option<&MappedFile> {
         self.file.as_ref()
     }
 
-    /// Whether this process may use it: a forked child has no mapping.
+    /// Returns `true` if this process can use the ring. A forked child cannot, because it does not
+    /// inherit the mapping.
     #[inline(always)]
     pub fn is_here(&self) -> bool {
         self.mark.is_here()
@@ -181,51 +182,51 @@ impl PassRing {
         );
     }
 
-    /// The words of the header that change.
+    /// Returns the mutable fields of the file header.
     pub fn header(&self) -> &HeaderWords {
         self.assert_here();
         &self.header[0]
     }
 
-    /// The workers' rows.
+    /// Returns the worker table.
     #[inline]
     pub fn workers(&self) -> &[WorkerRow] {
         self.assert_here();
         &self.workers
     }
 
-    /// A worker's row.
+    /// Returns one row of the worker table.
     #[inline]
     pub fn worker(&self, index: WorkerIndex) -> &WorkerRow {
         &self.workers()[usize::from(index.0)]
     }
 
-    /// The clients' rows.
+    /// Returns the client table.
     #[inline]
     pub fn clients(&self) -> &[ClientRow] {
         self.assert_here();
         &self.clients
     }
 
-    /// A client's row.
+    /// Returns one row of the client table.
     #[inline]
     pub fn client(&self, index: ClientIndex) -> &ClientRow {
         &self.clients()[usize::from(index.0)]
     }
 
-    /// The closures' rows.
+    /// Returns the closure table.
     pub fn closures(&self) -> &[ClosureRow] {
         self.assert_here();
         &self.closures
     }
 
-    /// The heartbeat table: the workers' beats, then the clients'.
+    /// Returns the heartbeat counters of all workers, followed by those of all clients.
     pub fn beats(&self) -> &[AtomicU64] {
         self.assert_here();
         &self.beats
     }
 
-    /// The slots of a client.
+    /// Returns the range of slot indices that belongs to a client.
     #[inline]
     pub fn range(&self, client: ClientIndex) -> std::ops::Range<u32> {
         let each = self.layout.geometry.slots_per_client;
@@ -263,14 +264,14 @@ impl PassRing {
         self.call(slot).traced.then(|| TraceContext::parse(&self.extras(slot).trace.read()))?
     }
 
-    /// The word of a slot.
+    /// Loads the state word of a slot.
     #[inline]
     pub fn word(&self, slot: u32) -> SlotWord {
         self.assert_here();
         SlotWord::from_bits(self.table.word(slot).load(Acquire))
     }
 
-    /// The call in a slot, as it is described there.
+    /// Loads the descriptor of the call in a slot.
     pub fn call(&self, slot: u32) -> Call {
         self.assert_here();
         Call::from_bits(self.table.call(slot).load(Relaxed))
@@ -293,13 +294,14 @@ impl PassRing {
         Board { memory: &self.table }
     }
 
-    /// Which client a slot belongs to.
+    /// Returns the client that a slot belongs to.
     #[inline(always)]
     pub fn client_of(&self, slot: u32) -> ClientIndex {
         ClientIndex((slot >> self.layout.geometry.slots_per_client.trailing_zeros()) as u16)
     }
 
-    /// Tells a slot's client that it may be done, and wakes it if it sleeps.
+    /// Notifies a slot's client that the slot may hold a reply, and wakes the client if it is
+    /// asleep.
     #[inline(always)]
     pub fn tell_client(&self, slot: u32) {
         let row = self.client(self.client_of(slot));
@@ -308,7 +310,8 @@ impl PassRing {
         }
     }
 
-    /// Wakes a sleeping worker that may be woken, if there is one. Whether there was.
+    /// Wakes one sleeping worker for which `can_run` returns `true`. Returns `false` if there is
+    /// none.
     #[inline(always)]
     pub fn wake_worker(&self, can_run: impl Fn(WorkerIndex) -> bool) -> bool {
         match self.board().take_sleeper(can_run) {
@@ -328,7 +331,8 @@ impl PassRing {
         later.chain(first).map(|(index, row)| (index as u16, row))
     }
 
-    /// The row of a closure, made if there is none. `None` when all rows are taken.
+    /// Returns a closure's index in the closure table, adding the closure if necessary. Returns
+    /// `None` if the table is full.
     pub fn closure_row(&self, id: ClosureId, name: &str) -> Option<u16> {
         let wanted = 1 << 32 | u64::from(id.0);
         self.probe(id).find_map(|(index, row)| {
@@ -346,7 +350,7 @@ impl PassRing {
         })
     }
 
-    /// The row of a closure that some worker has registered.
+    /// Returns a closure's index in the closure table, or `None` if no worker has registered it.
     pub fn find_closure(&self, id: ClosureId) -> Option<u16> {
         let wanted = 1 << 32 | u64::from(id.0);
         let is_end = |found: u64| found == 0 || found == wanted;

@@ -11,7 +11,7 @@ use super::locks::ByteLock;
 use super::ring::PassRing;
 use super::rows::WorkerRow;
 
-/// A worker's place, with its lock.
+/// A worker's row in the worker table, together with the lock on that row.
 #[derive(Debug)]
 pub struct WorkerSeat {
     worker: OwnedWorker,
@@ -24,36 +24,37 @@ impl WorkerSeat {
         Self { worker: OwnedWorker::new(ring, index, lock), walker: Walker::default() }
     }
 
-    /// The memory.
+    /// Returns the shared memory that contains the row.
     #[inline(always)]
     pub fn ring(&self) -> &PassRing {
         self.worker.ring()
     }
 
-    /// Which worker.
+    /// Returns the worker's index in the worker table.
     #[inline(always)]
     pub fn index(&self) -> WorkerIndex {
         self.worker.index()
     }
 
-    /// Its row.
+    /// Returns the worker's row in the worker table.
     #[inline(always)]
     pub fn row(&self) -> &WorkerRow {
         self.ring().worker(self.index())
     }
 
-    /// Looks at everything again: it can run more than before.
+    /// Restarts the search for waiting calls. Call this after the worker has gained a closure.
     pub fn rewind(&mut self) {
         self.walker.rewind();
     }
 
-    /// Claims the next hinted call that it can run.
+    /// Claims the next queued call whose closure `can_run` accepts.
     #[inline(always)]
     pub fn claim(&mut self, can_run: impl Fn(ClosureId) -> bool + Copy) -> Option<ClaimedCall<'_>> {
         self.worker.claim(&mut self.walker, can_run)
     }
 
-    /// Claims a call that it can run among all slots, hinted or not.
+    /// Scans all slots and claims a call whose closure `can_run` accepts, even if the call is
+    /// missing from the queue.
     pub fn scan(&mut self, can_run: impl Fn(ClosureId) -> bool + Copy) -> Option<ClaimedCall<'_>> {
         let Self { worker, walker } = self;
         let clients = (0..).map(ClientIndex).zip(worker.ring().clients());

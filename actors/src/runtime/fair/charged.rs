@@ -10,9 +10,9 @@ use tokio::task::coop::{has_budget_remaining, poll_proceed};
 /// A future or stream that consumes its task's cooperative budget. Created by
 /// [`ChargedExt::charged`].
 ///
-/// Normally only tokio's own sockets, channels and timers consume the budget. Processing their data
-/// is free, so a task that does a lot of processing can monopolize its thread. Once the budget is
-/// exhausted, this wrapper returns `Pending` until the task has yielded.
+/// Normally only tokio's own sockets, channels and timers consume the budget. Other work does not,
+/// so a task that does a lot of processing can monopolize its thread. Once the budget is exhausted,
+/// this wrapper returns `Pending` until the task has yielded.
 ///
 /// # Examples
 ///

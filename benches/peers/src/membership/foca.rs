@@ -1,5 +1,4 @@
-//! foca 2.0.0 through the parts of a forecast: the same times, faults and crashes as `meshwork_protocol::sim::forecast`
-//! has them.
+//! Runs foca 2.0.0 with the same timings, faults and crashes as `meshwork_protocol::sim::forecast`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;

@@ -1,4 +1,4 @@
-//! `std::sync::mpsc::sync_channel` with a thread that drains it: what submitting is compared with.
+//! The baseline for submitting: a `std::sync::mpsc::sync_channel` that another thread drains.
 
 use std::hint::black_box;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Our side: one `PassClient`, one `WorkerThread` in this process or in another.
+//! The meshwork side: one `PassClient`, and one `WorkerThread` in this process or another.
 
 use std::path::Path;
 

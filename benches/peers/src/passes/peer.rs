@@ -1,8 +1,9 @@
-//! The peer's side: its scheduler as the worker, and its submitter and collector over the same rings.
+//! The subetha-cxc side: its scheduler acts as the worker, and its submitter and collector use the
+//! same rings.
 //!
-//! A scheduler always runs a worker thread, so a client that has one competes with its own worker
-//! for passes, on processors that the other two threads need. The client here opens the rings
-//! without one, which is the peer at its fastest.
+//! A scheduler always runs a worker thread. In a client, that thread would compete with the real
+//! worker for passes and CPUs. The client here therefore opens the rings without a scheduler, which
+//! is the library's fastest configuration.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

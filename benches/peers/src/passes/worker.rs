@@ -1,4 +1,4 @@
-//! The worker processes: this program, run again.
+//! The worker processes, which are further instances of this program.
 
 use std::path::{Path, PathBuf};
 

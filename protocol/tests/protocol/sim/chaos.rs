@@ -1,4 +1,4 @@
-//! A scenario in which everything happens to a mesh with jobs.
+//! A chaos scenario that injects many kinds of fault into a mesh that is running jobs.
 
 use std::time::Duration;
 

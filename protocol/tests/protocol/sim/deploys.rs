@@ -1,5 +1,5 @@
-//! A rolling deployment on virtual time: hosts restart one after the other with another version of
-//! the application, which has other kinds of job, while jobs of all kinds are submitted everywhere.
+//! Simulates a rolling deployment. Hosts restart one by one with a version of the application that
+//! has different job types, while jobs of all types are submitted on every host.
 //!
 //! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run`.
 

@@ -1,8 +1,9 @@
-//! Golden digests of the simulator: one for each of 200 seeds, of membership alone and of the whole
-//! mesh with jobs, over everything that was sent in a chaotic run, and when.
+//! Checks the simulator's golden digests. Each digest covers the content and timing of every
+//! message in one chaotic run. There are 200 seeds, for membership alone and for a whole mesh with
+//! jobs.
 //!
-//! A change that only moves code changes none of them. A change that alters what the machines do, or
-//! how the simulator draws from its seed, rewrites the files, and says why:
+//! A pure refactoring changes no digest. If you change the behaviour of the state machines or the
+//! simulator's use of random numbers, regenerate the files and explain why:
 //! `MESHWORK_BLESS=1 cargo test -p meshwork-protocol --features sim sim::digests`.
 
 use std::fmt::Write;

@@ -1,8 +1,7 @@
-//! The whole mesh with jobs on virtual time: scenarios over many seeds, each step held to the
-//! invariants.
+//! Simulates a whole mesh with jobs over many seeds, and checks the invariants after each step.
 //!
-//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run`; `MESHWORK_SEED=s` replays one, and with
-//! `MESHWORK_TRACE=1` tells each step of it.
+//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run`. `MESHWORK_SEED=s`
+//! replays one seed, and `MESHWORK_TRACE=1` prints each of its steps.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,4 +1,4 @@
-//! What the tests of the simulator with jobs have in common.
+//! Helpers shared by the simulator's job tests.
 
 use std::time::Duration;
 

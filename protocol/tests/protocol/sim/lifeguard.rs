@@ -1,8 +1,9 @@
-//! What each part of Lifeguard is worth, as its paper measures it: false deaths of healthy members, in a mesh where some
-//! others take in what comes up to 40 periods late.
+//! Measures the benefit of each Lifeguard component as its paper does, by counting healthy members
+//! that are wrongly declared dead. Some other members process their messages up to 40 periods late.
 //!
-//! Source: Dadgar, Phillips, Currey, *Lifeguard* (DSN-W 2018), table IV: of plain SWIM's false positives 94 % are left
-//! with the buddy system alone, 68 % with the local health aware probe, 3.0 % with the suspicion, 1.5 % with all.
+//! Source: Dadgar, Phillips, Currey, *Lifeguard* (DSN-W 2018), table IV. Relative to plain SWIM,
+//! false positives fall to 94 % with the buddy system alone, 68 % with the local health aware
+//! probe, 3.0 % with local health aware suspicion, and 1.5 % with all three.
 
 use meshwork_protocol::membership::SwimConfig;
 use meshwork_protocol::membership::parts::Parts;

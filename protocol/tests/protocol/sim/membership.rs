@@ -1,7 +1,7 @@
-//! Membership proven on virtual time: scenarios over many seeds, each step held to the invariants.
+//! Simulates membership scenarios over many seeds, and checks the invariants after each step.
 //!
-//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run`; `MESHWORK_SEED=s` replays one, and with
-//! `MESHWORK_TRACE=1` tells each step of it.
+//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run`. `MESHWORK_SEED=s`
+//! replays one seed, and `MESHWORK_TRACE=1` prints each of its steps.
 
 use std::time::Duration;
 

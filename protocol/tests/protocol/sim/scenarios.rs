@@ -1,5 +1,5 @@
-//! The list of scenarios, played by the simulator: 200 seeds each, and 20 of large meshes.
-//! Real nodes play the same list in `tests/load/scenarios.rs` of the root crate.
+//! Runs the shared list of scenarios in the simulator, with 200 seeds each (20 for large meshes).
+//! `tests/load/scenarios.rs` in the root crate runs the same list on real nodes.
 
 use meshwork_protocol::sim::for_seeds;
 use meshwork_protocol::sim::scenario::all;

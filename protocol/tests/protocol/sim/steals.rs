@@ -1,8 +1,9 @@
-//! What happens to a steal when, after each of its steps, either side dies, restarts, stands still or
-//! cannot be reached: every job ends once, and its client is told so.
+//! Interrupts a steal after each of its steps: either side dies, restarts, stalls or becomes
+//! unreachable. Every job must finish exactly once, and its client must receive the outcome.
 //!
-//! The table in `jobs/steal/thief.rs` says what follows from each; the invariants of the simulator are
-//! looked at after every step. `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run`.
+//! The table in `jobs/steal/thief.rs` lists the consequence of each fault. The simulator's
+//! invariants are checked after every step. `MESHWORK_SEEDS=20000` runs twenty times as many seeds
+//! as `./tests/run`.
 
 use std::time::Duration;
 

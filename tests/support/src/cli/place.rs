@@ -1,4 +1,4 @@
-//! A folder with a shell in it, which has the binary on its path.
+//! A folder in which tests run shell commands, with the binary on the `PATH`.
 
 use std::process::{Child, Command, Stdio};
 

@@ -1,5 +1,5 @@
-//! Random conversations: each store answers as the memory store does, message by message, and
-//! what both say obeys the rules of tokens and owners.
+//! Sends random request sequences to a store. Each reply must match the memory store's, and both
+//! must obey the rules for fencing tokens and job ownership.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

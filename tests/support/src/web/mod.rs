@@ -1,4 +1,5 @@
-//! The binary with its page, a node in an app of its own, and requests that are written by hand.
+//! Fixtures for web tests: the binary with its dashboard, a node embedded in an app, and raw HTTP
+//! requests.
 
 pub mod crowd;
 pub mod metrics;

@@ -10,11 +10,11 @@
 //! - the passes of the others come back exactly once each, with the right result;
 //! - no row stays taken, and the rings serve three rounds of their cells more.
 //!
-//! System calls count as one step, as the kernel does them whole. To come to the `k`-th instruction
-//! the test does not step through all before it: one victim's steps are recorded, and later ones run
-//! at full speed, by a breakpoint, to an instruction shortly before the `k`-th to which the recorded
-//! one had come once or a few times. One that does not arrive where the recorded one was is stepped
-//! from its start.
+//! A system call counts as one step, because the kernel completes it as a whole. Single-stepping to
+//! each `k` would be slow, so the test records the steps of one victim. Later victims run at full
+//! speed to a breakpoint shortly before instruction `k`, at an address that the recorded victim
+//! reached only once or a few times. A victim that does not arrive at the recorded position is
+//! single-stepped from the start.
 #![allow(clippy::zombie_processes, reason = "they are awaited by their number, with their status")]
 
 use std::collections::{BTreeMap, HashMap};

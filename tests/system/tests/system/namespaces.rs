@@ -1,5 +1,5 @@
-//! Machines that share nothing but a network: two nodes, and a PostgreSQL server, each in a network namespace
-//! that the test makes. Skipped, with a message, where it may make none.
+//! Simulates separate machines by running two nodes and a PostgreSQL server in their own network
+//! namespaces. The test is skipped, with a message, if it cannot create namespaces.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};

@@ -1,4 +1,4 @@
-//! The database of a mesh, and what can be done to it.
+//! The database of the mesh under test, and the faults that can be injected into it.
 
 use std::fs::File;
 use std::io::Write;

@@ -1,5 +1,5 @@
-//! What handlers did, and when, in a file beside the database. A line is one write, which the kernel keeps when
-//! its process is killed.
+//! A log of timestamped handler actions, in a file next to the database. Each line is a single
+//! write, so it survives if the process is killed.
 
 use std::collections::HashMap;
 use std::fmt;

@@ -1,11 +1,12 @@
-//! Kills, freezes and cuts off the nodes of a mesh and its database, and keeps a ledger of jobs beside it.
+//! Kills, freezes and partitions the nodes of a mesh and their database, and checks the jobs
+//! against a separate ledger.
 //!
-//! Nodes, each a process, run jobs that write a line at their begin, at each of their steps and at their end;
-//! what they do beside that is in the database. They are this program in another role, for `meshwork node` has no
-//! handler that keeps a ledger; it is the same library that runs either. In the first part, the race, all of them
-//! want the same few jobs, while other threads take the processors from them. In the second one some jobs take
-//! longer than a lease, which is no reason to run them twice; nodes are killed, or stopped for longer than their
-//! lease, and
+//! Each node is a process whose jobs write a ledger line when they start, at each step and when
+//! they finish. Their other effects are in the database. The nodes run this test program, because
+//! `meshwork node` has no handler that writes a ledger; both use the same library. In the first
+//! part, all nodes race for the same few jobs while other threads compete for the CPUs. In the
+//! second part, some jobs outlast a lease term, which must not make them run twice. Nodes are
+//! killed or suspended for longer than their lease, and the database fails too:
 //!
 //! - over PostgreSQL: its connections are cut or go silent, its sessions are ended again and again, and the
 //!   server itself crashes, or is stopped, and starts again;
@@ -14,16 +15,17 @@
 //!
 //! Then, after a phase without faults:
 //!
-//! - every job that was accepted has ended: it has succeeded, or is dead for a reason that the faults give;
-//! - no run of a job has done anything after the next one had begun;
-//! - the outcome on record is that of the last run, whatever earlier ones tried to write;
-//! - a job that was begun again had lost its run before: the generation of its node is over, or an error is on
-//!   record;
-//! - over PostgreSQL, where the handler of short jobs counts in their transaction: each that has succeeded has
-//!   counted once, and no other at all.
+//! - Every accepted job has finished. It succeeded, or is dead for a reason that the faults explain.
+//! - No run of a job did anything after the next run had started.
+//! - The persisted outcome is that of the last run, whatever earlier runs tried to write.
+//! - A job was restarted only after its previous run was lost: either that node's generation has ended,
+//!   or an error is recorded.
+//! - On PostgreSQL, short jobs increment a counter in their own transaction. Each job that succeeded
+//!   incremented it exactly once, and no other job did.
 //!
-//! Knobs: `MESHWORK_TORTURE_S`, how long each part lasts over each database (5 s; the second one at least until
-//! each fault was there); `MESHWORK_SEED`, for the order of faults.
+//! `MESHWORK_TORTURE_S` sets the duration of each part on each database (5 s by default). The
+//! second part lasts at least until every fault has occurred. `MESHWORK_SEED` sets the order of the
+//! faults.
 
 mod database;
 mod ledger;

@@ -1,4 +1,4 @@
-//! A node of the torture: a process of its own, or the one that enqueues.
+//! The nodes of the torture test: those in child processes, and the one that enqueues jobs.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What stands between nodes and a server: it cuts their connections, or says nothing for a while.
+//! A proxy between the nodes and a database server, which can drop their connections or stall them.
 
 use std::net::TcpListener;
 use std::thread;

@@ -1,5 +1,6 @@
-//! The page with 64 nodes and 1,000 steals a second. The figures are made up, for real nodes would take the processors
-//! that the browser is measured on; feed, server and page are the real ones. Times are printed, and not asserted.
+//! Tests the dashboard with 64 nodes and 1,000 steals per second. The data is synthetic, because
+//! real nodes would compete with the browser for CPU. The feed, server and page are real. Timings
+//! are printed, not asserted.
 
 use meshwork_test_support::web::crowd;
 

@@ -1,4 +1,4 @@
-//! What a person sees and does.
+//! Tests what the dashboard displays and how it responds to a user's actions.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

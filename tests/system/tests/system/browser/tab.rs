@@ -1,4 +1,4 @@
-//! Headless Chromium, by its DevTools protocol.
+//! Controls headless Chromium through the DevTools protocol.
 
 use std::path::Path;
 

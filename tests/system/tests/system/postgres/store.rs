@@ -1,5 +1,5 @@
-//! What only the store in PostgreSQL can meet: a server that is away, links that break, encryption, other
-//! versions, other databases.
+//! Tests conditions specific to the PostgreSQL store: server outages, broken connections,
+//! encryption, and other versions and databases.
 
 use std::cell::Cell;
 use std::fs;

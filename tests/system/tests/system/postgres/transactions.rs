@@ -1,4 +1,5 @@
-//! Jobs and their effects in one transaction of PostgreSQL: both are committed, once, or neither is.
+//! Tests that a job and its effects commit together in one PostgreSQL transaction, exactly once or
+//! not at all.
 
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
