@@ -17,7 +17,7 @@ step() {
 
 # Prints the time of every step so far.
 summary() {
-  printf '\n== %s passed\n' "$1"
+  printf '\n== times of %s\n' "$1"
   printf '%s\n' "${step_times[@]}"
   printf '%7s  total\n' "$(minutes "$SECONDS")"
 }

@@ -153,7 +153,9 @@ fn without_a_word_the_demo_runs_over_this_folder() {
         assert!(stdout.contains(says), "{says}\n{stdout}");
     }
     assert!(!stdout.contains('\u{1b}'), "no colors without a terminal");
-    assert_eq!(text(&output.stderr), "");
+    // A busy machine can preempt a handler for long enough that its node warns of a blocked thread.
+    let stderr = text(&output.stderr);
+    assert!(stderr.lines().all(|line| line.contains("RUNBOOK.md#blocked-thread")), "{stderr}");
 }
 
 #[test]

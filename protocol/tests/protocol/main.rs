@@ -6,6 +6,6 @@ mod pass_board;
 mod pass_heap;
 mod pass_loom;
 #[cfg(feature = "sim")]
-mod sim;
+mod simulation;
 mod transport;
 mod wire;

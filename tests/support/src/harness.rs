@@ -36,13 +36,14 @@ pub fn main(tests: &[Named<fn()>], roles: &[Named<Role>]) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let mut arguments = std::env::args().skip(1).peekable();
-    let (mut wanted, mut is_exact) = (Vec::new(), false);
+    let (mut wanted, mut skipped, mut is_exact) = (Vec::new(), Vec::new(), false);
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
             "--list" => {
                 tests.iter().for_each(|(name, _)| println!("{name}: test"));
                 return ExitCode::SUCCESS;
             }
+            "--skip" => skipped.extend(arguments.next()),
             "--exact" => is_exact = true,
             "--test-threads" | "--format" | "--color" => drop(arguments.next()),
             // Another of the standard harness's, which changes nothing here.
@@ -52,7 +53,7 @@ pub fn main(tests: &[Named<fn()>], roles: &[Named<Role>]) -> ExitCode {
     }
     let is_wanted = |name: &str| {
         let fits = |word: &String| if is_exact { name == word } else { name.contains(word) };
-        wanted.is_empty() || wanted.iter().any(fits)
+        (wanted.is_empty() || wanted.iter().any(fits)) && !skipped.iter().any(fits)
     };
     let chosen: Vec<_> = tests.iter().filter(|(name, _)| is_wanted(name)).collect();
     println!("\nrunning {} tests", chosen.len());

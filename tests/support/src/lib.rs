@@ -47,7 +47,11 @@ pub fn skip(reason: impl std::fmt::Display) {
 
 /// Chooses the size of a long test: `quick` under a plain `cargo test`, and `full` under `./tests/run`.
 pub fn sized<T>(quick: T, full: T) -> T {
-    if std::env::var_os("MESHWORK_THOROUGH").is_some() { full } else { quick }
+    if is_thorough() { full } else { quick }
+}
+
+fn is_thorough() -> bool {
+    std::env::var_os("MESHWORK_THOROUGH").is_some()
 }
 
 /// Creates a temporary folder, in memory if possible: on a busy disk, one fsync can outlast a lease.

@@ -6,9 +6,16 @@ use std::sync::LazyLock;
 
 /// The folder that cargo builds into, after it has brought the binary and the examples up to date.
 ///
-/// Cargo does so by itself only when it builds all tests. The flags select the packages and features of `cargo test`
-/// or `./tests/run`, so after either of them there is nothing to compile.
+/// Cargo does so by itself only when it builds all tests.
 static BUILT: LazyLock<PathBuf> = LazyLock::new(|| {
+    // ./tests/run has just built everything, with settings that another build would replace.
+    if !crate::is_thorough() {
+        build();
+    }
+    std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned()
+});
+
+fn build() {
     let mut build = Command::new(env!("CARGO"));
     build.args(["build", "--quiet", "--bins", "--examples"]).current_dir(crate::workspace());
     if cfg!(feature = "system") {
@@ -25,8 +32,7 @@ static BUILT: LazyLock<PathBuf> = LazyLock::new(|| {
         }
     }
     assert!(build.status().expect("cargo runs").success(), "{build:?} failed");
-    std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned()
-});
+}
 
 /// Returns the path of the `meshwork` binary.
 pub fn meshwork_path() -> &'static Path {

@@ -4,7 +4,7 @@
 //!
 //! A pure refactoring changes no digest. If you change the behaviour of the state machines or the
 //! simulator's use of random numbers, regenerate the files and explain why:
-//! `MESHWORK_BLESS=1 cargo test -p meshwork-protocol --features sim sim::digests`.
+//! `MESHWORK_BLESS=1 cargo test -p meshwork-protocol --features sim simulation::digests`.
 
 use std::fmt::Write;
 use std::path::Path;

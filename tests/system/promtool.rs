@@ -23,7 +23,7 @@ async fn metrics_are_well_formed() {
 
 #[test]
 fn dashboard_queries_are_valid() {
-    let panels = include_str!("../../../../deploy/grafana/meshwork.json");
+    let panels = include_str!("../../deploy/grafana/meshwork.json");
     // The queries of the panels, as rules: JSON is YAML.
     let panels: serde_json::Value =
         serde_json::from_str(&panels.replace("$__rate_interval", "1m")).unwrap();

@@ -5,7 +5,7 @@ mod jobs_torture;
 #[cfg(target_arch = "x86_64")]
 mod stepper;
 #[cfg(target_arch = "x86_64")]
-#[path = "../../../../benches/passes/transfers.rs"]
+#[path = "../../benches/passes/transfers.rs"]
 mod transfers;
 
 #[cfg(not(target_arch = "x86_64"))]
