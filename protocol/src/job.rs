@@ -132,8 +132,8 @@ impl Terms {
         self.after.as_deref().unwrap_or_default()
     }
 
-    /// Returns the attempt limit that applies if `max` is configured. For an at-most-once job, the
-    /// limit is capped at 1.
+    /// Returns the job's effective attempt limit, given the configured limit `max`. This is `max`,
+    /// capped at 1 for an at-most-once job.
     pub fn attempts(&self, max: u32) -> u32 {
         if self.at_most_once { max.min(1) } else { max }
     }

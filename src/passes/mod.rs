@@ -91,8 +91,8 @@ pub enum PassesError {
     /// The pass directory could not be opened or created.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// This process could not join the directory, for example because all client or worker places are
-    /// taken.
+    /// This process could not join the pass directory, for example because the directory already has
+    /// its maximum number of clients or workers.
     #[error(transparent)]
     Join(#[from] JoinError),
     /// A thread for the pass actors could not be spawned.

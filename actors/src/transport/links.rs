@@ -57,7 +57,7 @@ pub enum LinkError {
     #[error("sending a frame timed out after {RESPONSE_TIMEOUT:?}")]
     WriteTimeout,
     /// The peer's address has begun too many handshakes, or this one before.
-    #[error("handshake rejected: replayed, or rate limit exceeded for this address")]
+    #[error("handshake rejected: it is a replay, or the peer's address has sent too many")]
     OverRate,
     /// The keyring has changed since the handshake.
     #[error("the keyring changed and no longer accepts this connection")]

@@ -46,10 +46,10 @@ pub enum Refusal {
     TooManyPrerequisites(usize),
     /// This number of jobs waits for the store, and with the batch there would be more than
     /// [`INSERTS_TOTAL_MAX`](crate::limits::INSERTS_TOTAL_MAX).
-    #[error("{0} jobs are waiting to be stored")]
+    #[error("too many jobs would be waiting to be stored ({0} now)")]
     Busy(usize),
     /// With the batch, one tenant's share of the jobs that wait for the store would be too large.
-    #[error("{waiting} jobs of tenant `{tenant}` are waiting to be stored")]
+    #[error("tenant `{tenant}` would have too many jobs waiting to be stored ({waiting} now)")]
     TenantBusy {
         /// The tenant.
         tenant: Tenant,

@@ -175,7 +175,7 @@ pub enum KeyringError {
     /// The list has more than 8 keys.
     #[error("there are more than {KEYS_MAX} keys; remove the keys that no node uses for sending")]
     TooMany,
-    /// The key with this id is listed twice, probably by mistake in place of another key.
+    /// The list contains the same key twice. The value is the id of that key.
     #[error("key {0} is listed twice; remove the duplicate")]
     Twice(KeyId),
 }
