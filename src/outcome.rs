@@ -135,7 +135,9 @@ impl<T: DeserializeOwned> TryFrom<Recorded> for Outcome<T> {
             Recorded::Expired => Ok(Self::Expired),
             Recorded::DependencyFailed => Ok(Self::DependencyFailed),
             _ => Err(OutcomeError::NotDecoded(
-                "this version of meshwork does not know this kind of outcome".into(),
+                "the stored outcome is of a kind that this version of meshwork does not \
+                 recognize"
+                    .into(),
             )),
         }
     }

@@ -44,8 +44,8 @@ pub struct JobSpec {
     pub enqueued_ms: u64,
     /// Per-job replacements for the handler's options.
     ///
-    /// This field is not serialized. A node that steals a job with overrides reads the job from the
-    /// store.
+    /// This field is not serialized, so it is not sent to a node that steals the job. If the job
+    /// has overrides, that node reads the job from the store instead.
     #[serde(skip)]
     pub overrides: Overrides,
     /// The constraints on how the job runs. Like `overrides`, this field is not serialized.
@@ -56,8 +56,8 @@ pub struct JobSpec {
 impl JobSpec {
     /// Returns `true` if `overrides` and `terms` have their default values.
     ///
-    /// Those two fields are not serialized, so only such a job can be sent in full to a node that
-    /// steals it.
+    /// Those two fields are not serialized. If this returns `true`, the job can be sent over the
+    /// network to a node that steals it. Otherwise that node has to read the job from the store.
     pub fn travels(&self) -> bool {
         self.overrides.is_empty() && self.terms == Terms::default()
     }
@@ -97,7 +97,8 @@ pub struct Terms {
     pub queue: Option<QueueName>,
     /// The distributed trace that the job's attempts belong to.
     pub trace: Option<TraceContext>,
-    /// The jobs that must finish before this job becomes due. They must be stored before this job.
+    /// The jobs that must finish before this job becomes due. Each of them must already be in the
+    /// store when this job is inserted.
     ///
     /// This field is set only on a job that is about to be inserted. After that, the store tracks
     /// the prerequisites separately.
@@ -117,7 +118,8 @@ pub struct Prerequisite {
 
 impl Terms {
     /// Returns `true` if the job can be inserted and started in a single write to the store. This
-    /// is possible only if no constraint has to be checked first.
+    /// requires that the job has no unique key, serial key, expiry or prerequisites, and is not an
+    /// at-most-once job.
     pub fn may_start_at_once(&self) -> bool {
         let Self { at_most_once, unique, expires, serial, after, trace: _, queue: _ } = self;
         !at_most_once
@@ -132,8 +134,8 @@ impl Terms {
         self.after.as_deref().unwrap_or_default()
     }
 
-    /// Returns the job's effective attempt limit, given the configured limit `max`. This is `max`,
-    /// capped at 1 for an at-most-once job.
+    /// Returns how many attempts the job may make. This is the configured limit `max`, except that
+    /// an at-most-once job gets no more than one attempt.
     pub fn attempts(&self, max: u32) -> u32 {
         if self.at_most_once { max.min(1) } else { max }
     }
@@ -483,8 +485,10 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// Decides what happens to `job` after attempt number `attempt` (counted from 1) of
-    /// `max_attempts` ended with `end`.
+    /// Decides whether `job` is finished or runs again after an attempt.
+    ///
+    /// `attempt` is the number of that attempt, starting at 1. `end` is how the attempt ended, and
+    /// `max_attempts` is the job's attempt limit.
     ///
     /// Timeouts and retryable errors are retried while attempts remain. Panics, undecodable
     /// arguments and permanent errors are never retried, because another attempt would fail in the

@@ -17,8 +17,9 @@ use crate::time::Instant;
 /// A node's backlog and capacity, as reported to its peers for work stealing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
-    /// The version of this load report. It increases whenever the load changes, and is comparable
-    /// only within one generation of the node.
+    /// The version of this load report. It increases whenever the load changes. Compare two
+    /// versions only if the node had the same generation for both, because the generation changes
+    /// when the node restarts.
     pub version: u64,
     /// The number of jobs in the node's local run queue that other nodes may steal.
     pub stealable: u32,
@@ -34,11 +35,12 @@ pub struct Load {
 }
 
 impl Load {
-    /// Returns how many jobs this node would have to give to `thief` to balance their loads. Load
-    /// is the number of queued and running jobs per slot.
+    /// Returns how many jobs this node would have to give to another node, whose load is `thief`,
+    /// to make both equally busy. Nodes are equally busy if they have the same number of queued and
+    /// running jobs per slot.
     ///
-    /// Returns 0 if `thief` is at least as busy. The result is rounded down, so two nodes never
-    /// steal the same work back and forth.
+    /// Returns 0 if `thief` is at least as busy. The result is rounded down, which prevents two
+    /// nodes from stealing the same job back and forth.
     pub fn surplus_over(&self, thief: &Self) -> u32 {
         let (mine, theirs) = (i128::from(self.slots.max(1)), i128::from(thief.slots));
         let excess = |load: &Self| {

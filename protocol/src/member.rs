@@ -19,8 +19,9 @@ pub struct Member {
     pub id: NodeId,
     /// The generation of the node, which increases when it restarts.
     pub generation: Generation,
-    /// The version of this record within one generation. The node increments it to refute a
-    /// suspicion or to publish new tags.
+    /// The version of this record, which orders records that have the same generation. The node
+    /// increments it to announce that it is alive when others suspect it of having failed, and to
+    /// publish new tags.
     pub incarnation: Incarnation,
     /// Whether the node is considered alive, suspect or dead, or has left.
     pub state: MemberState,
@@ -43,8 +44,9 @@ impl Member {
     /// wins.
     ///
     /// Records are compared by generation, then gossip address, then incarnation, then severity of
-    /// the state. The address is included because two stores could give two nodes the same
-    /// generation, and member tables converge only if every node orders records in the same way.
+    /// the state. The address is a tie-breaker: two processes with the same node name can get the
+    /// same generation if they use different stores, and all members must still agree on which
+    /// record wins.
     pub fn precedence(&self) -> (GenerationAt, Incarnation, MemberState) {
         (self.generation_at(), self.incarnation, self.state)
     }
@@ -62,10 +64,13 @@ impl Member {
     /// Merges `said`, a record of the same member received from a peer, into this record. Returns
     /// the result, or `None` if `said` adds nothing.
     ///
-    /// The record with the greater [precedence](Self::precedence) wins, with one exception: if a
-    /// peer reports a present member as dead, the member only becomes suspect. The peer itself may
-    /// be partitioned or have a bad link, so the member gets time to refute the report. If both
-    /// records have the same generation and incarnation, their accusers are combined.
+    /// The record with the greater [precedence](Self::precedence) wins, with one exception: if
+    /// `said` reports the member as dead while this record has it as alive or suspect, the result
+    /// is only suspect. The fault may lie with the reporting peer's own network, so the member gets
+    /// time to show that it is alive.
+    ///
+    /// If both records have the same generation and incarnation, the result lists the accusers (the
+    /// members that suspect this one) from both.
     pub fn after(&self, said: &Self) -> Option<Self> {
         let is_hearsay = said.state == MemberState::Dead && self.is_present();
         let state = if is_hearsay { MemberState::Suspect } else { said.state };
@@ -104,8 +109,8 @@ impl Member {
 /// The members that suspect a node because it did not answer their probes. The set holds up to four
 /// names ([`ACCUSERS_MAX`]).
 ///
-/// As in the Lifeguard extensions to SWIM, each independent accuser shortens the time until the
-/// suspect is declared dead.
+/// The more members suspect a node, the sooner it is declared dead. This rule comes from Lifeguard,
+/// an extension of the SWIM membership protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct Accusers(Vec<NodeId>);

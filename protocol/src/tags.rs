@@ -13,10 +13,10 @@ use crate::limits::TAGS_BYTES_MAX;
 /// Key-value metadata that a node publishes to all members, such as its zone or role. Cheap to
 /// clone.
 ///
-/// The encoded tags may take at most 512 bytes ([`TAGS_BYTES_MAX`]). Each key and each value takes
-/// its own length plus one byte (plus three if it is longer than 250 bytes), and the number of tags
-/// takes one more byte. Tags are sent with gossip updates about their node, so short tags leave
-/// more room for other updates.
+/// The encoded tags may take at most 512 bytes ([`TAGS_BYTES_MAX`]). The encoding adds one byte for
+/// the whole set, and a length prefix to each key and each value. The prefix is one byte, or three
+/// bytes for a string longer than 250 bytes. Tags are sent with gossip updates about their node, so
+/// short tags leave more room for other updates.
 ///
 /// # Examples
 ///

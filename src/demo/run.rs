@@ -289,7 +289,7 @@ impl Run {
         loop {
             tokio::select! {
                 value = &mut receiver => {
-                    return value.map_err(|_| Stop::Failed("a thread has panicked".into()));
+                    return value.map_err(|_| Stop::Failed("a background thread of the demo panicked before it returned its result".into()));
                 }
                 (node, heard) = self.parts.fleet.hear() => self.heard(node, heard)?,
                 signal = self.parts.signals.next() => return Err(Stop::Interrupted(signal)),
@@ -370,9 +370,13 @@ impl Run {
             Heard::Exited(Ok(status)) => {
                 Err(self.fault(node, &format!("exited unexpectedly: {status}")))
             }
-            Heard::Exited(Err(e)) => {
-                Err(self.fault(node, &format!("has an unknown exit status: {e}")))
-            }
+            Heard::Exited(Err(e)) => Err(self.fault(
+                node,
+                &format!(
+                    "could not be monitored, because reading its process's exit status failed: \
+                     {e}"
+                ),
+            )),
         }
     }
 

@@ -147,8 +147,8 @@ impl JobContext {
 
     /// Returns how long the job waited between becoming due and the start of this attempt.
     ///
-    /// For a delayed or retried job that this node stole, the result includes only the time since
-    /// the steal.
+    /// If the job was delayed or is being retried, and this node stole it from another node, the
+    /// wait is measured from when the job was stolen.
     pub fn waited(&self) -> Duration {
         self.0.waited
     }

@@ -76,8 +76,8 @@ impl JobOptions {
 
     /// Sets how many attempts a job gets before it fails permanently. Must be at least 1. Defaults to 5.
     ///
-    /// The limit is fixed when a job is enqueued, from the options on the enqueuing node. If that node
-    /// has no handler for the job type, the default applies.
+    /// The node that enqueues a job copies this limit into the job, so the setting on that node is
+    /// the one that applies. If that node has no handler for the job type, the default applies.
     /// [`Enqueue::max_attempts`](crate::Enqueue::max_attempts) overrides this option.
     #[must_use]
     pub fn max_attempts(mut self, attempts: u32) -> Self {
@@ -149,9 +149,9 @@ impl JobOptions {
 
     /// Limits each node to starting `max` jobs of this type per interval `per`, on average.
     ///
-    /// `per` must be between 1 ms and one hour. The limit allows bursts, like a token bucket: after an
-    /// idle period, `max` jobs can start at once, and another `max` during the following interval. By
-    /// default there is no rate limit.
+    /// `per` must be between 1 ms and one hour. The limit allows bursts, like a token bucket: after
+    /// an idle period, `max` jobs can start at once. Further jobs then start at the average rate,
+    /// so up to twice `max` can start within one interval. By default there is no rate limit.
     #[doc(alias = "rate_limit", alias = "throttle")]
     #[must_use]
     pub fn rate(mut self, max: u32, per: Duration) -> Self {

@@ -125,8 +125,9 @@ impl MeshBuilder {
     /// Declares a shared value that [`Mesh::provide`] will supply after startup.
     ///
     /// Use this for state that cannot exist before the node does, such as a struct that contains
-    /// the [`Mesh`]. Until the value is provided, a job whose handler needs it waits in its slot
-    /// for 5 s and then returns to the store. This does not use up an attempt, unless the job runs
+    /// the [`Mesh`]. If a job whose handler needs the value starts too early, it waits up to 5 s
+    /// for the value, occupying a slot. If the value is still missing, the job is put back in the
+    /// store to run later. This does not use up an attempt, unless the job runs
     /// [at most once](crate::Enqueue::at_most_once).
     pub fn data_later<T: Send + Sync + 'static>(mut self) -> Self {
         self.program.handlers.later.insert(TypeId::of::<T>());
@@ -247,13 +248,14 @@ impl MeshBuilder {
 
     /// Enqueues a job at each tick of a cron schedule.
     ///
-    /// Each tick creates one job in the whole mesh, however many nodes have the schedule, because
-    /// the job's id is derived from the tick, `name` and the job type. `name` must be unique among
-    /// this node's periodic jobs. The job is due at the time of the tick, measured by the store's
-    /// clock.
+    /// A tick is a time that matches the schedule. Even if several nodes have the schedule, each
+    /// tick creates only one job, because all nodes derive the same job id from the tick, `name`
+    /// and the job type. `name` must be unique among this node's periodic jobs. The job is due at
+    /// the time of the tick, measured by the store's clock.
     ///
-    /// `make` receives the time of the tick and returns the job. Any id that it sets is replaced. A
-    /// tick is skipped if `make` panics, or if all nodes are stopped or suspended at that time.
+    /// `make` receives the time of the tick and returns the job. If `make` sets a job id, the
+    /// derived id replaces it. A tick is skipped if `make` panics, or if all nodes are stopped or
+    /// suspended at that time.
     ///
     /// To prevent duplicates, the nodes' wall clocks must differ by less than the
     /// [retention](Self::retention) period of finished jobs.
@@ -271,9 +273,12 @@ impl MeshBuilder {
 
     /// Allows this node to enqueue jobs of type `J` without having a handler for them.
     ///
-    /// Other nodes run the jobs. While no live node has the handler, the jobs wait in the store and
-    /// cost the nodes nothing. The attempt limit is fixed by the node that enqueues a job, so these
-    /// jobs get 5 attempts unless their [options](crate::Enqueue) set another limit.
+    /// Other nodes run the jobs. While no live node has the handler, the jobs wait in the store
+    /// without slowing any node down.
+    ///
+    /// These jobs get 5 attempts unless you set another limit in each job's
+    /// [options](crate::Enqueue). The `max_attempts` option of the handler on the other nodes does
+    /// not apply, because the limit is fixed when a job is enqueued.
     pub fn job_elsewhere<J: Job>(mut self) -> Self {
         self.program.handlers.elsewhere.insert(J::NAME.into());
         self
@@ -401,8 +406,8 @@ impl MeshBuilder {
 
     /// Sets how strictly the node enforces encryption. Defaults to [`Encryption::Require`].
     ///
-    /// The other stages let you introduce the first key to a running mesh. Startup fails if this is
-    /// set and the node has no key.
+    /// The less strict values let you turn on encryption step by step in a running, unencrypted
+    /// mesh. Startup fails if you call this method without giving the node a key.
     pub fn encryption(mut self, encryption: Encryption) -> Self {
         self.config.encryption = Some(encryption);
         self
@@ -456,8 +461,8 @@ impl MeshBuilder {
 
     /// Sets the database that holds jobs and leases. Defaults to [`Store::memory`].
     ///
-    /// The store's own options replace values set earlier with [`busy_wait`](Self::busy_wait) and
-    /// the other store settings, so call those methods after this one.
+    /// Call this before [`busy_wait`](Self::busy_wait) and the other methods that configure the
+    /// store. It overwrites their values with the options in `store`.
     pub fn store(mut self, store: Store) -> Self {
         self.config.of_store.take_from(&store);
         self.config.store = store;
@@ -520,9 +525,9 @@ impl MeshBuilder {
 
     /// Sets how many jobs this node runs concurrently. Defaults to the number of CPUs.
     ///
-    /// With 0, the node only enqueues jobs. Jobs that are stalled because another handler blocks
-    /// their thread do not count toward the limit. Register CPU-heavy handlers with
-    /// [`job_blocking`](Self::job_blocking).
+    /// With 0, the node only enqueues jobs. If a handler blocks its thread, the other jobs on that
+    /// thread do not count toward the limit while they are stalled. Register CPU-heavy handlers
+    /// with [`job_blocking`](Self::job_blocking).
     ///
     /// Range: 0 to 65536. Other values make startup fail with [`ConfigError::OutOfRange`].
     #[doc(alias = "concurrency")]
@@ -571,8 +576,8 @@ impl MeshBuilder {
     /// Sets how often the oldest queued job is started regardless of its priority, which prevents
     /// starvation.
     ///
-    /// With a value of `n`, the node starts the oldest job after higher-priority jobs have
-    /// overtaken it `n - 1` times in a row. 0 disables this. Defaults to 8.
+    /// With a value of `n`, at most `n - 1` higher-priority jobs in a row start ahead of the oldest
+    /// job. The oldest job then starts next. 0 disables this. Defaults to 8.
     ///
     /// Range: 0 or more.
     #[doc(alias = "starvation")]
@@ -583,8 +588,9 @@ impl MeshBuilder {
 
     /// Sets how long newer jobs may overtake an older job of the same priority.
     ///
-    /// Until the oldest job has waited this long, the node starts the newest job first, because
-    /// that job's data is likely to be cached. Defaults to zero, which means first in, first out.
+    /// While the oldest queued job has waited less than this, the node starts the newest jobs
+    /// first, because their data is more likely to be cached. Once the oldest job has waited this
+    /// long, it starts next. Defaults to zero, which means first in, first out.
     ///
     /// Range: 0s or more.
     #[doc(alias = "lifo")]

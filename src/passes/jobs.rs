@@ -126,8 +126,9 @@ pub struct JobCall<'a> {
     /// The attempt's fencing token, which increases each time any node claims the job. See
     /// [`JobContext::fencing_token`](crate::JobContext::fencing_token).
     pub fencing_token: u64,
-    /// The pass that delivered this attempt. Each job attempt is a new pass, so the pass's own attempt
-    /// counter does not count job retries.
+    /// The pass (a shared-memory call from the node to this worker) that carries this job attempt.
+    /// Each retry of the job is sent as a new pass, so the `attempt` field of the pass does not
+    /// count job retries.
     pub pass: &'a PassCall<'a>,
     /// The job's trace context, if the job was enqueued within a trace.
     pub trace_context: Option<&'a TraceContext>,

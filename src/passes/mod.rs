@@ -81,7 +81,8 @@ use crate::wiring::passes::{PassParts, WiredPasses, wire_passes};
 use crate::wiring::placement::{Arbiters, Placement};
 use crate::wiring::record::WiringRecord;
 
-/// The error returned when passes fail to start. No actors or threads are left running.
+/// The error returned when this process cannot start its client or workers for passes
+/// (shared-memory calls to worker processes). No actors or threads are left running.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PassesError {
@@ -196,8 +197,8 @@ impl PassesBuilder {
         self
     }
 
-    /// Sets how long the replies to a dead client are kept for a new client with the same name. Defaults
-    /// to 60 s.
+    /// Sets how long uncollected replies are kept after their client dies. A new client that joins
+    /// with the same name during this time receives them. Defaults to 60 s.
     pub fn orphans_after(mut self, limit: Duration) -> Self {
         self.reclaimer.orphans_after = limit;
         self
@@ -360,8 +361,8 @@ impl PassWorkers {
         futures_util::stream::poll_fn(move |cx| receiver.poll_recv(cx))
     }
 
-    /// Returns a description of the pass actors and their connections, or `None` if the passes are part
-    /// of a node.
+    /// Returns a description of the pass actors and their connections, or `None` if these actors
+    /// were started by a node.
     pub fn wiring(&self) -> Option<&WiringRecord> {
         self.0.own.as_ref().map(|own| &own.record)
     }
@@ -374,9 +375,9 @@ impl PassWorkers {
     /// A closure that hangs cannot be aborted. Terminate its process, and the pass is retried on another
     /// worker.
     ///
-    /// Dropping all handles does not stop the workers; you must call this method. A second call waits
-    /// for the first to complete. If the passes are part of a node, this method does not stop them, but
-    /// waits until the node has stopped.
+    /// Dropping all handles does not stop the workers; you must call this method. A second call
+    /// waits for the first to complete. If the workers were started by a node, this method does not
+    /// stop them, but waits until the node has stopped.
     pub async fn shutdown(&self, deadline: Duration) -> bool {
         let Some(own) = &self.0.own else {
             self.stopped().await;
@@ -506,7 +507,8 @@ impl Passes {
         self.workers.shutdown(deadline).await
     }
 
-    /// Waits until the passes have stopped, and returns the reason. See [`PassWorkers::stopped`].
+    /// Waits until this process's workers have stopped, and returns the reason. See
+    /// [`PassWorkers::stopped`].
     pub async fn stopped(&self) -> StopReason {
         self.workers.stopped().await
     }

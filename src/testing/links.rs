@@ -31,8 +31,8 @@ pub struct Link {
     pub loss: f64,
     /// Whether outgoing datagrams and outgoing TCP data are delivered.
     pub sends: bool,
-    /// Whether incoming data is delivered on TCP connections that this node opened. This does not affect
-    /// incoming datagrams, which are governed by the sender's own `Link`.
+    /// Whether incoming data is delivered on TCP connections that this node opened. This does not
+    /// affect incoming datagrams. To drop those, change the `Link` on the node that sends them.
     pub receives: bool,
 }
 

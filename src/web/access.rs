@@ -41,13 +41,14 @@ pub enum WebError {
         /// A description of the problem.
         reason: String,
     },
-    /// [`Access::local`] was used with an address that other machines can reach. Such an address
-    /// requires a token.
+    /// [`Access::local`] was used with an address that other machines can reach. To listen on such
+    /// an address, use an access policy that requires a token.
     #[error("{0} is not a loopback address, so serving on it requires a token")]
     NotLoopback(IpAddr),
     /// The listen address is invalid or cannot be bound.
     #[error(
-        "{address}: cannot listen there: {error}; use a free HOST:PORT on this machine, such as 127.0.0.1:0"
+        "cannot serve the dashboard on {address}: {error}; use a free HOST:PORT on this machine, \
+         such as 127.0.0.1:0"
     )]
     Bind {
         /// The address as it was given.
@@ -143,8 +144,8 @@ impl Access {
         self
     }
 
-    /// Returns the URL fragment that passes the generated token to the dashboard, which enables its
-    /// buttons.
+    /// Returns the URL fragment that gives the dashboard page the generated access token. The page
+    /// needs the token to retry or cancel jobs.
     ///
     /// For a [`local`](Self::local) policy this is `#token=..`, to be appended to the dashboard's URL.
     /// Browsers do not send fragments to servers. For other policies the string is empty, and the

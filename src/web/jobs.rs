@@ -102,7 +102,7 @@ pub(super) async fn replay(
     Query(jobs): Query<Selection>,
 ) -> Result<Json<Value>, Refusal> {
     if jobs.state.is_some_and(|state| state != JobState::Dead) {
-        return Err(Refusal::bad("state", "only dead jobs can be replayed"));
+        return Err(Refusal::bad("state", "only dead (permanently failed) jobs can be requeued"));
     }
     let dead = Selection { state: Some(JobState::Dead), ..jobs }.request(LIST_MAX)?;
     let JobPage { jobs, next } = page.read(dead).await?;

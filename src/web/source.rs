@@ -40,7 +40,8 @@ pub trait Source: Send + Sync + 'static {
     fn retry(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>>;
     /// Cancels jobs. See [`Mesh::cancel_all`].
     fn cancel(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>>;
-    /// Performs the action of a demo button. Returns a message that describes the result or the failure.
+    /// Performs the action of a button on the dashboard of `meshwork demo`. Returns a message that
+    /// describes the result or the failure.
     fn control(&self, _action: String, _of: String) -> LocalBoxFuture<'_, Result<String, String>> {
         Box::pin(async { Err("this action is available only in the demo".into()) })
     }

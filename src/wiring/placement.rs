@@ -83,9 +83,9 @@ impl Placement {
     /// `n` is clamped to the range 1 to 1,024. It is ignored if you supply arbiters with
     /// [`tenant`](Self::tenant).
     ///
-    /// Each tenant's handlers run on half of the arbiters. If they block those arbiters, the node
-    /// never assigns that tenant the last unblocked arbiter. With three or more arbiters, one
-    /// tenant's blocking handlers therefore cannot stop the other tenants.
+    /// Each tenant's handlers normally run on half of the arbiters. A tenant whose handlers are
+    /// blocking an arbiter is never given the last arbiter that is still unblocked. With three or
+    /// more arbiters, one tenant therefore cannot stall the others by blocking threads.
     #[must_use]
     pub fn tenant_arbiters(mut self, n: usize) -> Self {
         self.tenant_arbiters = Some(n);

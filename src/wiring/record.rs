@@ -45,8 +45,8 @@ pub struct ActorRecord {
     pub name: &'static str,
     /// The name of the arbiter on which the actor runs by default.
     pub arbiter: &'static str,
-    /// The capacity of the actor's mailbox, in messages. It applies only to senders that wait for free
-    /// space.
+    /// The capacity of the actor's mailbox, in messages. When the mailbox is full, `send` waits for
+    /// free space, but `do_send` ignores the limit.
     pub bound: usize,
 }
 

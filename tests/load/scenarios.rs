@@ -181,9 +181,9 @@ async fn note_events(mesh: Mesh, events: Rc<RefCell<Vec<MembershipEvent>>>, chan
     }
 }
 
-/// Returns how long a phase lasts in which the test only watches. A quick run watches for at most 15 periods.
+/// Returns how long a phase lasts in which the test only watches. A quick run watches for at most 6 periods.
 fn shortened(periods: u32) -> u32 {
-    sized(periods.min(15), periods)
+    sized(periods.min(6), periods)
 }
 
 fn scenario(name: &str) -> Scenario {

@@ -87,8 +87,9 @@ impl Batch {
     /// position.
     ///
     /// The callback runs whether those jobs succeeded or not, and its handler can read their
-    /// outcomes. It is stored atomically with them. Otherwise it is an ordinary job, and cancelling
-    /// it does not cancel the jobs before it.
+    /// outcomes. The callback is stored in the same transaction as the rest of the batch. In all
+    /// other respects it is an ordinary job, so cancelling it does not cancel the jobs that it
+    /// waits for.
     ///
     /// The callback does not wait for jobs that are added later. Call `then` again to add a second
     /// callback, which waits for all earlier jobs including the first callback.
@@ -135,7 +136,8 @@ impl Tickets {
         (Some(accepted.requested) == place.id).then(|| Ticket::accepted(accepted))
     }
 
-    /// Returns the id and duplicate flag of each job, in batch order.
+    /// Returns each job's id and whether the job already existed, in the order in which the jobs
+    /// were added to the batch.
     pub fn accepted(&self) -> &[Accepted] {
         &self.0
     }

@@ -519,7 +519,8 @@ impl Handler<RetakeAnswered> for DequeOwner {
             tracing::warn!(
                 %error,
                 runbook = "docs/RUNBOOK.md#store-fails",
-                "failed to reclaim jobs that were offered to another node but not taken in time; will retry",
+                "failed to take back jobs that this node offered to another node, which did not \
+                 confirm the steal in time; will retry",
             );
         }
         self.input(Input::Retaken { offer, held: answer.ok() }, ctx);

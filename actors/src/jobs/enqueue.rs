@@ -84,10 +84,10 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
 /// were created.
 ///
 /// This order is not strict. Jobs run concurrently when there are several slots or nodes, and a
-/// stolen or retried job goes to the back of a queue. A new job that fits into its node's local
-/// queue can overtake jobs that other processes have written to the store. If one job must finish
-/// before the next starts, use [`serial`](Self::serial). A [`key`](Self::key) does not guarantee
-/// any order.
+/// stolen or retried job goes to the back of a queue. A node with room in its local queue puts a
+/// newly enqueued job straight into that queue, so the job can start before older jobs that are
+/// still waiting in the store. If one job must finish before the next starts, use
+/// [`serial`](Self::serial). A [`key`](Self::key) does not guarantee any order.
 ///
 /// # Limits
 ///
@@ -225,7 +225,7 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// Delays the job until `delay` after it was accepted.
+    /// Delays the job's start by `delay`, measured from when the job is accepted.
     ///
     /// The delay is rounded down to milliseconds. Changes to the wall-clock time do not affect it.
     #[must_use]
@@ -321,8 +321,8 @@ impl<J: Job> Enqueue<J> {
     /// Makes the job expire if it has not started within `delay` after it was accepted.
     ///
     /// The delay is rounded down to milliseconds. An expired job never runs, and its outcome is
-    /// [`Expired`](meshwork_protocol::job::Recorded::Expired). Once the first attempt has started,
-    /// the expiry does not apply to retries.
+    /// [`Expired`](meshwork_protocol::job::Recorded::Expired). Only the first attempt has to start
+    /// in time. Retries may start later.
     #[doc(alias = "ttl")]
     #[must_use]
     pub fn expires_in(self, delay: Duration) -> Self {
@@ -554,8 +554,8 @@ impl UntypedEnqueue {
 /// Confirmation that a job is stored. This is the untyped form of a [`Ticket`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Accepted {
-    /// The id of the stored job. If an existing job holds the request's [unique
-    /// key](Enqueue::unique), this is the id of that job.
+    /// The id of the stored job. If the request was not stored because an unfinished job has the
+    /// same [unique key](Enqueue::unique), this is the id of that existing job.
     pub id: JobId,
     /// Whether the job already existed, in which case nothing new was stored.
     pub duplicate: bool,
@@ -607,9 +607,10 @@ impl<J: Job> Ticket<J> {
 
     /// Creates a ticket from the result of the SQL function `meshwork.enqueue`.
     ///
-    /// `requested` is the id that was passed to the function, and `id` is the id that it returned.
-    /// If they differ, an existing job holds the [unique key](Enqueue::unique), and the ticket is
-    /// marked as a duplicate.
+    /// `requested` is the job id that was passed to the SQL function, and `id` is the job id that
+    /// the function returned. The two differ if an existing job has the same
+    /// [unique key](Enqueue::unique). The ticket then refers to that job and is marked as a
+    /// duplicate.
     pub fn of_request(requested: JobId, id: JobId) -> Self {
         Self { id, duplicate: id != requested, job: PhantomData }
     }
@@ -629,7 +630,9 @@ impl<J: Job> Ticket<J> {
     /// Returns `true` if a job with the same id or unique key already existed, so nothing new was
     /// stored.
     ///
-    /// For a job enqueued in the caller's own transaction, only a duplicate unique key is detected.
+    /// For a job enqueued inside your own database transaction (`Mesh::enqueue_in`), this returns
+    /// `true` only if a different job has the same unique key. Enqueueing the same id again is not
+    /// reported as a duplicate.
     pub fn is_duplicate(&self) -> bool {
         self.duplicate
     }

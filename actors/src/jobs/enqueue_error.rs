@@ -13,9 +13,10 @@ use meshwork_protocol::store::StoreError;
 
 /// The error returned when a job or a batch is not accepted.
 ///
-/// Nothing was stored, except possibly after [`EnqueueError::Store`]. In that case, send the same
-/// [`Enqueue`](super::enqueue::Enqueue) or [`Batch`](super::batch::Batch) again: its ids prevent
-/// duplicates.
+/// After [`EnqueueError::Store`], the jobs may or may not have been stored. After any other error,
+/// nothing was stored. To recover from a store error, send the same
+/// [`Enqueue`](super::enqueue::Enqueue) or [`Batch`](super::batch::Batch) again. The job ids stay
+/// the same, so no job is stored twice.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EnqueueError {
@@ -93,8 +94,8 @@ pub enum EnqueueError {
         /// The suggested delay before a retry, which is the store's current response time.
         retry_after: Duration,
     },
-    /// The node is shedding load, because this tenant's jobs are queued for longer than
-    /// [`TenantOptions::wait_max`]. Try again later.
+    /// The node is rejecting this tenant's new jobs, because the tenant's queued jobs are waiting
+    /// longer than [`TenantOptions::wait_max`] to start. Try again later.
     #[error(
         "the node is overloaded: jobs of tenant `{tenant}` are queued for {waited:?} before they \
          start; try again in {waited:?}"
@@ -136,9 +137,10 @@ impl EnqueueError {
 
     /// Returns the suggested delay before the request is sent again.
     ///
-    /// The delay is the store's current response time, or the tenant's current queueing time. It is
-    /// an estimate, and the node may still be busy afterwards. Returns `None` for errors other than
-    /// `Busy`, `TenantBusy` and `Overloaded`, even if they are retryable.
+    /// For `Busy` and `TenantBusy`, the delay is the store's current response time. For
+    /// `Overloaded`, it is how long the tenant's jobs currently wait to start. The delay is an
+    /// estimate, and the node may still be busy afterwards. Returns `None` for all other errors,
+    /// even retryable ones.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Busy { retry_after, .. } | Self::TenantBusy { retry_after, .. } => {

@@ -172,7 +172,8 @@ impl LeaseKeeper {
             interrupted = interrupted.len(),
             dead = dead.len(),
             runbook = "docs/RUNBOOK.md#jobs-taken-over",
-            "reaped the expired lease of a node and released its jobs",
+            "reaped the expired lease of a node that stopped renewing it; that node's jobs were \
+             released for other nodes to run",
         );
         self.recipients.events.do_send(JobEvent::Requeued { from, buffered, interrupted, dead });
     }
@@ -343,7 +344,7 @@ fn warn_of_failure(input: &Input) {
                 %error,
                 %owner,
                 runbook = "docs/RUNBOOK.md#store-fails",
-                "failed to reap an expired lease; will retry",
+                "failed to requeue the jobs of a node whose lease has expired; will retry",
             );
         }
         Input::Readopted { answer: Err(error), .. } => {

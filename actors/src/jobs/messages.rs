@@ -293,7 +293,8 @@ impl OutcomeError {
 
 /// An item in a node's stream of job events.
 ///
-/// The snapshot holds the node's counters, which also count any events that the subscriber missed.
+/// The stream starts with a snapshot of the node's counters. A subscriber that misses events
+/// receives a new snapshot, whose counters include the missed events.
 pub type JobDelivery = Delivery<JobEvent, MetricsSnapshot>;
 
 /// A message that subscribes to a node's [`JobEvent`]s.
@@ -354,21 +355,22 @@ pub enum JobEvent {
         buffered: Vec<JobId>,
         /// The jobs that the dead node was running, and that will run again.
         interrupted: Vec<JobId>,
-        /// The interrupted jobs that failed permanently, because they had used up their attempts or
-        /// their crash budget.
+        /// The jobs that the dead node was running and that will not run again, because they have
+        /// no attempts left or have been interrupted too many times.
         dead: Vec<JobId>,
     },
-    /// A handler has queued jobs, but no live node runs it.
+    /// Jobs are queued for a handler that no live node has registered.
     ///
-    /// The event is not repeated until the handler has been [served](Self::Served) again.
+    /// The event is sent once. It is sent again for the same handler only after a
+    /// [`Served`](Self::Served) event for that handler.
     Unserved {
         /// The name of the handler.
         handler: HandlerName,
         /// The number of jobs waiting for the handler.
         waiting: u64,
     },
-    /// A handler that was reported as `Unserved` now has a node that runs it, or has no queued jobs
-    /// left.
+    /// A handler that was reported as `Unserved` is no longer a problem: a live node has registered
+    /// it, or no jobs are queued for it any more.
     Served {
         /// The name of the handler.
         handler: HandlerName,

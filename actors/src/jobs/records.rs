@@ -150,7 +150,8 @@ pub(super) fn service(metrics: &Metrics, change: ServiceChange) -> JobEvent {
             unserved.set(unserved.value().saturating_sub(1));
             tracing::info!(
                 %handler,
-                "jobs no longer wait for a node with this handler: a node runs it, or none of its jobs are queued",
+                "this handler's jobs are no longer stuck in the queue: either a node now has the \
+                 handler, or none of its jobs remain queued",
             );
             JobEvent::Served { handler }
         }

@@ -119,7 +119,8 @@ impl Victim {
                 }
                 Some(_) => {
                     return Err(StreamError::Unexpected(
-                        "an offer of jobs from the node that asked to steal them",
+                        "the peer sent an offer of jobs, but on this connection it may only \
+                         request jobs",
                     )
                     .into());
                 }

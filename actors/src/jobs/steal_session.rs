@@ -86,7 +86,8 @@ impl Session {
             let (opened, peer) = self.endpoint.initiate(Port::Steal, opened).await?;
             if (&peer.node, peer.generation) != (&self.victim.id, self.victim.generation) {
                 return Err(StreamError::Unexpected(
-                    "a handshake from a different node, or from another run of the expected node",
+                    "received a handshake from a node other than the expected one, or the \
+                     expected node has since restarted or registered again",
                 )
                 .into());
             }
@@ -110,7 +111,11 @@ impl Session {
                 StealFrame::Offer(offer) if offer.seq != seq => {}
                 StealFrame::Offer(offer) => return Ok(offer),
                 _ => {
-                    return Err(StreamError::Unexpected("a reply that is not an offer").into());
+                    return Err(StreamError::Unexpected(
+                        "this node asked the peer for jobs to steal, but the reply was not an \
+                         offer of jobs",
+                    )
+                    .into());
                 }
             }
         }

@@ -302,14 +302,14 @@ impl Handler<Answered> for Stealer {
             Answered::Transferred { victim, offer, answer } => {
                 let moved = answer.map_err(|error| {
                     if !log_if_gone(&error) {
-tracing::warn!(
-                        %error,
-                        %victim,
-                        runbook = "docs/RUNBOOK.md#store-fails",
-                        "failed to transfer stolen jobs to this node in the store; the jobs are \
-                         not lost",
-                    );
-}
+                        tracing::warn!(
+                            %error,
+                            %victim,
+                            runbook = "docs/RUNBOOK.md#store-fails",
+                            "failed to record in the store that this node has stolen jobs from \
+                             another node; the jobs are not lost",
+                        );
+                    }
                     transfer_error(&error)
                 });
                 Input::Transferred { victim, offer, moved }

@@ -290,8 +290,8 @@ fn start_answers(serials: Vec<Serial>, answer: StoreResult<Vec<bool>>) -> Vec<In
                 tracing::warn!(
                     %error,
                     runbook = "docs/RUNBOOK.md#store-refuses",
-                    "the store rejected a request to start jobs; they will run later, at the latest \
-                     after this node's lease ends",
+                    "the store refused to mark jobs as started, so this node did not run them; \
+                     they will be requeued, at the latest when this node's lease ends",
                 );
             }
             Vec::new()
@@ -410,8 +410,8 @@ impl Carrier for TenantExecutor {
                         tracing::warn!(
                             %error,
                             runbook = "docs/RUNBOOK.md#store-fails",
-                            "failed to clear the started mark of a job that did not run; will retry if \
-                             the error is transient",
+                            "a job was marked as started but did not run, and undoing that mark \
+                             in the store failed; will retry if the error is transient",
                         );
                     }
                     // What the store will never do ends with the lease.

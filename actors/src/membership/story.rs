@@ -118,7 +118,11 @@ impl Story {
     fn has_room(&self, now: Instant) -> bool {
         let Some(changes) = self.lines.admit(now) else { return false };
         if changes > 0 {
-            tracing::info!(changes, "some membership changes were not logged: rate limit exceeded");
+            tracing::info!(
+                changes,
+                "membership changed too often to log every change; the `changes` field counts \
+                 those that were omitted"
+            );
         }
         true
     }

@@ -99,10 +99,13 @@ pub struct ScanError(pub(super) String);
 
 /// An event concerning the workers or passes of a pass directory.
 ///
-/// Every watchdog reports the workers that join or leave. A recovered pass is reported only by the
-/// watchdog that recovered it. A new worker that replaces a dead one may recover that worker's
-/// passes before any watchdog does. Those passes produce no event, and appear only in the counters
-/// of [`PassSnapshot`](super::directory::snapshot::PassSnapshot).
+/// Events come from a watchdog, the actor that monitors the directory. If several processes run a
+/// watchdog, all of them report workers that join or leave, but only the one that recovers a dead
+/// worker's pass reports that pass.
+///
+/// Sometimes a newly started worker recovers a dead worker's passes before any watchdog does. No
+/// event is sent for those passes. They appear only in the counters of
+/// [`PassSnapshot`](super::directory::snapshot::PassSnapshot).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PassEvent {

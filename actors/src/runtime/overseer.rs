@@ -171,7 +171,9 @@ impl Handler<NodeNotice> for Overseer {
                         seed,
                         reason,
                         runbook = "docs/RUNBOOK.md#cannot-join",
-                        "a seed belongs to a different mesh; will retry, unless this node is starting and every seed rejects it",
+                        "a seed (a node to join through) rejected this node because their mesh \
+                         settings or stores differ; will retry, but a starting node fails if \
+                         every seed rejects it",
                     );
                 } else {
                     tracing::warn!(

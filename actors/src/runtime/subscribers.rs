@@ -34,8 +34,9 @@ pub enum Delivery<E, S> {
     Event(E),
     /// The number of events that were dropped because the subscriber's mailbox or channel was full.
     ///
-    /// A snapshot that includes those events follows. If more events are dropped before there is
-    /// room for the snapshot, another `Missed` comes first.
+    /// A new snapshot follows, which includes the effects of the dropped events. If further events
+    /// are dropped before that snapshot can be delivered, the subscriber receives another `Missed`
+    /// first.
     #[doc(alias = "Lagged")]
     Missed(u64),
 }

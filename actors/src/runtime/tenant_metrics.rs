@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TenantMetrics {
-    /// The tenant, or `None` for the row that sums up the least active tenants.
+    /// The tenant that these metrics belong to, or `None` if they are the combined totals of the
+    /// least active tenants.
     pub tenant: Option<Tenant>,
     /// The number of attempts started.
     pub attempts: u64,

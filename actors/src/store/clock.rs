@@ -12,9 +12,9 @@ type ReadMs = Arc<dyn Fn() -> u64 + Send + Sync>;
 /// The pair of clocks that a store reads: wall-clock time and a monotonic clock, both in
 /// milliseconds.
 ///
-/// Wall-clock time decides when jobs scheduled for a fixed time are due. Delays are measured with
-/// the monotonic clock, so setting the system time does not affect them. Leases depend on neither
-/// clock. Replace the default clocks to control time in tests.
+/// A job that is scheduled for a fixed time becomes due according to the wall clock. Delays are
+/// measured with the monotonic clock, so setting the system time does not affect them. Leases
+/// depend on neither clock. Replace the default clocks to control time in tests.
 #[derive(Clone)]
 pub struct StoreClock {
     unix_ms: ReadMs,

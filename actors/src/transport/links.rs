@@ -57,10 +57,16 @@ pub enum LinkError {
     #[error("sending a frame timed out after {RESPONSE_TIMEOUT:?}")]
     WriteTimeout,
     /// The peer's address has begun too many handshakes, or this one before.
-    #[error("handshake rejected: it is a replay, or the peer's address has sent too many")]
+    #[error(
+        "handshake rejected: either it is a replay of an earlier one, or the peer's address has \
+         exceeded the rate limit for handshakes"
+    )]
     OverRate,
     /// The keyring has changed since the handshake.
-    #[error("the keyring changed and no longer accepts this connection")]
+    #[error(
+        "the connection was closed because this node's encryption keys changed, and the new ones \
+         do not allow it"
+    )]
     KeyDropped,
     /// What came is not the protocol's.
     #[error(transparent)]

@@ -88,17 +88,20 @@ impl Histogram {
 
     /// Returns the number of samples that are at most `limit`.
     ///
-    /// The count is exact if `limit` is a bucket boundary, such as 1, 2.5 or 5 times a power of ten
-    /// (from 10 µs up). Otherwise `limit` is rounded down to a boundary.
+    /// `limit` is first rounded down to a bucket boundary, so the count is exact only if `limit` is
+    /// a boundary. The boundaries start at 10 µs and include round values such as 1 ms, 2.5 ms, 5
+    /// ms and 10 ms.
     pub fn up_to(&self, limit: Duration) -> u64 {
         let within = self.buckets.iter().take_while(|(bound, _)| *bound <= micros(limit));
         within.map(|(_, count)| count).sum()
     }
 
-    /// Returns an upper bound on the quantile `share` (0 to 1), or `None` if there are no samples.
+    /// Estimates a quantile of the samples, where `share` is a fraction from 0 to 1. Returns `None`
+    /// if there are no samples.
     ///
-    /// For example, `quantile(0.99)` estimates the 99th percentile. The result is at least 10 µs,
-    /// and otherwise at most a third above the true quantile.
+    /// For example, `quantile(0.99)` estimates the 99th percentile. The estimate is never below the
+    /// true value, and exceeds it by at most a third. The exception is a true value below 10 µs,
+    /// which is reported as 10 µs.
     pub fn quantile(&self, share: f64) -> Option<Duration> {
         let rank = (share.min(1.0) * self.count as f64).ceil() as u64;
         let mut seen = 0;

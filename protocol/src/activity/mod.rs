@@ -92,8 +92,8 @@ impl ByPeer {
         *self.0.entry(peer.clone()).or_default() += n as u64;
     }
 
-    /// Iterates over the peers whose counter has increased since the copy `earlier`, with the size
-    /// of each increase.
+    /// Compares these counters with `earlier`, an older copy of them, and yields each peer whose
+    /// counter has increased, together with the increase.
     pub fn since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = (&'a NodeId, u64)> {
         self.0.iter().filter_map(|(peer, count)| {
             let more = count.saturating_sub(earlier.0.get(peer).copied().unwrap_or(0));
@@ -115,8 +115,9 @@ pub struct JobActivity {
     /// The latency of each successful steal, from sending the request until this node owned the
     /// jobs.
     pub steals: Histogram,
-    /// For each steal request, the age of the target node's latest load report. The age excludes
-    /// network transit time.
+    /// How out of date this node's information about a peer's load was, each time it sent that peer
+    /// a steal request. This is the age of the peer's latest load report, excluding network transit
+    /// time.
     pub load_ages: Histogram,
     /// The number of jobs that this node stole from each peer.
     pub stolen_from: ByPeer,

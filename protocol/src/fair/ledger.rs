@@ -74,8 +74,9 @@ impl<K> Default for Ledger<K> {
 impl<K: Ord + Clone> Ledger<K> {
     /// Adds `usage` to the row of `tenant`.
     ///
-    /// If the tenant has no row and the table is full, the lowest-ranked row is first merged into
-    /// [`others`](Self::others()). Rows are ranked by [`Usage::busy`].
+    /// If the tenant has no row and the table is full, the least busy tenant, judged by
+    /// [`Usage::busy`], is evicted to make room. The evicted tenant's usage is added to
+    /// [`others`](Self::others()).
     pub fn add(&mut self, tenant: &K, usage: &Usage) {
         if let Some((rank, row)) = self.rows.get_mut(tenant) {
             *rank += usage.busy;

@@ -154,10 +154,11 @@ impl TenantOptions {
     /// Rejects the tenant's new jobs while its queueing delay is longer than `wait`. Must be at
     /// least 1 ms. By default there is no such limit.
     ///
-    /// A node starts rejecting when, for 100 ms, every job that it starts for the tenant has waited
-    /// longer than `wait`. Callers then get an immediate error instead of a long delay. The delay
-    /// is measured from when a job is due, and includes time spent in the store. Each node measures
-    /// only the jobs that it claims itself.
+    /// A node checks how long each of the tenant's jobs has waited when that job starts. If all
+    /// these delays exceed `wait` for a period of 100 ms, the node begins to reject new jobs.
+    /// Callers then get an immediate error instead of a long delay. The delay is measured from when
+    /// a job is due, and includes time spent in the store. Each node measures only the jobs that it
+    /// claims itself.
     #[doc(alias = "load_shedding")]
     #[must_use]
     pub fn wait_max(mut self, wait: Duration) -> Self {

@@ -46,10 +46,16 @@ pub enum Refusal {
     TooManyPrerequisites(usize),
     /// This number of jobs waits for the store, and with the batch there would be more than
     /// [`INSERTS_TOTAL_MAX`](crate::limits::INSERTS_TOTAL_MAX).
-    #[error("too many jobs would be waiting to be stored ({0} now)")]
+    #[error(
+        "the node is busy: {0} jobs are already waiting to be stored, and adding these would \
+         exceed the limit; try again later"
+    )]
     Busy(usize),
     /// With the batch, one tenant's share of the jobs that wait for the store would be too large.
-    #[error("tenant `{tenant}` would have too many jobs waiting to be stored ({waiting} now)")]
+    #[error(
+        "tenant `{tenant}` already has {waiting} jobs waiting to be stored, and adding these \
+         would exceed its share; try again later"
+    )]
     TenantBusy {
         /// The tenant.
         tenant: Tenant,
@@ -57,7 +63,10 @@ pub enum Refusal {
         waiting: usize,
     },
     /// The jobs of a tenant wait for longer than its options allow before they begin.
-    #[error("jobs of tenant `{tenant}` are waiting {waited:?} to start, longer than its wait_max")]
+    #[error(
+        "new jobs are rejected because jobs of tenant `{tenant}` wait {waited:?} before they \
+         start, which exceeds the tenant's wait_max setting"
+    )]
     Overloaded {
         /// The tenant.
         tenant: Tenant,

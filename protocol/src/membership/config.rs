@@ -6,9 +6,9 @@ use crate::limits::INDIRECT_PINGS_MAX;
 
 /// The settings of the SWIM protocol, which tracks mesh membership and detects failed nodes.
 ///
-/// Use the same settings on all nodes. A mesh with mixed settings still works, but at the pace of
-/// the slower settings. Pass the value to `MeshBuilder::swim`. In the formulas below, `N` is the
-/// number of members.
+/// Use the same settings on all nodes. If the settings differ, the mesh still works, but reacts
+/// only as fast as the slower settings allow. Pass the value to `MeshBuilder::swim`. In the
+/// formulas below, `N` is the number of members.
 ///
 /// # Examples
 ///
@@ -39,18 +39,19 @@ pub struct SwimConfig {
     /// Scales how long a suspected member has before it is declared dead. Must be between 1 and 64.
     /// Defaults to 4.
     ///
-    /// A suspicion that other members confirm lasts `suspicion_multiplier * ln(N + 1)` protocol
-    /// periods. An unconfirmed one lasts up to six times as long. Both last longer while this
-    /// node's own [health](crate::membership::health::LocalHealth) is poor.
+    /// In a mesh of `N` members, a suspected member has `suspicion_multiplier * ln(N + 1)` protocol
+    /// periods if other members suspect it too. If none does, it has up to six times as long. Both
+    /// timeouts are extended while this node's own [health](crate::membership::health::LocalHealth)
+    /// is poor.
     ///
     /// A higher value gives a slow member more time to refute the suspicion, but detects a dead
     /// member later.
     pub suspicion_multiplier: u32,
-    /// Scales how many times each gossip update is sent: `retransmit_multiplier * log2(N + 1)`
-    /// times. Must be between 1 and 64. Defaults to 4.
+    /// Controls how many times each gossip update is sent. In a mesh of `N` members, an update is
+    /// sent `retransmit_multiplier * log2(N + 1)` times. Must be between 1 and 64. Defaults to 4.
     ///
-    /// A higher value tolerates more packet loss, but pending updates leave less room in datagrams
-    /// for load reports.
+    /// A higher value tolerates more packet loss, but the repeated updates take up datagram space
+    /// that would otherwise carry the nodes' load reports.
     pub retransmit_multiplier: u32,
     /// The interval at which a node synchronizes its full member table with a random peer. Must be
     /// between one protocol period and 1 hour. Defaults to 30 s.

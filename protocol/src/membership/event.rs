@@ -40,7 +40,7 @@ pub struct MembershipEvent {
 pub enum Change {
     /// The member is new, or has returned after it died or left.
     Joined,
-    /// A present member has a new address, a new generation or different tags.
+    /// A member that is alive or suspect has a new address, a new generation or different tags.
     Updated,
     /// The member failed to answer a probe and is suspected of having failed.
     Suspected,

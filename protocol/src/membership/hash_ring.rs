@@ -161,8 +161,8 @@ impl HashRing {
         self.owner_of_hash(Self::hash_of(key))
     }
 
-    /// Returns the owner of `key`, considering only the members that the predicate `may` accepts.
-    /// Returns `None` if it accepts no member.
+    /// Returns the node that would own `key` if the ring held only the members for which the
+    /// predicate `may` returns `true`. Returns `None` if there are no such members.
     ///
     /// `may` is called at most once per member, in ring order, until it first returns `true`.
     pub fn owner_among(&self, key: &str, may: impl Fn(&NodeId) -> bool) -> Option<&NodeId> {
@@ -196,8 +196,8 @@ impl HashRing {
         Some(&self.members[usize::from(*owner)])
     }
 
-    /// Returns up to `n` distinct members in failover order for `key`: the owner first, then the
-    /// member that would own the key without it, and so on.
+    /// Returns up to `n` distinct members in failover order for `key`. The first is the key's
+    /// owner, the second is the member that would own the key if the first were removed, and so on.
     pub fn successors(&self, key: &str, n: usize) -> Vec<&NodeId> {
         let n = n.min(self.members.len());
         let mut seen = vec![false; self.members.len()];

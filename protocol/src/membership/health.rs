@@ -26,8 +26,8 @@ pub fn is_late(lateness: Duration, period: Duration) -> bool {
 #[non_exhaustive]
 pub struct LocalHealth {
     /// A score from 0 (healthy) to 8 that rises when this node appears slow or hard to reach. The
-    /// higher the score, the less often the node probes its peers and the more time it gives
-    /// suspects.
+    /// higher the score, the less often the node probes its peers, and the longer it waits before
+    /// it declares an unresponsive peer dead.
     pub score: u32,
     /// `true` if no peer answers this node. The node then assumes that it is partitioned from the
     /// mesh.

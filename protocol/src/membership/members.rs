@@ -652,7 +652,9 @@ impl Members {
                 self.effects.push_back(Effect::Refused { holder });
             }
             Ok((_, Response::Pong)) => {
-                let error = StreamError::Unexpected("a pong to another request");
+                let error = StreamError::Unexpected(
+                    "the peer replied with a pong, but the request was not a ping",
+                );
                 self.dial_failed(now, purpose, error.into());
             }
             Err(error) => self.dial_failed(now, purpose, error),

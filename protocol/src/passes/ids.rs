@@ -26,9 +26,9 @@ pub struct ClosureId(pub u32);
 impl ClosureId {
     /// Returns the id for a closure name: the low 32 bits of the name's XXH3 hash.
     ///
-    /// Two names collide with a probability of about one in four billion. A registry rejects the
-    /// second of two colliding names, and a worker logs an error if another process has registered
-    /// the other name.
+    /// Two names collide with a probability of about one in four billion. If both names are
+    /// registered in the same registry, the second registration fails. If they are registered in
+    /// different processes, a worker logs an error, and a pass may run the wrong closure.
     pub fn of_name(name: &str) -> Self {
         Self(xxh3_64(name.as_bytes()) as u32)
     }
@@ -44,7 +44,8 @@ impl fmt::Display for ClosureId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WorkerIndex(pub u16);
 
-/// The index of a client in the pass file, which also determines its range of slots.
+/// The index of a client in the shared-memory file's table of clients. The index also determines
+/// which slots hold the client's passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClientIndex(pub u16);
 
@@ -54,7 +55,8 @@ pub struct ClientIndex(pub u16);
 pub struct PassId {
     /// The index of the slot that holds the pass, among the slots of all clients.
     pub slot: u32,
-    /// The number of times that the slot has been used, including for this pass.
+    /// A counter that increases each time the slot is used for a new pass. It distinguishes this
+    /// pass from others that used the same slot.
     pub generation: u64,
 }
 
@@ -84,8 +86,9 @@ pub enum Priority {
     /// The pass runs before low-priority passes. This is the default.
     #[default]
     High,
-    /// The pass runs when no high-priority pass is waiting. To prevent starvation, a worker checks
-    /// for low-priority passes first on every eighth claim ([`LOW_TURN`](super::board::LOW_TURN)).
+    /// The pass runs when no high-priority pass is waiting. To prevent starvation, a worker prefers
+    /// a low-priority pass every eighth time it takes a pass
+    /// ([`LOW_TURN`](super::board::LOW_TURN)).
     Low,
 }
 

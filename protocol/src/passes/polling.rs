@@ -64,8 +64,8 @@ const SPENT_TRIES: u32 = 64;
 pub enum Spin {
     /// The thread sleeps immediately. This is best when there are more threads than CPUs.
     Never,
-    /// The thread spins if it expects work within about 50 µs, the time that a wake-up takes.
-    /// Otherwise it sleeps. This is the default.
+    /// The thread busy-waits if it expects work within about 50 µs, which is roughly how long it
+    /// takes to wake a sleeping thread. Otherwise it sleeps. This is the default.
     #[default]
     Adaptive,
     /// The thread never sleeps, and so occupies a whole CPU.

@@ -170,7 +170,10 @@ impl Scenario {
             seer.contains(&by) && dead.as_ref().is_ok_and(|dead| mortal.contains(dead))
         };
         if event.change == Change::Died && !self.deaths.iter().any(may) {
-            return Err(format!("{}: n{by} takes {} for dead", self.name, event.member.id));
+            return Err(format!(
+                "{}: node n{by} wrongly declared {} dead",
+                self.name, event.member.id
+            ));
         }
         Ok(())
     }

@@ -143,7 +143,8 @@ impl StoreParty {
         let away = self.unreachable.contains(&from);
         let refused = rng.f64() < self.faults.failing || away;
         let lost = rng.f64() < self.faults.losing && call.bears_doubt();
-        let failed = || StoreError::Failed("the store is away".to_owned());
+        let failed =
+            || StoreError::Failed("the store is unavailable (simulated failure)".to_owned());
         self.apply(now, call, refused.then(failed), lost)
     }
 

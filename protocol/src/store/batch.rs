@@ -70,9 +70,9 @@ pub enum Effect<T, C> {
 /// A group of store operations that are processed together.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Batch<T> {
-    /// In one transaction, in this order.
+    /// The write requests, which run in this order in a single transaction.
     pub writes: Vec<T>,
-    /// Of the state that the writes left, in this order.
+    /// The read requests, which run in this order after the writes have been committed.
     pub reads: Vec<T>,
 }
 

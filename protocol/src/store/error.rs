@@ -17,8 +17,8 @@ pub enum StoreError {
     LeaseLost(Owner),
     /// Another process registered with the same node name at the same time.
     #[error(
-        "another process registered as node {0} at the same time (both as generation {1}); give each node \
-         its own id"
+        "two processes tried to register with the node id {0} at the same time, and the other \
+         one succeeded (as generation {1}); give each node its own id"
     )]
     Taken(NodeId, Generation),
     /// The store belongs to a different mesh. The value is the name of that mesh.

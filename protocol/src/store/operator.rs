@@ -70,7 +70,8 @@ impl JobFilter {
         self.states.is_empty() || self.states.contains(&state)
     }
 
-    /// Returns `true` if the filter's states are a non-empty subset of `states`.
+    /// Returns `true` if the filter is restricted to certain job states, and all of them are in
+    /// `states`.
     pub fn is_within(&self, states: &[JobState]) -> bool {
         !self.states.is_empty() && self.states.iter().all(|state| states.contains(state))
     }
@@ -115,7 +116,8 @@ pub struct JobSummary {
     pub max_attempts: u32,
     /// The time at which the job was accepted, in milliseconds since the Unix epoch.
     pub accepted_ms: u64,
-    /// The time until a scheduled or failed job is due. It is zero if the due time has passed.
+    /// How long until the job may run, for a job that is scheduled or is waiting for a retry. Zero
+    /// if that time has already passed.
     #[serde(rename = "due_in_ms", serialize_with = "milliseconds")]
     pub due_in: Option<Duration>,
     /// The time at which the job reached a final state, in milliseconds since the Unix epoch.
@@ -168,7 +170,8 @@ pub struct AttemptError {
     /// The time at which the attempt ended, in milliseconds since the Unix epoch.
     pub at_ms: u64,
     /// The attempt number, starting at 1. A number can appear twice in a job's history, because
-    /// some interrupted attempts are not counted.
+    /// some interrupted attempts do not count towards the attempt limit, and the next attempt then
+    /// reuses the number.
     pub attempt: u32,
     /// The node that ran the attempt.
     pub node: NodeId,

@@ -55,8 +55,8 @@ pub struct QueueStatus {
     /// The time at which the queue was paused, in milliseconds since the Unix epoch, or `None` if
     /// it is not paused.
     pub paused_ms: Option<u64>,
-    /// The number of jobs in the queue that are waiting to be claimed: those in the states
-    /// scheduled, queued and failed.
+    /// The number of jobs in the queue that are waiting to be claimed. This includes jobs that are
+    /// scheduled for later and jobs that are waiting for a retry.
     pub waiting: u64,
 }
 

@@ -253,14 +253,16 @@ impl Request for Register {
     type Response = Registered;
 }
 
-/// A generation that was started.
+/// The store's reply when a node registers: the node's new generation, and what happened to the
+/// jobs that it held before.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registered {
-    /// The generation allocated.
+    /// The generation number that the store assigned to this run of the node.
     pub generation: Generation,
-    /// Jobs of older generations that were requeued.
+    /// The jobs that earlier runs of the node still held, and that were requeued.
     pub requeued: Vec<JobId>,
-    /// Jobs of older generations that ran and have no attempt or no charge left: they are dead.
+    /// The jobs that earlier runs of the node had started, and that are now dead because they have
+    /// no attempts left or were interrupted too many times.
     pub dead: Vec<JobId>,
 }
 
@@ -453,9 +455,14 @@ pub struct JobRow {
     pub progress: Option<Progress>,
 }
 
-/// Cancels jobs. Scheduled, queued, failed and claimed ones have ended by this; a claim that is left behind
-/// starts nothing. One that runs is marked: its node hears of it at its next [`Renew`], and whatever would
-/// let the job wait again ([`Finish`], [`Unstart`], the end of the lease) ends it as cancelled.
+/// A request to cancel jobs.
+///
+/// A job that is not running (scheduled, queued, failed or claimed) is cancelled immediately. A
+/// node that had claimed such a job can no longer start it.
+///
+/// A running job is only marked for cancellation, and its node learns of this at its next
+/// [`Renew`]. If the job would later be requeued, by [`Finish`], by [`Unstart`] or because the
+/// node's lease ends, it is cancelled instead.
 #[derive(Clone, Debug)]
 pub struct Cancel {
     /// Their ids.

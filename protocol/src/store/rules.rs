@@ -64,9 +64,10 @@ impl LeaseEnd {
 ///
 /// - **Crash.** Every job that the node had started uses up an attempt, because any of them may
 ///   have caused the crash. A job with no attempts left is dead, so crashes and handler failures
-///   together never start a job more than `max_attempts` times. The other jobs become suspects, and
-///   each is next run alone. If the node crashes while a job is the only one started, the crash
-///   counts against that job's [`crash_budget`](Self::crash_budget).
+///   together never start a job more than `max_attempts` times. Each job that has attempts left is
+///   then retried alone, to find out which one causes the crash. If the node crashes while a job is
+///   the only one started, the crash counts against that job's
+///   [`crash_budget`](Self::crash_budget).
 /// - **Lease expiry.** The attempt is not counted, because nothing failed. The expiry counts
 ///   against the job's [`lapse_budget`](Self::lapse_budget), and the job is due again after 1
 ///   second ([`LAPSE_PAUSE`]).
@@ -132,12 +133,14 @@ pub struct Orphaned {
 }
 
 impl CrashRule {
-    /// Decides what happens to each job that a node holds when its lease ends, in the order of `held`.
+    /// Decides what happens to the jobs that a node holds when its lease ends. Returns one decision
+    /// for each job in `held`, in the same order.
     ///
-    /// A node marks jobs as started in the store before it has free slots for them. Only the first
-    /// `slots` of those jobs are therefore assumed to have run. That assumption can be wrong if a
-    /// handler returned but its result was not yet recorded. For safety, a started job that must
-    /// not run twice is always treated as having run.
+    /// A node marks jobs as started in the store ahead of time, while they still wait for a free
+    /// slot. This method therefore assumes that only the `slots` jobs that were marked first have
+    /// actually run. A later job may have run too, if an earlier one had finished but its result
+    /// was not yet stored. To be safe, a job that is marked as started and must not run again is
+    /// always treated as having run.
     pub fn orphan(self, end: LeaseEnd, slots: u32, held: &[HeldJob]) -> Vec<Orphaned> {
         let mut starts: Vec<u64> = held.iter().filter_map(|job| job.started).collect();
         starts.sort_unstable();
@@ -243,7 +246,8 @@ pub fn next_generation(previous: u64, at_least: Generation) -> StoreResult<Gener
     let next = Generation(previous).next().max(at_least);
     if next.0 > NUMBER_MAX {
         return Err(StoreError::Unusable(format!(
-            "generation {next} is too large for the store; the maximum is {NUMBER_MAX}"
+            "cannot register this node: its generation (registration number) would be {next}, \
+             but the store can hold at most {NUMBER_MAX}"
         )));
     }
     Ok(next)

@@ -145,9 +145,9 @@ impl Encryption {
 ///
 /// The default keyring is empty, which means that traffic is unencrypted.
 ///
-/// To rotate a key without downtime, apply these three keyrings in turn, each to all nodes before
-/// the next: `[old, new]`, `[new, old]`, `[new]`. Nodes that are one step apart can still
-/// communicate.
+/// To rotate a key without downtime, first give every node the keyring `[old, new]`, then
+/// `[new, old]`, and finally `[new]`. Finish each step on all nodes before you start the next.
+/// During a step, updated nodes can still communicate with the others.
 ///
 /// # Examples
 ///

@@ -23,7 +23,7 @@ pub enum DecodeError {
     #[error("malformed message: {0}")]
     Malformed(String),
     /// Bytes follow the message.
-    #[error("malformed message: {0} trailing bytes")]
+    #[error("malformed message: {0} extra bytes follow the end of the message")]
     Trailing(usize),
 }
 

@@ -241,7 +241,10 @@ pub enum DatagramError {
     )]
     Unauthentic,
     /// It has arrived before, is too old to tell, or is for an earlier process of this node.
-    #[error("the datagram is a replay, or too old to check for replay")]
+    #[error(
+        "the datagram was dropped as a possible replay: it was already received, is too old to \
+         check, or was sent before this node restarted"
+    )]
     Replayed,
     /// Its sender has sent too many.
     #[error("the sender has exceeded its rate limit")]

@@ -409,7 +409,10 @@ fn extended(
 ) -> Result<Vec<Member>, StreamError> {
     if members.is_empty() && !last {
         // It would bring the end no nearer, and so never be too much.
-        return Err(StreamError::Unexpected("an empty chunk that is not the last one"));
+        return Err(StreamError::Unexpected(
+            "the peer sent an empty part of its member table, but only the last part may be \
+             empty",
+        ));
     }
     if table.len() + members.len() > MEMBERS_MAX {
         return Err(StreamError::Unexpected("the member table exceeds the size limit"));

@@ -70,7 +70,12 @@ impl Run {
         if is == life {
             Ok(())
         } else {
-            Err(format!("{} is {}, but must be {}", self.parts.names[node], is.name(), life.name()))
+            Err(format!(
+                "node {} is {}, but this action requires a node that is {}",
+                self.parts.names[node],
+                is.name(),
+                life.name()
+            ))
         }
     }
 

@@ -174,8 +174,8 @@ pub enum ConfigError {
         /// A description of the problem. It never quotes the file's contents.
         reason: String,
     },
-    /// An encryption key was given as the value of another setting. The error does not contain the
-    /// key.
+    /// A setting that is not meant for secrets contains an encryption key, probably by mistake. The
+    /// error names the setting, but does not include the key.
     #[error(
         "{what}: the value is an encryption key; put keys in the file named by key_file, or in \
          MESHWORK_KEYS"
@@ -235,7 +235,8 @@ pub enum ConfigError {
     /// The options of a tenant, or the default options for all tenants, are invalid.
     #[error("tenant `{tenant}`: {error}")]
     Tenant {
-        /// The tenant's name, or `others` for the default options.
+        /// The tenant's name, or the string `others` if the error is in the default options, which
+        /// apply to tenants without options of their own.
         tenant: String,
         /// The reason why the options are invalid.
         error: OptionsError,

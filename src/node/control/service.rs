@@ -95,10 +95,12 @@ impl Service {
             Request::Reload => {
                 let reloaded = match &self.reload {
                     Some(reload) => reload().await,
-                    None => Err(
-                        "an embedded node cannot reload; its program must call Mesh::set_keyring"
-                            .into(),
-                    ),
+                    None => {
+                        Err("this node is embedded in an application, so `meshwork reload` cannot \
+                         reload it; to change its keys, the application must call \
+                         Mesh::set_keyring"
+                            .into())
+                    }
                 };
                 match reloaded {
                     Ok(reloaded) => Response::Reloaded { re, reloaded },

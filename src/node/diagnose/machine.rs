@@ -141,9 +141,9 @@ fn examine_passes(
         if let Some(bytes) = bytes.filter(|bytes| *bytes < of_a_client) {
             let (free, needed) = (bytes >> 20, of_a_client.div_ceil(1 << 20));
             let text = format!(
-                "only {free} MiB of {what} are free, but each client that sends large payloads \
-                 needs up to {needed} MiB; provide more space (--shm-size in a container), or use \
-                 a smaller Geometry"
+                "only {free} MiB of {what} are free, but the pass directory needs up to {needed} \
+                 MiB for each client that sends large payloads; provide more space (--shm-size \
+                 in a container), or reduce the sizes in the directory's Geometry"
             );
             found.push(Severity::Warning.of("passes", text));
         }

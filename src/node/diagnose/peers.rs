@@ -53,8 +53,13 @@ pub(super) async fn examine(
     let me = Endpoint::without_lease(mesh, me, checked.bind, checked.keyring.clone());
 
     let mut found = vec![match Ports::bind(checked).map(drop) {
-        Ok(()) => Severity::Ok
-            .of("ports", format!("{} and {} can be bound", checked.bind, checked.steal_bind)),
+        Ok(()) => Severity::Ok.of(
+            "ports",
+            format!(
+                "the gossip address {} and the work-stealing address {} are available",
+                checked.bind, checked.steal_bind
+            ),
+        ),
         Err(error) => match greet(&me, &own.to_string()).await {
             Ok(node) if node == checked.id => Severity::Ok
                 .of("ports", format!("{own} is in use by this node, which is already running")),
@@ -70,7 +75,10 @@ pub(super) async fn examine(
     let judge = async |address: &String| match greet(&me, address).await {
         Ok(node) if node == checked.id => Severity::Warning.of(
             "peers",
-            format!("{address}: `{node}` is already running; a second node needs another id"),
+            format!(
+                "a node with the same id, `{node}`, is already running at {address}; a second \
+                 node needs another id"
+            ),
         ),
         Ok(node) => Severity::Ok.of(
             "peers",

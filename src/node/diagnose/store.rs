@@ -83,7 +83,8 @@ fn sqlite(
         ),
         _ if free_mib < 256 => Severity::Warning
             .of("store", format!("{shown}: only {free_mib} MiB are free; free some space")),
-        _ => Severity::Ok.of("store", format!("{shown}: a local filesystem, {free_mib} MiB free")),
+        _ => Severity::Ok
+            .of("store", format!("{shown} is on a local filesystem with {free_mib} MiB free")),
     });
     if path.exists() && !path.is_file() || path.to_string_lossy().ends_with('/') {
         return Err(format!("{shown} is not a regular file; use a file path such as jobs.db"));

@@ -22,7 +22,12 @@ impl JobContext {
     /// Fails only for a context created by [`testing::context`](crate::testing::context), which has
     /// no node.
     pub fn mesh(&self) -> Result<Mesh, JobError> {
-        let none = || JobError::permanent("this JobContext has no node: use TestMesh::context");
+        let none = || {
+            JobError::permanent(
+                "this JobContext was created for a test and has no node; create it with \
+             TestMesh::context instead",
+            )
+        };
         Ok(self.0.extensions.get::<OwnMesh>().ok_or_else(none)?.0.wait().clone())
     }
 }

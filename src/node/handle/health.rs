@@ -62,7 +62,13 @@ pub(super) async fn liveness(
         (true, format!("all {} threads respond", arbiters.len()))
     } else {
         let ok = matches!(&answers[..], [true, true, tenants @ ..] if tenants.contains(&true));
-        (ok, format!("threads that did not respond within {ANSWER_LIMIT:?}: {}", silent.join(", ")))
+        (
+            ok,
+            format!(
+                "these threads did not respond within {ANSWER_LIMIT:?} and may be blocked: {}",
+                silent.join(", ")
+            ),
+        )
     };
     HealthReport::from_iter([HealthCheck { name: "arbiters", ok, reason }])
 }
@@ -70,7 +76,7 @@ pub(super) async fn liveness(
 /// Returns whether the `mesh` check of readiness passes, and why.
 pub(super) fn membership(is_isolated: bool, joined: bool, seeds: usize) -> (bool, &'static str) {
     if is_isolated {
-        (true, "no other member responds; jobs still run through the store")
+        (true, "no other node responds, but this node can still fetch and run jobs from the store")
     } else if joined {
         (true, "joined the mesh")
     } else if seeds == 0 {

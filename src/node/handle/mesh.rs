@@ -267,8 +267,8 @@ impl Mesh {
     /// Supplies a shared value that was declared with
     /// [`data_later`](crate::MeshBuilder::data_later).
     ///
-    /// A second value of the same type replaces the first for attempts that start afterwards.
-    /// Values supplied with [`data`](crate::MeshBuilder::data) are never replaced.
+    /// If you call this again with a value of the same type, attempts that start afterwards receive
+    /// the new value. Values supplied with [`data`](crate::MeshBuilder::data) are never replaced.
     pub fn provide<T: Send + Sync + 'static>(&self, value: T) {
         if let Some(late) = self.0.late.upgrade() {
             // What it replaces is dropped outside of the lock.
@@ -524,9 +524,9 @@ impl Mesh {
     /// Pauses a queue on all nodes. Returns `false` if the queue was already paused.
     ///
     /// No further job of the queue starts until [`resume_queue`](Self::resume_queue) is called,
-    /// even if nodes restart. New jobs are still accepted. Jobs that are running, or are already
-    /// marked as started, continue. Jobs that were enqueued without a queue name belong to the
-    /// queue `default`.
+    /// even if nodes restart. New jobs are still accepted. Running jobs continue, and a job that a
+    /// node was just about to run (already marked as started in the store) still runs. Jobs that
+    /// were enqueued without a queue name belong to the queue `default`.
     ///
     /// # Errors
     ///
@@ -745,8 +745,8 @@ impl Mesh {
 
     /// Returns the number of jobs in this node's deque (its local run queue) for each tenant.
     ///
-    /// Tenants have the same labels as in a [`Sample`]. The result is empty if the node has
-    /// stopped.
+    /// As in a [`Sample`], at most 64 tenants are listed by name, and the rest are combined under
+    /// `other`. The result is empty if the node has stopped.
     #[doc(alias = "queue_depth")]
     pub async fn depths(&self) -> ByName<u64> {
         let tenants = self.0.wired.deque.send(ReadDepths).await.unwrap_or_default();
@@ -806,9 +806,9 @@ impl Mesh {
     /// The node then [shuts down](Self::shutdown). The node also shuts down if the server exits by
     /// itself.
     ///
-    /// `deadline` limits both steps together. The server may use at most half of it, so that a
-    /// client that never disconnects cannot use up the time of running jobs. A second signal stops
-    /// both immediately.
+    /// `deadline` is the total time for stopping the server and then the node. The server gets at
+    /// most half of it, so that running jobs have time to finish even if a client never
+    /// disconnects. A second signal stops the server and the node immediately.
     ///
     /// Disable the server's own signal handling. Otherwise the server may stop the actix `System`
     /// first, which aborts every running handler.

@@ -16,7 +16,7 @@ use crate::node::handle::sample::Sample;
 /// Time for an actor to answer. The page of a node that is stuck goes on without.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
-/// One member of the mesh, as another node sees it.
+/// The state, load and round-trip time of one member of the mesh, as observed by a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MemberView {
     /// Whether the member is considered alive, suspected or gone.
@@ -28,7 +28,7 @@ pub struct MemberView {
 }
 
 impl MemberView {
-    /// Returns all members as this node sees them.
+    /// Returns all members of the mesh by node id, as the node `mesh` sees them.
     pub async fn all(mesh: &Mesh) -> BTreeMap<NodeId, Self> {
         let asked = async { tokio::join!(mesh.loads(), mesh.round_trips()) };
         let (loads, round_trips) = timeout(ANSWER_LIMIT, asked).await.unwrap_or_default();
@@ -51,7 +51,7 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// Takes a reading of this node.
+    /// Reads the current metrics and queue depths of the node `mesh`.
     pub async fn of(mesh: &Mesh) -> Self {
         let depths = timeout(ANSWER_LIMIT, mesh.depths()).await.unwrap_or_default();
         Self { sample: mesh.sample(), depths }

@@ -248,8 +248,8 @@ async fn end_actor(actor: Running) -> bool {
         tracing::error!(
             actor = name,
             runbook = "docs/RUNBOOK.md#blocked-thread",
-            "an actor did not stop in time because its thread is blocked; continuing to stop the \
-             node without it",
+            "an actor did not stop in time because its thread is blocked; the shutdown continues \
+             without waiting for that actor",
         );
     }
     ended

@@ -116,13 +116,14 @@ pub enum StartError {
         /// The gossip address of the other node.
         holder: SocketAddr,
     },
-    /// Every seed refused this node because it belongs to a different mesh or has incompatible
-    /// settings.
+    /// Every seed (a node configured as an entry point to the mesh) rejected this node, because the
+    /// two belong to different meshes or have incompatible settings.
     #[error("seed {seed}: {reason}")]
     SeedRefused {
         /// The first seed that refused the node.
         seed: String,
-        /// How the seed differs from this node.
+        /// A description of the mismatch between the seed and this node, such as a different mesh
+        /// name.
         reason: String,
     },
     /// The node's passes (shared-memory calls to worker processes) could not be set up.

@@ -22,8 +22,9 @@ use crate::passes::memory::progress::PassProgress;
 /// A handle for submitting passes (shared-memory calls to worker processes) and collecting their
 /// results.
 ///
-/// Get one from `Passes::client`. Clones refer to the same client, which leaves the pass directory
-/// when the last clone is dropped.
+/// Get one from `Passes::client`. Clones refer to the same client. When the last clone is dropped,
+/// the client detaches from the pass directory (the shared-memory files that clients and workers
+/// communicate through).
 ///
 /// # Examples
 ///
@@ -178,11 +179,11 @@ impl PassClient {
         self.0.start_collector().map_err(JoinError::Thread)
     }
 
-    /// Writes a pass into a slot without submitting it, so that the caller learns its id before it
-    /// can complete.
+    /// Writes a pass into a shared-memory slot without submitting it yet. This lets the caller
+    /// record the pass's id before a worker can complete the pass.
     ///
     /// Once the pass is submitted, its completion goes to the callback set by
-    /// [`route_to`](Self::route_to), or to the next [`poll`](Self::poll) if there is none.
+    /// [`route_to`](Self::route_to), or, if no callback is set, to the next [`poll`](Self::poll).
     ///
     /// # Errors
     ///
@@ -201,12 +202,12 @@ impl PassClient {
         Ok(PreparedBatch { shared: &self.0, slots: self.0.write_all(passes)? })
     }
 
-    /// Returns a poller that collects replies on the calling thread, in place of the collector
-    /// thread.
+    /// Returns a poller that collects replies on the calling thread, instead of on the client's
+    /// background thread.
     ///
-    /// This lowers latency for short passes, because a spinning worker can reply faster than the
-    /// collector thread wakes up. Returns `None` if another poller or a [`call`](Self::call) is
-    /// active, or if recent inline polling mostly found nothing.
+    /// This lowers the latency of short passes, which can finish in less time than the background
+    /// thread needs to wake up. Returns `None` if another poller exists, if a [`call`](Self::call)
+    /// is in progress, or if recent pollers rarely found a reply.
     pub fn poll_inline(&self) -> Option<InlinePoller> {
         InlinePoller::new(&self.0)
     }
@@ -214,9 +215,10 @@ impl PassClient {
     /// Calls `each` with every available completion of a [submitted](Self::submit) pass, and
     /// returns their number.
     ///
-    /// Frequent polling slows the workers down, so it is limited. A poll returns nothing if it
-    /// comes within 2 microseconds of the previous poll and a pass was submitted in between. With
-    /// 64 or more passes in flight, a poll may first spin for up to 10 microseconds.
+    /// Polling too often slows the workers down, so this method throttles itself in two ways. If
+    /// you poll, submit a pass and poll again within 2 microseconds, the second poll returns 0
+    /// without checking. With 64 or more passes in flight, a poll may busy-wait for up to 10
+    /// microseconds before it checks.
     ///
     /// Passes complete in submission order if one thread submitted them with the same priority and
     /// one worker ran them. This does not apply to passes that were cancelled, rerun, or inherited

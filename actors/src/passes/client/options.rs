@@ -12,15 +12,17 @@ use super::pass::Completion;
 pub struct ClientOptions {
     /// The client's name, at most 48 bytes. Defaults to the empty string.
     ///
-    /// If a named client dies, the next client with the same name inherits its replies. The replies
-    /// of an unnamed client are discarded.
+    /// If a named client dies, the next client that joins with the same name receives the replies
+    /// that the dead client had not collected. If an unnamed client dies, its uncollected replies
+    /// are discarded.
     pub name: String,
     /// How long a pass waits for a live worker that can run its closure. After this time, the pass
     /// completes with [`PassOutcome::NoWorker`](super::pass::PassOutcome::NoWorker). Defaults to 5
     /// seconds.
     pub no_worker_after: Duration,
-    /// How long the client keeps replies inherited from a previous client with the same name,
-    /// measured from when it joins. Defaults to 60 seconds.
+    /// How long this client has to collect the replies that an earlier client with the same name
+    /// left uncollected. The time starts when this client joins the pass directory. Defaults to 60
+    /// seconds.
     ///
     /// Replies not collected by then with [`poll`](super::PassClient::poll) or
     /// [`recv`](super::PassClient::recv) are dropped and counted as orphaned.

@@ -27,8 +27,8 @@ pub struct Pass<'a> {
     pub closure: ClosureId,
     /// The closure's arguments, at most the directory's payload size (64 KiB by default).
     pub args: Cow<'a, [u8]>,
-    /// A caller-defined value that is returned with the pass's completion. It is preserved if
-    /// another client inherits the reply. Defaults to 0.
+    /// A caller-defined value that is returned with the pass's completion. If the submitting client
+    /// dies, the client that takes over its replies receives the same tag. Defaults to 0.
     pub tag: u64,
     /// The priority of the pass. Defaults to [`Priority::High`].
     pub priority: Priority,
@@ -39,8 +39,9 @@ pub struct Pass<'a> {
     pub attempts: u8,
     /// The time limit for one attempt. Defaults to no limit.
     ///
-    /// When the limit is exceeded, a watchdog kills the worker's whole *process*, and the attempt
-    /// counts as a worker death. A watchdog never kills its own process.
+    /// When the limit is exceeded, a watchdog (the actor that monitors workers) kills the worker's
+    /// whole *process*. The pass is then retried if it has attempts left. A watchdog never kills
+    /// the process that it runs in, so only a watchdog in another process can enforce the limit.
     pub deadline: Option<Duration>,
     /// The distributed trace that the pass belongs to, if any.
     pub trace: Option<TraceContext>,
@@ -126,8 +127,8 @@ pub enum PassOutcome<'a> {
     TooLong(u64),
     /// No worker that can run the closure appeared within the client's `no_worker_after` limit.
     ///
-    /// A dead worker still counts as present until a watchdog reclaims it, which takes
-    /// milliseconds.
+    /// A worker that has died still counts as available until a watchdog detects its death, which
+    /// takes milliseconds.
     NoWorker,
     /// The pass was cancelled before a worker claimed it.
     Cancelled,
@@ -181,7 +182,10 @@ pub enum PassError {
     #[error("the closure panicked: {0}")]
     Panicked(String),
     /// The worker running the pass died on every allowed attempt.
-    #[error("the pass is poisoned: its worker died on every allowed attempt")]
+    #[error(
+        "the pass was abandoned as poisoned because the worker process died on every allowed \
+         attempt to run it; check whether the closure crashes its process"
+    )]
     Poisoned,
     /// The result exceeded the directory's payload size. Contains the result's size in bytes.
     #[error(
@@ -190,14 +194,18 @@ pub enum PassError {
     )]
     TooLong(u64),
     /// No live worker has registered the closure.
-    #[error("no live worker has registered the closure; start a worker that does")]
+    #[error(
+        "no running worker process has the closure that this pass calls; start a worker that \
+         registers it"
+    )]
     NoWorker,
     /// The pass was cancelled before a worker claimed it.
     #[error("the pass was cancelled")]
     Cancelled,
     /// The pass's slot held invalid data.
     #[error(
-        "the pass's slot holds invalid data: another program may have written to the pass file"
+        "the pass's data in shared memory is corrupt; another program may have written to the \
+         pass file"
     )]
     Unreadable,
     /// The client has stopped.

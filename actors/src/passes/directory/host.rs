@@ -45,7 +45,10 @@ pub enum JoinError {
         rows: u32,
     },
     /// Locking the directory's lock file failed.
-    #[error("cannot lock an entry for {role} in the pass directory's lock file: {source}")]
+    #[error(
+        "cannot register as one of the pass directory's {role}, because locking the directory's \
+         lock file failed: {source}"
+    )]
     Lock {
         /// The kind of entry that was being locked: `workers` or `clients`.
         role: &'static str,
@@ -156,7 +159,7 @@ impl PassHost {
         PassSnapshot::take(&self.ring, &self.locks)
     }
 
-    /// Returns the low-level view of the shared memory.
+    /// Returns a low-level view of the data structures in the directory's shared-memory file.
     #[inline(always)]
     pub fn ring(&self) -> &Arc<PassRing> {
         &self.ring
@@ -276,8 +279,8 @@ impl PassHost {
     /// Registers a client called `name` in a row of the client table, and returns the client's
     /// slots.
     ///
-    /// The row of a dead client with the same name is preferred, then an unused row, then the row
-    /// of any other dead client.
+    /// If a dead client had the same name, the new client takes over its row. Otherwise it takes an
+    /// unused row or, if there is none, the row of any dead client.
     ///
     /// # Errors
     ///
@@ -354,7 +357,8 @@ impl PassHost {
         }
     }
 
-    /// Returns the index of a client's entry in the heartbeat table.
+    /// Returns the index of `client`'s heartbeat counter in the shared-memory table that holds the
+    /// heartbeats of all workers and clients.
     pub fn client_beat(&self, client: ClientIndex) -> usize {
         self.ring.layout().geometry.workers as usize + usize::from(client.0)
     }

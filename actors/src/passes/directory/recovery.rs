@@ -23,8 +23,8 @@ use crate::runtime::driver::Driver;
 /// Options for the watchdog that reclaims the passes of dead workers and clients.
 #[derive(Clone, Copy, Debug)]
 pub struct ReclaimerOptions {
-    /// How long a heartbeat may stall before the watchdog checks the process's lock to see whether
-    /// it is dead. Defaults to 300 ms.
+    /// How long a worker or client may go without a heartbeat before the watchdog checks whether it
+    /// has died. The check tests whether it still holds its file lock. Defaults to 300 ms.
     pub grace: Duration,
     /// How long the replies of a dead client are kept for a new client with the same name. Defaults
     /// to 60 seconds.
@@ -55,18 +55,20 @@ pub struct ReclaimReport {
     pub joined: Vec<WorkerSeen>,
     /// The workers that died or left since the previous scan.
     pub lost: Vec<WorkerSeen>,
-    /// The number of workers and clients whose locks were checked.
+    /// The number of workers and clients whose file locks were tested to find out whether they are
+    /// still alive.
     pub probed: u32,
     /// The passes that were requeued because their worker died.
     pub requeued: Vec<PassId>,
     /// The passes that failed permanently because their worker died during their last attempt.
     pub poisoned: Vec<PassId>,
-    /// The number of waiting passes that were missing from the workers' queue and were added to it
-    /// again.
+    /// The number of submitted passes that were missing from the queue in which workers look for
+    /// work, and that the watchdog put back in that queue.
     pub rehinted: u32,
     /// The number of clients that were found dead.
     pub clients_lost: u32,
-    /// The number of replies to dead clients that were dropped because no client collected them.
+    /// The number of replies that were dropped because their client had died and no new client
+    /// collected them.
     pub orphaned: u32,
     /// The workers whose process was killed because a pass exceeded its deadline.
     pub killed: Vec<WorkerSeen>,

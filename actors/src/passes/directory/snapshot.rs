@@ -42,9 +42,9 @@ pub struct PassSnapshot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Presence {
-    /// The worker or client is alive: it holds its lock.
+    /// The worker or client is alive. It still holds the file lock that it took when it joined.
     Alive,
-    /// The worker or client is dead: its lock is free. The next watchdog to notice reclaims its
+    /// The worker or client has died, which released its file lock. A watchdog will recover its
     /// passes.
     Dead,
     /// The client has exited. Its passes keep running, and the next client with the same name
@@ -68,7 +68,8 @@ impl Presence {
 pub struct WorkerSnapshot {
     /// The worker's index in the directory's table of workers.
     pub worker: WorkerIndex,
-    /// A number that distinguishes this worker from other workers that have had the same index.
+    /// A number that tells this worker apart from others that used the same worker index at a
+    /// different time. An index is reused after its worker exits.
     pub epoch: u64,
     /// The worker's name.
     pub name: String,
@@ -109,7 +110,8 @@ pub struct RunningPass {
 pub struct ClientSnapshot {
     /// The client's index in the directory's table of clients.
     pub client: ClientIndex,
-    /// A number that distinguishes this client from other clients that have had the same index.
+    /// A number that tells this client apart from others that used the same client index at a
+    /// different time. An index is reused after its client exits.
     pub epoch: u64,
     /// The client's name.
     pub name: String,
@@ -160,7 +162,8 @@ pub struct PassCounters {
     pub requeued: u64,
     /// The number of passes whose worker died on every allowed attempt.
     pub poisoned: u64,
-    /// The number of replies that a client inherited from a previous client with the same name.
+    /// The number of replies that a client left uncollected and that a later client with the same
+    /// name took over.
     pub adopted: u64,
     /// The number of replies that were dropped because no client collected them.
     pub orphaned: u64,

@@ -40,8 +40,8 @@ pub enum OpenError {
     },
     /// The existing pass file has a different geometry than the one requested.
     #[error(
-        "{} was created with {found:?}, but {asked:?} was requested; request the same geometry or \
-         use another directory",
+        "the pass file {} was created with the sizes {found:?}, but this process requested \
+         {asked:?}; request the same sizes (the geometry) or use another directory",
         path.display()
     )]
     Geometry {
@@ -73,8 +73,8 @@ pub enum OpenError {
         /// The user id of the owner.
         uid: u32,
     },
-    /// The lock file was not created for this pass file, so it cannot be used to detect which
-    /// processes are alive.
+    /// The lock file was deleted or replaced after the shared-memory file was created. Without the
+    /// original lock file, there is no way to detect which processes are alive.
     #[error(
         "{} was removed while processes had it open; stop every process that uses the directory, \
          then remove {FILE_NAME} too",
@@ -84,7 +84,8 @@ pub enum OpenError {
         /// The path of the lock file.
         path: PathBuf,
     },
-    /// The pass file has a different boot id but is still in use, probably by another machine.
+    /// The shared-memory file is in use, but was not created since this machine last booted.
+    /// Another machine is probably using the same directory.
     #[error(
         "{} is in use by a process with a different boot id, probably on another machine; choose \
          a directory that machines do not share",
@@ -110,7 +111,7 @@ pub enum OpenError {
          limit; close one first"
     )]
     TooMany,
-    /// The directory has no current pass file to inspect.
+    /// The directory has no shared-memory file to inspect, or only a stale one.
     #[error("cannot read the pass directory {}: {missing}", path.display())]
     Nothing {
         /// The path of the directory.

@@ -19,8 +19,8 @@ use crate::passes::memory::ring::PassRing;
 /// The arguments and context that a closure receives for one pass.
 #[derive(Clone, Copy, Debug)]
 pub struct PassCall<'a> {
-    /// The arguments, borrowed from shared memory. They are not mapped in a child that the closure
-    /// forks.
+    /// The arguments, borrowed from shared memory. If the closure forks a child process, the child
+    /// cannot read them, because it does not inherit the shared memory.
     pub args: &'a [u8],
     /// The id of the pass.
     pub pass: PassId,
@@ -32,8 +32,8 @@ pub struct PassCall<'a> {
     pub fencing_token: u64,
     /// The registry that contains the closure.
     pub registry: &'a PassRegistry,
-    /// An opaque reference to the pass's slot. It is public so that a `PassCall` can be copied with
-    /// different arguments.
+    /// An opaque reference to the pass's slot. The field is public only so that you can build a
+    /// copy of a `PassCall` that has different `args`.
     pub place: PassPlace<'a>,
 }
 
@@ -113,7 +113,8 @@ impl fmt::Debug for Registered {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RegisterError {
-    /// Another closure has the same id, because it has the same name or a name with the same hash.
+    /// A registered closure already has this id. Ids are hashes of names, so this happens if two
+    /// closures have the same name, or if their names hash to the same value.
     #[error(
         "closure {id} ({name:?}) has the same id as the registered closure {by:?}; unregister that closure, or choose another name"
     )]

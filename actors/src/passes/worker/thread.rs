@@ -184,8 +184,8 @@ fn advertise(ring: &PassRing, worker: WorkerIndex, registry: &PassRegistry) {
                 closure = %closure.name,
                 %id,
                 runbook = "docs/RUNBOOK.md#pass-closures",
-                "the pass directory has reached its limit of {PASS_CLOSURES_MAX} closures; \
-                 clients will see no worker for this closure",
+                "cannot register this closure because the pass directory already has the maximum \
+                 of {PASS_CLOSURES_MAX} closures; calls to it will find no worker",
             ),
         }
     }

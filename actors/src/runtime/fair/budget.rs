@@ -15,9 +15,9 @@ pub struct Budget {
     pub steps: u32,
     /// The maximum duration of a turn. Defaults to 100 microseconds.
     ///
-    /// The clock is checked between steps, but only every eighth step when steps are very short. A
-    /// turn can therefore overrun by one step, or by up to eight if its steps suddenly become
-    /// slower.
+    /// The elapsed time is checked after each step (one message or one poll), so a turn can exceed
+    /// the limit by one step. While steps are very short, the time is checked only after every
+    /// eighth step, so a turn can exceed the limit by up to eight steps.
     pub time: Duration,
 }
 

@@ -10,9 +10,10 @@ use tokio::task::coop::{has_budget_remaining, poll_proceed};
 /// A future or stream that consumes its task's cooperative budget. Created by
 /// [`ChargedExt::charged`].
 ///
-/// Normally only tokio's own sockets, channels and timers consume the budget. Other work does not,
-/// so a task that does a lot of processing can monopolize its thread. Once the budget is exhausted,
-/// this wrapper returns `Pending` until the task has yielded.
+/// Tokio gives each task a budget of operations, and makes the task yield when the budget runs out.
+/// Normally only tokio's own sockets, channels and timers consume it, so a task that does other
+/// work can monopolize its thread. This wrapper makes any future or stream consume the budget too.
+/// When the budget runs out, the wrapper returns `Pending` so that the task yields.
 ///
 /// # Examples
 ///
@@ -33,7 +34,8 @@ pub trait ChargedExt: Sized {
     /// Consumes `cost` units of the task's budget for each poll of a future, or each item of a
     /// stream.
     ///
-    /// A task has 128 units per turn. For comparison, a socket read costs one unit.
+    /// Tokio lets a task spend 128 units before the task has to yield. For comparison, a socket
+    /// read costs one unit.
     fn charged(self, cost: u32) -> Charged<Self> {
         Charged { inner: Box::pin(self), cost }
     }

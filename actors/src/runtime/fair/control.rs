@@ -123,8 +123,8 @@ pub struct TurnStats {
     pub messages_max: u64,
     /// The duration of the longest turn.
     pub longest: Duration,
-    /// How long the first message of the latest turn waited in the mailbox, accurate to a few
-    /// milliseconds.
+    /// How long the first message that the actor handled in its most recent turn had waited in the
+    /// mailbox. Accurate to a few milliseconds.
     pub queue_age: Duration,
     /// The largest `queue_age` seen so far.
     pub queue_age_max: Duration,

@@ -29,8 +29,8 @@ impl<K: Clone + Ord + Hash + Unpin + Send + Sync + fmt::Debug + 'static> TenantK
 /// Options for a [`FairExecutor`].
 #[derive(Clone)]
 pub struct ExecutorOptions<K = Tenant> {
-    /// The time that a tenant of weight 1 gets per round, from 1 microsecond to 1 second. Defaults
-    /// to 100 microseconds.
+    /// The time slice that a tenant with weight 1 gets in each round of round-robin scheduling.
+    /// Must be between 1 microsecond and 1 second. Defaults to 100 microseconds.
     pub quantum: Duration,
     /// How long the executor runs futures before it yields to the thread's timers, sockets and
     /// actors. Defaults to [`Budget::default`].
@@ -87,10 +87,11 @@ pub enum Refused {
 
 /// A single-threaded executor that shares its thread's time fairly among tenants.
 ///
-/// It schedules tenants by deficit round robin over the time that their polls take. A tenant cannot
-/// increase its share with more futures, more messages or longer polls. A mostly idle tenant runs
-/// right after the current turn, however busy the others are. A single poll cannot be preempted,
-/// but its full duration is charged to its tenant.
+/// Tenants take turns, and each is charged for the time spent polling its futures (deficit round
+/// robin). A tenant therefore cannot increase its share with more futures, more messages or longer
+/// polls. When a mostly idle tenant gets work, it runs as soon as the current turn ends, however
+/// busy the other tenants are. A single poll cannot be preempted, but its full duration is charged
+/// to its tenant.
 ///
 /// The executor is cheap to clone. After the last clone is dropped, its futures keep running until
 /// they complete or the thread's runtime stops.

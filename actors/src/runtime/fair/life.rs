@@ -18,8 +18,8 @@ use crate::runtime::guard::guarded;
 /// The limit on how often a supervised actor is restarted after panics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restarts {
-    /// The maximum number of restarts per [`Self::within`]. One more panic stops the actor.
-    /// Defaults to 10.
+    /// The maximum number of restarts in the time window [`Self::within`]. If the actor panics
+    /// again in that window, it is stopped instead of restarted. Defaults to 10.
     pub max: u32,
     /// The length of the window in which restarts are counted. Defaults to 60 seconds.
     pub within: Duration,

@@ -14,10 +14,11 @@ use super::crowd::Crowd;
 /// A set of futures that share one scheduling budget, such as the connections of one tenant.
 ///
 /// The set is a stream of the futures' outputs, in completion order. It polls only futures that
-/// were woken, in the order in which they were woken. Each poll also consumes one unit of tokio's
-/// cooperative budget. When that budget or the set's own [`Budget`] is spent, the set yields to
-/// timers, sockets and other tasks. A tenant therefore gains nothing by opening more connections,
-/// and 2,000 futures that wake at once delay other tasks by only one turn.
+/// were woken, in the order in which they were woken. The set yields to timers, sockets and other
+/// tasks when it has spent its own [`Budget`] or tokio's cooperative budget, of which each poll
+/// consumes one unit. The limit applies to the whole set, so a tenant gets no extra time by opening
+/// more connections. Even if 2,000 futures wake at once, other tasks wait only until one budget is
+/// spent.
 ///
 /// In contrast, `FuturesUnordered` keeps polling every woken future after the cooperative budget is
 /// exhausted, even though their sockets can then only return `Pending`.

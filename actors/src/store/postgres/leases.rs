@@ -164,9 +164,13 @@ async fn identify(tx: &mut Tx<'_>, Identify { mesh }: &Identify) -> Result<Store
             step!("SELECT id, mesh FROM meshwork.store"),
         ])
         .await?;
-    let row = rows
-        .first()
-        .ok_or_else(|| StoreError::Failed("the table meshwork.store is empty".into()))?;
+    let row = rows.first().ok_or_else(|| {
+        StoreError::Failed(
+            "the table meshwork.store is empty, but it must contain the row that identifies this \
+             store"
+                .into(),
+        )
+    })?;
     let (id, known): (i64, String) = (row.try_get(0)?, row.try_get(1)?);
     if known != *mesh {
         return Err(StoreError::OtherMesh(known).into());
@@ -236,7 +240,9 @@ fn lease(row: &Row) -> Result<LeaseRow, Trouble> {
             process: row.try_get(5)?,
         })
     };
-    read().map_err(|e| StoreError::Failed(format!("a lease cannot be read: {e}")).into())
+    read().map_err(|e| {
+        StoreError::Failed(format!("cannot decode the database row of a node's lease: {e}")).into()
+    })
 }
 
 /// Answers the claims of jobs that somebody has cancelled.

@@ -50,8 +50,8 @@ pub struct PostgresOptions {
     pub connections: usize,
     /// Whether to create a missing schema and migrate an older one. Defaults to `true`.
     ///
-    /// Set this to `false` in a read-only tool, because a migration locks out nodes of older
-    /// versions.
+    /// Set this to `false` in a read-only tool, because nodes that run an older version of meshwork
+    /// cannot use the database after a migration.
     pub upgrade: bool,
     /// How many node crashes and lease expiries a running job survives before it is marked as dead.
     pub crash_rule: CrashRule,

@@ -94,9 +94,10 @@ impl Reads {
                         Err(failed(&place, &format!("no response within {limit:?}")))
                     })
                 }
-                Err(TryAcquireError::NoPermits) => {
-                    Err(StoreError::Busy(format!("{READS_MAX} reads are already pending")))
-                }
+                Err(TryAcquireError::NoPermits) => Err(StoreError::Busy(format!(
+                    "{READS_MAX} reads are already waiting for the database, which is the \
+                         limit; try again later"
+                ))),
                 Err(TryAcquireError::Closed) => Err(StoreError::Stopped),
             };
             asked.answer(answer);
@@ -182,7 +183,9 @@ pub(super) fn progress(row: &Row, at: usize) -> Result<Option<Progress>, RowErro
 /// The state of a row: what is claimed and has started runs.
 pub(super) fn state(number: i16, has_started: bool) -> Result<JobState, RowError> {
     let state = u8::try_from(number).ok().and_then(JobState::from_number);
-    match state.ok_or_else(|| format!("invalid job state {number}"))? {
+    match state.ok_or_else(|| {
+        format!("the row's state column holds {number}, which is not a known job state")
+    })? {
         JobState::Claimed if has_started => Ok(JobState::Running),
         state => Ok(state),
     }

@@ -68,7 +68,8 @@ impl Starts {
             tracing::warn!(
                 jobs,
                 runbook = "docs/RUNBOOK.md#claims-recovered",
-                "marked jobs as not started because the database connection broke before their start was confirmed",
+                "the database connection broke while jobs were being marked as started, so they \
+                 did not run; they are now marked as not started and will run later",
             );
         }
     }

@@ -70,7 +70,7 @@ pub enum Durability {
     Normal,
 }
 
-/// Why a file cannot be used as a store. Nothing was changed in it.
+/// The error returned when a file cannot be opened as a SQLite store. The file is left unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
@@ -88,13 +88,14 @@ pub enum OpenError {
         _0.display()
     )]
     PermissionDenied(PathBuf),
-    /// It is no SQLite database.
+    /// The file is not a SQLite database.
     #[error("{} is not a SQLite database; name another file, or move this one away", _0.display())]
     NotSqlite(PathBuf),
-    /// It is a SQLite database with something else in it.
+    /// The file is a SQLite database, but not a meshwork store.
     #[error("{} is a SQLite database, but not a meshwork store; name another file", _0.display())]
     NotMeshwork(PathBuf),
-    /// A newer meshwork wrote it.
+    /// The database was written by a newer version of meshwork, whose schema this version does not
+    /// support.
     #[error(
         "{} has schema version {found}, but this meshwork supports only up to {known}; use the \
          newer meshwork that wrote it",
@@ -102,7 +103,8 @@ pub enum OpenError {
     )]
     #[allow(missing_docs, reason = "named in the message")]
     Newer { path: PathBuf, found: u32, known: u32 },
-    /// An older meshwork wrote it, and it is to stay as it is.
+    /// The database has the schema of an older version of meshwork, and the `upgrade` option is
+    /// turned off.
     #[error(
         "{} has schema version {found}, but this meshwork needs {known}; use the same meshwork \
          version as your nodes, or start a node of this version to upgrade the file",
@@ -110,14 +112,14 @@ pub enum OpenError {
     )]
     #[allow(missing_docs, reason = "named in the message")]
     Older { path: PathBuf, found: u32, known: u32 },
-    /// Another program kept it locked all the time.
+    /// Another program kept the database locked until the wait for the lock timed out.
     #[error(
         "{} is still locked by another program after {waited:?}; stop that program or try again",
         path.display()
     )]
     #[allow(missing_docs, reason = "named in the message")]
     Locked { path: PathBuf, waited: Duration },
-    /// It cannot be opened for another reason.
+    /// The file cannot be opened, for a reason that no other variant covers.
     #[error("cannot open {}: {reason}", path.display())]
     #[allow(missing_docs, reason = "named in the message")]
     Failed { path: PathBuf, reason: String },

@@ -49,8 +49,9 @@ pub enum LeaseConfigError {
     Term(Duration),
     /// Too little of the term is left to the holder.
     #[error(
-        "only {valid:?} of the {term:?} lease term is usable after allowing for clock drift and \
-         the safety margin, but at least two thirds of the term must be usable; use a longer term"
+        "the lease term of {term:?} is too short: after subtracting the margins for clock drift \
+         and safety, {valid:?} remains, and at least two thirds of the term must remain; use a \
+         longer term"
     )]
     TooLittleLeft {
         /// The term.

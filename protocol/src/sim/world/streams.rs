@@ -39,7 +39,9 @@ impl World {
         let refused = |text: &str| DialError::Unreachable(text.to_string());
         let (after, event) = match (addr, receiver) {
             (None, _) => {
-                let error = DialError::Unresolved("no such name".to_string());
+                let error = DialError::Unresolved(
+                    "the host name is unknown (simulated DNS failure)".to_string(),
+                );
                 (Duration::ZERO, Event::Answered { stream: id, answer: Err(error) })
             }
             (_, Some(to)) if self.network.is_open(host, to) && self.network.is_open(to, host) => {
