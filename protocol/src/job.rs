@@ -565,7 +565,7 @@ pub enum Recorded {
     /// The job's node stopped, crashed or lost its lease during an attempt, and the job is not
     /// allowed another attempt. The handler may have done none, some or all of its work.
     Interrupted {
-        /// A description of the interruption.
+        /// The error message that the store recorded when the job's last attempt was interrupted.
         error: String,
         /// The number of attempts that may have started.
         attempts: u32,

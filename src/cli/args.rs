@@ -287,7 +287,7 @@ pub(crate) struct NodeArgs {
     #[command(flatten)]
     pub(crate) http: HttpArgs,
 
-    /// Show the passes (shared-memory calls to worker processes) of this directory on the web page
+    /// Pass directory to monitor on the web page (passes are shared-memory calls to worker processes)
     #[arg(long, value_name = "DIR", requires = "http")]
     pub(crate) http_passes: Option<PathBuf>,
 

@@ -195,8 +195,8 @@ impl MeshBuilder {
 
     /// Registers a synchronous handler with the given options.
     ///
-    /// The handler runs on a pool of [`blocking_threads`](Self::blocking_threads) threads, which
-    /// tenants share according to the time they use.
+    /// The handler runs on a pool of [`blocking_threads`](Self::blocking_threads) threads. When
+    /// tenants compete for the pool, thread time is divided fairly among them.
     ///
     /// A synchronous function cannot be interrupted. If an attempt times out or the node loses its
     /// lease, the attempt counts as finished, but the function keeps running, possibly at the same

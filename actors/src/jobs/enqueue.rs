@@ -73,9 +73,11 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
 
 /// A request to enqueue one job, and a builder for the job's options.
 ///
-/// Pass it to `Mesh::enqueue`, or send it as a message to the actor at `Mesh::deque`. The reply is
-/// a [`Ticket`]. The job's id is generated when the request is created, so enqueueing is
-/// idempotent: if the reply is lost, send a clone of the request, and the job is not stored twice.
+/// Pass it to `Mesh::enqueue`, or send it to the actor address that `Mesh::deque` returns. The
+/// reply is a [`Ticket`].
+///
+/// The job's id is generated when the request is created, so enqueueing is idempotent:
+/// if the reply is lost, send a clone of the request, and the job is not stored twice.
 ///
 /// # Ordering
 ///
@@ -99,8 +101,8 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
 /// | `key`, `unique`, `serial` | up to 256 bytes | none | `KeyTooLong` |
 /// | `tenant`, `queue` | 1 to 64 bytes of visible text | `default` | `BadName` |
 /// | `priority` | any `i16` | 0 | |
-/// | `max_attempts` | 1 or more | the handler's option on the accepting node (5) | `NoAttempts` |
-/// | `timeout` | 1 ms or more | the handler's option (15 minutes) | `NoTime` |
+/// | `max_attempts` | 1 or more | set by the handler's `JobOptions` on the node that accepts the job, or else 5 | `NoAttempts` |
+/// | `timeout` | 1 ms or more | set by the handler's `JobOptions`, or else 15 minutes | `NoTime` |
 /// | jobs per batch | up to 65,536 | | `BatchTooLarge` |
 /// | `after`, in total per batch | up to 131,072 jobs | none | `TooManyPrerequisites` |
 ///

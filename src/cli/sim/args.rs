@@ -37,11 +37,11 @@ pub(crate) struct SimArgs {
     #[arg(long, value_name = "SHARE", default_value = "0", allow_negative_numbers = true, value_parser = share::<90>)]
     pub(crate) loss: f64,
 
-    /// Fraction of members whose process stalls repeatedly, for up to 20 periods each time
+    /// Fraction of members whose process stalls repeatedly, for up to 20 protocol periods each time
     #[arg(long, value_name = "SHARE", default_value = "0", allow_negative_numbers = true, value_parser = share::<90>)]
     pub(crate) stalled: f64,
 
-    /// Fraction of members that are short of CPU time, and sometimes process messages up to 40 periods late
+    /// Fraction of members that are short of CPU time, and sometimes process messages up to 40 protocol periods late
     #[arg(long, value_name = "SHARE", default_value = "0", allow_negative_numbers = true, value_parser = share::<90>)]
     pub(crate) lagging: f64,
 

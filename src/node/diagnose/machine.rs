@@ -53,7 +53,10 @@ pub(super) fn status_socket() -> Option<Finding> {
     let reason = usable(there, 0).err()?;
     Some(Severity::Warning.of(
         "files",
-        format!("cannot create the socket for `meshwork status`: {reason}, or set XDG_RUNTIME_DIR"),
+        format!(
+            "cannot create the socket for `meshwork status`: {reason}. \
+             To use a different directory, set XDG_RUNTIME_DIR"
+        ),
     ))
 }
 

@@ -84,7 +84,7 @@ pub enum OpenError {
         /// The path of the lock file.
         path: PathBuf,
     },
-    /// The shared-memory file is in use, but was not created since this machine last booted.
+    /// The shared-memory file is in use, but was not created on this machine since its last boot.
     /// Another machine is probably using the same directory.
     #[error(
         "{} is in use by a process with a different boot id, probably on another machine; choose \
