@@ -93,15 +93,38 @@ pub(crate) const ROLES: &[Named<Role>] = &[
 /// Two lines of its slot go there and back. So do that of 8 hints, and that of a turn's completions; a pass that is alone
 /// has a line of hints to itself, and needs no completion.
 fn lines_of_a_pass() {
-    for (depth, transfers, locked_client) in [("512", 4.25..=4.5, 2.5), ("1", 6.0..=6.0, 5.2)] {
-        let directory = tempfile::tempdir().unwrap();
-        let words = [directory.path().to_str().unwrap(), depth];
-        let counts = transfers::count(&mut harness::command("both sides", &words));
-        println!("{depth} in flight: {counts:?}");
-        assert!(transfers.contains(&counts.transfers));
-        assert!((2.0..=locked_client).contains(&counts.locked_client));
-        assert!((3.0..=3.2).contains(&counts.locked_worker));
-    }
+    let cases = [("512", 4.25..=4.5, 2.5), ("1", 6.0..=6.0, 5.2)];
+    std::thread::scope(|scope| {
+        for ((depth, transfers, locked_client), cpu) in
+            cases.into_iter().zip(cpus().into_iter().cycle())
+        {
+            scope.spawn(move || {
+                pin_to(cpu);
+                let directory = tempfile::tempdir().unwrap();
+                let words = [directory.path().to_str().unwrap(), depth];
+                let counts = transfers::count(&mut harness::command("both sides", &words));
+                println!("{depth} in flight: {counts:?}");
+                assert!(transfers.contains(&counts.transfers));
+                assert!((2.0..=locked_client).contains(&counts.locked_client));
+                assert!((3.0..=3.2).contains(&counts.locked_worker));
+            });
+        }
+    });
+}
+
+/// Returns the CPUs that this thread may run on.
+fn cpus() -> Vec<usize> {
+    let allowed = sched_getaffinity(Pid::from_raw(0)).unwrap();
+    (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu).unwrap()).collect()
+}
+
+/// Pins this thread, and the processes that it starts, to one CPU.
+///
+/// A tracer and its tracee alternate at every step. On one CPU that is several times faster than waking another.
+fn pin_to(cpu: usize) {
+    let mut one = CpuSet::new();
+    one.set(cpu).unwrap();
+    sched_setaffinity(Pid::from_raw(0), &one).unwrap();
 }
 
 struct Operation {
@@ -725,8 +748,7 @@ fn position(pid: Pid) -> u64 {
 
 /// Steps through an operation on every processor, each with a directory of its own.
 fn run(operation: &'static Operation) {
-    let allowed = sched_getaffinity(Pid::from_raw(0)).unwrap();
-    let cpus: Vec<_> = (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu).unwrap()).collect();
+    let cpus = cpus();
     let shares = cpus.len();
     let threads: Vec<_> = (0..)
         .zip(cpus)
@@ -757,11 +779,8 @@ const KILLS_DEFAULT: usize = 3_000;
 
 /// Kills victims after every `shares`-th number of steps.
 fn step_through(operation: &Operation, share: usize, shares: usize, cpu: usize) -> Scene {
-    // Victims inherit both. They and the test take turns on one processor, which is faster than to
-    // wake another; and one victim's instructions are where another's are.
-    let mut one = CpuSet::new();
-    one.set(cpu).unwrap();
-    sched_setaffinity(Pid::from_raw(0), &one).unwrap();
+    pin_to(cpu);
+    // Victims inherit this, so that their instructions are all at the same addresses.
     personality::set(personality::get().unwrap() | Persona::ADDR_NO_RANDOMIZE).unwrap();
     let mut scene = Scene::new();
     let trace = scene.try_victim(operation, 0, Trace::record);

@@ -44,8 +44,15 @@ async fn a_flood_from_one_address_is_dropped_before_it_is_read() {
     let [mut flood, other] = [(); 2].map(|()| cluster.attacker(Keyring::default()));
     let good = flood.ping();
     eventually("it is over its rate", async || {
-        (0..200).for_each(|_| drop(flood.udp.send(&good)));
-        cluster.sum(|it| it.datagrams_over_rate) > 0
+        // The pace is set here, because the pauses of `eventually` grow until the flood would be under the limit.
+        for _ in 0..100 {
+            (0..200).for_each(|_| drop(flood.udp.send(&good)));
+            if cluster.sum(|it| it.datagrams_over_rate) > 0 {
+                return true;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(2)).await;
+        }
+        false
     })
     .await;
     let received = cluster.sum(|it| it.datagrams_received);

@@ -70,7 +70,7 @@ async fn with_a_token_nothing_is_shown_without_it_and_guesses_are_limited() {
     for (flags, words) in [
         ("--http 192.0.2.1:80", "--http-token-file"),
         ("--http 127.0.0.1:0 --http-host http://a/", "--http-host"),
-        ("--http 8080", "--http: 8080"),
+        ("--http 8080", "--http: cannot serve the dashboard on 8080"),
         (
             "--http 127.0.0.1:0 --http-token-file token",
             "--http-token-file: token: there is no such file",
