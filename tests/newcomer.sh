@@ -8,8 +8,9 @@ target=$(realpath "${CARGO_TARGET_DIR:-$repo/target}")
 scratch=$(mktemp -d)
 trap 'kill -KILL $(jobs -p) 2>/dev/null || true; rm -rf "$scratch"' EXIT
 unset "${!MESHWORK_@}"
-export CARGO_TARGET_DIR=$target/newcomer CARGO_PROFILE_DEV_DEBUG=0 XDG_RUNTIME_DIR=$scratch PATH=$target/debug:$PATH
+export CARGO_TARGET_DIR=$target/newcomer CARGO_PROFILE_DEV_DEBUG=0 XDG_RUNTIME_DIR=$scratch/run PATH=$target/debug:$PATH
 cd "$scratch"
+mkdir run
 ln -s "$repo" meshwork
 
 fail() { echo "newcomer: $*" >&2; tail -n 20 "$scratch"/*.log >&2; exit 1; }
