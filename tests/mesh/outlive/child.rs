@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use meshwork::prelude::*;
 use meshwork_test_support::role;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde::{Deserialize, Serialize};
 
 use super::common::node;
@@ -67,6 +67,11 @@ impl ChildNode {
     pub(crate) fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(self.process.id().cast_signed()).unwrap();
         kill_process(pid, signal).unwrap();
+    }
+
+    /// Blocks until a `SIGSTOP` has stopped every thread of the process.
+    pub(crate) fn await_stop(&self) {
+        waitpid(Some(Pid::from_child(&self.process)), WaitOptions::UNTRACED).unwrap();
     }
 
     /// Ends it as a crash would.

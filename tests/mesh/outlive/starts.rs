@@ -169,6 +169,8 @@ pub(crate) fn stop_between_writes(child: &ChildNode, database: &Path) {
     let database = rusqlite::Connection::open(database).unwrap();
     loop {
         child.signal(Signal::STOP);
+        // The signal takes effect later. Until then, the child could still take the write lock.
+        child.await_stop();
         match database.execute_batch("BEGIN IMMEDIATE; ROLLBACK") {
             Ok(()) => return,
             Err(_) => child.signal(Signal::CONT),
