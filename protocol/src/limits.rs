@@ -259,6 +259,11 @@ pub const OVERLOAD_WINDOW: Duration = Duration::from_millis(100);
 /// per second.
 pub const NUDGE_PAUSE: Duration = Duration::from_millis(2);
 
+/// The minimum interval between two announcements of jobs that were enqueued by SQL. Jobs that are
+/// committed in between are not announced, because PostgreSQL serialises the commits of all
+/// transactions that send a notification.
+pub const ANNOUNCE_EVERY: Duration = Duration::from_millis(100);
+
 /// The timeout for each step of a node's shutdown. Handlers and passes have until the caller's
 /// deadline instead.
 pub const STOP_STEP_LIMIT: Duration = Duration::from_secs(5);

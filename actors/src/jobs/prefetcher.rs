@@ -19,6 +19,7 @@ use actix::prelude::*;
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::job::ClaimedJob;
 use meshwork_protocol::jobs::deque::Source;
+use meshwork_protocol::jobs::nudge::Notice;
 use meshwork_protocol::jobs::prefetch::{self, ClaimFailed, Effect, Input};
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::{ClaimDue, NextDue, Release, StoreResult, Upcoming};
@@ -169,8 +170,10 @@ impl Actor for Prefetcher {
         let (me, notices) = (ctx.address(), self.setup.notices.take());
         actix_rt::spawn(async move {
             let Some(mut notices) = notices else { return };
-            while let Some(nudge) = notices.next().await {
-                me.do_send(Nudged(nudge));
+            while let Some(notice) = notices.next().await {
+                if let Notice::Nudge(nudge) | Notice::Announced { nudge, .. } = notice {
+                    me.do_send(Nudged(nudge));
+                }
             }
         });
     }

@@ -7,7 +7,7 @@
 use crate::runtime::fair::FairContext;
 use actix::prelude::*;
 use meshwork_protocol::id::StoreId;
-use meshwork_protocol::jobs::nudge::Nudge;
+use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::store::{Apply, CrashRule, JobTable, Request, StoreError, StoreTime};
 use tokio::sync::mpsc;
 
@@ -25,7 +25,7 @@ pub struct MemoryStore {
     ahead_ms: u64,
     closed: bool,
     /// To who listens for jobs that become due by the end of others.
-    notices: Option<mpsc::Sender<Nudge>>,
+    notices: Option<mpsc::Sender<Notice>>,
 }
 
 impl MemoryStore {
@@ -81,7 +81,7 @@ where
             && let Some(notices) = &self.notices
         {
             // Where some wait to be read, one more says nothing new.
-            let _ = notices.try_send(Nudge::now(priority));
+            let _ = notices.try_send(Notice::Nudge(Nudge::now(priority)));
         }
         MessageResult(answer)
     }

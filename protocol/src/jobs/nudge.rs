@@ -1,7 +1,8 @@
-//! The content of a nudge, which notifies a node that the store has jobs for it.
+//! Nudges, which notify a node that the store has jobs for it, and the notices that a store sends.
 
 use std::time::Duration;
 
+use crate::id::NodeId;
 use crate::time::micros;
 use crate::wire::datagram::Body;
 
@@ -37,4 +38,26 @@ impl Nudge {
         let (priority, due_in) = (self.priority.max(other.priority), self.due_in.min(other.due_in));
         Self { priority, due_in }
     }
+}
+
+/// A notification from a store to its node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// The store has jobs for this node.
+    Nudge(Nudge),
+    /// The store has jobs for another node, which has to be nudged by datagram.
+    For(NodeId, Nudge),
+    /// A job was enqueued by SQL, and more may follow unannounced for
+    /// [`ANNOUNCE_EVERY`](crate::limits::ANNOUNCE_EVERY).
+    Announced {
+        /// The job's affinity, if it has one.
+        node: Option<NodeId>,
+        /// The job's priority and delay.
+        nudge: Nudge,
+        /// A number that is the same for all listeners and varies between announcements.
+        ticket: u64,
+    },
+    /// Whether announcements reach this node. They do not behind a connection pooler, or while the
+    /// connection is down.
+    Listening(bool),
 }

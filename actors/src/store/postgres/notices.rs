@@ -9,7 +9,7 @@ use actix_rt::time::sleep;
 use futures_util::future::{Either, select};
 use meshwork_protocol::backoff::backoff;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::jobs::nudge::Nudge;
+use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -52,7 +52,7 @@ pub(super) fn listen(options: PostgresOptions, node: NodeId) -> Notices {
 async fn connected(
     options: &PostgresOptions,
     node: &NodeId,
-    sender: &mpsc::Sender<Nudge>,
+    sender: &mpsc::Sender<Notice>,
 ) -> Result<(), String> {
     macro_rules! heard {
         ($tls:expr) => {{
@@ -65,7 +65,7 @@ async fn connected(
                         && let Some(nudge) = nudge(notice.payload(), node)
                     {
                         // Where some wait to be read, one more says nothing new.
-                        let _ = sender.try_send(nudge);
+                        let _ = sender.try_send(Notice::Nudge(nudge));
                     }
                 }
                 Ok(())
@@ -82,10 +82,10 @@ async fn connected(
     }
 }
 
-async fn listening(client: Client, sender: &mpsc::Sender<Nudge>) -> Result<(), String> {
+async fn listening(client: Client, sender: &mpsc::Sender<Notice>) -> Result<(), String> {
     client.batch_execute("LISTEN meshwork").await.map_err(|e| explain(&e))?;
     // For what came while nobody listened.
-    let _ = sender.try_send(Nudge::now(i16::MIN));
+    let _ = sender.try_send(Notice::Nudge(Nudge::now(i16::MIN)));
     sender.closed().await;
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use meshwork_protocol::id::{HandlerName, NodeId, Owner};
-use meshwork_protocol::jobs::nudge::Nudge;
+use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::store::claims::ClaimTurns;
 use meshwork_protocol::store::{CrashRule, StoreError, StoreTime};
 use rusqlite::{Connection, ErrorCode, OptionalExtension, ffi};
@@ -54,7 +54,7 @@ pub(super) struct Database {
     last_checkpoint: Cell<Option<Instant>>,
     failures: Throttle,
     /// To who listens for jobs that become due by the end of others.
-    notices: Option<mpsc::Sender<Nudge>>,
+    notices: Option<mpsc::Sender<Notice>>,
 }
 
 /// Seqs of nodes and of handlers by name: rows of these are never removed. Emptied when a transaction is undone,
@@ -82,7 +82,7 @@ pub(super) struct Tx<'a> {
     seqs: &'a RefCell<Seqs>,
     pub(super) queues: &'a RefCell<Queues>,
     last_start: &'a Cell<i64>,
-    notices: Option<&'a mpsc::Sender<Nudge>>,
+    notices: Option<&'a mpsc::Sender<Notice>>,
 }
 
 impl Database {
@@ -335,7 +335,7 @@ impl Tx<'_> {
     pub(super) fn released(&self, priority: i16) {
         if let Some(notices) = self.notices {
             // Where some wait to be read, one more says nothing new.
-            let _ = notices.try_send(Nudge::now(priority));
+            let _ = notices.try_send(Notice::Nudge(Nudge::now(priority)));
         }
     }
 
