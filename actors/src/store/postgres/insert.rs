@@ -7,9 +7,10 @@ use meshwork_protocol::trace::TraceContext;
 use tokio_postgres::GenericClient;
 use uuid::Uuid;
 
-use super::inserts::{after_ms, at_ms};
-use super::place::explain;
-use super::rows::{job_id, millis, uuid};
+use super::connect::explain;
+use super::rows::{after_ms, at_ms, job_id, millis, uuid};
+use super::schema::in_schema;
+use super::step::step;
 
 const INSERT: &str = "
     SELECT meshwork.enqueue(
@@ -32,6 +33,7 @@ const LATEST_MS: i64 = 1 << 47;
 /// [`StoreError::Failed`], when the server refuses; the transaction is of no use then, but for a rollback.
 pub async fn insert(
     client: &impl GenericClient,
+    schema: &str,
     affinity: &NodeId,
     spec: &JobSpec,
 ) -> Result<JobId, StoreError> {
@@ -39,38 +41,8 @@ pub async fn insert(
     let (retry, terms) = (spec.overrides.retry, &spec.terms);
     let expires_in = terms.expires.map(|expires| after_ms(expires).unwrap_or(0));
     let expires_at = terms.expires.and_then(at_ms);
-    let inserted = client
-        .query_one(
-            INSERT,
-            &[
-                &spec.handler.as_str(),
-                &&*spec.arguments,
-                &spec.key.as_deref(),
-                &spec.tenant.as_str(),
-                &spec.priority,
-                &held(at_ms(spec.due)),
-                &held(after_ms(spec.due)),
-                &i64::from(spec.max_attempts),
-                &uuid(&spec.id),
-                &affinity.as_str(),
-                &spec.pinned,
-                &retry.map(|retry| millis(retry.backoff)),
-                &retry.map(|retry| millis(retry.backoff_max)),
-                &spec.overrides.timeout.map(millis),
-                &spec.origin.as_str(),
-                &terms.at_most_once,
-                &held(expires_at),
-                &held(expires_in.filter(|_| expires_at.is_none())),
-                &terms.unique.as_deref(),
-                &terms.serial.as_deref(),
-                &terms.trace.as_ref().map(TraceContext::traceparent),
-                &terms.trace.as_ref().map(TraceContext::tracestate),
-                &after(terms, true),
-                &after(terms, false),
-                &terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str),
-            ],
-        )
-        .await;
+    let enqueue = step!(INSERT, spec.handler.as_str(), &*spec.arguments, spec.key.as_deref(), spec.tenant.as_str(), spec.priority, held(at_ms(spec.due)), held(after_ms(spec.due)), i64::from(spec.max_attempts), uuid(&spec.id), affinity.as_str(), spec.pinned, retry.map(|retry| millis(retry.backoff)), retry.map(|retry| millis(retry.backoff_max)), spec.overrides.timeout.map(millis), spec.origin.as_str(), terms.at_most_once, held(expires_at), held(expires_in.filter(|_| expires_at.is_none())), terms.unique.as_deref(), terms.serial.as_deref(), terms.trace.as_ref().map(TraceContext::traceparent), terms.trace.as_ref().map(TraceContext::tracestate), after(terms, true), after(terms, false), terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str));
+    let inserted = client.query_typed_one(&in_schema(INSERT, schema), &enqueue.parameters()).await;
     let id = inserted.and_then(|row| row.try_get(0));
     id.map(job_id).map_err(|e| StoreError::Failed(explain(&e)))
 }

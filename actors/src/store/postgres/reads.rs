@@ -1,57 +1,40 @@
-//! Read-only requests. Each uses its own pooled connection, so a slow read does not delay writes.
+//! The requests that only read, except for the listings of jobs.
 
-use std::future::Future;
-use std::sync::Arc;
 use std::time::Duration;
 
-use actix_rt::time::timeout;
+use actix_rt::time::Instant;
 use meshwork_protocol::handlers::HandlerSet;
-use meshwork_protocol::id::{FencingToken, HandlerName};
+use meshwork_protocol::id::{FencingToken, HandlerName, QueueName};
 use meshwork_protocol::job::{Cause, Claim, JobState};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::limits::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::rules::outcome;
 use meshwork_protocol::store::{
-    ClaimsOf, CountJobs, Counts, HandlersOf, JobRow, Lookup, NextDue, PrerequisitePage,
-    ReadPrerequisites, Request, StoreError, StoreResult, Unserved, UnservedHandler, Upcoming,
+    ClaimsOf, CountJobs, Counts, HandlersOf, JobRow, ListQueues, Lookup, NextDue, PrerequisitePage,
+    QueueStatus, ReadPrerequisites, Request, StoreResult, Unserved, UnservedHandler, Upcoming,
 };
-use tokio::sync::{Semaphore, TryAcquireError};
 use tokio_postgres::Row;
-use tokio_postgres::types::ToSql;
 
-use super::lane::Pending;
-use super::place::{Place, explain};
+use super::link::Link;
 use super::rows::{RowError, job_id, number, unsigned, uuid};
-use crate::store::limits::READS_MAX;
+use super::session::{Access, Session, Tries};
+use super::step::{Step, step};
+use super::task::Task;
 
-pub(super) const CLAIMS_OF: &str = "
+const CLAIMS_OF: &str = "
     SELECT s.id, s.token FROM meshwork.job_states s
     WHERE s.owner = (SELECT n.seq FROM meshwork.nodes n WHERE n.id = $1 AND n.generation = $2)
         AND s.state = 2 AND s.started IS NULL ORDER BY s.seq";
-pub(super) const LOOKUP: &str = "
+const LOOKUP: &str = "
     SELECT s.id, s.state, s.started IS NOT NULL, s.attempts, s.error, s.result, s.cause,
         s.progress
     FROM unnest($1::uuid[]) WITH ORDINALITY u(id, nth) JOIN meshwork.job_states s ON s.id = u.id
     ORDER BY u.nth";
-pub(super) const PREREQUISITES: &str = "
+const PREREQUISITES: &str = "
     SELECT s.id, s.state, s.started IS NOT NULL, s.attempts, s.error, s.result, s.cause, s.progress, p.nth
     FROM meshwork.prerequisites p JOIN meshwork.job_states s ON s.id = p.other
     WHERE p.job = $1 AND p.nth >= $2::bigint ORDER BY p.nth LIMIT $3";
-pub(super) const NEXT_DUE: &str = "
-    SELECT min((
-        SELECT s.due_ms FROM meshwork.job_states s
-        WHERE s.state IN (0, 5) AND s.handler = h.handler AND s.due_by = 0 ORDER BY s.due_ms LIMIT 1
-    )) - min(c.unix_ms), min((
-        SELECT s.due_ms FROM meshwork.job_states s
-        WHERE s.state IN (0, 5) AND s.handler = h.handler AND s.due_by = 1 ORDER BY s.due_ms LIMIT 1
-    )) - min(c.steady_ms), max((
-        SELECT s.priority FROM meshwork.job_states s
-        WHERE s.state = 1 AND s.handler + 0 = h.handler ORDER BY s.priority DESC LIMIT 1
-    ))
-    FROM meshwork.nodes n JOIN meshwork.handlers_of_sets h ON h.digest = n.handlers
-    CROSS JOIN meshwork.clock() c
-    WHERE n.id = $1 AND h.handler <> ALL (ARRAY(SELECT handler FROM meshwork.paused_handlers))";
-pub(super) const UNSERVED: &str = "
+const UNSERVED: &str = "
     SELECT h.name, sum((
         SELECT count(*) FROM meshwork.job_states s WHERE s.state = 1 AND s.handler + 0 = h.seq
     ) + (
@@ -60,82 +43,80 @@ pub(super) const UNSERVED: &str = "
     FROM meshwork.handlers h WHERE NOT EXISTS (
         SELECT FROM meshwork.handlers_of_sets s WHERE s.digest = ANY ($1::bigint[]) AND s.handler = h.seq
     ) GROUP BY h.name ORDER BY h.name";
+/// Counts the waiting jobs of each lane. Only in a shared lane does it have to read their queues.
+const QUEUES: &str = "
+    SELECT queue, sum(waiting)::bigint, max(since_ms) FROM (
+        SELECT h.queue, (
+            SELECT count(*) FROM meshwork.job_states s WHERE s.state = 1 AND s.handler + 0 = h.seq
+        ) + (
+            SELECT count(*) FROM meshwork.job_states s WHERE s.state IN (0, 5) AND s.handler = h.seq
+        ) AS waiting, NULL::bigint AS since_ms
+        FROM meshwork.handlers h WHERE h.queue <> ''
+        UNION ALL SELECT w.queue, 1, NULL FROM meshwork.handlers h CROSS JOIN LATERAL (
+            SELECT s.queue FROM meshwork.job_states s WHERE s.state = 1 AND s.handler + 0 = h.seq
+            UNION ALL SELECT s.queue FROM meshwork.job_states s WHERE s.state IN (0, 5) AND s.handler = h.seq OFFSET 0
+        ) w WHERE h.queue = ''
+        UNION ALL SELECT queue, 0, since_ms FROM meshwork.paused
+    ) queues
+    GROUP BY queue HAVING sum(waiting) > 0 OR max(since_ms) IS NOT NULL ORDER BY queue";
 
-/// A request that changes nothing.
+/// A request that is one query. It also works on a standby.
 pub(super) trait Read: Request {
-    fn sql(&self) -> &'static str;
-
-    fn values(&self) -> Vec<Box<dyn ToSql + Sync + '_>>;
+    fn query(&self) -> Step<'_>;
 
     fn response(&self, rows: &[Row]) -> Result<Self::Response, RowError>;
 }
 
-/// The entrance to the pool.
-#[derive(Clone)]
-pub(super) struct Reads {
-    place: Place,
-    in_flight: Arc<Semaphore>,
-}
-
-impl Reads {
-    pub(super) fn new(place: Place) -> Self {
-        Self { place, in_flight: Arc::new(Semaphore::new(READS_MAX)) }
-    }
-
-    /// Answers a read, when the future is done; or refuses it.
-    pub(super) fn start<R: Read>(&self, asked: Pending<R>) -> impl Future<Output = ()> + use<R> {
-        let Self { place, in_flight } = self.clone();
-        async move {
-            let answer = match in_flight.try_acquire() {
-                Ok(_permit) => {
-                    let limit = place.options().busy_wait;
-                    let read = timeout(limit, read(&place, &asked.request)).await;
-                    read.unwrap_or_else(|_| {
-                        Err(failed(&place, &format!("no response within {limit:?}")))
-                    })
-                }
-                Err(TryAcquireError::NoPermits) => Err(StoreError::Busy(format!(
-                    "{READS_MAX} reads are already waiting for the database, which is the \
-                         limit; try again later"
-                ))),
-                Err(TryAcquireError::Closed) => Err(StoreError::Stopped),
-            };
-            asked.answer(answer);
-        }
-    }
-
-    /// Lets nothing more in, and returns when all is answered.
-    pub(super) async fn close(&self) {
-        let all = self.in_flight.acquire_many(READS_MAX as u32).await;
-        self.in_flight.close();
-        drop(all);
-        self.place.pool().close();
+impl<R: Read> Task for R {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<R::Response> {
+        let rows = read(session, deadline, &self.query()).await?;
+        let unreadable = |error| format!("a row cannot be read: {error}");
+        self.response(&rows).map_err(|error| session.database.failed(unreadable(error)))
     }
 }
 
-async fn read<R: Read>(place: &Place, request: &R) -> StoreResult<R::Response> {
-    let client = place.pool().get().await.map_err(|e| failed(place, &e.to_string()))?;
-    let rows = async {
-        let statement = client.prepare_cached(request.sql()).await?;
-        let values = request.values();
-        let values: Vec<&(dyn ToSql + Sync)> = values.iter().map(|value| &**value).collect();
-        client.query(&statement, &values).await
-    };
-    let rows = rows.await.map_err(|e| failed(place, &explain(&e)))?;
-    request.response(&rows).map_err(|e| failed(place, &format!("a row cannot be read: {e}")))
+async fn read(session: &mut Session, deadline: Instant, query: &Step<'_>) -> StoreResult<Vec<Row>> {
+    // The server gives up first, so that the connection stays usable.
+    let limit = || deadline.saturating_duration_since(Instant::now()) * 9 / 10;
+    let read = async |link: &Link, _| link.read(query, limit()).await;
+    session.run(&mut Tries::new(Access::Read, deadline), read).await
 }
 
-fn failed(place: &Place, reason: &str) -> StoreError {
-    StoreError::Failed(format!("{}: {reason}", place.options()))
+impl Task for NextDue {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Upcoming> {
+        let upcoming = async |link: &Link, _| {
+            let (epoch, memory) = (link.database.epoch(), link.database.memory());
+            let sql = "SELECT * FROM meshwork.upcoming($1, $2, $3)";
+            let row = link.call(step!(sql, epoch, self.node.as_str(), memory)).await?;
+            let due_in_ms: Option<i64> = row.try_get(0)?;
+            let due_in = due_in_ms.map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
+            Ok(Upcoming { due_in, highest: row.try_get(1)? })
+        };
+        // The function checks the epoch, as writes do.
+        session.run(&mut Tries::new(Access::Idempotent, deadline), upcoming).await
+    }
+}
+
+impl Read for ListQueues {
+    fn query(&self) -> Step<'_> {
+        step!(QUEUES)
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Vec<QueueStatus>, RowError> {
+        let status = |row: &Row| {
+            Ok(QueueStatus {
+                queue: QueueName::new(row.try_get::<_, &str>(0)?)?,
+                waiting: unsigned(row.try_get(1)?)?,
+                paused_ms: row.try_get::<_, Option<i64>>(2)?.map(unsigned).transpose()?,
+            })
+        };
+        rows.iter().map(status).collect()
+    }
 }
 
 impl Read for ClaimsOf {
-    fn sql(&self) -> &'static str {
-        CLAIMS_OF
-    }
-
-    fn values(&self) -> Vec<Box<dyn ToSql + Sync + '_>> {
-        vec![Box::new(self.owner.node.as_str()), Box::new(number(self.owner.generation.0))]
+    fn query(&self) -> Step<'_> {
+        step!(CLAIMS_OF, self.owner.node.as_str(), number(self.owner.generation.0))
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<Claim>, RowError> {
@@ -150,12 +131,8 @@ impl Read for ClaimsOf {
 }
 
 impl Read for Lookup {
-    fn sql(&self) -> &'static str {
-        LOOKUP
-    }
-
-    fn values(&self) -> Vec<Box<dyn ToSql + Sync + '_>> {
-        vec![Box::new(self.jobs.iter().map(uuid).collect::<Vec<_>>())]
+    fn query(&self) -> Step<'_> {
+        step!(LOOKUP, self.jobs.iter().map(uuid).collect::<Vec<_>>())
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<JobRow>, RowError> {
@@ -192,13 +169,9 @@ pub(super) fn state(number: i16, has_started: bool) -> Result<JobState, RowError
 }
 
 impl Read for ReadPrerequisites {
-    fn sql(&self) -> &'static str {
-        PREREQUISITES
-    }
-
-    fn values(&self) -> Vec<Box<dyn ToSql + Sync + '_>> {
+    fn query(&self) -> Step<'_> {
         let max = self.max.clamp(1, PREREQUISITES_PAGE_MAX) as i64;
-        vec![Box::new(uuid(&self.job)), Box::new(i64::from(self.from)), Box::new(max)]
+        step!(PREREQUISITES, uuid(&self.job), i64::from(self.from), max)
     }
 
     fn response(&self, rows: &[Row]) -> Result<PrerequisitePage, RowError> {
@@ -210,14 +183,10 @@ impl Read for ReadPrerequisites {
 }
 
 impl Read for CountJobs {
-    fn sql(&self) -> &'static str {
-        "
+    fn query(&self) -> Step<'_> {
+        step!("
         SELECT state, state = 2 AND started IS NOT NULL AS runs, count(*) FROM meshwork.job_states
-        GROUP BY state, runs"
-    }
-
-    fn values(&self) -> Vec<Box<dyn ToSql + Sync + '_>> {
-        Vec::new()
+        GROUP BY state, runs")
     }
 
     fn response(&self, rows: &[Row]) -> Result<Counts, RowError> {
@@ -229,33 +198,11 @@ impl Read for CountJobs {
     }
 }
 
-impl Read for NextDue {
-    fn sql(&self) -> &'static str {
-        NEXT_DUE
-    }
-
-    fn values(&self) -> Vec<Box<dyn ToSql + Sync + '_>> {
-        vec![Box::new(self.node.as_str())]
-    }
-
-    fn response(&self, rows: &[Row]) -> Result<Upcoming, RowError> {
-        let Some(row) = rows.first() else { return Ok(Upcoming::default()) };
-        let waits: [Option<i64>; 2] = [row.try_get(0)?, row.try_get(1)?];
-        let due_in = waits.into_iter().flatten().min();
-        let due_in = due_in.map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
-        Ok(Upcoming { due_in, highest: row.try_get(2)? })
-    }
-}
-
 impl Read for HandlersOf {
-    fn sql(&self) -> &'static str {
-        "
+    fn query(&self) -> Step<'_> {
+        step!("
         SELECT h.name FROM meshwork.handler_sets s JOIN meshwork.handlers h ON h.seq = s.handler
-        WHERE s.digest = $1"
-    }
-
-    fn values(&self) -> Vec<Box<dyn ToSql + Sync + '_>> {
-        vec![Box::new(number(self.digest.0))]
+        WHERE s.digest = $1", number(self.digest.0))
     }
 
     fn response(&self, rows: &[Row]) -> Result<Option<HandlerSet>, RowError> {
@@ -267,12 +214,8 @@ impl Read for HandlersOf {
 }
 
 impl Read for Unserved {
-    fn sql(&self) -> &'static str {
-        UNSERVED
-    }
-
-    fn values(&self) -> Vec<Box<dyn ToSql + Sync + '_>> {
-        vec![Box::new(self.by.iter().map(|digest| number(digest.0)).collect::<Vec<_>>())]
+    fn query(&self) -> Step<'_> {
+        step!(UNSERVED, self.by.iter().map(|digest| number(digest.0)).collect::<Vec<_>>())
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<UnservedHandler>, RowError> {

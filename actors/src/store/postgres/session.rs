@@ -1,577 +1,379 @@
-//! One of the store's own connections, with transactions that survive reconnection.
+//! One of the store's three connections, which reconnects and repeats requests until their deadline.
 //!
-//! Invariant: the caller learns the true outcome of its transaction. If the connection breaks
-//! before the commit is sent, the server rolls back and the transaction is retried. If it breaks
-//! afterwards, the session asks the server whether the commit succeeded before it replies.
+//! Invariant: a request succeeds only if the server has confirmed its commit on this attempt. If a
+//! reply is lost, the request is repeated, and the repetition reports what the first attempt did.
+//! The repetition commits too, so its success also proves that the first commit is durable and has
+//! reached the synchronous standbys.
 
-use std::borrow::Cow;
-use std::collections::HashMap;
+use std::convert::Infallible;
 use std::error::Error as _;
-use std::future::poll_fn;
-use std::pin::{Pin, pin};
-use std::task::Poll;
+use std::future::pending;
+use std::io;
 use std::time::Duration;
-use std::{fmt, io};
 
-use actix_rt::time::{Instant, Timeout, sleep, timeout};
-use futures_util::future::{MaybeDone, maybe_done};
+use actix_rt::time::{Instant, sleep, sleep_until};
 use meshwork_protocol::backoff::backoff;
-use meshwork_protocol::id::{HandlerName, NodeId};
-use meshwork_protocol::job::JobSpec;
-use meshwork_protocol::store::{HandlerQueue, StoreError, StoreResult};
-use tokio_postgres::error::SqlState;
-use tokio_postgres::types::ToSql;
-use tokio_postgres::{Client, Row, Statement};
+use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::store::{StoreError, StoreResult};
+use tokio::time::timeout_at;
+use tokio_postgres::Error;
+use tokio_postgres::error::{Severity, SqlState};
 
-use super::place::{Place, explain, lock_ms, statement_ms};
-use crate::store::limits::{CONFLICTS_MAX, HASTY_LOCK_WAIT, RECONNECT_PAUSE, RECONNECT_PAUSE_MAX};
+use super::connect::explain;
+use super::database::Database;
+use super::link::{Link, Trouble};
+use super::schema::in_schema;
+use crate::store::limits::{CONFLICTS_MAX, RECONNECT_PAUSE, RECONNECT_PAUSE_MAX};
 
-/// A value for a statement.
-pub(super) type Param<'a> = Box<dyn ToSql + Sync + 'a>;
-
-/// A statement of the store's own, with its values.
-pub(super) struct Step<'a> {
-    pub(super) sql: &'static str,
-    pub(super) values: Vec<Param<'a>>,
+/// The purpose of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// Exchanges, which insert, claim, start and finish jobs.
+    Jobs,
+    /// Leases, notifications, quick reads, and inserts that may wait briefly for a lock.
+    Leases,
+    /// Large inserts and slow reads.
+    Bulk,
 }
 
-/// The statement `$sql` with these values.
-macro_rules! step {
-    ($sql:expr $(, $value:expr)* $(,)?) => {
-        $crate::store::postgres::session::Step { sql: $sql, values: vec![$(Box::new($value)),*] }
-    };
-}
-pub(super) use step;
-
-/// Why a transaction did not come to its end.
-#[derive(Debug)]
-pub(super) enum Trouble {
-    /// The server refused, or the connection is gone.
-    Postgres(tokio_postgres::Error),
-    /// The answer to the request: the transaction is undone.
-    Answer(StoreError),
-    /// What it had looked at has changed by now: it is done again.
-    Conflict,
+/// What a request does to the database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    /// A write that can be repeated if its reply is lost.
+    Idempotent,
+    /// A write that fails if its reply is lost.
+    Once,
 }
 
-impl From<tokio_postgres::Error> for Trouble {
-    fn from(e: tokio_postgres::Error) -> Self {
-        Self::Postgres(e)
-    }
-}
-
-impl From<StoreError> for Trouble {
-    fn from(e: StoreError) -> Self {
-        Self::Answer(e)
-    }
-}
-
-/// What a transaction may take.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Limits {
-    /// How much longer than others.
-    pub(super) longer: Duration,
-    /// It gives up soon where somebody else has locked what it needs.
+/// The attempts at one request.
+pub(super) struct Tries {
+    access: Access,
+    pub(super) deadline: Instant,
+    /// Whether to give up at the first lock timeout. Otherwise the request is tried again.
     pub(super) is_hasty: bool,
+    /// Whether an attempt may have been committed although it failed.
+    pub(super) is_in_doubt: bool,
+    /// Whether the last attempt failed because of another transaction's lock.
+    pub(super) was_held_up: bool,
+    conflicts: u32,
 }
 
-impl Limits {
-    /// For what can be done later as well.
-    pub(super) const HASTY: Self = Self { longer: Duration::ZERO, is_hasty: true };
-}
-
-/// A connection, made again when it breaks.
-pub(super) struct Session {
-    place: Place,
-    connection: Option<Connection>,
-    /// Connections since the last transaction that were not made, or were cut.
-    failures: u32,
-    /// The last transaction has failed because somebody was in its way for too long.
-    was_held_up: bool,
-    /// It is not known whether the last transaction was committed.
-    is_in_doubt: bool,
-}
-
-struct Connection {
-    client: Client,
-    /// Names the transaction and the server's end of the connection.
-    whoami: Statement,
-    statements: HashMap<&'static str, Statement>,
-    /// Since when their plans are kept.
-    planned: Instant,
-    /// The server's last crash before it, as [`CRASHED`] tells it.
-    crashed: i64,
-}
-
-/// A transaction, as the work in it sees it.
-pub(super) struct Tx<'a> {
-    pub(super) place: &'a Place,
-    pub(super) client: &'a Client,
-    statements: &'a mut HashMap<&'static str, Statement>,
-}
-
-/// What is known of a transaction whose commit was sent.
-struct Sent {
-    id: i64,
-    backend: i32,
-    /// The server's last crash before it.
-    crashed: i64,
-}
-
-impl fmt::Debug for Session {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Session").finish_non_exhaustive()
+impl Tries {
+    pub(super) fn new(access: Access, deadline: Instant) -> Self {
+        let (is_hasty, is_in_doubt, was_held_up) = (false, false, false);
+        Self { access, deadline, is_hasty, is_in_doubt, was_held_up, conflicts: 0 }
     }
+}
+
+pub(super) struct Session {
+    pub(super) database: Database,
+    role: Role,
+    link: Option<Link>,
+    /// The number of connections that have failed or broken since a request last succeeded.
+    failures: u32,
+    /// The last failure, and the end of the backoff after it.
+    outage: Option<(StoreError, Instant)>,
+    has_warned: bool,
 }
 
 impl Session {
-    pub(super) fn new(place: Place) -> Self {
-        Self { place, connection: None, failures: 0, was_held_up: false, is_in_doubt: false }
+    pub(super) fn new(database: Database, role: Role) -> Self {
+        let session =
+            Self { database, role, link: None, failures: 0, outage: None, has_warned: false };
+        session.publish(Err(session.database.failed("no connection has been made yet")));
+        session
     }
 
-    /// How long a request may wait.
-    pub(super) fn busy_wait(&self) -> Duration {
-        self.place.options().busy_wait
+    /// Returns the deadline of a request that begins now.
+    pub(super) fn deadline(&self) -> Instant {
+        Instant::now() + self.database.options().busy_wait
     }
 
-    /// After a transaction that failed, whether the server has said so.
     pub(super) fn is_connected(&self) -> bool {
-        self.connection.is_some()
+        self.link.is_some()
     }
 
-    /// The same, whether it had to wait for the locks of somebody else.
-    pub(super) fn was_held_up(&self) -> bool {
-        self.was_held_up
+    /// Runs `work` until it succeeds, fails permanently or misses its deadline. Its second argument
+    /// is `true` if an earlier attempt may have been committed.
+    pub(super) async fn run<T>(
+        &mut self,
+        tries: &mut Tries,
+        work: impl AsyncFn(&Link, bool) -> Result<T, Trouble>,
+    ) -> StoreResult<T> {
+        loop {
+            let link = self.ready(tries).await?;
+            let trouble = match timeout_at(tries.deadline, work(link, tries.is_in_doubt)).await {
+                Ok(Ok(value)) if self.confirm() => return Ok(value),
+                Ok(Ok(_)) => Trouble::Unreplicated,
+                Ok(Err(trouble)) => trouble,
+                Err(_) => Trouble::Timeout,
+            };
+            self.recover(trouble, tries).await?;
+        }
     }
 
-    /// The same, whether nobody can say what became of it.
-    pub(super) fn is_in_doubt(&self) -> bool {
-        self.is_in_doubt
-    }
-
-    /// Does `work` in one transaction and commits it. `work` may be called again.
-    ///
-    /// # Errors
-    /// What `work` answers; [`StoreError::Unusable`] when the server refuses a value, which it always will;
-    /// [`StoreError::Failed`] when the server refuses or stays away, and
-    /// [`StoreError::Gone`] when it has another database now. Nothing was changed then; unless the server stayed
-    /// away for so long after a commit that nobody can say.
+    /// Runs `work` in an explicit transaction, and commits it unless `work` has done so.
     pub(super) async fn transact<T>(
         &mut self,
-        work: impl AsyncFn(&mut Tx<'_>) -> Result<T, Trouble>,
+        access: Access,
+        deadline: Instant,
+        work: impl AsyncFn(&Link) -> Result<T, Trouble>,
     ) -> StoreResult<T> {
-        self.transact_within(Limits::default(), work).await
+        let transaction = async |link: &Link, is_repeat| {
+            link.begin(is_repeat);
+            let value = work(link).await?;
+            if !link.has_sent_commit.get() {
+                link.commit(&[]).await?;
+            }
+            Ok(value)
+        };
+        self.run(&mut Tries::new(access, deadline), transaction).await
     }
 
-    /// The same, with limits of its own.
-    pub(super) async fn transact_within<T>(
-        &mut self,
-        Limits { longer, is_hasty }: Limits,
-        work: impl AsyncFn(&mut Tx<'_>) -> Result<T, Trouble>,
-    ) -> StoreResult<T> {
-        let wait = self.busy_wait() + longer;
-        let mut begin = Cow::Borrowed(BEGIN);
-        if !longer.is_zero() {
-            let limit = format!("; SET LOCAL statement_timeout = {}", statement_ms(wait));
-            begin.to_mut().push_str(&limit);
-        }
-        if is_hasty {
-            // With a short lease others give up sooner than that.
-            let limit = HASTY_LOCK_WAIT.as_millis().min(lock_ms(wait));
-            begin.to_mut().push_str(&format!("; SET LOCAL lock_timeout = {limit}"));
-        }
-        let deadline = Instant::now() + wait;
-        let mut conflicts = 0;
-        (self.was_held_up, self.is_in_doubt) = (false, false);
+    /// Forwards notifications while there is no request, and keeps a node's connections open.
+    ///
+    /// This method is cancel safe.
+    pub(super) async fn idle(&mut self) -> Infallible {
+        let stays_open = self.role != Role::Bulk && self.database.state().listener.is_some();
         loop {
-            self.connected(deadline).await?;
-            let Some(connection) = &mut self.connection else { continue };
-            let tried = attempt(&self.place, connection, &begin, &work);
-            let tried = timeout_at(deadline, tried).await;
-            let error = match tried {
-                Ok(Ok((value, sent))) => match self.commit(sent, deadline).await? {
-                    true => {
-                        self.served();
-                        return Ok(value);
-                    }
-                    false => continue,
-                },
-                Ok(Err(Trouble::Answer(answer))) => {
-                    self.undo(deadline).await;
-                    return Err(answer);
+            if let Some(link) = &mut self.link {
+                match link.connection.messages.recv().await {
+                    Some(message) => drop(link.receive(&message)),
+                    None => self.disconnect(self.database.failed("the connection was closed")),
                 }
-                Ok(Err(Trouble::Conflict)) if conflicts < CONFLICTS_MAX => {
-                    self.undo(deadline).await;
-                    conflicts += 1;
-                    continue;
+            } else if stays_open {
+                if let Some((_, until)) = self.outage {
+                    sleep_until(until).await;
                 }
-                Ok(Err(Trouble::Conflict)) => {
-                    self.undo(deadline).await;
-                    return Err(self.failed(format_args!(
-                        "the transaction repeatedly conflicted with concurrent transactions"
-                    )));
+                if let Err(trouble) = self.connect().await {
+                    let error = self.describe(trouble);
+                    self.warn(&error);
+                    self.disconnect(error);
                 }
-                Ok(Err(Trouble::Postgres(e))) => e,
-                Err(_) => {
-                    // The rest of its answers may still be on the way.
-                    self.connection = None;
-                    return Err(self.failed(format_args!("no response within {wait:?}")));
-                }
-            };
-            if is_cut(&error) {
-                self.cut(&error, deadline).await?;
-                continue;
+            } else {
+                pending::<()>().await;
             }
-            self.undo(deadline).await;
-            if is_without_tables(&error) {
-                let database = self.place.options();
-                return Err(StoreError::Gone(format!(
-                    "{database} no longer contains the meshwork schema"
-                )));
-            }
-            if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) {
-                self.was_held_up = true;
-                return Err(self.failed(format_args!(
-                    "timed out waiting for a lock that another transaction holds"
-                )));
-            }
-            if is_of_a_value(&error) {
-                return Err(StoreError::Unusable(format!(
-                    "PostgreSQL rejected a value: {}",
-                    explain(&error)
-                )));
-            }
-            if !is_conflict(&error) || conflicts >= CONFLICTS_MAX {
-                return Err(self.failed(format_args!("{}", explain(&error))));
-            }
-            conflicts += 1;
         }
     }
 
-    /// Has rows made for these nodes and handlers that have none, in transactions of their own: what others are
-    /// told of them stays so, whatever becomes of the work that names them.
-    pub(super) async fn know<'a>(
-        &mut self,
-        nodes: impl IntoIterator<Item = &'a NodeId>,
-        handlers: impl IntoIterator<Item = &'a HandlerName>,
-    ) -> StoreResult<()> {
-        let Some(new) = self.place.unknown(nodes, handlers) else { return Ok(()) };
-        self.learn(async |place, client| place.learn(client, &new).await).await
+    /// Returns a connection on which the request can run.
+    async fn ready(&mut self, tries: &mut Tries) -> StoreResult<&Link> {
+        loop {
+            let era = self.database.state().era;
+            self.link.take_if(|link| link.era != era || link.connection.client.is_closed());
+            if let Some((error, until)) = self.outage.as_ref().filter(|_| self.link.is_none()) {
+                if *until >= tries.deadline {
+                    return Err(error.clone());
+                }
+                sleep_until(*until).await;
+            }
+            if Instant::now() >= tries.deadline {
+                return Err(StoreError::Busy("timed out waiting for earlier requests".into()));
+            }
+            let prepared = timeout_at(tries.deadline, self.prepare(tries.access)).await;
+            let Err(trouble) = prepared.unwrap_or(Err(Trouble::Timeout)) else { break };
+            if let Some(link) = &self.link {
+                // Only the store's own bookkeeping was sent.
+                link.has_sent_commit.set(false);
+            }
+            self.recover(trouble, tries).await?;
+        }
+        self.link.as_ref().ok_or(StoreError::Stopped)
     }
 
-    /// The same for the queues of these jobs, whose handlers have rows.
-    pub(super) async fn know_queues<'a>(
-        &mut self,
-        jobs: impl IntoIterator<Item = &'a JobSpec>,
-    ) -> StoreResult<()> {
-        for job in jobs {
-            if !self.place.knows_queue(job) {
-                let of = HandlerQueue::of(job);
-                self.learn(async |place, client| place.learn_queue(client, of.clone()).await)
-                    .await?;
-            }
+    async fn prepare(&mut self, access: Access) -> Result<(), Trouble> {
+        if self.link.is_none() {
+            self.connect().await?;
+        }
+        let Some(link) = &mut self.link else { return Ok(()) };
+        link.drain();
+        link.has_sent_commit.set(false);
+        if access != Access::Read && !link.is_resumed {
+            link.resume().await?;
         }
         Ok(())
     }
 
-    async fn learn(
-        &mut self,
-        learn: impl AsyncFn(&Place, &Client) -> Result<(), tokio_postgres::Error>,
-    ) -> StoreResult<()> {
-        let deadline = Instant::now() + self.busy_wait();
-        self.was_held_up = false;
-        loop {
-            self.connected(deadline).await?;
-            let Some(Connection { client, .. }) = &self.connection else { continue };
-            match timeout_at(deadline, learn(&self.place, client)).await {
-                Ok(Ok(())) => {
-                    self.served();
-                    return Ok(());
-                }
-                Ok(Err(e)) if is_cut(&e) => self.cut(&e, deadline).await?,
-                Ok(Err(e)) => return Err(self.failed(format_args!("{}", explain(&e)))),
-                Err(_) => self.connection = None,
+    async fn connect(&mut self) -> Result<(), Trouble> {
+        let link = Link::open(&self.database).await?;
+        let listens = self.role == Role::Leases && self.database.state().listener.is_some();
+        let is_direct = !link.connection.is_pooled;
+        if listens && is_direct {
+            let listen = in_schema("LISTEN meshwork", self.database.options().schema());
+            link.connection.client.batch_execute(&listen).await?;
+        }
+        self.link = Some(link);
+        self.publish(Ok(is_direct));
+        Ok(())
+    }
+
+    /// Tells the rest of the store whether this connection is open, and whether it is a direct one.
+    fn publish(&self, is_direct: StoreResult<bool>) {
+        match (self.role, &self.database.state().listener) {
+            (Role::Jobs, Some(_)) => drop(self.database.jobs_link().send_replace(is_direct.map(drop))),
+            (Role::Leases, Some(listener)) => listener.send(Notice::Listening(is_direct == Ok(true))),
+            _ => {}
+        }
+    }
+
+    /// Completes an attempt that the server has answered. Returns `false` if it has to be repeated.
+    fn confirm(&mut self) -> bool {
+        (self.failures, self.outage) = (0, None);
+        if std::mem::take(&mut self.has_warned) {
+            tracing::info!(database = %self.database.options(), "the database connection is restored");
+        }
+        self.link.as_mut().is_some_and(Link::drain)
+    }
+
+    /// Cleans up after a failed attempt. Returns an error unless the request should be tried again.
+    async fn recover(&mut self, trouble: Trouble, tries: &mut Tries) -> StoreResult<()> {
+        let code = match &trouble {
+            Trouble::Postgres(error) => error.code().cloned(),
+            _ => None,
+        };
+        let is = |wanted: &SqlState| code.as_ref() == Some(wanted);
+        let is_read_only = is(&SqlState::READ_ONLY_SQL_TRANSACTION);
+        let is_unanswered = match &trouble {
+            Trouble::Postgres(error) => is_cut(error),
+            Trouble::Unreachable(_) | Trouble::Timeout | Trouble::Unreplicated => true,
+            Trouble::Answer(_) => false,
+        };
+        let has_timed_out = matches!(trouble, Trouble::Timeout);
+        let error = self.describe(trouble);
+        tries.was_held_up = is(&SqlState::LOCK_NOT_AVAILABLE);
+        if is_read_only {
+            self.database.state().era += 1;
+        }
+        if is_unanswered || is_read_only {
+            let has_sent_commit = self.link.as_ref().is_some_and(|link| link.has_sent_commit.get());
+            tries.is_in_doubt |= is_unanswered && has_sent_commit && tries.access != Access::Read;
+            if let Some(link) = self.link.take().filter(|_| has_timed_out) {
+                // Otherwise the server would go on, or wait for a standby, without a client.
+                actix_rt::spawn(async move { link.connection.canceller.cancel().await });
+            }
+            self.warn(&error);
+            self.disconnect(error.clone());
+            if tries.is_in_doubt && tries.access == Access::Once {
+                return Err(self.database.failed(
+                    "the connection broke during the commit, so the request may have taken effect",
+                ));
+            }
+            return Ok(());
+        }
+
+        self.roll_back(tries.deadline).await;
+        if let Some(link) = &mut self.link {
+            match code.as_ref().map(SqlState::code) {
+                Some("MW002") => link.needs_begin = true,
+                Some("MW003") => link.is_resumed = false,
+                _ => {}
             }
         }
-    }
-
-    /// Whether the transaction was committed. If not, it may be done again.
-    async fn commit(&mut self, sent: Sent, deadline: Instant) -> StoreResult<bool> {
-        let Some(Connection { client, .. }) = &self.connection else { return Ok(false) };
-        match timeout_at(deadline, client.batch_execute("COMMIT")).await {
-            Ok(Ok(())) => return Ok(true),
-            Ok(Err(e)) if !is_cut(&e) => {
-                self.undo(deadline).await;
-                return Err(self.failed(format_args!("{}", explain(&e))));
-            }
-            Ok(Err(_)) | Err(_) => self.connection = None,
+        if tries.was_held_up && (!tries.is_hasty || tries.is_in_doubt) {
+            // The pause differs between nodes, in case they are waiting for each other.
+            let pause = RECONNECT_PAUSE.mul_f64(fastrand::f64());
+            sleep(pause).await;
+            return if Instant::now() + 4 * RECONNECT_PAUSE < tries.deadline { Ok(()) } else { Err(error) };
         }
-        let fate = self.fate(sent).await;
-        self.is_in_doubt = fate.is_err();
-        fate
+        tries.conflicts += 1;
+        let is_transient = code.as_ref().is_some_and(is_conflict) && tries.conflicts <= CONFLICTS_MAX;
+        if is_transient { Ok(()) } else { Err(error) }
     }
 
-    /// Asks until the server says what became of a transaction. By then the lease of its node is over, should
-    /// it take long: what it would have been told is no longer worth anything, but that nothing is known.
-    async fn fate(&mut self, Sent { id, backend, crashed }: Sent) -> StoreResult<bool> {
-        tracing::warn!(
-            database = %self.place.options(),
-            runbook = "docs/RUNBOOK.md#store-fails",
-            "the database connection broke during a commit; checking whether the transaction was \
-             committed",
-        );
-        let deadline = Instant::now() + 6 * self.place.options().busy_wait;
-        while Instant::now() < deadline {
-            self.connected(deadline).await?;
-            let Some(Connection { client, crashed: last, .. }) = &self.connection else { continue };
-            let asked =
-                timeout_at(deadline, client.query_one("SELECT txid_status($1)", &[&id])).await;
-            let status = match asked {
-                Ok(Ok(row)) => row.try_get::<_, Option<String>>(0).unwrap_or_default(),
-                Ok(Err(e)) if !is_cut(&e) => None,
-                Ok(Err(_)) | Err(_) => {
-                    self.connection = None;
-                    continue;
-                }
-            };
-            match status.as_deref() {
-                Some("committed") if *last == crashed => return Ok(true),
-                Some("committed") => {
-                    let asked = timeout_at(deadline, client.query_one(GIVEN_AGAIN, &[&id])).await;
-                    let answer = asked.map(|row| row.and_then(|row| row.try_get::<_, bool>(0)));
-                    if let Ok(Ok(is_anothers)) = answer {
-                        return Ok(!is_anothers);
-                    }
-                    // Without an answer nobody can say.
-                    self.connection = None;
-                    sleep(RECONNECT_PAUSE).await;
-                }
-                Some("in progress") => {
-                    // Its end of the connection may be waiting for ours.
-                    let end = "SELECT pg_terminate_backend($1)";
-                    let _ = timeout_at(deadline, client.execute(end, &[&backend])).await;
-                    sleep(RECONNECT_PAUSE).await;
-                }
-                // Aborted; or unknown to a server that took the place of the one that knew it.
-                _ => return Ok(false),
-            }
-        }
-        Err(self.failed(format_args!("could not determine whether a transaction was committed")))
-    }
-
-    /// Leaves a transaction that failed.
-    async fn undo(&mut self, deadline: Instant) {
-        let Some(Connection { client, .. }) = &self.connection else { return };
-        if !matches!(timeout_at(deadline, client.batch_execute("ROLLBACK")).await, Ok(Ok(()))) {
-            self.connection = None;
+    async fn roll_back(&mut self, deadline: Instant) {
+        let Some(link) = self.link.as_ref().filter(|link| link.is_in_transaction.take()) else {
+            return;
+        };
+        let rolled_back = timeout_at(deadline, link.connection.client.batch_execute("ROLLBACK"));
+        if !matches!(rolled_back.await, Ok(Ok(()))) {
+            self.link = None;
         }
     }
 
-    /// Waits until there is a connection, with pauses that grow, and differ between nodes.
-    async fn connected(&mut self, deadline: Instant) -> StoreResult<()> {
-        loop {
-            if self.connection.as_ref().is_some_and(|connection| !connection.client.is_closed()) {
-                return Ok(());
-            }
-            self.connection = None;
-            let error = match timeout_at(deadline, connect(&self.place)).await {
-                Ok(Ok(connection)) => {
-                    self.connection = Some(connection);
-                    return Ok(());
-                }
-                Ok(Err(gone @ StoreError::Gone(_))) => return Err(gone),
-                Ok(Err(error)) => error,
-                Err(_) => self.failed(format_args!("timed out while connecting")),
-            };
-            self.pause(error, deadline).await?;
-        }
+    /// Drops the connection. The backoff before the next one grows, and differs between nodes.
+    fn disconnect(&mut self, error: StoreError) {
+        let pause = match self.failures {
+            0 => Duration::ZERO,
+            failures => backoff(RECONNECT_PAUSE, failures - 1, RECONNECT_PAUSE_MAX),
+        };
+        self.link = None;
+        self.failures = self.failures.saturating_add(1);
+        self.publish(Err(error.clone()));
+        self.outage = Some((error, Instant::now() + pause.mul_f64(0.5 + fastrand::f64())));
     }
 
-    /// Leaves a connection that was cut. The next one has to wait: a server that only reads lets everybody in.
-    async fn cut(&mut self, e: &tokio_postgres::Error, deadline: Instant) -> StoreResult<()> {
-        self.connection = None;
-        let error = self.failed(format_args!("{}", explain(e)));
-        self.pause(error, deadline).await
-    }
-
-    /// Waits before the next connection; where that would be too late, this error is the answer.
-    async fn pause(&mut self, error: StoreError, deadline: Instant) -> StoreResult<()> {
-        if self.failures == 0 {
+    fn warn(&mut self, error: &StoreError) {
+        if error.is_retryable() && !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!(
                 runbook = "docs/RUNBOOK.md#store-fails",
                 "the database connection failed; reconnecting: {error}"
             );
         }
-        let pause = backoff(RECONNECT_PAUSE, self.failures, RECONNECT_PAUSE_MAX);
-        self.failures = self.failures.saturating_add(1);
-        let pause = pause.mul_f64(0.5 + fastrand::f64());
-        if Instant::now() + pause >= deadline {
-            return Err(error);
-        }
-        sleep(pause).await;
-        Ok(())
     }
 
-    /// The server has done what it was asked: pauses begin with the shortest again.
-    fn served(&mut self) {
-        if self.failures > 0 {
-            tracing::info!(database = %self.place.options(), "the database connection is restored");
-            self.failures = 0;
-        }
-    }
-
-    fn failed(&self, reason: fmt::Arguments<'_>) -> StoreError {
-        StoreError::Failed(format!("{}: {reason}", self.place.options()))
-    }
-}
-
-/// How long plans are kept. One that was made for a table with a handful of rows may be a walk through all of it.
-const PLANS_KEPT: Duration = Duration::from_secs(10);
-/// What locks rows and then reads others has to see what was committed meanwhile.
-const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
-/// Tells one crash of the server from the next: after each it begins to count again.
-const CRASHED: &str = "
-    SELECT coalesce((extract(epoch FROM stats_reset) * 1000000)::bigint, 0) FROM pg_stat_bgwriter";
-/// Whether the number of a transaction was not on the disk yet when the server crashed. Then it was given to another
-/// since, whose fate is not ours. At the end of its recovery the server notes the first number that it gives.
-const GIVEN_AGAIN: &str = "
-    SELECT $1::bigint >= split_part(next_xid, ':', 1)::bigint * 4294967296 + split_part(next_xid, ':', 2)::bigint
-    FROM pg_control_checkpoint()";
-
-async fn connect(place: &Place) -> StoreResult<Connection> {
-    let client = place.connect().await?;
-    let whoami = client.prepare("SELECT txid_current(), pg_backend_pid()").await;
-    let whoami = whoami.map_err(|e| StoreError::Failed(explain(&e)))?;
-    let crashed = client.query_one(CRASHED, &[]).await.and_then(|row| row.try_get(0));
-    let crashed = crashed.map_err(|e| StoreError::Failed(explain(&e)))?;
-    let (statements, planned) = (HashMap::new(), Instant::now());
-    Ok(Connection { client, whoami, statements, planned, crashed })
-}
-
-async fn attempt<T>(
-    place: &Place,
-    connection: &mut Connection,
-    begin: &str,
-    work: &impl AsyncFn(&mut Tx<'_>) -> Result<T, Trouble>,
-) -> Result<(T, Sent), Trouble> {
-    let Connection { client, whoami, statements, planned, crashed } = connection;
-    let client = &*client;
-    let mut begin = Cow::Borrowed(begin);
-    if planned.elapsed() >= PLANS_KEPT {
-        *planned = Instant::now();
-        begin = format!("{begin}; DISCARD PLANS").into();
-    }
-    // Sent together with the first statements of the work.
-    let mut begin = pin!(maybe_done(client.batch_execute(&begin)));
-    send(begin.as_mut()).await;
-    let mut sent = pin!(maybe_done(client.query_one(&*whoami, &[])));
-    send(sent.as_mut()).await;
-    let value = work(&mut Tx { place, client, statements }).await;
-    begin.as_mut().await;
-    sent.as_mut().await;
-    begin.take_output().transpose()?;
-    let sent = sent.take_output().transpose()?;
-    // Without an answer nothing was sent, which an error would have said.
-    let sent = sent.ok_or_else(|| StoreError::Failed("failed to begin a transaction".into()))?;
-    let (id, backend) = (sent.try_get(0)?, sent.try_get(1)?);
-    Ok((value?, Sent { id, backend, crashed: *crashed }))
-}
-
-fn timeout_at<F: Future>(deadline: Instant, future: F) -> Timeout<F> {
-    timeout(deadline.saturating_duration_since(Instant::now()), future)
-}
-
-/// Has a request sent, without waiting for its answer: it leaves at the first poll.
-async fn send(mut request: Pin<&mut impl Future>) {
-    poll_fn(|cx| {
-        let _ = request.as_mut().poll(cx);
-        Poll::Ready(())
-    })
-    .await;
-}
-
-impl Tx<'_> {
-    /// Runs these statements in one round trip, in their order.
-    pub(super) async fn run<const N: usize>(
-        &mut self,
-        steps: [Step<'_>; N],
-    ) -> Result<[Vec<Row>; N], tokio_postgres::Error> {
-        let rows = self.run_all(&steps).await?;
-        let mut rows = rows.into_iter();
-        Ok(steps.map(|_| rows.next().unwrap_or_default()))
-    }
-
-    /// As [`Self::run`], for a number that is not known before.
-    pub(super) async fn run_all(
-        &mut self,
-        steps: &[Step<'_>],
-    ) -> Result<Vec<Vec<Row>>, tokio_postgres::Error> {
-        let Self { client, statements, .. } = self;
-        for step in steps {
-            if !statements.contains_key(step.sql) {
-                statements.insert(step.sql, client.prepare(step.sql).await?);
+    fn describe(&self, trouble: Trouble) -> StoreError {
+        let (database, options) = (&self.database, self.database.options());
+        let error = match trouble {
+            Trouble::Postgres(error) => error,
+            Trouble::Answer(error) => return error,
+            Trouble::Unreachable(reason) => return database.failed(reason),
+            Trouble::Timeout => {
+                return database.failed(format_args!("no response within {:?}", options.busy_wait));
             }
-        }
-        let client = *client;
-        let mut running = Vec::with_capacity(steps.len());
-        for step in steps {
-            let statement = &statements[step.sql];
-            let query = async move {
-                let values: Vec<&(dyn ToSql + Sync)> =
-                    step.values.iter().map(|value| &**value).collect();
-                client.query(statement, &values).await
-            };
-            let mut query = Box::pin(maybe_done(query));
-            send(query.as_mut()).await;
-            running.push(query);
-        }
-        let mut rows = Vec::with_capacity(running.len());
-        for mut query in running {
-            if let MaybeDone::Future(_) = &*query {
-                query.as_mut().await;
+            Trouble::Unreplicated => {
+                return database.failed("a commit was not confirmed by the synchronous standbys");
             }
-            if let Some(outcome) = query.as_mut().take_output() {
-                rows.push(outcome?);
+        };
+        match error.code() {
+            Some(code) if is_missing(code) => {
+                StoreError::Gone(format!("{options} no longer contains the meshwork schema"))
             }
+            Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+                database.failed("timed out waiting for a lock that another transaction holds")
+            }
+            // A value that the server cannot hold, or that exceeds one of its limits.
+            Some(code) if ["22", "54"].iter().any(|class| code.code().starts_with(class)) => {
+                StoreError::Unusable(format!("PostgreSQL rejected a value: {}", explain(&error)))
+            }
+            _ => database.failed(explain(&error)),
         }
-        Ok(rows)
     }
 }
 
-/// Whether nobody is at the other end any more, or will be soon.
-fn is_cut(e: &tokio_postgres::Error) -> bool {
-    // An administrator, a crash of another process, a start, a stop; or the server's limit for idle ones.
-    let ends = |code: &SqlState| {
-        code.code().starts_with("57P0")
-            || *code == SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT
-            // It was the primary, and is no more.
-            || *code == SqlState::READ_ONLY_SQL_TRANSACTION
-    };
-    e.is_closed()
-        || e.source().is_some_and(<dyn std::error::Error + 'static>::is::<io::Error>)
-        || e.code().is_some_and(ends)
+/// Returns `true` if the server, or a pooler, has closed the connection or is about to.
+fn is_cut(error: &Error) -> bool {
+    match error.as_db_error() {
+        Some(error) => {
+            // Poolers report a lost server as a connection exception, and may omit the severity.
+            matches!(error.parsed_severity(), Some(Severity::Fatal | Severity::Panic))
+                || error.code().code().starts_with("08")
+        }
+        None => {
+            error.is_closed()
+                || error.source().is_some_and(<dyn std::error::Error + 'static>::is::<io::Error>)
+        }
+    }
 }
 
-/// Whether somebody has removed the tables, or their functions.
-fn is_without_tables(e: &tokio_postgres::Error) -> bool {
-    let missing =
-        [&SqlState::UNDEFINED_TABLE, &SqlState::UNDEFINED_FUNCTION, &SqlState::INVALID_SCHEMA_NAME];
-    e.code().is_some_and(|code| missing.contains(&code))
+/// Returns `true` if the schema has been dropped, or replaced by an older version.
+fn is_missing(code: &SqlState) -> bool {
+    [
+        SqlState::INVALID_SCHEMA_NAME,
+        SqlState::UNDEFINED_TABLE,
+        SqlState::UNDEFINED_COLUMN,
+        SqlState::UNDEFINED_FUNCTION,
+    ]
+    .contains(code)
 }
 
-/// Whether the server gave a transaction up for another one's sake.
-fn is_conflict(e: &tokio_postgres::Error) -> bool {
+/// Returns `true` if the same request is likely to succeed if it is repeated at once.
+fn is_conflict(code: &SqlState) -> bool {
     let conflicts = [
-        &SqlState::T_R_DEADLOCK_DETECTED,
-        &SqlState::T_R_SERIALIZATION_FAILURE,
-        // Two have checked for a unique key, and both have found it free.
-        &SqlState::UNIQUE_VIOLATION,
+        SqlState::T_R_DEADLOCK_DETECTED,
+        SqlState::T_R_SERIALIZATION_FAILURE,
+        // Two transactions have both found a unique key free.
+        SqlState::UNIQUE_VIOLATION,
     ];
-    e.code().is_some_and(|code| conflicts.contains(&code))
-}
-
-/// Whether a value is one that the server cannot hold, such as a text with a zero byte.
-fn is_of_a_value(e: &tokio_postgres::Error) -> bool {
-    let is_data = |code: &SqlState| ["22", "54"].iter().any(|class| code.code().starts_with(class));
-    e.code().is_some_and(is_data)
+    conflicts.contains(code) || matches!(code.code(), "MW002" | "MW003")
 }

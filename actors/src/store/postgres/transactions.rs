@@ -6,7 +6,7 @@
 use std::fmt;
 use std::ops::Deref;
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use actix_rt::Arbiter;
@@ -15,15 +15,15 @@ use deadpool_postgres::{ClientWrapper, Object, Pool};
 use futures_util::future::join;
 use meshwork_protocol::backoff::backoff;
 use meshwork_protocol::job::Claim;
-use tokio_postgres::types::ToSql;
-use tokio_postgres::{Client, NoTls};
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_postgres::{Client, Error, Row};
 use uuid::Uuid;
 
 use super::options::PostgresOptions;
-use super::place::{ConnectError, Left, explain, pool};
+use super::connect::{cancel, explain, pool, take};
+use super::migrate::ConnectError;
 use super::rows::{number, uuid};
-use super::tls;
+use super::schema::in_schema;
+use super::step::{Step, step};
 use crate::runtime::clock::Clock;
 use crate::runtime::throttle::Throttle;
 use crate::store::limits::{OUTAGE_PAUSE_MAX, RECONNECT_PAUSE, RECONNECT_PAUSE_MAX};
@@ -31,9 +31,7 @@ use crate::store::limits::{OUTAGE_PAUSE_MAX, RECONNECT_PAUSE, RECONNECT_PAUSE_MA
 /// The connections of a node's handlers.
 pub struct Transactions {
     pool: Pool,
-    database: String,
-    /// What encrypts requests to cancel a statement.
-    tls: Option<MakeRustlsConnect>,
+    options: Arc<PostgresOptions>,
     outage: Mutex<Outage>,
 }
 
@@ -45,19 +43,20 @@ struct Outage {
 }
 
 impl Transactions {
+    /// Returns the name of the store's schema.
+    pub fn schema(&self) -> &str {
+        self.options.schema()
+    }
+
     /// Of the database that is the node's store. It connects when the first handler needs it.
     ///
     /// # Errors
     /// [`ConnectError`], where it is known now that no connection can be made.
     pub fn new(options: &PostgresOptions) -> Result<Self, ConnectError> {
-        let pool = pool(options, options.connections, Left::Clean)?;
-        let database = options.to_string();
-        let tls = options.is_encrypted().then(|| tls::connector(options.verify.as_ref()));
-        let tls = tls
-            .transpose()
-            .map_err(|reason| ConnectError::Failed { database: database.clone(), reason })?;
+        let failed = |reason| ConnectError::Failed { database: options.to_string(), reason };
+        let pool = pool(options, options.connections).map_err(failed)?;
         let outage = Outage { since: None, warnings: Throttle::new(OUTAGE_PAUSE_MAX) };
-        Ok(Self { pool, database, tls, outage: Mutex::new(outage) })
+        Ok(Self { pool, options: Arc::new(options.clone()), outage: Mutex::new(outage) })
     }
 
     /// Begins a transaction for a job that was started by this claim. Where an earlier run of it still has
@@ -67,14 +66,14 @@ impl Transactions {
     /// What went wrong, as text.
     pub async fn begin(&self, claim: Claim) -> Result<JobTransaction, String> {
         let begun = self.try_begin(claim).await;
-        let begun = begun.map_err(|reason| format!("{}: {reason}", self.database));
+        let begun = begun.map_err(|reason| format!("{}: {reason}", self.options));
         self.note(begun.as_ref().err());
         begun
     }
 
     async fn try_begin(&self, claim: Claim) -> Result<JobTransaction, String> {
-        let object = self.pool.get().await.map_err(|e| e.to_string())?;
-        let it = JobTransaction { object: Some(object), claim, tls: self.tls.clone() };
+        let object = take(&self.pool).await?;
+        let it = JobTransaction { object: Some(object), claim, options: self.options.clone() };
         it.take_over().await.map_err(|e| explain(&e))?;
         Ok(it)
     }
@@ -110,7 +109,7 @@ impl Transactions {
 
 impl fmt::Debug for Transactions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Transactions").field("database", &self.database).finish_non_exhaustive()
+        f.debug_struct("Transactions").field("options", &self.options).finish_non_exhaustive()
     }
 }
 
@@ -119,7 +118,7 @@ pub struct JobTransaction {
     /// Until its end.
     object: Option<Object>,
     claim: Claim,
-    tls: Option<MakeRustlsConnect>,
+    options: Arc<PostgresOptions>,
 }
 
 /// Whatever the database has for a default: the end of a job has to see who has changed it meanwhile.
@@ -137,19 +136,20 @@ const END_EARLIER: &str = "
 const FINISH: &str = "SELECT meshwork.finish($1, $2, $3)";
 
 impl JobTransaction {
-    async fn take_over(&self) -> Result<(), tokio_postgres::Error> {
-        let Some(object) = &self.object else { return Ok(()) };
-        object.batch_execute(BEGIN).await?;
-        // Prepared now, so that nothing has to be asked between the end of the job and the commit.
-        object.prepare_cached(FINISH).await?;
+    async fn take_over(&self) -> Result<(), Error> {
         let (id, token) = (uuid(&self.claim.job), number(self.claim.token.0));
         let lock = transaction_lock(id);
-        let is_first: bool = object.query_one(LOCK, &[&lock]).await?.try_get(0)?;
-        if !is_first {
-            object.query(END_EARLIER, &[&lock, &id, &token]).await?;
-            object.query_one(WAIT, &[&lock]).await?;
+        let (begun, locked) = join(self.batch_execute(BEGIN), self.run(step!(LOCK, lock))).await;
+        let is_first = begun.and(locked)?.first().map(|row| row.try_get(0)).transpose()?;
+        if is_first != Some(true) {
+            self.run(step!(END_EARLIER, lock, id, token)).await?;
+            self.run(step!(WAIT, lock)).await?;
         }
         Ok(())
+    }
+
+    async fn run(&self, step: Step<'_>) -> Result<Vec<Row>, Error> {
+        self.query_typed(&in_schema(step.sql, self.options.schema()), &step.parameters()).await
     }
 
     /// Records the job's success, with this JSON text, and commits.
@@ -158,18 +158,12 @@ impl JobTransaction {
     /// What went wrong, as text: the job has a new owner, the server refuses what the handler wrote, or the
     /// connection broke. Nothing was committed then; unless it broke, and the job is on record as succeeded.
     pub async fn commit(mut self, result: &str) -> Result<(), String> {
-        let Some(object) = &self.object else { return Ok(()) };
         let (id, token) = (uuid(&self.claim.job), number(self.claim.token.0));
-        let ended = async {
-            let finish = object.prepare_cached(FINISH).await?;
-            let values: [&(dyn ToSql + Sync); 3] = [&id, &token, &result];
-            // Sent together: no freeze of this process lies between them.
-            let (finished, committed) =
-                join(object.execute(&finish, &values), object.batch_execute("COMMIT")).await;
-            // A commit of what has failed is a rollback, and no error.
-            finished.and(committed)
-        };
-        ended.await.map_err(|e| explain(&e))?;
+        // Sent together, so that this process cannot freeze between them.
+        let finish = self.run(step!(FINISH, id, token, result));
+        let (finished, committed) = join(finish, self.batch_execute("COMMIT")).await;
+        // After an error, `COMMIT` rolls back without reporting one.
+        finished.and(committed).map_err(|e| explain(&e))?;
         // Its connection is free for the next.
         self.object = None;
         Ok(())
@@ -198,14 +192,14 @@ impl Drop for JobTransaction {
         // A connection whose transaction may be open is nobody's: its end undoes what was done.
         let client = Object::take(object);
         if let Some(arbiter) = Arbiter::try_current() {
-            arbiter.spawn(end(client, self.tls.take()));
+            arbiter.spawn(end(client, self.options.clone()));
         }
     }
 }
 
 /// Ends a connection, and what the server does for it. That would notice a closed one only after its statement,
 /// which may wait for a lock for hours.
-async fn end(client: ClientWrapper, tls: Option<MakeRustlsConnect>) {
+async fn end(client: ClientWrapper, options: Arc<PostgresOptions>) {
     let token = client.cancel_token();
     let mut undone = pin!(client.batch_execute("ROLLBACK"));
     // More than once: a statement that has not arrived yet is not cancelled.
@@ -215,10 +209,7 @@ async fn end(client: ClientWrapper, tls: Option<MakeRustlsConnect>) {
             return;
         }
         // Where the server cannot be reached, its end of the connection ends too.
-        let _ = match &tls {
-            Some(tls) => token.cancel_query(tls.clone()).await,
-            None => token.cancel_query(NoTls).await,
-        };
+        cancel(&options, token.clone()).await;
     }
 }
 

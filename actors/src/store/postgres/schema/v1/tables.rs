@@ -1,24 +1,7 @@
-//! The PostgreSQL schema, as one migration per version.
-//!
-//! All tables are in the `meshwork` schema, so an application can keep its own tables in the same
-//! database. `jobs` is append-only and holds each job's immutable data. `job_states` is narrow and
-//! holds the mutable state under the same `id`. Operators and other programs read the view
-//! `meshwork.job`.
-//!
-//! The `state` column holds the number of a [`JobState`](meshwork_protocol::job::JobState), with
-//! one exception: a running job has state 2 (claimed) and a value in `started`. Starting a job
-//! therefore changes no indexed column, and PostgreSQL does not have to update any index.
+//! The tables of migration 1.
 
-use super::functions::{ENQUEUE, SETTLE};
-
-/// The migrations, in order, each in its parts; the number in `meshwork.store` is how many have run. Each runs in a
-/// transaction of its own.
-pub(super) const MIGRATIONS: [&[&str]; 1] = [&[TABLES, SETTLE, ENQUEUE]];
-
-/// The advisory lock under which a database is changed: "MESHWORK".
-pub(super) const MIGRATION_LOCK: i64 = 0x4d45_5348_574f_524b;
-
-const TABLES: &str = r#"
+/// Creates the schema, its tables and its views.
+pub(in super::super) const TABLES: &str = r#"
 -- Where somebody has made it for a user who may make none, it is there.
 DO $$ BEGIN
     IF to_regnamespace('meshwork') IS NULL THEN

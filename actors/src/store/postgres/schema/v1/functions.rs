@@ -1,10 +1,7 @@
-//! The SQL functions that meshwork installs in PostgreSQL.
-//!
-//! They provide the interface for other programs, and implement operations whose statements must
-//! each see the latest committed data.
+//! The functions of migration 1. Migration 2 replaces `enqueue` and drops `settle_rest`.
 
-/// What jobs mean to others.
-pub(super) const SETTLE: &str = r#"
+/// Releases the jobs that wait for finished jobs.
+pub(in super::super) const SETTLE: &str = r#"
 -- These jobs have come, or may have ended: settles what they mean to others, and others to them. It is the last that a
 -- transaction of the store's own does. What changes for whom a job waits, or which one is in front of a serial key,
 -- has the slot of that until the commit: an advisory lock of "MESH" and a number, of which there are 1024, taken in
@@ -215,8 +212,8 @@ BEGIN
 END $$;
 "#;
 
-/// What is called in the transactions of others.
-pub(super) const ENQUEUE: &str = r#"
+/// The functions that run in applications' and handlers' transactions.
+pub(in super::super) const ENQUEUE: &str = r#"
 -- Accepts a job in the caller's transaction: there is one if that is committed, and nodes are told of it then.
 -- For programs in any language, and any role that may use the schema. Without a node that is known it is anyone's. It
 -- begins after the jobs of `after` have succeeded, and those of `after_end` ended. Answers the job's id; that of
@@ -402,21 +399,3 @@ BEGIN
     PERFORM set_config('idle_in_transaction_session_timeout', '3s', true);
 END $$;
 "#;
-
-#[cfg(test)]
-mod tests {
-    use meshwork_protocol::limits::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX, NAME_BYTES_MAX};
-
-    use super::ENQUEUE;
-
-    #[test]
-    fn sql_has_the_bounds_of_the_protocol() {
-        for bound in [
-            format!("octet_length(enqueue.arguments) > {ARGUMENT_BYTES_MAX}"),
-            format!(") > {KEY_BYTES_MAX}"),
-            format!("octet_length(name) > {NAME_BYTES_MAX}"),
-        ] {
-            assert!(ENQUEUE.contains(&bound), "{bound}");
-        }
-    }
-}

@@ -10,10 +10,10 @@ use meshwork_protocol::store::{
     AttemptError, JobFilter, JobPage, JobRecord, JobSummary, ListJobs, ListPlace, ReadJob,
 };
 use tokio_postgres::Row;
-use tokio_postgres::types::ToSql;
 
 use super::reads::{Read, progress, state};
-use super::rows::{RowError, claimed_job, job_id, number, unsigned, uuid, whole_job};
+use super::rows::{RowError, Whole, job_id, number, saturated, unsigned, uuid};
+use super::step::{Step, step};
 
 /// The columns of a [`summary`], of `j`, `s`, the owner `o` and the clock `c`.
 macro_rules! summary {
@@ -55,9 +55,7 @@ const LISTS: [&str; 3] = [
     listed!("FROM meshwork.job_states WHERE state = 2", "s.seq", "s.state = 2 AND $1::bigint > 0"),
 ];
 const RECORD: &str = concat!(
-    "SELECT ",
-    whole_job!(),
-    ", ",
+    "SELECT meshwork.whole(s, j, c.steady_ms), ",
     summary!(),
     ", a.id, s.crashes, s.lapses, s.result, s.progress, e.*
      FROM meshwork.jobs j JOIN meshwork.job_states s ON s.id = j.id
@@ -69,8 +67,7 @@ const RECORD: &str = concat!(
      ) e
      WHERE j.id = $1"
 );
-/// Columns of [`whole_job`], and of a [`summary`].
-const WHOLE: usize = 26;
+/// The number of columns of a [`summary`].
 const SUMMARY: usize = 14;
 
 /// Which of the lists a filter is looked up in.
@@ -85,25 +82,20 @@ fn list(filter: &JobFilter) -> usize {
 }
 
 impl Read for ListJobs {
-    fn sql(&self) -> &'static str {
-        LISTS[list(&self.filter)]
-    }
-
-    fn values(&self) -> Vec<Box<dyn ToSql + Sync + '_>> {
+    fn query(&self) -> Step<'_> {
         let states = JobState::ALL.into_iter().filter(|state| self.filter.has_state(*state));
         let states = states.fold(0_i32, |bits, state| bits | 1 << state.number());
-        let saturated = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
-        vec![
-            Box::new(saturated(LIST_LOOK_MAX)),
-            Box::new(self.before.map_or(i64::MAX, |ListPlace(place)| number(place))),
-            Box::new(states),
-            Box::new(self.filter.handler.as_ref().map(HandlerName::as_str)),
-            Box::new(self.filter.tenant.as_ref().map(Tenant::as_str)),
-            Box::new(self.filter.accepted_from_ms.map_or(0, saturated)),
-            Box::new(self.filter.accepted_before_ms.map_or(i64::MAX, saturated)),
-            Box::new(self.max.clamp(1, LIST_MAX) as i64),
-            Box::new(self.filter.key.as_deref()),
-        ]
+        step!(LISTS[list(&self.filter)], 
+            saturated(LIST_LOOK_MAX),
+            self.before.map_or(i64::MAX, |ListPlace(place)| number(place)),
+            states,
+            self.filter.handler.as_ref().map(HandlerName::as_str),
+            self.filter.tenant.as_ref().map(Tenant::as_str),
+            self.filter.accepted_from_ms.map_or(0, saturated),
+            self.filter.accepted_before_ms.map_or(i64::MAX, saturated),
+            self.max.clamp(1, LIST_MAX) as i64,
+            self.filter.key.as_deref(),
+        )
     }
 
     fn response(&self, rows: &[Row]) -> Result<JobPage, RowError> {
@@ -164,21 +156,17 @@ fn summary(row: &Row, at: usize) -> Result<JobSummary, RowError> {
 }
 
 impl Read for ReadJob {
-    fn sql(&self) -> &'static str {
-        RECORD
-    }
-
-    fn values(&self) -> Vec<Box<dyn ToSql + Sync + '_>> {
-        vec![Box::new(uuid(&self.job))]
+    fn query(&self) -> Step<'_> {
+        step!(RECORD, uuid(&self.job))
     }
 
     fn response(&self, rows: &[Row]) -> Result<Option<JobRecord>, RowError> {
         let Some(row) = rows.first() else { return Ok(None) };
-        let rest = WHOLE + SUMMARY;
+        let rest = 1 + SUMMARY;
         let charge = |at: usize| Ok::<_, RowError>(u32::try_from(row.try_get::<_, i32>(at)?)?);
         Ok(Some(JobRecord {
-            summary: summary(row, WHOLE)?,
-            spec: claimed_job(row)?.spec,
+            summary: summary(row, 1)?,
+            spec: Whole::new(row.try_get(0)?)?.job(None)?.spec,
             affinity: NodeId::new(row.try_get::<_, &str>(rest)?)?,
             charges: Charges { crashes: charge(rest + 1)?, lapses: charge(rest + 2)? },
             result: row.try_get::<_, Option<&str>>(rest + 3)?.map(Into::into),

@@ -1,0 +1,177 @@
+//! The writes that operators and background tasks request: cancelling, replaying and pruning jobs,
+//! pausing queues, and recording progress.
+
+use std::collections::{HashMap, HashSet};
+
+use actix_rt::time::Instant;
+use meshwork_protocol::id::{JobId, NodeId};
+use meshwork_protocol::store::limits::{PRUNE_MAX, SETTLE_MAX};
+use meshwork_protocol::store::{
+    Cancel, Cancelled, NoteProgress, Prune, Replay, SetPaused, StoreResult,
+};
+use tokio_postgres::Row;
+use uuid::Uuid;
+
+use super::link::{Link, Trouble};
+use super::rows::{millis, number, uuid};
+use super::session::{Access, Session};
+use super::step::{Step, step};
+use super::task::Task;
+use super::upkeep::{followed, tidy};
+
+/// Cancels jobs that are not running, and marks those that are. Returns the node of each running job.
+const CANCEL: &str = "
+    UPDATE meshwork.job_states s SET
+        cancelled = true,
+        state = CASE WHEN s.state = 2 AND s.started IS NOT NULL THEN 2 ELSE 7 END,
+        owner = CASE WHEN s.state = 2 AND s.started IS NOT NULL THEN s.owner END,
+        finished_ms = CASE WHEN s.state = 2 AND s.started IS NOT NULL THEN NULL ELSE c.unix_ms END
+    FROM meshwork.clock() c WHERE s.id = ANY ($1) AND s.state + 0 IN (0, 1, 2, 5)
+    RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited, (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.owner)";
+/// Requeues dead and cancelled jobs; of several with one unique key, only the first. A job with a serial key goes
+/// behind the others until it is settled. A job is skipped while its dependants have not been told that it finished.
+const REPLAY: &str = "
+    UPDATE meshwork.job_states s SET
+        state = CASE WHEN s.serial_key IS NULL THEN 1 ELSE 0 END,
+        due_by = CASE WHEN s.serial_key IS NULL THEN 1 ELSE 3 END,
+        due_ms = c.steady_ms, owner = NULL, started = NULL, token = s.token + 1, attempts = 0, crashes = 0,
+        lapses = 0, error = NULL, finished_ms = NULL, cause = 0, cancelled = false, suspect = false,
+        expires_by = NULL, expires_ms = NULL, progress = NULL
+    FROM meshwork.clock() c WHERE s.state + 0 IN (6, 7) AND s.id = ANY (ARRAY(
+        SELECT DISTINCT ON (k.key) s.id
+        FROM unnest($1) WITH ORDINALITY u(id, nth) JOIN meshwork.job_states s ON s.id = ANY (ARRAY[u.id]),
+            coalesce(s.unique_of || ' ' || s.tenant || ' ' || s.unique_key, s.id::text) k(key)
+        WHERE s.state + 0 IN (6, 7) AND NOT EXISTS (
+            SELECT FROM meshwork.job_states o
+            WHERE o.unique_of = s.unique_of AND o.tenant = s.tenant AND o.unique_key = s.unique_key
+                AND o.state IN (0, 1, 2, 5) OFFSET 0
+        ) AND NOT EXISTS (
+            SELECT FROM meshwork.prerequisites p WHERE p.other = s.id AND p.is_noted AND NOT p.has_ended OFFSET 0
+        )
+        ORDER BY k.key, u.nth
+    ))
+    RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited";
+/// Skips locked rows, because the transaction of a handler that has returned may be finishing the job.
+const NOTE_PROGRESS: &str = "
+    WITH runs AS MATERIALIZED (
+        SELECT s.id, u.progress
+        FROM unnest($1, $2, $3) u(id, token, progress) JOIN meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
+        WHERE s.token = u.token AND s.state + 0 = 2 AND s.started IS NOT NULL FOR NO KEY UPDATE OF s SKIP LOCKED
+    )
+    UPDATE meshwork.job_states s SET progress = r.progress FROM runs r WHERE s.id = ANY (ARRAY[r.id]) RETURNING 1";
+/// Deletes up to `$3` jobs that finished in state `$1` at least `$2` ago, except those with unfinished dependants.
+/// If the next job of a serial key has not been released yet, that job is left unsettled in its predecessor's place.
+const PRUNE: &str = "
+    WITH old AS MATERIALIZED (
+        SELECT s.id FROM meshwork.job_states s
+        WHERE s.state = $1 AND s.finished_ms <= (SELECT least(unix_ms, steady_ms) - $2 FROM meshwork.clock())
+            AND NOT (s.awaited AND EXISTS (
+                SELECT FROM (SELECT job FROM meshwork.prerequisites WHERE other = s.id OFFSET 0) p
+                JOIN meshwork.job_states w ON w.id = p.job WHERE w.state + 0 NOT IN (4, 6, 7) OFFSET 0
+            ))
+        ORDER BY s.finished_ms LIMIT $3 FOR UPDATE OF s SKIP LOCKED
+    ),
+    next AS (
+        INSERT INTO meshwork.unsettled (job)
+        SELECT l.id FROM meshwork.job_states o
+        CROSS JOIN LATERAL (
+            SELECT s.id, s.due_by FROM meshwork.job_states s
+            WHERE s.tenant = o.tenant AND s.serial_key = o.serial_key AND s.state IN (0, 1, 2, 5)
+            ORDER BY s.due_by & 2, s.seq LIMIT 1
+        ) l
+        WHERE o.id = ANY (ARRAY(SELECT id FROM old)) AND o.serial_key IS NOT NULL AND l.due_by & 2 = 2
+    ),
+    waits AS (DELETE FROM meshwork.prerequisites WHERE job = ANY (ARRAY(SELECT id FROM old))),
+    awaited AS (DELETE FROM meshwork.prerequisites WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended),
+    errors AS (DELETE FROM meshwork.attempt_errors WHERE job = ANY (ARRAY(SELECT id FROM old))),
+    bodies AS (DELETE FROM meshwork.jobs WHERE id = ANY (ARRAY(SELECT id FROM old)))
+    DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM old)) RETURNING 1";
+/// Waits for the exchanges that may have missed the pause. Later ones see it.
+const LOCK_LEASES: &str = "
+    SELECT meshwork.lock_lease(id, true) FROM (SELECT id FROM meshwork.nodes WHERE NOT reaped ORDER BY seq) n";
+const PAUSE: &str = "
+    INSERT INTO meshwork.paused (queue, since_ms) SELECT $1, unix_ms FROM meshwork.clock()
+    ON CONFLICT DO NOTHING RETURNING 1";
+const RESUME: &str = "DELETE FROM meshwork.paused WHERE queue = $1 RETURNING 1";
+/// Nudges all nodes with the lowest priority, so that none releases a job before it knows what is waiting.
+const NUDGE: &str = "SELECT 1 FROM pg_notify('meshwork', 'sql -32768 0')";
+
+/// Runs a statement that finishes or requeues `jobs`, settles them, and commits.
+async fn change(link: &Link, sql: &'static str, jobs: &[JobId]) -> Result<Vec<Row>, Trouble> {
+    let [rows] = link.run([step!(sql, jobs.iter().map(uuid).collect::<Vec<_>>())]).await?;
+    let followed = followed(&rows)?;
+    if !followed.is_empty() {
+        let settle = step!("SELECT 1 FROM meshwork.settle($1, $2)", followed, SETTLE_MAX as i32);
+        link.commit(&[settle]).await?;
+    }
+    Ok(rows)
+}
+
+/// Commits `steps` in one round trip, and returns the number of rows of the last one.
+async fn count(session: &mut Session, deadline: Instant, steps: &[Step<'_>]) -> StoreResult<usize> {
+    let commit = async |link: &Link| Ok(link.commit(steps).await?.last().map_or(0, Vec::len));
+    session.transact(Access::Idempotent, deadline, commit).await
+}
+
+impl Task for Cancel {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Cancelled> {
+        let cancel = async |link: &Link| {
+            let mut nodes = HashMap::<Uuid, Option<NodeId>>::new();
+            for row in change(link, CANCEL, &self.jobs).await? {
+                let node: Option<&str> = row.try_get(2)?;
+                nodes.insert(row.try_get(0)?, node.and_then(|node| NodeId::new(node).ok()));
+            }
+            Ok(nodes)
+        };
+        let mut nodes = session.transact(Access::Once, deadline, cancel).await?;
+        let mut cancelled = Cancelled::default();
+        for job in &self.jobs {
+            if let Some(Some(node)) = nodes.get(&uuid(job)) {
+                cancelled.running.push((*job, node.clone()));
+            } else if nodes.remove(&uuid(job)).is_some() {
+                cancelled.ended.push(*job);
+            }
+        }
+        Ok(cancelled)
+    }
+}
+
+impl Task for Replay {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobId>> {
+        tidy(session).await;
+        let replay = async |link: &Link| {
+            let rows = change(link, REPLAY, &self.jobs).await?;
+            Ok(rows.iter().map(|row| row.try_get(0)).collect::<Result<HashSet<Uuid>, _>>()?)
+        };
+        let mut replayed = session.transact(Access::Once, deadline, replay).await?;
+        Ok(self.jobs.iter().copied().filter(|job| replayed.remove(&uuid(job))).collect())
+    }
+}
+
+impl Task for Prune {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<usize> {
+        if !self.state.is_final() {
+            return Ok(0);
+        }
+        let (state, max) = (i16::from(self.state.number()), self.max.min(PRUNE_MAX) as i64);
+        count(session, deadline, &[step!(PRUNE, state, millis(self.age), max)]).await
+    }
+}
+
+impl Task for NoteProgress {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<usize> {
+        let all = || self.progress.iter();
+        let ids: Vec<Uuid> = all().map(|(claim, _)| uuid(&claim.job)).collect();
+        let tokens: Vec<i64> = all().map(|(claim, _)| number(claim.token.0)).collect();
+        let texts: Vec<String> = all().map(|(_, progress)| progress.to_string()).collect();
+        count(session, deadline, &[step!(NOTE_PROGRESS, ids, tokens, texts)]).await
+    }
+}
+
+impl Task for SetPaused {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<bool> {
+        let (first, change) = if self.is_paused { (LOCK_LEASES, PAUSE) } else { (NUDGE, RESUME) };
+        let steps = [step!(first), step!(change, self.queue.as_str())];
+        Ok(count(session, deadline, &steps).await? > 0)
+    }
+}

@@ -1,0 +1,116 @@
+//! The state that the connections of one store share.
+
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use meshwork_protocol::id::NodeId;
+use meshwork_protocol::store::{StoreError, StoreResult};
+use tokio::sync::watch;
+
+use super::history::History;
+use super::notices::Listener;
+use super::options::PostgresOptions;
+use super::schema::MIGRATIONS;
+
+/// A database whose schema has been checked. Clones share their state.
+#[derive(Clone)]
+pub(super) struct Database(Arc<Inner>);
+
+struct Inner {
+    options: PostgresOptions,
+    /// The id of the store that was opened. No other is ever written to.
+    id: i64,
+    /// Whether the connection for jobs is open, or why not.
+    jobs_link: watch::Sender<StoreResult<()>>,
+    state: Mutex<State>,
+}
+
+pub(super) struct State {
+    pub(super) history: History,
+    /// Increases when the primary may have moved. Connections from an earlier era are replaced.
+    pub(super) era: u64,
+    /// What the last claim returned for the next one, as JSON that only the server reads.
+    pub(super) memory: Option<String>,
+    /// The stamps of exchanges whose outcome is unknown, and which still have to be undone.
+    pub(super) doubts: Vec<(NodeId, RangeInclusive<i64>)>,
+    /// Set if the store serves a node.
+    pub(super) listener: Option<Listener>,
+    /// The stamp of the next registration. It stays the same until one is confirmed, so that an
+    /// unconfirmed one is not mistaken for another process's.
+    pub(super) registration: i64,
+    last_stamp: i64,
+}
+
+impl Database {
+    pub(super) fn new(options: PostgresOptions, id: i64) -> Self {
+        // Random, so that two processes never use the same stamps.
+        let last_stamp = fastrand::i64(0..1 << 62);
+        let state = State {
+            history: History::default(),
+            era: 0,
+            memory: None,
+            doubts: Vec::new(),
+            listener: None,
+            registration: last_stamp,
+            last_stamp,
+        };
+        let jobs_link = watch::Sender::new(Ok(()));
+        Self(Arc::new(Inner { options, id, jobs_link, state: Mutex::new(state) }))
+    }
+
+    pub(super) fn options(&self) -> &PostgresOptions {
+        &self.0.options
+    }
+
+    pub(super) fn id(&self) -> i64 {
+        self.0.id
+    }
+
+    pub(super) fn jobs_link(&self) -> &watch::Sender<StoreResult<()>> {
+        &self.0.jobs_link
+    }
+
+    /// Locks the state. The guard is never held across an `await`.
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the epoch that writes name.
+    pub(super) fn epoch(&self) -> Option<i64> {
+        self.state().history.epoch()
+    }
+
+    pub(super) fn memory(&self) -> Option<String> {
+        self.state().memory.clone()
+    }
+
+    /// Reserves `count` stamps, which are higher than all earlier ones.
+    pub(super) fn stamps(&self, count: usize) -> RangeInclusive<i64> {
+        let mut state = self.state();
+        let first = state.last_stamp + 1;
+        state.last_stamp += count as i64;
+        first..=state.last_stamp
+    }
+
+    /// Checks that the server still has the store that was opened, in a usable version.
+    pub(super) fn check(&self, id: i64, oldest: i32) -> StoreResult<()> {
+        let database = self.options();
+        if id != self.id() {
+            Err(StoreError::Gone(format!(
+                "{database} now holds a different store than the one this node opened"
+            )))
+        } else if usize::try_from(oldest).is_ok_and(|oldest| oldest > MIGRATIONS.len()) {
+            Err(StoreError::Gone(format!(
+                "a newer version of meshwork has upgraded the schema of {database}"
+            )))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns a transient error that names the database.
+    pub(super) fn failed(&self, reason: impl Display) -> StoreError {
+        StoreError::Failed(format!("{}: {reason}", self.options()))
+    }
+}

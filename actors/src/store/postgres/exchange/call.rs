@@ -1,0 +1,188 @@
+//! Builds the call of `meshwork.exchange` for a batch of requests.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use meshwork_protocol::id::{JobId, Owner};
+use meshwork_protocol::job::{Claim, Disposition, JobState};
+use meshwork_protocol::store::Ended;
+use uuid::Uuid;
+
+use super::change::{Change, needs_lease};
+use super::json::{ClaimRow, JobRow, Rare, Released, Taken, Undo, relate, to_json};
+use crate::store::limits::AFFINITY_PATIENCE;
+use crate::store::postgres::database::Database;
+use crate::store::postgres::notices::Listener;
+use crate::store::postgres::rows::{millis, number, text, uuid};
+use crate::store::postgres::step::{Step, step};
+
+const EXCHANGE: &str = "SELECT * FROM meshwork.exchange(\
+    $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19)";
+
+/// The parameters of one exchange. They stay the same if it has to be repeated.
+pub(super) struct Call<'a> {
+    pub(super) owner: Option<&'a Owner>,
+    pub(super) stamps: RangeInclusive<i64>,
+    /// The first stamps of the earlier exchanges that this one undoes.
+    pub(super) undone: Vec<i64>,
+    pub(super) lock_wait: Duration,
+    rare: Option<String>,
+    new_jobs: Option<String>,
+    arguments: Vec<&'a str>,
+    starts: Claims,
+    ends: Ends<'a>,
+    claim: Option<String>,
+}
+
+#[derive(Default)]
+struct Claims {
+    ids: Vec<Uuid>,
+    tokens: Vec<i64>,
+}
+
+impl Claims {
+    fn push(&mut self, claim: &Claim) {
+        self.ids.push(uuid(&claim.job));
+        self.tokens.push(number(claim.token.0));
+    }
+}
+
+#[derive(Default)]
+struct Ends<'a> {
+    claims: Claims,
+    states: Vec<i16>,
+    delays_ms: Vec<i64>,
+    are_interrupted: Vec<bool>,
+    texts: Vec<Cow<'a, str>>,
+}
+
+impl<'a> Ends<'a> {
+    fn push(&mut self, Ended { claim, disposition }: &'a Ended) {
+        let (state, delay, is_interrupted) = match disposition {
+            Disposition::Succeeded(_) => (JobState::Succeeded, Duration::ZERO, false),
+            Disposition::Dead(_) => (JobState::Dead, Duration::ZERO, false),
+            Disposition::Interrupted(_) => (JobState::Dead, Duration::ZERO, true),
+            Disposition::Cancelled => (JobState::Cancelled, Duration::ZERO, false),
+            Disposition::RetryAfter { delay, .. } => (JobState::Failed, *delay, false),
+            Disposition::GivenUp { delay, .. } => (JobState::Failed, *delay, true),
+        };
+        self.claims.push(claim);
+        self.states.push(state.number().into());
+        self.delays_ms.push(i64::try_from(delay.as_micros().div_ceil(1_000)).unwrap_or(i64::MAX));
+        self.are_interrupted.push(is_interrupted);
+        self.texts.push(text(disposition.text()));
+    }
+}
+
+impl<'a> Call<'a> {
+    /// Collects requests that [fit together](Change::fits).
+    pub(super) fn new(
+        database: &Database,
+        changes: &'a [Change],
+        lock_wait: Duration,
+        has_tidied: bool,
+    ) -> Self {
+        let (mut jobs, mut rows, mut claim) = (Vec::new(), Vec::new(), None);
+        let (mut rare, mut starts, mut ends) = (Rare::default(), Claims::default(), Ends::default());
+        let mut rounds = HashMap::<JobId, usize>::new();
+        let mut take = |from: &'a Owner, claims: &[Claim], is_wanted: &dyn Fn(&JobId) -> bool| {
+            rare.taken.extend(claims.iter().map(|Claim { job, token }| Taken {
+                id: uuid(job),
+                token: number(token.0),
+                round: *rounds.entry(*job).and_modify(|round| *round += 1).or_default(),
+                node: from.node.as_str(),
+                generation: number(from.generation.0),
+                is_wanted: is_wanted(job),
+            }));
+        };
+        let mut release = |claims: &[Claim], is_started| {
+            rare.released.extend(claims.iter().map(|Claim { job, token }| Released {
+                id: uuid(job),
+                token: number(token.0),
+                is_started,
+            }));
+        };
+        for change in changes {
+            match change {
+                Change::Insert(asked) => {
+                    let (insert, is_fenced) = (&asked.request, needs_lease(&asked.request));
+                    jobs.extend(&insert.jobs);
+                    let row = |job| JobRow::new(job, &insert.owner.node, is_fenced);
+                    rows.extend(insert.jobs.iter().map(row));
+                }
+                Change::ClaimDue(asked) => claim = Some(ClaimRow::new(&asked.request)),
+                Change::Start(asked) => asked.request.claims.iter().for_each(|it| starts.push(it)),
+                Change::Finish(asked) => asked.request.ended.iter().for_each(|it| ends.push(it)),
+                Change::Release(asked) => release(&asked.request.claims, false),
+                Change::Unstart(asked) => release(&asked.request.claims, true),
+                Change::Transfer(asked) => {
+                    let transfer = &asked.request;
+                    take(&transfer.from, &transfer.claims, &|job| transfer.fetch.contains(job));
+                }
+                Change::Retake(asked) => take(&asked.request.owner, &asked.request.claims, &|_| false),
+                Change::Readopt(asked) => take(&asked.request.owner, &asked.request.claims, &|_| true),
+            }
+        }
+        rare.related = relate(&jobs, &mut rows);
+
+        let owner = changes.iter().find_map(Change::owner);
+        let claimed = claim.as_ref().map_or(0, |claim| claim.max);
+        let stamps = database.stamps(jobs.len() + rare.taken.len() + starts.ids.len() + claimed);
+        let state = database.state();
+        let doubts = state.doubts.iter().filter(|(node, _)| owner.is_some_and(|me| me.node == *node));
+        rare.undo = doubts.map(|(_, of)| Undo { first: *of.start(), last: *of.end() }).collect();
+        if let Some(claim) = &mut claim {
+            let is_in_window = state.listener.as_ref().is_some_and(Listener::is_in_window);
+            claim.patience_ms = is_in_window.then(|| millis(AFFINITY_PATIENCE));
+            claim.has_tidied = has_tidied;
+        }
+        drop(state);
+        Self {
+            owner,
+            stamps,
+            undone: rare.undo.iter().map(|undo| undo.first).collect(),
+            lock_wait,
+            rare: Some(to_json(&rare)).filter(|rare| rare != "{}"),
+            new_jobs: (!rows.is_empty()).then(|| to_json(&rows)),
+            arguments: jobs.iter().map(|job| &*job.spec.arguments).collect(),
+            starts,
+            ends,
+            claim: claim.as_ref().map(to_json),
+        }
+    }
+
+    pub(super) fn inserts(&self) -> usize {
+        self.arguments.len()
+    }
+
+    pub(super) fn step(&self, database: &Database, is_repeat: bool) -> Step<'_> {
+        fn some<T>(values: &[T]) -> Option<&[T]> {
+            Some(values).filter(|values| !values.is_empty())
+        }
+        let Self { owner, starts, ends, .. } = self;
+        step!(
+            EXCHANGE,
+            database.epoch(),
+            owner.map(|owner| owner.node.as_str()),
+            owner.map(|owner| number(owner.generation.0)),
+            self.stamps.start() - 1,
+            is_repeat,
+            i32::try_from(self.lock_wait.as_millis()).unwrap_or(i32::MAX).max(1),
+            self.rare.as_deref(),
+            self.new_jobs.as_deref(),
+            some(&self.arguments),
+            some(&starts.ids),
+            some(&starts.tokens),
+            some(&ends.claims.ids),
+            some(&ends.claims.tokens),
+            some(&ends.states),
+            some(&ends.delays_ms),
+            some(&ends.are_interrupted),
+            some(&ends.texts),
+            self.claim.as_deref(),
+            self.claim.as_ref().and_then(|_| database.memory()),
+        )
+    }
+}

@@ -1,0 +1,68 @@
+//! The requests that travel in an exchange.
+
+use meshwork_protocol::id::Owner;
+use meshwork_protocol::store::{
+    ClaimDue, Finish, Insert, Readopt, Release, Retake, Start, StoreError, Transfer, Unstart,
+};
+
+use crate::store::postgres::lane::{Pending, Waits};
+
+/// A request that inserts, claims or changes jobs.
+pub(in super::super) enum Change {
+    Insert(Pending<Insert>),
+    ClaimDue(Pending<ClaimDue>),
+    Start(Pending<Start>),
+    Unstart(Pending<Unstart>),
+    Finish(Pending<Finish>),
+    Transfer(Pending<Transfer>),
+    Retake(Pending<Retake>),
+    Release(Pending<Release>),
+    Readopt(Pending<Readopt>),
+}
+
+impl Change {
+    /// Returns the node that makes the request. A result needs none, because its token fences it.
+    pub(super) fn owner(&self) -> Option<&Owner> {
+        match self {
+            Self::Insert(asked) => Some(&asked.request.owner),
+            Self::ClaimDue(asked) => Some(&asked.request.owner),
+            Self::Start(asked) => Some(&asked.request.owner),
+            Self::Unstart(asked) => Some(&asked.request.owner),
+            Self::Finish(_) => None,
+            Self::Transfer(asked) => Some(&asked.request.to),
+            Self::Retake(asked) => Some(&asked.request.owner),
+            Self::Release(asked) => Some(&asked.request.owner),
+            Self::Readopt(asked) => Some(&asked.request.owner),
+        }
+    }
+
+    /// Returns `true` if this request can join `others` in one exchange, which has at most one owner
+    /// and one claim.
+    pub(in super::super) fn fits(&self, others: &[Self]) -> bool {
+        let is_claim = |change: &Self| matches!(change, Self::ClaimDue(_));
+        let owners = self.owner().zip(others.iter().find_map(Self::owner));
+        owners.is_none_or(|(mine, theirs)| mine == theirs)
+            && !(is_claim(self) && others.iter().any(is_claim))
+    }
+}
+
+impl Waits for Change {
+    fn fail(self, error: StoreError) {
+        match self {
+            Self::Insert(asked) => asked.answer(Err(error)),
+            Self::ClaimDue(asked) => asked.answer(Err(error)),
+            Self::Start(asked) => asked.answer(Err(error)),
+            Self::Unstart(asked) => asked.answer(Err(error)),
+            Self::Finish(asked) => asked.answer(Err(error)),
+            Self::Transfer(asked) => asked.answer(Err(error)),
+            Self::Retake(asked) => asked.answer(Err(error)),
+            Self::Release(asked) => asked.answer(Err(error)),
+            Self::Readopt(asked) => asked.answer(Err(error)),
+        }
+    }
+}
+
+/// Returns `true` if any job of the request is to be claimed, in which case all need the lease.
+pub(super) fn needs_lease(insert: &Insert) -> bool {
+    insert.jobs.iter().any(|job| job.claim)
+}

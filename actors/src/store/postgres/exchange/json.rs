@@ -1,0 +1,246 @@
+//! The JSON parameters of `meshwork.exchange`. Absent values and `false` flags are omitted.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Not;
+
+use meshwork_protocol::id::{JobId, NodeId, QueueName};
+use meshwork_protocol::job::Due;
+use meshwork_protocol::store::limits::CLAIM_MAX;
+use meshwork_protocol::store::prerequisites::{Waiting, waiting};
+use meshwork_protocol::store::{ClaimDue, Inserted, NewJob};
+use meshwork_protocol::trace::TraceContext;
+use serde::Serialize;
+use uuid::Uuid;
+
+use crate::store::postgres::rows::{after_ms, at_ms, millis, saturated, uuid};
+
+pub(super) fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("all map keys are strings")
+}
+
+/// A job to insert, without its arguments.
+#[derive(Serialize)]
+pub(super) struct JobRow<'a> {
+    id: Uuid,
+    handler: &'a str,
+    tenant: &'a str,
+    priority: i16,
+    max_attempts: u32,
+    origin: &'a str,
+    enqueued_ms: i64,
+    claim: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    start: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    needs_lease: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    pinned: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    at_most_once: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    awaited: bool,
+    /// Omitted for the node that inserts the job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    affinity: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queue: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trace: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unique_key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    serial_key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waits_for: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    run_at_ms: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    delay_ms: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backoff_ms: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backoff_max_ms: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timeout_ms: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at_ms: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_after_ms: Option<i64>,
+}
+
+impl<'a> JobRow<'a> {
+    pub(super) fn new(job: &'a NewJob, by: &NodeId, needs_lease: bool) -> Self {
+        let (spec, terms) = (&*job.spec, &job.spec.terms);
+        Self {
+            id: uuid(&spec.id),
+            handler: spec.handler.as_str(),
+            tenant: spec.tenant.as_str(),
+            priority: spec.priority,
+            max_attempts: spec.max_attempts,
+            origin: spec.origin.as_str(),
+            enqueued_ms: saturated(spec.enqueued_ms),
+            claim: job.claim && terms.prerequisites().is_empty(),
+            start: job.start && terms.may_start_at_once(),
+            needs_lease,
+            pinned: spec.pinned,
+            at_most_once: terms.at_most_once,
+            awaited: false,
+            affinity: (job.affinity != *by).then(|| job.affinity.as_str()),
+            key: spec.key.as_deref(),
+            queue: terms.queue.as_ref().map(QueueName::as_str),
+            trace: terms.trace.as_ref().map(TraceContext::as_str),
+            unique_key: terms.unique.as_deref(),
+            serial_key: terms.serial.as_deref(),
+            waits_for: None,
+            run_at_ms: at_ms(spec.due),
+            delay_ms: after_ms(spec.due),
+            backoff_ms: spec.overrides.retry.map(|retry| millis(retry.backoff)),
+            backoff_max_ms: spec.overrides.retry.map(|retry| millis(retry.backoff_max)),
+            timeout_ms: spec.overrides.timeout.map(millis),
+            expires_at_ms: terms.expires.and_then(at_ms),
+            expires_after_ms: terms.expires.and_then(|expires| match expires {
+                Due::AtOnce => Some(0),
+                expires => after_ms(expires),
+            }),
+        }
+    }
+}
+
+/// A new job that has a serial key or prerequisites. Positions count from 1, as in SQL.
+#[derive(Serialize)]
+pub(super) struct Related<'a> {
+    position: usize,
+    id: Uuid,
+    tenant: &'a str,
+    serial_key: Option<&'a str>,
+    claim: bool,
+    after: Vec<After>,
+    has_failed: bool,
+}
+
+#[derive(Serialize)]
+struct After {
+    id: Uuid,
+    /// The position of the prerequisite, if it is among the new jobs.
+    via: Option<usize>,
+    must_succeed: bool,
+}
+
+/// Lists the jobs that have a serial key or prerequisites, and notes the relations in their `rows`.
+pub(super) fn relate<'a>(jobs: &[&NewJob], rows: &mut [JobRow<'a>]) -> Vec<Related<'a>> {
+    let has_prerequisites = |job: &NewJob| !job.spec.terms.prerequisites().is_empty();
+    let is_related = |job: &NewJob| has_prerequisites(job) || job.spec.terms.serial.is_some();
+    if !jobs.iter().any(|job| is_related(job)) {
+        return Vec::new();
+    }
+    // The server substitutes the holder of a unique key for a prerequisite that it does not insert.
+    let mut waits = waiting(jobs.iter().copied(), &vec![Inserted::Unclaimed; jobs.len()]).into_iter();
+    let (mut related, mut positions) = (Vec::new(), HashMap::<JobId, usize>::new());
+    for (at, job) in jobs.iter().enumerate() {
+        let waits = if has_prerequisites(job) { waits.next() } else { None };
+        let (after, has_failed) =
+            waits.map_or((Vec::new(), false), |Waiting { after, has_failed, .. }| (after, has_failed));
+        let after = after.iter().map(|other| {
+            let via = positions.get(&other.job).copied();
+            if let Some(via) = via {
+                rows[via - 1].awaited = true;
+            }
+            After { id: uuid(&other.job), via, must_succeed: other.must_succeed }
+        });
+        let after: Vec<After> = after.collect();
+        if is_related(job) {
+            rows[at].waits_for = Some(after.len());
+            let JobRow { id, tenant, serial_key, claim, .. } = rows[at];
+            let position = at + 1;
+            related.push(Related { position, id, tenant, serial_key, claim, after, has_failed });
+        }
+        positions.insert(job.spec.id, at + 1);
+    }
+    related
+}
+
+/// A claim that the node takes over from `node`, which may be itself.
+#[derive(Serialize)]
+pub(super) struct Taken<'a> {
+    pub(super) id: Uuid,
+    pub(super) token: i64,
+    /// The number of earlier claims of the same job in the exchange.
+    pub(super) round: usize,
+    pub(super) node: &'a str,
+    pub(super) generation: i64,
+    /// Whether the reply is to contain the whole job.
+    pub(super) is_wanted: bool,
+}
+
+/// A claim that the node gives up.
+#[derive(Serialize)]
+pub(super) struct Released {
+    pub(super) id: Uuid,
+    pub(super) token: i64,
+    pub(super) is_started: bool,
+}
+
+/// A range of stamps whose claims and starts are to be undone.
+#[derive(Serialize)]
+pub(super) struct Undo {
+    pub(super) first: i64,
+    pub(super) last: i64,
+}
+
+/// The lists that most exchanges lack.
+#[derive(Default, Serialize)]
+pub(super) struct Rare<'a> {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) undo: Vec<Undo>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) related: Vec<Related<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) taken: Vec<Taken<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) released: Vec<Released>,
+}
+
+/// The request for a claim.
+#[derive(Serialize)]
+pub(super) struct ClaimRow<'a> {
+    pub(super) max: usize,
+    start: usize,
+    /// The weight of the tenants that are not in `weights`.
+    weight: u32,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    weights: BTreeMap<&'a str, u32>,
+    /// The handlers whose jobs are skipped.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    handlers: Vec<&'a str>,
+    /// The tenants whose jobs are skipped, alone or as `HANDLER TENANT`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    skipped: Vec<String>,
+    /// How long a job that SQL enqueued for another node is left to that node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) patience_ms: Option<i64>,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(super) has_tidied: bool,
+}
+
+impl<'a> ClaimRow<'a> {
+    pub(super) fn new(ClaimDue { max, start, except, .. }: &'a ClaimDue) -> Self {
+        // No claim has room for a longer turn.
+        let capped = |weight: u32| weight.clamp(1, CLAIM_MAX as u32);
+        let weight = capped(except.options.others.share());
+        let weights = except.options.named.iter();
+        let weights = weights.map(|(tenant, options)| (tenant.as_str(), capped(options.share())));
+        let kinds = except.kinds.iter().map(|(tenant, handler)| format!("{handler} {tenant}"));
+        Self {
+            max: (*max).min(CLAIM_MAX),
+            start: (*start).min(CLAIM_MAX),
+            weight,
+            weights: weights.filter(|(_, of_tenant)| *of_tenant != weight).collect(),
+            handlers: except.handlers.iter().map(|handler| handler.as_str()).collect(),
+            skipped: except.tenants.iter().map(ToString::to_string).chain(kinds).collect(),
+            patience_ms: None,
+            has_tidied: false,
+        }
+    }
+}

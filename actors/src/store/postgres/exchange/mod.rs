@@ -1,0 +1,109 @@
+//! Sends a batch of inserts, starts, results, transfers and a claim in one round trip.
+//!
+//! The requests of a batch are concurrent, so the server may apply them in any order. A request that
+//! needs a lease changes nothing if its owner has none.
+//!
+//! If the reply is lost, the same call is repeated. If that is impossible before the deadline, the
+//! callers get an error and run none of the jobs. The server may have claimed or started them
+//! anyway, so the next exchange undoes whatever bears the stamps of this one.
+
+mod call;
+mod change;
+mod json;
+mod reply;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use actix_rt::time::Instant;
+use meshwork_protocol::store::limits::BATCH_UNITS_MAX;
+use meshwork_protocol::store::{Insert, StoreError, StoreResult};
+
+use self::call::Call;
+pub(super) use self::change::Change;
+use self::reply::Reply;
+use super::lane::{Pending, Waits};
+use super::link::Link;
+use super::session::{Access, Session, Tries};
+use super::upkeep::{set_aside, tidy};
+use crate::store::limits::INSERT_WAIT;
+
+/// Executes and answers requests that [fit together](Change::fits).
+///
+/// An insert may be blocked by an open transaction that has the same id or unique key. Instead of
+/// waiting longer than `lock_wait`, this returns the inserts, to be tried again later.
+pub(super) async fn exchange(
+    session: &mut Session,
+    changes: Vec<Change>,
+    lock_wait: Duration,
+) -> Vec<Pending<Insert>> {
+    let (mut batches, mut blocked, mut has_tidied) = (VecDeque::from([changes]), Vec::new(), false);
+    let mut deadline = session.deadline();
+    while let Some(mut batch) = batches.pop_front() {
+        let (reply, tries) = send(session, &batch, deadline, lock_wait, has_tidied).await;
+        match reply {
+            Ok(mut reply) => {
+                set_aside(session, std::mem::take(&mut reply.unreadable)).await;
+                let again = reply.answer(batch, &mut session.database.state());
+                if let Some(claim) = again {
+                    tidy(session).await;
+                    (has_tidied, deadline) = (true, session.deadline());
+                    batches.push_back(vec![claim]);
+                }
+            }
+            Err(_) if tries.is_hasty && tries.was_held_up && !tries.is_in_doubt => {
+                let mut rest = Vec::new();
+                for change in batch {
+                    match change {
+                        Change::Insert(asked) => blocked.push(asked),
+                        other => rest.push(other),
+                    }
+                }
+                batches.extend((!rest.is_empty()).then_some(rest));
+            }
+            // The fault may lie with one request, which must not fail the others.
+            Err(_) if batch.len() > 1 && session.is_connected() && !tries.is_in_doubt => {
+                batches.extend(batch.into_iter().map(|change| vec![change]));
+            }
+            Err(error) => match (&error, &mut batch[..]) {
+                // The jobs together exceed the size of one reply.
+                (StoreError::Unusable(_), [Change::ClaimDue(asked)]) if asked.request.max > 256 => {
+                    asked.request.max = 256;
+                    batches.push_back(batch);
+                }
+                _ => batch.into_iter().for_each(|change| change.fail(error.clone())),
+            },
+        }
+    }
+    blocked
+}
+
+async fn send(
+    session: &mut Session,
+    changes: &[Change],
+    deadline: Instant,
+    lock_wait: Duration,
+    has_tidied: bool,
+) -> (StoreResult<Reply>, Tries) {
+    let call = Call::new(&session.database, changes, lock_wait, has_tidied);
+    let many = u32::try_from(call.inserts().saturating_sub(BATCH_UNITS_MAX)).unwrap_or(u32::MAX);
+    let mut tries = Tries::new(Access::Idempotent, deadline + INSERT_WAIT * many);
+    tries.is_hasty = call.inserts() > 0;
+    let attempt = async |link: &Link, is_repeat| {
+        let row = link.call(call.step(&link.database, is_repeat)).await?;
+        Ok(Reply::new(&row, call.owner)?)
+    };
+    let reply = session.run(&mut tries, attempt).await;
+    let doubts = &mut session.database.state().doubts;
+    if reply.is_ok() {
+        doubts.retain(|(_, stamps)| !call.undone.contains(stamps.start()));
+    } else if let Some(owner) = call.owner.filter(|_| tries.is_in_doubt && !call.stamps.is_empty()) {
+        tracing::warn!(
+            runbook = "docs/RUNBOOK.md#claims-recovered",
+            "the outcome of a commit is unknown; any jobs that it claimed or started will be \
+             requeued when the database responds",
+        );
+        doubts.push((owner.node.clone(), call.stamps));
+    }
+    (reply, tries)
+}

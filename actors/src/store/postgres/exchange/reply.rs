@@ -1,0 +1,211 @@
+//! Decodes the reply to an exchange, and answers its requests.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use meshwork_protocol::id::{FencingToken, NodeId, Owner};
+use meshwork_protocol::job::{Claim, ClaimedJob};
+use meshwork_protocol::jobs::nudge::{Notice, Nudge};
+use meshwork_protocol::store::{Inserted, StoreError, StoreResult, Transferred};
+use tokio_postgres::Row;
+use tokio_postgres::types::FromSql;
+use uuid::Uuid;
+
+use super::change::{Change, needs_lease};
+use crate::store::postgres::database::State;
+use crate::store::postgres::history::Reached;
+use crate::store::postgres::rows::{RowError, Whole, job_id, unsigned};
+
+/// What an exchange did.
+pub(super) struct Reply {
+    is_live: bool,
+    inserted: std::vec::IntoIter<Inserted>,
+    /// The new token, and the job if it was asked for, by position.
+    taken: HashMap<i64, (FencingToken, Option<ClaimedJob>)>,
+    last_taken: i64,
+    released: Done,
+    started: Done,
+    ended: Done,
+    claimed: Vec<ClaimedJob>,
+    /// The claimed jobs whose rows cannot be decoded, with the reasons.
+    pub(super) unreadable: Vec<(Uuid, String)>,
+    /// The other nodes that have jobs waiting, with the highest priority of each.
+    others: BTreeMap<NodeId, i16>,
+    is_untidy: bool,
+    memory: Option<String>,
+}
+
+/// The positions of the claims that were changed, read in the order of the requests.
+struct Done {
+    positions: HashSet<i64>,
+    last: i64,
+}
+
+impl Done {
+    fn new(row: &Row, column: &str) -> Result<Self, RowError> {
+        Ok(Self { positions: list(row, column)?.into_iter().collect(), last: 0 })
+    }
+
+    fn next(&mut self, count: usize) -> Vec<bool> {
+        let first = self.last + 1;
+        self.last += count as i64;
+        (first..=self.last).map(|position| self.positions.contains(&position)).collect()
+    }
+
+    fn count(&mut self, count: usize) -> usize {
+        self.next(count).into_iter().filter(|is_done| *is_done).count()
+    }
+}
+
+fn list<'a, T: FromSql<'a>>(row: &'a Row, column: &str) -> Result<Vec<T>, RowError> {
+    Ok(row.try_get::<_, Option<Vec<T>>>(column)?.unwrap_or_default())
+}
+
+impl Reply {
+    pub(super) fn new(row: &Row, owner: Option<&Owner>) -> Result<Self, RowError> {
+        let (mut claimed, mut unreadable) = (Vec::new(), Vec::new());
+        for record in list(row, "claimed")? {
+            let whole = Whole::new(record)?;
+            match whole.job(owner.map(|owner| owner.generation)) {
+                Ok(job) => claimed.push(job),
+                Err(error) => unreadable.push((whole.id, format!("its row cannot be read: {error}"))),
+            }
+        }
+        let mut taken = HashMap::new();
+        let jobs = list::<Option<&[u8]>>(row, "taken_jobs")?;
+        let tokens = list::<i64>(row, "taken_tokens")?.into_iter().zip(jobs);
+        for (position, (token, job)) in list(row, "taken")?.into_iter().zip(tokens) {
+            // An unreadable job is not run, and is set aside when it is next claimed.
+            let job = job.and_then(|record| Whole::new(record).ok()?.job(None).ok());
+            taken.insert(position, (FencingToken(unsigned(token)?), job));
+        }
+        let mut others = BTreeMap::new();
+        for other in list::<&str>(row, "others")? {
+            let (node, priority) = other.split_once(' ').ok_or("a node has no priority")?;
+            let highest = others.entry(NodeId::new(node)?).or_insert(i16::MIN);
+            *highest = priority.parse::<i16>()?.max(*highest);
+        }
+        Ok(Self {
+            is_live: row.try_get("is_live")?,
+            inserted: inserted(row)?.into_iter(),
+            taken,
+            last_taken: 0,
+            released: Done::new(row, "released")?,
+            started: Done::new(row, "started")?,
+            ended: Done::new(row, "ended")?,
+            claimed,
+            unreadable,
+            others,
+            is_untidy: row.try_get::<_, Option<bool>>("is_untidy")?.unwrap_or_default(),
+            memory: row.try_get("next_memory")?,
+        })
+    }
+
+    /// Answers the requests of the exchange. Returns the claim if it has to be repeated after `tidy`.
+    pub(super) fn answer(mut self, changes: Vec<Change>, state: &mut State) -> Option<Change> {
+        let (mut mark, mut again) = (None, None);
+        let mut note = |claim: Option<Claim>, reached| mark = claim.map(|it| (it, reached)).or(mark);
+        for change in changes {
+            match change {
+                Change::Insert(asked) => {
+                    let jobs = &asked.request.jobs;
+                    let inserted: Vec<_> = self.inserted.by_ref().take(jobs.len()).collect();
+                    if !self.is_live && needs_lease(&asked.request) {
+                        let lost = StoreError::LeaseLost(asked.request.owner.clone());
+                        asked.answer(Err(lost));
+                        continue;
+                    }
+                    let is_new = |it: &Inserted| !matches!(it, Inserted::Duplicate | Inserted::Another(_));
+                    let job = inserted.iter().position(is_new).map(|at| jobs[at].spec.id);
+                    note(job.map(|job| Claim { job, token: FencingToken(0) }), Reached::Stored);
+                    asked.answer(Ok(inserted));
+                }
+                claim @ Change::ClaimDue(_) if self.is_untidy => again = Some(claim),
+                Change::ClaimDue(asked) => {
+                    let jobs = std::mem::take(&mut self.claimed);
+                    note(jobs.first().map(ClaimedJob::claim), Reached::Stored);
+                    let answer = self.if_live(&asked.request.owner, jobs);
+                    asked.answer(answer);
+                }
+                Change::Start(asked) => {
+                    let started = self.started.next(asked.request.claims.len());
+                    let first = started.iter().position(|is_done| *is_done);
+                    note(first.map(|at| asked.request.claims[at]), Reached::Started);
+                    let answer = self.if_live(&asked.request.owner, started);
+                    asked.answer(answer);
+                }
+                Change::Finish(asked) => {
+                    let ended = self.ended.next(asked.request.ended.len());
+                    let first = ended.iter().position(|is_done| *is_done);
+                    note(first.map(|at| asked.request.ended[at].claim), Reached::Finished);
+                    asked.answer(Ok(ended));
+                }
+                Change::Unstart(asked) => {
+                    let count = self.released.count(asked.request.claims.len());
+                    asked.answer(Ok(count));
+                }
+                Change::Release(asked) => {
+                    let count = self.released.count(asked.request.claims.len());
+                    asked.answer(Ok(count));
+                }
+                Change::Transfer(asked) => {
+                    let taken = self.taken(&asked.request.claims);
+                    note(taken.first().map(|taken| taken.claim), Reached::Stored);
+                    let answer = self.if_live(&asked.request.to, taken);
+                    asked.answer(answer);
+                }
+                Change::Retake(asked) => {
+                    let claims = self.taken(&asked.request.claims).into_iter().map(|it| it.claim);
+                    let answer = self.if_live(&asked.request.owner, claims.collect());
+                    asked.answer(answer);
+                }
+                Change::Readopt(asked) => {
+                    let jobs = self.taken(&asked.request.claims).into_iter().filter_map(|it| it.job);
+                    let answer = self.if_live(&asked.request.owner, jobs.collect());
+                    asked.answer(answer);
+                }
+            }
+        }
+        if let Some((claim, reached)) = mark {
+            state.history.note_job(claim, reached);
+        }
+        if self.memory.is_some() {
+            state.memory = self.memory;
+        }
+        if let Some(listener) = &state.listener {
+            for (node, priority) in self.others {
+                listener.send(Notice::For(node, Nudge::now(priority)));
+            }
+        }
+        again
+    }
+
+    fn if_live<T>(&self, owner: &Owner, response: T) -> StoreResult<T> {
+        if self.is_live { Ok(response) } else { Err(StoreError::LeaseLost(owner.clone())) }
+    }
+
+    /// Returns those of the next claims that were taken over.
+    fn taken(&mut self, claims: &[Claim]) -> Vec<Transferred> {
+        let taken = |claim: &Claim| {
+            self.last_taken += 1;
+            let (token, job) = self.taken.remove(&self.last_taken)?;
+            Some(Transferred { claim: Claim { token, ..*claim }, job })
+        };
+        claims.iter().filter_map(taken).collect()
+    }
+}
+
+fn inserted(row: &Row) -> Result<Vec<Inserted>, RowError> {
+    let tokens = list::<Option<i64>>(row, "inserted_tokens")?;
+    let holders = list::<Option<Uuid>>(row, "holders")?;
+    let outcome = |(at, (code, token)): (usize, (i16, Option<i64>))| {
+        let token = FencingToken(unsigned(token.unwrap_or_default())?);
+        Ok(match (code, holders.get(at).copied().flatten()) {
+            (_, Some(holder)) => Inserted::Another(job_id(holder)),
+            (1, _) => Inserted::Unclaimed,
+            (2, _) => Inserted::Claimed(token),
+            (3, _) => Inserted::Started(token),
+            _ => Inserted::Duplicate,
+        })
+    };
+    list(row, "inserted")?.into_iter().zip(tokens).enumerate().map(outcome).collect()
+}

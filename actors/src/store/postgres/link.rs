@@ -1,0 +1,223 @@
+//! One open connection, and the ways to send statements on it.
+//!
+//! Invariant: nothing outlasts a transaction except `LISTEN`, which is not used behind a pooler. So
+//! consecutive transactions may run in different server sessions.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use meshwork_protocol::store::StoreError;
+use tokio_postgres::{AsyncMessage, Error, Row};
+
+use super::connect::{Connection, connect};
+use super::database::Database;
+use super::rows::RowError;
+use super::schema::in_schema;
+use super::step::{Step, step};
+
+/// A statement that follows a lock has to see what was committed before the lock was granted.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
+/// Makes plans use the indexes, whatever statistics the server has.
+const BY_INDEX: &str =
+    "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off";
+/// The remaining settings of `meshwork.exchange`. Both run functions whose plans are cached.
+const BY_LOOKUP: &str = "
+    SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_material = off;
+    SET LOCAL plan_cache_mode = force_generic_plan";
+
+/// Why an attempt did not succeed.
+#[derive(Debug)]
+pub(super) enum Trouble {
+    /// The server reported an error, or the connection broke.
+    Postgres(Error),
+    /// No connection could be made.
+    Unreachable(String),
+    /// The server did not respond in time.
+    Timeout,
+    /// The server committed locally, but stopped waiting for its synchronous standbys.
+    Unreplicated,
+    /// The request fails with this error, and its transaction is rolled back.
+    Answer(StoreError),
+}
+
+impl From<Error> for Trouble {
+    fn from(error: Error) -> Self {
+        Self::Postgres(error)
+    }
+}
+
+impl From<StoreError> for Trouble {
+    fn from(error: StoreError) -> Self {
+        Self::Answer(error)
+    }
+}
+
+impl From<RowError> for Trouble {
+    fn from(error: RowError) -> Self {
+        Self::Answer(StoreError::Failed(format!("a row cannot be read: {error}")))
+    }
+}
+
+/// A connection to the store that was opened.
+pub(super) struct Link {
+    pub(super) connection: Connection,
+    pub(super) database: Database,
+    pub(super) era: u64,
+    /// Whether the store's history has been checked on this connection.
+    pub(super) is_resumed: bool,
+    /// Whether the server's default isolation level is stricter than the functions allow.
+    pub(super) needs_begin: bool,
+    /// Whether the current attempt has sent a statement that commits.
+    pub(super) has_sent_commit: Cell<bool>,
+    pub(super) is_in_transaction: Cell<bool>,
+    /// The start of a transaction, which is sent together with its first statements.
+    begin: Cell<Option<String>>,
+}
+
+impl Link {
+    /// Connects, and checks that the server has the right store.
+    pub(super) async fn open(database: &Database) -> Result<Self, Trouble> {
+        let era = database.state().era;
+        let connection = connect(database.options()).await.map_err(Trouble::Unreachable)?;
+        let mut link = Self {
+            connection,
+            database: database.clone(),
+            era,
+            is_resumed: false,
+            needs_begin: false,
+            has_sent_commit: Cell::new(false),
+            is_in_transaction: Cell::new(false),
+            begin: Cell::new(None),
+        };
+        let facts = step!(
+            "SELECT id, oldest, current_setting('transaction_isolation') <> 'read committed'
+             FROM meshwork.store"
+        );
+        let row = link.call(facts).await?;
+        database.check(row.try_get(0)?, row.try_get(1)?)?;
+        link.needs_begin = row.try_get(2)?;
+        link.has_sent_commit.set(false);
+        Ok(link)
+    }
+
+    /// Adopts the server's epoch, and warns if commits have been lost.
+    pub(super) async fn resume(&mut self) -> Result<(), Trouble> {
+        let resume = self.database.state().history.resume(self.database.id());
+        let row = self.call(resume).await?;
+        self.has_sent_commit.set(false);
+        self.database.check(row.try_get(0)?, row.try_get(1)?)?;
+        let (epoch, rewound) = (row.try_get(2)?, row.try_get(3)?);
+        let mut state = self.database.state();
+        if state.history.epoch().is_some_and(|known| known < epoch) {
+            state.memory = None;
+            state.era += 1;
+            self.era = state.era;
+        }
+        if state.history.resumed(epoch, rewound) {
+            tracing::warn!(
+                database = %self.database.options(),
+                runbook = "docs/RUNBOOK.md#store-rewound",
+                "the database has gone back in time, as after an asynchronous failover or a \
+                 restore; jobs enqueued since then are lost, and jobs that ran since then may run \
+                 again",
+            );
+        }
+        self.is_resumed = true;
+        Ok(())
+    }
+
+    /// Calls a function as a transaction of its own, and returns its row.
+    pub(super) async fn call(&self, call: Step<'_>) -> Result<Row, Trouble> {
+        self.begin.set(self.needs_begin.then(|| BEGIN.to_owned()));
+        self.has_sent_commit.set(true);
+        let rows = self.send(&[call], self.needs_begin).await?;
+        let row = rows.into_iter().flatten().next();
+        Ok(row.ok_or_else(|| self.database.failed("the table `store` is empty"))?)
+    }
+
+    /// Runs a query in one round trip. The server cancels it after `limit`.
+    pub(super) async fn read(&self, query: &Step<'_>, limit: Duration) -> Result<Vec<Row>, Trouble> {
+        let limit = limit.as_millis().max(1);
+        let begin = format!("{BEGIN} READ ONLY; {BY_INDEX}; SET LOCAL statement_timeout = {limit}");
+        self.begin.set(Some(begin));
+        Ok(self.send(std::slice::from_ref(query), true).await?.pop().unwrap_or_default())
+    }
+
+    /// Begins a transaction that writes. It is sent with the next statements.
+    pub(super) fn begin(&self, is_repeat: bool) {
+        let wait = self.database.options().busy_wait.as_millis();
+        let epoch = self.database.epoch().unwrap_or_default();
+        let durable = if is_repeat { ", meshwork.await_durability()" } else { "" };
+        // The limits end the transaction on the server if this process freezes. With the default
+        // lease, a lock is awaited for longer than the server takes to detect a deadlock.
+        self.begin.set(Some(format!(
+            "{BEGIN}; {BY_INDEX}; {BY_LOOKUP}; SET LOCAL statement_timeout = {};
+             SET LOCAL lock_timeout = {}; SET LOCAL idle_in_transaction_session_timeout = {wait};
+             SELECT meshwork.identify({epoch}, NULL, NULL) {durable}",
+            wait * 4 / 5,
+            wait * 3 / 10,
+        )));
+    }
+
+    /// Runs statements of the current transaction in one round trip.
+    pub(super) async fn run<const N: usize>(
+        &self,
+        steps: [Step<'_>; N],
+    ) -> Result<[Vec<Row>; N], Trouble> {
+        let mut rows = self.send(&steps, false).await?.into_iter();
+        Ok(steps.map(|_| rows.next().unwrap_or_default()))
+    }
+
+    /// Runs the last statements of the current transaction and commits, in one round trip.
+    pub(super) async fn commit(&self, steps: &[Step<'_>]) -> Result<Vec<Vec<Row>>, Trouble> {
+        self.has_sent_commit.set(true);
+        self.send(steps, true).await
+    }
+
+    async fn send(&self, steps: &[Step<'_>], commits: bool) -> Result<Vec<Vec<Row>>, Trouble> {
+        let (client, schema) = (&self.connection.client, self.database.options().schema());
+        let command = |sql: String| {
+            async move { client.batch_execute(&sql).await.map(|()| None) }.boxed_local()
+        };
+        let begin = self.begin.take().map(|begin| in_schema(&begin, schema).into_owned());
+        if begin.is_some() || commits {
+            self.is_in_transaction.set(!commits);
+        }
+        let queries = steps.iter().map(|step| {
+            async move {
+                client.query_typed(&in_schema(step.sql, schema), &step.parameters()).await.map(Some)
+            }
+            .boxed_local()
+        });
+        // Each request is sent at its first poll. After an error, `COMMIT` rolls back.
+        let commit = commits.then(|| command("COMMIT".into()));
+        let replies = join_all(begin.map(command).into_iter().chain(queries).chain(commit)).await;
+        Ok(replies.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>()?)
+    }
+
+    /// Handles a message that the server sent by itself. Returns `false` if it reports that a commit
+    /// is not known to have reached the synchronous standbys.
+    pub(super) fn receive(&self, message: &AsyncMessage) -> bool {
+        match message {
+            AsyncMessage::Notice(notice) => notice.routine() != Some("SyncRepWaitForLSN"),
+            AsyncMessage::Notification(notification) => {
+                if let Some(listener) = &mut self.database.state().listener {
+                    listener.forward(notification.payload());
+                }
+                true
+            }
+            _ => true,
+        }
+    }
+
+    /// Handles all messages that have arrived, with the same result as [`Self::receive`].
+    pub(super) fn drain(&mut self) -> bool {
+        let mut is_replicated = true;
+        while let Ok(message) = self.connection.messages.try_recv() {
+            is_replicated &= self.receive(&message);
+        }
+        is_replicated
+    }
+}

@@ -1,0 +1,138 @@
+//! The SQL that starts, finishes, transfers and releases claimed jobs.
+//!
+//! Each function takes a list of claims and returns the positions of those that it changed. The
+//! fencing token makes each change idempotent.
+//!
+//! Two idioms keep the plans safe, whatever the tables held when they were cached. A join on
+//! `s.id = ANY (ARRAY[u.id])` can only be executed as one primary key lookup per claim. A condition
+//! on `s.state + 0` matches no partial index, which the planner might otherwise scan.
+
+/// Changes claimed jobs.
+pub(in super::super) const CHANGES: &str = r#"
+-- Starts jobs, the nth one with the stamp `first_stamp + nth`. Expired jobs and jobs of paused queues do not start.
+CREATE FUNCTION meshwork.start_jobs(me meshwork.caller, first_stamp bigint, ids uuid[], tokens bigint[])
+RETURNS bigint[] LANGUAGE plpgsql AS $$
+DECLARE
+    done bigint[];
+BEGIN
+    WITH changed AS (
+        UPDATE meshwork.job_states s
+        SET started = first_stamp + u.nth, attempts = s.attempts + (s.started IS NULL)::integer
+        FROM unnest(ids) WITH ORDINALITY u(id, nth)
+        WHERE s.id = ANY (ARRAY[u.id]) AND s.token = tokens[u.nth] AND s.state + 0 = 2 AND s.owner + 0 = me.node AND (
+            s.started = first_stamp + u.nth OR s.started IS NULL AND coalesce(s.queue, 'default') <> ALL (me.paused)
+                AND (s.expires_ms <= CASE s.expires_by WHEN 0 THEN me.unix_ms ELSE me.steady_ms END) IS NOT TRUE
+        )
+        RETURNING u.nth
+    )
+    SELECT ARRAY(SELECT nth FROM changed) INTO done;
+    IF cardinality(done) < cardinality(ids) AND cardinality(me.paused) > 0 THEN
+        UPDATE meshwork.job_states s SET state = 1, owner = NULL, token = s.token + 1
+        FROM unnest(ids, tokens) u(id, token)
+        WHERE s.id = ANY (ARRAY[u.id]) AND s.token = u.token AND s.state + 0 = 2 AND s.owner + 0 = me.node
+            AND s.started IS NULL AND coalesce(s.queue, 'default') = ANY (me.paused);
+    END IF;
+    RETURN done;
+END $$;
+
+-- Records the results of attempts. The new state is succeeded (4), failed (5), dead (6) or cancelled (7). An attempt
+-- that was interrupted does not count if the job is retried. `followed` has the jobs that others may wait for.
+CREATE FUNCTION meshwork.finish_jobs(
+    me meshwork.caller, is_repeat boolean, ids uuid[], tokens bigint[], states smallint[], delays_ms bigint[],
+    are_interrupted boolean[], texts text[], OUT done bigint[], OUT followed uuid[]
+) LANGUAGE plpgsql AS $$
+BEGIN
+    IF states && '{5, 6}' THEN
+        -- First, because a failed job has no owner.
+        INSERT INTO meshwork.attempt_errors (job, token, attempt, node, at_ms, error)
+        SELECT s.id, s.token, s.attempts, s.owner, me.unix_ms, u.text
+        FROM (
+            SELECT DISTINCT ON (id, token) * FROM unnest(ids, tokens, states, texts) WITH ORDINALITY u(id, token, state, text)
+            ORDER BY id, token, ordinality
+        ) u
+        JOIN meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
+        WHERE u.state IN (5, 6) AND s.token = u.token AND s.state + 0 = 2 AND s.started IS NOT NULL
+        ON CONFLICT (job, token) DO UPDATE SET error = excluded.error, at_ms = excluded.at_ms;
+        DELETE FROM meshwork.attempt_errors e WHERE e.job = ANY (ids) AND e.token <= (
+            SELECT o.token FROM meshwork.attempt_errors o WHERE o.job = e.job ORDER BY o.token DESC LIMIT 1 OFFSET 10
+        );
+    END IF;
+    WITH changed AS (
+        UPDATE meshwork.job_states s SET
+            state = CASE WHEN e.is_retried AND s.cancelled THEN 7 ELSE e.state END,
+            cause = (e.state = 6 AND are_interrupted[u.nth])::integer,
+            owner = CASE WHEN NOT e.is_retried THEN s.owner END,
+            started = CASE WHEN NOT e.is_retried THEN s.started END,
+            attempts = s.attempts - (e.is_retried AND are_interrupted[u.nth])::integer,
+            due_ms = CASE WHEN e.is_retried THEN meshwork.after(me.steady_ms, delays_ms[u.nth]) ELSE s.due_ms END,
+            due_by = CASE WHEN e.is_retried THEN 1 ELSE s.due_by END,
+            expires_ms = CASE WHEN NOT e.is_retried THEN s.expires_ms END,
+            suspect = false,
+            finished_ms = CASE WHEN NOT e.is_retried OR s.cancelled THEN me.unix_ms END,
+            result = CASE WHEN e.state = 4 THEN u.text END,
+            error = CASE e.state WHEN 4 THEN NULL WHEN 7 THEN s.error ELSE u.text END
+        FROM unnest(texts) WITH ORDINALITY u(text, nth),
+            LATERAL (SELECT states[u.nth] AS state, states[u.nth] = 5 AS is_retried) e
+        WHERE s.id = ANY (ARRAY[ids[u.nth]]) AND s.token = tokens[u.nth] AND s.state + 0 = 2 AND s.started IS NOT NULL
+        RETURNING u.nth, s.id, s.serial_key IS NOT NULL OR s.awaited AS is_followed
+    )
+    SELECT array_agg(nth), array_agg(id) FILTER (WHERE is_followed) INTO done, followed FROM changed;
+    IF is_repeat THEN
+        -- Only a result ends a run without changing the token. A failed job may have been claimed again since.
+        done := ARRAY(
+            SELECT u.nth FROM unnest(ids, tokens, texts) WITH ORDINALITY u(id, token, text, nth) WHERE EXISTS (
+                SELECT FROM meshwork.job_states s WHERE s.id = u.id AND s.token = u.token AND s.state + 0 <> 2 OFFSET 0
+            ) OR EXISTS (
+                SELECT FROM meshwork.attempt_errors e
+                WHERE e.job = u.id AND e.token = u.token AND e.error = u.text OFFSET 0
+            )
+        );
+    END IF;
+END $$;
+
+-- Returns claims to the queue. The attempt of a started job does not count, because its handler never began.
+CREATE FUNCTION meshwork.release_jobs(me meshwork.caller, claims jsonb, OUT done bigint[], OUT followed uuid[])
+LANGUAGE plpgsql AS $$
+BEGIN
+    WITH changed AS (
+        UPDATE meshwork.job_states s SET
+            state = CASE WHEN s.cancelled THEN 7 ELSE 1 END,
+            finished_ms = CASE WHEN s.cancelled THEN me.unix_ms END,
+            owner = NULL, started = NULL, token = s.token + 1, attempts = s.attempts - u.is_started::integer
+        FROM ROWS FROM (jsonb_to_recordset(claims) AS (id uuid, token bigint, is_started boolean)) WITH ORDINALITY u
+        WHERE s.id = ANY (ARRAY[u.id]) AND s.token = u.token AND s.state + 0 = 2 AND s.owner + 0 = me.node
+            AND (s.started IS NOT NULL) = u.is_started
+        RETURNING u.ordinality AS nth, s.id, s.cancelled AND (s.serial_key IS NOT NULL OR s.awaited) AS is_followed
+    )
+    SELECT array_agg(nth), array_agg(id) FILTER (WHERE is_followed) INTO done, followed FROM changed;
+END $$;
+
+-- Gives the caller unstarted claims that it or another node holds, each with a new token. A statement changes a row
+-- only once, so the claims of one job are in successive rounds. `jobs` has the whole job where it was asked for.
+CREATE FUNCTION meshwork.take_jobs(
+    me meshwork.caller, first_stamp bigint, claims jsonb, OUT done bigint[], OUT tokens bigint[], OUT jobs bytea[]
+) LANGUAGE plpgsql AS $$
+BEGIN
+    FOR this_round IN 0..(SELECT max(u.round) FROM jsonb_to_recordset(claims) u(round integer)) LOOP
+        WITH changed AS (
+            UPDATE meshwork.job_states s SET
+                owner = me.node, stamp = first_stamp + u.ordinality,
+                token = CASE WHEN s.stamp = first_stamp + u.ordinality THEN s.token
+                    ELSE greatest(s.token + 1, me.token_floor) END
+            FROM ROWS FROM (jsonb_to_recordset(claims) AS (
+                id uuid, token bigint, round integer, node text, generation bigint, is_wanted boolean
+            )) WITH ORDINALITY u
+            WHERE u.round = this_round AND s.id = ANY (ARRAY[u.id]) AND s.state + 0 = 2 AND s.started IS NULL AND (
+                s.stamp = first_stamp + u.ordinality OR s.token = u.token AND s.owner + 0 = (
+                    SELECT n.seq FROM meshwork.nodes n WHERE n.id = u.node AND n.generation = u.generation
+                )
+            )
+            RETURNING u.ordinality AS nth, s.token, CASE WHEN u.is_wanted THEN (
+                SELECT meshwork.whole(s, j, me.steady_ms) FROM meshwork.jobs j WHERE j.id = s.id
+            ) END AS job
+        )
+        SELECT done || array_agg(nth), tokens || array_agg(token), jobs || array_agg(job)
+        INTO done, tokens, jobs FROM changed;
+    END LOOP;
+END $$;
+"#;

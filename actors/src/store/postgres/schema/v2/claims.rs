@@ -1,0 +1,269 @@
+//! The SQL that claims due jobs.
+//!
+//! It takes the same jobs in the same order as
+//! [`ClaimTurns`](meshwork_protocol::store::claims::ClaimTurns), which is the specification. A
+//! model test compares the two on random requests. Rows that another node has locked are skipped.
+
+/// Claims due jobs.
+pub(in super::super) const CLAIMS: &str = r#"
+-- Queues the scheduled and failed jobs that are due, about 1024 in all. Each lane that has any gets an equal share.
+-- Returns how many there were, and the earliest due time among them.
+CREATE FUNCTION meshwork.promote(
+    me meshwork.caller, lanes integer[], from_ms bigint, OUT promoted bigint, OUT earliest_ms bigint
+) LANGUAGE plpgsql AS $$
+BEGIN
+    WITH late AS MATERIALIZED (
+        SELECT lane, k.*, 1024 / count(*) OVER () + 1 AS share
+        FROM unnest(lanes) lane
+        CROSS JOIN (VALUES (0, me.unix_ms), (1, me.steady_ms)) k(due_by, now_ms)
+        CROSS JOIN LATERAL (
+            SELECT FROM meshwork.job_states s WHERE s.state IN (0, 5) AND s.handler = lane AND s.due_by = k.due_by
+                AND s.due_ms BETWEEN coalesce(from_ms + k.now_ms - me.steady_ms, 0) AND k.now_ms LIMIT 1
+        ) any_job
+    ),
+    due AS MATERIALIZED (
+        SELECT l.id, late.now_ms FROM late CROSS JOIN LATERAL (
+            SELECT s.id FROM meshwork.job_states s
+            WHERE s.state IN (0, 5) AND s.handler = late.lane AND s.due_by = late.due_by
+                AND s.due_ms BETWEEN coalesce(from_ms + late.now_ms - me.steady_ms, 0) AND late.now_ms
+                AND coalesce(s.queue, 'default') <> ALL (me.paused)
+            ORDER BY s.due_ms LIMIT late.share FOR NO KEY UPDATE SKIP LOCKED
+        ) l
+    ),
+    changed AS (
+        UPDATE meshwork.job_states s SET state = 1, due_by = 1, due_ms = greatest(s.due_ms + me.steady_ms - due.now_ms, 0)
+        FROM due WHERE s.id = ANY (ARRAY[due.id]) RETURNING s.due_ms
+    )
+    SELECT count(*), min(due_ms) INTO promoted, earliest_ms FROM changed;
+END $$;
+
+CREATE TYPE meshwork.candidate AS (id uuid, due_ms bigint, seq bigint, lap integer, tenant text COLLATE "C", weight integer);
+
+-- Locks the oldest jobs of a range. A job that SQL enqueued for another node after `fresh_ms` is left to that node.
+CREATE FUNCTION meshwork.lock_oldest(
+    me meshwork.caller, r meshwork.range, level smallint, is_own boolean, weight integer, most integer, fresh_ms bigint
+) RETURNS meshwork.candidate[] LANGUAGE plpgsql AS $$
+BEGIN
+    IF is_own THEN
+        RETURN ARRAY(
+            SELECT ROW(s.id, s.due_ms, s.seq, r.lap, r.tenant, weight)::meshwork.candidate FROM meshwork.job_states s
+            WHERE s.state = 1 AND s.handler = r.lane AND s.affinity = me.node AND s.priority = level
+                AND s.tenant = r.tenant AND s.due_ms >= r.from_ms AND coalesce(s.queue, 'default') <> ALL (me.paused)
+            ORDER BY s.due_ms, s.seq LIMIT most FOR NO KEY UPDATE SKIP LOCKED
+        );
+    END IF;
+    RETURN ARRAY(
+        SELECT ROW(s.id, s.due_ms, s.seq, r.lap, r.tenant, weight)::meshwork.candidate FROM meshwork.job_states s
+        WHERE s.state = 1 AND s.handler + 0 = r.lane AND s.priority = level
+            AND s.tenant = r.tenant AND s.due_ms >= r.from_ms AND coalesce(s.queue, 'default') <> ALL (me.paused)
+            -- Node 1 is 'sql', which stands for any node.
+            AND (s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN (1, me.node)) IS NOT TRUE
+        ORDER BY s.due_ms, s.seq LIMIT most FOR NO KEY UPDATE SKIP LOCKED
+    );
+END $$;
+
+-- Claims locked jobs, the nth one with the stamp `first_stamp + nth`. The first `starts` of them also start, unless
+-- they have terms that a start has to check.
+CREATE FUNCTION meshwork.claim_locked(me meshwork.caller, first_stamp bigint, chosen meshwork.candidate[], starts integer)
+RETURNS bytea[] LANGUAGE plpgsql AS $$
+DECLARE
+    jobs bytea[];
+BEGIN
+    WITH changed AS (
+        UPDATE meshwork.job_states s SET
+            state = 2, owner = me.node, token = greatest(s.token + 1, me.token_floor), stamp = first_stamp + u.ordinality,
+            started = CASE WHEN u.ordinality <= starts AND meshwork.may_start(s, j) THEN first_stamp + u.ordinality END,
+            attempts = s.attempts + (u.ordinality <= starts AND meshwork.may_start(s, j))::integer
+        FROM unnest(chosen) WITH ORDINALITY u JOIN meshwork.jobs j ON j.id = ANY (ARRAY[u.id])
+        WHERE s.id = ANY (ARRAY[u.id])
+        RETURNING meshwork.whole(s, j, me.steady_ms) AS job
+    )
+    SELECT ARRAY(SELECT job FROM changed) INTO jobs;
+    RETURN jobs;
+END $$;
+
+CREATE FUNCTION meshwork.may_start(s meshwork.job_states, j meshwork.jobs) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+    SELECT NOT s.suspect AND NOT j.at_most_once AND s.unique_key IS NULL AND s.serial_key IS NULL
+        AND j.expires_at_ms IS NULL AND j.expires_after_ms IS NULL
+$$;
+
+-- The progress of a claim.
+CREATE TYPE meshwork.claim AS (
+    search meshwork.search,
+    -- Maps 'PRIORITY IS_OWN' to the tenant that was served last, for each round that a claim cut short.
+    cursors jsonb,
+    jobs bytea[],
+    -- The nodes that have fresh jobs waiting, as 'NODE PRIORITY'.
+    others text[]
+);
+
+-- Claims jobs of one priority until the claim has `most`. Tenants take turns, each with as many jobs as its weight.
+CREATE FUNCTION meshwork.claim_level(
+    me meshwork.caller, request jsonb, first_stamp bigint, nths integer[], level smallint, is_own boolean, most integer,
+    INOUT claim meshwork.claim
+) LANGUAGE plpgsql AS $$
+DECLARE
+    round_key text := level || ' ' || is_own;
+    last text := coalesce(claim.cursors ->> round_key, '');
+    fresh_ms bigint := me.steady_ms - (request ->> 'patience_ms')::bigint;
+    search meshwork.search := claim.search;
+    room integer := most - cardinality(claim.jobs);
+    found_now record;
+    r meshwork.range;
+    weights jsonb;
+    total integer;
+    rounds integer;
+    quota integer;
+    locked meshwork.candidate[];
+    chosen meshwork.candidate[];
+    is_drained boolean;
+    taken bytea[];
+BEGIN
+    -- Each pass takes whole rounds, as many as fill the claim if every tenant has enough jobs.
+    WHILE room > 0 LOOP
+        found_now := meshwork.find_ranges(me, search, nths, level, is_own, last, room);
+        search.floors := found_now.floors;
+        EXIT WHEN cardinality(found_now.ranges) = 0;
+        weights := '{}';
+        total := 0;
+        FOREACH r IN ARRAY found_now.ranges LOOP
+            CONTINUE WHEN weights ? r.tenant;
+            weights := weights || jsonb_build_object(r.tenant, coalesce(request -> 'weights' -> r.tenant, request -> 'weight'));
+            total := total + (weights ->> r.tenant)::integer;
+        END LOOP;
+        rounds := (room + total - 1) / total;
+        chosen := '{}';
+        is_drained := cardinality(found_now.ranges) < room;
+        FOREACH r IN ARRAY found_now.ranges LOOP
+            quota := least(rounds * (weights ->> r.tenant)::integer, room);
+            locked := meshwork.lock_oldest(me, r, level, is_own, (weights ->> r.tenant)::integer, quota, fresh_ms);
+            chosen := chosen || locked;
+            is_drained := is_drained AND cardinality(locked) < quota;
+            IF cardinality(locked) = 0 THEN
+                search.skipped := search.skipped || to_jsonb(' ' || r.lane || ' ' || r.tenant);
+            END IF;
+            IF cardinality(locked) < quota AND fresh_ms IS NOT NULL AND NOT is_own THEN
+                claim.others := claim.others || ARRAY(
+                    SELECT (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.affinity) || ' ' || level
+                    FROM meshwork.job_states s
+                    WHERE s.state = 1 AND s.handler + 0 = r.lane AND s.priority = level AND s.tenant = r.tenant
+                        AND s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN (1, me.node) LIMIT 64
+                );
+            END IF;
+        END LOOP;
+        total := cardinality(chosen);
+        IF cardinality(found_now.ranges) > 1 THEN
+            chosen := ARRAY(
+                SELECT ROW(c.id, c.due_ms, c.seq, c.lap, c.tenant, c.weight)::meshwork.candidate FROM (
+                    SELECT *, (row_number() OVER (PARTITION BY tenant ORDER BY due_ms, seq) - 1) / weight AS round
+                    FROM unnest(chosen)
+                ) c WHERE c.round < rounds ORDER BY c.round, c.lap, c.tenant, c.due_ms, c.seq LIMIT room
+            );
+        END IF;
+        IF total > 0 THEN
+            taken := meshwork.claim_locked(
+                me, first_stamp + cardinality(claim.jobs), chosen, (request ->> 'start')::integer - cardinality(claim.jobs)
+            );
+            EXIT WHEN cardinality(taken) = 0;
+            claim.jobs := claim.jobs || taken;
+            room := room - cardinality(taken);
+            claim.cursors := CASE WHEN room > 0 THEN claim.cursors - round_key
+                WHEN pg_column_size(claim.cursors) > 8192 THEN '{}'
+                ELSE claim.cursors || jsonb_build_object(round_key, (chosen[cardinality(chosen)]).tenant) END;
+        END IF;
+        EXIT WHEN is_drained AND cardinality(chosen) = total;
+    END LOOP;
+    search.skipped := (claim.search).skipped;
+    claim.search := search;
+END $$;
+
+-- Claims up to `max` jobs, in the order of priorities and of tenants' turns. Unless `is_locked`, it locks the caller's
+-- lease only after it has found jobs. If jobs have expired or are unsettled, it claims nothing until the request says
+-- that the caller has called `tidy`.
+CREATE FUNCTION meshwork.claim_jobs(
+    INOUT me meshwork.caller, epoch bigint, name text, generation bigint, is_locked boolean, first_stamp bigint,
+    request jsonb, INOUT memory jsonb, OUT jobs bytea[], OUT others text[], OUT is_untidy boolean
+) LANGUAGE plpgsql AS $$
+DECLARE
+    began timestamptz := clock_timestamp();
+    most integer := (request ->> 'max')::integer;
+    from_ms bigint := meshwork.floor(memory, 'due_ms');
+    reads_before bigint[] := CASE WHEN from_ms IS NULL THEN meshwork.index_reads() END;
+    reads bigint[];
+    claims bigint := coalesce((memory ->> 'claims')::bigint, 0) + 1;
+    is_tidy boolean := NOT meshwork.is_untidy(me, memory);
+    search meshwork.search;
+    claim meshwork.claim;
+    highest record;
+    lowest record;
+    promoted bigint := 0;
+    earliest_ms bigint;
+    until_ms bigint := (memory ->> 'until_ms')::bigint;
+    unsettled bigint := meshwork.floor(memory, 'unsettled');
+BEGIN
+    jobs := '{}';
+    is_untidy := NOT is_tidy AND NOT request ? 'has_tidied';
+    IF is_untidy THEN
+        RETURN;
+    END IF;
+    search := meshwork.begin_search(me, memory);
+    highest := meshwork.next_level(search, 32768, true);
+    IF NOT is_locked AND (highest.level IS NOT NULL OR search.due_in_ms <= 0) THEN
+        is_locked := meshwork.lock_lease(name, false);
+        me := meshwork.identify(epoch, name, generation);
+        IF NOT me.is_live THEN
+            RETURN;
+        END IF;
+    END IF;
+    IF search.due_in_ms <= 0 THEN
+        SELECT * INTO promoted, earliest_ms FROM meshwork.promote(me, search.lanes, from_ms);
+    END IF;
+    IF request ? 'handlers' THEN
+        SELECT array_agg(u.lane), array_agg(u.handler) INTO search.lanes, search.handlers
+        FROM unnest(search.lanes, search.handlers) u(lane, handler) WHERE NOT request -> 'handlers' ? u.handler;
+    END IF;
+    IF promoted > 0 OR request ? 'handlers' THEN
+        highest := meshwork.next_level(search, 32768, true);
+    END IF;
+    search.skipped := coalesce(request -> 'skipped', '[]');
+    claim := ROW(search, coalesce(memory -> 'cursors', '{}'), jobs, NULL);
+
+    -- Every eighth claim takes one job of the lowest priority, so that no job starves.
+    IF is_locked AND highest.level IS NOT NULL AND most > 0 AND claims % 8 = 0 THEN
+        lowest := meshwork.next_level(claim.search, -32769, false);
+        WHILE lowest.level IS NOT NULL LOOP
+            claim := meshwork.claim_level(me, request, first_stamp, lowest.nths, lowest.level::smallint, false, 1, claim);
+            EXIT WHEN cardinality(claim.jobs) > 0;
+            lowest := meshwork.next_level(claim.search, lowest.level, false);
+        END LOOP;
+    END IF;
+    WHILE is_locked AND highest.level IS NOT NULL AND cardinality(claim.jobs) < most LOOP
+        claim := meshwork.claim_level(me, request, first_stamp, highest.nths, highest.level::smallint, true, most, claim);
+        claim := meshwork.claim_level(me, request, first_stamp, highest.nths, highest.level::smallint, false, most, claim);
+        EXIT WHEN cardinality(claim.jobs) = most;
+        highest := meshwork.next_level(claim.search, highest.level, true);
+    END LOOP;
+    jobs := claim.jobs;
+    others := claim.others;
+
+    memory := jsonb_build_object('claims', claims, 'cursors', claim.cursors);
+    IF from_ms IS NULL THEN
+        reads := meshwork.index_reads();
+        IF reads[1] - reads_before[1] < 2000 + 12 * (cardinality(jobs) + promoted)
+            AND reads[2] - reads_before[2] < 200 + 16 * (cardinality(jobs) + promoted + coalesce(cardinality(search.lanes), 0))
+        THEN
+            RETURN;
+        END IF;
+        -- All nodes together spend at most a tenth of the time on searches without floors.
+        until_ms := meshwork.server_ms() + 1000 * date_part('epoch', clock_timestamp() - began)
+            * (SELECT greatest(10 * count(*), 30) FROM meshwork.nodes n WHERE NOT n.reaped);
+    END IF;
+    IF is_tidy THEN
+        unsettled := (SELECT last_value - 256 FROM meshwork.unsettled_seq_seq);
+    END IF;
+    memory := memory || jsonb_build_object(
+        'until_ms', until_ms, 'period', search.period, 'floors', (claim.search).floors, 'unsettled', unsettled,
+        'due_ms', CASE WHEN is_tidy THEN least(earliest_ms, me.steady_ms) - 250 ELSE coalesce(from_ms, 0) END
+    );
+END $$;
+"#;

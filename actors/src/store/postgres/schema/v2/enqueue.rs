@@ -1,0 +1,206 @@
+//! `meshwork.enqueue`, which applications call in their own transactions.
+
+/// Replaces the function of migration 1, and adds overloads for JSON types.
+pub(in super::super) const ENQUEUE: &str = r#"
+-- Enqueues a job in the caller's transaction, and returns its id, or the id of the job that has its unique key. Any
+-- role that may use the schema can call it. The job runs after the jobs in `after` have succeeded and those in
+-- `after_end` have finished.
+--
+-- It only adds rows. However long the transaction stays open, it blocks only callers with the same id or unique key.
+CREATE OR REPLACE FUNCTION meshwork.enqueue(
+    handler text,
+    arguments text,
+    key text DEFAULT NULL,
+    tenant text DEFAULT 'default',
+    priority integer DEFAULT 0,
+    run_at timestamptz DEFAULT NULL,
+    delay interval DEFAULT NULL,
+    expires_at timestamptz DEFAULT NULL,
+    expires_in interval DEFAULT NULL,
+    unique_key text DEFAULT NULL,
+    serial_key text DEFAULT NULL,
+    max_attempts bigint DEFAULT 5,
+    at_most_once boolean DEFAULT false,
+    id uuid DEFAULT NULL,
+    node text DEFAULT 'sql',
+    origin text DEFAULT NULL,
+    pinned boolean DEFAULT false,
+    backoff_ms bigint DEFAULT NULL,
+    backoff_max_ms bigint DEFAULT NULL,
+    timeout_ms bigint DEFAULT NULL,
+    traceparent text DEFAULT NULL,
+    tracestate text DEFAULT NULL,
+    after uuid[] DEFAULT '{}',
+    after_end uuid[] DEFAULT '{}',
+    queue text DEFAULT 'default'
+) RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+#variable_conflict use_column
+DECLARE
+    now record := meshwork.clock();
+    at_ms bigint := (extract(epoch FROM enqueue.run_at) * 1000)::bigint;
+    delay_ms bigint := (extract(epoch FROM enqueue.delay) * 1000)::bigint;
+    expires_at_ms bigint := (extract(epoch FROM enqueue.expires_at) * 1000)::bigint;
+    expires_in_ms bigint := (extract(epoch FROM enqueue.expires_in) * 1000)::bigint;
+    job uuid := enqueue.id;
+    named uuid[] := coalesce(enqueue.after, '{}') || coalesce(enqueue.after_end, '{}');
+    done uuid[];
+    others integer := 0;
+    waits boolean := cardinality(named) > 0 OR enqueue.serial_key IS NOT NULL;
+    name text;
+    lane integer;
+    parsed json;
+    holder uuid;
+BEGIN
+    FOREACH name IN ARRAY
+        ARRAY[
+            enqueue.handler, enqueue.tenant, enqueue.queue, enqueue.node, coalesce(enqueue.origin, enqueue.node)
+        ]
+    LOOP
+        IF name IS NULL OR name !~ '^[^[:space:][:cntrl:]\u00a0\u00ad\u061c\u1680\u180e\u2000-\u200f\u2028-\u202f\u205f-\u206f\u3000\ufeff\ufff9-\ufffb]+$' OR octet_length(name) > 64 THEN
+            RAISE invalid_parameter_value USING
+                MESSAGE = format('%L is not a valid name; use 1 to 64 bytes of visible text', name);
+        END IF;
+    END LOOP;
+    IF enqueue.arguments IS NULL OR octet_length(enqueue.arguments) > 1048576
+        OR greatest(
+            octet_length(enqueue.key), octet_length(enqueue.unique_key), octet_length(enqueue.serial_key)
+        ) > 256
+    THEN
+        RAISE invalid_parameter_value USING
+            MESSAGE = 'arguments must be JSON of at most 1 MiB, and each key at most 256 bytes';
+    END IF;
+    IF enqueue.max_attempts IS NULL OR enqueue.max_attempts NOT BETWEEN 1 AND 4294967295 THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'max_attempts must be between 1 and 4294967295';
+    END IF;
+    IF least(enqueue.backoff_ms, enqueue.backoff_max_ms) < 0 OR enqueue.timeout_ms < 1 THEN
+        RAISE invalid_parameter_value USING
+            MESSAGE = 'backoff_ms and backoff_max_ms must not be negative, and timeout_ms must be at least 1';
+    END IF;
+    IF num_nonnulls(enqueue.backoff_ms, enqueue.backoff_max_ms) = 1 THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'give both backoff_ms and backoff_max_ms, or neither';
+    END IF;
+    IF num_nonnulls(enqueue.run_at, enqueue.delay) = 2 THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'give either run_at or delay, not both';
+    END IF;
+    -- Rejects arguments that are not JSON.
+    parsed := enqueue.arguments;
+    IF cardinality(named) > 0 THEN
+        -- A prerequisite that has succeeded counts as such even if it is pruned before this transaction commits.
+        done := ARRAY(SELECT s.id FROM meshwork.job_states s WHERE s.id = ANY (named) AND s.state + 0 = 4);
+        others := (SELECT count(*) FROM unnest(named) u(id) WHERE u.id IS NULL OR u.id <> ALL (done));
+    END IF;
+    IF job IS NULL THEN
+        -- UUID version 7: the time, followed by random bits.
+        job := encode(
+            set_bit(set_bit(overlay(
+                uuid_send(gen_random_uuid()) PLACING substring(int8send(now.unix_ms) FROM 3)
+                FROM 1 FOR 6
+            ), 52, 1), 53, 1), 'hex'
+        )::uuid;
+    END IF;
+    -- `greatest` would turn a null into zero.
+    at_ms := CASE WHEN at_ms < 0 THEN 0 ELSE at_ms END;
+    delay_ms := CASE WHEN delay_ms < 0 THEN 0 ELSE delay_ms END;
+    expires_at_ms := CASE WHEN expires_at_ms < 0 THEN 0 ELSE expires_at_ms END;
+    expires_in_ms := CASE WHEN expires_in_ms < 0 THEN 0 ELSE expires_in_ms END;
+    FOR tries IN 1..9 LOOP
+        INSERT INTO meshwork.job_states AS s (
+            id, due_ms, token, affinity, handler, priority, state, due_by, waits_for, tenant, unique_of, unique_key,
+            serial_key, expires_by, expires_ms, queue
+        ) VALUES (
+            job,
+            CASE WHEN at_ms > now.unix_ms THEN at_ms ELSE meshwork.after(now.steady_ms, coalesce(delay_ms, 0)) END,
+            0,
+            -- Node 1 is 'sql', which stands for any node.
+            coalesce((SELECT n.seq FROM meshwork.nodes n WHERE enqueue.node <> 'sql' AND n.id = enqueue.node), 1),
+            coalesce(
+                (SELECT h.seq FROM meshwork.handlers h WHERE h.name = enqueue.handler AND h.queue = enqueue.queue),
+                (SELECT h.seq FROM meshwork.handlers h
+                    WHERE enqueue.queue <> 'default' AND h.name = enqueue.handler AND h.queue = ''),
+                0
+            ),
+            enqueue.priority,
+            CASE WHEN waits OR at_ms > now.unix_ms OR delay_ms > 0 THEN 0 ELSE 1 END,
+            CASE WHEN at_ms > now.unix_ms THEN 0 ELSE 1 END
+                + CASE WHEN enqueue.serial_key IS NOT NULL THEN 2 ELSE 0 END + CASE WHEN others > 0 THEN 4 ELSE 0 END,
+            others, enqueue.tenant, CASE WHEN enqueue.unique_key IS NOT NULL THEN enqueue.handler END,
+            enqueue.unique_key, enqueue.serial_key,
+            CASE WHEN expires_at_ms IS NOT NULL THEN 0 WHEN expires_in_ms IS NOT NULL THEN 1 END,
+            coalesce(expires_at_ms, meshwork.after(now.steady_ms, expires_in_ms)),
+            nullif(enqueue.queue, 'default')
+        ) ON CONFLICT DO NOTHING RETURNING s.handler INTO lane;
+        EXIT WHEN FOUND;
+        IF EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = job) THEN
+            RETURN job;
+        END IF;
+        SELECT s.id INTO holder FROM meshwork.job_states s
+            WHERE s.unique_of = enqueue.handler AND s.tenant = enqueue.tenant AND s.unique_key = enqueue.unique_key
+                AND s.state IN (0, 1, 2, 5);
+        IF FOUND THEN
+            RETURN holder;
+        END IF;
+        -- The job that held the unique key has finished since the insert.
+        IF tries = 9 THEN
+            RAISE serialization_failure USING MESSAGE = 'concurrent transactions keep taking the unique key; try again';
+        END IF;
+    END LOOP;
+    INSERT INTO meshwork.jobs (
+        id, handler, arguments, key, tenant, priority, run_at_ms, delay_ms, max_attempts, pinned, origin,
+        enqueued_ms, backoff_ms, backoff_max_ms, timeout_ms, at_most_once, expires_at_ms, expires_after_ms,
+        trace, queue
+    ) VALUES (
+        job, enqueue.handler, enqueue.arguments, enqueue.key, enqueue.tenant, enqueue.priority, at_ms, delay_ms,
+        enqueue.max_attempts, enqueue.pinned, coalesce(enqueue.origin, enqueue.node), now.unix_ms,
+        enqueue.backoff_ms, enqueue.backoff_max_ms, enqueue.timeout_ms, enqueue.at_most_once, expires_at_ms,
+        expires_in_ms,
+        -- Nodes ignore an invalid trace context.
+        left(enqueue.traceparent || coalesce(' ' || nullif(enqueue.tracestate, ''), ''), 1024),
+        nullif(enqueue.queue, 'default')
+    );
+    IF cardinality(named) > 0 THEN
+        INSERT INTO meshwork.prerequisites (job, nth, other, must_succeed, has_ended)
+            SELECT job, u.nth - 1, u.id, u.nth <= coalesce(cardinality(enqueue.after), 0),
+                coalesce(u.id = ANY (done), false)
+            FROM unnest(named) WITH ORDINALITY u(id, nth);
+    END IF;
+    IF waits OR lane = 0 THEN
+        INSERT INTO meshwork.unsettled (job) VALUES (job);
+    END IF;
+    RETURN job;
+END $$;
+
+DO $$
+DECLARE
+    parameters text := pg_get_function_arguments('meshwork.enqueue'::regproc);
+    rest text := (SELECT string_agg('$' || n, ', ') FROM generate_series(3, 25) n);
+    type text;
+BEGIN
+    FOREACH type IN ARRAY ARRAY['json', 'jsonb'] LOOP
+        EXECUTE format(
+            'CREATE FUNCTION meshwork.enqueue(%s) RETURNS uuid LANGUAGE sql AS %L',
+            replace(parameters, 'arguments text', 'arguments ' || type),
+            format('SELECT meshwork.enqueue($1, $2::text, %s)', rest)
+        );
+    END LOOP;
+END $$;
+
+-- A transaction that notifies holds a server-wide lock until its commit is flushed, which serializes commits. So jobs
+-- are announced at most once per 100 ms, and a node polls for that long after an announcement. The trigger runs at
+-- commit, so that a long transaction cannot fall outside that window. The sequence holds the time of the last
+-- announcement, because a sequence can be set without locking anything until the commit.
+CREATE SEQUENCE meshwork.announced_ms;
+CREATE FUNCTION meshwork.announce() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    now_ms bigint := meshwork.server_ms();
+BEGIN
+    IF abs(now_ms - (SELECT last_value FROM meshwork.announced_ms)) >= 100 THEN
+        PERFORM setval('meshwork.announced_ms', now_ms), pg_notify('meshwork', format(
+            '%s %s %s %s', n.id, NEW.priority, greatest(NEW.due_ms - c.steady_ms, 0), hashint8(now_ms) & 65535
+        )) FROM meshwork.nodes n, meshwork.clock() c WHERE n.seq = NEW.affinity;
+    END IF;
+    RETURN NULL;
+END $$;
+CREATE CONSTRAINT TRIGGER announce AFTER INSERT ON meshwork.job_states DEFERRABLE INITIALLY DEFERRED
+    FOR EACH ROW WHEN (NEW.stamp IS NULL) EXECUTE FUNCTION meshwork.announce();
+"#;

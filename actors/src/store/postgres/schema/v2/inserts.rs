@@ -1,0 +1,168 @@
+//! The SQL that inserts the new jobs of an exchange.
+
+/// Inserts jobs, reports duplicates, and records prerequisites.
+pub(in super::super) const INSERTS: &str = r#"
+-- Inserts jobs, the nth one with the stamp `first_stamp + nth`. For each job, `outcomes` has 0 (its id exists),
+-- 1 (unclaimed), 2 (claimed), 3 (started) or 4 (the job in `holders` has its unique key). A job that needs a lease is
+-- skipped if the caller has none. `made` has the positions of the jobs that this call inserted.
+CREATE FUNCTION meshwork.insert_jobs(
+    me meshwork.caller, first_stamp bigint, is_repeat boolean, new_jobs json, all_arguments text[],
+    OUT made bigint[], OUT outcomes smallint[], OUT tokens bigint[], OUT holders uuid[]
+) LANGUAGE plpgsql AS $$
+DECLARE
+    count integer := cardinality(all_arguments);
+BEGIN
+    WITH u AS MATERIALIZED (
+        SELECT * FROM ROWS FROM (json_to_recordset(new_jobs) AS (
+            id uuid, handler text, key text, tenant text, priority smallint, run_at_ms bigint, delay_ms bigint,
+            max_attempts bigint, pinned boolean, origin text, enqueued_ms bigint, backoff_ms bigint,
+            backoff_max_ms bigint, timeout_ms bigint, at_most_once boolean, expires_at_ms bigint,
+            expires_after_ms bigint, trace text, queue text, unique_key text, serial_key text, waits_for integer,
+            awaited boolean, affinity text, needs_lease boolean, claim boolean, start boolean
+        ), unnest(all_arguments)) WITH ORDINALITY u
+        WHERE me.is_live OR u.needs_lease IS NULL
+    ),
+    states AS (
+        INSERT INTO meshwork.job_states AS s (
+            id, stamp, handler, queue, affinity, priority, tenant, state, due_by, due_ms, token, owner, started,
+            attempts, expires_by, expires_ms, unique_of, unique_key, serial_key, waits_for, awaited
+        )
+        SELECT u.id, first_stamp + u.ordinality,
+            coalesce(
+                (SELECT h.seq FROM meshwork.handlers h WHERE h.name = u.handler AND h.queue = coalesce(u.queue, 'default')),
+                meshwork.lane(u.handler, coalesce(u.queue, 'default'))
+            ),
+            u.queue, CASE WHEN u.affinity IS NULL THEN me.node ELSE coalesce(
+                (SELECT n.seq FROM meshwork.nodes n WHERE n.id = u.affinity), meshwork.node(u.affinity)
+            ) END,
+            u.priority, u.tenant, CASE WHEN due.is_later THEN 0 WHEN mine.is_claimed THEN 2 ELSE 1 END,
+            CASE WHEN u.run_at_ms > me.unix_ms THEN 0 ELSE 1 END
+                + CASE WHEN u.serial_key IS NULL THEN 0 ELSE 2 END + CASE WHEN u.waits_for > 0 THEN 4 ELSE 0 END,
+            CASE WHEN u.run_at_ms > me.unix_ms THEN u.run_at_ms ELSE meshwork.after(me.steady_ms, coalesce(u.delay_ms, 0)) END,
+            CASE WHEN mine.is_claimed THEN me.token_floor ELSE 0 END,
+            CASE WHEN mine.is_claimed THEN me.node END,
+            CASE WHEN mine.is_claimed AND u.start THEN first_stamp + u.ordinality END,
+            CASE WHEN mine.is_claimed AND u.start THEN 1 ELSE 0 END,
+            CASE WHEN u.expires_at_ms IS NOT NULL THEN 0 WHEN u.expires_after_ms IS NOT NULL THEN 1 END,
+            coalesce(u.expires_at_ms, meshwork.after(me.steady_ms, u.expires_after_ms)),
+            CASE WHEN u.unique_key IS NOT NULL THEN u.handler END, u.unique_key, u.serial_key, u.waits_for,
+            u.awaited IS NOT NULL
+        FROM u,
+            LATERAL (SELECT (
+                u.run_at_ms > me.unix_ms OR u.delay_ms > 0 OR u.serial_key IS NOT NULL OR u.waits_for > 0
+            ) IS TRUE AS is_later) due,
+            LATERAL (
+                SELECT u.claim AND NOT due.is_later AND coalesce(u.queue, 'default') <> ALL (me.paused) AS is_claimed
+            ) mine
+        ON CONFLICT DO NOTHING
+        RETURNING s.stamp - first_stamp AS nth, s.token,
+            (CASE WHEN s.started IS NOT NULL THEN 3 WHEN s.state = 2 THEN 2 ELSE 1 END)::smallint AS outcome
+    ),
+    inserted AS MATERIALIZED (
+        SELECT coalesce(array_agg(nth), '{}') AS nths, array_agg(outcome) AS outcomes, array_agg(token) AS tokens
+        FROM states
+    ),
+    bodies AS (
+        INSERT INTO meshwork.jobs (
+            id, handler, arguments, key, tenant, priority, run_at_ms, delay_ms, max_attempts, pinned, origin,
+            enqueued_ms, backoff_ms, backoff_max_ms, timeout_ms, at_most_once, expires_at_ms, expires_after_ms,
+            trace, queue
+        )
+        SELECT u.id, u.handler, u.unnest, u.key, u.tenant, u.priority, u.run_at_ms, u.delay_ms, u.max_attempts,
+            u.pinned IS NOT NULL, u.origin, u.enqueued_ms, u.backoff_ms, u.backoff_max_ms, u.timeout_ms,
+            u.at_most_once IS NOT NULL, u.expires_at_ms, u.expires_after_ms, u.trace, u.queue
+        FROM u
+        WHERE (SELECT cardinality(nths) FROM inserted) = count OR u.ordinality IN (SELECT nth FROM states)
+    )
+    SELECT i.nths, i.outcomes, i.tokens INTO made, outcomes, tokens FROM inserted i;
+    IF cardinality(made) = count THEN
+        RETURN;
+    END IF;
+
+    PERFORM meshwork.await_durability();
+    SELECT array_agg(o.outcome), array_agg(s.token), array_agg(CASE WHEN o.outcome = 4 THEN holder.id END)
+    INTO outcomes, tokens, holders
+    FROM ROWS FROM (json_to_recordset(new_jobs) AS (
+        id uuid, handler text, tenant text, unique_key text, origin text, enqueued_ms bigint, needs_lease boolean
+    )) WITH ORDINALITY u
+    LEFT JOIN LATERAL (
+        SELECT s.*, s.stamp - first_stamp AS nth FROM meshwork.job_states s WHERE s.id = u.id OFFSET 0
+    ) s ON true
+    LEFT JOIN LATERAL (
+        SELECT h.id FROM meshwork.job_states h
+        WHERE h.unique_of = u.handler AND h.tenant = u.tenant AND h.unique_key = u.unique_key
+            AND h.state IN (0, 1, 2, 5) OFFSET 0
+    ) holder ON true
+    CROSS JOIN LATERAL (SELECT CASE
+        WHEN u.needs_lease AND NOT me.is_live THEN 0
+        WHEN s.nth = u.ordinality THEN
+            CASE WHEN s.state <> 2 THEN 1 WHEN s.started IS NULL THEN 2 ELSE 3 END
+        -- The first try inserted it, and a node has claimed it since.
+        WHEN is_repeat AND s.nth NOT BETWEEN 1 AND count AND EXISTS (
+            SELECT FROM meshwork.jobs j
+            WHERE j.id = u.id AND j.origin = u.origin AND j.enqueued_ms = u.enqueued_ms OFFSET 0
+        ) THEN 1
+        -- A job with the same id at a later position was not there yet.
+        WHEN s.id IS NOT NULL AND (s.nth BETWEEN u.ordinality AND count) IS NOT TRUE THEN 0
+        WHEN holder.id IS NOT NULL THEN 4
+    END AS outcome OFFSET 0) o;
+    IF array_position(outcomes, NULL) IS NOT NULL THEN
+        RAISE serialization_failure USING MESSAGE = 'the job that held a unique key finished during the insert';
+    END IF;
+END $$;
+
+-- Records what the jobs that were just inserted wait for, and returns those that have to be settled. `via` is the
+-- position of a prerequisite that is in the same request.
+CREATE FUNCTION meshwork.relate_jobs(me meshwork.caller, related jsonb, made bigint[], holders uuid[]) RETURNS uuid[]
+LANGUAGE plpgsql AS $$
+DECLARE
+    unsettled uuid[];
+BEGIN
+    WITH u AS MATERIALIZED (
+        SELECT * FROM jsonb_to_recordset(related)
+            u(position bigint, id uuid, tenant text, serial_key text, after jsonb, has_failed boolean)
+        WHERE (u.position IN (SELECT unnest(made))) IS TRUE
+    ),
+    waits AS (
+        INSERT INTO meshwork.prerequisites (job, nth, other, must_succeed, is_noted)
+        SELECT u.id, a.ordinality - 1, coalesce(holders[a.via], a.id), a.must_succeed,
+            (a.via IN (SELECT unnest(made))) IS TRUE
+        FROM u, ROWS FROM (jsonb_to_recordset(u.after) AS (id uuid, via integer, must_succeed boolean)) WITH ORDINALITY a
+        RETURNING job, is_noted
+    ),
+    failed AS (
+        UPDATE meshwork.job_states s SET state = 7, cause = 3, finished_ms = me.unix_ms
+        WHERE s.id = ANY (ARRAY(SELECT id FROM u WHERE has_failed)) AND s.state + 0 IN (0, 1) RETURNING s.id
+    )
+    SELECT ARRAY(
+        -- The other jobs of a serial key are behind the first.
+        (SELECT DISTINCT ON (tenant, serial_key) id FROM u WHERE serial_key IS NOT NULL
+            ORDER BY tenant, serial_key, position)
+        UNION SELECT job FROM waits WHERE NOT is_noted
+        UNION SELECT id FROM failed
+    ) INTO unsettled;
+    RETURN unsettled;
+END $$;
+
+-- After they are settled, queues those of the same jobs that have nothing to wait for, or claims them if the caller
+-- wants them. Returns the positions of the claimed ones.
+CREATE FUNCTION meshwork.admit_jobs(me meshwork.caller, related jsonb, first_stamp bigint) RETURNS integer[]
+LANGUAGE plpgsql AS $$
+DECLARE
+    claimed integer[];
+BEGIN
+    WITH admitted AS (
+        UPDATE meshwork.job_states s SET (state, owner, token) = (
+            SELECT CASE WHEN is_claimed THEN 2 ELSE 1 END, CASE WHEN is_claimed THEN me.node END,
+                CASE WHEN is_claimed THEN me.token_floor ELSE 0 END
+            FROM (SELECT u.claim AND coalesce(s.queue, 'default') <> ALL (me.paused) AS is_claimed) mine
+        )
+        FROM jsonb_to_recordset(related) u(position integer, id uuid, claim boolean)
+        WHERE s.id = ANY (ARRAY[u.id]) AND s.stamp = first_stamp + u.position
+            AND s.state + 0 = 0 AND s.due_by = 1 AND s.due_ms <= me.steady_ms
+        RETURNING u.position, s.state
+    )
+    SELECT coalesce(array_agg(a.position), '{}') INTO claimed FROM admitted a WHERE a.state = 2;
+    RETURN claimed;
+END $$;
+"#;

@@ -1,0 +1,207 @@
+//! The SQL functions that nodes call. Each call is one round trip and one transaction.
+//!
+//! The functions carry their own planner settings, so they need no session state. The settings make
+//! every statement use its indexes, whatever the tables held when its plan was cached.
+
+/// The entry points for nodes.
+pub(in super::super) const REQUESTS: &str = r#"
+-- Applies everything that a node has to say about its jobs, and claims more. Parts that are not needed are null.
+--
+-- The changes use consecutive stamps after `stamp`. With `is_repeat`, the same call may have been committed before,
+-- and its changes are reported as if this call had made them. `rare` has the lists that most calls lack:
+--   undo      ranges of stamps from calls whose outcome the node never learned; their claims and starts are released
+--   related   new jobs with a serial key or prerequisites
+--   taken     claims that the node takes over
+--   released  claims that the node gives up
+CREATE FUNCTION meshwork.exchange(
+    epoch bigint, name text, generation bigint, stamp bigint, is_repeat boolean, lock_ms integer, rare text,
+    new_jobs text, arguments text[],
+    start_ids uuid[], start_tokens bigint[],
+    end_ids uuid[], end_tokens bigint[], end_states smallint[], end_delays_ms bigint[], end_interrupted boolean[],
+    end_texts text[],
+    request text, memory text,
+    OUT is_live boolean,
+    OUT inserted smallint[], OUT inserted_tokens bigint[], OUT holders uuid[],
+    OUT taken bigint[], OUT taken_tokens bigint[], OUT taken_jobs bytea[],
+    OUT released bigint[], OUT started bigint[], OUT ended bigint[],
+    OUT claimed bytea[], OUT others text[], OUT is_untidy boolean, OUT next_memory text
+) LANGUAGE plpgsql
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off
+SET enable_material = off SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+    lists jsonb := coalesce(rare, '{}');
+    is_locked boolean := false;
+    lock_timeout text := set_config('lock_timeout', lock_ms::text, true);
+    me meshwork.caller;
+    next_stamp bigint := stamp;
+    unsettled uuid[];
+    step record;
+    nth integer;
+BEGIN
+    IF name IS NOT NULL AND (is_repeat OR num_nonnulls(rare, new_jobs, start_ids, end_ids) > 0) THEN
+        is_locked := meshwork.lock_lease(name, is_repeat OR lists ? 'undo');
+    END IF;
+    me := meshwork.identify(epoch, name, generation);
+    IF is_repeat THEN
+        PERFORM meshwork.await_durability();
+    END IF;
+
+    IF lists ? 'undo' THEN
+        step := meshwork.release_jobs(me, (
+            SELECT jsonb_agg(jsonb_build_object('id', s.id, 'token', s.token, 'is_started', s.started IS NOT NULL))
+            FROM meshwork.job_states s WHERE s.state = 2 AND s.owner = me.node AND EXISTS (
+                SELECT FROM jsonb_to_recordset(lists -> 'undo') u(first bigint, last bigint)
+                WHERE coalesce(s.started, s.stamp) BETWEEN u.first AND u.last
+            )
+        ));
+        unsettled := step.followed;
+    END IF;
+    IF new_jobs IS NOT NULL THEN
+        IF me.node IS NULL THEN
+            me.node := meshwork.node(name);
+        END IF;
+        step := meshwork.insert_jobs(me, next_stamp, is_repeat, new_jobs::json, arguments);
+        inserted := step.outcomes;
+        inserted_tokens := step.tokens;
+        holders := step.holders;
+        IF lists ? 'related' THEN
+            unsettled := unsettled || meshwork.relate_jobs(me, lists -> 'related', step.made, holders);
+        END IF;
+        next_stamp := next_stamp + cardinality(arguments);
+    END IF;
+    IF lists ? 'taken' AND me.is_live THEN
+        step := meshwork.take_jobs(me, next_stamp, lists -> 'taken');
+        taken := step.done;
+        taken_tokens := step.tokens;
+        taken_jobs := step.jobs;
+    END IF;
+    next_stamp := next_stamp + coalesce(jsonb_array_length(lists -> 'taken'), 0);
+    IF start_ids IS NOT NULL AND me.is_live THEN
+        started := meshwork.start_jobs(me, next_stamp, start_ids, start_tokens);
+    END IF;
+    next_stamp := next_stamp + coalesce(cardinality(start_ids), 0);
+    IF lists ? 'released' AND me.is_current THEN
+        step := meshwork.release_jobs(me, lists -> 'released');
+        released := step.done;
+        unsettled := unsettled || step.followed;
+    END IF;
+    IF end_ids IS NOT NULL THEN
+        step := meshwork.finish_jobs(
+            me, is_repeat, end_ids, end_tokens, end_states, end_delays_ms, end_interrupted, end_texts
+        );
+        ended := step.done;
+        unsettled := unsettled || step.followed;
+    END IF;
+
+    -- Nothing after this waits for a lock, because others may be waiting for those that `settle` takes.
+    IF cardinality(unsettled) > 0 THEN
+        PERFORM meshwork.settle(unsettled, 512);
+        -- Settling makes jobs due at the current time.
+        SELECT * INTO me.unix_ms, me.steady_ms FROM meshwork.clock();
+        IF lists ? 'related' THEN
+            FOREACH nth IN ARRAY meshwork.admit_jobs(me, lists -> 'related', stamp) LOOP
+                inserted[nth] := 2;
+                inserted_tokens[nth] := me.token_floor;
+            END LOOP;
+        END IF;
+    END IF;
+
+    IF request IS NOT NULL AND me.is_live AND is_repeat THEN
+        SELECT array_agg(meshwork.whole(s, j, me.steady_ms) ORDER BY s.stamp) INTO claimed
+        FROM meshwork.job_states s JOIN meshwork.jobs j ON j.id = ANY (ARRAY[s.id])
+        WHERE s.state = 2 AND s.owner = me.node
+            AND s.stamp BETWEEN next_stamp + 1 AND next_stamp + (request::jsonb ->> 'max')::integer;
+    END IF;
+    IF request IS NOT NULL AND me.is_live AND claimed IS NULL THEN
+        step := meshwork.claim_jobs(me, epoch, name, generation, is_locked, next_stamp, request::jsonb, memory::jsonb);
+        me := step.me;
+        claimed := step.jobs;
+        others := step.others;
+        is_untidy := step.is_untidy;
+        next_memory := step.memory;
+    END IF;
+    is_live := me.is_live;
+END $$;
+
+-- Reports the highest queued priority for a node, and the time until its next scheduled or failed job is due.
+CREATE FUNCTION meshwork.upcoming(epoch bigint, name text, memory text, OUT due_in_ms bigint, OUT highest smallint)
+LANGUAGE plpgsql
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off
+SET enable_material = off SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+    me meshwork.caller := meshwork.identify(epoch, name, NULL);
+    search meshwork.search := meshwork.begin_search(me, memory::jsonb);
+    next record := meshwork.next_level(search, 32768, true);
+BEGIN
+    due_in_ms := search.due_in_ms;
+    WHILE next.level IS NOT NULL
+        AND cardinality((meshwork.find_ranges(me, search, next.nths, next.level::smallint, false, '', 1)).ranges) = 0
+    LOOP
+        next := meshwork.next_level(search, next.level, true);
+    END LOOP;
+    highest := next.level;
+END $$;
+
+-- Renews a lease, and lists the node's running jobs that have been cancelled. `renewed` is null if the lease is lost.
+CREATE FUNCTION meshwork.renew(
+    epoch bigint, name text, of_generation bigint, memory text,
+    OUT renewed bigint, OUT oldest_version integer, OUT ids uuid[], OUT tokens bigint[], OUT is_untidy boolean
+) LANGUAGE plpgsql
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off
+SET enable_material = off SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+    me meshwork.caller := meshwork.identify(epoch, name, of_generation);
+BEGIN
+    UPDATE meshwork.nodes n SET renewals = n.renewals + 1
+        WHERE me.is_live AND n.seq = me.node AND n.generation = of_generation AND NOT n.reaped
+        RETURNING n.renewals INTO renewed;
+    oldest_version := (SELECT s.oldest FROM meshwork.store s);
+    SELECT array_agg(s.id), array_agg(s.token) INTO ids, tokens FROM meshwork.job_states s
+        WHERE s.state = 2 AND s.owner = me.node AND s.cancelled AND s.started IS NOT NULL;
+    is_untidy := meshwork.is_untidy(me, memory::jsonb);
+END $$;
+
+-- Cancels up to 1024 expired jobs for each clock, and settles up to 512 of the jobs that were left unsettled.
+DROP FUNCTION meshwork.settle_rest;
+CREATE FUNCTION meshwork.tidy(epoch bigint, memory text) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = 200
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off
+SET enable_material = off SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+    me meshwork.caller := meshwork.identify(epoch, NULL, NULL);
+    from_ms bigint := meshwork.floor(memory::jsonb, 'due_ms');
+    from_seq bigint := coalesce(meshwork.floor(memory::jsonb, 'unsettled'), 0);
+    expired uuid[];
+    rest uuid[];
+BEGIN
+    WITH changed AS (
+        UPDATE meshwork.job_states s SET state = 7, cause = 2, owner = NULL, finished_ms = me.unix_ms
+        WHERE s.id = ANY (ARRAY(
+            SELECT l.id FROM (VALUES (0, me.unix_ms), (1, me.steady_ms)) k(expires_by, now_ms) CROSS JOIN LATERAL (
+                SELECT s.id FROM meshwork.job_states s
+                WHERE s.state IN (0, 1, 2) AND s.expires_by = k.expires_by AND s.started IS NULL
+                    AND s.expires_ms BETWEEN coalesce(from_ms + k.now_ms - me.steady_ms, 0) AND k.now_ms
+                ORDER BY s.expires_ms LIMIT 1024 FOR NO KEY UPDATE SKIP LOCKED
+            ) l
+        ))
+        RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited AS is_followed
+    )
+    SELECT array_agg(id) INTO expired FROM changed WHERE is_followed;
+    WITH taken AS (
+        DELETE FROM meshwork.unsettled WHERE seq = ANY (ARRAY(
+            SELECT u.seq FROM meshwork.unsettled u WHERE u.seq > from_seq ORDER BY u.seq LIMIT 512 FOR UPDATE SKIP LOCKED
+        )) RETURNING job
+    )
+    SELECT array_agg(DISTINCT job) INTO rest FROM taken;
+    -- `enqueue` creates no lanes, because that would make others wait for its caller's transaction.
+    UPDATE meshwork.job_states s SET handler = meshwork.lane(j.handler, coalesce(j.queue, 'default')), queue = j.queue
+        FROM meshwork.jobs j WHERE s.id = ANY (rest) AND s.handler + 0 = 0 AND j.id = ANY (ARRAY[s.id]);
+    IF expired || rest IS NOT NULL THEN
+        PERFORM meshwork.settle(expired || rest, 512);
+    END IF;
+    RETURN true;
+END $$;
+"#;

@@ -1,0 +1,234 @@
+//! The SQL that finds due jobs in the indexes.
+//!
+//! The indexes of queued jobs are ordered by lane, priority, tenant and due time. A *range* is the
+//! part for one lane, priority and tenant. Priorities and tenants are enumerated with one index
+//! probe each, so the cost of a search does not depend on the number of jobs.
+//!
+//! # Floors
+//!
+//! While any session holds an old snapshot, PostgreSQL keeps the index entries of the jobs that have
+//! left since. They are at the front of each range, and a probe has to step over them. So a search
+//! notes a *floor* for each range, the due time of its oldest job. If the search turns out to be
+//! expensive, the following ones begin at the floors for a period, and probe only the gaps between
+//! the known ranges. A job that appears below a floor, such as one that another node releases, is
+//! found when the period ends.
+//!
+//! The floors are part of the *memory*, a JSON value that a claim returns to its node, and that the
+//! node sends with its next request. The server keeps no state between calls.
+
+/// Finds priorities and tenants that have due jobs.
+pub(in super::super) const SEARCH: &str = r#"
+-- A search of the queued jobs of some lanes.
+CREATE TYPE meshwork.search AS (
+    lanes integer[],
+    handlers text[],
+    -- Tenants, and pairs of a handler or a lane and a tenant, whose jobs are skipped.
+    skipped jsonb,
+    -- Maps 'LANE PRIORITY IS_OWN' and a tenant to [floor, period]. A floor counts only in its own period.
+    floors jsonb,
+    period bigint,
+    -- Milliseconds until the next scheduled or failed job is due.
+    due_in_ms bigint
+);
+
+-- `lap` is 1 for the tenants that are served after the round has wrapped around.
+CREATE TYPE meshwork.range AS (lap integer, tenant text COLLATE "C", lane integer, from_ms bigint);
+
+-- Returns a floor that is a single number: 'due_ms' for due and expiry times, or 'unsettled'.
+CREATE FUNCTION meshwork.floor(memory jsonb, name text) RETURNS bigint LANGUAGE sql AS $$
+    SELECT CASE WHEN (memory ->> 'until_ms')::bigint > meshwork.server_ms() THEN (memory ->> name)::bigint END
+$$;
+
+-- Begins a search of the caller's lanes.
+CREATE FUNCTION meshwork.begin_search(me meshwork.caller, memory jsonb) RETURNS meshwork.search LANGUAGE plpgsql AS $$
+DECLARE
+    from_ms bigint := meshwork.floor(memory, 'due_ms');
+    search meshwork.search;
+BEGIN
+    SELECT array_agg(h.seq), array_agg(h.name), min(least((
+        SELECT s.due_ms - me.unix_ms FROM meshwork.job_states s
+        WHERE s.state IN (0, 5) AND s.handler = h.seq AND s.due_by = 0
+            AND s.due_ms >= coalesce(from_ms + me.unix_ms - me.steady_ms, 0)
+            AND coalesce(s.queue, 'default') <> ALL (me.paused)
+        ORDER BY s.due_ms LIMIT 1
+    ), (
+        SELECT s.due_ms - me.steady_ms FROM meshwork.job_states s
+        WHERE s.state IN (0, 5) AND s.handler = h.seq AND s.due_by = 1 AND s.due_ms >= coalesce(from_ms, 0)
+            AND coalesce(s.queue, 'default') <> ALL (me.paused)
+        ORDER BY s.due_ms LIMIT 1
+    )))
+    INTO search.lanes, search.handlers, search.due_in_ms
+    FROM meshwork.handler_sets x JOIN meshwork.handlers h
+        ON h.name = (SELECT d.name FROM meshwork.handlers d WHERE d.seq = x.handler)
+    WHERE x.digest = me.handlers AND h.queue <> ALL (me.paused);
+    search.skipped := '[]';
+    search.floors := coalesce(memory -> 'floors', '{}');
+    search.period := coalesce((memory ->> 'period')::bigint, 0) + (from_ms IS NULL)::integer;
+    RETURN search;
+END $$;
+
+-- Finds the next priority beyond `beyond` that may have jobs, and the positions of the lanes that have it.
+CREATE FUNCTION meshwork.next_level(
+    search meshwork.search, beyond integer, is_descending boolean, OUT level integer, OUT nths integer[]
+) LANGUAGE plpgsql AS $$
+DECLARE
+    sign integer := CASE WHEN is_descending THEN 1 ELSE -1 END;
+    known integer[];
+    levels integer[];
+BEGIN
+    IF search.floors <> '{}' THEN
+        known := ARRAY(
+            SELECT (
+                SELECT sign * max(sign * split_part(k, ' ', 2)::integer) FROM jsonb_object_keys(search.floors) k
+                WHERE k LIKE lane || ' %' AND sign * split_part(k, ' ', 2)::integer < sign * beyond
+            ) FROM unnest(search.lanes) lane
+        );
+    END IF;
+    IF is_descending THEN
+        levels := ARRAY(SELECT coalesce((
+            SELECT s.priority FROM meshwork.job_states s WHERE s.state = 1 AND s.handler + 0 = u.lane
+                AND s.priority < beyond AND s.priority > coalesce(known[u.nth], -32769)
+            ORDER BY s.priority DESC LIMIT 1
+        ), known[u.nth]) FROM unnest(search.lanes) WITH ORDINALITY u(lane, nth));
+    ELSE
+        levels := ARRAY(SELECT coalesce((
+            SELECT s.priority FROM meshwork.job_states s WHERE s.state = 1 AND s.handler + 0 = u.lane
+                AND s.priority > beyond AND s.priority < coalesce(known[u.nth], 32768)
+            ORDER BY s.priority LIMIT 1
+        ), known[u.nth]) FROM unnest(search.lanes) WITH ORDINALITY u(lane, nth));
+    END IF;
+    FOR nth IN 1..cardinality(levels) LOOP
+        level := sign * greatest(sign * level, sign * levels[nth]);
+    END LOOP;
+    IF level IS NOT NULL THEN
+        nths := array_positions(levels, level);
+    END IF;
+END $$;
+
+-- Finds the first queued job from tenant `low` up to but excluding tenant `high`, if that is given.
+CREATE FUNCTION meshwork.first_queued(
+    me meshwork.caller, lane integer, level smallint, is_own boolean, low text, high text, from_ms bigint,
+    OUT tenant text, OUT due_ms bigint
+) LANGUAGE plpgsql AS $$
+BEGIN
+    IF is_own AND high IS NULL THEN
+        SELECT s.tenant, s.due_ms INTO tenant, due_ms FROM meshwork.job_states s
+        WHERE s.state = 1 AND s.handler = lane AND s.affinity = me.node AND s.priority = level AND s.tenant >= low
+            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms LIMIT 1;
+    ELSIF is_own THEN
+        SELECT s.tenant, s.due_ms INTO tenant, due_ms FROM meshwork.job_states s
+        WHERE s.state = 1 AND s.handler = lane AND s.affinity = me.node AND s.priority = level AND s.tenant >= low
+            AND s.tenant < high AND s.due_ms >= from_ms
+            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms LIMIT 1;
+    ELSIF high IS NULL THEN
+        SELECT s.tenant, s.due_ms INTO tenant, due_ms FROM meshwork.job_states s
+        WHERE s.state = 1 AND s.handler + 0 = lane AND s.priority = level AND s.tenant >= low
+            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms LIMIT 1;
+    ELSE
+        SELECT s.tenant, s.due_ms INTO tenant, due_ms FROM meshwork.job_states s
+        WHERE s.state = 1 AND s.handler + 0 = lane AND s.priority = level AND s.tenant >= low
+            AND s.tenant < high AND s.due_ms >= from_ms
+            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms LIMIT 1;
+    END IF;
+END $$;
+
+-- Finds up to `most` ranges with jobs in each of the lanes `nths`: the tenants after `last` by name, and then the
+-- others. Returns the floors too, with those of the ranges that it visited.
+CREATE FUNCTION meshwork.find_ranges(
+    me meshwork.caller, search meshwork.search, nths integer[], level smallint, is_own boolean, last text, most integer,
+    OUT ranges meshwork.range[], OUT floors jsonb
+) LANGUAGE plpgsql AS $$
+DECLARE
+    -- A transaction that commits within this time of its insert does not add a job below a floor.
+    recent_ms constant bigint := me.steady_ms - 250;
+    nth integer;
+    lane integer;
+    area text;
+    known jsonb;
+    noted jsonb;
+    next_known text COLLATE "C";
+    after text COLLATE "C";
+    lap integer;
+    found_here integer;
+    head record;
+BEGIN
+    ranges := '{}';
+    floors := search.floors;
+    FOREACH nth IN ARRAY nths LOOP
+        lane := search.lanes[nth];
+        area := lane || ' ' || level || ' ' || is_own;
+        known := floors -> area;
+        noted := coalesce(known, '{}');
+        after := last;
+        lap := 0;
+        found_here := 0;
+        WHILE found_here < most LOOP
+            next_known := NULL;
+            IF known IS NOT NULL THEN
+                next_known := (SELECT min(k COLLATE "C") FROM jsonb_object_keys(known) k WHERE k COLLATE "C" > after);
+            END IF;
+            -- Names have no control characters, so no name lies between `after` and `after || chr(1)`.
+            head := meshwork.first_queued(me, lane, level, is_own, after || chr(1), next_known, 0);
+            IF head.tenant IS NULL AND next_known IS NOT NULL THEN
+                head := meshwork.first_queued(
+                    me, lane, level, is_own, next_known, next_known || chr(1),
+                    CASE WHEN (known -> next_known ->> 1)::bigint = search.period
+                        THEN (known -> next_known ->> 0)::bigint ELSE 0 END
+                );
+                head.tenant := next_known;
+            END IF;
+            IF head.tenant IS NULL AND lap = 0 AND last <> '' THEN
+                lap := 1;
+                after := '';
+                CONTINUE;
+            END IF;
+            after := head.tenant;
+            EXIT WHEN after IS NULL OR lap = 1 AND after > last COLLATE "C";
+            IF noted ? after OR pg_column_size(noted) + pg_column_size(floors) < 16384 THEN
+                noted := noted || jsonb_build_object(after, ARRAY[least(head.due_ms, recent_ms), search.period]);
+            END IF;
+            IF head.due_ms IS NOT NULL
+                AND NOT search.skipped ?| ARRAY[after, search.handlers[nth] || ' ' || after, ' ' || lane || ' ' || after]
+            THEN
+                ranges := ranges || ROW(lap, after, lane, head.due_ms)::meshwork.range;
+                found_here := found_here + 1;
+            END IF;
+            EXIT WHEN lap = 1 AND after = last;
+        END LOOP;
+        IF noted <> '{}' THEN
+            floors := floors || jsonb_build_object(area, noted);
+        END IF;
+    END LOOP;
+END $$;
+
+-- Returns how much of the indexes this transaction has read: entries, and pages.
+CREATE FUNCTION meshwork.index_reads() RETURNS bigint[] LANGUAGE plpgsql AS $$
+DECLARE
+    index oid;
+    entries bigint := 0;
+    pages bigint := 0;
+BEGIN
+    FOREACH index IN ARRAY
+        '{meshwork.due, meshwork.due_of, meshwork.later, meshwork.expiring, meshwork.unsettled_pkey}'::regclass[]
+    LOOP
+        entries := entries + pg_stat_get_xact_tuples_returned(index);
+        pages := pages + pg_stat_get_xact_blocks_fetched(index);
+    END LOOP;
+    RETURN ARRAY[entries, pages];
+END $$;
+
+-- Returns whether jobs have expired or are unsettled.
+CREATE FUNCTION meshwork.is_untidy(me meshwork.caller, memory jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    from_ms bigint := meshwork.floor(memory, 'due_ms');
+    from_seq bigint := coalesce(meshwork.floor(memory, 'unsettled'), 0);
+BEGIN
+    RETURN EXISTS (SELECT FROM meshwork.unsettled u WHERE u.seq > from_seq) OR EXISTS (
+        SELECT FROM (VALUES (0, me.unix_ms), (1, me.steady_ms)) k(expires_by, now_ms) CROSS JOIN LATERAL (
+            SELECT FROM meshwork.job_states s
+            WHERE s.state IN (0, 1, 2) AND s.expires_by = k.expires_by AND s.started IS NULL
+                AND s.expires_ms BETWEEN coalesce(from_ms + k.now_ms - me.steady_ms, 0) AND k.now_ms LIMIT 1
+        ) late
+    );
+END $$;
+"#;

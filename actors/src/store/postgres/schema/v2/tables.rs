@@ -1,0 +1,199 @@
+//! The table changes of migration 2, and the functions that recognize the server and the caller.
+
+/// Adds the columns for failover and for repeated requests, and limits the lanes of each handler.
+pub(in super::super) const TABLES: &str = r#"
+-- Identifies this run of the server, and this copy of the tables. A restart, a failover and a restore all change it.
+CREATE FUNCTION meshwork.server() RETURNS bigint LANGUAGE sql STABLE AS $$
+    SELECT (date_part('epoch', pg_postmaster_start_time()) * 1000000)::bigint
+        + 'meshwork.store'::regclass::oid::bigint
+$$;
+
+CREATE FUNCTION meshwork.server_ms() RETURNS bigint LANGUAGE sql VOLATILE AS $$
+    SELECT (date_part('epoch', clock_timestamp()) * 1000)::bigint
+$$;
+
+-- PL/pgSQL, because the server plans a SQL function that it cannot inline again for each statement.
+CREATE OR REPLACE FUNCTION meshwork.clock(OUT unix_ms bigint, OUT steady_ms bigint) LANGUAGE plpgsql AS $$
+BEGIN
+    unix_ms := meshwork.server_ms();
+    steady_ms := unix_ms;
+END $$;
+
+-- Adds a delay to a time without overflowing.
+CREATE FUNCTION meshwork.after(now_ms bigint, delay_ms bigint) RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN delay_ms > 9223372036854775807 - now_ms THEN 9223372036854775807 ELSE now_ms + delay_ms END
+$$;
+
+ALTER TABLE meshwork.store
+    -- Logical replication refuses to update a table without a key.
+    ADD PRIMARY KEY (id),
+    -- The oldest schema version whose nodes may still use these tables.
+    ADD COLUMN oldest integer NOT NULL DEFAULT 2,
+    -- The value of `server()` when the current epoch began.
+    ADD COLUMN server bigint NOT NULL DEFAULT 0,
+    -- Increases whenever commits may have been lost. Every write names the epoch that its node knows.
+    ADD COLUMN epoch bigint NOT NULL DEFAULT 0,
+    -- The latest epoch that began because commits are known to have been lost. Leases from before it are void.
+    ADD COLUMN rewound bigint NOT NULL DEFAULT 0,
+    -- The lowest fencing token of this epoch. It is above every token that a lost commit may have issued.
+    ADD COLUMN token_floor bigint NOT NULL DEFAULT 1;
+UPDATE meshwork.store SET server = meshwork.server(), epoch = meshwork.server_ms();
+
+-- A stamp is a number that a process uses once. A request that is repeated after a lost reply recognizes its own
+-- changes by their stamps.
+ALTER TABLE meshwork.nodes
+    -- The epoch in which the generation was registered, and the stamp of that request.
+    ADD COLUMN epoch bigint NOT NULL DEFAULT 0,
+    ADD COLUMN stamp bigint;
+
+ALTER TABLE meshwork.job_states
+    -- The stamp of the last insert, claim or transfer. Null for an unclaimed job that was enqueued by SQL.
+    ADD COLUMN stamp bigint,
+    -- Null for the default queue.
+    ADD COLUMN queue text COLLATE "C";
+
+-- A row of `handlers` is a lane: a range of the indexes of waiting jobs. A claim looks into each lane of its node's
+-- handlers, and skips the lane of a paused queue at no cost. The default queue and the first eight named queues of a
+-- handler have a lane each. All further queues share the lane of the queue '', so that they do not slow claims down.
+CREATE FUNCTION meshwork.lane(of_handler text, of_queue text) RETURNS integer LANGUAGE plpgsql AS $$
+DECLARE
+    lane integer;
+BEGIN
+    FOR tries IN 1..2 LOOP
+        SELECT h.seq INTO lane FROM meshwork.handlers h
+            WHERE h.name = of_handler AND h.queue IN (of_queue, CASE WHEN of_queue <> 'default' THEN '' END)
+            ORDER BY h.queue DESC LIMIT 1;
+        EXIT WHEN FOUND;
+        INSERT INTO meshwork.handlers (name, queue)
+            SELECT of_handler, CASE WHEN of_queue = 'default' OR count(*) < 8 THEN of_queue ELSE '' END
+            FROM meshwork.handlers h WHERE h.name = of_handler AND h.queue <> 'default'
+            ON CONFLICT DO NOTHING;
+    END LOOP;
+    RETURN lane;
+END $$;
+
+INSERT INTO meshwork.handlers (name, queue)
+    SELECT name, '' FROM meshwork.handlers WHERE queue <> 'default' GROUP BY name HAVING count(*) > 8;
+WITH named AS (
+    SELECT h.seq, h.queue, CASE WHEN rank() OVER (PARTITION BY h.name ORDER BY h.seq) > 8 THEN shared.seq END AS shared
+    FROM meshwork.handlers h LEFT JOIN meshwork.handlers shared ON shared.name = h.name AND shared.queue = ''
+    WHERE h.queue NOT IN ('default', '')
+),
+merged AS (DELETE FROM meshwork.handlers h USING named WHERE h.seq = named.seq AND named.shared IS NOT NULL)
+UPDATE meshwork.job_states s SET queue = named.queue, handler = coalesce(named.shared, named.seq)
+FROM named WHERE s.handler = named.seq AND s.state <> 4;
+DROP VIEW meshwork.paused_handlers;
+
+-- Returns the number of a node, and adds a row for a node that has none.
+CREATE FUNCTION meshwork.node(name text) RETURNS integer LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO meshwork.nodes (id)
+        SELECT name WHERE NOT EXISTS (SELECT FROM meshwork.nodes n WHERE n.id = name) ON CONFLICT DO NOTHING;
+    RETURN (SELECT n.seq FROM meshwork.nodes n WHERE n.id = name);
+END $$;
+"#;
+
+/// What every request begins with.
+pub(in super::super) const CALLER: &str = r#"
+-- The node that sent a request, and what the request needs to know about the store.
+CREATE TYPE meshwork.caller AS (
+    node integer,
+    -- The digest of the node's handlers.
+    handlers bigint,
+    -- Whether the request is from the node's newest generation, and whether that generation holds a lease.
+    is_current boolean,
+    is_live boolean,
+    paused text[],
+    token_floor bigint,
+    unix_ms bigint,
+    steady_ms bigint
+);
+
+-- Identifies the caller. Fails if the caller has to `resume` first.
+CREATE FUNCTION meshwork.identify(known_epoch bigint, name text, of_generation bigint) RETURNS meshwork.caller
+LANGUAGE plpgsql AS $$
+DECLARE
+    now record := meshwork.clock();
+    me meshwork.caller;
+BEGIN
+    -- A statement that follows a lock has to see what was committed before the lock was granted.
+    IF current_setting('transaction_isolation') <> 'read committed' THEN
+        RAISE 'this function needs the isolation level read committed' USING ERRCODE = 'MW002';
+    END IF;
+    SELECT n.seq, n.handlers, coalesce(n.generation = of_generation, false),
+        coalesce(n.generation = of_generation AND NOT n.reaped AND n.epoch >= s.rewound, false),
+        ARRAY(SELECT p.queue FROM meshwork.paused p), s.token_floor, now.unix_ms, now.steady_ms
+    INTO me FROM meshwork.store s LEFT JOIN meshwork.nodes n ON n.id = name
+    WHERE s.epoch = known_epoch AND s.server = meshwork.server();
+    IF NOT FOUND THEN
+        RAISE 'the server was restarted or replaced; the node will check for lost commits' USING ERRCODE = 'MW003';
+    END IF;
+    RETURN me;
+END $$;
+
+-- Locks a node's lease until the transaction ends. Requests that rely on the lease share the lock. Ending the lease,
+-- pausing a queue and repeating a request take it exclusively, and so wait for the requests in progress. Unlike a row
+-- lock, an advisory lock writes no WAL.
+CREATE FUNCTION meshwork.lock_lease(name text, is_exclusive boolean) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    leases integer := 'meshwork.nodes'::regclass::oid::integer;
+BEGIN
+    IF is_exclusive THEN
+        PERFORM pg_advisory_xact_lock(leases, hashtext(name));
+    ELSIF NOT pg_try_advisory_xact_lock_shared(leases, hashtext(name)) THEN
+        PERFORM pg_advisory_xact_lock_shared(leases, hashtext(name));
+    END IF;
+    RETURN true;
+END $$;
+
+-- Makes the commit wait for the disk and for synchronous standbys, even if the transaction changes nothing. A reply
+-- that rests on an earlier commit needs this: that commit is visible, but its wait may have been interrupted.
+CREATE FUNCTION meshwork.await_durability() RETURNS void LANGUAGE sql AS $$
+    SELECT FROM meshwork.store FOR KEY SHARE
+$$;
+
+-- Begins a new epoch if the server has changed, or if one of the caller's last acknowledged writes is missing.
+-- Those writes are a lease with its renewals, and jobs with their tokens and steps (0 stored, 1 started, 2 finished).
+CREATE FUNCTION meshwork.resume(
+    store_id bigint, known_epoch bigint, name text, known_generation bigint, known_renewals bigint,
+    ids uuid[], tokens bigint[], steps smallint[]
+) RETURNS meshwork.store LANGUAGE plpgsql AS $$
+DECLARE
+    store meshwork.store := (SELECT s FROM meshwork.store s);
+    is_lost boolean := known_epoch IS NOT NULL AND store.rewound <= known_epoch AND (
+        store.epoch < known_epoch
+        OR name IS NOT NULL AND NOT EXISTS (
+            SELECT FROM meshwork.nodes n
+            WHERE n.id = name AND (n.generation, n.renewals) >= (known_generation, known_renewals)
+        )
+        OR EXISTS (
+            SELECT FROM unnest(ids, tokens, steps) u(id, token, step) WHERE NOT EXISTS (
+                SELECT FROM meshwork.job_states s WHERE s.id = u.id AND (s.token, CASE
+                    WHEN s.state <> 2 THEN 2 WHEN s.started IS NOT NULL THEN 1 ELSE 0
+                END) >= (u.token, u.step) OFFSET 0
+            )
+        )
+    );
+    next_epoch bigint := greatest(store.epoch + 1, known_epoch + 1, meshwork.server_ms());
+BEGIN
+    -- A job changes hands less than once per millisecond, so the time is above every token of an earlier epoch.
+    UPDATE meshwork.store s SET
+        server = meshwork.server(),
+        epoch = greatest(s.epoch + 1, next_epoch),
+        rewound = CASE WHEN is_lost THEN greatest(s.epoch + 1, next_epoch) ELSE s.rewound END,
+        token_floor = greatest(s.token_floor + 1000000, next_epoch)
+    WHERE s.id = store_id AND (s.server <> meshwork.server() OR is_lost AND s.rewound <= known_epoch);
+    RETURN (SELECT s FROM meshwork.store s);
+END $$;
+
+-- Encodes everything that a node needs to run a job, as a binary record.
+CREATE FUNCTION meshwork.whole(s meshwork.job_states, j meshwork.jobs, steady_ms bigint) RETURNS bytea
+LANGUAGE sql STABLE AS $$
+    SELECT record_send(ROW(
+        s.id, s.token, s.attempts, s.state = 2 AND s.started IS NOT NULL, greatest(steady_ms - s.due_ms, 0),
+        s.suspect, j.handler, j.arguments, j.key, j.tenant, j.priority, j.run_at_ms, j.delay_ms, j.max_attempts,
+        j.pinned, j.origin, j.enqueued_ms, j.backoff_ms, j.backoff_max_ms, j.timeout_ms, j.at_most_once,
+        s.unique_key, j.expires_at_ms, j.expires_after_ms, s.serial_key, j.trace, j.queue
+    ))
+$$;
+"#;

@@ -1,0 +1,78 @@
+//! A statement with its parameters.
+//!
+//! Statements are sent unnamed, with the types of their parameters, so they take one round trip and
+//! leave nothing on the server. The plans that matter are cached inside the SQL functions.
+
+use std::borrow::Cow;
+
+use tokio_postgres::types::{ToSql, Type};
+use uuid::Uuid;
+
+/// One of the store's own statements, with its parameters.
+pub(super) struct Step<'a> {
+    pub(super) sql: &'static str,
+    pub(super) values: Vec<(Box<dyn ToSql + Send + Sync + 'a>, Type)>,
+}
+
+impl Step<'_> {
+    /// Returns the parameters in the form that the driver takes.
+    pub(super) fn parameters(&self) -> Vec<(&(dyn ToSql + Sync), Type)> {
+        self.values.iter().map(|(value, of)| (&**value as _, of.clone())).collect()
+    }
+}
+
+/// Creates a [`Step`] from its SQL and its parameters.
+macro_rules! step {
+    ($sql:expr $(, $value:expr)* $(,)?) => {
+        $crate::store::postgres::step::Step {
+            sql: $sql,
+            values: vec![$($crate::store::postgres::step::typed($value)),*],
+        }
+    };
+}
+pub(super) use step;
+
+pub(super) fn typed<'a, T: Typed + 'a>(value: T) -> (Box<dyn ToSql + Send + Sync + 'a>, Type) {
+    (Box::new(value), T::TYPE)
+}
+
+/// A parameter whose SQL type follows from its Rust type.
+pub(super) trait Typed: ToSql + Send + Sync {
+    const TYPE: Type;
+    const ARRAY: Type;
+}
+
+macro_rules! typed {
+    ($($rust:ty: $sql:ident, $array:ident;)*) => {
+        $(impl Typed for $rust {
+            const TYPE: Type = Type::$sql;
+            const ARRAY: Type = Type::$array;
+        })*
+    };
+}
+
+typed! {
+    bool: BOOL, BOOL_ARRAY;
+    i16: INT2, INT2_ARRAY;
+    i32: INT4, INT4_ARRAY;
+    i64: INT8, INT8_ARRAY;
+    &str: TEXT, TEXT_ARRAY;
+    String: TEXT, TEXT_ARRAY;
+    Cow<'_, str>: TEXT, TEXT_ARRAY;
+    Uuid: UUID, UUID_ARRAY;
+}
+
+impl<T: Typed> Typed for Option<T> {
+    const TYPE: Type = T::TYPE;
+    const ARRAY: Type = T::ARRAY;
+}
+
+impl<T: Typed> Typed for Vec<T> {
+    const TYPE: Type = T::ARRAY;
+    const ARRAY: Type = T::ARRAY;
+}
+
+impl<T: Typed> Typed for &[T] {
+    const TYPE: Type = T::ARRAY;
+    const ARRAY: Type = T::ARRAY;
+}

@@ -1,0 +1,81 @@
+//! Work that follows a request in a transaction of its own, so that a failure cannot undo the
+//! request.
+//!
+//! Releasing the jobs that wait for a finished job is called *settling*. It is normally the last
+//! step of the transaction that finishes or inserts a job. Work that cannot be done immediately, or
+//! that comes from a user's transaction, is recorded as unsettled. The next claim or lease renewal
+//! on any node then calls [`tidy`].
+
+use meshwork_protocol::store::StoreResult;
+use tokio_postgres::Row;
+use uuid::Uuid;
+
+use super::link::{Link, Trouble};
+use super::session::{Access, Session, Tries};
+use super::step::{Step, step};
+use crate::store::health::log_if_gone;
+
+const SET_ASIDE: &str = "
+    UPDATE meshwork.job_states s SET state = 6, error = u.error, finished_ms = c.unix_ms
+    FROM unnest($1, $2) u(id, error), meshwork.clock() c WHERE s.id = u.id AND s.state + 0 = 2
+    RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited";
+
+/// Cancels expired jobs, and settles those that were left unsettled.
+pub(super) async fn tidy(session: &mut Session) {
+    let mut tries = Tries::new(Access::Idempotent, session.deadline());
+    tries.is_hasty = true;
+    let tidy = async |link: &Link, _| {
+        let (epoch, memory) = (link.database.epoch(), link.database.memory());
+        link.call(step!("SELECT meshwork.tidy($1, $2)", epoch, memory)).await.map(drop)
+    };
+    report(session.run(&mut tries, tidy).await);
+}
+
+/// Marks claimed jobs as dead because their rows cannot be decoded.
+pub(super) async fn set_aside(session: &mut Session, jobs: Vec<(Uuid, String)>) {
+    if jobs.is_empty() {
+        return;
+    }
+    for (id, error) in &jobs {
+        tracing::error!(
+            %id,
+            error,
+            runbook = "docs/RUNBOOK.md#unreadable-job",
+            "a job's row cannot be read; marking the job as dead",
+        );
+    }
+    let (ids, errors): (Vec<Uuid>, Vec<String>) = jobs.into_iter().unzip();
+    let set_aside = async |link: &Link| {
+        let [ended] = link.run([step!(SET_ASIDE, &*ids, &*errors)]).await?;
+        link.commit(&[leave_unsettled(followed(&ended)?)]).await.map(drop)
+    };
+    report(session.transact(Access::Idempotent, session.deadline(), set_aside).await);
+}
+
+/// Returns the statement that leaves these jobs to [`tidy`].
+pub(super) fn leave_unsettled(jobs: Vec<Uuid>) -> Step<'static> {
+    step!("INSERT INTO meshwork.unsettled (job) SELECT unnest($1)", jobs)
+}
+
+/// Returns the jobs that others may wait for, from rows that begin with an id and that flag.
+pub(super) fn followed(rows: &[Row]) -> Result<Vec<Uuid>, Trouble> {
+    let mut followed = Vec::new();
+    for row in rows {
+        if row.try_get(1)? {
+            followed.push(row.try_get(0)?);
+        }
+    }
+    Ok(followed)
+}
+
+fn report(outcome: StoreResult<()>) {
+    if let Err(error) = outcome
+        && !log_if_gone(&error)
+    {
+        tracing::warn!(
+            %error,
+            runbook = "docs/RUNBOOK.md#store-fails",
+            "failed to process expired and dependent jobs; will retry",
+        );
+    }
+}

@@ -1,0 +1,129 @@
+//! Serves the queue of one connection.
+
+use actix_rt::time::{Instant, sleep};
+use meshwork_protocol::store::batch::Lane as Turn;
+use meshwork_protocol::store::rules::insert_units;
+use meshwork_protocol::store::{Insert, StoreError};
+
+use super::exchange::{Change, exchange};
+use super::lane::{Lane, Next, Pending, Waits};
+use super::session::{Role, Session};
+use super::task::AnyTask;
+use crate::store::limits::{INSERT_APART, KEY_LOCK_WAIT, LOCK_WAIT};
+
+/// A request in a queue.
+pub(super) enum Work {
+    Change(Change),
+    /// An insert that may be blocked by a user's transaction, and so shares no exchange.
+    Blocked(Pending<Insert>),
+    Task(Box<dyn AnyTask>),
+}
+
+impl Waits for Work {
+    fn fail(self, error: StoreError) {
+        match self {
+            Self::Change(change) => change.fail(error),
+            Self::Blocked(asked) => asked.answer(Err(error)),
+            Self::Task(task) => task.fail(error),
+        }
+    }
+}
+
+/// The queues of the three connections.
+#[derive(Clone, Default)]
+pub(super) struct Lanes([Lane<Work>; 3]);
+
+impl Lanes {
+    pub(super) const ROLES: [Role; 3] = [Role::Jobs, Role::Leases, Role::Bulk];
+
+    pub(super) fn of(&self, role: Role) -> &Lane<Work> {
+        &self.0[role as usize]
+    }
+
+    /// Queues an insert. One that is large or may be blocked does not delay starts and results.
+    pub(super) fn insert(&self, asked: Pending<Insert>, is_blocked: bool) {
+        let specs = || asked.request.jobs.iter().map(|job| &*job.spec);
+        let units = specs().map(insert_units).sum();
+        let role = if units > INSERT_APART {
+            Role::Bulk
+        } else if is_blocked || specs().any(|spec| spec.terms.unique.is_some()) {
+            Role::Leases
+        } else {
+            Role::Jobs
+        };
+        let work = if is_blocked { Work::Blocked(asked) } else { Work::Change(Change::Insert(asked)) };
+        self.of(role).push(Turn::Write, units, work);
+    }
+}
+
+/// Executes the requests of one connection, in their order.
+pub(super) struct Worker {
+    pub(super) session: Session,
+    pub(super) lanes: Lanes,
+    pub(super) role: Role,
+}
+
+impl Worker {
+    /// Runs until the lane has been closed and all its requests have been answered.
+    pub(super) async fn serve(mut self) {
+        let lane = self.lanes.of(self.role).clone();
+        loop {
+            let Next { batch, closers } = tokio::select! {
+                biased;
+                next = lane.next() => next,
+                never = self.session.idle() => match never {},
+            };
+            self.run(batch).await;
+            if let Some(closers) = closers {
+                drop(self);
+                closers.into_iter().for_each(|closer| closer.send(()).unwrap_or_default());
+                return;
+            }
+        }
+    }
+
+    async fn run(&mut self, batch: Vec<Work>) {
+        let mut together = Vec::new();
+        for work in batch {
+            if !matches!(&work, Work::Change(change) if change.fits(&together)) {
+                self.exchange(std::mem::take(&mut together)).await;
+            }
+            match work {
+                Work::Change(change) => together.push(change),
+                Work::Blocked(asked) if Instant::now() >= asked.deadline => {
+                    let reason = "timed out waiting for a lock that another transaction holds";
+                    asked.answer(Err(self.session.database.failed(reason)));
+                }
+                Work::Blocked(asked) => self.exchange(vec![Change::Insert(asked)]).await,
+                Work::Task(task) => task.serve(&mut self.session).await,
+            }
+        }
+        self.exchange(together).await;
+    }
+
+    async fn exchange(&mut self, changes: Vec<Change>) {
+        if changes.is_empty() {
+            return;
+        }
+        let lock_wait = if self.role == Role::Leases { KEY_LOCK_WAIT } else { LOCK_WAIT };
+        let was_alone = changes.len() == 1;
+        for asked in exchange(&mut self.session, changes, lock_wait).await {
+            if was_alone {
+                let lanes = self.lanes.clone();
+                actix_rt::spawn(async move {
+                    sleep(LOCK_WAIT.mul_f64(fastrand::f64())).await;
+                    lanes.insert(asked, true);
+                });
+            } else {
+                self.lanes.insert(asked, true);
+            }
+        }
+    }
+}
+
+impl Drop for Worker {
+    /// Fails the queued requests, also if the worker has panicked.
+    fn drop(&mut self) {
+        self.lanes.of(self.role).abandon();
+    }
+}
