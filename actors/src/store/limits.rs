@@ -64,7 +64,11 @@ pub const READERS_MAX: usize = 4;
 #[cfg(feature = "postgres")]
 pub const CONNECTIONS_MAX: usize = 8;
 
-/// How long one address of a PostgreSQL server has to accept a connection.
+/// Notices and notifications that a connection buffers for its owner. Further ones are dropped.
+#[cfg(feature = "postgres")]
+pub const SERVER_MESSAGES_MAX: usize = 256;
+
+/// How long one address of a PostgreSQL server has to complete a login, unless `connect_timeout` is set.
 #[cfg(feature = "postgres")]
 pub const CONNECT_WAIT: Duration = Duration::from_secs(3);
 

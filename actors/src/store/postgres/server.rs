@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use actix_rt::time::timeout;
 
+use super::connect::{connect, explain};
 use super::options::PostgresOptions;
-use super::place::{Left, explain, pool};
 use crate::runtime::clock::unix_ms;
 
 const ASKED: &str = "SELECT split_part(current_setting('server_version'), ' ', 1),
@@ -40,10 +40,9 @@ impl ServerFacts {
     /// Why it does not answer within `busy_wait`.
     pub async fn ask(options: &PostgresOptions) -> Result<Self, String> {
         let asked = timeout(options.busy_wait, async {
-            let pool = pool(options, 1, Left::AsItIs).map_err(|e| e.to_string())?;
-            let client = pool.get().await.map_err(|e| e.to_string())?;
+            let client = connect(options).await?.client;
             let before_ms = unix_ms();
-            let facts = client.query_one(ASKED, &[]).await.and_then(|row| {
+            let facts = client.query_typed_one(ASKED, &[]).await.and_then(|row| {
                 let there_ms = row.try_get::<_, i64>(1)?.unsigned_abs();
                 let offset_ms =
                     before_ms.saturating_sub(there_ms).max(there_ms.saturating_sub(unix_ms()));

@@ -1,0 +1,77 @@
+//! Makes connections to the database that [`PostgresOptions`] describes.
+//!
+//! Invariant: making a connection leaves no session state and prepares no named statement, so it
+//! works through a pooler in transaction mode.
+
+mod errors;
+mod login;
+mod memory;
+mod pool;
+mod search;
+mod tls;
+mod verifier;
+
+use std::future::poll_fn;
+
+use actix_rt::time::timeout;
+use tokio::sync::mpsc;
+use tokio_postgres::{AsyncMessage, CancelToken, Client};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+pub(super) use self::errors::explain;
+use self::login::Login;
+pub(super) use self::pool::{cancel, pool, take};
+use super::options::PostgresOptions;
+use crate::store::limits::{CONNECT_WAIT, SERVER_MESSAGES_MAX};
+
+/// An open connection. It closes when `client` is dropped and all requests have been answered.
+pub(super) struct Connection {
+    pub client: Client,
+    /// The server's notices and notifications. A notice arrives here before the reply that follows
+    /// it, and is dropped if the channel is full. The channel closes when the connection ends.
+    pub messages: mpsc::Receiver<AsyncMessage>,
+    /// Whether a pooler stands between this connection and the server.
+    pub is_pooled: bool,
+    pub canceller: Canceller,
+}
+
+/// Cancels the statement that a connection is running.
+#[derive(Clone)]
+pub(super) struct Canceller {
+    token: CancelToken,
+    tls: MakeRustlsConnect,
+}
+
+impl Canceller {
+    /// Sends a cancel request, and gives up after [`CONNECT_WAIT`]. The server does not report whether
+    /// it cancelled anything.
+    pub(super) async fn cancel(&self) {
+        let _ = timeout(CONNECT_WAIT, self.token.cancel_query(self.tls.clone())).await;
+    }
+}
+
+/// Connects to the first suitable host, and spawns the connection's task on the current arbiter.
+///
+/// Dropping the future closes the socket, and moves the host that it was waiting for to the end of
+/// the order.
+///
+/// # Errors
+///
+/// Returns the reason why each host failed. The text never contains the password.
+pub(super) async fn connect(options: &PostgresOptions) -> Result<Connection, String> {
+    let Login { client, mut driver, tls, is_pooled, .. } = search::search(options).await?;
+    let (sender, messages) = mpsc::channel(SERVER_MESSAGES_MAX);
+    actix_rt::spawn(async move {
+        while let Some(message) = poll_fn(|cx| driver.poll_message(cx)).await {
+            match message {
+                Ok(message) => drop(sender.try_send(message)),
+                Err(error) => {
+                    tracing::debug!(error = explain(&error), "a database connection ended");
+                    break;
+                }
+            }
+        }
+    });
+    let canceller = Canceller { token: client.cancel_token(), tls };
+    Ok(Connection { client, messages, is_pooled, canceller })
+}

@@ -1,0 +1,81 @@
+//! Pools the connections that handlers use for their transactions.
+
+use std::error::Error as _;
+use std::time::Duration;
+
+use actix_rt::time::timeout;
+use deadpool_postgres::{
+    Connect, Hook, HookError, Manager, ManagerConfig, Object, Pool, PoolError, RecyclingMethod,
+};
+use futures_util::future::BoxFuture;
+use tokio::task::JoinHandle;
+use tokio_postgres::{CancelToken, Client, Config, Error, SimpleQueryMessage};
+
+use super::super::options::PostgresOptions;
+use super::errors::explain;
+use super::login::Login;
+use super::search::search;
+use super::{memory, tls};
+use crate::store::limits::CONNECT_WAIT;
+
+/// Returns a pool of at most `max` connections, which are made when they are needed. Use [`take`] to
+/// get one.
+///
+/// A connection's session is reset before it is reused. The connection is discarded if its server has
+/// become read-only or does not respond.
+pub(in super::super) fn pool(options: &PostgresOptions, max: usize) -> Result<Pool, String> {
+    // The hook does the reset, so that the reset and the check share one round trip.
+    let config = ManagerConfig { recycling_method: RecyclingMethod::Fast };
+    let manager = Manager::from_connect(Config::new(), Connector(options.clone()), config);
+    let limit = options.config.get_connect_timeout().copied().unwrap_or(CONNECT_WAIT);
+    let recycle = Hook::async_fn(move |client, _| Box::pin(recycle(client, limit)));
+    let pool = Pool::builder(manager).max_size(max.max(1)).pre_recycle(recycle).build();
+    pool.map_err(|error| error.to_string())
+}
+
+/// Takes a connection from `pool`. Unlike the `Display` output of [`PoolError`], the error says why
+/// no connection could be made.
+pub(in super::super) async fn take(pool: &Pool) -> Result<Object, String> {
+    pool.get().await.map_err(|error| match error {
+        PoolError::Backend(error) => error.source().map_or(explain(&error), ToString::to_string),
+        other => other.to_string(),
+    })
+}
+
+/// Sends a cancel request for a connection of a pool, and gives up after [`CONNECT_WAIT`].
+pub(in super::super) async fn cancel(options: &PostgresOptions, token: CancelToken) {
+    // The TLS files can be unusable while a connection is open only if it is unencrypted, or if they
+    // are being replaced. The request is then lost, like any that does not reach the server.
+    let tls = tls::connector(&options.security).or_else(|_| tls::unused());
+    if let Ok(tls) = tls {
+        let _ = timeout(CONNECT_WAIT, token.cancel_query(tls)).await;
+    }
+}
+
+async fn recycle(client: &Client, limit: Duration) -> Result<(), HookError> {
+    let reset = RecyclingMethod::Clean.query().unwrap_or_default();
+    // This setting is also on during recovery.
+    let sql = format!("{reset} SHOW transaction_read_only");
+    let messages = timeout(limit, client.simple_query(&sql)).await;
+    let messages = messages.map_err(|_| HookError::message("the server does not respond"))?;
+    let is_writable = messages.map_err(HookError::Backend)?.iter().any(|message| {
+        matches!(message, SimpleQueryMessage::Row(row) if matches!(row.try_get(0), Ok(Some("off"))))
+    });
+    if is_writable { Ok(()) } else { Err(HookError::message("the server is read-only")) }
+}
+
+struct Connector(PostgresOptions);
+
+impl Connect for Connector {
+    fn connect(&self, _: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), Error>> {
+        Box::pin(async {
+            match search(&self.0).await {
+                Ok(Login { client, driver, .. }) => {
+                    // The client's next request reports a broken connection.
+                    Ok((client, tokio::spawn(async { drop(driver.await) })))
+                }
+                Err(reason) => Err(memory::error(reason).await),
+            }
+        })
+    }
+}
