@@ -186,8 +186,24 @@ pub const OFFER_EXPIRY: Duration = Duration::from_secs(5);
 /// have run the jobs much sooner.
 pub const WORK_AHEAD: Duration = Duration::from_millis(20);
 
-/// The maximum number of jobs that are [claimed in advance](WORK_AHEAD), or started before a slot
-/// is free. It equals the size of the largest claim.
+/// The amount of work that one claim takes from a store with a backlog. It spreads the fixed cost
+/// of a round trip over many jobs, and other nodes can still steal them.
+pub const CLAIM_AHEAD: Duration = Duration::from_millis(500);
+
+/// Starts and completions of jobs that run longer than this are not batched. The store would save
+/// little, and a job that is started early would wait long for its slot.
+pub const BATCH_SERVICE_MAX: Duration = Duration::from_millis(400);
+
+/// The longest time that a completion waits for the next batch of starts. A crash during this time
+/// runs the job again.
+pub const COMPLETION_HOLD_MAX: Duration = Duration::from_millis(200);
+
+/// How long before delayed completions must be sent the executor requests more jobs, so that the
+/// starts share the round trip. It covers two messages within the node and a late timer.
+pub const REFILL_LEAD: Duration = Duration::from_millis(5);
+
+/// The maximum number of jobs that count as [work in advance](WORK_AHEAD), or are started before a
+/// slot is free. It equals the size of the largest claim.
 pub const JOBS_AHEAD_MAX: usize = 1_024;
 
 /// The upper limit on the configured capacity of a deque. The length is reported to peers as a

@@ -24,6 +24,9 @@ pub(crate) struct Enqueuer {
     /// Attempts of jobs that do not say how many, by handler.
     #[cfg(feature = "postgres")]
     pub(crate) max_attempts: Arc<BTreeMap<meshwork_protocol::id::HandlerName, u32>>,
+    /// The PostgreSQL schema of the store.
+    #[cfg(feature = "postgres")]
+    pub(crate) schema: Arc<str>,
 }
 
 impl Enqueuer {
@@ -56,7 +59,8 @@ impl Enqueuer {
         let affinity = owner.unwrap_or(me);
         let spec = request.into_spec(me, unix_ms(), &self.max_attempts);
         // Where another has its unique key, that is the one.
-        let id = meshwork_actors::store::postgres::insert(client, affinity, &spec).await?;
+        let id =
+            meshwork_actors::store::postgres::insert(client, &self.schema, affinity, &spec).await?;
         Ok(Ticket::of_request(spec.id, id))
     }
 }

@@ -50,6 +50,8 @@ pub(crate) struct Parts {
     pub(crate) store: StoreHandle,
     /// The type of the store that was started for this node, if one was.
     pub(crate) own_store: Option<&'static str>,
+    #[cfg(feature = "postgres")]
+    pub(crate) schema: Arc<str>,
     pub(crate) links: Arc<dyn Links>,
     pub(crate) gossip: Bound,
     /// A ring that nobody is on yet.
@@ -198,6 +200,8 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         ring: shared.ring.clone(),
         #[cfg(feature = "postgres")]
         max_attempts: Arc::new(parts.setup.max_attempts.clone()),
+        #[cfg(feature = "postgres")]
+        schema: parts.schema,
     };
     // The first handlers may begin before the start returns.
     let extensions = parts.setup.extensions.with(enqueuer.clone());

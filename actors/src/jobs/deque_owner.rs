@@ -22,10 +22,7 @@
 //! - [`JobEvent`] to the result collector;
 //! - hints to peers.
 //!
-//! The jobs that arrive in one turn are batched into one insert and one message to the executor. A
-//! request with a unique key gets its own insert, because it may have to wait for a user's
-//! transaction. If the store rejects a combined insert, each caller's jobs are retried separately,
-//! so that one caller's bad value does not fail the others.
+//! The jobs that arrive in one turn are batched into one insert ([`PendingInserts`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,16 +32,18 @@ use crate::store::health::log_if_gone;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use futures_util::future::LocalBoxFuture;
-use meshwork_protocol::id::{HandlerName, JobId};
+use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::job::Claim;
-use meshwork_protocol::jobs::deque::{Dispatcher, Effect, Input, Plan};
+use meshwork_protocol::jobs::deque::{
+    Dispatcher, Effect, Input, InsertAnswer, InsertBatch, PendingInserts,
+};
 use meshwork_protocol::jobs::placement::Refusal;
 use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::{
-    HandlersOf, Insert, Inserted, NewJob, Release, Retake, StoreError, StoreResult, Unserved,
+    HandlersOf, Insert, Inserted, Release, Retake, StoreError, StoreResult, Unserved,
     UnservedHandler,
 };
 use meshwork_protocol::wire::datagram::Body;
@@ -67,27 +66,18 @@ use crate::runtime::load_cell::LoadCell;
 use crate::runtime::metrics::Metrics;
 use crate::store::messages::{AskStore, Call};
 
-/// Jobs that one caller has sent, and that are to be accepted or refused together.
-struct Accepting {
-    plans: Vec<Plan>,
-    caller: oneshot::Sender<Result<Vec<Accepted>, EnqueueError>>,
-}
+/// Replies to one enqueue request.
+type Caller = oneshot::Sender<Result<Vec<Accepted>, EnqueueError>>;
 
-impl Accepting {
-    fn has_unique_key(&self) -> bool {
-        self.plans.iter().any(|plan| plan.spec.terms.unique.is_some())
-    }
-}
-
-/// The turn has heard all that it will: what it was sent is inserted together.
+/// The turn has ended, so the accepted jobs are sent to the store.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct InsertGathered;
+struct FlushInserts;
 
 #[derive(Message)]
 #[rtype(result = "()")]
 struct InsertAnswered {
-    accepting: Vec<Accepting>,
+    batch: InsertBatch<Caller>,
     answer: StoreResult<Vec<Inserted>>,
 }
 
@@ -162,7 +152,7 @@ pub struct DequeOwner {
     table: Arc<MemberTable>,
     stolen_out: u64,
     /// What one turn has accepted.
-    accepting: Vec<Accepting>,
+    inserts: PendingInserts<Caller>,
     /// Jobs that leave for the executor.
     next: Vec<NextJob>,
     recipients: Recipients,
@@ -177,7 +167,7 @@ impl DequeOwner {
             ring: Arc::new(HashRing::new(1)),
             table: Arc::default(),
             stolen_out: 0,
-            accepting: Vec::new(),
+            inserts: PendingInserts::default(),
             next: Vec::new(),
             recipients,
         }
@@ -214,11 +204,10 @@ impl DequeOwner {
         };
         // What gives way to these is the store's before they are.
         self.dispatch(ctx);
-        if self.accepting.is_empty() {
-            ctx.notify(InsertGathered);
-        }
         let (caller, accepted) = oneshot::channel();
-        self.accepting.push(Accepting { plans, caller });
+        if self.inserts.push(plans, caller) {
+            ctx.notify(FlushInserts);
+        }
         // Without an answer: the store may have them, and nobody here can say.
         let stopped = || Err(EnqueueError::Store(StoreError::Stopped));
         Box::pin(async move {
@@ -228,36 +217,20 @@ impl DequeOwner {
     }
 
     /// Sends what was accepted so far to the store. Due before whatever depends on its being there.
-    fn insert_gathered(&mut self, me: &Addr<Self>) {
-        let mut accepting = std::mem::take(&mut self.accepting).into_iter().peekable();
-        while let Some(first) = accepting.next() {
-            // A unique key may have to wait for a transaction that its user keeps open: nobody else does.
-            let is_alone = first.has_unique_key();
-            let mut together = vec![first];
-            while !is_alone && let Some(next) = accepting.next_if(|next| !next.has_unique_key()) {
-                together.push(next);
-            }
-            self.insert(together, me.clone());
-        }
+    fn flush_inserts(&mut self, me: &Addr<Self>) {
+        let batches = self.inserts.take();
+        self.insert(batches, me);
     }
 
-    fn insert(&self, mut accepting: Vec<Accepting>, me: Addr<Self>) {
-        let owner = self.setup.identity.owner();
-        for plan in accepting.iter_mut().flat_map(|accepting| &mut accepting.plans) {
-            plan.generation = owner.generation;
+    fn insert(&self, batches: Vec<InsertBatch<Caller>>, me: &Addr<Self>) {
+        for mut batch in batches {
+            let request = batch.request(self.setup.identity.owner());
+            let (insert, me) = (self.recipients.store.insert.call(request), me.clone());
+            actix_rt::spawn(async move {
+                let answer = insert.await;
+                me.do_send(InsertAnswered { batch, answer });
+            });
         }
-        let job = |plan: &Plan| NewJob {
-            spec: plan.spec.clone(),
-            affinity: plan.affinity.clone(),
-            claim: plan.claim,
-            start: plan.start,
-        };
-        let jobs = accepting.iter().flat_map(|accepting| &accepting.plans).map(job).collect();
-        let insert = self.recipients.store.insert.call(Insert { owner, jobs });
-        actix_rt::spawn(async move {
-            let answer = insert.await;
-            me.do_send(InsertAnswered { accepting, answer });
-        });
     }
 }
 
@@ -287,7 +260,7 @@ impl Carrier for DequeOwner {
 
     fn carry(&mut self, effect: Effect, ctx: &mut FairContext<Self>) {
         if matches!(effect, Effect::ReadUnserved { .. }) {
-            self.insert_gathered(&ctx.address());
+            self.flush_inserts(&ctx.address());
         }
         let Recipients { store, idle, nudged, leave_out, events, hints, .. } = &self.recipients;
         let me = ctx.address();
@@ -298,7 +271,7 @@ impl Carrier for DequeOwner {
             }
             Effect::Idle { permits, starts } => {
                 let room = Room { permits, starts };
-                idle.do_send(Idle { room, ahead: self.driver.machine().ahead() });
+                idle.do_send(Idle { room, pace: self.driver.machine().pace() });
             }
             Effect::AtLimit(at_limit) => leave_out.do_send(LeaveOut(at_limit)),
             Effect::Retake { offer, claims } => {
@@ -368,11 +341,11 @@ impl Actor for DequeOwner {
     }
 }
 
-impl Handler<InsertGathered> for DequeOwner {
+impl Handler<FlushInserts> for DequeOwner {
     type Result = ();
 
-    fn handle(&mut self, _: InsertGathered, ctx: &mut Self::Context) {
-        self.insert_gathered(&ctx.address());
+    fn handle(&mut self, _: FlushInserts, ctx: &mut Self::Context) {
+        self.flush_inserts(&ctx.address());
     }
 }
 
@@ -380,33 +353,19 @@ impl Handler<InsertAnswered> for DequeOwner {
     type Result = ();
 
     fn handle(&mut self, answered: InsertAnswered, ctx: &mut Self::Context) {
-        let InsertAnswered { accepting, answer } = answered;
-        let may_be_of_one = matches!(answer, Err(StoreError::Unusable(_) | StoreError::Failed(_)));
-        if may_be_of_one && accepting.len() > 1 {
-            // What the store cannot take of one caller is no fault of the others.
-            for alone in accepting {
-                self.insert(vec![alone], ctx.address());
+        match answered.batch.answered(answered.answer) {
+            InsertAnswer::Retry(batches) => self.insert(batches, &ctx.address()),
+            InsertAnswer::Done { plans, outcomes, replies } => {
+                let inserted = outcomes.as_deref().unwrap_or_default();
+                records::inserted(&self.setup.metrics, &plans, inserted);
+                self.input(Input::Inserted { plans, outcomes }, ctx);
+                let accepted = |(id, inserted)| Accepted::of(id, inserted);
+                for (caller, reply) in replies {
+                    let reply = reply.map(|jobs| jobs.into_iter().map(accepted).collect());
+                    // The caller may have given up.
+                    let _ = caller.send(reply.map_err(EnqueueError::Store));
+                }
             }
-            return;
-        }
-        let (mut all, mut callers) = (Vec::new(), Vec::with_capacity(accepting.len()));
-        for Accepting { plans, caller } in accepting {
-            callers.push((plans.len(), caller));
-            all.extend(plans);
-        }
-        let ids: Vec<JobId> = all.iter().map(|plan| plan.spec.id).collect();
-        let outcomes = answer.as_ref().ok().cloned();
-        records::inserted(&self.setup.metrics, &all, outcomes.as_deref().unwrap_or_default());
-        self.input(Input::Inserted { plans: all, outcomes }, ctx);
-        let accepted = |(id, inserted)| Accepted::of(id, inserted);
-        let mut accepted = answer.map(|inserted| ids.into_iter().zip(inserted).map(accepted));
-        for (jobs, caller) in callers {
-            let of_caller = match &mut accepted {
-                Ok(accepted) => Ok(accepted.take(jobs).collect()),
-                Err(error) => Err(EnqueueError::Store(error.clone())),
-            };
-            // The caller may have given up.
-            let _ = caller.send(of_caller);
         }
     }
 }
@@ -471,8 +430,8 @@ impl Handler<Credit> for DequeOwner {
     type Result = ();
 
     fn handle(&mut self, credit: Credit, ctx: &mut Self::Context) {
-        let Credit { more, left, held_up, ahead } = credit;
-        let before = [held_up.map(Input::HeldUp), Some(Input::Ahead(ahead))];
+        let Credit { more, left, held_up, pace } = credit;
+        let before = [held_up.map(Input::HeldUp), Some(Input::Pace(pace))];
         self.inputs(before.into_iter().flatten().chain([Input::Credit { more, left }]), ctx);
     }
 }
@@ -599,7 +558,7 @@ impl Handler<CloseDeque> for DequeOwner {
     type Result = MessageResult<CloseDeque>;
 
     fn handle(&mut self, _: CloseDeque, ctx: &mut Self::Context) -> Self::Result {
-        self.insert_gathered(&ctx.address());
+        self.flush_inserts(&ctx.address());
         let left = self.driver.machine_mut().close();
         self.dispatch(ctx);
         MessageResult(left)

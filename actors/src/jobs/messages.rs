@@ -16,6 +16,7 @@ use meshwork_protocol::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenan
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Recorded};
 use meshwork_protocol::jobs::deque::Source;
 use meshwork_protocol::jobs::executor::{Input, Serial};
+use meshwork_protocol::jobs::pace::Pace;
 use meshwork_protocol::limits::AWAITS_MAX;
 use meshwork_protocol::load::Load;
 use meshwork_protocol::progress::Progress;
@@ -89,8 +90,8 @@ pub struct Credit {
     pub left: Vec<Arc<JobSpec>>,
     /// The kinds of job that it cannot begin now, if these have changed.
     pub held_up: Option<HeldUp>,
-    /// The number of jobs that it will run soon.
-    pub ahead: usize,
+    /// The executor's current pace.
+    pub pace: Pace,
 }
 
 /// A thief's request, for `DequeOwner`.
@@ -140,8 +141,8 @@ pub struct CloseDeque;
 pub struct Idle {
     /// At least one permit.
     pub room: Room,
-    /// The number of jobs that will run here soon.
-    pub ahead: usize,
+    /// The executor's current pace.
+    pub pace: Pace,
 }
 
 /// Tenants and handlers that are at a limit on this node from now on, for `Prefetcher`: claims leave them out.

@@ -186,8 +186,8 @@ fn idle(Room { permits, starts }: Room) -> Input {
 impl Handler<Idle> for Prefetcher {
     type Result = ();
 
-    fn handle(&mut self, Idle { room, ahead }: Idle, ctx: &mut Self::Context) {
-        self.inputs([Input::Ahead(ahead), idle(room)], ctx);
+    fn handle(&mut self, Idle { room, pace }: Idle, ctx: &mut Self::Context) {
+        self.inputs([Input::Pace(pace), idle(room)], ctx);
     }
 }
 

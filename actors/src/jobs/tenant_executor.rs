@@ -16,10 +16,10 @@
 //! - [`Begin`] to the shards;
 //! - `Start`, `Finish`, `Unstart` and `Release` to the store;
 //! - [`Credit`] to the deque owner;
-//! - [`JobEvents`] to the result collector, batched per turn;
+//! - [`JobEvents`] to the result collector;
 //! - [`Nudged`] to the prefetcher.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -31,10 +31,8 @@ use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, LocalBoxFuture, Shared, ready};
 use meshwork_protocol::fair::HeldUp;
 use meshwork_protocol::id::{Generation, Owner};
-use meshwork_protocol::job::{Claim, ClaimedJob};
-use meshwork_protocol::jobs::executor::{
-    Effect, Executor, ExecutorConfig, FinishOutcome, Input, Serial,
-};
+use meshwork_protocol::job::ClaimedJob;
+use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
 use meshwork_protocol::jobs::nudge::Nudge;
 use meshwork_protocol::limits::LOOK_FOR_LONG_POLLS;
 use meshwork_protocol::store::{Ended, Finish, Release, Start, StoreResult, Unstart};
@@ -106,23 +104,6 @@ struct Handle {
     cancel: watch::Sender<bool>,
 }
 
-/// What is asked for in one turn.
-#[derive(Default)]
-struct Gathered {
-    starts: BTreeMap<Generation, Vec<(Serial, Claim)>>,
-    /// By shard.
-    begins: Vec<Vec<NewHandler>>,
-    ended: Vec<(Serial, Ended)>,
-    credits: usize,
-    held_up: Option<HeldUp>,
-    events: Vec<JobEvent>,
-}
-
-/// The turn has heard all that it will.
-#[derive(Message)]
-#[rtype(result = "()")]
-struct SendGathered;
-
 /// The actor.
 pub struct TenantExecutor {
     driver: Driver<Executor>,
@@ -138,8 +119,9 @@ pub struct TenantExecutor {
     is_looking: bool,
     long_polls: Throttle,
     failures: records::Failures,
-    gathered: Gathered,
-    is_gathering: bool,
+    /// The handlers and events of the current dispatch. The handlers are listed by shard.
+    begins: Vec<Vec<NewHandler>>,
+    events: Vec<JobEvent>,
     idle_waiters: Vec<oneshot::Sender<()>>,
     recipients: Recipients,
 }
@@ -164,8 +146,8 @@ impl TenantExecutor {
             is_looking: false,
             long_polls: Throttle::default(),
             failures: records::Failures::default(),
-            gathered: Gathered { begins: begins.collect(), ..Gathered::default() },
-            is_gathering: false,
+            begins: begins.collect(),
+            events: Vec::new(),
             idle_waiters: Vec::new(),
             recipients,
         }
@@ -175,21 +157,10 @@ impl TenantExecutor {
         Owner { node: self.setup.identity.node.clone(), generation }
     }
 
-    /// What is asked for in one turn goes out together, when the turn has heard all that it will.
-    fn gather(&mut self, ctx: &mut FairContext<Self>) {
-        if !std::mem::replace(&mut self.is_gathering, true) {
-            ctx.notify(SendGathered);
-        }
-    }
-
-    fn ask_starts(&self, generation: Generation, asked: Vec<(Serial, Claim)>, me: Addr<Self>) {
-        let (serials, claims): (Vec<_>, Vec<_>) = asked.into_iter().unzip();
-        let start = Start { owner: self.owner(generation), claims };
-        let start = self.recipients.store.start.call(start);
-        actix_rt::spawn(async move {
-            let answer = start.await;
-            me.do_send(Answered(start_answers(serials, answer)));
-        });
+    fn send_credit(&mut self, more: usize, held_up: Option<HeldUp>) {
+        let executor = self.driver.machine_mut();
+        let (left, pace) = (executor.take_left(), executor.pace());
+        self.recipients.credit.do_send(Credit { more, left, held_up, pace });
     }
 
     fn begin(
@@ -202,7 +173,7 @@ impl TenantExecutor {
     ) {
         if !self.recalled.remove(&serial) {
             records::started(&self.setup.metrics, &attempt);
-            self.gathered.events.push(JobEvent::Started {
+            self.events.push(JobEvent::Started {
                 job: attempt.job.spec.id,
                 attempt: attempt.job.attempt,
                 stolen: attempt.stolen,
@@ -215,8 +186,7 @@ impl TenantExecutor {
         let handle = Handle { job, is_taken: is_taken.clone(), abort, cancel };
         self.running.insert(serial, handle);
         let begin = NewHandler { serial, attempt, generation, is_taken, registration, alive };
-        self.gathered.begins[shard].push(begin);
-        self.gather(ctx);
+        self.begins[shard].push(begin);
         self.look_later(ctx);
     }
 
@@ -259,62 +229,35 @@ impl TenantExecutor {
             );
         }
     }
+}
 
-    fn ask_finish(&self, asked: Vec<(Serial, Ended)>, me: Addr<Self>) {
-        let (serials, ended): (Vec<_>, Vec<_>) = asked.into_iter().unzip();
-        let finish = self.recipients.store.finish.call(Finish { ended });
-        actix_rt::spawn(async move {
-            let outcomes = finish_outcomes(finish.await);
-            let answered = serials.into_iter().zip(outcomes);
-            let answered =
-                answered.map(|(serial, outcome)| Input::FinishAnswered { serial, outcome });
-            me.do_send(Answered(answered.collect()));
-        });
+fn log_starts(answer: &StoreResult<Vec<bool>>) {
+    let Err(error) = answer else { return };
+    if error.is_retryable() {
+        tracing::warn!(
+            %error,
+            runbook = "docs/RUNBOOK.md#store-fails",
+            "failed to record job starts in the store; will retry",
+        );
+    } else if !log_if_gone(error) {
+        tracing::warn!(
+            %error,
+            runbook = "docs/RUNBOOK.md#store-refuses",
+            "the store refused to mark jobs as started, so this node did not run them; \
+             they will be requeued, at the latest when this node's lease ends",
+        );
     }
 }
 
-/// What became of each start. All share a failure.
-fn start_answers(serials: Vec<Serial>, answer: StoreResult<Vec<bool>>) -> Vec<Input> {
-    let may_run = match answer {
-        Ok(may_run) => may_run,
-        Err(error) if error.is_retryable() => {
-            tracing::warn!(
-                %error,
-                runbook = "docs/RUNBOOK.md#store-fails",
-                "failed to record job starts in the store; will retry",
-            );
-            return serials.into_iter().map(|serial| Input::StartFailed { serial }).collect();
-        }
-        Err(error) => {
-            if !log_if_gone(&error) {
-                tracing::warn!(
-                    %error,
-                    runbook = "docs/RUNBOOK.md#store-refuses",
-                    "the store refused to mark jobs as started, so this node did not run them; \
-                     they will be requeued, at the latest when this node's lease ends",
-                );
-            }
-            Vec::new()
-        }
-    };
-    let answered = serials.into_iter().zip(may_run.into_iter().chain(std::iter::repeat(false)));
-    answered.map(|(serial, may_run)| Input::StartAnswered { serial, may_run }).collect()
-}
-
-/// What became of each end; without an end, for all share a failure.
-fn finish_outcomes(answer: StoreResult<Vec<bool>>) -> Box<dyn Iterator<Item = FinishOutcome>> {
-    let all = match answer {
+fn log_ends(answer: &StoreResult<Vec<bool>>) {
+    match answer {
         Ok(recorded) => {
-            return Box::new(recorded.into_iter().map(|recorded| {
-                if recorded {
-                    return FinishOutcome::Recorded;
-                }
+            for _ in recorded.iter().filter(|recorded| !**recorded) {
                 tracing::warn!(
                     runbook = "docs/RUNBOOK.md#lease-lost",
                     "discarded the result of an attempt because this node no longer owns the job",
                 );
-                FinishOutcome::TooLate
-            }));
+            }
         }
         Err(error) if error.is_retryable() => {
             tracing::warn!(
@@ -322,10 +265,9 @@ fn finish_outcomes(answer: StoreResult<Vec<bool>>) -> Box<dyn Iterator<Item = Fi
                 runbook = "docs/RUNBOOK.md#store-fails",
                 "failed to record the results of attempts in the store; will retry",
             );
-            FinishOutcome::NotYet
         }
         Err(error) => {
-            if !log_if_gone(&error) {
+            if !log_if_gone(error) {
                 tracing::error!(
                     %error,
                     runbook = "docs/RUNBOOK.md#store-refuses",
@@ -333,10 +275,8 @@ fn finish_outcomes(answer: StoreResult<Vec<bool>>) -> Box<dyn Iterator<Item = Fi
                      latest after this node's lease ends",
                 );
             }
-            FinishOutcome::Never
         }
-    };
-    Box::new(std::iter::repeat(all))
+    }
 }
 
 impl Actor for TenantExecutor {
@@ -362,9 +302,15 @@ impl Carrier for TenantExecutor {
 
     fn carry(&mut self, effect: Effect, ctx: &mut FairContext<Self>) {
         match effect {
-            Effect::Start { serial, generation, claim } => {
-                self.gathered.starts.entry(generation).or_default().push((serial, claim));
-                self.gather(ctx);
+            Effect::RequestFlush => ctx.notify(Answered(vec![Input::Flush])),
+            Effect::Start { serials, generation, claims } => {
+                let start = Start { owner: self.owner(generation), claims };
+                let (start, me) = (self.recipients.store.start.call(start), ctx.address());
+                actix_rt::spawn(async move {
+                    let answer = start.await;
+                    log_starts(&answer);
+                    me.do_send(Answered(Input::of_starts(&serials, &answer)));
+                });
             }
             Effect::Begin { serial, job, generation, waited: in_deque, stolen, shard } => {
                 let node = self.setup.identity.node.clone();
@@ -393,9 +339,16 @@ impl Carrier for TenantExecutor {
                     handler.abort.abort();
                 }
             }
-            Effect::Finish { serial, claim, disposition } => {
-                self.gathered.ended.push((serial, Ended { claim, disposition }));
-                self.gather(ctx);
+            Effect::Finish { serials, ended } => {
+                let end = |(claim, disposition)| Ended { claim, disposition };
+                let ended = ended.into_iter().map(end).collect();
+                let (finish, me) =
+                    (self.recipients.store.finish.call(Finish { ended }), ctx.address());
+                actix_rt::spawn(async move {
+                    let answer = finish.await;
+                    log_ends(&answer);
+                    me.do_send(Answered(Input::of_ends(&serials, &answer)));
+                });
             }
             Effect::Unstart { serial, generation, claim } => {
                 self.recalled.remove(&serial);
@@ -419,10 +372,7 @@ impl Carrier for TenantExecutor {
                     me.do_send(Answered(vec![Input::Unstarted { serial, is_done }]));
                 });
             }
-            Effect::HeldUp(held_up) => {
-                self.gathered.held_up = Some(held_up);
-                self.gather(ctx);
-            }
+            Effect::HeldUp(held_up) => self.send_credit(0, Some(held_up)),
             Effect::GivenBack { priority } => {
                 self.recipients.nudged.do_send(Nudged(Nudge::now(priority)));
             }
@@ -435,7 +385,7 @@ impl Carrier for TenantExecutor {
                     let priority = job.spec.priority;
                     self.recipients.nudged.do_send(Nudged(Nudge { priority, due_in }));
                 }
-                self.gathered.events.push(JobEvent::Ended {
+                self.events.push(JobEvent::Ended {
                     job: job.spec.id,
                     attempt: job.attempt,
                     stolen,
@@ -444,17 +394,13 @@ impl Carrier for TenantExecutor {
                     recorded,
                     error,
                 });
-                self.gather(ctx);
             }
             Effect::Release { claim, generation } => {
                 tracing::debug!(job = %claim.job, "this node has no handler for the job; releasing it");
                 let (owner, claims) = (self.owner(generation), vec![claim]);
                 self.recipients.store.release.tell(Release { owner, claims });
             }
-            Effect::Credit(more) => {
-                self.gathered.credits += more;
-                self.gather(ctx);
-            }
+            Effect::Credit(more) => self.send_credit(more, None),
             Effect::Idle => {
                 for waiter in self.idle_waiters.drain(..) {
                     // The caller may have given up.
@@ -465,6 +411,14 @@ impl Carrier for TenantExecutor {
     }
 
     fn publish(&mut self, _: &mut FairContext<Self>) {
+        for (begins, (shard, _)) in self.begins.iter_mut().zip(&self.recipients.shards) {
+            if !begins.is_empty() {
+                shard.do_send(Begin(std::mem::take(begins)));
+            }
+        }
+        if !self.events.is_empty() {
+            self.recipients.events.do_send(JobEvents(std::mem::take(&mut self.events)));
+        }
         let executor = self.driver.machine();
         let (in_hand, service_us) = (executor.in_hand(), executor.service_us());
         self.setup.load.set_executor(in_hand, executor.slots(), service_us);
@@ -491,37 +445,6 @@ impl Handler<Answered> for TenantExecutor {
             }
         }
         self.inputs(inputs, ctx);
-    }
-}
-
-impl Handler<SendGathered> for TenantExecutor {
-    type Result = ();
-
-    fn handle(&mut self, _: SendGathered, ctx: &mut Self::Context) {
-        self.is_gathering = false;
-        for (generation, asked) in std::mem::take(&mut self.gathered.starts) {
-            self.ask_starts(generation, asked, ctx.address());
-        }
-        for (begins, (shard, _)) in self.gathered.begins.iter_mut().zip(&self.recipients.shards) {
-            if !begins.is_empty() {
-                shard.do_send(Begin(std::mem::take(begins)));
-            }
-        }
-        let events = std::mem::take(&mut self.gathered.events);
-        if !events.is_empty() {
-            self.recipients.events.do_send(JobEvents(events));
-        }
-        let ended = std::mem::take(&mut self.gathered.ended);
-        if !ended.is_empty() {
-            self.ask_finish(ended, ctx.address());
-        }
-        let left = self.driver.machine_mut().take_left();
-        let more = std::mem::take(&mut self.gathered.credits);
-        let held_up = self.gathered.held_up.take();
-        if more > 0 || !left.is_empty() || held_up.is_some() {
-            let ahead = self.driver.machine().ahead();
-            self.recipients.credit.do_send(Credit { more, left, held_up, ahead });
-        }
     }
 }
 

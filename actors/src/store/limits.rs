@@ -56,10 +56,6 @@ pub const CHECKPOINT_EVERY: Duration = Duration::from_secs(10);
 /// A log of this size is small: a thousand renewals of leases.
 pub const LOG_BYTES_IDLE: u64 = 1 << 20;
 
-/// Connections that a PostgreSQL store opens for reads.
-#[cfg(feature = "postgres")]
-pub const READERS_MAX: usize = 4;
-
 /// Connections for the transactions of a node's handlers, unless set.
 #[cfg(feature = "postgres")]
 pub const CONNECTIONS_MAX: usize = 8;
@@ -85,17 +81,13 @@ pub const KEEPALIVE: Duration = Duration::from_secs(30);
 #[cfg(feature = "postgres")]
 pub const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
-/// That pause grows no further.
+/// The upper limit on that pause. It bounds how long a node takes to notice a promoted standby.
 #[cfg(feature = "postgres")]
-pub const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(2);
+pub const RECONNECT_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// How much longer jobs pause, at most, while no transaction can be begun for them, and how often that is logged.
 #[cfg(feature = "postgres")]
 pub const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(60);
-
-/// Reads that may wait for a connection, beyond which they are refused.
-#[cfg(feature = "postgres")]
-pub const READS_MAX: usize = 1_024;
 
 /// An insert of more jobs than this has a connection that the starts and ends of others do not wait for. Fewer share the
 /// commits of those.
@@ -106,11 +98,44 @@ pub const INSERT_APART: usize = 128;
 #[cfg(feature = "postgres")]
 pub const INSERT_WAIT: Duration = Duration::from_micros(500);
 
-/// How long what can be done elsewhere or later waits for what somebody else has locked: more than the locks of
-/// transactions last that wait for nobody, and less than a caller notices.
-#[cfg(feature = "postgres")]
-pub const HASTY_LOCK_WAIT: Duration = Duration::from_millis(200);
-
 /// How often a transaction is tried that the server gave up because of another one.
 #[cfg(feature = "postgres")]
 pub const CONFLICTS_MAX: u32 = 8;
+
+/// The size of a request that is not part of an exchange, in the units of a commit. It lets 1,024 such
+/// requests wait for a connection, and a lease renewal waits for at most 64.
+#[cfg(feature = "postgres")]
+pub const TASK_UNITS: usize = 64;
+
+/// How long an exchange waits for a lock before it is tried again. Other exchanges hold their locks
+/// for much less than this.
+#[cfg(feature = "postgres")]
+pub const LOCK_WAIT: Duration = Duration::from_millis(200);
+
+/// How long an insert waits for a transaction that has its unique key before it makes way for other
+/// requests.
+#[cfg(feature = "postgres")]
+pub const KEY_LOCK_WAIT: Duration = Duration::from_millis(30);
+
+/// How long a job that SQL enqueued for a node is left to that node, if it may not know of the job
+/// yet. This covers a poll, a nudge and a claim.
+#[cfg(feature = "postgres")]
+pub const AFFINITY_PATIENCE: Duration = Duration::from_millis(40);
+
+/// The number of recent commits that are checked after a reconnection. More than one, because other
+/// nodes may have moved the job of the last commit on.
+#[cfg(feature = "postgres")]
+pub const MARKS_MAX: usize = 16;
+
+/// How long a commit is checked for. This is less than the shortest retention period, so a job that
+/// has been pruned is not mistaken for a lost one.
+#[cfg(feature = "postgres")]
+pub const MARKS_KEPT: Duration = Duration::from_secs(30);
+
+/// How long a migration waits for a table before it backs off. Nodes wait behind it meanwhile.
+#[cfg(feature = "postgres")]
+pub const MIGRATION_LOCK_WAIT: Duration = Duration::from_secs(1);
+
+/// How often a migration tries to lock its tables, which takes about five minutes.
+#[cfg(feature = "postgres")]
+pub const MIGRATION_TRIES_MAX: u32 = 100;

@@ -13,14 +13,26 @@
 //! A job that is started early can no longer be stolen, does not yield to a higher priority, and
 //! shows as running before it runs. So no job is started early if the gain would be small, which is
 //! when jobs last [`AHEAD_GAIN`] times as long as a start, or if there are no measurements yet.
+//!
+//! Under a backlog, credits are granted in batches so that many starts share one round trip to the
+//! store. The executor takes the largest surplus, and refills it only when it has fallen to the
+//! jobs that finish during one start commit. A backlog is assumed if the slots are busy and a job
+//! that arrived since the last refill had already waited for one job duration, and at least
+//! for [`WORK_AHEAD`]. Very short jobs may never wait that long, so several rounds of jobs in the
+//! executor also count as a backlog.
 
 use std::time::Duration;
 
+use super::pace::Pace;
 use crate::ewma::ewma;
 use crate::limits::{
-    AHEAD_GAIN, AHEAD_SERVICE_MAX, JOBS_AHEAD_MAX, STARTED_AHEAD_WAIT, WORK_AHEAD,
+    AHEAD_GAIN, AHEAD_SERVICE_MAX, BATCH_SERVICE_MAX, CLAIM_AHEAD, COMPLETION_HOLD_MAX,
+    JOBS_AHEAD_MAX, STARTED_AHEAD_WAIT, WORK_AHEAD,
 };
 use crate::time::micros;
+
+/// More than this many jobs per slot in the executor are a backlog, however briefly they waited.
+const BACKLOG_ROUNDS: usize = 4;
 
 /// The credits of one executor.
 #[derive(Clone, Debug)]
@@ -30,20 +42,83 @@ pub struct CreditLine {
     granted: usize,
     start_us: u64,
     service_us: u64,
+    /// The longest wait of the jobs that arrived since the last refill.
+    waited_us: u64,
+    is_batching: bool,
+    /// Whether the next grant refills the batch, however much of it is left.
+    is_refill_due: bool,
 }
 
 impl CreditLine {
     /// The line of an executor with this number of slots, of which none is granted yet. Without slots it
     /// stays so.
     pub fn new(slots: usize) -> Self {
-        Self { slots, granted: 0, start_us: 0, service_us: 0 }
+        Self {
+            slots,
+            granted: 0,
+            start_us: 0,
+            service_us: 0,
+            waited_us: 0,
+            is_batching: false,
+            is_refill_due: false,
+        }
     }
 
-    /// Credits to give out now, on top of those before.
-    pub fn grant(&mut self) -> usize {
-        let more = self.target().saturating_sub(self.granted);
+    /// Returns the additional credits to give out, while the executor has `in_hand` jobs.
+    pub fn grant(&mut self, in_hand: usize) -> usize {
+        let is_due = std::mem::take(&mut self.is_refill_due);
+        if self.is_batching && !is_due && self.granted > self.slots + self.refill_mark() {
+            return 0;
+        }
+        let waited_us = std::mem::take(&mut self.waited_us);
+        let is_busy = in_hand >= self.slots.min(self.granted);
+        let has_waited = waited_us >= self.service_us.max(micros(WORK_AHEAD));
+        let has_backlog = (is_busy && has_waited) || in_hand / BACKLOG_ROUNDS > self.slots;
+        self.is_batching =
+            has_backlog && (1..=micros(BATCH_SERVICE_MAX)).contains(&self.service_us);
+        let target = match self.is_batching {
+            true => self.slots.saturating_add(self.surplus_max()),
+            false => self.unbatched(),
+        };
+        let more = target.saturating_sub(self.granted);
         self.granted += more;
         more
+    }
+
+    /// Makes the next [`grant`](Self::grant) refill the batch early.
+    pub fn refill(&mut self) {
+        self.is_refill_due = true;
+    }
+
+    /// Returns `true` if credits are granted in batches, because there is a backlog.
+    pub fn is_batching(&self) -> bool {
+        self.is_batching
+    }
+
+    /// Returns how long a completion may wait for the next batch of starts.
+    pub fn completion_hold(&self) -> Duration {
+        Duration::from_micros(self.service_us).clamp(WORK_AHEAD, COMPLETION_HOLD_MAX)
+    }
+
+    /// Returns the sizes that keep the slots busy at the current job duration.
+    pub fn pace(&self) -> Pace {
+        let claim = match self.service_us {
+            0 => self.slots,
+            long if long > micros(AHEAD_SERVICE_MAX) => 0,
+            _ => self.jobs_within(CLAIM_AHEAD).max(self.slots.saturating_mul(2)),
+        };
+        Pace {
+            // One batch of starts, and room for the claim that replaces it.
+            capacity: 2 * self.work_ahead(),
+            low_water: if self.is_batching { self.surplus_max() } else { self.work_ahead() / 4 },
+            claim: claim.min(JOBS_AHEAD_MAX),
+            spare_credits: self.granted.saturating_sub(self.unbatched()),
+        }
+    }
+
+    /// Records how long an arriving job had been due.
+    pub fn observe_wait(&mut self, waited: Duration) {
+        self.waited_us = self.waited_us.max(micros(waited));
     }
 
     /// Credits that are unspent, or whose job has not left its slot.
@@ -91,7 +166,8 @@ impl CreditLine {
     /// How long a job that was started ahead waits for a slot before its start is taken back: as long as three jobs
     /// take, where it was known to be worth it.
     pub fn ahead_wait(&self) -> Duration {
-        let jobs_us = if self.is_ahead() { self.service_us.saturating_mul(3) } else { 0 };
+        let is_ahead = self.is_batching || self.is_ahead();
+        let jobs_us = if is_ahead { self.service_us.saturating_mul(3) } else { 0 };
         Duration::from_micros(jobs_us).max(STARTED_AHEAD_WAIT)
     }
 
@@ -101,7 +177,8 @@ impl CreditLine {
         (1..=longest).contains(&self.service_us)
     }
 
-    fn target(&self) -> usize {
+    /// Returns the number of credits that the executor has without a backlog.
+    pub fn unbatched(&self) -> usize {
         if self.slots == 0 || !self.is_ahead() {
             return self.slots;
         }
@@ -109,8 +186,21 @@ impl CreditLine {
         let finish_meanwhile = starts_us.div_ceil(self.service_us);
         // One more than finish on average: starts are not evenly spaced.
         let ahead = usize::try_from(finish_meanwhile.saturating_add(1)).unwrap_or(usize::MAX);
-        let most = self.jobs_within(WORK_AHEAD).min(JOBS_AHEAD_MAX).max(self.slots);
-        self.slots.saturating_add(ahead.min(most))
+        self.slots.saturating_add(ahead.min(self.surplus_max()))
+    }
+
+    fn work_ahead(&self) -> usize {
+        self.jobs_within(WORK_AHEAD).min(JOBS_AHEAD_MAX)
+    }
+
+    fn surplus_max(&self) -> usize {
+        self.work_ahead().max(self.slots)
+    }
+
+    /// The surplus at which a batch is refilled. The cap keeps batches large on a slow store.
+    fn refill_mark(&self) -> usize {
+        let finish_meanwhile = self.jobs_within(Duration::from_micros(self.start_us));
+        finish_meanwhile.max(1).min(self.surplus_max() / 2)
     }
 }
 
@@ -132,14 +222,14 @@ mod tests {
     fn none_is_ahead_until_jobs_are_known_to_be_short_beside_their_starts() {
         let mut line = CreditLine::new(4);
         line.observe_start(ms(1));
-        assert_eq!(line.grant(), 4, "nothing is known of jobs");
-        assert_eq!(line.grant(), 0);
+        assert_eq!(line.grant(0), 4, "nothing is known of jobs");
+        assert_eq!(line.grant(0), 0);
         line.observe_service(ms(1_000));
-        assert_eq!(line.grant(), 0);
+        assert_eq!(line.grant(0), 0);
         for _ in 0..100 {
             line.observe_service(ms(40));
         }
-        assert_eq!(line.grant(), 2, "a start that takes any time is covered");
+        assert_eq!(line.grant(0), 2, "a start that takes any time is covered");
     }
 
     #[test]
@@ -147,18 +237,18 @@ mod tests {
         let mut line = CreditLine::new(8);
         line.observe_service(ms(20));
         line.observe_start(ms(5));
-        assert_eq!(line.grant(), 8 + 2 + 1);
+        assert_eq!(line.grant(0), 8 + 2 + 1);
         for _ in 0..100 {
             line.observe_start(ms(500));
         }
-        assert_eq!(line.grant(), 16 - 11, "never more than twice the slots");
+        assert_eq!(line.grant(0), 16 - 11, "never more than twice the slots");
         for _ in 0..100 {
             line.observe_start(Duration::ZERO);
         }
         line.give_back(3);
-        assert_eq!(line.grant(), 0, "granted too many: the next to leave is not replaced");
+        assert_eq!(line.grant(0), 0, "granted too many: the next to leave is not replaced");
         line.give_back(6);
-        assert_eq!(line.grant(), 1, "starts cost nothing beside jobs: none is ahead");
+        assert_eq!(line.grant(0), 1, "starts cost nothing beside jobs: none is ahead");
     }
 
     #[test]
@@ -166,11 +256,11 @@ mod tests {
         let mut line = CreditLine::new(4);
         line.observe_service(Duration::from_micros(100));
         line.observe_start(ms(2));
-        assert_eq!((line.grant(), line.jobs_within(ms(20))), (4 + 80 + 1, 800));
+        assert_eq!((line.grant(0), line.jobs_within(ms(20))), (4 + 80 + 1, 800));
         for _ in 0..100 {
             line.observe_start(ms(500));
         }
-        assert_eq!(line.grant(), 800 - 81, "a slow store does not make it take all there is");
+        assert_eq!(line.grant(0), 800 - 81, "a slow store does not make it take all there is");
     }
 
     #[test]
@@ -186,7 +276,49 @@ mod tests {
         let mut line = CreditLine::new(2);
         line.observe_start(ms(100));
         line.observe_service(ms(1_001));
-        assert_eq!((line.ahead_wait(), line.grant()), (ms(250), 2), "a start is little beside it");
+        assert_eq!((line.ahead_wait(), line.grant(0)), (ms(250), 2), "a start is little beside it");
+    }
+
+    /// A line of 8 slots whose first credits are granted, and whose starts take 1 ms.
+    fn measured(service: Duration) -> CreditLine {
+        let mut line = CreditLine::new(8);
+        line.grant(0);
+        line.observe_start(ms(1));
+        line.observe_service(service);
+        line
+    }
+
+    #[test]
+    fn a_backlog_is_granted_in_batches_until_jobs_arrive_without_waiting() {
+        let mut line = measured(ms(100));
+        line.observe_wait(ms(100));
+        assert_eq!(line.grant(8), 8);
+        let mut grants = |waited| {
+            line.observe_wait(waited);
+            [0; 7].map(|_| {
+                line.give_back(1);
+                line.grant(line.granted())
+            })
+        };
+        assert_eq!(grants(ms(100)), [0, 0, 0, 0, 0, 0, 7]);
+        assert_eq!(grants(ms(99)), [0; 7]);
+        assert_eq!(grants(ms(0)), [0, 1, 1, 1, 1, 1, 1]);
+    }
+
+    #[test]
+    fn long_jobs_and_idle_slots_are_not_batched() {
+        for (service, in_hand) in [(ms(401), 8), (ms(100), 7)] {
+            let mut line = measured(service);
+            line.observe_wait(ms(60_000));
+            assert_eq!((line.grant(in_hand), line.is_batching()), (0, false), "{service:?}");
+        }
+    }
+
+    #[test]
+    fn a_claim_is_half_a_second_of_work_and_at_least_two_rounds() {
+        let claims = [0, 50, 200, 1_000, 1_001].map(|n| measured(ms(n)).pace().claim);
+        assert_eq!(claims, [JOBS_AHEAD_MAX, 80, 20, 16, 0]);
+        assert_eq!(CreditLine::new(8).pace().claim, 8, "one round while nothing is measured");
     }
 
     #[test]
@@ -194,6 +326,6 @@ mod tests {
         let mut line = CreditLine::new(0);
         line.observe_start(ms(1));
         line.observe_service(ms(1));
-        assert_eq!(line.grant(), 0);
+        assert_eq!(line.grant(0), 0);
     }
 }

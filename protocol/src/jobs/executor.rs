@@ -11,6 +11,11 @@
 //! grants more credits than it has slots ([`CreditLine`]). Neither commit therefore keeps a slot
 //! idle.
 //!
+//! Starts, completions and credits are sent in batches, at most one of each per turn of the driver
+//! (`outbox.rs`). Under a backlog, completions also wait for the next batch of starts. A crash uses
+//! up an attempt of every job that the store shows as started. So a job without a further attempt
+//! is never started early just to fill a batch, and its completion is never delayed.
+//!
 //! Handlers run on several arbiters (`shards.rs`). A handler that does not yield blocks its
 //! arbiter. Jobs that were sent there and have not begun are recalled, and jobs that are stalled
 //! there do not count against the slots, so other jobs can run in their place.
@@ -23,6 +28,7 @@
 //! run at once, not counting those that a blocked arbiter has stalled.
 
 mod effect;
+mod outbox;
 mod shards;
 mod solitude;
 
@@ -31,13 +37,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::effect::{Effect, FinishOutcome, Input, Serial};
+use self::outbox::Outbox;
 use self::shards::Shards;
 use self::solitude::{First, Solitude};
 use super::credit::CreditLine;
+use super::pace::Pace;
 use crate::fair::HeldUp;
 use crate::id::{Generation, HandlerName};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, JobSpec, Recorded, RetryPolicy};
-use crate::limits::{JOBS_AHEAD_MAX, LAPSE_PAUSE, RECORD_AGAIN, WORK_AHEAD};
+use crate::limits::{LAPSE_PAUSE, RECORD_AGAIN};
 use crate::machine::Machine;
 use crate::time::Instant;
 
@@ -99,8 +107,13 @@ pub struct Executor {
     config: ExecutorConfig,
     jobs: BTreeMap<Serial, Held>,
     next_serial: u64,
-    /// Not started yet; the oldest first. Empty but for suspects, and what is behind them.
+    /// Jobs that are not started yet, oldest first. The first is a suspect, waits for one, or is on
+    /// its last attempt.
     waiting: VecDeque<Serial>,
+    /// When the first waiting job is released, if it is on its last attempt and waits for room.
+    deferred_until: Option<Instant>,
+    outbox: Outbox,
+    is_flush_requested: bool,
     solitude: Solitude,
     /// May run, and wait for a slot; the oldest first.
     ready: VecDeque<Serial>,
@@ -131,6 +144,9 @@ impl Executor {
             jobs: BTreeMap::new(),
             next_serial: 0,
             waiting: VecDeque::new(),
+            deferred_until: None,
+            outbox: Outbox::default(),
+            is_flush_requested: false,
             solitude: Solitude::default(),
             ready: VecDeque::new(),
             running: 0,
@@ -141,7 +157,7 @@ impl Executor {
             idle_awaited: false,
             effects: VecDeque::new(),
         };
-        executor.take_back_credits(0);
+        executor.grant_credits();
         executor
     }
 
@@ -172,9 +188,9 @@ impl Executor {
         self.credits.granted()
     }
 
-    /// Jobs that will run here within [`WORK_AHEAD`], as long as they take now.
-    pub fn ahead(&self) -> usize {
-        self.credits.jobs_within(WORK_AHEAD).min(JOBS_AHEAD_MAX)
+    /// Returns the sizes that keep the slots busy at the current job duration.
+    pub fn pace(&self) -> Pace {
+        self.credits.pace()
     }
 
     /// The jobs that have left since this was asked last: their handlers have returned, were dropped, or were
@@ -205,6 +221,9 @@ impl Executor {
         let serial = Serial(self.next_serial);
         self.next_serial += 1;
         self.in_hand += 1;
+        if !is_last_attempt(&job) {
+            self.credits.observe_wait(job.due_for + waited);
+        }
         let (is_started, generation) =
             (job.started_in.is_some(), job.started_in.unwrap_or(generation));
         let job = Arc::new(job);
@@ -225,6 +244,7 @@ impl Executor {
 
     /// Asks for the starts of those whose turn has come.
     fn start_waiting(&mut self, now: Instant) {
+        self.deferred_until = None;
         self.solitude.follow(self.jobs.first_key_value().map(|(serial, _)| *serial));
         while let (Some(&serial), Some(&last)) = (self.waiting.front(), self.waiting.back()) {
             let is_any_here = self.jobs.len() > self.waiting.len();
@@ -235,10 +255,34 @@ impl Executor {
                 if !self.solitude.admits(now, first, last, &self.shards) {
                     return;
                 }
+                if is_last_attempt(job) && !self.has_unbatched_room() {
+                    self.deferred_until = Some(*since + self.credits.ahead_wait());
+                    return;
+                }
                 self.ask_start(now, serial);
             }
             self.waiting.pop_front();
         }
+    }
+
+    /// Whether one more job would be started even without a backlog.
+    fn has_unbatched_room(&self) -> bool {
+        let started = self.in_hand - self.waiting.len();
+        started < self.credits.unbatched() || started < self.credits.unbatched() + self.held_up()
+    }
+
+    /// Releases the first waiting job if the running jobs have kept it waiting for too long.
+    fn release_deferred(&mut self, now: Instant) {
+        if self.deferred_until.take_if(|until| *until <= now).is_none() {
+            return;
+        }
+        let first = self.waiting.pop_front().and_then(|serial| self.jobs.remove(&serial));
+        let Some(Held { job, generation, .. }) = first else { return };
+        self.in_hand -= 1;
+        self.effects.push_back(Effect::Release { claim: job.claim(), generation });
+        self.effects.push_back(Effect::GivenBack { priority: job.spec.priority });
+        self.left.push(job.spec.clone());
+        self.take_back_credits(1);
     }
 
     /// The token fences it, so it can be asked for again.
@@ -246,8 +290,7 @@ impl Executor {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
         let is_again = matches!(held.stage, Stage::Starting { .. });
         held.stage = Stage::Starting { since: now, is_again };
-        let (generation, claim) = (held.generation, held.job.claim());
-        self.effects.push_back(Effect::Start { serial, generation, claim });
+        self.outbox.start(serial);
     }
 
     fn start_answered(&mut self, now: Instant, serial: Serial, may_run: bool) {
@@ -324,6 +367,7 @@ impl Executor {
                 spec.cut_off("aborted because its node's lease expired".to_owned(), LAPSE_PAUSE)
             }
         };
+        let may_wait = !held.is_cancelled && may_delay(&held.job, &disposition);
         self.left.push(held.job.spec.clone());
         held.stage = Stage::Recording { disposition, ran };
         let owed = usize::from(!held.is_repaid);
@@ -334,6 +378,8 @@ impl Executor {
         if is_recorded {
             self.ended(serial);
             self.tell_idle();
+        } else if may_wait && (self.outbox.has_ends() || self.in_hand >= self.config.slots) {
+            self.outbox.end(serial, now + self.credits.completion_hold());
         } else {
             self.record(serial);
         }
@@ -342,10 +388,7 @@ impl Executor {
     }
 
     fn record(&mut self, serial: Serial) {
-        let Some(held) = self.jobs.get(&serial) else { return };
-        let Stage::Recording { disposition, .. } = &held.stage else { return };
-        let (claim, disposition) = (held.job.claim(), disposition.clone());
-        self.effects.push_back(Effect::Finish { serial, claim, disposition });
+        self.outbox.end(serial, Instant::ZERO);
     }
 
     fn finish_answered(&mut self, now: Instant, serial: Serial, outcome: FinishOutcome) {
@@ -620,11 +663,73 @@ impl Executor {
     /// `jobs` have left: as many credits can be granted again, or more, or fewer.
     fn take_back_credits(&mut self, jobs: usize) {
         self.credits.give_back(jobs);
-        let more = self.credits.grant();
+        self.request_flush();
+    }
+
+    fn grant_credits(&mut self) {
+        let more = self.credits.grant(self.in_hand);
         if more > 0 || !self.left.is_empty() {
             self.effects.push_back(Effect::Credit(more));
         }
     }
+
+    // Batching.
+
+    fn request_flush(&mut self) {
+        if !std::mem::replace(&mut self.is_flush_requested, true) {
+            self.effects.push_back(Effect::RequestFlush);
+        }
+    }
+
+    /// Completions wait only while another batch of starts is expected and no job waits for them.
+    fn review_outbox(&mut self, now: Instant) {
+        let expects_starts = self.credits.is_batching() && !self.closed && self.in_hand > 0;
+        if !expects_starts || !self.waiting.is_empty() {
+            self.outbox.stop_holding();
+        }
+        if self.outbox.is_due(now) {
+            self.request_flush();
+        }
+    }
+
+    fn flush(&mut self, now: Instant) {
+        self.grant_credits();
+        self.review_outbox(now);
+        self.is_flush_requested = false;
+        let (starts, ends) = self.outbox.take(now);
+        let mut by_generation = BTreeMap::<Generation, (Vec<Serial>, Vec<Claim>)>::new();
+        for serial in starts {
+            let Some(held) = self.jobs.get(&serial) else { continue };
+            let (serials, claims) = by_generation.entry(held.generation).or_default();
+            serials.push(serial);
+            claims.push(held.job.claim());
+        }
+        for (generation, (serials, claims)) in by_generation {
+            self.effects.push_back(Effect::Start { serials, generation, claims });
+        }
+        let end = |serial| {
+            let held = self.jobs.get(&serial)?;
+            let Stage::Recording { disposition, .. } = &held.stage else { return None };
+            Some((serial, (held.job.claim(), disposition.clone())))
+        };
+        let (serials, ended): (Vec<_>, Vec<_>) = ends.into_iter().filter_map(end).unzip();
+        if !ended.is_empty() {
+            self.effects.push_back(Effect::Finish { serials, ended });
+        }
+    }
+}
+
+/// Whether a crash ends the job permanently once it is started.
+fn is_last_attempt(job: &ClaimedJob) -> bool {
+    job.spec.terms.at_most_once || job.attempt >= job.spec.max_attempts
+}
+
+/// Whether a completion may wait for a batch. A serial or unique key blocks other jobs until the
+/// completion is recorded.
+fn may_delay(job: &ClaimedJob, disposition: &Disposition) -> bool {
+    let has_key = job.spec.terms.serial.is_some() || job.spec.terms.unique.is_some();
+    matches!(disposition, Disposition::Succeeded(_) | Disposition::RetryAfter { .. })
+        && !(has_key || job.is_suspect || is_last_attempt(job))
 }
 
 impl Machine for Executor {
@@ -672,8 +777,10 @@ impl Machine for Executor {
                 }
                 self.tell_idle();
             }
+            Input::Flush => self.flush(now),
         }
         self.start_waiting(now);
+        self.review_outbox(now);
     }
 
     fn handle_timeout(&mut self, now: Instant) {
@@ -685,7 +792,13 @@ impl Machine for Executor {
             }
         }
         self.give_back_late(now);
+        self.release_deferred(now);
         self.start_waiting(now);
+        if self.outbox.take_refill(now) {
+            self.credits.refill();
+            self.request_flush();
+        }
+        self.review_outbox(now);
     }
 
     fn poll_effect(&mut self) -> Option<Effect> {
@@ -695,7 +808,8 @@ impl Machine for Executor {
     fn poll_timeout(&self) -> Option<Instant> {
         let again = self.record_again.front().map(|(at, _)| *at);
         let first = self.waiting.front().and_then(|_| self.solitude.poll_timeout(&self.shards));
-        [again, first, self.ahead_until()].into_iter().flatten().min()
+        let ends = self.outbox.poll_timeout().filter(|_| !self.is_flush_requested);
+        [again, first, ends, self.deferred_until, self.ahead_until()].into_iter().flatten().min()
     }
 }
 

@@ -9,6 +9,7 @@ mod inserts;
 pub mod lease;
 pub mod nudge;
 pub mod outcomes;
+pub mod pace;
 pub mod placement;
 pub mod prefetch;
 pub mod runners;

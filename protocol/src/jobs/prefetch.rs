@@ -18,6 +18,10 @@
 //!   requests permits. Otherwise it only checks what the store holds ([`Effect::Look`]), so that a
 //!   high-priority job does not wait behind a full deque.
 //!
+//! After a short claim the store is nearly empty, so the next claim takes only this node's share
+//! ([`adaptive_prefetch_size`]). After a full claim, the next one is sized by the node's throughput
+//! ([`Pace::claim`]), whatever the number of peers.
+//!
 //! No wake-up is lost, because both sides remember their state regardless of the permits available.
 //! The prefetcher remembers that the store may have jobs until a claim comes back short, and a
 //! nudge that arrives during a claim stays pending after it. The deque remembers that permits are
@@ -38,6 +42,7 @@ use crate::fair::AtLimit;
 use crate::id::{Generation, NodeId};
 use crate::job::{Claim, ClaimedJob};
 use crate::jobs::nudge::Nudge;
+use crate::jobs::pace::Pace;
 use crate::limits::{CLAIM_BACKOFF, CLAIM_BACKOFF_MAX};
 use crate::machine::Machine;
 use crate::membership::MembershipEvent;
@@ -48,7 +53,7 @@ use crate::time::Instant;
 /// nudged for.
 const LOOKS_KEPT: u32 = 10;
 
-/// How many jobs one claim asks for: a quarter of the deque, shared with the other nodes.
+/// The size of a claim from a nearly empty store: a quarter of the deque, shared with the other nodes.
 /// `max(1, capacity / 4 / (peers + 1))`.
 pub const fn adaptive_prefetch_size(capacity: usize, peers: usize) -> usize {
     let size = capacity / 4 / peers.saturating_add(1);
@@ -106,8 +111,8 @@ pub enum Input {
     },
     /// Who is at a limit on this node from now on: claims leave them out.
     AtLimit(Arc<AtLimit>),
-    /// How many jobs will run here [soon](crate::limits::WORK_AHEAD), as long as jobs take now.
-    Ahead(usize),
+    /// The executor's current pace.
+    Pace(Pace),
     /// The store has jobs for this node, or will have.
     Nudged(Nudge),
     /// The answer to [`Effect::Claim`].
@@ -185,8 +190,9 @@ pub struct Prefetcher {
     starts: usize,
     /// Who is at a limit.
     except: Arc<AtLimit>,
-    /// Jobs that will run here soon.
-    ahead: usize,
+    pace: Pace,
+    /// Whether the last claim came back full, which indicates a backlog.
+    was_full: bool,
     /// What the claim in flight asked for.
     asked: Option<usize>,
     asked_at: Instant,
@@ -230,7 +236,8 @@ impl Prefetcher {
             permits: 0,
             starts: 0,
             except: Arc::default(),
-            ahead: 0,
+            pace: Pace::default(),
+            was_full: false,
             asked: None,
             asked_at: Instant::ZERO,
             nudged: false,
@@ -369,6 +376,12 @@ impl Prefetcher {
             Ok(got) => {
                 self.failures = 0;
                 self.permits -= got.min(asked);
+                self.was_full = got >= asked;
+                if self.was_full && (1..=got).contains(&self.pace.claim) && self.permits > 0 {
+                    // A small claim for the rest would cost a round trip of its own.
+                    let permits = std::mem::take(&mut self.permits);
+                    self.effects.push_back(Effect::Release { permits });
+                }
                 if got < asked && !self.nudged {
                     self.urgent = None;
                     self.empty_until = now + self.interval;
@@ -394,6 +407,13 @@ impl Prefetcher {
         self.has_missed = missed;
     }
 
+    fn claim_size(&self) -> usize {
+        let share = adaptive_prefetch_size(self.capacity, self.present.len().saturating_sub(1));
+        // No other node would start much sooner the jobs that run here at once, or very soon.
+        let share = share.max(self.starts).max(self.pace.capacity / 4);
+        if self.was_full { share.max(self.pace.claim) } else { share }
+    }
+
     /// Spends the permits in hand: on a claim if that may bring something, else they are the thief's.
     fn advance(&mut self, now: Instant) {
         if self.asked.is_some() {
@@ -407,10 +427,7 @@ impl Prefetcher {
                 self.acquire_if_due(now);
             }
         } else if now >= self.empty_until && now >= self.blocked_until {
-            let peers = self.present.len().saturating_sub(1);
-            // Nobody else would have begun much sooner what runs here soon.
-            let size = adaptive_prefetch_size(self.capacity, peers).max(self.ahead / 2);
-            let max = self.permits.min(size);
+            let max = self.permits.min(self.claim_size());
             (self.asked, self.asked_at) = (Some(max), now);
             self.nudged = false;
             let (generation, except) = (self.generation, self.except.clone());
@@ -462,7 +479,7 @@ impl Machine for Prefetcher {
             Input::Membership(event) => self.membership(&event),
             Input::Idle { permits, starts } => self.idle(now, permits, starts),
             Input::AtLimit(at_limit) => self.except = at_limit,
-            Input::Ahead(jobs) => self.ahead = jobs,
+            Input::Pace(pace) => self.pace = pace,
             Input::Nudged(nudge) => self.nudged(now, nudge),
             Input::Claimed { generation, answer } => self.claimed(now, generation, answer),
             Input::NextDue(upcoming) => self.upcoming(now, upcoming),

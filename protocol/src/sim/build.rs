@@ -66,6 +66,7 @@ impl World {
             links: Links::default(),
             clients: Clients::default(),
             steal_steps: Vec::new(),
+            requests: None,
         };
         let invariants = invariants::all().into_iter().chain(invariants::of_jobs()).collect();
         let mut world = Self::of(seed, swim, faults, invariants, Some(jobs));

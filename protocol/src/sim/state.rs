@@ -69,6 +69,8 @@ pub(super) struct JobsWorld {
     pub(super) clients: Clients,
     /// The parts of steals that happened, in order.
     pub(super) steal_steps: Vec<(Instant, HostIx, StealStep)>,
+    /// The requests that were sent to the store, once a test has asked to record them.
+    pub(super) requests: Option<Vec<(Instant, HostIx, Call)>>,
 }
 
 impl JobsWorld {

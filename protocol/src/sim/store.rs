@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::id::{JobId, StoreId};
-use crate::job::{Claim, ClaimedJob};
-use crate::jobs::executor::{self, FinishOutcome};
+use crate::job::{Claim, ClaimedJob, JobSpec};
+use crate::jobs::executor;
 use crate::jobs::{deque, lease, outcomes};
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{Call, Message, ToDeque, ToPrefetcher, ToStealer};
@@ -82,6 +82,16 @@ pub struct Applied {
     pub changes: Vec<Change>,
 }
 
+impl Applied {
+    /// Returns the jobs that the request created, in the order of their inserts.
+    pub(super) fn inserted(&self) -> Vec<&JobSpec> {
+        let Call::Insert(_, insert) = &self.call else { return Vec::new() };
+        let created = self.changes.iter().filter(|change| change.before.is_none());
+        let mut created: BTreeSet<JobId> = created.map(|change| change.job).collect();
+        insert.jobs.iter().map(|job| &*job.spec).filter(|spec| created.remove(&spec.id)).collect()
+    }
+}
+
 /// The store.
 #[derive(Debug)]
 pub(super) struct StoreParty {
@@ -155,10 +165,12 @@ impl StoreParty {
         refusal: Option<StoreError>,
         answer_is_lost: bool,
     ) -> (Option<Message>, Applied) {
-        if let Call::Insert(plan, _) = &call
-            && self.rows.iter().all(|(job, _)| *job != plan.spec.id)
-        {
-            self.rows.push((plan.spec.id, None));
+        if let Call::Insert(_, insert) = &call {
+            for new in &insert.jobs {
+                if self.rows.iter().all(|(job, _)| *job != new.spec.id) {
+                    self.rows.push((new.spec.id, None));
+                }
+            }
         }
         let leases = self.table.apply(now, &Leases).unwrap_or_default();
         let sabotaged = self.sabotage.and_then(|sabotage| self.sabotaged(sabotage, &call));
@@ -211,9 +223,9 @@ impl StoreParty {
             (Sabotage::StaleTokens, Call::Start(_, start)) => present(&mut start.claims),
             (Sabotage::StaleTokens, Call::Transfer(_, transfer)) => present(&mut transfer.claims),
             (Sabotage::StaleTokens, Call::Retake(_, retake)) => present(&mut retake.claims),
-            (Sabotage::LostInserts, Call::Insert(plan, _)) => {
-                let answer = Ok(vec![Inserted::Unclaimed]);
-                let inserted = ToDeque::Inserted(plan.clone(), answer);
+            (Sabotage::LostInserts, Call::Insert(batch, insert)) => {
+                let answer = Ok(vec![Inserted::Unclaimed; insert.jobs.len()]);
+                let inserted = ToDeque::Inserted(batch.clone(), answer);
                 return Some(Sabotaged::Answered(Message::Deque(inserted)));
             }
             (Sabotage::LostRenewals, Call::Renew(sent_at, renew)) => {
@@ -230,9 +242,9 @@ impl StoreParty {
 /// The message that answers `call`, as the actor that asks makes it of the store's answer.
 fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
     Some(match call {
-        Call::Insert(plan, request) => {
+        Call::Insert(batch, request) => {
             let answer = store.ask(request);
-            Message::Deque(ToDeque::Inserted(plan.clone(), answer))
+            Message::Deque(ToDeque::Inserted(batch.clone(), answer))
         }
         Call::Retake(offer, request) => {
             let held = store.ask(request).ok();
@@ -251,24 +263,11 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
         Call::ReadBack(victim, offer, request) => {
             Message::Stealer(ToStealer::ReadBack(victim.clone(), *offer, store.ask(request)))
         }
-        Call::Start(serial, request) => {
-            let serial = *serial;
-            Message::Executor(match store.ask(request) {
-                Err(error) if error.is_retryable() => executor::Input::StartFailed { serial },
-                started => {
-                    let may_run = started.is_ok_and(|started| started.first() == Some(&true));
-                    executor::Input::StartAnswered { serial, may_run }
-                }
-            })
+        Call::Start(serials, request) => {
+            Message::ExecutorBatch(executor::Input::of_starts(serials, &store.ask(request)))
         }
-        Call::Finish(serial, request) => {
-            let outcome = match store.ask(request) {
-                Ok(recorded) if recorded.first() == Some(&true) => FinishOutcome::Recorded,
-                Ok(_) => FinishOutcome::TooLate,
-                Err(error) if error.is_retryable() => FinishOutcome::NotYet,
-                Err(_) => FinishOutcome::Never,
-            };
-            Message::Executor(executor::Input::FinishAnswered { serial: *serial, outcome })
+        Call::Finish(serials, request) => {
+            Message::ExecutorBatch(executor::Input::of_ends(serials, &store.ask(request)))
         }
         Call::Unstart(serial, request) => {
             let is_done = store.ask(request).map_or_else(|error| !error.is_retryable(), |_| true);

@@ -11,8 +11,6 @@
 //! Tenants that the claiming node reports to be at a limit are skipped here, and the store skips
 //! such handlers.
 
-mod window;
-
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::convert::Infallible;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -20,8 +18,6 @@ use std::ops::Bound::{Excluded, Unbounded};
 use crate::fair::{AtLimit, HeldUp};
 use crate::id::{NodeId, Tenant};
 use crate::store::queues::HandlerQueue;
-
-pub use window::{Area, Unread, Window};
 
 /// Whose jobs are looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -163,19 +159,17 @@ impl ClaimTurns {
         room: usize,
     ) -> Result<Vec<DueJob>, D::Error> {
         let round = (level.affinity, level.level);
-        let (jobs, are_several) = level.share(room, self.last.get(&round))?;
-        // Where all was taken, or all is one tenant's, nobody is next.
-        let last = jobs.last().filter(|_| jobs.len() == room && (room == 1 || are_several));
-        match last {
-            Some(last) => {
+        let jobs = level.share(room, self.last.get(&round))?;
+        match jobs.last() {
+            Some(last) if jobs.len() == room => {
                 if self.last.len() >= ROUNDS_MAX && !self.last.contains_key(&round) {
                     self.last.clear();
                 }
                 self.last.insert(round, last.tenant.clone());
             }
-            None => {
-                self.last.remove(&round);
-            }
+            // Every tenant has been served, so the next round may begin with the first.
+            Some(_) => drop(self.last.remove(&round)),
+            None => {}
         }
         Ok(jobs)
     }
@@ -219,13 +213,8 @@ struct Level<'a, D: DueJobs> {
 }
 
 impl<D: DueJobs> Level<'_, D> {
-    /// Up to `room` jobs, in turns of the tenants after `last`, as many in each as a tenant's weight. And
-    /// whether more than one tenant has any.
-    fn share(
-        &mut self,
-        room: usize,
-        last: Option<&Tenant>,
-    ) -> Result<(Vec<DueJob>, bool), D::Error> {
+    /// Up to `room` jobs, in turns of the tenants after `last`, as many in each as a tenant's weight.
+    fn share(&mut self, room: usize, last: Option<&Tenant>) -> Result<Vec<DueJob>, D::Error> {
         // Some may have nothing left but what is taken.
         let tenants = self.tenants(room + self.known.len(), last)?;
         let weights: Vec<usize> = tenants.iter().map(|tenant| self.of.weight(tenant)).collect();
@@ -257,7 +246,7 @@ impl<D: DueJobs> Level<'_, D> {
             }
         }
         shared.truncate(room);
-        Ok((shared, tenants.len() > 1))
+        Ok(shared)
     }
 
     /// Up to `max` tenants: those after `last` by name, then around.

@@ -168,6 +168,15 @@ impl Store {
         }
     }
 
+    /// Returns the PostgreSQL schema in which `enqueue_in` looks for the store.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn schema(&self) -> &str {
+        match &self.0 {
+            Kind::Postgres(options) => options.schema(),
+            _ => meshwork_actors::store::postgres::SCHEMA_DEFAULT,
+        }
+    }
+
     /// What handlers have their transactions of.
     #[cfg(feature = "postgres")]
     pub(crate) fn transactions(&self) -> Result<Option<Transactions>, StoreError> {

@@ -219,6 +219,8 @@ pub(crate) async fn start_actors(
         metrics,
         store: store.clone(),
         own_store: own_store.as_ref().map(Running::name),
+        #[cfg(feature = "postgres")]
+        schema: config.store.schema().into(),
         links: program.links,
         gossip,
         ring: HashRing::new(config.virtual_nodes),

@@ -1,7 +1,13 @@
 //! The PostgreSQL store, on servers that the tests start themselves.
 
 mod cli;
+mod costs;
+mod failover;
+mod fixtures;
+mod lost_replies;
+mod proxy;
 mod released;
+mod schema;
 mod store;
 mod transactions;
 

@@ -1,74 +1,24 @@
-//! Tests conditions specific to the PostgreSQL store: server outages, broken connections,
-//! encryption, and other versions and databases.
+//! Tests conditions specific to the PostgreSQL store: server outages, users' transactions and
+//! encryption.
 
-use std::cell::Cell;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::process::Command;
-use std::rc::Rc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use meshwork_actors::runtime::fair::StartFair;
-use meshwork_actors::store::messages::StoreHandle;
-use meshwork_actors::store::postgres::{
-    ConnectError, PostgresOptions, PostgresStore, Transactions,
-};
-use meshwork_protocol::id::FencingToken;
+use meshwork_actors::store::postgres::{PostgresOptions, Transactions};
 use meshwork_protocol::job::{
-    ClaimedJob, Disposition, Due, JobSpec, JobState, Prerequisite, Terms,
+    Due, JobSpec, JobState, Prerequisite, Terms,
 };
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::limits::SETTLE_MAX;
 use meshwork_protocol::store::*;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::stores::*;
 
-fn database(server: &Server) -> String {
-    static NEXT: AtomicUsize = AtomicUsize::new(0);
-    let name = format!("own{}", NEXT.fetch_add(1, Ordering::Relaxed));
-    server.create(&name, None);
-    name
-}
-
-async fn open(url: &str) -> StoreHandle {
-    connect(PostgresOptions::new(url).unwrap()).await.unwrap()
-}
-
-async fn connect(options: PostgresOptions) -> Result<StoreHandle, ConnectError> {
-    let store = PostgresStore::open(options).await?;
-    Ok(StoreHandle::of(&store.start_fair().into_addr()))
-}
-
-#[actix::test]
-async fn nodes_that_come_to_an_empty_database_at_once_make_its_tables_once() {
-    let url = SERVER.url(&database(&SERVER));
-    let stores = join_all((0..8).map(|_| open(&url))).await;
-    let ids = join_all(stores.iter().map(|store| ask(store, Identify { mesh: "m".into() }))).await;
-    assert!(ids.iter().all(|id| *id == ids[0] && id.is_ok()), "{ids:?}");
-}
-
-#[actix::test]
-async fn tables_of_another_version_are_refused_or_left_alone() {
-    let database = database(&SERVER);
-    let url = SERVER.url(&database);
-    let mut looking = PostgresOptions::new(&url).unwrap();
-    looking.upgrade = false;
-    let error = connect(looking.clone()).await.err().unwrap();
-    assert!(matches!(error, ConnectError::Older { found: 0, .. }), "{error}");
-    assert_eq!(SERVER.ask(&database, "SELECT to_regclass('meshwork.store') IS NULL"), "t");
-    open(&url).await;
-    assert!(connect(looking).await.is_ok());
-    SERVER.ask(&database, "UPDATE meshwork.store SET version = 99");
-    let error = connect(PostgresOptions::new(&url).unwrap()).await.err().unwrap();
-    assert!(
-        error.to_string().contains("has schema version 99, but this meshwork supports only up to")
-    );
-}
+use super::fixtures::*;
 
 #[actix::test]
 async fn what_is_asked_while_the_server_is_away_is_done_when_it_is_back() {
@@ -81,12 +31,12 @@ async fn what_is_asked_while_the_server_is_away_is_done_when_it_is_back() {
         let renew = store.call(Renew { owner: a.clone() });
         let claim =
             store.call(ClaimDue { owner: a.clone(), max: 9, start: 0, except: Default::default() });
-        let lookup = Lookup { jobs: vec![id(1)] };
-        // A read has one try; it changes nothing, and who needs it asks again.
-        assert!(matches!(ask(&store, lookup.clone()).await, Err(StoreError::Failed(_))));
+        let lookup = store.call(Lookup { jobs: vec![id(1)] });
+        // The requests find the server down.
+        actix_rt::time::sleep(Duration::from_millis(100)).await;
         server.restart();
         assert_eq!((renew.await, claim.await), (Ok(vec![]), Ok(vec![])));
-        assert_eq!(ask(&store, lookup).await.unwrap().len(), 1, "it was committed");
+        assert_eq!(lookup.await.unwrap().len(), 1, "it was committed");
     }
 }
 
@@ -124,21 +74,13 @@ async fn another_database_under_the_same_name_is_not_written_to() {
     assert_eq!(SERVER.ask(&database, "SELECT count(*) FROM meshwork.jobs"), "0");
 }
 
-/// A connection of somebody else's.
-async fn client(t: &Subject) -> tokio_postgres::Client {
-    let url = SERVER.url(&t.database());
-    let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
-    actix_rt::spawn(connection);
-    client
-}
-
 #[actix::test]
 async fn a_renewal_does_not_wait_for_those_who_use_the_lease() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let client = client(&t).await;
     // As a batch of changes does that goes on for long.
-    client.batch_execute("BEGIN; SELECT 1 FROM meshwork.nodes FOR KEY SHARE").await.unwrap();
+    client.batch_execute("BEGIN; SELECT meshwork.lock_lease('a', false)").await.unwrap();
     assert_eq!(ask(&t.store, Renew { owner: a.clone() }).await, Ok(vec![]));
     // The lease cannot be ended meanwhile: what the batch writes is written under it.
     let reap = t.store.call(Reap { owner: a.clone(), renewals: 1, ended: true });
@@ -165,7 +107,7 @@ async fn a_value_that_the_server_cannot_hold_fails_its_own_request_alone() {
         (&answers[0], &answers[2]),
         (&Ok(vec![Inserted::Unclaimed]), &Ok(vec![Inserted::Unclaimed]))
     );
-    assert!(matches!(&answers[1], Err(StoreError::Unusable(reason)) if reason.contains("0x00")));
+    assert!(matches!(&answers[1], Err(StoreError::Unusable(reason)) if reason.contains("Unicode escape")));
 }
 
 #[actix::test]
@@ -180,10 +122,6 @@ async fn whatever_the_server_refuses_of_one_request_it_is_that_request_alone_tha
     let answers = join_all([of(1, "k"), of(2, "no"), of(3, "k")]).await;
     assert_eq!((&answers[0], &answers[2]), (&Ok(vec![Inserted::Unclaimed]), &answers[0]));
     assert!(matches!(&answers[1], Err(StoreError::Failed(reason)) if reason.contains("check")));
-}
-
-fn serial(n: u64, key: &str) -> JobSpec {
-    JobSpec { terms: Terms { serial: Some(key.into()), ..Terms::default() }, ..spec(n) }
 }
 
 #[actix::test]
@@ -422,15 +360,6 @@ async fn of_many_that_wait_for_a_job_a_bounded_number_hears_in_one_transaction()
 }
 
 #[actix::test]
-async fn a_node_stops_where_a_newer_version_has_taken_its_tables_over() {
-    let t = Subject::postgres().await;
-    let [a] = register(&t.store, ["a"]).await;
-    SERVER.ask(&t.database(), "UPDATE meshwork.store SET version = 99");
-    let renewed = ask(&t.store, Renew { owner: a }).await;
-    assert!(matches!(&renewed, Err(StoreError::Gone(reason)) if reason.contains("newer")));
-}
-
-#[actix::test]
 async fn a_node_whose_tables_were_removed_is_told_that_they_are_gone() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -443,264 +372,6 @@ async fn a_node_whose_tables_were_removed_is_told_that_they_are_gone() {
             "{gone:?}"
         );
     }
-}
-
-/// What the server has counted of its tables. Each connection tells that at its end: the store is closed for it.
-async fn counted(t: &Subject, sql: &str) -> i64 {
-    t.store.close().await;
-    let client = client(t).await;
-    let others = "
-        SELECT count(*) FROM pg_stat_activity
-        WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
-    let mut looks = 0;
-    while client.query_one(others, &[]).await.unwrap().get::<_, i64>(0) > 0 {
-        looks += 1;
-        assert!(looks < 100_000, "somebody stays connected");
-    }
-    client.query_one(sql, &[]).await.unwrap().get(0)
-}
-
-/// Jobs that nobody here runs, half of which have ended, with all that they can ask for.
-const OTHERS: &str = "
-    INSERT INTO meshwork.handlers (name) VALUES ('other');
-    INSERT INTO meshwork.jobs
-        (id, handler, arguments, tenant, priority, max_attempts, pinned, origin, enqueued_ms)
-        SELECT md5(n::text)::uuid, 'other', '1', 'default', 0, 1, false, 'a', 0 FROM generate_series(1, 20000) n;
-    INSERT INTO meshwork.job_states (
-        id, due_ms, token, affinity, handler, priority, state, due_by, tenant, expires_by, expires_ms,
-        unique_of, unique_key, serial_key, finished_ms
-    )
-        SELECT md5(n::text)::uuid, n, 1, 1, h.seq, 0, CASE n % 2 WHEN 0 THEN 1 ELSE 4 END, 1, 'default',
-            1, 9000000000000, 'other', n, n, CASE n % 2 WHEN 1 THEN n END
-        FROM generate_series(1, 20000) n, meshwork.handlers h WHERE h.name = 'other';
-    INSERT INTO meshwork.prerequisites (job, nth, other, must_succeed, is_noted, has_ended)
-        SELECT md5(n::text)::uuid, 0, md5((n + 1)::text)::uuid, true, true, true FROM generate_series(1, 20000) n;
-    INSERT INTO meshwork.attempt_errors
-        SELECT md5(n::text)::uuid, 1, 1, 1, 0, 'no' FROM generate_series(1, 20000) n;
-    ANALYZE";
-
-#[actix::test]
-async fn what_a_node_does_reads_the_rows_that_it_is_about_and_no_others() {
-    let t = Subject::postgres().await;
-    let [a, b] = register(&t.store, ["a", "b"]).await;
-    SERVER.ask(&t.database(), OTHERS);
-    let after = Prerequisite { job: id(1), must_succeed: true };
-    let terms = Terms { after: Some([after].into()), ..Terms::default() };
-    let after = unclaimed(JobSpec { terms, ..spec(5) }, "a");
-    let [first, second] = [3, 4].map(|n| unclaimed(serial(n, "k"), "a"));
-    insert(&t.store, &a, vec![claimed(1, &a), claimed(2, &a), first, second, after]).await;
-    assert_eq!(start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await, [true, true]);
-    let again = Disposition::RetryAfter { delay: Duration::ZERO, error: "no".into() };
-    let again = Ended { claim: claim(2, 1), disposition: again };
-    assert_eq!(finish(&t.store, vec![succeeded(1, 1), again]).await, [true, true]);
-    let next = claim_due(&t.store, &a, 9).await;
-    assert_eq!(next.len(), 3, "one is tried again, one leads its key, and one has waited");
-    let claims = next.iter().map(ClaimedJob::claim).collect();
-    assert_eq!(start(&t.store, &a, claims).await, [true; 3]);
-    let dead = Ended { claim: claim(3, 1), disposition: Disposition::Dead("no".into()) };
-    assert_eq!(finish(&t.store, vec![dead]).await, [true]);
-    let reaped = ask(&t.store, Reap { owner: a, renewals: 0, ended: true }).await.unwrap();
-    assert!(reaped.is_some(), "two jobs ran there");
-    assert_eq!(renew(&t.store, &b).await, Ok(vec![]));
-    assert!(!claim_due(&t.store, &b, 9).await.is_empty());
-    assert_eq!(ask(&t.store, Replay { jobs: vec![id(3)] }).await, Ok(vec![id(3)]));
-    ask(&t.store, Cancel { jobs: vec![id(3)] }).await.unwrap();
-    let page = ListJobs { filter: JobFilter::default(), before: None, max: 9 };
-    assert_eq!(ask(&t.store, page).await.unwrap().jobs.len(), 9);
-    assert!(ask(&t.store, ReadJob { job: id(2) }).await.unwrap().is_some());
-    let old = Prune { state: JobState::Succeeded, age: Duration::ZERO, max: 9 };
-    assert_eq!(ask(&t.store, old).await, Ok(9));
-    let enqueue = format!(
-        "SELECT meshwork.enqueue('digest', '1', unique_key => 'u', after => ARRAY['{}']::uuid[])",
-        id(2)
-    );
-    SERVER.ask(&t.database(), &enqueue);
-
-    let read = "
-        SELECT (sum(seq_tup_read) + sum((
-            SELECT sum(idx_tup_read) FROM pg_stat_user_indexes i WHERE i.relid = t.relid
-        )))::bigint FROM pg_stat_user_tables t
-        WHERE relname IN ('jobs', 'job_states', 'prerequisites', 'attempt_errors', 'unsettled')";
-    let read = counted(&t, read).await;
-    assert!(read < 2_000, "{read} rows and entries were read, and there are 20,000 other jobs");
-}
-
-#[actix::test]
-async fn a_job_that_asks_for_nothing_is_in_no_index_of_those_that_do() {
-    let t = Subject::postgres().await;
-    let [a] = register(&t.store, ["a"]).await;
-    insert(&t.store, &a, vec![claimed(1, &a), unclaimed(spec(2), "a")]).await;
-    SERVER.ask(&t.database(), "SELECT meshwork.enqueue('digest', '1')");
-    let asking = "
-        SELECT count(*), count(expires_by), count(expires_ms), count(unique_key), count(serial_key)
-        FROM meshwork.job_states";
-    assert_eq!(SERVER.ask(&t.database(), asking), "3|0|0|0|0");
-}
-
-/// What an index knows of a job does not change when it starts, so the server writes a row beside the old one.
-#[actix::test]
-async fn a_start_writes_nothing_into_the_indexes() {
-    let t = Subject::postgres().await;
-    let [a] = register(&t.store, ["a"]).await;
-    insert(&t.store, &a, (0..1_000).map(|n| claimed(n, &a)).collect()).await;
-    for from in (0..1_000).step_by(8) {
-        let claims = (from..from + 8).map(|n| claim(n, 1)).collect();
-        assert_eq!(start(&t.store, &a, claims).await, [true; 8]);
-    }
-    let hot = "SELECT n_tup_hot_upd FROM pg_stat_user_tables WHERE relname = 'job_states'";
-    let hot = counted(&t, hot).await;
-    assert!(hot >= 900, "of 1,000 starts {hot}");
-}
-
-/// For as long as somebody may see the jobs as they were, the index entries of all that have gone stay in front of
-/// those that are due. Claims that began there each time would meet 230 of them a job.
-#[actix::test]
-async fn claims_beside_an_old_snapshot_do_not_meet_all_that_has_gone_each_time() {
-    const JOBS: u64 = 40_000;
-    let t = Subject::postgres().await;
-    let [a] = register(&t.store, ["a"]).await;
-    for from in (0..JOBS).step_by(5_000) {
-        let jobs = (from..from + 5_000).map(|n| unclaimed(spec(n), "a"));
-        insert(&t.store, &a, jobs.collect()).await;
-    }
-    let user = client(&t).await;
-    let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1 FROM meshwork.store";
-    user.batch_execute(begin).await.unwrap();
-    let mut claimed = 0;
-    while claimed < JOBS {
-        let jobs = claim_due(&t.store, &a, 256).await;
-        assert!(!jobs.is_empty(), "{claimed} were claimed");
-        claimed += jobs.len() as u64;
-    }
-    user.batch_execute("COMMIT").await.unwrap();
-    drop(user);
-    let met = "
-        SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes WHERE indexrelname IN ('due', 'due_of')";
-    let met = counted(&t, met).await.unsigned_abs() / JOBS;
-    assert!(met < 100, "{met} entries a job");
-}
-
-/// Where a link breaks, at the first commit of a job.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Break {
-    BeforeTheCommit,
-    AfterTheCommit,
-    /// And no other connection is made until the test says so.
-    AfterTheCommitForLong,
-}
-
-/// Carries bytes to the server and back, and breaks once. Before that, `on_break` is called where nothing was committed.
-/// Returns its port, and whether it is away.
-async fn fragile(server: u16, at: Break, on_break: impl Fn() + 'static) -> (u16, Rc<Cell<bool>>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
-    let broken = Rc::new(Cell::new(false));
-    let on_break = Rc::new(on_break);
-    let is_away = Rc::new(Cell::new(false));
-    let away = is_away.clone();
-    actix_rt::spawn(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            if away.get() {
-                continue;
-            }
-            // While it is away there is nobody to carry for.
-            let Ok(mut server) = TcpStream::connect(("127.0.0.1", server)).await else { continue };
-            let (broken, on_break) = (broken.clone(), on_break.clone());
-            let away = away.clone();
-            actix_rt::spawn(async move {
-                let (mut to_server, mut to_client) = (vec![0; 1 << 16], vec![0; 1 << 16]);
-                let mut has_inserted = false;
-                loop {
-                    tokio::select! {
-                        Ok(read @ 1..) = client.read(&mut to_server) => {
-                            let bytes = &to_server[..read];
-                            let has = |word: &[u8]| bytes.windows(word.len()).any(|some| some == word);
-                            has_inserted |= has(b"\"n\":7");
-                            let breaks = has_inserted && has(b"COMMIT") && !broken.replace(true);
-                            if breaks && at == Break::BeforeTheCommit {
-                                on_break();
-                                return;
-                            }
-                            server.write_all(bytes).await.unwrap();
-                            if breaks {
-                                // It is done, and nobody hears of it.
-                                let _ = server.read(&mut to_client).await;
-                                away.set(at == Break::AfterTheCommitForLong);
-                                return;
-                            }
-                        }
-                        Ok(read @ 1..) = server.read(&mut to_client) => {
-                            client.write_all(&to_client[..read]).await.unwrap();
-                        }
-                        else => return,
-                    }
-                }
-            });
-        }
-    });
-    (port, is_away)
-}
-
-#[actix::test]
-async fn a_commit_whose_answer_is_lost_is_answered_by_what_became_of_it() {
-    for at in [Break::BeforeTheCommit, Break::AfterTheCommit] {
-        let database = database(&SERVER);
-        let (port, _) = fragile(SERVER.port(), at, || {}).await;
-        let store =
-            open(&format!("postgres://postgres@127.0.0.1:{port}/{database}?sslmode=disable")).await;
-        let [a] = register(&store, ["a"]).await;
-        // Done again it would be a duplicate, given up it would be there all the same.
-        let inserted = insert(&store, &a, vec![claimed(7, &a), unclaimed(spec(8), "a")]).await;
-        assert_eq!(inserted, [Inserted::Claimed(FencingToken(1)), Inserted::Unclaimed], "{at:?}");
-        assert_eq!(ask(&store, CountJobs).await.unwrap().total(), 2);
-    }
-}
-
-#[actix::test]
-async fn a_start_whose_commit_nobody_can_tell_of_is_taken_back() {
-    let database = database(&SERVER);
-    let (port, is_away) = fragile(SERVER.port(), Break::AfterTheCommitForLong, || {}).await;
-    let url = format!("postgres://postgres@127.0.0.1:{port}/{database}?sslmode=disable");
-    let mut options = PostgresOptions::new(&url).unwrap();
-    options.busy_wait = Duration::from_millis(500);
-    let store = connect(options).await.unwrap();
-    let [a] = register(&store, ["a"]).await;
-    let job = NewJob { start: true, ..claimed(7, &a) };
-    let failed = ask(&store, Insert { owner: a.clone(), jobs: vec![job] }).await;
-    assert!(matches!(failed, Err(StoreError::Failed(_))), "{failed:?}");
-    is_away.set(false);
-    // Nobody runs it, though it was committed as running.
-    let due = ClaimDue { owner: a, max: 9, start: 0, except: Default::default() };
-    let claimed = loop {
-        match ask(&store, due.clone()).await {
-            Ok(jobs) => break jobs,
-            Err(StoreError::Failed(_)) => {}
-            Err(other) => panic!("{other}"),
-        }
-    };
-    assert_eq!(brief(&claimed), [(id(7), 3, 1)], "and it has not counted");
-}
-
-/// What it had numbered and not written down yet, a server gives to others after a crash.
-#[actix::test]
-async fn a_commit_that_a_crash_has_undone_is_not_taken_for_one_of_the_same_number() {
-    let server = Rc::new(Server::start(true));
-    server.ask("postgres", "CREATE TABLE others (i int)");
-    let crashed = server.clone();
-    let crash = move || {
-        crashed.stop(true);
-        crashed.restart();
-        for _ in 0..9 {
-            crashed.ask("postgres", "INSERT INTO others VALUES (1)");
-        }
-    };
-    let (port, _) = fragile(server.port(), Break::BeforeTheCommit, crash).await;
-    let store =
-        open(&format!("postgres://postgres@127.0.0.1:{port}/postgres?sslmode=disable")).await;
-    let [a] = register(&store, ["a"]).await;
-    let inserted = insert(&store, &a, vec![unclaimed(spec(7), "a")]).await;
-    assert_eq!(inserted, [Inserted::Unclaimed]);
-    assert_eq!(ask(&store, CountJobs).await.unwrap().total(), 1, "it was accepted");
 }
 
 #[actix::test]

@@ -41,7 +41,34 @@ pub async fn insert(
     let (retry, terms) = (spec.overrides.retry, &spec.terms);
     let expires_in = terms.expires.map(|expires| after_ms(expires).unwrap_or(0));
     let expires_at = terms.expires.and_then(at_ms);
-    let enqueue = step!(INSERT, spec.handler.as_str(), &*spec.arguments, spec.key.as_deref(), spec.tenant.as_str(), spec.priority, held(at_ms(spec.due)), held(after_ms(spec.due)), i64::from(spec.max_attempts), uuid(&spec.id), affinity.as_str(), spec.pinned, retry.map(|retry| millis(retry.backoff)), retry.map(|retry| millis(retry.backoff_max)), spec.overrides.timeout.map(millis), spec.origin.as_str(), terms.at_most_once, held(expires_at), held(expires_in.filter(|_| expires_at.is_none())), terms.unique.as_deref(), terms.serial.as_deref(), terms.trace.as_ref().map(TraceContext::traceparent), terms.trace.as_ref().map(TraceContext::tracestate), after(terms, true), after(terms, false), terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str));
+    let enqueue = step!(
+        INSERT,
+        spec.handler.as_str(),
+        &*spec.arguments,
+        spec.key.as_deref(),
+        spec.tenant.as_str(),
+        spec.priority,
+        held(at_ms(spec.due)),
+        held(after_ms(spec.due)),
+        i64::from(spec.max_attempts),
+        uuid(&spec.id),
+        affinity.as_str(),
+        spec.pinned,
+        retry.map(|retry| millis(retry.backoff)),
+        retry.map(|retry| millis(retry.backoff_max)),
+        spec.overrides.timeout.map(millis),
+        spec.origin.as_str(),
+        terms.at_most_once,
+        held(expires_at),
+        held(expires_in.filter(|_| expires_at.is_none())),
+        terms.unique.as_deref(),
+        terms.serial.as_deref(),
+        terms.trace.as_ref().map(TraceContext::traceparent),
+        terms.trace.as_ref().map(TraceContext::tracestate),
+        after(terms, true),
+        after(terms, false),
+        terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str)
+    );
     let inserted = client.query_typed_one(&in_schema(INSERT, schema), &enqueue.parameters()).await;
     let id = inserted.and_then(|row| row.try_get(0));
     id.map(job_id).map_err(|e| StoreError::Failed(explain(&e)))

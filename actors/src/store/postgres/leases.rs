@@ -99,11 +99,16 @@ impl Task for Register {
 async fn register(link: &Link, request: &Register, stamp: i64) -> Result<Registered, Trouble> {
     let name = request.node.as_str();
     let [_, _, rows] = link
-        .run([step!(LOCK_LEASE, name), step!("SELECT meshwork.node($1)", name), step!(PREVIOUS, name)])
+        .run([
+            step!(LOCK_LEASE, name),
+            step!("SELECT meshwork.node($1)", name),
+            step!(PREVIOUS, name),
+        ])
         .await?;
     let row = rows.first().ok_or_else(|| link.database.failed("the node's row is missing"))?;
     let (seq, previous): (i32, u64) = (row.try_get(0)?, unsigned(row.try_get(1)?)?);
-    let (is_own, was_rewound) = (row.try_get::<_, Option<i64>>(2)? == Some(stamp), row.try_get(3)?);
+    let is_own = row.try_get::<_, Option<i64>>(2)? == Some(stamp);
+    let was_rewound: bool = row.try_get(3)?;
     // After a rewind, the store may not know the caller's last generation.
     let is_taken = |over: Generation| previous > over.0 || previous < over.0 && !was_rewound;
     if !is_own && request.over.is_some_and(is_taken) {
@@ -150,7 +155,8 @@ async fn renew(
         let database = &link.database;
         let (name, generation) = (owner.node.as_str(), number(owner.generation.0));
         let sql = "SELECT * FROM meshwork.renew($1, $2, $3, $4)";
-        let row = link.call(step!(sql, database.epoch(), name, generation, database.memory())).await?;
+        let row =
+            link.call(step!(sql, database.epoch(), name, generation, database.memory())).await?;
         database.check(database.id(), row.try_get(1)?)?;
         let renewals: Option<i64> = row.try_get(0)?;
         let renewals = renewals.ok_or_else(|| StoreError::LeaseLost(owner.clone()))?;
@@ -202,7 +208,8 @@ async fn end(
         let Some(row) = rows.first() else { return Ok(None) };
         let seq: i32 = row.try_get(0)?;
         let reaped = orphan(link, seq, how).await?;
-        link.commit(&[step!("UPDATE meshwork.nodes SET reaped = true WHERE seq = $1", seq)]).await?;
+        link.commit(&[step!("UPDATE meshwork.nodes SET reaped = true WHERE seq = $1", seq)])
+            .await?;
         Ok(Some(reaped))
     };
     let reaped = session.transact(Access::Idempotent, deadline, end).await?;

@@ -138,7 +138,11 @@ impl Link {
     }
 
     /// Runs a query in one round trip. The server cancels it after `limit`.
-    pub(super) async fn read(&self, query: &Step<'_>, limit: Duration) -> Result<Vec<Row>, Trouble> {
+    pub(super) async fn read(
+        &self,
+        query: &Step<'_>,
+        limit: Duration,
+    ) -> Result<Vec<Row>, Trouble> {
         let limit = limit.as_millis().max(1);
         let begin = format!("{BEGIN} READ ONLY; {BY_INDEX}; SET LOCAL statement_timeout = {limit}");
         self.begin.set(Some(begin));

@@ -85,7 +85,8 @@ impl Read for ListJobs {
     fn query(&self) -> Step<'_> {
         let states = JobState::ALL.into_iter().filter(|state| self.filter.has_state(*state));
         let states = states.fold(0_i32, |bits, state| bits | 1 << state.number());
-        step!(LISTS[list(&self.filter)], 
+        step!(
+            LISTS[list(&self.filter)],
             saturated(LIST_LOOK_MAX),
             self.before.map_or(i64::MAX, |ListPlace(place)| number(place)),
             states,

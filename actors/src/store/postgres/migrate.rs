@@ -179,7 +179,8 @@ impl<'a> Migrator<'a> {
         let is_index = |migration: &Migration| matches!(migration, Migration::Index { .. });
         let mut builder = None;
         if self.migrations.iter().skip(found.version).any(is_index) {
-            builder = Some(connect(self.options).await.map_err(|e| failed(self.options, e))?.client);
+            builder =
+                Some(connect(self.options).await.map_err(|e| failed(self.options, e))?.client);
         }
         while found.version < known {
             match self.apply_stage(builder.as_ref().unwrap_or(&self.client)).await {

@@ -118,7 +118,8 @@ impl Actor for PostgresStore {
         ctx.set_mailbox_capacity(MAILBOX_MAX);
         for role in Lanes::ROLES {
             let session = Session::new(self.database.clone(), role);
-            let worker = actix_rt::spawn(Worker { session, lanes: self.lanes.clone(), role }.serve());
+            let worker =
+                actix_rt::spawn(Worker { session, lanes: self.lanes.clone(), role }.serve());
             let me = ctx.address();
             actix_rt::spawn(async move {
                 // A store without one of its workers would leave requests unanswered.

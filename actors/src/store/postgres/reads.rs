@@ -184,9 +184,11 @@ impl Read for ReadPrerequisites {
 
 impl Read for CountJobs {
     fn query(&self) -> Step<'_> {
-        step!("
+        step!(
+            "
         SELECT state, state = 2 AND started IS NOT NULL AS runs, count(*) FROM meshwork.job_states
-        GROUP BY state, runs")
+        GROUP BY state, runs"
+        )
     }
 
     fn response(&self, rows: &[Row]) -> Result<Counts, RowError> {
@@ -200,9 +202,12 @@ impl Read for CountJobs {
 
 impl Read for HandlersOf {
     fn query(&self) -> Step<'_> {
-        step!("
+        step!(
+            "
         SELECT h.name FROM meshwork.handler_sets s JOIN meshwork.handlers h ON h.seq = s.handler
-        WHERE s.digest = $1", number(self.digest.0))
+        WHERE s.digest = $1",
+            number(self.digest.0)
+        )
     }
 
     fn response(&self, rows: &[Row]) -> Result<Option<HandlerSet>, RowError> {

@@ -5,7 +5,9 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::id::{FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant};
+use meshwork_protocol::id::{
+    FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant,
+};
 use meshwork_protocol::job::{ClaimedJob, Due, JobSpec, Overrides, RetryPolicy, Terms};
 use meshwork_protocol::trace::TraceContext;
 use tokio_postgres::types::{FromSql, Type};

@@ -211,8 +211,12 @@ impl Session {
     /// Tells the rest of the store whether this connection is open, and whether it is a direct one.
     fn publish(&self, is_direct: StoreResult<bool>) {
         match (self.role, &self.database.state().listener) {
-            (Role::Jobs, Some(_)) => drop(self.database.jobs_link().send_replace(is_direct.map(drop))),
-            (Role::Leases, Some(listener)) => listener.send(Notice::Listening(is_direct == Ok(true))),
+            (Role::Jobs, Some(_)) => {
+                drop(self.database.jobs_link().send_replace(is_direct.map(drop)))
+            }
+            (Role::Leases, Some(listener)) => {
+                listener.send(Notice::Listening(is_direct == Ok(true)))
+            }
             _ => {}
         }
     }
@@ -274,10 +278,15 @@ impl Session {
             // The pause differs between nodes, in case they are waiting for each other.
             let pause = RECONNECT_PAUSE.mul_f64(fastrand::f64());
             sleep(pause).await;
-            return if Instant::now() + 4 * RECONNECT_PAUSE < tries.deadline { Ok(()) } else { Err(error) };
+            return if Instant::now() + 4 * RECONNECT_PAUSE < tries.deadline {
+                Ok(())
+            } else {
+                Err(error)
+            };
         }
         tries.conflicts += 1;
-        let is_transient = code.as_ref().is_some_and(is_conflict) && tries.conflicts <= CONFLICTS_MAX;
+        let is_transient =
+            code.as_ref().is_some_and(is_conflict) && tries.conflicts <= CONFLICTS_MAX;
         if is_transient { Ok(()) } else { Err(error) }
     }
 

@@ -18,9 +18,9 @@ use meshwork_protocol::job::Claim;
 use tokio_postgres::{Client, Error, Row};
 use uuid::Uuid;
 
-use super::options::PostgresOptions;
 use super::connect::{cancel, explain, pool, take};
 use super::migrate::ConnectError;
+use super::options::PostgresOptions;
 use super::rows::{number, uuid};
 use super::schema::in_schema;
 use super::step::{Step, step};
@@ -43,11 +43,6 @@ struct Outage {
 }
 
 impl Transactions {
-    /// Returns the name of the store's schema.
-    pub fn schema(&self) -> &str {
-        self.options.schema()
-    }
-
     /// Of the database that is the node's store. It connects when the first handler needs it.
     ///
     /// # Errors

@@ -51,7 +51,8 @@ impl Lanes {
         } else {
             Role::Jobs
         };
-        let work = if is_blocked { Work::Blocked(asked) } else { Work::Change(Change::Insert(asked)) };
+        let work =
+            if is_blocked { Work::Blocked(asked) } else { Work::Change(Change::Insert(asked)) };
         self.of(role).push(Turn::Write, units, work);
     }
 }

@@ -39,6 +39,7 @@ use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use crate::job::{Claim, ClaimedJob, Due, JobSpec};
 use crate::jobs::nudge::Nudge;
+use crate::jobs::pace::Pace;
 use crate::jobs::placement::{KnownHandlers, Placement, Refusal};
 use crate::limits::{
     DEQUE_CAPACITY_MAX, LIFELINES_MAX, OFFER_EXPIRY, RETAKE_RETRY, STEAL_BATCH_MAX,
@@ -127,8 +128,7 @@ pub struct Dispatcher {
     /// Kinds of job that executors cannot begin now: the store has them.
     held_up: HeldUp,
     low_water: usize,
-    /// Jobs that executors will run soon.
-    ahead: usize,
+    pace: Pace,
     armed: bool,
     closed: bool,
     /// Counts lost leases: a plan of an earlier one brings no claim.
@@ -176,7 +176,7 @@ impl Dispatcher {
             at_limit: Arc::default(),
             held_up: HeldUp::new(),
             low_water: 0,
-            ahead: 0,
+            pace: Pace::default(),
             armed: true,
             closed: false,
             epoch: 0,
@@ -197,9 +197,9 @@ impl Dispatcher {
         self.capacity.max()
     }
 
-    /// Jobs that executors will run soon, as they said last.
-    pub fn ahead(&self) -> usize {
-        self.ahead
+    /// Returns the pace that the executor last reported.
+    pub fn pace(&self) -> Pace {
+        self.pace
     }
 
     /// Jobs in the deque that a thief could get.
@@ -396,7 +396,7 @@ impl Dispatcher {
     /// Whether a job that is inserted now goes to an executor as soon as it is there. Then one commit does for its
     /// insert and its start. One with limits or terms is started when it is known to be in the store.
     fn may_start(&self, spec: &JobSpec) -> bool {
-        let has_its_turn = self.credits > 0 && self.begins_at_once();
+        let has_its_turn = self.credits_to_start() > 0 && self.begins_at_once();
         has_its_turn && spec.terms.may_start_at_once() && !self.deque.has_limits(spec)
     }
 
@@ -590,12 +590,17 @@ impl Dispatcher {
         let may_begin = self.begins_at_once() && !self.deque.has_any_limits();
         // One claim at a time has them: the next one would take half of what the first has left.
         let starts = match may_begin && !self.closed && self.reserved_starts == 0 {
-            true => self.credits.div_ceil(2).min(permits),
+            true => self.credits_to_start().div_ceil(2).min(permits),
             false => 0,
         };
         self.credits -= starts;
         self.reserved_starts += starts;
         starts
+    }
+
+    /// The credits that an insert or a claim may use to start jobs.
+    fn credits_to_start(&self) -> usize {
+        self.credits.saturating_sub(self.pace.spare_credits)
     }
 
     /// Whether a job that came now would begin before all others, given a credit.
@@ -610,15 +615,15 @@ impl Dispatcher {
 
     /// Jobs so short that the configured capacity is worked off before a claim could fill it again have more
     /// room: as many as will have run soon anyway.
-    fn set_ahead(&mut self, jobs: usize) {
-        self.ahead = jobs;
+    fn set_pace(&mut self, pace: Pace) {
+        self.pace = pace;
         if self.config.capacity > 0 {
-            self.capacity.set_max(self.config.capacity.max(jobs));
+            self.capacity.set_max(self.config.capacity.max(pace.capacity));
         }
     }
 
     fn is_low(&self) -> bool {
-        let trip = self.low_water.max(self.ahead / 4);
+        let trip = self.low_water.max(self.pace.low_water);
         let mark = self.config.steal_threshold.max(trip.min(self.capacity.max() / 2));
         !self.closed && self.deque.may_begin() <= mark
     }
@@ -803,7 +808,7 @@ impl Machine for Dispatcher {
                 self.ask_when_low();
             }
             Input::HeldUp(held_up) => self.hold_up(now, held_up),
-            Input::Ahead(jobs) => self.set_ahead(jobs),
+            Input::Pace(pace) => self.set_pace(pace),
             Input::Credit { more, left } => {
                 for job in left {
                     self.suspects.remove(&job.id);

@@ -11,6 +11,7 @@ mod capacity;
 mod dispatcher;
 #[cfg(test)]
 pub(crate) mod fixtures;
+mod insert_batch;
 mod insert_time;
 mod lifelines;
 mod nudges;
@@ -24,6 +25,7 @@ pub use capacity::Capacity;
 pub use dispatcher::{
     DequeConfig, DequeCounters, Dispatcher, Effect, Input, OfferPlan, Plan, Source,
 };
+pub use insert_batch::{InsertAnswer, InsertBatch, PendingInserts};
 pub use lifelines::{Lifelines, lifelines_of};
 pub use offers::{InTransit, Settled};
 pub use order::{Deque, Entry};

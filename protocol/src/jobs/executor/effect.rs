@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::fair::HeldUp;
 use crate::id::Generation;
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Recorded};
+use crate::store::StoreResult;
 
 /// The number of a job in one executor: in the order of arrival, never used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -88,6 +89,34 @@ pub enum Input {
     /// Begin nothing more: what has not begun is the store's again. Somebody waits until no job is here,
     /// in whatever stage.
     AwaitIdle,
+    /// The answer to [`Effect::RequestFlush`]: the batched requests and credits can be sent.
+    Flush,
+}
+
+impl Input {
+    /// Translates the store's response to an [`Effect::Start`] into one input per job.
+    pub fn of_starts(serials: &[Serial], answer: &StoreResult<Vec<bool>>) -> Vec<Self> {
+        let input = |(nth, &serial): (usize, &Serial)| match answer {
+            Ok(started) => Self::StartAnswered { serial, may_run: started.get(nth) == Some(&true) },
+            Err(error) if error.is_retryable() => Self::StartFailed { serial },
+            Err(_) => Self::StartAnswered { serial, may_run: false },
+        };
+        serials.iter().enumerate().map(input).collect()
+    }
+
+    /// Translates the store's response to an [`Effect::Finish`] into one input per job.
+    pub fn of_ends(serials: &[Serial], answer: &StoreResult<Vec<bool>>) -> Vec<Self> {
+        let input = |(nth, &serial): (usize, &Serial)| {
+            let outcome = match answer {
+                Ok(recorded) if recorded.get(nth) == Some(&true) => FinishOutcome::Recorded,
+                Ok(_) => FinishOutcome::TooLate,
+                Err(error) if error.is_retryable() => FinishOutcome::NotYet,
+                Err(_) => FinishOutcome::Never,
+            };
+            Self::FinishAnswered { serial, outcome }
+        };
+        serials.iter().enumerate().map(input).collect()
+    }
 }
 
 /// What became of an attempt's end in the store.
@@ -106,14 +135,16 @@ pub enum FinishOutcome {
 /// What an executor asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Turn the claim into a run in the store; [`Input::StartAnswered`] is the answer, or [`Input::StartFailed`].
+    /// Send [`Input::Flush`] once the inputs that have already arrived are handled.
+    RequestFlush,
+    /// Mark these jobs as started in the store. [`Input::of_starts`] translates the response.
     Start {
-        /// Which job.
-        serial: Serial,
-        /// The generation that holds the claim.
+        /// The jobs, in the order of their claims.
+        serials: Vec<Serial>,
+        /// The generation that holds the claims.
         generation: Generation,
-        /// The claim.
-        claim: Claim,
+        /// The claims.
+        claims: Vec<Claim>,
     },
     /// Begin the job's handler, and poll it while the generation's lease holds;
     /// [`Input::Returned`] or [`Input::LeaseRanOut`] is the answer.
@@ -147,14 +178,12 @@ pub enum Effect {
         /// Which job.
         serial: Serial,
     },
-    /// Record the end of an attempt; [`Input::FinishAnswered`] is the answer.
+    /// Record these completions in the store. [`Input::of_ends`] translates the response.
     Finish {
-        /// Which job.
-        serial: Serial,
-        /// The claim that it ran by.
-        claim: Claim,
-        /// What becomes of the job.
-        disposition: Disposition,
+        /// The jobs, in the order of their completions.
+        serials: Vec<Serial>,
+        /// The claim that each job ran under, and what happens to the job.
+        ended: Vec<(Claim, Disposition)>,
     },
     /// Take back the start of a job that was never begun; [`Input::Unstarted`] is the answer.
     Unstart {

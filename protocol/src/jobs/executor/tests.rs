@@ -27,8 +27,30 @@ pub(super) fn opened(slots: usize) -> Executor {
     executor
 }
 
+/// Ends the turn, at a time when no delayed completion is due, and returns its effects.
 pub(super) fn effects(executor: &mut Executor) -> Vec<Effect> {
-    std::iter::from_fn(|| executor.poll_effect()).collect()
+    effects_at(executor, at_ms(0))
+}
+
+fn effects_at(executor: &mut Executor, now: Instant) -> Vec<Effect> {
+    let mut effects = Vec::new();
+    while let Some(effect) = executor.poll_effect() {
+        match effect {
+            Effect::RequestFlush => executor.handle(now, Input::Flush),
+            effect => effects.push(effect),
+        }
+    }
+    executor.take_left();
+    effects
+}
+
+/// Handles each input in a turn of its own, and returns all effects.
+fn turns<const N: usize>(executor: &mut Executor, inputs: [(u64, Input); N]) -> Vec<Effect> {
+    let turn = |(ms, input)| {
+        executor.handle(at_ms(ms), input);
+        effects(executor)
+    };
+    inputs.into_iter().flat_map(turn).collect()
 }
 
 pub(super) fn job(n: u64) -> ClaimedJob {
@@ -67,7 +89,12 @@ pub(super) fn may_run(n: u64) -> Input {
 }
 
 fn start(n: u64) -> Effect {
-    Effect::Start { serial: Serial(n), generation: NOW, claim: claim(n) }
+    starts(n..n + 1)
+}
+
+fn starts(jobs: std::ops::Range<u64>) -> Effect {
+    let (serials, claims) = jobs.map(|n| (Serial(n), claim(n))).unzip();
+    Effect::Start { serials, generation: NOW, claims }
 }
 
 /// Jobs of the common kind cannot begin, or can again.
@@ -85,7 +112,18 @@ pub(super) fn returned(n: u64) -> Input {
 }
 
 fn finish(n: u64, disposition: Disposition) -> Effect {
-    Effect::Finish { serial: Serial(n), claim: claim(n), disposition }
+    finishes(n..n + 1, &disposition)
+}
+
+fn finishes(jobs: std::ops::Range<u64>, disposition: &Disposition) -> Effect {
+    let end = |n| (Serial(n), (claim(n), disposition.clone()));
+    let (serials, ended) = jobs.map(end).unzip();
+    Effect::Finish { serials, ended }
+}
+
+/// The last effect of the turn, which is its batch of completions if it has one.
+fn last_effect(executor: &mut Executor) -> Effect {
+    effects(executor).pop().unwrap()
 }
 
 fn succeeded() -> Disposition {
@@ -113,7 +151,7 @@ fn a_job_passes_its_stages_and_its_slot_is_free_before_its_end_is_recorded() {
     assert_eq!(effects(&mut executor), [Effect::Credit(1)], "the slot");
     executor.handle(at_ms(0), run(job(0)));
     executor.handle(at_ms(0), run(job(1)));
-    assert_eq!(effects(&mut executor), [start(0), start(1)]);
+    assert_eq!(effects(&mut executor), [starts(0..2)]);
     assert_eq!(executor.in_hand(), 2);
     executor.handle(at_ms(1), may_run(0));
     executor.handle(at_ms(1), may_run(1));
@@ -121,7 +159,7 @@ fn a_job_passes_its_stages_and_its_slot_is_free_before_its_end_is_recorded() {
     executor.handle(at_ms(9), returned(0));
     assert_eq!(
         effects(&mut executor),
-        [finish(0, succeeded()), Effect::Credit(3), begin(1)],
+        [begin(1), Effect::Credit(3), finish(0, succeeded())],
         "the next begins at once"
     );
     assert_eq!((executor.in_hand(), executor.service_us()), (1, 8_000));
@@ -161,7 +199,7 @@ fn an_end_becomes_what_the_policy_of_its_handler_says() {
     executor.handle(at_ms(0), Input::Returned { serial: Serial(0), end: failed("io") });
     let delay = spread(Duration::from_millis(8), &id(0), 1);
     let retry = Disposition::RetryAfter { delay, error: "io".into() };
-    assert_eq!(effects(&mut executor), [finish(0, retry), Effect::Credit(3)]);
+    assert_eq!(effects(&mut executor), [Effect::Credit(3), finish(0, retry)]);
     executor.handle(at_ms(0), finished(0, FinishOutcome::Recorded));
     let ended = |n, attempt, recorded: Option<Recorded>, error: &str| Effect::Ended {
         failed: true,
@@ -177,6 +215,7 @@ fn an_end_becomes_what_the_policy_of_its_handler_says() {
     executor.handle(at_ms(0), run(ClaimedJob { attempt: 2, ..job(1) }));
     executor.handle(at_ms(0), may_run(1));
     executor.handle(at_ms(0), Input::Returned { serial: Serial(1), end: failed("io") });
+    effects(&mut executor);
     executor.handle(at_ms(0), finished(1, FinishOutcome::Recorded));
     let error = "io (attempt 2 of 2)";
     let dead = Recorded::Dead { error: error.into(), attempts: 2 };
@@ -200,9 +239,10 @@ fn a_backoff_of_the_job_stands_in_place_of_its_handlers() {
         let end = AttemptEnd::Retry { error: "io".into(), after: None };
         executor.handle(at_ms(0), Input::Returned { serial: Serial(serial), end });
         let seen = effects(&mut executor).into_iter().find_map(|effect| match effect {
-            Effect::Finish { disposition: Disposition::RetryAfter { delay, .. }, .. } => {
-                Some(delay)
-            }
+            Effect::Finish { ended, .. } => match ended[0].1 {
+                Disposition::RetryAfter { delay, .. } => Some(delay),
+                _ => None,
+            },
             _ => None,
         });
         assert_eq!(seen, Some(spread(Duration::from_millis(delay_ms), &id(1), n)));
@@ -220,7 +260,7 @@ fn a_job_whose_lease_ran_out_is_given_up_and_its_attempt_does_not_count() {
     executor.handle(at_ms(0), Input::LeaseRanOut { serial: Serial(0) });
     let error = "aborted because its node's lease expired".into();
     let again = Disposition::GivenUp { delay: Duration::from_secs(1), error };
-    assert_eq!(effects(&mut executor), [finish(0, again), Effect::Credit(3)]);
+    assert_eq!(effects(&mut executor), [Effect::Credit(3), finish(0, again)]);
 }
 
 #[test]
@@ -237,7 +277,7 @@ fn what_was_snoozed_goes_on_later_unless_it_runs_at_most_once() {
         effects(&mut executor);
         let end = AttemptEnd::Snoozed { reason: reason.clone(), delay };
         executor.handle(at_ms(0), Input::Returned { serial: Serial(0), end });
-        assert_eq!(effects(&mut executor)[0], finish(0, expected));
+        assert_eq!(last_effect(&mut executor), finish(0, expected));
     }
 }
 
@@ -284,11 +324,9 @@ fn a_start_that_the_store_did_not_take_is_asked_for_again() {
     assert_eq!(effects(&mut executor), [unstart, Effect::Credit(1)]);
 
     let mut executor = opened(1);
-    executor.handle(at_ms(0), run(job(0)));
-    executor.handle(at_ms(1), Input::AwaitIdle);
-    executor.handle(at_ms(2), failed());
+    let found = turns(&mut executor, [(0, run(job(0))), (1, Input::AwaitIdle), (2, failed())]);
     let idle = [start(0), Effect::Idle, Effect::Credit(1)];
-    assert_eq!(effects(&mut executor), idle, "the claim ends with the lease");
+    assert_eq!(found, idle, "the claim ends with the lease");
 }
 
 #[test]
@@ -311,6 +349,7 @@ fn what_was_started_ahead_of_jobs_that_turn_out_long_is_given_back() {
     for n in 1..=3 {
         executor.handle(at_ms(2), run(job(n)));
     }
+    effects(&mut executor);
     for n in 1..=3 {
         executor.handle(at_ms(2 + n), may_run(n));
     }
@@ -371,9 +410,11 @@ fn cancelling_drops_every_handler_and_keeps_the_ends_that_are_being_recorded() {
     for late in [may_run(3), returned(1), Input::LeaseRanOut { serial: Serial(2) }] {
         executor.handle(at_ms(9), late);
     }
-    executor.handle(at_ms(9), run(job(5)));
-    executor.handle(at_ms(9), may_run(5));
-    assert_eq!(effects(&mut executor), [start(5), begin(5)], "every slot is free again");
+    assert_eq!(
+        turns(&mut executor, [(9, run(job(5))), (9, may_run(5))]),
+        [start(5), begin(5)],
+        "every slot is free again"
+    );
     executor.handle(at_ms(9), Input::CancelAll);
     effects(&mut executor);
     executor.handle(at_ms(9), Input::AwaitIdle);
@@ -422,9 +463,10 @@ fn without_slots_no_job_is_asked_for() {
 fn crowded(executor: &mut Executor) -> (usize, usize) {
     let own = executor.shards.of(&spec(0).tenant)[0];
     for n in 0..3 {
-        executor.handle(at_ms(0), run(job(n)));
-        executor.handle(at_ms(0), may_run(n));
-        assert_eq!(effects(executor), [start(n), begin_on(own, n)]);
+        assert_eq!(
+            turns(executor, [(0, run(job(n))), (0, may_run(n))]),
+            [start(n), begin_on(own, n)]
+        );
     }
     (own, 1 - own)
 }
@@ -448,9 +490,8 @@ fn who_stands_still_behind_a_blocking_handler_makes_room_for_others() {
     executor.handle(at_ms(51), Input::Recalled { serial: Serial(1) });
     let unstart = Effect::Unstart { serial: Serial(1), generation: NOW, claim: job(1).claim() };
     assert_eq!(effects(&mut executor), [unstart, Effect::Credit(0)]);
-    executor.handle(at_ms(51), unstarted(1));
-    executor.handle(at_ms(51), run(of_other(3)));
-    executor.handle(at_ms(51), may_run(3));
+    let found =
+        turns(&mut executor, [(51, unstarted(1)), (51, run(of_other(3))), (51, may_run(3))]);
     let begun = Effect::Begin {
         serial: Serial(3),
         job: Arc::new(of_other(3)),
@@ -459,7 +500,7 @@ fn who_stands_still_behind_a_blocking_handler_makes_room_for_others() {
         stolen: false,
         shard: other,
     };
-    assert_eq!(effects(&mut executor)[2..], [begun]);
+    assert_eq!(found[2..], [begun]);
     // The shard turns, and all three slots are taken.
     executor.handle(at_ms(60), Input::Unblocked { shard: own });
     executor.handle(at_ms(60), run(job(4)));
@@ -480,11 +521,8 @@ fn a_blocking_handler_keeps_its_slot() {
     let mut executor = sharded(1, 2);
     effects(&mut executor);
     let own = executor.shards.of(&spec(0).tenant)[0];
-    for n in 0..2 {
-        executor.handle(at_ms(0), run(job(n)));
-        executor.handle(at_ms(0), may_run(n));
-    }
-    assert_eq!(effects(&mut executor), [start(0), begin_on(own, 0), start(1)]);
+    let inputs = [run(job(0)), may_run(0), run(job(1)), may_run(1)].map(|input| (0, input));
+    assert_eq!(turns(&mut executor, inputs), [start(0), begin_on(own, 0), start(1)]);
     executor.handle(at_ms(50), Input::Blocked { shard: own, serial: Serial(0) });
     assert_eq!(effects(&mut executor), [held_up(true)], "one runs at once");
     executor.handle(at_ms(90), returned(0));
@@ -500,17 +538,19 @@ fn a_kind_that_blocks_does_not_hold_the_credits_of_others() {
     let mut executor = sharded(2, 2);
     effects(&mut executor);
     let own = executor.shards.of(&spec(0).tenant)[0];
-    executor.handle(at_ms(0), run(job(0)));
-    executor.handle(at_ms(0), may_run(0));
-    executor.handle(at_ms(50), Input::Blocked { shard: own, serial: Serial(0) });
-    // One more of its kind was on its way, takes the last credit, and cannot begin.
-    executor.handle(at_ms(51), run(job(1)));
-    executor.handle(at_ms(51), may_run(1));
-    assert_eq!(effects(&mut executor), [start(0), begin_on(own, 0), held_up(true), start(1)]);
+    let inputs = [
+        (0, run(job(0))),
+        (0, may_run(0)),
+        (50, Input::Blocked { shard: own, serial: Serial(0) }),
+        // One more of its kind was on its way, takes the last credit, and cannot begin.
+        (51, run(job(1))),
+        (51, may_run(1)),
+    ];
+    assert_eq!(turns(&mut executor, inputs), [start(0), begin_on(own, 0), held_up(true), start(1)]);
     executor.handle(at_ms(75), Input::Blocked { shard: own, serial: Serial(0) });
     let unstart = Effect::Unstart { serial: Serial(1), generation: NOW, claim: job(1).claim() };
-    assert_eq!(effects(&mut executor), [unstart.clone(), Effect::Credit(1)]);
     assert_eq!(executor.take_left().len(), 1);
+    assert_eq!(effects(&mut executor), [unstart.clone(), Effect::Credit(1)]);
     // A store that gave no answer is asked again: nobody else would find the job.
     executor.handle(at_ms(75), Input::Unstarted { serial: Serial(1), is_done: false });
     executor.handle_timeout(at_ms(75) + RECORD_AGAIN);
@@ -534,9 +574,9 @@ fn a_handler_whose_job_is_cancelled_is_told_once_and_only_its_result_counts() {
     }
     let end = AttemptEnd::Retry { error: "told to leave off".into(), after: None };
     executor.handle(at_ms(3), Input::Returned { serial: Serial(0), end });
-    assert_eq!(effects(&mut executor)[0], finish(0, Disposition::Cancelled));
+    assert_eq!(last_effect(&mut executor), finish(0, Disposition::Cancelled));
     executor.handle(at_ms(3), returned(1));
-    assert_eq!(effects(&mut executor)[0], finish(1, succeeded()));
+    assert_eq!(last_effect(&mut executor), finish(1, succeeded()));
 }
 
 #[test]
@@ -558,12 +598,12 @@ fn a_job_that_is_cancelled_before_it_begins_never_does() {
     let mut executor = opened(1);
     started(&mut executor, 2);
     executor.handle(at_ms(1), cancel(1));
-    assert_eq!(effects(&mut executor)[0], finish(1, Disposition::Cancelled));
+    assert_eq!(last_effect(&mut executor), finish(1, Disposition::Cancelled));
     executor.handle(at_ms(1), run(job(2)));
     executor.handle(at_ms(1), cancel(2));
     assert_eq!(effects(&mut executor), [start(2)], "the store is still to answer");
     executor.handle(at_ms(2), may_run(2));
-    assert_eq!(effects(&mut executor)[0], finish(2, Disposition::Cancelled));
+    assert_eq!(last_effect(&mut executor), finish(2, Disposition::Cancelled));
     executor.handle(at_ms(3), finished(2, FinishOutcome::Recorded));
     let [Effect::Ended { recorded: Some(Recorded::Cancelled), again_in: None, .. }] =
         &effects(&mut executor)[..]
@@ -589,9 +629,115 @@ fn a_job_that_comes_started_begins_at_once_or_is_taken_back() {
     let taken_back = |n| Effect::Unstart { serial: Serial(n), generation: BEFORE, claim: claim(n) };
     let found = effects(&mut executor);
     assert!(found.contains(&taken_back(1)) && found.contains(&taken_back(2)), "{found:?}");
-    executor.handle(at_ms(1), returned(0));
+    turns(&mut executor, [(1, returned(0))]);
     executor.handle(at_ms(2), finished(0, FinishOutcome::Recorded));
     executor.handle(at_ms(2), unstarted(1));
     executor.handle(at_ms(2), unstarted(2));
     assert_eq!(effects(&mut executor).last(), Some(&Effect::Idle));
+}
+
+/// A job that has waited in the store for a second.
+fn overdue(job: ClaimedJob) -> Input {
+    run(ClaimedJob { due_for: Duration::from_secs(1), ..job })
+}
+
+/// An executor with 4 slots and jobs of 100 ms, at 100 ms. Jobs 1 to 4 are running, and 4 more
+/// credits are granted for the backlog.
+fn backlogged(first: ClaimedJob) -> Executor {
+    let mut executor = opened(4);
+    started(&mut executor, 1);
+    executor.handle(at_ms(100), returned(0));
+    executor.handle(at_ms(100), finished(0, FinishOutcome::Recorded));
+    effects(&mut executor);
+    for job in [first, job(2), job(3), job(4)] {
+        executor.handle(at_ms(100), overdue(job));
+    }
+    assert_eq!(effects(&mut executor), [Effect::Credit(4), starts(1..5)]);
+    (1..5).for_each(|n| executor.handle(at_ms(100), may_run(n)));
+    effects(&mut executor);
+    executor
+}
+
+/// The same, with jobs 5 to 8 started ahead.
+fn batching(first: ClaimedJob) -> Executor {
+    let mut executor = backlogged(first);
+    (5..9).for_each(|n| executor.handle(at_ms(100), overdue(job(n))));
+    effects(&mut executor);
+    (5..9).for_each(|n| executor.handle(at_ms(100), may_run(n)));
+    executor
+}
+
+/// The credits and store requests of the turn that ends at `ms`.
+fn sent(executor: &mut Executor, ms: u64) -> Vec<Effect> {
+    let mut effects = effects_at(executor, at_ms(ms));
+    effects.retain(|effect| !matches!(effect, Effect::Begin { .. } | Effect::Credit(0)));
+    effects
+}
+
+#[test]
+fn completions_under_a_backlog_leave_with_the_next_batch_of_starts() {
+    let mut executor = batching(job(1));
+    for (n, credits) in [(1, None), (2, None), (3, Some(Effect::Credit(3)))] {
+        executor.handle(at_ms(200), returned(n));
+        assert_eq!(sent(&mut executor, 200), Vec::from_iter(credits));
+    }
+    (9..12).for_each(|n| executor.handle(at_ms(200), overdue(job(n))));
+    assert_eq!(sent(&mut executor, 200), [starts(9..12), finishes(1..4, &succeeded())]);
+}
+
+#[test]
+fn a_completion_waits_for_one_job_duration_at_most() {
+    let mut executor = batching(job(1));
+    executor.handle(at_ms(200), returned(1));
+    assert_eq!(sent(&mut executor, 200), []);
+    for (ms, effect) in [(295, Effect::Credit(1)), (300, finish(1, succeeded()))] {
+        assert_eq!(executor.poll_timeout(), Some(at_ms(ms)));
+        executor.handle_timeout(at_ms(ms));
+        assert_eq!(sent(&mut executor, ms), [effect]);
+    }
+}
+
+#[test]
+fn a_drain_or_a_suspect_ends_the_wait_of_completions() {
+    for input in [Input::AwaitIdle, run(ClaimedJob { is_suspect: true, ..job(9) })] {
+        let mut executor = batching(job(1));
+        executor.handle(at_ms(200), returned(1));
+        assert_eq!(sent(&mut executor, 200), []);
+        executor.handle(at_ms(201), input);
+        assert_eq!(last_effect(&mut executor), finish(1, succeeded()));
+    }
+}
+
+#[test]
+fn completions_of_last_attempts_and_of_jobs_with_keys_are_not_delayed() {
+    let with = |terms| claimed(JobSpec { terms, max_attempts: 2, ..spec(1) }, 1);
+    for first in [
+        ClaimedJob { attempt: 2, ..job(1) },
+        with(Terms { at_most_once: true, ..Terms::default() }),
+        with(Terms { serial: Some("key".into()), ..Terms::default() }),
+        with(Terms { unique: Some("key".into()), ..Terms::default() }),
+    ] {
+        let mut executor = batching(first);
+        executor.handle(at_ms(200), returned(1));
+        assert_eq!(sent(&mut executor, 200), [finish(1, succeeded())]);
+    }
+}
+
+#[test]
+fn a_last_attempt_is_not_started_to_fill_a_batch() {
+    let deferred = || {
+        let mut executor = backlogged(job(1));
+        executor.handle(at_ms(100), overdue(ClaimedJob { attempt: 2, ..job(5) }));
+        assert_eq!(sent(&mut executor, 100), []);
+        executor
+    };
+    let mut executor = deferred();
+    executor.handle(at_ms(200), returned(1));
+    assert_eq!(sent(&mut executor, 200), [start(5), finish(1, succeeded())]);
+
+    let mut executor = deferred();
+    assert_eq!(executor.poll_timeout(), Some(at_ms(400)));
+    executor.handle_timeout(at_ms(400));
+    let release = Effect::Release { claim: claim(5), generation: NOW };
+    assert_eq!(sent(&mut executor, 400), [release, Effect::GivenBack { priority: 0 }]);
 }

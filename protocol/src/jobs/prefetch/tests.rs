@@ -132,6 +132,24 @@ fn drains_the_store_and_gives_the_rest_to_the_thief() {
 }
 
 #[test]
+fn claims_are_sized_by_throughput_between_a_full_claim_and_a_short_one() {
+    let mut prefetcher = prefetcher();
+    know_peers(&mut prefetcher, 15);
+    prefetcher.handle(at(0), Input::Pace(Pace { claim: 20, ..Pace::default() }));
+    let mut sizes = |now, permits, answers: &[usize]| {
+        prefetcher.idle(at(now), permits, 0);
+        answers.iter().for_each(|got| claimed(&mut prefetcher, at(now), Ok(*got)));
+        let mut effects = effects(&mut prefetcher);
+        effects.retain(|effect| matches!(effect, Effect::Claim { .. } | Effect::Release { .. }));
+        effects
+    };
+    assert_eq!(sizes(0, 32, &[1, 20]), [claim(1), claim(20), Effect::Release { permits: 11 }]);
+    assert_eq!(sizes(1, 12, &[12]), [claim(12)], "the permits bound it");
+    assert_eq!(sizes(2, 32, &[19]), [claim(20)]);
+    assert_eq!(sizes(2_000, 32, &[0]), [claim(1)]);
+}
+
+#[test]
 fn permits_that_were_used_leave_nothing_to_wait_for() {
     let mut prefetcher = prefetcher();
     prefetcher.idle(at(0), 4, 0);

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::sim::jobs::Call;
 use crate::sim::store::{Applied, Change};
 use crate::sim::world::Invariant;
 use crate::sim::world::World;
@@ -25,11 +24,9 @@ impl Invariant for ExpiredJobs {
 
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
         let now = world.store_time();
-        if let Call::Insert(plan, _) = &applied.call
-            && let Some(expires) = plan.spec.terms.expires
-            && applied.changes.iter().any(|change| change.before.is_none())
-        {
-            self.unstarted.insert(plan.spec.id, now.expiry(expires));
+        for spec in applied.inserted() {
+            let Some(expires) = spec.terms.expires else { continue };
+            self.unstarted.insert(spec.id, now.expiry(expires));
         }
         for Change { job, after, .. } in &applied.changes {
             let is_started = after.as_ref().is_some_and(|after| after.state == JobState::Running);

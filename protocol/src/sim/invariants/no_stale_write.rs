@@ -47,21 +47,21 @@ impl Invariant for NoStaleWrite {
 }
 
 fn is_insert(applied: &Applied, job: &JobId, after: &Standing) -> bool {
-    let Call::Insert(plan, request) = &applied.call else { return false };
+    let Call::Insert(_, request) = &applied.call else { return false };
+    let Some(new) = request.jobs.iter().find(|new| new.spec.id == *job) else { return false };
     // What it depends on may have failed before.
     let has_failed = after.state == JobState::Cancelled
-        && plan.spec.terms.prerequisites().iter().any(|other| other.must_succeed);
+        && new.spec.terms.prerequisites().iter().any(|other| other.must_succeed);
     let unclaimed = matches!(after.state, JobState::Scheduled | JobState::Queued) || has_failed;
-    let is_started = plan.start && after.state == JobState::Running;
-    plan.spec.id == *job
-        && if unclaimed {
-            after.token.0 == 0
-        } else {
-            (after.state == JobState::Claimed || is_started)
-                && after.token.0 == 1
-                && after.owner.as_ref() == Some(&request.owner.node)
-                && is_live(&applied.leases, &request.owner)
-        }
+    let is_started = new.start && after.state == JobState::Running;
+    if unclaimed {
+        after.token.0 == 0
+    } else {
+        (after.state == JobState::Claimed || is_started)
+            && after.token.0 == 1
+            && after.owner.as_ref() == Some(&request.owner.node)
+            && is_live(&applied.leases, &request.owner)
+    }
 }
 
 /// Whether the job ends where another one fails.

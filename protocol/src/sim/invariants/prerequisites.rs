@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use crate::id::JobId;
 use crate::job::{JobState, Prerequisite};
-use crate::sim::jobs::Call;
 use crate::sim::store::Applied;
 use crate::sim::world::Invariant;
 use crate::sim::world::World;
@@ -45,14 +44,12 @@ impl Invariant for Prerequisites {
     }
 
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
-        if let Call::Insert(plan, _) = &applied.call
-            && applied.changes.iter().any(|change| change.before.is_none())
-        {
+        for spec in applied.inserted() {
             // One that is not there has ended, and what depends on it must not begin.
             let is_there =
                 |it: &Prerequisite| world.standing_of(&it.job).is_some() || it.must_succeed;
-            let awaited = plan.spec.terms.prerequisites().iter().copied().filter(is_there);
-            self.awaited.insert(plan.spec.id, awaited.collect());
+            let awaited = spec.terms.prerequisites().iter().copied().filter(is_there);
+            self.awaited.insert(spec.id, awaited.collect());
         }
         // Ends first: one claim may expire a job and start what waited for it, and its changes have no order.
         let states =

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use crate::id::{JobId, Tenant};
 use crate::job::JobState;
-use crate::sim::jobs::Call;
 use crate::sim::store::Applied;
 use crate::sim::world::Invariant;
 use crate::sim::world::World;
@@ -23,12 +22,10 @@ impl Invariant for SerialJobs {
     }
 
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
-        if let Call::Insert(plan, _) = &applied.call
-            && let Some(key) = &plan.spec.terms.serial
-            && applied.changes.iter().any(|change| change.before.is_none())
-        {
-            let key = (plan.spec.tenant.clone(), key.clone());
-            self.jobs.entry(key).or_default().push(plan.spec.id);
+        for spec in applied.inserted() {
+            let Some(key) = &spec.terms.serial else { continue };
+            let key = (spec.tenant.clone(), key.clone());
+            self.jobs.entry(key).or_default().push(spec.id);
         }
         for change in &applied.changes {
             let starts = |of: &crate::store::Standing| of.state == JobState::Running;

@@ -24,7 +24,7 @@ use crate::sim::network::Faults;
 use crate::sim::state::Order;
 use crate::sim::store::{Applied, Change};
 use crate::sim::world::{Invariant, Step, World};
-use crate::store::{Insert, LeaseRow, Leases, Standing};
+use crate::store::{LeaseRow, Leases, Standing};
 use crate::time::Instant;
 
 fn world() -> World {
@@ -174,9 +174,12 @@ fn inserted(world: &mut World, spec: JobSpec) -> Applied {
     let spec = JobSpec { handler: Kind::Common.handler(), ..spec };
     let jobs = world.hosts[0].machines.as_mut().unwrap().jobs.as_mut().unwrap();
     let plans = jobs.dispatcher.enqueue(Instant::ZERO, 0, [spec].into_iter()).unwrap();
-    let insert = Insert { owner: owner("a"), jobs: vec![] };
+    let mut pending = crate::jobs::deque::PendingInserts::default();
+    pending.push(plans, job);
+    let mut batch = pending.take().remove(0);
+    let insert = batch.request(owner("a"));
     let new = Change { job, ..change(None, held(JobState::Scheduled, "a", 0)) };
-    Applied { call: Call::Insert(plans[0].clone(), insert), ..applied(&[], vec![new]) }
+    Applied { call: Call::Insert(batch, insert), ..applied(&[], vec![new]) }
 }
 
 #[test]

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::id::{HandlerName, JobId, Tenant};
-use crate::sim::jobs::Call;
 use crate::sim::store::Applied;
 use crate::sim::world::Invariant;
 use crate::sim::world::World;
@@ -21,15 +20,13 @@ impl Invariant for UniqueJobs {
     }
 
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
-        if let Call::Insert(plan, _) = &applied.call
-            && let Some(key) = &plan.spec.terms.unique
-            && applied.changes.iter().any(|change| change.before.is_none())
-        {
+        for spec in applied.inserted() {
+            let Some(key) = &spec.terms.unique else { continue };
             let is_live = |job: &JobId| {
                 world.standing_of(job).is_some_and(|standing| !standing.state.is_final())
             };
-            let (job, handler) = (plan.spec.id, plan.spec.handler.clone());
-            let key = (handler, plan.spec.tenant.clone(), key.clone());
+            let (job, handler) = (spec.id, spec.handler.clone());
+            let key = (handler, spec.tenant.clone(), key.clone());
             if let Some(other) = self.newest.insert(key, job).filter(is_live) {
                 return Err(format!("{job} is inserted, and {other} has its unique key"));
             }

@@ -2,13 +2,14 @@
 
 use super::{Call, Jobs, Message, Output, Part, Refused, Surrender};
 use super::{ToDeque, ToPrefetcher, ToStealer};
+use crate::id::JobId;
 use crate::job::JobSpec;
-use crate::jobs::deque::{Effect, Input, Plan, Source};
+use crate::jobs::deque::{Effect, Input, InsertAnswer, InsertBatch, Source};
 use crate::jobs::{executor, lease, prefetch};
 use crate::load::LoadReport;
 use crate::machine::Machine;
 use crate::membership::Change;
-use crate::store::{HandlersOf, Insert, Inserted, NewJob, Release, Retake, StoreResult, Unserved};
+use crate::store::{HandlersOf, Inserted, Release, Retake, StoreResult, Unserved};
 use crate::time::Instant;
 use crate::wire::datagram::{Body, Sender};
 use crate::wire::stream::{Offer, StealFrame};
@@ -17,7 +18,8 @@ impl Jobs {
     pub(super) fn handle_deque(&mut self, now: Instant, message: ToDeque) {
         match message {
             ToDeque::Enqueue(spec) => self.enqueue(now, spec),
-            ToDeque::Inserted(plan, answer) => self.inserted(now, plan, answer),
+            ToDeque::FlushInserts => self.flush_inserts(),
+            ToDeque::Inserted(batch, answer) => self.inserted(now, batch, answer),
             ToDeque::Input(input) => {
                 if let Input::PushSorted { jobs, source: Source::Readopted } = &input {
                     self.readopted += jobs.len() as u64;
@@ -84,17 +86,17 @@ impl Jobs {
     }
 
     pub(super) fn carry_deque(&mut self, now: Instant) {
+        let mut runs = Vec::new();
         while let Some(effect) = self.dispatcher.poll_effect() {
             match effect {
                 Effect::Run { entry, waited } => {
                     let (job, stolen) = (entry.job, entry.stolen);
                     let generation = self.lease.generation;
-                    let run = executor::Input::Run { job, generation, waited, stolen };
-                    self.post(Part::Deque, Message::Executor(run));
+                    runs.push(executor::Input::Run { job, generation, waited, stolen });
                 }
                 Effect::Idle { permits, starts } => {
-                    let ahead = prefetch::Input::Ahead(self.dispatcher.ahead());
-                    self.post(Part::Deque, Message::Prefetcher(ToPrefetcher::Input(ahead)));
+                    let pace = prefetch::Input::Pace(self.dispatcher.pace());
+                    self.post(Part::Deque, Message::Prefetcher(ToPrefetcher::Input(pace)));
                     let idle = ToPrefetcher::Input(prefetch::Input::Idle { permits, starts });
                     self.post(Part::Deque, Message::Prefetcher(idle));
                 }
@@ -120,13 +122,19 @@ impl Jobs {
                 Effect::ReadHandlers(digest) => {
                     self.ask(Call::HandlersOf(HandlersOf { digest }));
                 }
-                Effect::ReadUnserved { by } => self.ask(Call::Unserved(Unserved { by })),
+                Effect::ReadUnserved { by } => {
+                    self.flush_inserts();
+                    self.ask(Call::Unserved(Unserved { by }));
+                }
                 Effect::Service(change) => self.service_changes.push((now, change)),
                 Effect::Release { claims } => {
                     let owner = self.owner();
                     self.ask(Call::Release(Release { owner, claims }));
                 }
             }
+        }
+        if !runs.is_empty() {
+            self.post(Part::Deque, Message::ExecutorBatch(runs));
         }
     }
 
@@ -136,24 +144,42 @@ impl Jobs {
             self.outputs.push_back(Output::Accepted(id, Err(Refused)));
             return;
         };
-        for mut plan in plans {
-            plan.generation = self.lease.generation;
-            let (spec, affinity) = (plan.spec.clone(), plan.affinity.clone());
-            let job = NewJob { spec, affinity, claim: plan.claim, start: plan.start };
-            let (owner, jobs) = (self.owner(), vec![job]);
-            self.ask(Call::Insert(plan, Insert { owner, jobs }));
+        if self.inserts.push(plans, id) {
+            self.post(Part::Deque, Message::Deque(ToDeque::FlushInserts));
         }
     }
 
-    fn inserted(&mut self, now: Instant, plan: Plan, answer: StoreResult<Vec<Inserted>>) {
-        let id = plan.spec.id;
-        let accepted = answer.as_deref().map_err(|_| Refused).map(|inserted| match inserted {
-            [Inserted::Another(holder)] => *holder,
-            _ => id,
-        });
-        self.outputs.push_back(Output::Accepted(id, accepted));
-        let outcomes = answer.ok();
-        self.dispatcher.handle(now, Input::Inserted { plans: vec![plan], outcomes });
+    fn flush_inserts(&mut self) {
+        let batches = self.inserts.take();
+        self.insert(batches);
+    }
+
+    fn insert(&mut self, batches: Vec<InsertBatch<JobId>>) {
+        for mut batch in batches {
+            let request = batch.request(self.owner());
+            self.ask(Call::Insert(batch, request));
+        }
+    }
+
+    fn inserted(
+        &mut self,
+        now: Instant,
+        batch: InsertBatch<JobId>,
+        answer: StoreResult<Vec<Inserted>>,
+    ) {
+        match batch.answered(answer) {
+            InsertAnswer::Retry(batches) => self.insert(batches),
+            InsertAnswer::Done { plans, outcomes, replies } => {
+                for (id, reply) in replies {
+                    let accepted = reply.as_deref().map_err(|_| Refused).map(|jobs| match jobs {
+                        [(_, Inserted::Another(holder))] => *holder,
+                        _ => id,
+                    });
+                    self.outputs.push_back(Output::Accepted(id, accepted));
+                }
+                self.dispatcher.handle(now, Input::Inserted { plans, outcomes });
+            }
+        }
     }
 
     fn surrender(&mut self, now: Instant, request: &Surrender) {

@@ -14,9 +14,12 @@ impl Jobs {
     pub(super) fn carry_executor(&mut self, now: Instant) {
         while let Some(effect) = self.executor.poll_effect() {
             match effect {
-                Effect::Start { serial, generation, claim } => {
+                Effect::RequestFlush => {
+                    self.post(Part::Executor, Message::Executor(executor::Input::Flush));
+                }
+                Effect::Start { serials, generation, claims } => {
                     let owner = self.owner_in(generation);
-                    self.ask(Call::Start(serial, Start { owner, claims: vec![claim] }));
+                    self.ask(Call::Start(serials, Start { owner, claims }));
                 }
                 Effect::Begin { serial, job, generation, waited: _, stolen: _, shard } => {
                     self.runner.begin(now, (shard, serial), job, generation);
@@ -30,9 +33,10 @@ impl Jobs {
                 }
                 Effect::Cancel { serial } => self.runner.cancel(now, serial),
                 Effect::Abort { serial } => self.runner.abort(serial),
-                Effect::Finish { serial, claim, disposition } => {
-                    let ended = vec![Ended { claim, disposition }];
-                    self.ask(Call::Finish(serial, Finish { ended }));
+                Effect::Finish { serials, ended } => {
+                    let end = |(claim, disposition)| Ended { claim, disposition };
+                    let ended = ended.into_iter().map(end).collect();
+                    self.ask(Call::Finish(serials, Finish { ended }));
                 }
                 Effect::Unstart { serial, generation, claim } => {
                     let (owner, claims) = (self.owner_in(generation), vec![claim]);
@@ -63,8 +67,8 @@ impl Jobs {
                     self.ask(Call::Release(Release { owner, claims }));
                 }
                 Effect::Credit(more) => {
-                    let ahead = deque::Input::Ahead(self.executor.ahead());
-                    self.post(Part::Executor, Message::Deque(ToDeque::Input(ahead)));
+                    let pace = deque::Input::Pace(self.executor.pace());
+                    self.post(Part::Executor, Message::Deque(ToDeque::Input(pace)));
                     let credit = deque::Input::Credit { more, left: self.executor.take_left() };
                     self.post(Part::Executor, Message::Deque(ToDeque::Input(credit)));
                 }

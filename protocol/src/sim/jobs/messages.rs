@@ -3,9 +3,9 @@
 //! A part corresponds to one production actor: its state machine and the code around it. Messages
 //! from one part to another are delayed but stay in order.
 
-use crate::id::{Generation, Owner};
+use crate::id::{Generation, JobId, Owner};
 use crate::job::{Claim, ClaimedJob, JobSpec};
-use crate::jobs::deque::Plan;
+use crate::jobs::deque::InsertBatch;
 use crate::jobs::executor::{self, Serial};
 use crate::jobs::nudge::Nudge;
 use crate::jobs::{deque, lease, outcomes, prefetch, steal};
@@ -49,6 +49,8 @@ pub enum Message {
     Stealer(ToStealer),
     /// To the executor.
     Executor(executor::Input),
+    /// Several inputs that reach the executor in one message.
+    ExecutorBatch(Vec<executor::Input>),
     /// To the keeper of leases.
     Leases(lease::Input),
     /// To the collector of outcomes.
@@ -62,7 +64,7 @@ impl Message {
             Self::Deque(_) => Part::Deque,
             Self::Prefetcher(_) => Part::Prefetcher,
             Self::Stealer(_) => Part::Stealer,
-            Self::Executor(_) => Part::Executor,
+            Self::Executor(_) | Self::ExecutorBatch(_) => Part::Executor,
             Self::Leases(_) => Part::Leases,
             Self::Outcomes(_) => Part::Outcomes,
         }
@@ -74,8 +76,10 @@ impl Message {
 pub enum ToDeque {
     /// Accept a job. Answered by [`Output::Accepted`](super::Output::Accepted).
     Enqueue(JobSpec),
-    /// What became of its insert.
-    Inserted(Plan, StoreResult<Vec<Inserted>>),
+    /// The turn has ended, so the accepted jobs are sent to the store.
+    FlushInserts,
+    /// The store's response to an insert.
+    Inserted(InsertBatch<JobId>, StoreResult<Vec<Inserted>>),
     /// An input of its machine.
     Input(deque::Input),
     /// Capacity permits are asked for, by the prefetcher or the stealer, for a job of this priority if
@@ -136,7 +140,7 @@ pub enum ToStealer {
 #[derive(Clone, Debug)]
 pub enum Call {
     /// By the deque.
-    Insert(Plan, Insert),
+    Insert(InsertBatch<JobId>, Insert),
     /// By the deque.
     Retake(u64, Retake),
     /// By the prefetcher.
@@ -148,9 +152,9 @@ pub enum Call {
     /// By the stealer, of a transfer from this victim.
     ReadBack(Owner, u64, ClaimsOf),
     /// By the executor.
-    Start(Serial, Start),
+    Start(Vec<Serial>, Start),
     /// By the executor.
-    Finish(Serial, Finish),
+    Finish(Vec<Serial>, Finish),
     /// By the executor.
     Unstart(Serial, Unstart),
     /// By nobody who awaits the answer.
@@ -204,16 +208,13 @@ impl Call {
 
     /// Whether the caller is built for an answer that says neither yes nor no.
     pub(crate) fn bears_doubt(&self) -> bool {
-        matches!(
-            self,
-            // Of what it has started an executor must know.
-            Self::Insert(Plan { start: false, .. }, _)
-                | Self::Claim(ClaimDue { start: 0, .. })
-                | Self::Transfer(..)
-                | Self::ReadBack(..)
-                | Self::Retake(..)
-                | Self::Readopt(_)
-        )
+        match self {
+            // The executor must know of every job that was started.
+            Self::Insert(_, insert) => insert.jobs.iter().all(|job| !job.start),
+            Self::Claim(claim) => claim.start == 0,
+            Self::Transfer(..) | Self::ReadBack(..) | Self::Retake(..) | Self::Readopt(_) => true,
+            _ => false,
+        }
     }
 }
 

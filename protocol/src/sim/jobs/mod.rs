@@ -26,7 +26,7 @@ use crate::handlers::HandlerSet;
 use crate::id::{Generation, HandlerName, JobId, NodeId, Owner};
 use crate::job::{JobSpec, RetryPolicy};
 use crate::jobs::deque::Input as ToDispatcher;
-use crate::jobs::deque::{DequeConfig, Dispatcher, ServiceChange};
+use crate::jobs::deque::{DequeConfig, Dispatcher, PendingInserts, ServiceChange};
 use crate::jobs::executor::{Executor, ExecutorConfig};
 use crate::jobs::lease::{self, LeaseConfig, LeaseHolder};
 use crate::jobs::outcomes::{Answer, Outcomes, WaiterId};
@@ -135,6 +135,7 @@ pub struct Jobs {
     /// The present members, this node among them, as the member table published them last.
     table: BTreeMap<NodeId, Member>,
     rate: RateLimit,
+    inserts: PendingInserts<JobId>,
     runner: runner::Runner,
     load: Load,
     readopted: u64,
@@ -216,6 +217,7 @@ impl Jobs {
             ring: HashRing::new(8),
             table: BTreeMap::new(),
             rate: RateLimit::new(config.steal_rate),
+            inserts: PendingInserts::default(),
             runner: runner::Runner::default(),
             load: Load::default(),
             readopted: 0,
@@ -241,6 +243,9 @@ impl Jobs {
                     let cancelled = lease::Input::HandlersCancelled;
                     self.post(Part::Executor, Message::Leases(cancelled));
                 }
+            }
+            Message::ExecutorBatch(inputs) => {
+                inputs.into_iter().for_each(|input| self.executor.handle(now, input));
             }
             Message::Leases(input) => self.leases.handle(now, input),
             Message::Outcomes(input) => self.outcomes.handle(now, input),

@@ -98,6 +98,12 @@ impl World {
         table.apply(StoreTime::at(ORIGIN_MS), &lookup).ok().and_then(|mut rows| rows.pop())
     }
 
+    /// Returns the store requests that were sent since the last call, each with its time and
+    /// sender. The first call starts the recording.
+    pub fn take_requests(&mut self) -> Vec<(Instant, HostIx, Call)> {
+        self.with_jobs_mut().requests.replace(Vec::new()).unwrap_or_default()
+    }
+
     /// The parts of steals that happened so far.
     pub fn steal_steps(&self) -> &[(Instant, HostIx, StealStep)] {
         &self.with_jobs().steal_steps
@@ -215,7 +221,11 @@ impl World {
             Call::Retake(..) => self.note_step(host, StealStep::RetakeSent),
             _ => {}
         }
-        let at = self.now() + self.store_way();
+        let now = self.now();
+        if let Some(requests) = &mut self.with_jobs_mut().requests {
+            requests.push((now, host, call.clone()));
+        }
+        let at = now + self.store_way();
         let at = in_order(&mut self.hosts[host].arrivals.to_store, call.part(), at);
         let (process, after) = (self.hosts[host].process, at.saturating_since(self.now()));
         self.schedule_jobs(after, JobsEvent::Store { host, process, call: Box::new(call) });

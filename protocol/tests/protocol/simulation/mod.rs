@@ -7,6 +7,7 @@ mod digests;
 mod jobs;
 mod jobs_common;
 mod lifeguard;
+mod load;
 mod membership;
 mod scenarios;
 mod steals;

@@ -85,7 +85,8 @@ impl<'a> Call<'a> {
         has_tidied: bool,
     ) -> Self {
         let (mut jobs, mut rows, mut claim) = (Vec::new(), Vec::new(), None);
-        let (mut rare, mut starts, mut ends) = (Rare::default(), Claims::default(), Ends::default());
+        let (mut rare, mut starts, mut ends) =
+            (Rare::default(), Claims::default(), Ends::default());
         let mut rounds = HashMap::<JobId, usize>::new();
         let mut take = |from: &'a Owner, claims: &[Claim], is_wanted: &dyn Fn(&JobId) -> bool| {
             rare.taken.extend(claims.iter().map(|Claim { job, token }| Taken {
@@ -121,8 +122,12 @@ impl<'a> Call<'a> {
                     let transfer = &asked.request;
                     take(&transfer.from, &transfer.claims, &|job| transfer.fetch.contains(job));
                 }
-                Change::Retake(asked) => take(&asked.request.owner, &asked.request.claims, &|_| false),
-                Change::Readopt(asked) => take(&asked.request.owner, &asked.request.claims, &|_| true),
+                Change::Retake(asked) => {
+                    take(&asked.request.owner, &asked.request.claims, &|_| false)
+                }
+                Change::Readopt(asked) => {
+                    take(&asked.request.owner, &asked.request.claims, &|_| true)
+                }
             }
         }
         rare.related = relate(&jobs, &mut rows);
@@ -131,7 +136,8 @@ impl<'a> Call<'a> {
         let claimed = claim.as_ref().map_or(0, |claim| claim.max);
         let stamps = database.stamps(jobs.len() + rare.taken.len() + starts.ids.len() + claimed);
         let state = database.state();
-        let doubts = state.doubts.iter().filter(|(node, _)| owner.is_some_and(|me| me.node == *node));
+        let doubts =
+            state.doubts.iter().filter(|(node, _)| owner.is_some_and(|me| me.node == *node));
         rare.undo = doubts.map(|(_, of)| Undo { first: *of.start(), last: *of.end() }).collect();
         if let Some(claim) = &mut claim {
             let is_in_window = state.listener.as_ref().is_some_and(Listener::is_in_window);

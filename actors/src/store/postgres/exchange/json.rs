@@ -136,12 +136,13 @@ pub(super) fn relate<'a>(jobs: &[&NewJob], rows: &mut [JobRow<'a>]) -> Vec<Relat
         return Vec::new();
     }
     // The server substitutes the holder of a unique key for a prerequisite that it does not insert.
-    let mut waits = waiting(jobs.iter().copied(), &vec![Inserted::Unclaimed; jobs.len()]).into_iter();
+    let mut waits =
+        waiting(jobs.iter().copied(), &vec![Inserted::Unclaimed; jobs.len()]).into_iter();
     let (mut related, mut positions) = (Vec::new(), HashMap::<JobId, usize>::new());
     for (at, job) in jobs.iter().enumerate() {
         let waits = if has_prerequisites(job) { waits.next() } else { None };
-        let (after, has_failed) =
-            waits.map_or((Vec::new(), false), |Waiting { after, has_failed, .. }| (after, has_failed));
+        let (after, has_failed) = waits
+            .map_or((Vec::new(), false), |Waiting { after, has_failed, .. }| (after, has_failed));
         let after = after.iter().map(|other| {
             let via = positions.get(&other.job).copied();
             if let Some(via) = via {

@@ -97,7 +97,8 @@ async fn send(
     let doubts = &mut session.database.state().doubts;
     if reply.is_ok() {
         doubts.retain(|(_, stamps)| !call.undone.contains(stamps.start()));
-    } else if let Some(owner) = call.owner.filter(|_| tries.is_in_doubt && !call.stamps.is_empty()) {
+    } else if let Some(owner) = call.owner.filter(|_| tries.is_in_doubt && !call.stamps.is_empty())
+    {
         tracing::warn!(
             runbook = "docs/RUNBOOK.md#claims-recovered",
             "the outcome of a commit is unknown; any jobs that it claimed or started will be \

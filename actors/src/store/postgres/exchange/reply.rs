@@ -67,7 +67,9 @@ impl Reply {
             let whole = Whole::new(record)?;
             match whole.job(owner.map(|owner| owner.generation)) {
                 Ok(job) => claimed.push(job),
-                Err(error) => unreadable.push((whole.id, format!("its row cannot be read: {error}"))),
+                Err(error) => {
+                    unreadable.push((whole.id, format!("its row cannot be read: {error}")))
+                }
             }
         }
         let mut taken = HashMap::new();
@@ -103,7 +105,8 @@ impl Reply {
     /// Answers the requests of the exchange. Returns the claim if it has to be repeated after `tidy`.
     pub(super) fn answer(mut self, changes: Vec<Change>, state: &mut State) -> Option<Change> {
         let (mut mark, mut again) = (None, None);
-        let mut note = |claim: Option<Claim>, reached| mark = claim.map(|it| (it, reached)).or(mark);
+        let mut note =
+            |claim: Option<Claim>, reached| mark = claim.map(|it| (it, reached)).or(mark);
         for change in changes {
             match change {
                 Change::Insert(asked) => {
@@ -114,7 +117,8 @@ impl Reply {
                         asked.answer(Err(lost));
                         continue;
                     }
-                    let is_new = |it: &Inserted| !matches!(it, Inserted::Duplicate | Inserted::Another(_));
+                    let is_new =
+                        |it: &Inserted| !matches!(it, Inserted::Duplicate | Inserted::Another(_));
                     let job = inserted.iter().position(is_new).map(|at| jobs[at].spec.id);
                     note(job.map(|job| Claim { job, token: FencingToken(0) }), Reached::Stored);
                     asked.answer(Ok(inserted));
@@ -159,7 +163,8 @@ impl Reply {
                     asked.answer(answer);
                 }
                 Change::Readopt(asked) => {
-                    let jobs = self.taken(&asked.request.claims).into_iter().filter_map(|it| it.job);
+                    let jobs =
+                        self.taken(&asked.request.claims).into_iter().filter_map(|it| it.job);
                     let answer = self.if_live(&asked.request.owner, jobs.collect());
                     asked.answer(answer);
                 }

@@ -12,6 +12,7 @@ use crate::jobs::deque::offers::offer_frame;
 use crate::jobs::deque::order::Entry;
 use crate::jobs::deque::unserved::ServiceChange;
 use crate::jobs::nudge::Nudge;
+use crate::jobs::pace::Pace;
 use crate::load::LoadReport;
 use crate::membership::hash_ring::HashRing;
 use crate::store::{Inserted, UnservedHandler};
@@ -139,8 +140,8 @@ pub enum Input {
         /// the thief has it. `None` when the store did not do it: it is tried again.
         held: Option<Vec<Claim>>,
     },
-    /// How many jobs the executors will run [soon](crate::limits::WORK_AHEAD), as long as jobs take now.
-    Ahead(usize),
+    /// The executor's current pace. It precedes each [`Input::Credit`].
+    Pace(Pace),
     /// The lease is lost: every claim is forgotten, for others have them. Permits that are reserved
     /// or acquired come back as usual.
     LeaseLost,

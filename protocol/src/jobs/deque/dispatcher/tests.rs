@@ -866,7 +866,7 @@ fn half_of_the_credits_are_reserved_for_a_claim_that_may_start_its_jobs() {
 #[test]
 fn where_jobs_are_short_more_are_claimed_ahead_and_asked_for_earlier() {
     let mut it = dispatcher(8);
-    it.handle(at_ms(0), Input::Ahead(100));
+    it.handle(at_ms(0), Input::Pace(Pace { capacity: 100, low_water: 25, ..Pace::default() }));
     push(&mut it, at_ms(0), 0..26);
     assert_eq!(effects(&mut it), []);
     credit(&mut it, at_ms(0), 1);
@@ -876,6 +876,15 @@ fn where_jobs_are_short_more_are_claimed_ahead_and_asked_for_earlier() {
         "a quarter is left"
     );
     release(&mut it, 38);
-    it.handle(at_ms(0), Input::Ahead(3));
+    it.handle(at_ms(0), Input::Pace(Pace { capacity: 3, ..Pace::default() }));
     assert_eq!(it.acquire(None), 0, "it holds more than it should");
+}
+
+#[test]
+fn inserts_and_claims_do_not_start_jobs_with_spare_credits() {
+    let mut it = dispatcher(8);
+    it.handle(at_ms(0), Input::Pace(Pace { spare_credits: 4, ..Pace::default() }));
+    credit(&mut it, at_ms(0), 5);
+    assert_eq!(starts(&planned(&mut it, 0, &[spec(1), spec(2)])), [true, false]);
+    assert_eq!(it.reserve_starts(4), 0);
 }

@@ -16,10 +16,10 @@ fn suspect(n: u64) -> Input {
 /// The numbers of the jobs whose starts are asked for.
 fn starts(executor: &mut Executor) -> Vec<u64> {
     let start = |effect| match effect {
-        Effect::Start { serial: Serial(n), .. } => Some(n),
-        _ => None,
+        Effect::Start { serials, .. } => serials,
+        _ => Vec::new(),
     };
-    effects(executor).into_iter().filter_map(start).collect()
+    effects(executor).into_iter().flat_map(start).map(|Serial(n)| n).collect()
 }
 
 /// Lets a job that was started run and end, with its end on record.

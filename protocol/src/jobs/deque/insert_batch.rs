@@ -1,0 +1,151 @@
+//! Combines the enqueue requests of one turn into as few inserts as possible.
+//!
+//! A request with a unique key gets its own insert, because it may have to wait for a user's
+//! transaction. If the store rejects a combined insert, each caller's jobs are retried separately,
+//! so that one caller's bad value does not fail the others.
+//!
+//! The type parameter `C` is the driver's handle for replying to a caller.
+
+use super::dispatcher::Plan;
+use crate::id::{JobId, Owner};
+use crate::store::{Insert, Inserted, NewJob, StoreError, StoreResult};
+
+/// The requests that were accepted and have not been sent to the store yet.
+#[derive(Debug)]
+pub struct PendingInserts<C>(Vec<InsertBatch<C>>);
+
+impl<C> Default for PendingInserts<C> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<C> PendingInserts<C> {
+    /// Adds one caller's jobs. Returns `true` for the first request since the last
+    /// [`take`](Self::take), which the driver must then schedule for the end of its turn.
+    pub fn push(&mut self, plans: Vec<Plan>, caller: C) -> bool {
+        let is_first = self.0.is_empty();
+        let is_alone = plans.iter().any(|plan| plan.spec.terms.unique.is_some());
+        match self.0.last_mut() {
+            Some(last) if !is_alone && !last.is_alone => last.callers.push((plans, caller)),
+            _ => self.0.push(InsertBatch { callers: vec![(plans, caller)], is_alone }),
+        }
+        is_first
+    }
+
+    /// Takes the inserts to send, in the order of their requests.
+    pub fn take(&mut self) -> Vec<InsertBatch<C>> {
+        std::mem::take(&mut self.0)
+    }
+}
+
+/// The requests that share one insert.
+#[derive(Clone, Debug)]
+pub struct InsertBatch<C> {
+    callers: Vec<(Vec<Plan>, C)>,
+    is_alone: bool,
+}
+
+/// The next step after the store has responded to an insert.
+#[derive(Debug)]
+pub enum InsertAnswer<C> {
+    /// Send these inserts instead, one per caller.
+    Retry(Vec<InsertBatch<C>>),
+    /// Pass the plans and outcomes to the dispatcher, and reply to the callers.
+    Done {
+        /// The plans of all callers.
+        plans: Vec<Plan>,
+        /// The outcome of each plan, or `None` if the insert failed.
+        outcomes: Option<Vec<Inserted>>,
+        /// Each caller with the outcomes of its own jobs.
+        replies: Vec<(C, Reply)>,
+    },
+}
+
+type Reply = StoreResult<Vec<(JobId, Inserted)>>;
+
+impl<C> InsertBatch<C> {
+    /// Builds the store request, and records the inserting generation in the plans.
+    pub fn request(&mut self, owner: Owner) -> Insert {
+        let job = |plan: &mut Plan| {
+            plan.generation = owner.generation;
+            let (spec, affinity) = (plan.spec.clone(), plan.affinity.clone());
+            NewJob { spec, affinity, claim: plan.claim, start: plan.start }
+        };
+        let jobs = self.callers.iter_mut().flat_map(|(plans, _)| plans).map(job).collect();
+        Insert { owner, jobs }
+    }
+
+    /// Processes the store's response.
+    pub fn answered(self, answer: StoreResult<Vec<Inserted>>) -> InsertAnswer<C> {
+        let may_be_of_one = matches!(answer, Err(StoreError::Unusable(_) | StoreError::Failed(_)));
+        if may_be_of_one && self.callers.len() > 1 {
+            let alone = |caller| Self { callers: vec![caller], is_alone: true };
+            return InsertAnswer::Retry(self.callers.into_iter().map(alone).collect());
+        }
+        let (mut all, mut replies) = (Vec::new(), Vec::with_capacity(self.callers.len()));
+        for (plans, caller) in self.callers {
+            let reply = answer.as_ref().map_err(StoreError::clone).map(|outcomes| {
+                let own = outcomes.iter().skip(all.len()).copied();
+                plans.iter().map(|plan| plan.spec.id).zip(own).collect()
+            });
+            replies.push((caller, reply));
+            all.extend(plans);
+        }
+        InsertAnswer::Done { plans: all, outcomes: answer.ok(), replies }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fair::Sharing;
+    use crate::jobs::deque::dispatcher::{DequeConfig, Dispatcher};
+    use crate::jobs::deque::fixtures::{at_ms, digest_here, handlers, id, node, spec};
+
+    /// The batches for one job per caller. The job of the caller `unique` has a unique key.
+    fn batches(callers: u64, unique: Option<u64>) -> Vec<InsertBatch<u64>> {
+        let (config, here) = (DequeConfig::default(), handlers(&["digest"]));
+        let mut dispatcher =
+            Dispatcher::new(node("a"), config, here, digest_here(), Sharing::default(), 1);
+        let mut pending = PendingInserts::default();
+        for n in 0..callers {
+            let mut spec = spec(n);
+            spec.terms.unique = (unique == Some(n)).then(|| "key".into());
+            let plans = dispatcher.enqueue(at_ms(0), 0, [spec].into_iter()).unwrap();
+            assert_eq!(pending.push(plans, n), n == 0);
+        }
+        pending.take()
+    }
+
+    fn callers(batches: &[InsertBatch<u64>]) -> Vec<Vec<u64>> {
+        batches.iter().map(|batch| batch.callers.iter().map(|(_, n)| *n).collect()).collect()
+    }
+
+    #[test]
+    fn a_unique_key_gets_its_own_insert_in_order() {
+        assert_eq!(callers(&batches(5, Some(2))), [vec![0, 1], vec![2], vec![3, 4]]);
+    }
+
+    #[test]
+    fn each_caller_receives_its_own_outcomes() {
+        let answer = Ok(vec![Inserted::Unclaimed, Inserted::Duplicate]);
+        let InsertAnswer::Done { replies, .. } = batches(2, None).remove(0).answered(answer) else {
+            panic!("the insert succeeded");
+        };
+        let replies: Vec<_> = replies.into_iter().map(|(n, reply)| (n, reply.unwrap())).collect();
+        let (first, second) = ((id(0), Inserted::Unclaimed), (id(1), Inserted::Duplicate));
+        assert_eq!(replies, [(0, vec![first]), (1, vec![second])]);
+    }
+
+    #[test]
+    fn a_rejected_insert_is_retried_once_per_caller() {
+        let rejected = || Err(StoreError::Failed("bad value".into()));
+        let InsertAnswer::Retry(mut alone) = batches(2, None).remove(0).answered(rejected()) else {
+            panic!("two callers shared the insert");
+        };
+        assert_eq!(callers(&alone), [[0], [1]]);
+        let again = alone.remove(0).answered(rejected());
+        assert!(matches!(again, InsertAnswer::Done { outcomes: None, .. }));
+    }
+}

@@ -1,0 +1,320 @@
+//! Counts what requests cost the server: rows read, WAL, round trips and notifications.
+
+use std::time::Duration;
+
+use futures_util::future::{join_all, join4};
+use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, JobState, Prerequisite, Terms};
+use meshwork_protocol::jobs::nudge::{Notice, Nudge};
+use meshwork_protocol::progress::Progress;
+use meshwork_protocol::store::*;
+use meshwork_test_support::postgres::Server;
+use meshwork_test_support::stores::*;
+
+use super::fixtures::*;
+use super::proxy::Proxy;
+
+/// What the server has counted of its tables. Each connection tells that at its end: the store is closed for it.
+async fn counted(t: &Subject, sql: &str) -> i64 {
+    t.store.close().await;
+    let client = client(t).await;
+    let others = "
+        SELECT count(*) FROM pg_stat_activity
+        WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
+    let mut looks = 0;
+    while client.query_one(others, &[]).await.unwrap().get::<_, i64>(0) > 0 {
+        looks += 1;
+        assert!(looks < 100_000, "somebody stays connected");
+    }
+    client.query_one(sql, &[]).await.unwrap().get(0)
+}
+
+/// Jobs that nobody here runs, half of which have ended, with all that they can ask for.
+const OTHERS: &str = "
+    INSERT INTO meshwork.handlers (name) VALUES ('other');
+    INSERT INTO meshwork.jobs
+        (id, handler, arguments, tenant, priority, max_attempts, pinned, origin, enqueued_ms)
+        SELECT md5(n::text)::uuid, 'other', '1', 'default', 0, 1, false, 'a', 0 FROM generate_series(1, 20000) n;
+    INSERT INTO meshwork.job_states (
+        id, due_ms, token, affinity, handler, priority, state, due_by, tenant, expires_by, expires_ms,
+        unique_of, unique_key, serial_key, finished_ms
+    )
+        SELECT md5(n::text)::uuid, n, 1, 1, h.seq, 0, CASE n % 2 WHEN 0 THEN 1 ELSE 4 END, 1, 'default',
+            1, 9000000000000, 'other', n, n, CASE n % 2 WHEN 1 THEN n END
+        FROM generate_series(1, 20000) n, meshwork.handlers h WHERE h.name = 'other';
+    INSERT INTO meshwork.prerequisites (job, nth, other, must_succeed, is_noted, has_ended)
+        SELECT md5(n::text)::uuid, 0, md5((n + 1)::text)::uuid, true, true, true FROM generate_series(1, 20000) n;
+    INSERT INTO meshwork.attempt_errors
+        SELECT md5(n::text)::uuid, 1, 1, 1, 0, 'no' FROM generate_series(1, 20000) n";
+
+#[actix::test]
+async fn requests_read_only_their_own_rows_whenever_their_plans_were_cached() {
+    // A plan is cached at its first use, and made again after `ANALYZE`.
+    for (before, after) in [("SELECT", "SELECT"), ("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
+        let t = Subject::postgres().await;
+        SERVER.ask(&t.database(), before);
+        do_everything(&t, 0).await;
+        SERVER.ask(&t.database(), &format!("{OTHERS}; {after}"));
+        do_everything(&t, 100).await;
+        let read = "
+            SELECT (sum(seq_tup_read) + sum((
+                SELECT sum(idx_tup_read) FROM pg_stat_user_indexes i WHERE i.relid = t.relid
+            )))::bigint FROM pg_stat_user_tables t
+            WHERE relname IN ('jobs', 'job_states', 'prerequisites', 'attempt_errors', 'unsettled')";
+        let read = counted(&t, read).await;
+        assert!(read < 3_000, "{before}, {after}: read {read} rows and entries, beside 20,000 jobs");
+    }
+}
+
+/// Sends every kind of request, about jobs with numbers from `first` on. Leaves no job open.
+async fn do_everything(t: &Subject, first: u64) {
+    let store = &t.store;
+    let [a, b] = register(store, ["a", "b"]).await;
+    let [n1, n2, n3, n4, n5, n6, n7, n8] = std::array::from_fn(|at| first + 1 + at as u64);
+    let with = |n, terms| unclaimed(JobSpec { terms, ..spec(n) }, "a");
+    let after = Prerequisite { job: id(n1), must_succeed: true };
+    let after = with(n5, Terms { after: Some([after].into()), ..Terms::default() });
+    let late = with(n7, Terms { expires: Some(Due::AtOnce), ..Terms::default() });
+    let unique = with(n8, Terms { unique: Some("u".into()), ..Terms::default() });
+    let [ahead, behind] = [n3, n4].map(|n| unclaimed(serial(n, "k"), "a"));
+    let mine = [n1, n2, n6].map(|n| claimed(n, &a));
+    insert(store, &a, [&mine[..], &[ahead, behind, after, late]].concat()).await;
+    insert(store, &a, vec![claimed(n1, &a), unique.clone(), unique]).await;
+    let (claims, fetch) = (vec![claim(n6, 1)], vec![id(n6)]);
+    let moved = ask(store, Transfer { from: a.clone(), to: b.clone(), claims, fetch }).await;
+    let claims = vec![moved.unwrap()[0].claim];
+    assert_eq!(ask(store, ClaimsOf { owner: b.clone() }).await, Ok(claims.clone()));
+    assert_eq!(ask(store, Release { owner: b.clone(), claims }).await, Ok(1));
+    assert_eq!(start(store, &a, vec![claim(n1, 1), claim(n2, 1)]).await, [true, true]);
+    let progress = vec![(claim(n1, 1), Progress::new(1, 2, ""))];
+    assert_eq!(ask(store, NoteProgress { progress }).await, Ok(1));
+    let again = Disposition::RetryAfter { delay: Duration::ZERO, error: "no".into() };
+    let again = Ended { claim: claim(n2, 1), disposition: again };
+    assert_eq!(finish(store, vec![succeeded(n1, 1), again]).await, [true, true]);
+    ask(store, NextDue { node: node("a") }).await.unwrap();
+    let next = claim_due(store, &a, 9).await;
+    assert_eq!(next.len(), 5, "all but the finished, the expired and the second of the key");
+    assert_eq!(start(store, &a, next.iter().map(ClaimedJob::claim).collect()).await, [true; 5]);
+    let dead = Ended { claim: claim(n3, 1), disposition: Disposition::Dead("no".into()) };
+    assert_eq!(finish(store, vec![dead]).await, [true]);
+    assert!(ask(store, Reap { owner: a, renewals: 0, ended: true }).await.unwrap().is_some());
+    assert_eq!(renew(store, &b).await, Ok(vec![]));
+    // The eighth claim searches from the other end.
+    for _ in 0..8 {
+        claim_due(store, &b, 1).await;
+    }
+    assert_eq!(ask(store, Replay { jobs: vec![id(n3)] }).await, Ok(vec![id(n3)]));
+    let enqueue = format!(
+        "SELECT meshwork.enqueue('digest', '1', id => '{}', unique_key => 'v', after => ARRAY['{}']::uuid[])",
+        id(first),
+        id(n2)
+    );
+    SERVER.ask(&t.database(), &enqueue);
+    assert_eq!(renew(store, &b).await, Ok(vec![]));
+    let jobs: Vec<_> = (first..=n8).map(id).collect();
+    ask(store, Cancel { jobs: jobs.clone() }).await.unwrap();
+    assert!(ask(store, Lookup { jobs }).await.unwrap().iter().all(|row| row.state.is_final()));
+    for states in [vec![], vec![JobState::Dead], vec![JobState::Running]] {
+        let filter = JobFilter { states, ..JobFilter::default() };
+        ask(store, ListJobs { filter, before: None, max: 9 }).await.unwrap();
+    }
+    assert!(ask(store, ReadJob { job: id(n2) }).await.unwrap().is_some());
+    ask(store, ReadPrerequisites { job: id(n5), from: 0, max: 9 }).await.unwrap();
+    let old = Prune { state: JobState::Succeeded, age: Duration::ZERO, max: 9 };
+    assert!(ask(store, old).await.unwrap() > 0);
+}
+
+#[actix::test]
+async fn a_job_that_asks_for_nothing_is_in_no_index_of_those_that_do() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, vec![claimed(1, &a), unclaimed(spec(2), "a")]).await;
+    SERVER.ask(&t.database(), "SELECT meshwork.enqueue('digest', '1')");
+    let asking = "
+        SELECT count(*), count(expires_by), count(expires_ms), count(unique_key), count(serial_key)
+        FROM meshwork.job_states";
+    assert_eq!(SERVER.ask(&t.database(), asking), "3|0|0|0|0");
+}
+
+/// What an index knows of a job does not change when it starts, so the server writes a row beside the old one.
+#[actix::test]
+async fn a_start_writes_nothing_into_the_indexes() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, (0..1_000).map(|n| claimed(n, &a)).collect()).await;
+    for from in (0..1_000).step_by(8) {
+        let claims = (from..from + 8).map(|n| claim(n, 1)).collect();
+        assert_eq!(start(&t.store, &a, claims).await, [true; 8]);
+    }
+    let hot = "SELECT n_tup_hot_upd FROM pg_stat_user_tables WHERE relname = 'job_states'";
+    let hot = counted(&t, hot).await;
+    assert!(hot >= 900, "of 1,000 starts {hot}");
+}
+
+/// For as long as somebody may see the jobs as they were, the index entries of all that have gone stay in front of
+/// those that are due. Claims that began there each time would meet 230 of them a job.
+#[actix::test]
+async fn claims_beside_an_old_snapshot_do_not_meet_all_that_has_gone_each_time() {
+    const JOBS: u64 = 40_000;
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    for from in (0..JOBS).step_by(5_000) {
+        let jobs = (from..from + 5_000).map(|n| unclaimed(spec(n), "a"));
+        insert(&t.store, &a, jobs.collect()).await;
+    }
+    let user = client(&t).await;
+    let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1 FROM meshwork.store";
+    user.batch_execute(begin).await.unwrap();
+    let mut claimed = 0;
+    while claimed < JOBS {
+        let jobs = claim_due(&t.store, &a, 256).await;
+        assert!(!jobs.is_empty(), "{claimed} were claimed");
+        claimed += jobs.len() as u64;
+    }
+    user.batch_execute("COMMIT").await.unwrap();
+    drop(user);
+    let met = "
+        SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes WHERE indexrelname IN ('due', 'due_of')";
+    let met = counted(&t, met).await.unsigned_abs() / JOBS;
+    assert!(met < 100, "{met} entries a job");
+}
+
+/// The same for the indexes of scheduled, expiring and unsettled jobs, with a queue that is mostly empty.
+#[actix::test]
+async fn polls_beside_an_old_snapshot_skip_the_jobs_that_were_scheduled() {
+    const JOBS: u64 = 20_000;
+    const POLLS: u64 = 200;
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    let user = client(&t).await;
+    let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1 FROM meshwork.store";
+    user.batch_execute(begin).await.unwrap();
+    for round in 0..20 {
+        let terms = Terms { expires: Some(Due::After { ms: 900 }), ..Terms::default() };
+        let job = |n| JobSpec { due: Due::After { ms: 1 }, terms: terms.clone(), ..spec(n) };
+        let jobs = (round * JOBS / 20..(round + 1) * JOBS / 20).map(|n| unclaimed(job(n), "a"));
+        insert(&t.store, &a, jobs.collect()).await;
+        t.clock.advance(Duration::from_millis(1));
+        let claims: Vec<_> = claim_due(&t.store, &a, 1_000).await.iter().map(ClaimedJob::claim).collect();
+        let ended = claims.iter().map(|it| Ended { claim: *it, ..succeeded(0, 0) }).collect();
+        assert_eq!(start(&t.store, &a, claims).await, [true; 1_000]);
+        finish(&t.store, ended).await;
+        t.clock.advance(Duration::from_secs(1));
+    }
+    for _ in 0..POLLS {
+        assert_eq!(claim_due(&t.store, &a, 9).await, []);
+        assert_eq!(ask(&t.store, NextDue { node: node("a") }).await, Ok(Upcoming::default()));
+    }
+    drop(user);
+    let read = "
+        SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes
+        WHERE indexrelname IN ('due', 'due_of', 'later', 'expiring')";
+    let scans = counted(&t, read).await.unsigned_abs() / JOBS;
+    assert!(scans < POLLS, "all entries were read {scans} times; without floors, 7 times per poll");
+}
+
+#[actix::test]
+async fn claim_does_not_look_into_each_of_many_queues() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    let terms = |n| Terms { queue: Some(format!("q{n}").parse().unwrap()), ..Terms::default() };
+    let jobs = (0..3_000).map(|n| unclaimed(JobSpec { terms: terms(n), ..spec(n) }, "a"));
+    insert(&t.store, &a, jobs.collect()).await;
+    let claimed = claim_due(&t.store, &a, 32).await;
+    assert!(claimed.iter().map(|job| job.spec.id).eq((0..32).map(id)), "oldest first");
+    let probes = "
+        SELECT sum(idx_scan)::bigint FROM pg_stat_user_indexes WHERE indexrelname IN ('due', 'due_of', 'later')";
+    let probes = counted(&t, probes).await;
+    assert!(probes < 100, "{probes} index probes");
+}
+
+#[actix::test]
+async fn concurrent_requests_share_one_round_trip() {
+    let database = database(&SERVER);
+    let proxy = Proxy::start(SERVER.port()).await;
+    let store = open(&proxy.url(&database)).await;
+    let [a] = register(&store, ["a"]).await;
+    let running = NewJob { start: true, ..claimed(1, &a) };
+    insert(&store, &a, vec![running, claimed(2, &a), unclaimed(spec(3), "a")]).await;
+    let before = proxy.requests();
+    let (inserted, started, ended, next) = join4(
+        insert(&store, &a, vec![claimed(4, &a)]),
+        start(&store, &a, vec![claim(2, 1)]),
+        finish(&store, vec![succeeded(1, 1)]),
+        claim_due(&store, &a, 9),
+    )
+    .await;
+    assert_eq!((inserted.len(), started, ended), (1, vec![true], vec![true]));
+    assert_eq!(brief(&next), [(id(3), 1, 1)]);
+    assert_eq!(proxy.requests() - before, 1);
+}
+
+#[actix::test]
+async fn empty_claim_takes_no_lock_and_writes_no_wal() {
+    let server = Server::start(false);
+    server.set(&[("autovacuum", "off")]);
+    let store = open(&server.url("postgres")).await;
+    let [a] = register(&store, ["a"]).await;
+    claim_due(&store, &a, 9).await;
+    let (reaper, connection) =
+        tokio_postgres::connect(&server.url("postgres"), tokio_postgres::NoTls).await.unwrap();
+    actix_rt::spawn(connection);
+    reaper.batch_execute("BEGIN; SELECT meshwork.lock_lease('a', true)").await.unwrap();
+    // A transaction gets its id when it first writes or locks a row.
+    let next_id = || server.ask("postgres", "SELECT txid_snapshot_xmax(txid_current_snapshot())");
+    let before = next_id();
+    for _ in 0..20 {
+        assert_eq!(claim_due(&store, &a, 9).await, []);
+    }
+    assert_eq!(next_id(), before);
+}
+
+#[actix::test]
+async fn node_uses_three_connections() {
+    let database = database(&SERVER);
+    let store = open(&SERVER.url(&database)).await;
+    let [a] = register(&store, ["a"]).await;
+    for size in [1, 1_000] {
+        insert(&store, &a, (size..2 * size).map(|n| unclaimed(spec(n), "a")).collect()).await;
+    }
+    join_all((0..20).map(|_| ask(&store, CountJobs))).await;
+    join_all((0..20).map(|n| ask(&store, Lookup { jobs: vec![id(n)] }))).await;
+    let open = format!("SELECT count(*) FROM pg_stat_activity WHERE datname = '{database}' AND backend_type = 'client backend'");
+    assert_eq!(SERVER.ask("postgres", &open), "3");
+}
+
+#[actix::test]
+async fn enqueues_by_sql_share_an_announcement_and_keep_their_affinity() {
+    let database = database(&SERVER);
+    let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
+    let [a, _] = register(&store, ["a", "b"]).await;
+    while notices.next().await != Some(Notice::Listening(true)) {}
+
+    let enqueue = "SELECT meshwork.enqueue('digest', '1', node => 'b', priority => 4)";
+    let commits = format!("BEGIN; {enqueue}; COMMIT;").repeat(200);
+    // The server's clock shows how many windows the commits took.
+    let now = "SELECT meshwork.server_ms();";
+    let lines = SERVER.ask(&database, &format!("{now} {commits} NOTIFY meshwork, 'a 0 0'; {now}"));
+    let times: Vec<u64> = lines.lines().filter_map(|line| line.parse().ok()).collect();
+    let mut announced = 0;
+    while let Some(Notice::Announced { node: named, nudge, .. }) = notices.next().await {
+        assert_eq!((named, nudge), (Some(node("b")), Nudge::now(4)));
+        announced += 1;
+    }
+    // Older versions of psql print only the last result.
+    let windows = if let [first, last] = times[..] { (last - first) / 100 + 1 } else { 100 };
+    assert!((1..=windows).contains(&announced), "{announced} in {windows} windows");
+
+    // The jobs look fresh to a claim that follows an announcement, so they are left to their node.
+    let fresh = "UPDATE meshwork.job_states SET due_ms = due_ms + 3600000; NOTIFY meshwork, 'b 4 0 1'";
+    SERVER.ask(&database, fresh);
+    for _ in 0..200 {
+        notices.next().await;
+        if claim_due(&store, &a, 1).await.is_empty() {
+            assert_eq!(notices.next().await, Some(Notice::For(node("b"), Nudge::now(4))));
+            return;
+        }
+        // The machine was too slow for the window.
+        SERVER.ask(&database, "NOTIFY meshwork, 'b 4 0 1'");
+    }
+    panic!("every claim took a job of the other node");
+}

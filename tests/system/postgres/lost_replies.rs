@@ -1,0 +1,121 @@
+//! Breaks the connection during each kind of write. The caller must get the same answer as without
+//! the break, and nothing may be done twice.
+
+use std::time::Duration;
+
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::store::postgres::PostgresOptions;
+use meshwork_protocol::id::{FencingToken, Generation, Owner};
+use meshwork_protocol::job::{Disposition, JobSpec, JobState, Prerequisite, Terms};
+use meshwork_protocol::store::*;
+use meshwork_test_support::stores::*;
+
+use super::fixtures::*;
+use super::proxy::{Loss, Proxy};
+
+const EXCHANGE: &str = "meshwork.exchange(";
+
+/// Sends every kind of change, calls `before` ahead of each, and returns the answers as text.
+async fn converse(store: &StoreHandle, before: impl Fn()) -> Vec<String> {
+    let [a, b] = register(store, ["a", "b"]).await;
+    let mut answers = Vec::new();
+    macro_rules! note {
+        ($answer:expr) => {{
+            before();
+            answers.push(format!("{:?}", $answer.await));
+        }};
+    }
+    let with = |n, terms| unclaimed(JobSpec { terms, ..spec(n) }, "a");
+    let unique = |n| with(n, Terms { unique: Some("u".into()), ..Terms::default() });
+    let after = Prerequisite { job: id(1), must_succeed: true };
+    let after = with(7, Terms { after: Some([after].into()), ..Terms::default() });
+    let first = NewJob { claim: true, ..unclaimed(serial(8, "k"), "a") };
+    let running = NewJob { start: true, ..claimed(1, &a) };
+    let jobs = vec![running, claimed(2, &a), claimed(3, &a), unclaimed(spec(4), "b"), claimed(2, &a)];
+    note!(insert(store, &a, jobs));
+    note!(insert(store, &a, vec![unique(5), unique(6), after, first]));
+    let (claims, fetch) = (vec![claim(3, 1), claim(2, 9)], vec![]);
+    note!(ask(store, Transfer { from: a.clone(), to: b.clone(), claims, fetch }));
+    note!(ask(store, Retake { owner: b.clone(), claims: vec![claim(3, 2)] }));
+    note!(start(store, &a, vec![claim(2, 1), claim(3, 1), claim(8, 1)]));
+    let retry = Disposition::RetryAfter { delay: Duration::from_secs(3_600), error: "no".into() };
+    let retry = Ended { claim: claim(2, 1), disposition: retry };
+    note!(finish(store, vec![succeeded(1, 1), retry, succeeded(8, 5)]));
+    let due = ClaimDue { owner: b, max: 2, start: 1, except: Default::default() };
+    note!(async {
+        let jobs = ask(store, due).await.unwrap();
+        (brief(&jobs), jobs.iter().map(|job| job.started_in).collect::<Vec<_>>())
+    });
+    let rows = ask(store, Lookup { jobs: (1..=8).map(id).collect() }).await.unwrap();
+    answers.extend(rows.iter().map(|row| format!("{:?} {}", row.state, row.attempts)));
+    answers
+}
+
+#[actix::test]
+async fn repeated_exchange_is_answered_like_the_first() {
+    let expected = converse(&open(&SERVER.url(&database(&SERVER))).await, || {}).await;
+    for loss in [Loss::Request, Loss::Reply] {
+        let proxy = Proxy::start(SERVER.port()).await;
+        let store = open(&proxy.url(&database(&SERVER))).await;
+        assert_eq!(converse(&store, || proxy.lose(EXCHANGE, loss)).await, expected, "{loss:?}");
+    }
+}
+
+#[actix::test]
+async fn repeated_registration_is_not_taken_for_another_process() {
+    let proxy = Proxy::start(SERVER.port()).await;
+    let store = open(&proxy.url(&database(&SERVER))).await;
+    let [a] = register(&store, ["a"]).await;
+    proxy.lose("handler_sets", Loss::Reply);
+    let again = Register {
+        node: node("a"),
+        at_least: Generation(1),
+        gossip: None,
+        over: Some(a.generation),
+        ended: false,
+        process: None,
+        slots: 2,
+        handlers: handlers(),
+    };
+    let generation = ask(&store, again.clone()).await.unwrap().generation;
+    assert_eq!(renew(&store, &Owner { generation, ..a }).await, Ok(vec![]));
+    assert_eq!(ask(&store, again).await, Err(StoreError::Taken(node("a"), generation)));
+}
+
+#[actix::test]
+async fn cancellation_with_a_lost_reply_reports_its_doubt() {
+    let proxy = Proxy::start(SERVER.port()).await;
+    let store = open(&proxy.url(&database(&SERVER))).await;
+    let [a] = register(&store, ["a"]).await;
+    assert_eq!(insert(&store, &a, vec![claimed(1, &a)]).await, [Inserted::Claimed(FencingToken(1))]);
+    proxy.lose("COMMIT\0", Loss::Reply);
+    let error = ask(&store, Cancel { jobs: vec![id(1)] }).await.unwrap_err();
+    assert!(error.to_string().contains("may have taken effect"), "{error}");
+    assert_eq!(state(&store, 1).await, JobState::Cancelled);
+}
+
+#[actix::test]
+async fn claims_and_starts_of_an_unconfirmed_exchange_are_undone() {
+    let proxy = Proxy::start(SERVER.port()).await;
+    let mut options = PostgresOptions::new(&proxy.url(&database(&SERVER))).unwrap();
+    options.busy_wait = Duration::from_millis(1_000);
+    let store = connect(options).await.unwrap();
+    let [a] = register(&store, ["a"]).await;
+    insert(&store, &a, vec![claimed(1, &a), unclaimed(spec(2), "a"), unclaimed(spec(3), "a")]).await;
+    proxy.lose(EXCHANGE, Loss::ReplyAndServer);
+    let due = ClaimDue { owner: a.clone(), max: 9, start: 1, except: Default::default() };
+    let running = NewJob { start: true, ..claimed(4, &a) };
+    let inserted = store.call(Insert { owner: a.clone(), jobs: vec![running] });
+    let started = store.call(Start { owner: a, claims: vec![claim(1, 1)] });
+    let next = store.call(due.clone());
+    for failed in [inserted.await.map(drop), started.await.map(drop), next.await.map(drop)] {
+        assert!(matches!(failed, Err(StoreError::Failed(_))), "{failed:?}");
+    }
+    proxy.recover();
+    for _ in 0..100 {
+        if let Ok(jobs) = ask(&store, due.clone()).await {
+            return assert_eq!(brief(&jobs), [1, 2, 3, 4].map(|n| (id(n), 3, 1)), "none has counted");
+        }
+    }
+    panic!("the store does not reconnect");
+}

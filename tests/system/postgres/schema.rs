@@ -1,0 +1,206 @@
+//! Tests the creation and the upgrade of the schema, and the databases that it can live in.
+
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use meshwork_actors::store::postgres::{
+    ConnectError, MIGRATIONS, Migrated, Migration, PostgresOptions, migrate, migrate_to,
+    migration_sql,
+};
+use meshwork_protocol::job::{JobSpec, JobState, Terms};
+use meshwork_protocol::store::*;
+use meshwork_test_support::postgres::Server;
+use meshwork_test_support::stores::*;
+
+use super::fixtures::*;
+
+#[actix::test]
+async fn nodes_that_come_to_an_empty_database_at_once_make_its_tables_once() {
+    let url = SERVER.url(&database(&SERVER));
+    let stores = join_all((0..8).map(|_| open(&url))).await;
+    let ids = join_all(stores.iter().map(|store| ask(store, Identify { mesh: "m".into() }))).await;
+    assert!(ids.iter().all(|id| *id == ids[0] && id.is_ok()), "{ids:?}");
+}
+
+#[actix::test]
+async fn tables_of_another_version_are_refused_or_left_alone() {
+    let database = database(&SERVER);
+    let url = SERVER.url(&database);
+    let mut looking = PostgresOptions::new(&url).unwrap();
+    looking.upgrade = false;
+    let error = connect(looking.clone()).await.err().unwrap();
+    assert!(matches!(error, ConnectError::Older { found: 0, .. }), "{error}");
+    assert_eq!(SERVER.ask(&database, "SELECT to_regclass('meshwork.store') IS NULL"), "t");
+    open(&url).await;
+    assert!(connect(looking).await.is_ok());
+    SERVER.ask(&database, "UPDATE meshwork.store SET version = 99, oldest = 99");
+    let error = connect(PostgresOptions::new(&url).unwrap()).await.err().unwrap();
+    assert!(
+        error.to_string().contains("has schema version 99, but this meshwork supports only up to")
+    );
+}
+
+#[actix::test]
+async fn a_node_stops_where_a_newer_version_has_taken_its_tables_over() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    SERVER.ask(&t.database(), "UPDATE meshwork.store SET version = 99, oldest = 99");
+    let renewed = ask(&t.store, Renew { owner: a }).await;
+    assert!(matches!(&renewed, Err(StoreError::Gone(reason)) if reason.contains("newer")));
+}
+
+/// Enqueues a job by SQL and one through the store, and runs both.
+async fn work(server: &Server, database: &str, schema: &str, url: &str) {
+    let store = open(url).await;
+    ask(&store, Identify { mesh: schema.into() }).await.unwrap();
+    let [a] = register(&store, ["a"]).await;
+    server.ask(database, &format!("SELECT {schema}.enqueue('digest', '1', id => '{}')", id(1)));
+    insert(&store, &a, vec![unclaimed(serial(2, "k"), "a")]).await;
+    let claims: Vec<_> = claim_due(&store, &a, 9).await.iter().map(|job| job.claim()).collect();
+    assert_eq!(start(&store, &a, claims).await, [true; 2]);
+    assert_eq!(finish(&store, vec![succeeded(1, 1), succeeded(2, 1)]).await, [true; 2]);
+    assert_eq!(renew(&store, &a).await, Ok(vec![]));
+    let old = Prune { state: JobState::Succeeded, age: Duration::ZERO, max: 9 };
+    assert_eq!(ask(&store, old).await, Ok(2));
+    assert_eq!(ask(&store, Retire { owner: a }).await, Ok(0));
+}
+
+#[actix::test]
+async fn one_database_holds_a_mesh_in_each_schema() {
+    let database = database(&SERVER);
+    // The last two are also names of variables in the functions.
+    for schema in ["meshwork", "billing", "jobs", "claim"] {
+        let url = format!("{}&schema={schema}", SERVER.url(&database));
+        work(&SERVER, &database, schema, &url).await;
+    }
+}
+
+#[actix::test]
+async fn store_works_in_a_database_that_publishes_all_tables() {
+    let database = database(&SERVER);
+    SERVER.ask(&database, "CREATE PUBLICATION everything FOR ALL TABLES");
+    work(&SERVER, &database, "meshwork", &SERVER.url(&database)).await;
+    let without_identity = "
+        SELECT count(*) FROM pg_class c WHERE relnamespace = 'meshwork'::regnamespace AND relkind = 'r'
+            AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary)";
+    assert_eq!(SERVER.ask(&database, without_identity), "0");
+}
+
+#[actix::test]
+async fn store_works_whatever_the_default_isolation_level() {
+    let database = database(&SERVER);
+    let set = "SET default_transaction_isolation = serializable";
+    SERVER.ask("postgres", &format!("ALTER DATABASE {database} {set}"));
+    work(&SERVER, &database, "meshwork", &SERVER.url(&database)).await;
+}
+
+#[actix::test]
+async fn new_store_needs_an_encoding_that_holds_all_text() {
+    for (database, encoding) in [("latin", "LATIN1"), ("bytes", "SQL_ASCII")] {
+        let create = format!("CREATE DATABASE {database} ENCODING {encoding} LOCALE 'C' TEMPLATE template0");
+        SERVER.ask("postgres", &create);
+    }
+    let error = connect(PostgresOptions::new(&SERVER.url("latin")).unwrap()).await.err().unwrap();
+    assert!(error.to_string().contains("its encoding is LATIN1"), "{error}");
+    work(&SERVER, "bytes", "meshwork", &SERVER.url("bytes")).await;
+}
+
+#[actix::test]
+async fn printed_sql_creates_a_schema_that_nodes_accept() {
+    let database = database(&SERVER);
+    let script = SERVER.folder().join(format!("{database}.sql"));
+    std::fs::write(&script, migration_sql("printed", 0)).unwrap();
+    SERVER.load(&database, &script);
+    let url = format!("{}&schema=printed", SERVER.url(&database));
+    let known = MIGRATIONS.len();
+    let migrated = migrate(&PostgresOptions::new(&url).unwrap()).await;
+    assert_eq!(migrated, Ok(Migrated { from: known, to: known }));
+    assert_eq!(migration_sql("printed", known), "");
+    work(&SERVER, &database, "printed", &url).await;
+}
+
+#[actix::test]
+async fn upgrade_from_version_1_keeps_the_jobs_of_many_queues() {
+    let database = database(&SERVER);
+    let options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
+    migrate_to(&options, &MIGRATIONS[..1]).await.unwrap();
+    let enqueue = "
+        SELECT meshwork.enqueue('digest', '1', queue => 'q' || n) FROM generate_series(1, 20) n;
+        SELECT meshwork.settle_rest('{}', 15);
+        INSERT INTO meshwork.paused VALUES ('q1', 0), ('q12', 0), ('q20', 0)";
+    SERVER.ask(&database, enqueue);
+    let store = connect(options).await.unwrap();
+    let [a] = register(&store, ["a"]).await;
+    let queues = ask(&store, ListQueues).await.unwrap();
+    assert_eq!(queues.iter().map(|queue| queue.waiting).collect::<Vec<_>>(), [1; 20]);
+    assert_eq!(claim_due(&store, &a, 99).await.len(), 17);
+    assert_eq!(SERVER.ask(&database, "SELECT count(*) FROM meshwork.handlers"), "10");
+}
+
+#[actix::test]
+async fn queues_that_share_a_lane_are_paused_and_counted_separately() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    let queue = |n: u64| format!("q{n:02}").parse().unwrap();
+    let job = |n| JobSpec { terms: Terms { queue: Some(queue(n)), ..Terms::default() }, ..spec(n) };
+    insert(&t.store, &a, (1..=12).map(|n| unclaimed(job(n), "a")).collect()).await;
+    let pause = async |n, is_paused| ask(&t.store, SetPaused { queue: queue(n), is_paused }).await;
+    assert_eq!(pause(11, true).await, Ok(true));
+    let claimed = claim_due(&t.store, &a, 99).await;
+    assert!(claimed.iter().map(|job| job.spec.id).eq((1..=10).chain([12]).map(id)));
+    assert_eq!(ask(&t.store, NextDue { node: node("a") }).await, Ok(Upcoming::default()));
+    assert_eq!(pause(12, true).await, Ok(true));
+    assert_eq!(start(&t.store, &a, vec![claim(10, 1), claim(12, 1)]).await, [true, false]);
+    let waiting = ask(&t.store, ListQueues).await.unwrap().into_iter().map(|it| (it.queue, it.waiting));
+    assert!(waiting.eq([(queue(11), 1), (queue(12), 1)]));
+    assert_eq!(pause(11, false).await, Ok(true));
+    assert_eq!(brief(&claim_due(&t.store, &a, 99).await), [(id(11), 1, 1)]);
+}
+
+/// The index build has to wait for a transaction that stays open for longer than any request may take.
+#[actix::test]
+async fn later_migration_is_applied_beside_running_stores_without_a_time_limit() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    let mut options = PostgresOptions::new(&SERVER.url(&t.database())).unwrap();
+    options.busy_wait = Duration::from_millis(100);
+    let add = Migration::Scripts(&["ALTER TABLE meshwork.nodes ADD COLUMN later text;"]);
+    let index = Migration::Index { name: "by_tenant", on: "meshwork.job_states (tenant)" };
+    let next = [MIGRATIONS, &[add, index]].concat();
+    let user = client(&t).await;
+    user.batch_execute("BEGIN; UPDATE meshwork.job_states SET progress = NULL").await.unwrap();
+    let work = async {
+        let building = "SELECT count(*) FROM pg_stat_progress_create_index WHERE datname = current_database()";
+        let (watcher, mut seen) = (client(&t).await, 0);
+        for n in 0..1_000 {
+            insert(&t.store, &a, vec![claimed(n, &a)]).await;
+            seen += watcher.query_one(building, &[]).await.unwrap().get::<_, i64>(0);
+            if seen == 15 {
+                return user.batch_execute("COMMIT").await.unwrap();
+            }
+            actix_rt::time::sleep(Duration::from_millis(100)).await;
+        }
+        panic!("the index is not being built");
+    };
+    let (migrated, ()) = join(join_all([(); 2].map(|()| migrate_to(&options, &next))), work).await;
+    assert!(migrated.iter().all(|it| it.as_ref().is_ok_and(|it| it.to == next.len())), "{migrated:?}");
+    let is_valid = "SELECT indisvalid FROM pg_index WHERE indexrelid = 'meshwork.by_tenant'::regclass";
+    assert_eq!(SERVER.ask(&t.database(), is_valid), "t");
+    assert_eq!(renew(&t.store, &a).await, Ok(vec![]), "a running node goes on");
+    register(&open(&SERVER.url(&t.database())).await, ["b"]).await;
+}
+
+#[actix::test]
+async fn enqueue_takes_json_types_and_one_due_time() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    let enqueue = "
+        SELECT meshwork.enqueue('digest', jsonb_build_object('n', 1), priority => 3),
+            meshwork.enqueue('digest', json_build_array(2), priority => 2), meshwork.enqueue('digest', '3')";
+    SERVER.ask(&t.database(), enqueue);
+    let jobs = claim_due(&t.store, &a, 9).await;
+    assert!(jobs.iter().map(|job| &*job.spec.arguments).eq([r#"{"n": 1}"#, "[2]", "3"]));
+    let both = "SELECT meshwork.enqueue('digest', '1', run_at => now(), delay => '1 hour')";
+    let refused = String::from_utf8(SERVER.sql(&t.database(), both).stderr).unwrap();
+    assert!(refused.contains("give either run_at or delay"), "{refused}");
+}
