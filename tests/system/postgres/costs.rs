@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::{join_all, join4};
-use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, JobState, Prerequisite, Terms};
+use meshwork_protocol::job::{
+    ClaimedJob, Disposition, Due, JobSpec, JobState, Prerequisite, Terms,
+};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::*;
@@ -61,7 +63,10 @@ async fn requests_read_only_their_own_rows_whenever_their_plans_were_cached() {
             )))::bigint FROM pg_stat_user_tables t
             WHERE relname IN ('jobs', 'job_states', 'prerequisites', 'attempt_errors', 'unsettled')";
         let read = counted(&t, read).await;
-        assert!(read < 3_000, "{before}, {after}: read {read} rows and entries, beside 20,000 jobs");
+        assert!(
+            read < 3_000,
+            "{before}, {after}: read {read} rows and entries, beside 20,000 jobs"
+        );
     }
 }
 
@@ -164,6 +169,7 @@ async fn claims_beside_an_old_snapshot_do_not_meet_all_that_has_gone_each_time()
     let user = client(&t).await;
     let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1 FROM meshwork.store";
     user.batch_execute(begin).await.unwrap();
+    t.clock.advance(Duration::from_secs(1));
     let mut claimed = 0;
     while claimed < JOBS {
         let jobs = claim_due(&t.store, &a, 256).await;
@@ -194,7 +200,8 @@ async fn polls_beside_an_old_snapshot_skip_the_jobs_that_were_scheduled() {
         let jobs = (round * JOBS / 20..(round + 1) * JOBS / 20).map(|n| unclaimed(job(n), "a"));
         insert(&t.store, &a, jobs.collect()).await;
         t.clock.advance(Duration::from_millis(1));
-        let claims: Vec<_> = claim_due(&t.store, &a, 1_000).await.iter().map(ClaimedJob::claim).collect();
+        let claims: Vec<_> =
+            claim_due(&t.store, &a, 1_000).await.iter().map(ClaimedJob::claim).collect();
         let ended = claims.iter().map(|it| Ended { claim: *it, ..succeeded(0, 0) }).collect();
         assert_eq!(start(&t.store, &a, claims).await, [true; 1_000]);
         finish(&t.store, ended).await;
@@ -278,7 +285,9 @@ async fn node_uses_three_connections() {
     }
     join_all((0..20).map(|_| ask(&store, CountJobs))).await;
     join_all((0..20).map(|n| ask(&store, Lookup { jobs: vec![id(n)] }))).await;
-    let open = format!("SELECT count(*) FROM pg_stat_activity WHERE datname = '{database}' AND backend_type = 'client backend'");
+    let open = format!(
+        "SELECT count(*) FROM pg_stat_activity WHERE datname = '{database}' AND backend_type = 'client backend'"
+    );
     assert_eq!(SERVER.ask("postgres", &open), "3");
 }
 
@@ -305,7 +314,8 @@ async fn enqueues_by_sql_share_an_announcement_and_keep_their_affinity() {
     assert!((1..=windows).contains(&announced), "{announced} in {windows} windows");
 
     // The jobs look fresh to a claim that follows an announcement, so they are left to their node.
-    let fresh = "UPDATE meshwork.job_states SET due_ms = due_ms + 3600000; NOTIFY meshwork, 'b 4 0 1'";
+    let fresh =
+        "UPDATE meshwork.job_states SET due_ms = due_ms + 3600000; NOTIFY meshwork, 'b 4 0 1'";
     SERVER.ask(&database, fresh);
     for _ in 0..200 {
         notices.next().await;

@@ -15,7 +15,11 @@ use meshwork_test_support::wait::eventually;
 use super::fixtures::*;
 
 fn both(primary: &Server, standby: &Server) -> String {
-    format!("postgres://postgres@127.0.0.1:{},127.0.0.1:{}/postgres", primary.port(), standby.port())
+    format!(
+        "postgres://postgres@127.0.0.1:{},127.0.0.1:{}/postgres",
+        primary.port(),
+        standby.port()
+    )
 }
 
 /// Registers the next generation, as a node does when it has lost its lease.
@@ -57,7 +61,8 @@ async fn lost_commit_voids_all_leases_and_no_token_is_issued_twice() {
     let (mut primary, mut standby) = (Server::start(false), None::<Server>);
     let pooler = Pooler::start(&primary, PoolMode::Transaction);
     for (n, lost) in (0..).step_by(10).zip(cases) {
-        let (store, bystander) = (open(&pooler.url("postgres")).await, open(&pooler.url("postgres")).await);
+        let (store, bystander) =
+            (open(&pooler.url("postgres")).await, open(&pooler.url("postgres")).await);
         let ([mut a], [b]) = (register(&store, ["a"]).await, register(&bystander, ["b"]).await);
         insert(&store, &a, vec![unclaimed(spec(n), "a"), unclaimed(spec(n + 1), "a")]).await;
         let held = claim_due(&store, &a, 1).await[0].claim();
@@ -65,7 +70,8 @@ async fn lost_commit_voids_all_leases_and_no_token_is_issued_twice() {
         if lost == "finish" {
             start(&store, &a, vec![held]).await;
         }
-        let next = standby.take().map_or_else(|| primary.standby(), |old| (old.follow(&primary), old).1);
+        let next =
+            standby.take().map_or_else(|| primary.standby(), |old| (old.follow(&primary), old).1);
         primary.await_replay(&next);
         next.stop(false);
         match lost {
@@ -130,7 +136,8 @@ async fn commit_that_no_synchronous_standby_has_is_never_acknowledged() {
         assert!(inserted.await.is_err(), "{interrupt}");
     }
     standby.restart();
-    eventually("the standby is back", async || insert(1).await == Ok(vec![Inserted::Duplicate])).await;
+    eventually("the standby is back", async || insert(1).await == Ok(vec![Inserted::Duplicate]))
+        .await;
 }
 
 #[actix::test]

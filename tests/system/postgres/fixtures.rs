@@ -47,4 +47,3 @@ pub(super) async fn client(t: &Subject) -> tokio_postgres::Client {
 pub(super) fn serial(n: u64, key: &str) -> JobSpec {
     JobSpec { terms: Terms { serial: Some(key.into()), ..Terms::default() }, ..spec(n) }
 }
-

@@ -31,7 +31,8 @@ async fn converse(store: &StoreHandle, before: impl Fn()) -> Vec<String> {
     let after = with(7, Terms { after: Some([after].into()), ..Terms::default() });
     let first = NewJob { claim: true, ..unclaimed(serial(8, "k"), "a") };
     let running = NewJob { start: true, ..claimed(1, &a) };
-    let jobs = vec![running, claimed(2, &a), claimed(3, &a), unclaimed(spec(4), "b"), claimed(2, &a)];
+    let jobs =
+        vec![running, claimed(2, &a), claimed(3, &a), unclaimed(spec(4), "b"), claimed(2, &a)];
     note!(insert(store, &a, jobs));
     note!(insert(store, &a, vec![unique(5), unique(6), after, first]));
     let (claims, fetch) = (vec![claim(3, 1), claim(2, 9)], vec![]);
@@ -87,7 +88,10 @@ async fn cancellation_with_a_lost_reply_reports_its_doubt() {
     let proxy = Proxy::start(SERVER.port()).await;
     let store = open(&proxy.url(&database(&SERVER))).await;
     let [a] = register(&store, ["a"]).await;
-    assert_eq!(insert(&store, &a, vec![claimed(1, &a)]).await, [Inserted::Claimed(FencingToken(1))]);
+    assert_eq!(
+        insert(&store, &a, vec![claimed(1, &a)]).await,
+        [Inserted::Claimed(FencingToken(1))]
+    );
     proxy.lose("COMMIT\0", Loss::Reply);
     let error = ask(&store, Cancel { jobs: vec![id(1)] }).await.unwrap_err();
     assert!(error.to_string().contains("may have taken effect"), "{error}");
@@ -101,7 +105,8 @@ async fn claims_and_starts_of_an_unconfirmed_exchange_are_undone() {
     options.busy_wait = Duration::from_millis(1_000);
     let store = connect(options).await.unwrap();
     let [a] = register(&store, ["a"]).await;
-    insert(&store, &a, vec![claimed(1, &a), unclaimed(spec(2), "a"), unclaimed(spec(3), "a")]).await;
+    insert(&store, &a, vec![claimed(1, &a), unclaimed(spec(2), "a"), unclaimed(spec(3), "a")])
+        .await;
     proxy.lose(EXCHANGE, Loss::ReplyAndServer);
     let due = ClaimDue { owner: a.clone(), max: 9, start: 1, except: Default::default() };
     let running = NewJob { start: true, ..claimed(4, &a) };
@@ -114,7 +119,11 @@ async fn claims_and_starts_of_an_unconfirmed_exchange_are_undone() {
     proxy.recover();
     for _ in 0..100 {
         if let Ok(jobs) = ask(&store, due.clone()).await {
-            return assert_eq!(brief(&jobs), [1, 2, 3, 4].map(|n| (id(n), 3, 1)), "none has counted");
+            return assert_eq!(
+                brief(&jobs),
+                [1, 2, 3, 4].map(|n| (id(n), 3, 1)),
+                "none has counted"
+            );
         }
     }
     panic!("the store does not reconnect");

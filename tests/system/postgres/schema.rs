@@ -97,7 +97,8 @@ async fn store_works_whatever_the_default_isolation_level() {
 #[actix::test]
 async fn new_store_needs_an_encoding_that_holds_all_text() {
     for (database, encoding) in [("latin", "LATIN1"), ("bytes", "SQL_ASCII")] {
-        let create = format!("CREATE DATABASE {database} ENCODING {encoding} LOCALE 'C' TEMPLATE template0");
+        let create =
+            format!("CREATE DATABASE {database} ENCODING {encoding} LOCALE 'C' TEMPLATE template0");
         SERVER.ask("postgres", &create);
     }
     let error = connect(PostgresOptions::new(&SERVER.url("latin")).unwrap()).await.err().unwrap();
@@ -151,7 +152,8 @@ async fn queues_that_share_a_lane_are_paused_and_counted_separately() {
     assert_eq!(ask(&t.store, NextDue { node: node("a") }).await, Ok(Upcoming::default()));
     assert_eq!(pause(12, true).await, Ok(true));
     assert_eq!(start(&t.store, &a, vec![claim(10, 1), claim(12, 1)]).await, [true, false]);
-    let waiting = ask(&t.store, ListQueues).await.unwrap().into_iter().map(|it| (it.queue, it.waiting));
+    let waiting =
+        ask(&t.store, ListQueues).await.unwrap().into_iter().map(|it| (it.queue, it.waiting));
     assert!(waiting.eq([(queue(11), 1), (queue(12), 1)]));
     assert_eq!(pause(11, false).await, Ok(true));
     assert_eq!(brief(&claim_due(&t.store, &a, 99).await), [(id(11), 1, 1)]);
@@ -170,7 +172,8 @@ async fn later_migration_is_applied_beside_running_stores_without_a_time_limit()
     let user = client(&t).await;
     user.batch_execute("BEGIN; UPDATE meshwork.job_states SET progress = NULL").await.unwrap();
     let work = async {
-        let building = "SELECT count(*) FROM pg_stat_progress_create_index WHERE datname = current_database()";
+        let building =
+            "SELECT count(*) FROM pg_stat_progress_create_index WHERE datname = current_database()";
         let (watcher, mut seen) = (client(&t).await, 0);
         for n in 0..1_000 {
             insert(&t.store, &a, vec![claimed(n, &a)]).await;
@@ -183,8 +186,12 @@ async fn later_migration_is_applied_beside_running_stores_without_a_time_limit()
         panic!("the index is not being built");
     };
     let (migrated, ()) = join(join_all([(); 2].map(|()| migrate_to(&options, &next))), work).await;
-    assert!(migrated.iter().all(|it| it.as_ref().is_ok_and(|it| it.to == next.len())), "{migrated:?}");
-    let is_valid = "SELECT indisvalid FROM pg_index WHERE indexrelid = 'meshwork.by_tenant'::regclass";
+    assert!(
+        migrated.iter().all(|it| it.as_ref().is_ok_and(|it| it.to == next.len())),
+        "{migrated:?}"
+    );
+    let is_valid =
+        "SELECT indisvalid FROM pg_index WHERE indexrelid = 'meshwork.by_tenant'::regclass";
     assert_eq!(SERVER.ask(&t.database(), is_valid), "t");
     assert_eq!(renew(&t.store, &a).await, Ok(vec![]), "a running node goes on");
     register(&open(&SERVER.url(&t.database())).await, ["b"]).await;

@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use meshwork_actors::store::postgres::{PostgresOptions, Transactions};
-use meshwork_protocol::job::{
-    Due, JobSpec, JobState, Prerequisite, Terms,
-};
+use meshwork_protocol::job::{Due, JobSpec, JobState, Prerequisite, Terms};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::limits::SETTLE_MAX;
 use meshwork_protocol::store::*;
@@ -22,7 +20,7 @@ use super::fixtures::*;
 
 #[actix::test]
 async fn what_is_asked_while_the_server_is_away_is_done_when_it_is_back() {
-    let server = Server::start(false);
+    let server = Server::start(true);
     let store = open(&server.url("postgres")).await;
     let [a] = register(&store, ["a"]).await;
     insert(&store, &a, vec![claimed(1, &a)]).await;
@@ -107,7 +105,9 @@ async fn a_value_that_the_server_cannot_hold_fails_its_own_request_alone() {
         (&answers[0], &answers[2]),
         (&Ok(vec![Inserted::Unclaimed]), &Ok(vec![Inserted::Unclaimed]))
     );
-    assert!(matches!(&answers[1], Err(StoreError::Unusable(reason)) if reason.contains("Unicode escape")));
+    assert!(
+        matches!(&answers[1], Err(StoreError::Unusable(reason)) if reason.contains("Unicode escape"))
+    );
 }
 
 #[actix::test]

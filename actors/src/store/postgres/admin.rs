@@ -17,7 +17,7 @@ use super::rows::{millis, number, uuid};
 use super::session::{Access, Session};
 use super::step::{Step, step};
 use super::task::Task;
-use super::upkeep::{followed, tidy};
+use super::upkeep::{followed, settle_rest};
 
 /// Cancels jobs that are not running, and marks those that are. Returns the node of each running job.
 const CANCEL: &str = "
@@ -138,7 +138,7 @@ impl Task for Cancel {
 
 impl Task for Replay {
     async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobId>> {
-        tidy(session).await;
+        settle_rest(session).await;
         let replay = async |link: &Link| {
             let rows = change(link, REPLAY, &self.jobs).await?;
             Ok(rows.iter().map(|row| row.try_get(0)).collect::<Result<HashSet<Uuid>, _>>()?)

@@ -24,7 +24,7 @@ use super::rows::{RowError, job_id, number, unsigned};
 use super::session::{Access, Session, Tries};
 use super::step::{Step, step};
 use super::task::Task;
-use super::upkeep::tidy;
+use super::upkeep::{settle_rest, tidy};
 
 const LEASE: &str = "
     SELECT id, generation, renewals, reaped, gossip, process FROM meshwork.nodes
@@ -91,7 +91,7 @@ impl Task for Register {
             state.registration = next;
             state.history.note_lease(&owner, 0);
         }
-        tidy(session).await;
+        settle_rest(session).await;
         Ok(registered)
     }
 }
@@ -213,7 +213,7 @@ async fn end(
         Ok(Some(reaped))
     };
     let reaped = session.transact(Access::Idempotent, deadline, end).await?;
-    tidy(session).await;
+    settle_rest(session).await;
     Ok(reaped)
 }
 

@@ -22,11 +22,20 @@ const SET_ASIDE: &str = "
 
 /// Cancels expired jobs, and settles those that were left unsettled.
 pub(super) async fn tidy(session: &mut Session) {
+    call_tidy(session, true).await;
+}
+
+/// Settles the jobs that were left unsettled.
+pub(super) async fn settle_rest(session: &mut Session) {
+    call_tidy(session, false).await;
+}
+
+async fn call_tidy(session: &mut Session, expires: bool) {
     let mut tries = Tries::new(Access::Idempotent, session.deadline());
     tries.is_hasty = true;
     let tidy = async |link: &Link, _| {
         let (epoch, memory) = (link.database.epoch(), link.database.memory());
-        link.call(step!("SELECT meshwork.tidy($1, $2)", epoch, memory)).await.map(drop)
+        link.call(step!("SELECT meshwork.tidy($1, $2, $3)", epoch, memory, expires)).await.map(drop)
     };
     report(session.run(&mut tries, tidy).await);
 }

@@ -90,25 +90,21 @@ pub fn brief(jobs: &[ClaimedJob]) -> Vec<(JobId, u64, u32)> {
 
 /// Registers each node, and names their owners.
 pub async fn register<const N: usize>(store: &StoreHandle, names: [&str; N]) -> [Owner; N] {
-    for name in names {
-        let at_least = Generation(1);
-        ask(
-            store,
-            Register {
-                node: node(name),
-                at_least,
-                gossip: None,
-                over: None,
-                ended: true,
-                process: None,
-                slots: 2,
-                handlers: handlers(),
-            },
-        )
-        .await
-        .unwrap();
+    let mut owners = names.map(|name| owner(name, 1));
+    for owner in &mut owners {
+        let register = Register {
+            node: owner.node.clone(),
+            at_least: Generation(1),
+            gossip: None,
+            over: None,
+            ended: true,
+            process: None,
+            slots: 2,
+            handlers: handlers(),
+        };
+        owner.generation = ask(store, register).await.unwrap().generation;
     }
-    names.map(|name| owner(name, 1))
+    owners
 }
 
 /// Renews a lease, and waits until the store has also done what it does with every renewal: the next request about

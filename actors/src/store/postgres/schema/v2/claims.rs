@@ -48,14 +48,16 @@ BEGIN
         RETURN ARRAY(
             SELECT ROW(s.id, s.due_ms, s.seq, r.lap, r.tenant, weight)::meshwork.candidate FROM meshwork.job_states s
             WHERE s.state = 1 AND s.handler = r.lane AND s.affinity = me.node AND s.priority = level
-                AND s.tenant = r.tenant AND s.due_ms >= r.from_ms AND coalesce(s.queue, 'default') <> ALL (me.paused)
+                AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq)
+                AND coalesce(s.queue, 'default') <> ALL (me.paused)
             ORDER BY s.due_ms, s.seq LIMIT most FOR NO KEY UPDATE SKIP LOCKED
         );
     END IF;
     RETURN ARRAY(
         SELECT ROW(s.id, s.due_ms, s.seq, r.lap, r.tenant, weight)::meshwork.candidate FROM meshwork.job_states s
         WHERE s.state = 1 AND s.handler + 0 = r.lane AND s.priority = level
-            AND s.tenant = r.tenant AND s.due_ms >= r.from_ms AND coalesce(s.queue, 'default') <> ALL (me.paused)
+            AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq)
+            AND coalesce(s.queue, 'default') <> ALL (me.paused)
             -- Node 1 is 'sql', which stands for any node.
             AND (s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN (1, me.node)) IS NOT TRUE
         ORDER BY s.due_ms, s.seq LIMIT most FOR NO KEY UPDATE SKIP LOCKED

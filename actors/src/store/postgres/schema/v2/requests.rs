@@ -164,9 +164,12 @@ BEGIN
     is_untidy := meshwork.is_untidy(me, memory::jsonb);
 END $$;
 
--- Cancels up to 1024 expired jobs for each clock, and settles up to 512 of the jobs that were left unsettled.
 DROP FUNCTION meshwork.settle_rest;
-CREATE FUNCTION meshwork.tidy(epoch bigint, memory text) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = 200
+
+-- Settles up to 512 of the jobs that were left unsettled. With `expires`, it first cancels up to 1024 expired jobs for
+-- each clock.
+CREATE FUNCTION meshwork.tidy(epoch bigint, memory text, expires boolean) RETURNS boolean
+LANGUAGE plpgsql SET lock_timeout = 200
 SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off
 SET enable_material = off SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
@@ -179,7 +182,7 @@ DECLARE
 BEGIN
     WITH changed AS (
         UPDATE meshwork.job_states s SET state = 7, cause = 2, owner = NULL, finished_ms = me.unix_ms
-        WHERE s.id = ANY (ARRAY(
+        WHERE expires AND s.id = ANY (ARRAY(
             SELECT l.id FROM (VALUES (0, me.unix_ms), (1, me.steady_ms)) k(expires_by, now_ms) CROSS JOIN LATERAL (
                 SELECT s.id FROM meshwork.job_states s
                 WHERE s.state IN (0, 1, 2) AND s.expires_by = k.expires_by AND s.started IS NULL

@@ -8,7 +8,7 @@
 //!
 //! While any session holds an old snapshot, PostgreSQL keeps the index entries of the jobs that have
 //! left since. They are at the front of each range, and a probe has to step over them. So a search
-//! notes a *floor* for each range, the due time of its oldest job. If the search turns out to be
+//! notes a *floor* for each range, the position of its oldest job. If the search turns out to be
 //! expensive, the following ones begin at the floors for a period, and probe only the gaps between
 //! the known ranges. A job that appears below a floor, such as one that another node releases, is
 //! found when the period ends.
@@ -24,7 +24,7 @@ CREATE TYPE meshwork.search AS (
     handlers text[],
     -- Tenants, and pairs of a handler or a lane and a tenant, whose jobs are skipped.
     skipped jsonb,
-    -- Maps 'LANE PRIORITY IS_OWN' and a tenant to [floor, period]. A floor counts only in its own period.
+    -- Maps 'LANE PRIORITY IS_OWN' and a tenant to [due_ms, seq, period]. A floor counts only in its own period.
     floors jsonb,
     period bigint,
     -- Milliseconds until the next scheduled or failed job is due.
@@ -32,7 +32,7 @@ CREATE TYPE meshwork.search AS (
 );
 
 -- `lap` is 1 for the tenants that are served after the round has wrapped around.
-CREATE TYPE meshwork.range AS (lap integer, tenant text COLLATE "C", lane integer, from_ms bigint);
+CREATE TYPE meshwork.range AS (lap integer, tenant text COLLATE "C", lane integer, from_ms bigint, from_seq bigint);
 
 -- Returns a floor that is a single number: 'due_ms' for due and expiry times, or 'unsettled'.
 CREATE FUNCTION meshwork.floor(memory jsonb, name text) RETURNS bigint LANGUAGE sql AS $$
@@ -107,28 +107,31 @@ END $$;
 
 -- Finds the first queued job from tenant `low` up to but excluding tenant `high`, if that is given.
 CREATE FUNCTION meshwork.first_queued(
-    me meshwork.caller, lane integer, level smallint, is_own boolean, low text, high text, from_ms bigint,
-    OUT tenant text, OUT due_ms bigint
+    me meshwork.caller, lane integer, level smallint, is_own boolean, low text, high text, floor jsonb,
+    OUT tenant text, OUT due_ms bigint, OUT seq bigint
 ) LANGUAGE plpgsql AS $$
+DECLARE
+    from_ms bigint := coalesce((floor ->> 0)::bigint, 0);
+    from_seq bigint := coalesce((floor ->> 1)::bigint, 0);
 BEGIN
     IF is_own AND high IS NULL THEN
-        SELECT s.tenant, s.due_ms INTO tenant, due_ms FROM meshwork.job_states s
+        SELECT s.tenant, s.due_ms, s.seq INTO tenant, due_ms, seq FROM meshwork.job_states s
         WHERE s.state = 1 AND s.handler = lane AND s.affinity = me.node AND s.priority = level AND s.tenant >= low
-            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms LIMIT 1;
+            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1;
     ELSIF is_own THEN
-        SELECT s.tenant, s.due_ms INTO tenant, due_ms FROM meshwork.job_states s
+        SELECT s.tenant, s.due_ms, s.seq INTO tenant, due_ms, seq FROM meshwork.job_states s
         WHERE s.state = 1 AND s.handler = lane AND s.affinity = me.node AND s.priority = level AND s.tenant >= low
-            AND s.tenant < high AND s.due_ms >= from_ms
-            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms LIMIT 1;
+            AND s.tenant < high AND (s.due_ms, s.seq) >= (from_ms, from_seq)
+            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1;
     ELSIF high IS NULL THEN
-        SELECT s.tenant, s.due_ms INTO tenant, due_ms FROM meshwork.job_states s
+        SELECT s.tenant, s.due_ms, s.seq INTO tenant, due_ms, seq FROM meshwork.job_states s
         WHERE s.state = 1 AND s.handler + 0 = lane AND s.priority = level AND s.tenant >= low
-            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms LIMIT 1;
+            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1;
     ELSE
-        SELECT s.tenant, s.due_ms INTO tenant, due_ms FROM meshwork.job_states s
+        SELECT s.tenant, s.due_ms, s.seq INTO tenant, due_ms, seq FROM meshwork.job_states s
         WHERE s.state = 1 AND s.handler + 0 = lane AND s.priority = level AND s.tenant >= low
-            AND s.tenant < high AND s.due_ms >= from_ms
-            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms LIMIT 1;
+            AND s.tenant < high AND (s.due_ms, s.seq) >= (from_ms, from_seq)
+            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1;
     END IF;
 END $$;
 
@@ -168,12 +171,11 @@ BEGIN
                 next_known := (SELECT min(k COLLATE "C") FROM jsonb_object_keys(known) k WHERE k COLLATE "C" > after);
             END IF;
             -- Names have no control characters, so no name lies between `after` and `after || chr(1)`.
-            head := meshwork.first_queued(me, lane, level, is_own, after || chr(1), next_known, 0);
+            head := meshwork.first_queued(me, lane, level, is_own, after || chr(1), next_known, NULL);
             IF head.tenant IS NULL AND next_known IS NOT NULL THEN
                 head := meshwork.first_queued(
                     me, lane, level, is_own, next_known, next_known || chr(1),
-                    CASE WHEN (known -> next_known ->> 1)::bigint = search.period
-                        THEN (known -> next_known ->> 0)::bigint ELSE 0 END
+                    CASE WHEN (known -> next_known ->> 2)::bigint = search.period THEN known -> next_known END
                 );
                 head.tenant := next_known;
             END IF;
@@ -185,12 +187,14 @@ BEGIN
             after := head.tenant;
             EXIT WHEN after IS NULL OR lap = 1 AND after > last COLLATE "C";
             IF noted ? after OR pg_column_size(noted) + pg_column_size(floors) < 16384 THEN
-                noted := noted || jsonb_build_object(after, ARRAY[least(head.due_ms, recent_ms), search.period]);
+                noted := noted || jsonb_build_object(
+                    after, least(ARRAY[head.due_ms, head.seq, search.period], ARRAY[recent_ms, 0, search.period])
+                );
             END IF;
             IF head.due_ms IS NOT NULL
                 AND NOT search.skipped ?| ARRAY[after, search.handlers[nth] || ' ' || after, ' ' || lane || ' ' || after]
             THEN
-                ranges := ranges || ROW(lap, after, lane, head.due_ms)::meshwork.range;
+                ranges := ranges || ROW(lap, after, lane, head.due_ms, head.seq)::meshwork.range;
                 found_here := found_here + 1;
             END IF;
             EXIT WHEN lap = 1 AND after = last;
