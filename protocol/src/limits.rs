@@ -280,6 +280,27 @@ pub const NUDGE_PAUSE: Duration = Duration::from_millis(2);
 /// transactions that send a notification.
 pub const ANNOUNCE_EVERY: Duration = Duration::from_millis(100);
 
+/// How long a node polls quickly after an announcement. It covers [`ANNOUNCE_EVERY`], plus the time
+/// that the last unannounced transactions take to commit.
+pub const FAST_POLL_WINDOW: Duration = ANNOUNCE_EVERY.saturating_add(Duration::from_millis(60));
+
+/// The poll interval during [`FAST_POLL_WINDOW`]. An unannounced job waits half of it on average.
+pub const FAST_POLL: Duration = Duration::from_millis(8);
+
+/// The longest poll interval of a group's poller while announcements do not reach it.
+pub const UNANNOUNCED_POLL: Duration = Duration::from_millis(100);
+
+/// The number of poll intervals between the polls of a node that is not its group's poller. These
+/// polls matter only if the poller is stalled or a nudge is lost.
+pub const FALLBACK_POLL_INTERVALS: u32 = 10;
+
+/// The minimum interval between two wakes of a group. Each wake costs every idle member a claim.
+pub const WAKE_PAUSE: Duration = Duration::from_millis(50);
+
+/// The minimum interval between two wakes per member of the group. It limits a large group to about
+/// 1,000 nudges per second.
+pub const WAKE_PAUSE_PER_NODE: Duration = Duration::from_millis(1);
+
 /// The timeout for each step of a node's shutdown. Handlers and passes have until the caller's
 /// deadline instead.
 pub const STOP_STEP_LIMIT: Duration = Duration::from_secs(5);
@@ -528,7 +549,7 @@ pub const CLAIM_BACKOFF: Duration = Duration::from_millis(250);
 
 /// The upper limit on [`CLAIM_BACKOFF`], and so the longest time that it takes to notice that the
 /// store is available again.
-pub const CLAIM_BACKOFF_MAX: Duration = Duration::from_secs(10);
+pub const CLAIM_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The maximum number of clients of a pass file. Each takes a 256-byte row and a range of slots.
 pub const PASS_CLIENTS_MAX: u32 = 256;

@@ -121,6 +121,8 @@ impl Recipients {
                 release: w.recipient("Prefetcher", &jobs.deque),
                 drained: w.recipient("Prefetcher", &jobs.deque),
                 find_work: steals.then(|| w.recipient("Prefetcher", &jobs.stealer)),
+                renew: w.recipient("Prefetcher", &jobs.lease_keeper),
+                hints: hints(w, "Prefetcher"),
             },
             stealer: stealer::Recipients {
                 store: stealer::StoreRecipients {

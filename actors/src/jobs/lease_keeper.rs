@@ -3,7 +3,8 @@
 //! It owns a [`LeaseHolder`], which holds the rules. If it dies, the node stops.
 //!
 //! It receives its own timer, [`MembershipChanged`] from the membership store, [`RegisterAgain`]
-//! from the overseer, and [`JobCancelled`] from the gossip socket and the result collector.
+//! from the overseer, [`JobCancelled`] from the gossip socket and the result collector, and
+//! [`RenewLease`] from the prefetcher.
 //!
 //! It sends:
 //!
@@ -31,7 +32,8 @@ use meshwork_protocol::store::{
 };
 
 use crate::jobs::messages::{
-    CancelAll, CancelClaims, ClearDeque, ForgetSteals, JobEvent, PushSorted, UnknownClaims,
+    CancelAll, CancelClaims, ClearDeque, ForgetSteals, JobEvent, PushSorted, RenewLease,
+    UnknownClaims,
 };
 use crate::membership::messages::{GenerationChanged, JobCancelled, MembershipChanged};
 use crate::runtime::driver::{Carrier, Driver};
@@ -293,6 +295,15 @@ impl Handler<JobCancelled> for LeaseKeeper {
     type Result = ();
 
     fn handle(&mut self, _: JobCancelled, ctx: &mut Self::Context) {
+        self.input(Input::JobCancelled, ctx);
+    }
+}
+
+impl Handler<RenewLease> for LeaseKeeper {
+    type Result = ();
+
+    fn handle(&mut self, _: RenewLease, ctx: &mut Self::Context) {
+        // A cancellation needs the same response: an early renewal.
         self.input(Input::JobCancelled, ctx);
     }
 }

@@ -125,6 +125,12 @@ pub struct Settle {
 #[rtype(result = "()")]
 pub struct ClearDeque;
 
+/// The store has rejected a claim because the lease is lost: `LeaseKeeper` renews it immediately,
+/// and so learns of the loss.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct RenewLease;
+
 /// Asks `DequeOwner` which of these claims it does not know.
 #[derive(Message)]
 #[rtype(result = "Vec<Claim>")]

@@ -9,7 +9,8 @@
 //!
 //! It sends `ClaimDue`, `NextDue` and `Release` to the store, and [`PushSorted`],
 //! [`AcquireToClaim`], [`ReleasePermits`] and [`SpillDrained`] to the deque owner. Permits that a
-//! claim did not use go to the stealer in [`FindWork`].
+//! claim did not use go to the stealer in [`FindWork`]. It also sends nudges to peers, and
+//! [`RenewLease`] to the lease keeper.
 
 use std::sync::Arc;
 
@@ -25,8 +26,10 @@ use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::{ClaimDue, NextDue, Release, StoreResult, Upcoming};
 
 use crate::jobs::messages::{
-    AcquireToClaim, FindWork, Idle, LeaveOut, PushSorted, ReleasePermits, Room, SpillDrained,
+    AcquireToClaim, FindWork, Idle, LeaveOut, PushSorted, ReleasePermits, RenewLease, Room,
+    SpillDrained,
 };
+use crate::membership::hints::Hints;
 use crate::membership::messages::{MembershipChanged, Nudged};
 use crate::runtime::clock::Clock;
 use crate::runtime::driver::{Carrier, Driver};
@@ -35,13 +38,14 @@ use crate::runtime::metrics::Metrics;
 use crate::store::messages::{AskStore, Call};
 use crate::store::notices::Notices;
 
-/// Answers to what it asked for.
+/// Responses to its requests, and the notices of the store.
 #[derive(Message)]
 #[rtype(result = "()")]
 enum Answered {
     Claimed { generation: Generation, answer: StoreResult<Vec<ClaimedJob>> },
     NextDue(StoreResult<Upcoming>),
     Acquired(Room),
+    Notice(Notice),
 }
 
 /// What the prefetcher sends to.
@@ -58,6 +62,10 @@ pub struct Recipients {
     pub drained: Recipient<SpillDrained>,
     /// `Stealer`, on a node that steals.
     pub find_work: Option<Recipient<FindWork>>,
+    /// `LeaseKeeper`.
+    pub renew: Recipient<RenewLease>,
+    /// Other nodes.
+    pub hints: Hints,
 }
 
 /// The store, by what is asked of it here.
@@ -117,7 +125,8 @@ impl Carrier for Prefetcher {
 
     fn carry(&mut self, effect: Effect, ctx: &mut FairContext<Self>) {
         let me = ctx.address();
-        let Recipients { store, push, acquire, release, drained, find_work } = &self.recipients;
+        let Recipients { store, push, acquire, release, drained, find_work, renew, hints } =
+            &self.recipients;
         match effect {
             Effect::Claim { generation, max, start, except } => {
                 let owner = self.owner(generation);
@@ -151,6 +160,8 @@ impl Carrier for Prefetcher {
             Effect::Drained => {
                 drained.do_send(SpillDrained { asked_at: self.driver.machine().asked_at() });
             }
+            Effect::Nudge { node, nudge } => hints.send(&node, nudge.to_peer()),
+            Effect::RenewLease => renew.do_send(RenewLease),
             Effect::Look => {
                 let node = self.setup.identity.node.clone();
                 let next_due = store.next_due.call(NextDue { node });
@@ -171,9 +182,7 @@ impl Actor for Prefetcher {
         actix_rt::spawn(async move {
             let Some(mut notices) = notices else { return };
             while let Some(notice) = notices.next().await {
-                if let Notice::Nudge(nudge) | Notice::Announced { nudge, .. } = notice {
-                    me.do_send(Nudged(nudge));
-                }
+                me.do_send(Answered::Notice(notice));
             }
         });
     }
@@ -229,7 +238,7 @@ impl Handler<Answered> for Prefetcher {
                             "no jobs could be claimed because the store request failed; will retry",
                         );
                     }
-                    ClaimFailed
+                    ClaimFailed::from(error)
                 });
                 Input::Claimed { generation, answer }
             }
@@ -237,6 +246,7 @@ impl Handler<Answered> for Prefetcher {
             Answered::NextDue(Err(_)) => return,
             Answered::NextDue(Ok(upcoming)) => Input::NextDue(upcoming),
             Answered::Acquired(room) => idle(room),
+            Answered::Notice(notice) => Input::Notice(notice),
         };
         self.input(input, ctx);
     }

@@ -16,6 +16,9 @@ pub struct Nudge {
 }
 
 impl Nudge {
+    /// The nudge that wakes a node: the store may have due jobs, of unknown priority.
+    pub const WAKE: Self = Self { priority: i16::MIN, due_in: Duration::ZERO };
+
     /// A job of this priority is due.
     pub fn now(priority: i16) -> Self {
         Self { priority, due_in: Duration::ZERO }

@@ -18,6 +18,16 @@
 //!   requests permits. Otherwise it only checks what the store holds ([`Effect::Look`]), so that a
 //!   high-priority job does not wait behind a full deque.
 //!
+//! The members with the same handlers form a group (`group.rs`) and share the polling. Only the
+//! group's poller polls at the configured interval. A node wakes its group (`wakes.rs`) when the
+//! store may hold jobs that it does not take itself: its claim came back full, failed or excluded
+//! limited tenants, or it has no room for due jobs.
+//!
+//! Each announcement ([`Notice::Announced`]) picks one member of the group, which then polls quickly
+//! during a *window* to find the unannounced jobs that may follow. If announcements do not reach
+//! the poller, it polls more often, and opens a window whenever it finds jobs. These extra polls
+//! return their permits to the deque, so they cause no steal requests.
+//!
 //! After a short claim the store is nearly empty, so the next claim takes only this node's share
 //! ([`adaptive_prefetch_size`]). After a full claim, the next one is sized by the node's throughput
 //! ([`Pace::claim`]), whatever the number of peers.
@@ -31,26 +41,35 @@
 //! A claim belongs to the generation that requested it. If the lease was lost in the meantime, the
 //! claimed jobs are not run and go back to the store.
 
-use std::collections::{BTreeSet, VecDeque};
+mod effect;
+mod group;
+mod wakes;
+
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use self::effect::{ClaimFailed, Effect, Input};
+use self::group::Group;
+use self::wakes::Wakes;
 use crate::backoff::backoff;
 use crate::fair::AtLimit;
 use crate::id::{Generation, NodeId};
-use crate::job::{Claim, ClaimedJob};
-use crate::jobs::nudge::Nudge;
+use crate::job::ClaimedJob;
+use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::pace::Pace;
-use crate::limits::{CLAIM_BACKOFF, CLAIM_BACKOFF_MAX};
+use crate::limits::{
+    CLAIM_BACKOFF, CLAIM_BACKOFF_MAX, FALLBACK_POLL_INTERVALS, FAST_POLL, FAST_POLL_WINDOW,
+    UNANNOUNCED_POLL,
+};
 use crate::machine::Machine;
-use crate::membership::MembershipEvent;
 use crate::store::Upcoming;
 use crate::time::Instant;
 
-/// For how many polls the store's word holds that nothing becomes due before a time. What is put there meanwhile is
-/// nudged for.
+/// The number of polls for which the answer to an [`Effect::Look`] is trusted. Jobs that are
+/// scheduled in the meantime cause a nudge.
 const LOOKS_KEPT: u32 = 10;
 
 /// The size of a claim from a nearly empty store: a quarter of the deque, shared with the other nodes.
@@ -73,8 +92,8 @@ pub fn poll_jitter(id: &NodeId, period: Duration) -> Duration {
 pub struct PrefetchConfig {
     /// Capacity of the deque, in jobs.
     pub capacity: usize,
-    /// Time from a claim that found the store empty to the next look, before jitter. Shorter finds
-    /// jobs sooner whose nudge was lost; each look is a query.
+    /// The time between the polls of a group's poller, before jitter. A shorter interval finds jobs
+    /// sooner whose nudge was lost, and costs more queries.
     pub poll_interval: Duration,
     /// The protocol period, of which up to half is added as jitter.
     pub protocol_period: Duration,
@@ -90,91 +109,6 @@ impl Default for PrefetchConfig {
     }
 }
 
-/// The store did not answer a claim, or failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ClaimFailed;
-
-/// What a prefetcher is told.
-#[derive(Clone, Debug)]
-pub enum Input {
-    /// The generation that this node's claims are made under, from now on.
-    Generation(Generation),
-    /// Members come and go.
-    Membership(MembershipEvent),
-    /// The deque wants work, and gives this number of permits beyond those before. Or, with none, in
-    /// answer to [`Effect::Acquire`], it does not want any.
-    Idle {
-        /// Permits that come with this.
-        permits: usize,
-        /// The jobs, no more than permits, that a claim for them may start.
-        starts: usize,
-    },
-    /// Who is at a limit on this node from now on: claims leave them out.
-    AtLimit(Arc<AtLimit>),
-    /// The executor's current pace.
-    Pace(Pace),
-    /// The store has jobs for this node, or will have.
-    Nudged(Nudge),
-    /// The answer to [`Effect::Claim`].
-    Claimed {
-        /// The generation that asked.
-        generation: Generation,
-        /// The jobs that came.
-        answer: Result<Vec<ClaimedJob>, ClaimFailed>,
-    },
-    /// The answer to [`Effect::Look`].
-    NextDue(Upcoming),
-}
-
-/// What a prefetcher asks for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
-    /// Claim due jobs; [`Input::Claimed`] is the answer.
-    Claim {
-        /// The generation to claim for.
-        generation: Generation,
-        /// Most jobs to claim, at least 1.
-        max: usize,
-        /// Of the first jobs, how many to start as well.
-        start: usize,
-        /// Whose jobs to leave out.
-        except: Arc<AtLimit>,
-    },
-    /// Put these jobs into the deque, for permits that were acquired.
-    Push {
-        /// The jobs, claimed by this node's present generation. None where only starts come back.
-        jobs: Vec<ClaimedJob>,
-        /// The starts that are in hand no more, whether jobs have used them or not.
-        starts: usize,
-    },
-    /// Give these claims back to the store: the generation that made them is over.
-    ReleaseClaims {
-        /// The generation that made them.
-        generation: Generation,
-        /// The claims.
-        claims: Vec<Claim>,
-    },
-    /// Release permits of the deque.
-    Release {
-        /// Their number, at least 1.
-        permits: usize,
-    },
-    /// Acquire permits of the deque; [`Input::Idle`] is the answer, without permits if there are none.
-    Acquire {
-        /// The priority of a job that waits in the store, where one is known to.
-        above: Option<i16>,
-    },
-    /// See what waits in the store; [`Input::NextDue`] is the answer.
-    Look,
-    /// The store has nothing for these permits: they are the thief's now.
-    FindWork {
-        /// Their number, at least 1.
-        permits: usize,
-    },
-    /// A claim came back short: nothing that was due at [`Prefetcher::asked_at`] waits in the store.
-    Drained,
-}
-
 /// Decides when to claim.
 #[derive(Debug)]
 pub struct Prefetcher {
@@ -182,8 +116,20 @@ pub struct Prefetcher {
     /// The poll interval with this node's jitter.
     interval: Duration,
     generation: Generation,
-    /// The present members, this node included.
-    present: BTreeSet<NodeId>,
+    group: Group,
+    wakes: Wakes,
+    /// Whether announcements reach this node.
+    is_listening: bool,
+    /// The end of the window in which this node polls quickly.
+    window: Option<Instant>,
+    /// Whether the pending request for permits is for an extra poll.
+    is_extra_poll: bool,
+    /// Whether the permits in hand go to the thief if the store has no jobs for them.
+    may_steal: bool,
+    /// Whether a nudge has reported due jobs since the last claim was sent.
+    is_job_reported: bool,
+    /// Whether the claim in flight responds to such a nudge.
+    expects_job: bool,
     /// Permits in hand; 0 unless a claim is in flight.
     permits: usize,
     /// Starts in hand; 0 unless a claim is in flight.
@@ -206,14 +152,20 @@ pub struct Prefetcher {
     expected: Option<(Instant, i16)>,
     /// The deque wanted work when it was last heard of.
     wants_work: bool,
-    /// When to look into the store while the deque wants nothing.
+    /// When the deque last had no room.
+    content_at: Instant,
+    /// When the store last answered a claim, or a look was sent.
+    checked_at: Option<Instant>,
+    /// When to look into the store ahead of the poll interval.
     look_at: Instant,
     /// Until then nothing more becomes due in the store, as far as it has said.
     quiet_until: Instant,
-    /// No nudge has come since the store was asked what becomes due.
+    /// No delayed job has been reported since the last look was sent.
     is_look_fresh: bool,
-    /// Until then the store is known to have nothing.
-    empty_until: Instant,
+    /// When the store was found empty, unless it may have jobs again.
+    drained_at: Option<Instant>,
+    /// When the next job becomes due in the empty store, as far as is known.
+    due_at: Instant,
     /// Until then no claim is sent, because some failed.
     blocked_until: Instant,
     /// Until then a request for permits may still be answered.
@@ -232,7 +184,14 @@ impl Prefetcher {
             capacity: config.capacity,
             interval: config.poll_interval.saturating_add(poll_jitter(id, config.protocol_period)),
             generation,
-            present: BTreeSet::new(),
+            group: Group::new(id),
+            wakes: Wakes::default(),
+            is_listening: true,
+            window: None,
+            is_extra_poll: false,
+            may_steal: false,
+            is_job_reported: false,
+            expects_job: false,
             permits: 0,
             starts: 0,
             except: Arc::default(),
@@ -245,10 +204,13 @@ impl Prefetcher {
             claiming: None,
             expected: None,
             wants_work: false,
+            content_at: Instant::ZERO,
+            checked_at: None,
             look_at: Instant::FAR_FUTURE,
             quiet_until: Instant::ZERO,
             is_look_fresh: false,
-            empty_until: Instant::ZERO,
+            drained_at: None,
+            due_at: Instant::FAR_FUTURE,
             blocked_until: Instant::ZERO,
             acquiring_until: Instant::ZERO,
             failures: 0,
@@ -262,21 +224,26 @@ impl Prefetcher {
         self.asked_at
     }
 
-    fn membership(&mut self, MembershipEvent { member, .. }: &MembershipEvent) {
-        if member.is_present() {
-            self.present.insert(member.id.clone());
-        } else {
-            self.present.remove(&member.id);
+    fn set_generation(&mut self, generation: Generation) {
+        if std::mem::replace(&mut self.generation, generation) != generation {
+            // The store is available, and has requeued the jobs of the previous generation.
+            (self.failures, self.blocked_until, self.drained_at) = (0, Instant::ZERO, None);
         }
     }
 
     fn idle(&mut self, now: Instant, permits: usize, starts: usize) {
         self.acquiring_until = Instant::ZERO;
+        let is_extra_poll = std::mem::take(&mut self.is_extra_poll);
         if permits == 0 {
+            let has_jobs = std::mem::take(&mut self.is_job_reported) || self.window.is_some();
+            if has_jobs && self.asked.is_none() {
+                self.wakes.request();
+            }
             self.claiming = None;
             self.is_content(now);
             return;
         }
+        self.may_steal |= !is_extra_poll;
         self.permits += permits;
         self.starts += starts;
         self.advance(now);
@@ -284,20 +251,36 @@ impl Prefetcher {
 
     /// The deque wants nothing.
     fn is_content(&mut self, now: Instant) {
-        self.wants_work = false;
-        self.look_at = now + self.interval;
+        (self.wants_work, self.content_at) = (false, now);
+        self.checked_at.get_or_insert(now);
     }
 
-    fn nudged(&mut self, now: Instant, Nudge { priority, due_in }: Nudge) {
-        // Of several that become due the first alone is remembered: the store has to say when the next one is.
-        (self.quiet_until, self.is_look_fresh) = (Instant::ZERO, false);
-        if due_in > Duration::ZERO {
-            let (at, highest) = self.expected.unwrap_or((Instant::FAR_FUTURE, priority));
-            self.expected = Some((at.min(now + due_in), highest.max(priority)));
-            return;
+    // Nudges and notices.
+
+    fn nudged(&mut self, now: Instant, nudge: Nudge) {
+        if nudge == Nudge::WAKE {
+            self.wakes.received(now, &self.group);
+            self.claim_soon(now, Some(nudge.priority));
+        } else {
+            self.reported(now, nudge);
         }
-        self.empty_until = Instant::ZERO;
-        self.urgent = self.urgent.max(Some(priority));
+    }
+
+    /// The store has a job, or will have one.
+    fn reported(&mut self, now: Instant, Nudge { priority, due_in }: Nudge) {
+        if due_in.is_zero() {
+            self.is_job_reported = true;
+            return self.claim_soon(now, Some(priority));
+        }
+        // Only the first due time is remembered, so the store must be asked for the next one.
+        self.forget_look();
+        let (at, highest) = self.expected.unwrap_or((Instant::FAR_FUTURE, priority));
+        self.expected = Some((at.min(now + due_in), highest.max(priority)));
+    }
+
+    fn claim_soon(&mut self, now: Instant, priority: Option<i16>) {
+        self.drained_at = None;
+        self.urgent = self.urgent.max(priority);
         if self.asked.is_some() {
             self.nudged = true;
             return;
@@ -306,25 +289,51 @@ impl Prefetcher {
         self.acquire_if_due(now);
     }
 
+    fn notice(&mut self, now: Instant, notice: Notice) {
+        match notice {
+            Notice::For(node, nudge) if node != *self.group.me() => {
+                self.effects.push_back(Effect::Nudge { node, nudge });
+            }
+            Notice::Nudge(nudge) | Notice::For(_, nudge) => {
+                // Jobs whose prerequisites have finished may still have a delay.
+                self.forget_look();
+                self.reported(now, nudge);
+            }
+            Notice::Announced { node, nudge, ticket } => {
+                let is_picked = self.capacity > 0 && self.group.is_picked(node.as_ref(), ticket);
+                self.window = is_picked.then(|| now + FAST_POLL_WINDOW);
+                if is_picked && nudge.due_in.is_zero() {
+                    self.claim_soon(now, Some(nudge.priority));
+                } else if is_picked {
+                    self.reported(now, nudge);
+                    self.claim_soon(now, None);
+                }
+            }
+            Notice::Listening(is_listening) => self.is_listening = is_listening,
+        }
+    }
+
     fn upcoming(&mut self, now: Instant, Upcoming { due_in, highest }: Upcoming) {
         if std::mem::take(&mut self.is_look_fresh) {
-            let kept = self.interval.saturating_mul(LOOKS_KEPT);
+            let kept = self.period().max(self.interval).saturating_mul(LOOKS_KEPT);
             self.quiet_until = now + due_in.unwrap_or(Duration::MAX).min(kept);
         }
         if self.wants_work {
             if let Some(after) = due_in {
-                self.empty_until = self.empty_until.min(now + after);
+                self.due_at = self.due_at.min(now + after);
             }
             return;
         }
         // Which priority becomes due is not known: the deque's lowest gives way to it once.
         if let Some(due_in) = due_in.filter(|due_in| *due_in < self.interval) {
-            self.nudged(now, Nudge { priority: i16::MAX, due_in });
+            self.reported(now, Nudge { priority: i16::MAX, due_in });
         }
         if let Some(priority) = highest {
-            self.nudged(now, Nudge::now(priority));
+            self.reported(now, Nudge::now(priority));
         }
     }
+
+    // Claims.
 
     /// Jobs came: they are the deque's, or, of a generation that is over, the store's again. Either
     /// way their permits leave.
@@ -374,41 +383,81 @@ impl Prefetcher {
         let Some(asked) = self.asked.take() else { return };
         match answer {
             Ok(got) => {
-                self.failures = 0;
+                (self.failures, self.checked_at) = (0, Some(now));
                 self.permits -= got.min(asked);
+                if got > 0 && self.polls_unannounced() {
+                    self.window = Some(now + FAST_POLL_WINDOW);
+                }
+                if got >= asked {
+                    self.came_full(now, got);
+                } else if !self.nudged {
+                    self.came_short(now, got);
+                }
                 self.was_full = got >= asked;
-                if self.was_full && (1..=got).contains(&self.pace.claim) && self.permits > 0 {
-                    // A small claim for the rest would cost a round trip of its own.
-                    let permits = std::mem::take(&mut self.permits);
-                    self.effects.push_back(Effect::Release { permits });
-                }
-                if got < asked && !self.nudged {
-                    self.urgent = None;
-                    self.empty_until = now + self.interval;
-                    self.effects.push_back(Effect::Drained);
-                    if now < self.quiet_until {
-                        self.empty_until = self.empty_until.min(self.quiet_until);
-                    } else {
-                        self.look();
-                    }
-                }
+                self.wake_for_excluded(now);
             }
-            Err(ClaimFailed) => {
+            // The failure of an earlier generation does not predict that of the current one.
+            Err(_) if generation != self.generation => {}
+            Err(failed) => {
                 let pause = backoff(CLAIM_BACKOFF, self.failures, CLAIM_BACKOFF_MAX);
                 self.failures = self.failures.saturating_add(1);
                 self.blocked_until = now + pause;
+                if failed == ClaimFailed::LeaseLost {
+                    self.effects.push_back(Effect::RenewLease);
+                }
+                self.wakes.remind(now, self.interval);
             }
         }
         self.advance(now);
         // Once: what waits may be nobody's to begin here now.
-        if missed && !self.has_missed {
-            self.look_at = now;
-        }
+        self.look_at = if missed && !self.has_missed { now } else { Instant::FAR_FUTURE };
         self.has_missed = missed;
     }
 
+    fn came_full(&mut self, now: Instant, got: usize) {
+        // A small share is no sign of a backlog if the next claim can check for more.
+        let is_large = got > 1 && got >= adaptive_prefetch_size(self.capacity, 0);
+        if is_large || self.was_full || self.permits == 0 {
+            self.wakes.found_backlog(now, self.interval);
+        }
+        if (1..=got).contains(&self.pace.claim) && self.permits > 0 {
+            // A small claim for the rest would cost a round trip of its own.
+            let permits = std::mem::take(&mut self.permits);
+            self.effects.push_back(Effect::Release { permits });
+        }
+    }
+
+    fn came_short(&mut self, now: Instant, got: usize) {
+        if got == 0 && self.expects_job {
+            // The reported job may have a delay.
+            self.forget_look();
+        }
+        self.wakes.found_empty();
+        (self.urgent, self.drained_at, self.due_at) = (None, Some(now), Instant::FAR_FUTURE);
+        self.effects.push_back(Effect::Drained);
+        if now < self.quiet_until {
+            self.due_at = self.quiet_until;
+        } else if self.window.is_none() {
+            self.look(now);
+        }
+    }
+
+    /// Peers may be able to run the jobs that this node's claims exclude.
+    fn wake_for_excluded(&mut self, now: Instant) {
+        let AtLimit { tenants, handlers, kinds, options: _ } = &*self.except;
+        if tenants.is_empty() && handlers.is_empty() && kinds.is_empty() {
+            return;
+        }
+        match self.window {
+            Some(_) => self.wakes.request(),
+            None => self.wakes.remind(now, self.interval),
+        }
+    }
+
     fn claim_size(&self) -> usize {
-        let share = adaptive_prefetch_size(self.capacity, self.present.len().saturating_sub(1));
+        // During a window, no peer is polling.
+        let peers = if self.window.is_some() { 0 } else { self.group.mesh_peers() };
+        let share = adaptive_prefetch_size(self.capacity, peers);
         // No other node would start much sooner the jobs that run here at once, or very soon.
         let share = share.max(self.starts).max(self.pace.capacity / 4);
         if self.was_full { share.max(self.pace.claim) } else { share }
@@ -419,17 +468,21 @@ impl Prefetcher {
         if self.asked.is_some() {
             return;
         }
+        // The longer period of a fallback poll does not keep a deque waiting that has run low.
+        let empty_until = self.empty_until(self.period().min(self.interval));
         if self.permits == 0 {
             // All were used. The deque gives more when it runs low.
+            self.may_steal = false;
             self.is_content(now);
             if self.urgent.is_some() {
                 self.wants_work = true;
                 self.acquire_if_due(now);
             }
-        } else if now >= self.empty_until && now >= self.blocked_until {
+        } else if now >= empty_until && now >= self.blocked_until {
             let max = self.permits.min(self.claim_size());
-            (self.asked, self.asked_at) = (Some(max), now);
+            (self.asked, self.asked_at, self.drained_at) = (Some(max), now, None);
             self.nudged = false;
+            self.expects_job = std::mem::take(&mut self.is_job_reported);
             let (generation, except) = (self.generation, self.except.clone());
             let start = self.starts.min(max);
             self.effects.push_back(Effect::Claim { generation, max, start, except });
@@ -437,35 +490,85 @@ impl Prefetcher {
             self.wants_work = true;
             let permits = std::mem::take(&mut self.permits);
             self.push(Vec::new());
-            self.effects.push_back(Effect::FindWork { permits });
+            self.effects.push_back(match std::mem::take(&mut self.may_steal) {
+                true => Effect::FindWork { permits },
+                false => Effect::Release { permits },
+            });
         }
     }
-}
 
-impl Prefetcher {
+    // Polling.
+
+    /// Whether this node has to find the jobs that would otherwise be announced.
+    fn polls_unannounced(&self) -> bool {
+        !self.is_listening && self.capacity > 0 && self.group.is_poller()
+    }
+
+    /// The current time between polls.
+    fn period(&self) -> Duration {
+        if self.window.is_some() {
+            self.interval.min(FAST_POLL)
+        } else if self.polls_unannounced() {
+            self.interval.min(UNANNOUNCED_POLL)
+        } else if self.group.is_poller() {
+            self.interval
+        } else {
+            self.interval.saturating_mul(FALLBACK_POLL_INTERVALS)
+        }
+    }
+
+    /// Until when the store counts as empty, if a short claim is trusted for `period`.
+    fn empty_until(&self, period: Duration) -> Instant {
+        self.drained_at.map_or(Instant::ZERO, |at| self.due_at.min(at + period))
+    }
+
     /// When to ask for permits; none while there is nothing to ask for.
     fn acquire_at(&self) -> Option<Instant> {
-        let waits = self.wants_work && self.asked.is_none();
-        waits.then(|| self.empty_until.max(self.blocked_until).max(self.acquiring_until))
+        let due = match self.wants_work {
+            true => Some(self.empty_until(self.period())),
+            false => self.window.map(|_| self.content_at + self.period()),
+        };
+        let due = due.filter(|_| self.asked.is_none())?;
+        Some(due.max(self.blocked_until).max(self.acquiring_until))
     }
 
     fn acquire_if_due(&mut self, now: Instant) {
         if self.acquire_at().is_some_and(|due| now >= due) {
             // Should the answer get lost, the deque is asked again.
             self.acquiring_until = now + self.interval;
+            self.is_extra_poll = self.window.is_some() || self.polls_unannounced();
             self.claiming = self.urgent.take();
             self.effects.push_back(Effect::Acquire { above: self.claiming });
         }
     }
 
-    fn look(&mut self) {
-        self.is_look_fresh = true;
+    /// When to look into the store because the deque has no room for a claim.
+    fn next_look(&self) -> Option<Instant> {
+        let looks = !self.wants_work && self.asked.is_none();
+        let polls_at = match self.window {
+            Some(_) => Instant::FAR_FUTURE,
+            None => self.checked_at? + self.period(),
+        };
+        looks.then(|| polls_at.min(self.look_at))
+    }
+
+    fn look(&mut self, now: Instant) {
+        (self.is_look_fresh, self.checked_at, self.look_at) =
+            (true, Some(now), Instant::FAR_FUTURE);
         self.effects.push_back(Effect::Look);
     }
 
-    /// Whether it looks into the store from time to time.
-    fn looks(&self) -> bool {
-        !self.wants_work && self.asked.is_none() && self.look_at < Instant::FAR_FUTURE
+    fn forget_look(&mut self) {
+        (self.quiet_until, self.is_look_fresh) = (Instant::ZERO, false);
+    }
+
+    fn wake_if_due(&mut self, now: Instant) {
+        if self.capacity == 0 || self.group.size() == 1 {
+            self.wakes = Wakes::default();
+        } else if self.wakes.take_due(now, &self.group) {
+            let wake = |node: &NodeId| Effect::Nudge { node: node.clone(), nudge: Nudge::WAKE };
+            self.effects.extend(self.group.peers().map(wake));
+        }
     }
 }
 
@@ -475,27 +578,32 @@ impl Machine for Prefetcher {
 
     fn handle(&mut self, now: Instant, input: Input) {
         match input {
-            Input::Generation(generation) => self.generation = generation,
-            Input::Membership(event) => self.membership(&event),
+            Input::Generation(generation) => self.set_generation(generation),
+            Input::Membership(event) => self.group.update(&event.member),
             Input::Idle { permits, starts } => self.idle(now, permits, starts),
             Input::AtLimit(at_limit) => self.except = at_limit,
             Input::Pace(pace) => self.pace = pace,
             Input::Nudged(nudge) => self.nudged(now, nudge),
+            Input::Notice(notice) => self.notice(now, notice),
             Input::Claimed { generation, answer } => self.claimed(now, generation, answer),
             Input::NextDue(upcoming) => self.upcoming(now, upcoming),
         }
+        self.wake_if_due(now);
     }
 
-    /// Asks for permits, or looks, when it is time to.
+    /// Requests permits, looks into the store or wakes the group, when it is time to.
     fn handle_timeout(&mut self, now: Instant) {
         if let Some((_, priority)) = self.expected.take_if(|(at, _)| *at <= now) {
-            self.nudged(now, Nudge::now(priority));
+            self.forget_look();
+            self.reported(now, Nudge::now(priority));
         }
         self.acquire_if_due(now);
-        if self.looks() && now >= self.look_at {
-            self.look_at = now + self.interval;
-            self.look();
+        // Unannounced jobs may have a delay, which only a look reveals.
+        let has_window_ended = self.window.take_if(|end| *end <= now).is_some();
+        if has_window_ended || self.next_look().is_some_and(|at| at <= now) {
+            self.look(now);
         }
+        self.wake_if_due(now);
     }
 
     fn poll_effect(&mut self) -> Option<Effect> {
@@ -503,9 +611,12 @@ impl Machine for Prefetcher {
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        let look = self.looks().then_some(self.look_at);
         let expected = self.expected.map(|(at, _)| at);
-        [self.acquire_at(), look, expected].into_iter().flatten().min()
+        let wake = self.wakes.poll_timeout();
+        [self.acquire_at(), self.next_look(), self.window, expected, wake]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 

@@ -412,7 +412,8 @@ impl Dispatcher {
             self.credits += usize::from(plan.start);
         }
         let mut entries = Vec::new();
-        let mut nudges = BTreeMap::<NodeId, Nudge>::new();
+        // Delayed jobs get a nudge of their own, so that the node learns their due time.
+        let mut nudges = BTreeMap::<(NodeId, bool), Nudge>::new();
         for (plan, outcome) in plans.into_iter().zip(outcomes.unwrap_or_default()) {
             match outcome {
                 // A claim made under a lease that was lost since is nobody's to run.
@@ -438,13 +439,14 @@ impl Dispatcher {
                         }
                     }
                     let nudge = Nudge { priority, due_in: plan.due_in };
-                    let of_node = nudges.entry(plan.affinity).or_insert(nudge);
+                    let of_node =
+                        nudges.entry((plan.affinity, !plan.due_in.is_zero())).or_insert(nudge);
                     *of_node = of_node.and(nudge);
                 }
                 _ => {}
             }
         }
-        for (node, nudge) in nudges {
+        for ((node, _), nudge) in nudges {
             if node == self.me {
                 self.nudge_self(nudge);
             } else if self.nudges.cause(now, &node, nudge) {
@@ -674,7 +676,7 @@ impl Dispatcher {
         self.release_held_up(&entries);
         if some_are_free {
             // Which priorities wait is not known.
-            self.nudge_self(Nudge::now(i16::MIN));
+            self.nudge_self(Nudge::WAKE);
         }
         self.advance(now);
     }
@@ -752,7 +754,7 @@ impl Dispatcher {
             true => runners.members_of(digest).cloned().collect(),
             false => Vec::new(),
         };
-        let nudge = Nudge::now(i16::MIN);
+        let nudge = Nudge::WAKE;
         for node in of_digest {
             if self.nudges.cause(now, &node, nudge) {
                 self.effects.push_back(Effect::Nudge { node, nudge });

@@ -9,11 +9,11 @@ use crate::limits::NUDGE_PAUSE;
 use crate::time::Instant;
 
 /// The peers that were nudged less than [`NUDGE_PAUSE`] ago. A first cause nudges at once; all causes
-/// during the pause make one nudge at its end, which begins a pause of its own.
+/// during the pause make at most two nudges at its end, which begin a pause of their own.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Nudges {
-    /// What there has been cause for since.
-    pausing: BTreeMap<NodeId, Option<Nudge>>,
+    /// The pending nudges for due jobs and for delayed jobs. Merging them would lose the due time.
+    pausing: BTreeMap<NodeId, [Option<Nudge>; 2]>,
     /// The ends of the pauses, earliest first: all are equally long.
     ends: VecDeque<(Instant, NodeId)>,
 }
@@ -21,7 +21,8 @@ pub(super) struct Nudges {
 impl Nudges {
     /// The store has jobs for `node`. Returns whether to nudge it now.
     pub(super) fn cause(&mut self, now: Instant, node: &NodeId, nudge: Nudge) -> bool {
-        if let Some(again) = self.pausing.get_mut(node) {
+        if let Some(pending) = self.pausing.get_mut(node) {
+            let again = &mut pending[usize::from(!nudge.due_in.is_zero())];
             *again = Some(again.map_or(nudge, |again| again.and(nudge)));
             return false;
         }
@@ -38,16 +39,17 @@ impl Nudges {
     pub(super) fn handle_timeout(&mut self, now: Instant) -> Vec<(NodeId, Nudge)> {
         let mut nudged = Vec::new();
         while let Some((_, node)) = self.ends.pop_front_if(|(end, _)| *end <= now) {
-            if let Some(nudge) = self.pausing.remove(&node).flatten() {
-                self.pause(now, node.clone());
-                nudged.push((node, nudge));
+            let pending = self.pausing.remove(&node).unwrap_or_default();
+            nudged.extend(pending.into_iter().flatten().map(|nudge| (node.clone(), nudge)));
+            if pending.iter().any(Option::is_some) {
+                self.pause(now, node);
             }
         }
         nudged
     }
 
     fn pause(&mut self, now: Instant, node: NodeId) {
-        self.pausing.insert(node.clone(), None);
+        self.pausing.insert(node.clone(), [None; 2]);
         self.ends.push_back((now + NUDGE_PAUSE, node));
     }
 }
@@ -60,7 +62,7 @@ mod tests {
     use crate::jobs::deque::fixtures::{at_ms, node};
 
     #[test]
-    fn all_causes_of_a_pause_make_one_nudge_at_its_end() {
+    fn due_and_delayed_jobs_of_a_pause_make_one_nudge_each_at_its_end() {
         let mut nudges = Nudges::default();
         let [a, b] = ["a", "b"].map(node);
         let nudge = Nudge::now;
@@ -70,7 +72,7 @@ mod tests {
         assert!(nudges.cause(at_ms(11), &b, nudge(0)));
         assert_eq!(nudges.next_deadline(), Some(at_ms(12)));
         assert_eq!(nudges.handle_timeout(at_ms(11)), []);
-        assert_eq!(nudges.handle_timeout(at_ms(12)), [(a.clone(), nudge(5))]);
+        assert_eq!(nudges.handle_timeout(at_ms(12)), [(a.clone(), nudge(-3)), (a.clone(), later)]);
         assert!(!nudges.cause(at_ms(12), &a, later), "the second nudge has its pause as well");
         assert_eq!(nudges.handle_timeout(at_ms(13)), [], "there was no cause for b");
         assert!(nudges.cause(at_ms(13), &b, nudge(0)));

@@ -1,5 +1,7 @@
 //! Tests each prefetch rule by asserting its exact effects, and with random inputs.
 
+mod polling;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -7,7 +9,7 @@ use crate::handlers::HandlersDigest;
 use crate::id::Incarnation;
 use crate::jobs::deque::fixtures::{claimed as claimed_job, spec};
 use crate::member::{Member, MemberState};
-use crate::membership::Change;
+use crate::membership::{Change, MembershipEvent};
 
 const fn at(ms: u64) -> Instant {
     Instant::from_micros(ms * 1_000)
@@ -68,10 +70,11 @@ fn joined(member: Member) -> Input {
     Input::Membership(MembershipEvent { epoch: 1, change: Change::Joined, member })
 }
 
-/// There are `n` other nodes.
+/// There are `n` other nodes, whose handlers differ from this node's.
 fn know_peers(prefetcher: &mut Prefetcher, n: usize) {
     for n in 0..=n {
-        let member = member(&format!("worker-{n}"), MemberState::Alive);
+        let handlers = HandlersDigest(n as u64);
+        let member = Member { handlers, ..member(&format!("worker-{n}"), MemberState::Alive) };
         prefetcher.handle(at(0), joined(member));
     }
 }
@@ -253,7 +256,7 @@ fn failed_claims_back_off_by_doubling_and_a_nudge_does_not_hurry_them() {
     let mut pauses = Vec::new();
     for _ in 0..8 {
         prefetcher.idle(now, 4, 0);
-        claimed(&mut prefetcher, now, Err(ClaimFailed));
+        claimed(&mut prefetcher, now, Err(ClaimFailed::Unavailable));
         assert_eq!(effects(&mut prefetcher), [claim(4), Effect::FindWork { permits: 4 }]);
         prefetcher.nudged(now, Nudge::now(0));
         prefetcher.idle(now, 1, 0);
@@ -264,11 +267,11 @@ fn failed_claims_back_off_by_doubling_and_a_nudge_does_not_hurry_them() {
         assert_eq!(effects(&mut prefetcher), [Effect::Acquire { above: Some(0) }]);
         now = due;
     }
-    assert_eq!(pauses, [250, 500, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000].map(ms));
+    assert_eq!(pauses, [250, 500, 1_000, 1_000, 1_000, 1_000, 1_000, 1_000].map(ms));
     prefetcher.idle(now, 4, 0);
     claimed(&mut prefetcher, now, Ok(4));
     prefetcher.idle(now, 4, 0);
-    claimed(&mut prefetcher, now, Err(ClaimFailed));
+    claimed(&mut prefetcher, now, Err(ClaimFailed::Unavailable));
     assert_eq!(prefetcher.poll_timeout(), Some(now + ms(250)), "a success ends the row");
 }
 
@@ -364,7 +367,7 @@ fn starts_go_with_one_claim_and_come_back_with_its_answer() {
     claimed(&mut prefetcher, at(1), Ok(16));
     assert_eq!(all(&mut prefetcher), [Effect::Push { jobs: jobs(16), starts: 4 }, claim(6, 0)]);
     prefetcher.idle(at(1), 1, 1);
-    claimed(&mut prefetcher, at(1), Err(ClaimFailed));
+    claimed(&mut prefetcher, at(1), Err(ClaimFailed::Unavailable));
     let unused = Effect::Push { jobs: vec![], starts: 1 };
     assert_eq!(all(&mut prefetcher), [unused.clone(), Effect::FindWork { permits: 7 }]);
     prefetcher.idle(at(2), 1, 1);
@@ -382,7 +385,7 @@ fn starts_go_with_one_claim_and_come_back_with_its_answer() {
 fn an_answer_without_a_claim_is_ignored_and_one_too_large_is_cut() {
     let mut prefetcher = prefetcher();
     claimed(&mut prefetcher, at(0), Ok(5));
-    claimed(&mut prefetcher, at(0), Err(ClaimFailed));
+    claimed(&mut prefetcher, at(0), Err(ClaimFailed::Unavailable));
     prefetcher.idle(at(0), 4, 0);
     claimed(&mut prefetcher, at(0), Ok(9));
     assert_eq!(effects(&mut prefetcher), [claim(4)]);
@@ -427,7 +430,7 @@ fn the_present_members_share_a_claim() {
     let mut claims = |input: Option<MembershipEvent>| {
         prefetcher.handle(at(0), input.map_or(Input::NextDue(due_in(None)), Input::Membership));
         prefetcher.idle(at(0), 16, 0);
-        claimed(&mut prefetcher, at(0), Err(ClaimFailed));
+        claimed(&mut prefetcher, at(0), Err(ClaimFailed::Unavailable));
         prefetcher.blocked_until = at(0);
         effects(&mut prefetcher).remove(0)
     };
@@ -498,6 +501,32 @@ fn a_content_deque_is_asked_to_give_way_to_what_the_store_has() {
     assert_eq!(effects(&mut prefetcher), [Effect::Acquire { above: Some(i16::MAX) }]);
 }
 
+#[test]
+fn a_nudge_causes_a_look_only_if_its_claim_finds_nothing() {
+    for got in [0, 1] {
+        let mut prefetcher = drained();
+        prefetcher.handle(at(1), Input::NextDue(due_in(None)));
+        prefetcher.nudged(at(2), Nudge::now(0));
+        prefetcher.idle(at(2), 4, 0);
+        claimed(&mut prefetcher, at(3), Ok(got));
+        assert_eq!(effects(&mut prefetcher).contains(&Effect::Look), got == 0);
+    }
+}
+
+#[test]
+fn a_lost_lease_is_renewed_and_the_next_generation_claims_without_backoff() {
+    let mut prefetcher = prefetcher();
+    prefetcher.idle(at(0), 4, 0);
+    claimed(&mut prefetcher, at(1), Err(ClaimFailed::LeaseLost));
+    let failed = [claim(4), Effect::RenewLease, Effect::FindWork { permits: 4 }];
+    assert_eq!(effects(&mut prefetcher), failed);
+    prefetcher.handle(at(2), Input::Generation(Generation(1)));
+    assert_eq!(prefetcher.poll_timeout(), Some(at(251)));
+    prefetcher.handle(at(3), Input::Generation(Generation(2)));
+    prefetcher.handle_timeout(at(3));
+    assert_eq!(effects(&mut prefetcher), [Effect::Acquire { above: None }]);
+}
+
 #[derive(Clone, Debug)]
 enum Op {
     Idle(usize),
@@ -556,7 +585,7 @@ proptest! {
                     }
                     wanted = prefetcher.permits > got.unwrap_or(0);
                     failing_until = if got.is_none() { now + CLAIM_BACKOFF_MAX } else { now };
-                    claimed(&mut prefetcher, now, got.ok_or(ClaimFailed));
+                    claimed(&mut prefetcher, now, got.ok_or(ClaimFailed::Unavailable));
                 }
                 Op::NextDue(after) => prefetcher.handle(now, Input::NextDue(due_in(after.map(ms)))),
                 Op::Wait(wait) => {
@@ -578,8 +607,11 @@ proptest! {
                     }
                     Effect::Acquire { .. } => prop_assert!(in_flight.is_none()),
                     Effect::Drained | Effect::Look | Effect::Push { .. } => {}
-                    Effect::Release { .. } | Effect::ReleaseClaims { .. } => {
+                    Effect::Release { .. } | Effect::ReleaseClaims { .. } | Effect::RenewLease => {
                         prop_assert!(false, "the generation has not changed");
+                    }
+                    Effect::Nudge { .. } => {
+                        prop_assert!(false, "no peer has the same handlers");
                     }
                 }
             }

@@ -1,8 +1,9 @@
 //! Simulates the `Prefetcher` actor by routing the effects of its state machine.
 
-use super::{Call, Jobs, Message, Part, ToDeque, ToPrefetcher, ToStealer};
+use super::{Call, Jobs, Message, Output, Part, ToDeque, ToPrefetcher, ToStealer};
 use crate::id::Owner;
 use crate::jobs::deque::{Input as ToDispatcher, Source};
+use crate::jobs::lease;
 use crate::jobs::prefetch::{ClaimFailed, Effect, Input};
 use crate::machine::Machine;
 use crate::store::{ClaimDue, NextDue, Release};
@@ -14,7 +15,7 @@ impl Jobs {
         let input = match message {
             ToPrefetcher::Input(input) => input,
             ToPrefetcher::Claimed(generation, answer) => {
-                Input::Claimed { generation, answer: answer.map_err(|_| ClaimFailed) }
+                Input::Claimed { generation, answer: answer.map_err(ClaimFailed::from) }
             }
             ToPrefetcher::NextDue(Err(_)) => return,
             ToPrefetcher::NextDue(Ok(upcoming)) => Input::NextDue(upcoming),
@@ -50,6 +51,12 @@ impl Jobs {
                 Effect::FindWork { permits } => {
                     let find = ToStealer::FindWork(permits);
                     self.post(Part::Prefetcher, Message::Stealer(find));
+                }
+                Effect::Nudge { node, nudge } => {
+                    self.outputs.push_back(Output::Hint(node, nudge.to_peer()));
+                }
+                Effect::RenewLease => {
+                    self.post(Part::Prefetcher, Message::Leases(lease::Input::JobCancelled));
                 }
                 Effect::Look => {
                     let node = self.me.clone();

@@ -120,3 +120,23 @@ fn empty_jobs_are_claimed_started_and_completed_by_the_hundred() {
     println!("{} jobs in {counts:?} claims, starts and completions", run.jobs);
     assert!(counts.iter().all(|requests| run.jobs >= 250 * requests));
 }
+
+#[test]
+fn an_idle_mesh_polls_little_and_all_nodes_claim_from_a_new_backlog_at_once() {
+    let mut world = mesh(8, ms(1), Faults::none());
+    world.run_for(ms(20_000));
+    let requests = world.take_requests();
+    let polls =
+        requests.iter().filter(|(.., call)| matches!(call, Call::Claim(_) | Call::NextDue(_)));
+    // The poller claims once per second and looks twice, and each other node claims twice.
+    assert!(polls.count() <= 20 + 2 * 2 + 7 * 2, "{requests:?}");
+    for _ in 0..300 {
+        world.submit(3, Order::default());
+    }
+    world.run_for(ms(10));
+    let mut requests = world.take_requests();
+    requests.retain(|(.., call)| matches!(call, Call::Claim(_)));
+    assert!(
+        (0..8).filter(|host| *host != 3).all(|host| requests.iter().any(|(_, by, _)| *by == host))
+    );
+}

@@ -1,0 +1,122 @@
+//! The inputs and effects of the prefetcher.
+
+use std::sync::Arc;
+
+use crate::fair::AtLimit;
+use crate::id::{Generation, NodeId};
+use crate::job::{Claim, ClaimedJob};
+use crate::jobs::nudge::{Notice, Nudge};
+use crate::jobs::pace::Pace;
+use crate::membership::MembershipEvent;
+use crate::store::{StoreError, Upcoming};
+
+/// The reason why a claim failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClaimFailed {
+    /// The store did not respond, or reported an error.
+    Unavailable,
+    /// The store has ended the lease of the generation that claimed.
+    LeaseLost,
+}
+
+impl From<StoreError> for ClaimFailed {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::LeaseLost { .. } => Self::LeaseLost,
+            _ => Self::Unavailable,
+        }
+    }
+}
+
+/// What a prefetcher is told.
+#[derive(Clone, Debug)]
+pub enum Input {
+    /// The generation that this node's claims are made under, from now on.
+    Generation(Generation),
+    /// Members come and go.
+    Membership(MembershipEvent),
+    /// The deque wants work, and gives this number of permits beyond those before. Or, with none, in
+    /// answer to [`Effect::Acquire`], it does not want any.
+    Idle {
+        /// Permits that come with this.
+        permits: usize,
+        /// The jobs, no more than permits, that a claim for them may start.
+        starts: usize,
+    },
+    /// Who is at a limit on this node from now on: claims leave them out.
+    AtLimit(Arc<AtLimit>),
+    /// The executor's current pace.
+    Pace(Pace),
+    /// The store has jobs for this node, or will have.
+    Nudged(Nudge),
+    /// The store has sent a notification.
+    Notice(Notice),
+    /// The answer to [`Effect::Claim`].
+    Claimed {
+        /// The generation that asked.
+        generation: Generation,
+        /// The jobs that came.
+        answer: Result<Vec<ClaimedJob>, ClaimFailed>,
+    },
+    /// The answer to [`Effect::Look`].
+    NextDue(Upcoming),
+}
+
+/// What a prefetcher asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Claim due jobs; [`Input::Claimed`] is the answer.
+    Claim {
+        /// The generation to claim for.
+        generation: Generation,
+        /// Most jobs to claim, at least 1.
+        max: usize,
+        /// Of the first jobs, how many to start as well.
+        start: usize,
+        /// Whose jobs to leave out.
+        except: Arc<AtLimit>,
+    },
+    /// Put these jobs into the deque, for permits that were acquired.
+    Push {
+        /// The jobs, claimed by this node's present generation. None where only starts come back.
+        jobs: Vec<ClaimedJob>,
+        /// The starts that are in hand no more, whether jobs have used them or not.
+        starts: usize,
+    },
+    /// Give these claims back to the store: the generation that made them is over.
+    ReleaseClaims {
+        /// The generation that made them.
+        generation: Generation,
+        /// The claims.
+        claims: Vec<Claim>,
+    },
+    /// Release permits of the deque.
+    Release {
+        /// Their number, at least 1.
+        permits: usize,
+    },
+    /// Acquire permits of the deque; [`Input::Idle`] is the answer, without permits if there are none.
+    Acquire {
+        /// The priority of a job that waits in the store, where one is known to.
+        above: Option<i16>,
+    },
+    /// See what waits in the store; [`Input::NextDue`] is the answer.
+    Look,
+    /// The store has nothing for these permits: they are the thief's now.
+    FindWork {
+        /// Their number, at least 1.
+        permits: usize,
+    },
+    /// A claim came back short: nothing that was due at [`asked_at`](super::Prefetcher::asked_at)
+    /// waits in the store.
+    Drained,
+    /// Notify a peer that the store has jobs for it.
+    Nudge {
+        /// The peer.
+        node: NodeId,
+        /// The priority and delay of the jobs.
+        nudge: Nudge,
+    },
+    /// Renew the lease immediately. The store has ended it, and the renewal will confirm that.
+    RenewLease,
+}

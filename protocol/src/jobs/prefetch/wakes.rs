@@ -1,0 +1,79 @@
+//! Limits how often a node wakes its group, by nudging every peer in it.
+//!
+//! A wake reaches the whole group, so a received wake counts like a sent one: it starts a pause and
+//! replaces any wake that this node was about to send. A wake that is requested during the pause is
+//! sent at its end. Receivers pause for longer than the sender, each by a different amount, so that
+//! usually only one of them sends the next wake.
+
+use std::time::Duration;
+
+use super::group::Group;
+use crate::limits::{WAKE_PAUSE, WAKE_PAUSE_PER_NODE};
+use crate::time::Instant;
+
+/// The state of the rate limit.
+#[derive(Debug, Default)]
+pub(super) struct Wakes {
+    /// When the group was last woken, by any member.
+    last: Option<Instant>,
+    paused_until: Instant,
+    is_requested: bool,
+    /// Whether the group was woken since this node last found the store empty.
+    is_backlog_known: bool,
+}
+
+impl Wakes {
+    /// Requests a wake as soon as the rate limit allows.
+    pub(super) fn request(&mut self) {
+        self.is_requested = true;
+    }
+
+    /// Requests a wake for a lasting condition, unless the group was woken within `interval`.
+    pub(super) fn remind(&mut self, now: Instant, interval: Duration) {
+        self.is_requested |= self.last.is_none_or(|last| now >= last + interval);
+    }
+
+    /// A claim came back full. The group is woken for a new backlog, and reminded of a known one.
+    pub(super) fn found_backlog(&mut self, now: Instant, interval: Duration) {
+        self.is_requested |= !self.is_backlog_known;
+        self.remind(now, interval);
+    }
+
+    /// A claim came back short, so a requested wake would find nothing.
+    pub(super) fn found_empty(&mut self) {
+        (self.is_requested, self.is_backlog_known) = (false, false);
+    }
+
+    /// A peer has woken the group.
+    pub(super) fn received(&mut self, now: Instant, group: &Group) {
+        let pause = pause(group);
+        let extra = pause / count(group.size()) * count(group.rank() + 1);
+        self.woken(now, pause + extra);
+    }
+
+    /// Returns `true` if the group must be woken now.
+    pub(super) fn take_due(&mut self, now: Instant, group: &Group) -> bool {
+        let is_due = self.poll_timeout().is_some_and(|at| at <= now);
+        if is_due {
+            self.woken(now, pause(group));
+        }
+        is_due
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.is_requested.then_some(self.paused_until)
+    }
+
+    fn woken(&mut self, now: Instant, pause: Duration) {
+        (self.last, self.paused_until) = (Some(now), now + pause);
+        (self.is_requested, self.is_backlog_known) = (false, true);
+    }
+}
+
+fn pause(group: &Group) -> Duration {
+    WAKE_PAUSE.max(WAKE_PAUSE_PER_NODE * count(group.size()))
+}
+
+fn count(nodes: usize) -> u32 {
+    u32::try_from(nodes).unwrap_or(u32::MAX)
+}
