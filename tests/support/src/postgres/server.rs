@@ -3,17 +3,15 @@
 //! started it exits, even after a crash.
 
 use std::io::Write;
-use std::net::TcpListener;
-use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Output, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::{fs, thread};
 
-/// Where Debian has them, if they are not on the path.
-const DEBIAN: &str = "/usr/lib/postgresql";
+use super::programs::{as_user, binaries, free_port, new_folder, run, user};
+use crate::wait::until;
 
 /// Runs the server until its input ends, and then removes what it left. Signals to the group of the test
 /// pass it by.
@@ -34,7 +32,6 @@ const KEEPER: &str = r#"
 pub struct Server {
     folder: PathBuf,
     port: u16,
-    binaries: PathBuf,
     keeper: Mutex<(Child, ChildStdin)>,
 }
 
@@ -47,16 +44,10 @@ impl Server {
 
     /// The same in a network namespace, at an address that others of its network reach.
     pub fn start_in(is_durable: bool, namespace: Option<(&str, &str)>) -> Self {
-        let binaries = binaries();
-        let folder = tempfile::Builder::new().prefix("meshwork-pg").tempdir().unwrap().keep();
-        let user = user();
-        if let Some((uid, gid)) = user {
-            chown(&folder, Some(uid), Some(gid)).unwrap();
-        }
-        fs::set_permissions(&folder, fs::Permissions::from_mode(0o755)).unwrap();
-        let mut initdb = Command::new(binaries.join("initdb"));
+        let folder = new_folder();
+        let mut initdb = Command::new(Self::program("initdb"));
         initdb.args(["--username=postgres", "--auth=trust", "--no-sync", "--encoding=UTF8", "-D"]);
-        run(as_user(initdb.arg(folder.join("data")), user));
+        run(as_user(initdb.arg(folder.join("data")), user()));
         let address = namespace.map_or("127.0.0.1", |(_, address)| address);
         let mut settings = format!(
             "listen_addresses = '{address}'\nmax_connections = 200\nssl = off
@@ -68,13 +59,17 @@ impl Server {
         let mut file =
             fs::OpenOptions::new().append(true).open(folder.join("data/postgresql.conf")).unwrap();
         file.write_all(settings.as_bytes()).unwrap();
-        // Free now; who takes it in between makes the start fail, and be seen.
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         if namespace.is_some() {
             let mut trusted =
                 fs::OpenOptions::new().append(true).open(folder.join("data/pg_hba.conf")).unwrap();
             trusted.write_all(b"host all all samenet trust\n").unwrap();
         }
+        Self::launch(folder, free_port(), namespace)
+    }
+
+    /// Runs a server on the files in the subfolder `data` of `folder`.
+    pub(super) fn launch(folder: PathBuf, port: u16, namespace: Option<(&str, &str)>) -> Self {
+        let user = user();
         let mut keeper = match (namespace, user) {
             (None, _) => Command::new("sh"),
             // Only root enters a namespace, and the server runs as another.
@@ -87,11 +82,11 @@ impl Server {
             }
         };
         let user = user.filter(|_| namespace.is_none());
-        keeper.args(["-c", KEEPER, "sh"]).arg(binaries.join("postgres")).arg(&folder);
+        keeper.args(["-c", KEEPER, "sh"]).arg(Self::program("postgres")).arg(&folder);
         keeper.arg(port.to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut keeper = as_user(&mut keeper, user).process_group(0).spawn().unwrap();
         let input = keeper.stdin.take().unwrap();
-        let server = Self { folder, port, binaries, keeper: Mutex::new((keeper, input)) };
+        let server = Self { folder, port, keeper: Mutex::new((keeper, input)) };
         server.await_ready();
         server
     }
@@ -104,6 +99,11 @@ impl Server {
             assert!(began.elapsed() < Duration::from_secs(60), "the server does not start: {log}");
             thread::sleep(Duration::from_millis(20));
         }
+    }
+
+    /// Returns the path of one of PostgreSQL's programs, such as `psql`.
+    pub fn program(name: &str) -> PathBuf {
+        binaries().join(name)
     }
 
     /// Where it keeps its files, readable for the server.
@@ -138,7 +138,7 @@ impl Server {
     }
 
     fn psql(&self, database: &str) -> Command {
-        let mut psql = Command::new(self.binaries.join("psql"));
+        let mut psql = Command::new(Self::program("psql"));
         psql.args(["-XqAt", "-v", "ON_ERROR_STOP=1", "-h"]).arg(&self.folder);
         psql.args(["-p", &self.port.to_string(), "-U", "postgres", "-d", database]);
         psql
@@ -150,6 +150,22 @@ impl Server {
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{sql}: {error}");
         String::from_utf8(output.stdout).unwrap().trim_end().to_owned()
+    }
+
+    /// Changes settings that need no restart, and waits until new sessions have them.
+    pub fn set(&self, settings: &[(&str, &str)]) {
+        for (name, value) in settings {
+            self.ask("postgres", &format!("ALTER SYSTEM SET {name} = '{value}'"));
+        }
+        self.reload();
+    }
+
+    /// Makes the server reread its configuration files and certificates, and waits until it has.
+    pub fn reload(&self) {
+        let loaded = || self.ask("postgres", "SELECT pg_conf_load_time()");
+        let before = loaded();
+        self.ask("postgres", "SELECT pg_reload_conf()");
+        until("the server reloads its configuration", || loaded() != before);
     }
 
     /// Makes a database, as a copy of another one where that is named.
@@ -176,46 +192,4 @@ impl Server {
         let mut keeper = self.keeper.lock().unwrap();
         writeln!(keeper.1, "{order}").unwrap();
     }
-}
-
-fn binaries() -> PathBuf {
-    let path = env::var_os("PATH").unwrap_or_default();
-    let mut folders: Vec<PathBuf> = env::split_paths(&path).collect();
-    if let Ok(versions) = fs::read_dir(DEBIAN) {
-        let mut versions: Vec<_> =
-            versions.flatten().map(|version| version.path().join("bin")).collect();
-        versions.sort();
-        folders.extend(versions.into_iter().rev());
-    }
-    let found = folders.into_iter().find(|folder| folder.join("initdb").exists());
-    let found = found.expect("PostgreSQL's server is not installed; ./tests/run installs it");
-    // Links lead out of a folder that has some of them only.
-    fs::canonicalize(found.join("initdb")).unwrap().parent().unwrap().to_owned()
-}
-
-/// PostgreSQL runs as anybody but root.
-fn user() -> Option<(u32, u32)> {
-    if fs::metadata("/proc/self").map(|me| std::os::unix::fs::MetadataExt::uid(&me)).ok()? != 0 {
-        return None;
-    }
-    let users = fs::read_to_string("/etc/passwd").unwrap();
-    let of = |name: &str| {
-        let line = users.lines().find(|line| line.split(':').next() == Some(name))?;
-        let mut fields = line.split(':').skip(2);
-        Some((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?))
-    };
-    of("postgres").or_else(|| of("nobody"))
-}
-
-fn as_user(command: &mut Command, user: Option<(u32, u32)>) -> &mut Command {
-    if let Some((uid, gid)) = user {
-        command.uid(uid).gid(gid);
-    }
-    command.current_dir("/")
-}
-
-fn run(command: &mut Command) {
-    let output = command.output().unwrap();
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {error}");
 }
