@@ -13,7 +13,7 @@ use tokio_postgres::{CancelToken, Config, Error};
 /// Returns the process id that the server announced at login, by capturing a cancel request.
 pub(super) async fn process_id(token: &CancelToken) -> Option<i32> {
     let mut sent = Vec::new();
-    token.cancel_query_raw(Stream::Capture(&mut sent), Unencrypted).await.ok()?;
+    token.cancel_query_raw(MemoryStream::Capture(&mut sent), Unencrypted).await.ok()?;
     // The request ends with the process id and the secret key, of four bytes each.
     let [id @ .., _, _, _, _] = *sent.last_chunk::<8>()?;
     Some(i32::from_be_bytes(id))
@@ -23,20 +23,20 @@ pub(super) async fn process_id(token: &CancelToken) -> Option<i32> {
 pub(super) async fn error(reason: String) -> Error {
     let mut config = Config::new();
     config.user("meshwork").ssl_mode(SslMode::Disable);
-    match config.connect_raw(Stream::Fail(&reason), Unencrypted).await {
+    match config.connect_raw(MemoryStream::Fail(&reason), Unencrypted).await {
         Err(error) => error,
         Ok(_) => unreachable!("a login begins with a write, and every write fails"),
     }
 }
 
-enum Stream<'a> {
+enum MemoryStream<'a> {
     /// Keeps what is written, and agrees to a request for TLS.
     Capture(&'a mut Vec<u8>),
     /// Fails every write with this text.
     Fail(&'a str),
 }
 
-impl AsyncRead for Stream<'_> {
+impl AsyncRead for MemoryStream<'_> {
     fn poll_read(
         self: Pin<&mut Self>,
         _: &mut Context<'_>,
@@ -49,7 +49,7 @@ impl AsyncRead for Stream<'_> {
     }
 }
 
-impl AsyncWrite for Stream<'_> {
+impl AsyncWrite for MemoryStream<'_> {
     fn poll_write(
         self: Pin<&mut Self>,
         _: &mut Context<'_>,
@@ -73,7 +73,7 @@ impl AsyncWrite for Stream<'_> {
     }
 }
 
-impl TlsStream for Stream<'_> {
+impl TlsStream for MemoryStream<'_> {
     fn channel_binding(&self) -> ChannelBinding {
         ChannelBinding::none()
     }
@@ -82,12 +82,12 @@ impl TlsStream for Stream<'_> {
 /// Stands in for the TLS handshake that the token of an encrypted connection insists on.
 struct Unencrypted;
 
-impl<'a> TlsConnect<Stream<'a>> for Unencrypted {
-    type Stream = Stream<'a>;
+impl<'a> TlsConnect<MemoryStream<'a>> for Unencrypted {
+    type Stream = MemoryStream<'a>;
     type Error = io::Error;
-    type Future = Ready<io::Result<Stream<'a>>>;
+    type Future = Ready<io::Result<MemoryStream<'a>>>;
 
-    fn connect(self, stream: Stream<'a>) -> Self::Future {
+    fn connect(self, stream: MemoryStream<'a>) -> Self::Future {
         ready(Ok(stream))
     }
 }

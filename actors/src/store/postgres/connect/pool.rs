@@ -26,7 +26,7 @@ use crate::store::limits::CONNECT_WAIT;
 pub(in super::super) fn pool(options: &PostgresOptions, max: usize) -> Result<Pool, String> {
     // The hook does the reset, so that the reset and the check share one round trip.
     let config = ManagerConfig { recycling_method: RecyclingMethod::Fast };
-    let manager = Manager::from_connect(Config::new(), Connector(options.clone()), config);
+    let manager = Manager::from_connect(Config::new(), PoolConnector(options.clone()), config);
     let limit = options.config.get_connect_timeout().copied().unwrap_or(CONNECT_WAIT);
     let recycle = Hook::async_fn(move |client, _| Box::pin(recycle(client, limit)));
     let pool = Pool::builder(manager).max_size(max.max(1)).pre_recycle(recycle).build();
@@ -64,15 +64,15 @@ async fn recycle(client: &Client, limit: Duration) -> Result<(), HookError> {
     if is_writable { Ok(()) } else { Err(HookError::message("the server is read-only")) }
 }
 
-struct Connector(PostgresOptions);
+struct PoolConnector(PostgresOptions);
 
-impl Connect for Connector {
+impl Connect for PoolConnector {
     fn connect(&self, _: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), Error>> {
         Box::pin(async {
             match search(&self.0).await {
                 Ok(Login { client, driver, .. }) => {
                     // The client's next request reports a broken connection.
-                    Ok((client, tokio::spawn(async { drop(driver.await) })))
+                    Ok((client, actix_rt::spawn(async { drop(driver.await) })))
                 }
                 Err(reason) => Err(memory::error(reason).await),
             }

@@ -37,7 +37,15 @@ pub(super) fn connector(security: &Security) -> Result<MakeRustlsConnect, String
         .map_err(|e| e.to_string())?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
-    let mut config = match identity(security, &provider)? {
+    let identity = match identity(security, &provider) {
+        // The default files may be meant for other programs, which can ask for the key's passphrase.
+        Err(error) if security.certificate.is_none() && security.key.is_none() => {
+            tracing::debug!(error, "the default client certificate is not used");
+            None
+        }
+        identity => identity?,
+    };
+    let mut config = match identity {
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
         None => builder.with_no_client_auth(),
     };
