@@ -18,7 +18,7 @@ use crate::cli::database::Database;
 use crate::cli::http::HttpArgs;
 use crate::cli::jobs::args::{
     CancelArgs, DeadArgs, EnqueueArgs, JobsArgs, PauseArgs, PruneArgs, QueuesArgs, ResumeArgs,
-    RetryArgs,
+    RetryArgs, StoreArgs,
 };
 use crate::cli::settings::SettingFlags;
 use crate::cli::sim::args::SimArgs;
@@ -77,6 +77,7 @@ pub(crate) enum Command {
     Node(NodeArgs),
     Status(StatusArgs),
     Doctor(DoctorArgs),
+    Migrate(MigrateArgs),
     Keygen(KeygenArgs),
     Reload(ReloadArgs),
     Enqueue(EnqueueArgs),
@@ -433,6 +434,38 @@ pub(crate) struct DoctorArgs {
 
     #[command(flatten)]
     pub(crate) settings: SettingFlags,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(
+    about = "Create or upgrade the database's tables",
+    long_about = "Creates the tables, or upgrades them to the schema version of this program. A \
+                  node does the same when it starts, unless its setting auto_migrate is off. The \
+                  command changes nothing if the tables are up to date.\n\n\
+                  With --print, it writes the SQL for PostgreSQL to stdout instead, without \
+                  connecting. Only the `schema` parameter of --db matters then.",
+    after_help = "Examples:\n  \
+                  meshwork migrate --db postgres://owner@db/app\n  \
+                  meshwork migrate --print >install.sql\n  \
+                  meshwork migrate --print --from 1 >upgrade.sql"
+)]
+pub(crate) struct MigrateArgs {
+    /// Print the SQL instead of running it (PostgreSQL only)
+    #[arg(long)]
+    pub(crate) print: bool,
+
+    /// Print only the migrations that follow this schema version
+    #[arg(
+        long,
+        value_name = "VERSION",
+        default_value_t = 0,
+        requires = "print",
+        allow_negative_numbers = true
+    )]
+    pub(crate) from: u16,
+
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
 }
 
 #[derive(Args, Clone, Debug)]

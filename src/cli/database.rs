@@ -11,7 +11,7 @@ use actix_rt::{Arbiter, System};
 use meshwork::{PostgresOptions, SqliteOptions, Store};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_actors::store::postgres::{PASSWORD_VARIABLE, PostgresStore};
+use meshwork_actors::store::postgres::{PASSWORD_VARIABLE, PostgresStore, is_connection_string};
 use meshwork_actors::store::sqlite::SqliteStore;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +19,8 @@ use crate::cli::output;
 
 /// Names the database of a node where no flag does, and that of a command too.
 const VARIABLE: &str = "MESHWORK_STORE";
+/// The variable of the setting `password_file`, which applies to commands as it does to nodes.
+const PASSWORD_FILE_VARIABLE: &str = "MESHWORK_PASSWORD_FILE";
 /// The file of nodes and commands that are given no other.
 pub(crate) const FILE_DEFAULT: &str = "meshwork.db";
 
@@ -45,11 +47,17 @@ pub(crate) enum Make {
     No,
 }
 
+impl Default for Database {
+    fn default() -> Self {
+        Self::Sqlite(FILE_DEFAULT.into())
+    }
+}
+
 impl FromStr for Database {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if text.starts_with("postgres://") || text.starts_with("postgresql://") {
+        if is_connection_string(text) {
             let options = PostgresOptions::new(text).map_err(|e| e.to_string())?;
             return Ok(Self::Postgres(Box::new(options)));
         }
@@ -92,14 +100,25 @@ impl fmt::Display for Database {
 }
 
 impl Database {
-    /// The one that a flag names; without it that of the nodes of the same shell.
-    fn of_command(flag: Option<&Self>) -> Result<Self, String> {
-        if let Some(database) = flag {
-            return Ok(database.clone());
-        }
-        let Some(text) = std::env::var_os(VARIABLE) else { return FILE_DEFAULT.parse() };
-        let text = text.into_string().map_err(|_| "the value is not valid UTF-8".to_owned());
-        text.and_then(|text| text.parse()).map_err(|error| format!("{VARIABLE}: {error}"))
+    /// Returns the database that a command's flag names, or else the one that the environment names.
+    pub(crate) fn named(flag: Option<&Self>) -> Result<Option<Self>, String> {
+        let database = match (flag, std::env::var_os(VARIABLE)) {
+            (Some(database), _) => database.clone(),
+            (None, None) => return Ok(None),
+            (None, Some(text)) => {
+                let text =
+                    text.into_string().map_err(|_| "the value is not valid UTF-8".to_owned());
+                text.and_then(|text| text.parse())
+                    .map_err(|error| format!("{VARIABLE}: {error}"))?
+            }
+        };
+        let file = std::env::var_os(PASSWORD_FILE_VARIABLE);
+        Ok(Some(match (database, file.filter(|file| !file.is_empty() && file != "none")) {
+            (Self::Postgres(options), Some(file)) => {
+                Self::Postgres(Box::new(options.with_password_file(file)))
+            }
+            (database, _) => database,
+        }))
     }
 
     /// The store of a node that keeps its jobs there.
@@ -171,8 +190,8 @@ pub(crate) fn ask<F>(flag: Option<&Database>, work: F) -> ExitCode
 where
     F: AsyncFnOnce(&StoreHandle) -> Result<ExitCode, String>,
 {
-    let database = match Database::of_command(flag) {
-        Ok(database) => database,
+    let database = match Database::named(flag) {
+        Ok(database) => database.unwrap_or_default(),
         Err(error) => {
             output::err(&format!("error: {error}"));
             return ExitCode::from(2);

@@ -11,6 +11,7 @@ pub(crate) mod http;
 pub(crate) mod jobs;
 pub(crate) mod keygen;
 pub(crate) mod manuals;
+pub(crate) mod migrate;
 pub(crate) mod node;
 pub(crate) mod output;
 #[cfg(target_os = "linux")]

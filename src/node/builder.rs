@@ -500,6 +500,24 @@ impl MeshBuilder {
         self
     }
 
+    /// Reads the PostgreSQL password from this file for each new connection, so that it can be
+    /// rotated without a restart. The file takes precedence over a password in the URL.
+    #[cfg(feature = "postgres")]
+    pub fn password_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.config.of_store.password_file = Some(path.into());
+        self
+    }
+
+    /// Sets whether the node creates and upgrades the store's tables when it starts. Defaults to
+    /// `true`.
+    ///
+    /// If this is `false`, startup fails until `meshwork migrate` has brought the tables up to date.
+    #[cfg(any(feature = "sqlite", feature = "postgres"))]
+    pub fn auto_migrate(mut self, is_on: bool) -> Self {
+        self.config.of_store.auto_migrate = is_on;
+        self
+    }
+
     /// Sets how many node crashes a job may cause before it is marked dead.
     ///
     /// A crash is charged to a job only if no other job was running on that node. A crash also uses

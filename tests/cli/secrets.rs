@@ -45,7 +45,8 @@ fn a_password_that_is_not_escaped_or_out_of_place_is_refused_and_not_shown() {
         "postgres://127.0.0.1:1/jobs&password=s3cret",
         "postgres://127.0.0.1:1/jobs?user=me?password=s3cret",
         "postgres://me:s3cret/jobs",
-        "host=db password = s3cret",
+        "host=db password = my s3cret",
+        "host=db;password=s3cret",
         "Host=db;Password=s3cret",
     ] {
         assert!(!run(temp.path(), &["node", "--id=a", "--print-config", "--db", db]), "{db}");

@@ -14,6 +14,8 @@ store = "jobs.db"
 durability = "normal"
 busy_wait = "3s"
 connections = 9
+password_file = "db.password"
+auto_migrate = false
 bind = "127.0.0.1:0"
 steal_bind = "127.0.0.2:0"
 advertise = "127.0.0.1:0"
@@ -103,6 +105,9 @@ fn a_file_with_all_settings_starts_a_node_and_is_printed_as_it_was() {
     fs::write(temp.path().join("node.toml"), ALL).expect("a file");
     assert_eq!(print_config(temp.path(), &["--config", "node.toml"], &[]).as_deref(), Ok(ALL));
 
+    // The file turns `auto_migrate` off.
+    let migrate = program::meshwork().args(["migrate", "--db=jobs.db"]).current_dir(&temp).output();
+    assert!(migrate.expect("the binary runs").status.success());
     // The seeds are not there: the start waits for them, and goes on without.
     let mut node = meshwork(temp.path(), &[], &[("MESHWORK_CONFIG", "node.toml")])
         .stdout(Stdio::piped())
@@ -116,7 +121,6 @@ fn a_file_with_all_settings_starts_a_node_and_is_printed_as_it_was() {
     node.wait().expect("it ends");
     assert!(line.starts_with("worker-1: generation 1, gossip 127.0.0.1:"), "{line}");
     assert!(line.contains("steal 127.0.0.1:") || line.contains("steal 127.0.0.2:"), "{line}");
-    assert!(temp.path().join("jobs.db").exists());
 }
 
 #[test]
@@ -269,7 +273,7 @@ fn the_databases_password_is_in_no_output() {
         "mysql://me:secret@db/jobs",
         "me:secret@db/jobs",
         "postgres:///jobs?password=secret&port=none",
-        "host=db password=secret",
+        "host=db password=my secret",
         "me:secret@db://jobs",
     ] {
         let file = temp.path().join("node.toml");

@@ -461,8 +461,8 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "store",
         Field::Store(|c| &mut c.store),
-        "The database that all nodes of the mesh share. A PostgreSQL password can be given in \
-         PGPASSWORD instead of the URL.",
+        "The database that all nodes of the mesh share. For PostgreSQL, give a URL or key=value \
+         pairs as for psql. The password can be in PGPASSWORD, `password_file` or ~/.pgpass instead.",
     )
     .or("db"),
     #[cfg(feature = "sqlite")]
@@ -486,6 +486,20 @@ static SETTINGS: &[Setting] = &[
         Field::Count(|c| &mut c.of_store.connections, 1..=1 << 10),
         "The maximum number of handlers that hold a PostgreSQL transaction at once. Each uses its \
          own connection, so the server must allow that many.",
+    ),
+    #[cfg(feature = "postgres")]
+    Setting::new(
+        "password_file",
+        Field::Path(|c| &mut c.of_store.password_file),
+        "A file that holds the PostgreSQL password. It is read for each new connection, so the \
+         password can be rotated without a restart.",
+    ),
+    #[cfg(any(feature = "sqlite", feature = "postgres"))]
+    Setting::new(
+        "auto_migrate",
+        Field::Switch(|c| &mut c.of_store.auto_migrate),
+        "Whether the node creates and upgrades the store's tables when it starts. If this is off, \
+         the node refuses to start until `meshwork migrate` has done so.",
     ),
     Setting::new(
         "bind",

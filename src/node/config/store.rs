@@ -1,6 +1,6 @@
 //! Selects the database in which a node keeps jobs and leases, and holds that database's options.
 
-#[cfg(feature = "sqlite")]
+#[cfg(any(feature = "sqlite", feature = "postgres"))]
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -52,13 +52,18 @@ pub(crate) enum Kind {
 }
 
 /// What the options of a store have that is a setting of its node too.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct StoreSettings {
     #[cfg(feature = "sqlite")]
     pub(crate) durability: Durability,
     pub(crate) busy_wait: Duration,
     #[cfg(feature = "postgres")]
     pub(crate) connections: usize,
+    /// `None` leaves the store's own sources of the password in place.
+    #[cfg(feature = "postgres")]
+    pub(crate) password_file: Option<PathBuf>,
+    #[cfg(any(feature = "sqlite", feature = "postgres"))]
+    pub(crate) auto_migrate: bool,
     pub(crate) crash_rule: CrashRule,
 }
 
@@ -70,6 +75,10 @@ impl Default for StoreSettings {
             busy_wait: BUSY_WAIT,
             #[cfg(feature = "postgres")]
             connections: CONNECTIONS_MAX,
+            #[cfg(feature = "postgres")]
+            password_file: None,
+            #[cfg(any(feature = "sqlite", feature = "postgres"))]
+            auto_migrate: true,
             crash_rule: CrashRule::default(),
         }
     }
@@ -83,30 +92,33 @@ impl StoreSettings {
             #[cfg(feature = "sqlite")]
             Kind::Sqlite { options, .. } => {
                 (self.durability, self.busy_wait) = (options.durability, options.busy_wait);
-                self.crash_rule = options.crash_rule;
+                (self.crash_rule, self.auto_migrate) = (options.crash_rule, options.upgrade);
             }
             #[cfg(feature = "postgres")]
             Kind::Postgres(options) => {
                 (self.connections, self.busy_wait) = (options.connections, options.busy_wait);
-                self.crash_rule = options.crash_rule;
+                (self.crash_rule, self.auto_migrate) = (options.crash_rule, options.upgrade);
             }
             Kind::Shared(_) => {}
         }
     }
 
     /// Puts them into the options of a store.
-    pub(crate) fn put_into(self, store: &mut Store) {
+    pub(crate) fn put_into(&self, store: &mut Store) {
         match &mut store.0 {
             Kind::Memory(crash_rule) => *crash_rule = self.crash_rule,
             #[cfg(feature = "sqlite")]
             Kind::Sqlite { options, .. } => {
                 (options.durability, options.busy_wait) = (self.durability, self.busy_wait);
-                options.crash_rule = self.crash_rule;
+                (options.crash_rule, options.upgrade) = (self.crash_rule, self.auto_migrate);
             }
             #[cfg(feature = "postgres")]
             Kind::Postgres(options) => {
+                if let Some(path) = &self.password_file {
+                    **options = PostgresOptions::clone(options).with_password_file(path);
+                }
                 (options.connections, options.busy_wait) = (self.connections, self.busy_wait);
-                options.crash_rule = self.crash_rule;
+                (options.crash_rule, options.upgrade) = (self.crash_rule, self.auto_migrate);
             }
             Kind::Shared(_) => {}
         }
@@ -136,9 +148,10 @@ impl Store {
 
     /// Keeps jobs in a PostgreSQL database, which nodes on many machines can share.
     ///
-    /// The URL has the form `postgres://user:password@host:port/database`. The tables are created
-    /// in the schema `meshwork`, so the database can also hold your application's tables. No
-    /// connection is made until the node starts.
+    /// `url` is a connection string as accepted by `psql`, such as
+    /// `postgres://user:password@host:port/database`; see [`PostgresOptions`]. The tables are created
+    /// in their own schema, `meshwork` by default, so the database can also hold your application's
+    /// tables. No connection is made until the node starts.
     ///
     /// # Errors
     ///
@@ -192,8 +205,8 @@ impl Store {
     }
 }
 
-/// Parses a SQLite file path, a PostgreSQL URL, or `memory`. Errors do not include the input, which
-/// may contain a password.
+/// Parses a SQLite file path, a PostgreSQL URL or `key=value` string, or `memory`. Errors do not
+/// include the input, which may contain a password.
 #[cfg(feature = "settings")]
 impl std::str::FromStr for Store {
     type Err = String;
@@ -201,16 +214,16 @@ impl std::str::FromStr for Store {
     fn from_str(text: &str) -> Result<Self, String> {
         const FORMS: &str = "use a SQLite file such as jobs.db, or a PostgreSQL URL such as \
                              postgres://user@host/database";
+        #[cfg(feature = "postgres")]
+        if meshwork_actors::store::postgres::is_connection_string(text) {
+            return Self::postgres(text).map_err(|error| error.to_string());
+        }
         let scheme = text.split_once("://").map(|(scheme, _)| scheme);
         // A file would be called by the password, and each error of it would show that.
         let is_no_file = text.split_once(':').is_some_and(|(kind, _)| kind.starts_with("postgres"))
             || text.split_once('@').is_some_and(|(user, _)| user.contains(':'))
             || text.to_lowercase().replace(char::is_whitespace, "").contains("password=");
         match scheme {
-            #[cfg(feature = "postgres")]
-            Some("postgres" | "postgresql") => {
-                Self::postgres(text).map_err(|error| error.to_string())
-            }
             Some("sqlite" | "sqlite3" | "file") => {
                 Err("give a SQLite database as a plain file path, such as jobs.db, not as a URL"
                     .into())

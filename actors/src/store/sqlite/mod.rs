@@ -48,6 +48,9 @@ use super::limits::MAILBOX_MAX;
 use super::messages::{Call, Close};
 use super::notices::Notices;
 
+/// The schema version that this build reads and writes.
+pub const SCHEMA_VERSION: usize = schema::MIGRATIONS.len();
+
 /// To itself: the turn that the batcher asked for.
 #[derive(Message)]
 #[rtype(result = "()")]

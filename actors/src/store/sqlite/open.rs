@@ -107,7 +107,7 @@ pub enum OpenError {
     /// turned off.
     #[error(
         "{} has schema version {found}, but this meshwork needs {known}; use the same meshwork \
-         version as your nodes, or start a node of this version to upgrade the file",
+         version as your nodes, or run `meshwork migrate` to upgrade the file",
         path.display()
     )]
     #[allow(missing_docs, reason = "named in the message")]
