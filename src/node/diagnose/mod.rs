@@ -3,6 +3,8 @@
 pub(crate) mod finding;
 mod machine;
 mod peers;
+#[cfg(feature = "postgres")]
+mod postgres;
 mod store;
 
 use self::finding::{Finding, Severity};

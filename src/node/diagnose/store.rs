@@ -15,6 +15,10 @@ use crate::node::lifecycle::start;
 const OLDER: &str = "the schema is from an older meshwork version; this node would upgrade it, \
     and older nodes cannot use the new schema, so stop them and back up the database first";
 
+#[cfg(any(feature = "sqlite", feature = "postgres"))]
+const UNMIGRATED: &str = "the tables are missing or from an older meshwork version, and auto_migrate \
+    is off; run `meshwork migrate`";
+
 /// What a store that is there says of its mesh.
 pub(super) struct Known {
     pub(super) mesh: MeshIdentity,
@@ -89,14 +93,17 @@ fn sqlite(
     if path.exists() && !path.is_file() || path.to_string_lossy().ends_with('/') {
         return Err(format!("{shown} is not a regular file; use a file path such as jobs.db"));
     }
-    let none_yet =
-        Severity::Ok.of("store", "no database exists yet; the first node will create it");
+    let none_yet = match options.upgrade {
+        true => Severity::Ok.of("store", "no database exists yet; the first node will create it"),
+        false => Severity::Error.of("store", UNMIGRATED),
+    };
     if !path.metadata().is_ok_and(|it| it.len() > 0) {
         found.push(none_yet);
         return Ok(None);
     }
     match SqliteStore::open(&path, &SqliteOptions { upgrade: false, ..options.clone() }) {
         Ok(store) => return Ok(Some(StoreHandle::of(&store.start_fair().into_addr()))),
+        Err(OpenError::Older { .. }) if !options.upgrade => return Err(UNMIGRATED.into()),
         Err(OpenError::Older { found: 0, .. }) => found.push(none_yet),
         Err(OpenError::Older { .. }) => found.push(Severity::Warning.of("store", OLDER)),
         Err(error) => return Err(error.to_string()),
@@ -111,63 +118,34 @@ async fn postgres(
 ) -> Result<Option<StoreHandle>, String> {
     use meshwork_actors::store::postgres::{ConnectError, PostgresStore, ServerFacts};
 
-    /// Lanes, readers and the listener of one node.
-    const OWN_CONNECTIONS: usize = 10;
-
-    let mut options = options.clone();
-    options.upgrade = false;
-    let opened = match PostgresStore::open(options.clone()).await {
-        Ok(store) => Ok(store),
-        Err(ConnectError::Older { found: version, .. }) => Err(version),
-        Err(error) => return Err(error.to_string()),
-    };
-    let ServerFacts {
-        version,
-        clock_offset,
-        free_connections,
-        is_durable,
-        is_read_only,
-        may_create,
-    } = ServerFacts::ask(&options).await?;
-    if is_read_only {
-        return Err(format!("{options} is read-only; connect to the primary server"));
+    let facts =
+        ServerFacts::ask(options).await.map_err(|e| format!("cannot use {options}: {e}"))?;
+    let judged = super::postgres::judge(options, &facts);
+    let is_unusable = judged.iter().any(|finding| finding.severity == Severity::Error);
+    found.extend(judged);
+    if is_unusable {
+        return Ok(None);
     }
-    found.push(match clock_offset.as_secs() {
-        0 => Severity::Ok.of("clock", "this machine's clock is within a second of the database's"),
-        off => Severity::Warning.of(
-            "clock",
-            format!(
-                "this machine's clock differs by {off} s from the database's clock, which decides \
-                 when jobs are due; run NTP on both"
-            ),
-        ),
-    });
-    found.push(Severity::Ok.of("store", format!("{options}: version {version}")));
-    let needed = OWN_CONNECTIONS + options.connections;
-    if free_connections < needed as i64 {
-        let text = format!(
-            "only {free_connections} connections are free, but a node may need {needed}; raise \
-             max_connections"
-        );
-        found.push(Severity::Warning.of("store", text));
-    }
-    if !is_durable {
-        found.push(Severity::Warning.of(
-            "store",
-            "a database crash may lose accepted jobs; turn fsync and synchronous_commit on",
-        ));
-    }
-    found.push(match opened {
+    let mut looking = options.clone();
+    looking.upgrade = false;
+    found.push(match PostgresStore::open(looking).await {
         Ok(store) => return Ok(Some(StoreHandle::of(&store.start_fair().into_addr()))),
-        Err(0) if may_create => {
+        Err(ConnectError::Older { .. }) if !options.upgrade => return Err(UNMIGRATED.into()),
+        Err(ConnectError::Older { .. }) if !facts.may_create => {
+            let grant = match facts.has_schema {
+                true => format!("USAGE, CREATE ON SCHEMA {}", options.schema()),
+                false => "CREATE ON DATABASE".to_owned(),
+            };
+            return Err(format!(
+                "the tables are missing or from an older meshwork version, and this role cannot \
+                 create them; GRANT {grant} to the role, or run `meshwork migrate` as another role"
+            ));
+        }
+        Err(ConnectError::Older { found: 0, .. }) => {
             Severity::Ok.of("store", "no tables yet; the first node will create them")
         }
-        Err(0) => Severity::Error.of(
-            "store",
-            "the tables do not exist and this role cannot create them; GRANT CREATE ON \
-                 DATABASE to the role",
-        ),
-        Err(_) => Severity::Warning.of("store", OLDER),
+        Err(ConnectError::Older { .. }) => Severity::Warning.of("store", OLDER),
+        Err(error) => return Err(error.to_string()),
     });
     Ok(None)
 }
