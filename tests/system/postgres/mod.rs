@@ -1,7 +1,9 @@
 //! The PostgreSQL store, on servers that the tests start themselves.
 
 mod cli;
+mod connections;
 mod costs;
+mod doctor;
 mod failover;
 mod fixtures;
 mod lost_replies;

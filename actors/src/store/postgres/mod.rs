@@ -67,7 +67,7 @@ pub use self::options::{
     is_connection_string,
 };
 pub use self::schema::{MIGRATIONS, Migration};
-pub use self::server::ServerFacts;
+pub use self::server::{Activity, ServerFacts, Snapshot};
 use self::session::{Role, Session};
 pub use self::transactions::{JobTransaction, Transactions};
 use self::worker::{Lanes, Work, Worker};
