@@ -4,12 +4,9 @@
 mod apalis;
 mod flexiq;
 mod graphile;
-#[path = "../../common/median.rs"]
-mod median;
-mod scenario;
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -17,7 +14,8 @@ use clap::{Args, ValueEnum};
 use meshwork_test_support::postgres::Server;
 use serde::Serialize;
 
-use self::median::median;
+use crate::median::median;
+use crate::programs;
 
 /// How to run the comparison.
 #[derive(Args)]
@@ -92,7 +90,7 @@ impl Side {
 
 /// Runs all sides and prints what came of it.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let ours = build_ours()?;
+    let ours = programs::ours()?;
     let server = Server::start(true);
     let measure = |side: Side| {
         let folder = tempfile::tempdir()?;
@@ -126,23 +124,13 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Our side is a program of its own: this one links the peers' version of SQLite.
-fn build_ours() -> Result<PathBuf> {
-    let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/ours/Cargo.toml");
-    let program = std::env::current_exe()?;
-    let release = program.ancestors().find(|folder| folder.ends_with("release"));
-    let target = release.and_then(Path::parent).context("the benchmark is a release build")?;
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut build = Command::new(cargo);
-    build.args(["build", "--release", "--locked", "--manifest-path", manifest]);
-    let status = build.arg("--target-dir").arg(target).status()?;
-    ensure!(status.success(), "{manifest} does not build");
-    Ok(target.join("release/meshwork-peers-ours"))
-}
-
 fn measure(side: Side, ours: &Path, database: &str) -> Result<f64> {
     let mut program = match side {
-        Side::OursSqlite | Side::OursPostgres => Command::new(ours),
+        Side::OursSqlite | Side::OursPostgres => {
+            let mut program = Command::new(ours);
+            program.arg("jobs");
+            program
+        }
         _ => {
             let mut program = Command::new(std::env::current_exe()?);
             let side = side.to_possible_value().context("each side has a name")?;

@@ -4,11 +4,15 @@
 mod faults;
 mod hash_ring;
 mod jobs;
+mod load;
+#[path = "../../common/median.rs"]
+mod median;
 mod membership;
 mod mesh;
 mod ours;
 mod passes;
 mod peer;
+mod programs;
 mod scenario;
 
 use clap::{Parser, Subcommand};
@@ -40,6 +44,11 @@ enum Command {
     /// What `jobs` runs as a process for each measurement.
     #[command(hide = true)]
     JobsSide(jobs::SideOptions),
+    /// What jobs cost PostgreSQL as nodes are added, against graphile_worker, River and awa.
+    Load(load::Options),
+    /// What `load` runs as a process for each measurement of graphile_worker and River.
+    #[command(hide = true)]
+    LoadSide(load::SideOptions),
     /// Passes, against subetha-cxc 0.1.12 and `std::sync::mpsc::sync_channel`.
     Passes(passes::Options),
     /// What `passes` runs as its worker processes.
@@ -56,6 +65,8 @@ fn main() -> anyhow::Result<()> {
         Command::Membership(options) => membership::run(&options),
         Command::Jobs(options) => jobs::run(&options),
         Command::JobsSide(options) => jobs::run_side(&options),
+        Command::Load(options) => load::run(&options),
+        Command::LoadSide(options) => load::run_side(&options),
         Command::Passes(options) => passes::run(&options),
         Command::PassWorker(options) => passes::run_worker(&options),
         Command::Faults => faults::run(),

@@ -10,7 +10,7 @@ use apalis_sqlite::SqliteStorage;
 use sqlx::postgres::PgPoolOptions;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
 
-use super::scenario::{BATCH, Left, arguments, rate};
+use meshwork_peers_driver::jobs::{BATCH, Left, arguments, rate};
 
 /// Jobs that it fetches together; its default is 10.
 const FETCH: usize = 1_000;

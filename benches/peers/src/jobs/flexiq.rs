@@ -7,7 +7,7 @@ use flexiq_core::{
     NewJob, SchedulerConfig, SqliteStorage, Storage, StorageBackend, Worker, now_millis,
 };
 
-use super::scenario::{BATCH, Left, arguments, rate};
+use meshwork_peers_driver::jobs::{BATCH, Left, arguments, rate};
 
 /// Jobs that it claims together, and that its worker runs at a time; its defaults are 1 and 4.
 const CLAIM: usize = 256;

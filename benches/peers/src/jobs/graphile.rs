@@ -9,7 +9,7 @@ use graphile_worker::{
 use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgPoolOptions;
 
-use super::scenario::{BATCH, Left, arguments, rate};
+use meshwork_peers_driver::jobs::{BATCH, Left, arguments, rate};
 
 #[derive(Clone, Deserialize, Serialize)]
 struct Nothing(String);

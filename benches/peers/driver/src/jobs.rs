@@ -9,24 +9,25 @@ use anyhow::Result;
 use tokio::sync::Notify;
 
 /// Jobs that are enqueued together.
-pub(crate) const BATCH: usize = 1_000;
+pub const BATCH: usize = 1_000;
 
 /// Arguments that are 256 bytes of JSON.
-pub(crate) fn arguments() -> String {
+pub fn arguments() -> String {
     "n".repeat(254)
 }
 
 /// The jobs that no handler has had yet.
 #[derive(Clone, Debug)]
-pub(crate) struct Left(Arc<(AtomicUsize, Notify)>);
+pub struct Left(Arc<(AtomicUsize, Notify)>);
 
 impl Left {
-    pub(crate) fn new(jobs: usize) -> Self {
+    /// Starts the countdown at `jobs`.
+    pub fn new(jobs: usize) -> Self {
         Self(Arc::new((AtomicUsize::new(jobs), Notify::new())))
     }
 
     /// All that a handler does.
-    pub(crate) fn count(&self) {
+    pub fn count(&self) {
         if self.0.0.fetch_sub(1, Ordering::Relaxed) == 1 {
             self.0.1.notify_one();
         }
@@ -35,7 +36,7 @@ impl Left {
 
 /// Jobs a second, the worker of this side being idle: from before the first of them is enqueued until the
 /// database has the end of each.
-pub(crate) async fn rate(
+pub async fn rate(
     jobs: usize,
     left: &Left,
     enqueue: impl Future<Output = Result<()>>,
