@@ -23,6 +23,10 @@ use meshwork_test_support::postgres::Server;
 const DISK_MIB: u64 = 128;
 const MIB: usize = 1 << 20;
 
+/// Creates the table in which handlers count their runs.
+pub(crate) const COUNTS: &str =
+    "CREATE TABLE counts (job uuid PRIMARY KEY, count integer NOT NULL)";
+
 /// How often the node that enqueues was told that the disk is full.
 pub(crate) static REFUSED: AtomicU64 = AtomicU64::new(0);
 
@@ -104,8 +108,7 @@ impl Database {
 
     pub(crate) fn postgres() -> Self {
         let server = Server::start(true);
-        server
-            .ask("postgres", "CREATE TABLE counts (job uuid PRIMARY KEY, count integer NOT NULL)");
+        server.ask("postgres", COUNTS);
         let proxy = Proxy::start(server.port());
         Self::Postgres { server, proxy, folder: folder_in_memory() }
     }

@@ -28,6 +28,7 @@
 //! faults.
 
 mod database;
+mod failovers;
 mod ledger;
 mod node;
 mod proxy;
@@ -47,9 +48,11 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use self::database::{Database, Fault, REFUSED};
+use self::failovers::Replication::{Asynchronous, Synchronous};
+use self::failovers::promote_under_load;
 use self::ledger::{Run, Runs, overlap};
 use self::node::{LEASE, Long, Setup, Work};
-use meshwork_test_support::postgres::Server;
+use meshwork_test_support::postgres::{PoolMode, Server};
 
 const CALLERS: usize = 64;
 /// One job of this number outlasts a lease.
@@ -58,12 +61,24 @@ const LONG_EVERY: usize = 50;
 /// which are begun alone after a crash, it would take a third of this.
 const GRACE: Duration = Duration::from_secs(120);
 const FAULT_EVERY: Duration = Duration::from_millis(250);
+/// Counts the jobs whose counter is not 1 if they succeeded in a transaction, and 0 otherwise.
+const MISCOUNTED: &str = "
+    SELECT count(*) FROM meshwork.job j FULL JOIN counts c ON c.job = j.id
+    WHERE coalesce(c.count, 0) <> CASE WHEN j.handler = 'work' AND j.state = 'succeeded' THEN 1 ELSE 0 END";
 
 pub(crate) const TESTS: &[Named<fn()>] = &[
     ("nodes_race_for_jobs_on_sqlite", || torture(Part::Race, Database::sqlite)),
     ("nodes_race_for_jobs_on_postgres", || torture(Part::Race, Database::postgres)),
     ("jobs_survive_faults_on_sqlite", || torture(Part::Torture, Database::sqlite)),
     ("jobs_survive_faults_on_postgres", || torture(Part::Torture, Database::postgres)),
+    ("synchronous_failovers", || promote_under_load(Synchronous, None)),
+    ("asynchronous_failovers", || promote_under_load(Asynchronous, None)),
+    ("synchronous_failovers_behind_a_pooler", || {
+        promote_under_load(Synchronous, Some(PoolMode::Session))
+    }),
+    ("asynchronous_failovers_behind_a_pooler", || {
+        promote_under_load(Asynchronous, Some(PoolMode::Transaction))
+    }),
 ];
 
 pub(crate) const ROLES: &[Named<Role>] = &[("node", |setup| node::run(setup[0]))];
@@ -170,6 +185,7 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
         slots: part.slots(),
         database: database.address(),
         ledger: database.ledger(),
+        is_hurried: true,
     };
     // It only enqueues, and is in this process, which nothing happens to but to its database.
     let front = setup("front".into(), vec![]).builder().slots(0).start().await.unwrap();
@@ -355,11 +371,7 @@ fn check(rows: &[JobRow], runs: &Runs, database: &Database) -> Tally {
 
 /// What the handlers have counted in the transactions of their jobs. Long ones have none.
 fn counted_once(server: &Server, rows: &[JobRow]) {
-    let wrong = "
-        SELECT count(*) FROM meshwork.job j FULL JOIN counts c ON c.job = j.id
-        WHERE coalesce(c.count, 0) <>
-            CASE WHEN j.handler = 'work' AND j.state = 'succeeded' THEN 1 ELSE 0 END";
-    assert_eq!(server.ask("postgres", wrong), "0", "jobs that have not counted exactly once");
+    assert_eq!(server.ask("postgres", MISCOUNTED), "0", "jobs that have not counted exactly once");
     let succeeded = rows.iter().filter(|row| row.state == JobState::Succeeded).count();
     let counted = "
         SELECT (SELECT sum(count) FROM counts) + count(*) FROM meshwork.job

@@ -46,14 +46,17 @@ pub(crate) struct Setup {
     pub(crate) slots: usize,
     pub(crate) database: String,
     pub(crate) ledger: PathBuf,
+    /// Whether to use a short lease and short periods instead of the defaults.
+    pub(crate) is_hurried: bool,
 }
 
 impl Setup {
     pub(crate) fn builder(&self) -> MeshBuilder {
-        let builder =
-            Mesh::builder(&self.name).bind("127.0.0.1:0").seeds(&self.seeds).lease_term(LEASE);
-        let builder = builder.protocol_period(Duration::from_millis(200));
-        let builder = builder.poll_interval(Duration::from_millis(200));
+        let mut builder = Mesh::builder(&self.name).bind("127.0.0.1:0").seeds(&self.seeds);
+        if self.is_hurried {
+            let period = Duration::from_millis(200);
+            builder = builder.lease_term(LEASE).protocol_period(period).poll_interval(period);
+        }
         let builder = builder.data(Ledger::open(&self.ledger)).slots(self.slots).job(long);
         if self.database.starts_with("postgres:") {
             builder.store(Store::postgres(&self.database).expect("an address")).job(count)

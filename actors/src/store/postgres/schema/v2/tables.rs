@@ -84,6 +84,9 @@ UPDATE meshwork.job_states s SET queue = named.queue, handler = coalesce(named.s
 FROM named WHERE s.handler = named.seq AND s.state <> 4;
 DROP VIEW meshwork.paused_handlers;
 
+-- Claims read its last value, also under a role that has been granted only the tables.
+GRANT SELECT ON SEQUENCE meshwork.unsettled_seq_seq TO PUBLIC;
+
 -- Returns the number of a node, and adds a row for a node that has none.
 CREATE FUNCTION meshwork.node(name text) RETURNS integer LANGUAGE plpgsql AS $$
 BEGIN
