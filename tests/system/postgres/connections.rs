@@ -57,9 +57,10 @@ struct Site {
 impl Site {
     fn new() -> Self {
         let (place, server) = (Place::new(), Server::start(false));
+        server.set(&[("password_encryption", "scram-sha-256")]);
         for role in ["encrypted", "plain", "certified", "scram"] {
             let create = format!("CREATE ROLE {role} LOGIN SUPERUSER PASSWORD 's3cret'");
-            server.ask("postgres", &format!("SET password_encryption = 'scram-sha-256'; {create}"));
+            server.ask("postgres", &create);
         }
         fs::write(server.folder().join("data/pg_hba.conf"), ACCESS).unwrap();
         server.reload();
@@ -116,6 +117,16 @@ impl Site {
         self.place.run(if error.is_some() { 2 } else { 0 }, &self.line(&psql, case));
         self.meshwork(case, error);
     }
+
+    /// Checks a case that depends on files in the home folder. libpq uses `HOME` since version 15.
+    #[track_caller]
+    fn at_home(&self, case: &str, error: Option<&str>) {
+        if self.major() >= 15 { self.both(case, error) } else { self.meshwork(case, error) }
+    }
+
+    fn major(&self) -> u32 {
+        self.server.ask("postgres", "SHOW server_version_num").parse::<u32>().unwrap() / 10_000
+    }
 }
 
 #[test]
@@ -160,16 +171,15 @@ fn each_sslmode_encrypts_and_verifies_as_in_libpq() {
     site.meshwork("SSL_CERT_FILE=ca.crt ; encrypted@localhost?sslmode=verify-full", None);
     // libpq would continue without encryption.
     site.meshwork("plain@127.0.0.1?sslrootcert=other.crt", Some("certificate"));
-    let version: u32 = site.server.ask("postgres", "SHOW server_version_num").parse().unwrap();
     let direct = "encrypted@127.0.0.1?sslmode=require&sslnegotiation=direct";
-    site.meshwork(direct, (version < 170_000).then_some("TLS handshake"));
+    site.meshwork(direct, (site.major() < 17).then_some("TLS handshake"));
 
     let copy = "mkdir .postgresql && cp other.crt .postgresql/root.crt && \
                 cp client.crt .postgresql/postgresql.crt && cp client.key .postgresql/postgresql.key";
     site.place.run(0, copy);
-    site.both("encrypted@localhost?sslmode=require", Some("certificate"));
+    site.at_home("encrypted@localhost?sslmode=require", Some("certificate"));
     site.place.run(0, "cp ca.crt .postgresql/root.crt");
-    site.both("certified@localhost?sslmode=verify-full", None);
+    site.at_home("certified@localhost?sslmode=verify-full", None);
     site.place.run(0, "rm .postgresql/postgresql.key");
     site.meshwork("encrypted@localhost?sslmode=verify-full", None);
 }
@@ -210,9 +220,9 @@ fn pairs_variables_and_pgpass_work_as_in_libpq() {
         site.both(case, error);
     }
     site.place.run(0, "echo '127.0.0.1:*:postgres:scram:s3cret' >.pgpass && chmod 644 .pgpass");
-    site.both("scram@127.0.0.1", Some("chmod"));
+    site.at_home("scram@127.0.0.1", Some("chmod"));
     site.place.run(0, "chmod 600 .pgpass");
-    site.both("scram@127.0.0.1", None);
+    site.at_home("scram@127.0.0.1", None);
     site.place.run(0, "mv .pgpass moved && echo s3cret >password");
     site.both("scram@127.0.0.1?passfile=moved", None);
     site.meshwork("scram@127.0.0.1?password_file=password", None);
