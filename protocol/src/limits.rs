@@ -191,12 +191,13 @@ pub const WORK_AHEAD: Duration = Duration::from_millis(20);
 pub const CLAIM_AHEAD: Duration = Duration::from_millis(500);
 
 /// Starts and completions of jobs that run longer than this are not batched. The store would save
-/// little, and a job that is started early would wait long for its slot.
+/// little, and a job that is started early would wait long for its slot. A batch is at most this
+/// much work.
 pub const BATCH_SERVICE_MAX: Duration = Duration::from_millis(400);
 
 /// The longest time that a completion waits for the next batch of starts. A crash during this time
 /// runs the job again.
-pub const COMPLETION_HOLD_MAX: Duration = Duration::from_millis(200);
+pub const COMPLETION_HOLD_MAX: Duration = BATCH_SERVICE_MAX;
 
 /// How long before delayed completions must be sent the executor requests more jobs, so that the
 /// starts share the round trip. It covers two messages within the node and a late timer.

@@ -661,7 +661,8 @@ impl MeshBuilder {
         self
     }
 
-    /// Sets how often an idle node polls the store for due jobs that it was not notified about.
+    /// Sets how often the store is polled for due jobs that no node was notified about. Among the
+    /// nodes with the same handlers, one polls at this interval and the others ten times less often.
     /// Defaults to 1 s.
     ///
     /// Range: 10ms or more. Other values make startup fail with [`ConfigError::OutOfRange`].

@@ -139,3 +139,8 @@ pub const MIGRATION_LOCK_WAIT: Duration = Duration::from_secs(1);
 /// How often a migration tries to lock its tables, which takes about five minutes.
 #[cfg(feature = "postgres")]
 pub const MIGRATION_TRIES_MAX: u32 = 100;
+
+/// How long a claim or a batch of starts waits for the other under a backlog, so that they share a
+/// round trip. The timer rounds this up to the next millisecond.
+#[cfg(feature = "postgres")]
+pub const GATHER: Duration = Duration::from_micros(100);

@@ -15,8 +15,8 @@
 //! when jobs last [`AHEAD_GAIN`] times as long as a start, or if there are no measurements yet.
 //!
 //! Under a backlog, credits are granted in batches so that many starts share one round trip to the
-//! store. The executor takes the largest surplus, and refills it only when it has fallen to the
-//! jobs that finish during one start commit. A backlog is assumed if the slots are busy and a job
+//! store. The executor takes up to two more rounds of its slots, and refills them only when they have
+//! fallen to the jobs that finish during one start commit. A backlog is assumed if the slots are busy and a job
 //! that arrived since the last refill had already waited for one job duration, and at least
 //! for [`WORK_AHEAD`]. Very short jobs may never wait that long, so several rounds of jobs in the
 //! executor also count as a backlog.
@@ -77,7 +77,7 @@ impl CreditLine {
         self.is_batching =
             has_backlog && (1..=micros(BATCH_SERVICE_MAX)).contains(&self.service_us);
         let target = match self.is_batching {
-            true => self.slots.saturating_add(self.surplus_max()),
+            true => self.slots.saturating_add(self.batch()),
             false => self.unbatched(),
         };
         let more = target.saturating_sub(self.granted);
@@ -97,7 +97,8 @@ impl CreditLine {
 
     /// Returns how long a completion may wait for the next batch of starts.
     pub fn completion_hold(&self) -> Duration {
-        Duration::from_micros(self.service_us).clamp(WORK_AHEAD, COMPLETION_HOLD_MAX)
+        Duration::from_micros(self.service_us.saturating_mul(2))
+            .clamp(WORK_AHEAD, COMPLETION_HOLD_MAX)
     }
 
     /// Returns the sizes that keep the slots busy at the current job duration.
@@ -105,12 +106,15 @@ impl CreditLine {
         let claim = match self.service_us {
             0 => self.slots,
             long if long > micros(AHEAD_SERVICE_MAX) => 0,
+            _ if self.is_batching => {
+                self.jobs_within(CLAIM_AHEAD).max(self.batch().saturating_mul(3))
+            }
             _ => self.jobs_within(CLAIM_AHEAD).max(self.slots.saturating_mul(2)),
         };
         Pace {
             // One batch of starts, and room for the claim that replaces it.
             capacity: 2 * self.work_ahead(),
-            low_water: if self.is_batching { self.surplus_max() } else { self.work_ahead() / 4 },
+            low_water: if self.is_batching { self.batch() } else { self.work_ahead() / 4 },
             claim: claim.min(JOBS_AHEAD_MAX),
             spare_credits: self.granted.saturating_sub(self.unbatched()),
         }
@@ -163,12 +167,11 @@ impl CreditLine {
         usize::try_from(work_us.checked_div(self.service_us).unwrap_or(0)).unwrap_or(usize::MAX)
     }
 
-    /// How long a job that was started ahead waits for a slot before its start is taken back: as long as three jobs
-    /// take, where it was known to be worth it.
+    /// Returns how long a job that was started ahead may wait for a slot before its start is undone:
+    /// three job durations, plus two for the jobs ahead of it in a batch.
     pub fn ahead_wait(&self) -> Duration {
-        let is_ahead = self.is_batching || self.is_ahead();
-        let jobs_us = if is_ahead { self.service_us.saturating_mul(3) } else { 0 };
-        Duration::from_micros(jobs_us).max(STARTED_AHEAD_WAIT)
+        let jobs = if self.is_batching { 5 } else { 3 * u64::from(self.is_ahead()) };
+        Duration::from_micros(self.service_us.saturating_mul(jobs)).max(STARTED_AHEAD_WAIT)
     }
 
     /// Whether jobs are started ahead of their slots.
@@ -197,10 +200,17 @@ impl CreditLine {
         self.work_ahead().max(self.slots)
     }
 
+    /// The surplus under a backlog: up to two rounds of the slots, or more for very short jobs.
+    fn batch(&self) -> usize {
+        self.jobs_within(BATCH_SERVICE_MAX)
+            .min(self.slots.saturating_mul(2))
+            .max(self.surplus_max())
+    }
+
     /// The surplus at which a batch is refilled. The cap keeps batches large on a slow store.
     fn refill_mark(&self) -> usize {
         let finish_meanwhile = self.jobs_within(Duration::from_micros(self.start_us));
-        finish_meanwhile.max(1).min(self.surplus_max() / 2)
+        finish_meanwhile.max(1).min(self.batch() / 2)
     }
 }
 

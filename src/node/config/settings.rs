@@ -633,7 +633,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "poll_interval",
         Field::Time(|c| &mut c.poll_interval, Duration::from_millis(10)..=Duration::MAX),
-        "How often an idle node polls the store for jobs that it was not notified about. A \
+        "How often one idle node per set of handlers polls for jobs that it was not notified about. A \
          shorter interval finds them sooner but causes more queries.",
     ),
     Setting::new(

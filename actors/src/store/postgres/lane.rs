@@ -87,6 +87,11 @@ impl<T: Waits> Lane<T> {
         self.input(Input::Turn)
     }
 
+    /// Returns the requests that have arrived since the last batch.
+    pub(super) fn more(&self) -> Next<T> {
+        self.input(Input::Turn)
+    }
+
     fn input(&self, input: Input<T, Closer>) -> Next<T> {
         let mut next = Next { batch: Vec::new(), closers: None };
         let mut batcher = self.lock();

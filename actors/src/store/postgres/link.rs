@@ -1,15 +1,16 @@
 //! One open connection, and the ways to send statements on it.
 //!
-//! Invariant: nothing outlasts a transaction except `LISTEN`, which is not used behind a pooler. So
-//! consecutive transactions may run in different server sessions.
+//! Invariant: behind a pooler, nothing outlasts a transaction, so consecutive transactions may run in
+//! different server sessions. A direct connection has `LISTEN` and prepares its function calls.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use meshwork_protocol::store::StoreError;
-use tokio_postgres::{AsyncMessage, Error, Row};
+use tokio_postgres::{AsyncMessage, Error, Row, Statement};
 
 use super::connect::{Connection, connect};
 use super::database::Database;
@@ -22,7 +23,7 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 /// Makes plans use the indexes, whatever statistics the server has.
 const BY_INDEX: &str =
     "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off";
-/// The remaining settings of `meshwork.exchange`. Both run functions whose plans are cached.
+/// Makes joins look up their rows one by one, also in the cached plans of functions.
 const BY_LOOKUP: &str = "
     SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_material = off;
     SET LOCAL plan_cache_mode = force_generic_plan";
@@ -74,6 +75,7 @@ pub(super) struct Link {
     pub(super) is_in_transaction: Cell<bool>,
     /// The start of a transaction, which is sent together with its first statements.
     begin: Cell<Option<String>>,
+    prepared: RefCell<HashMap<&'static str, Statement>>,
 }
 
 impl Link {
@@ -90,15 +92,15 @@ impl Link {
             has_sent_commit: Cell::new(false),
             is_in_transaction: Cell::new(false),
             begin: Cell::new(None),
+            prepared: RefCell::default(),
         };
         let facts = step!(
             "SELECT id, oldest, current_setting('transaction_isolation') <> 'read committed'
              FROM meshwork.store"
         );
-        let row = link.call(facts).await?;
+        let row = link.first_row(link.send(&[facts], false).await?)?;
         database.check(row.try_get(0)?, row.try_get(1)?)?;
         link.needs_begin = row.try_get(2)?;
-        link.has_sent_commit.set(false);
         Ok(link)
     }
 
@@ -130,9 +132,28 @@ impl Link {
 
     /// Calls a function as a transaction of its own, and returns its row.
     pub(super) async fn call(&self, call: Step<'_>) -> Result<Row, Trouble> {
-        self.begin.set(self.needs_begin.then(|| BEGIN.to_owned()));
+        if self.connection.is_pooled || self.needs_begin {
+            self.begin.set(self.needs_begin.then(|| BEGIN.to_owned()));
+            self.has_sent_commit.set(true);
+            return self.first_row(self.send(&[call], self.needs_begin).await?);
+        }
+        let (statement, (values, _)) = (self.prepare(&call).await?, call.split());
         self.has_sent_commit.set(true);
-        let rows = self.send(&[call], self.needs_begin).await?;
+        Ok(self.connection.client.query_one(&statement, &values).await?)
+    }
+
+    /// Prepares a statement once. Parsing a call with many parameters is a large part of its cost.
+    async fn prepare(&self, step: &Step<'_>) -> Result<Statement, Error> {
+        if let Some(statement) = self.prepared.borrow().get(step.sql) {
+            return Ok(statement.clone());
+        }
+        let sql = in_schema(step.sql, self.database.options().schema());
+        let statement = self.connection.client.prepare_typed(&sql, &step.split().1).await?;
+        self.prepared.borrow_mut().insert(step.sql, statement.clone());
+        Ok(statement)
+    }
+
+    fn first_row(&self, rows: Vec<Vec<Row>>) -> Result<Row, Trouble> {
         let row = rows.into_iter().flatten().next();
         Ok(row.ok_or_else(|| self.database.failed("the table `store` is empty"))?)
     }

@@ -1,7 +1,7 @@
 //! A statement with its parameters.
 //!
-//! Statements are sent unnamed, with the types of their parameters, so they take one round trip and
-//! leave nothing on the server. The plans that matter are cached inside the SQL functions.
+//! The types of the parameters are known, so a statement can be sent unnamed. It then takes one round
+//! trip and leaves nothing on the server. The plans that matter are cached inside the SQL functions.
 
 use std::borrow::Cow;
 
@@ -18,6 +18,11 @@ impl Step<'_> {
     /// Returns the parameters in the form that the driver takes.
     pub(super) fn parameters(&self) -> Vec<(&(dyn ToSql + Sync), Type)> {
         self.values.iter().map(|(value, of)| (&**value as _, of.clone())).collect()
+    }
+
+    /// Returns the values of the parameters, and their types.
+    pub(super) fn split(&self) -> (Vec<&(dyn ToSql + Sync)>, Vec<Type>) {
+        self.parameters().into_iter().unzip()
     }
 }
 

@@ -9,7 +9,7 @@ use super::exchange::{Change, exchange};
 use super::lane::{Lane, Next, Pending, Waits};
 use super::session::{Role, Session};
 use super::task::AnyTask;
-use crate::store::limits::{INSERT_APART, KEY_LOCK_WAIT, LOCK_WAIT};
+use crate::store::limits::{GATHER, INSERT_APART, KEY_LOCK_WAIT, LOCK_WAIT};
 
 /// A request in a queue.
 pub(super) enum Work {
@@ -69,11 +69,17 @@ impl Worker {
     pub(super) async fn serve(mut self) {
         let lane = self.lanes.of(self.role).clone();
         loop {
-            let Next { batch, closers } = tokio::select! {
+            let Next { mut batch, mut closers } = tokio::select! {
                 biased;
                 next = lane.next() => next,
                 never = self.session.idle() => match never {},
             };
+            if closers.is_none() && expects_company(&batch) {
+                sleep(GATHER).await;
+                let more = lane.more();
+                batch.extend(more.batch);
+                closers = more.closers;
+            }
             self.run(batch).await;
             if let Some(closers) = closers {
                 drop(self);
@@ -120,6 +126,25 @@ impl Worker {
             }
         }
     }
+}
+
+/// Returns `true` if `batch` is part of a node's refill under a backlog, whose other part is about to
+/// arrive from another actor. The parts are a claim, and starts with results. Neither is urgent, and a
+/// large part has nothing to gain.
+fn expects_company(batch: &[Work]) -> bool {
+    let (mut claimed, mut starts, mut has_results) = (0, 0, false);
+    for work in batch {
+        match work {
+            Work::Change(Change::ClaimDue(asked)) if asked.request.start == 0 => {
+                claimed += asked.request.max;
+            }
+            Work::Change(Change::Start(asked)) => starts += asked.request.claims.len(),
+            Work::Change(Change::Finish(_)) => has_results = true,
+            _ => return false,
+        }
+    }
+    let is_batch = |jobs: usize| (4..INSERT_APART).contains(&jobs);
+    if claimed > 0 { is_batch(claimed) && starts == 0 } else { is_batch(starts) && has_results }
 }
 
 impl Drop for Worker {

@@ -59,6 +59,14 @@ impl Capacity {
         permits
     }
 
+    /// Gives out all but an eighth of the free permits. Under a backlog, few jobs are enqueued directly.
+    pub fn acquire_most(&mut self, taken: usize) -> usize {
+        let free = self.free(taken);
+        let permits = free - free / 8;
+        self.acquired += permits;
+        permits
+    }
+
     /// Gives out one of those that are free; returns whether there was one.
     pub fn acquire_one(&mut self, taken: usize) -> bool {
         let is_free = self.free(taken) > 0;

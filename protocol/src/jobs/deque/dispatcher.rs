@@ -1,7 +1,7 @@
 //! The state machine that owns the deque. It handles placement and admission, capacity, executor
 //! credits and steal offers.
 //!
-//! One request acquires at most half of the free permits ([`Capacity`]). The holder releases unused
+//! One request acquires half of the free permits, or most under a backlog ([`Capacity`]). The holder releases unused
 //! permits immediately and calls [`Dispatcher::acquire`] again when it needs more, because permits
 //! that sit idle elsewhere would keep local work out of the deque.
 //!
@@ -568,7 +568,10 @@ impl Dispatcher {
 
     /// Acquires permits. Where none is free, jobs that a limit holds up make room.
     fn acquire_some(&mut self) -> usize {
-        let permits = self.capacity.acquire(self.taken());
+        let permits = match self.pace.spare_credits {
+            0 => self.capacity.acquire(self.taken()),
+            _ => self.capacity.acquire_most(self.taken()),
+        };
         if permits > 0 || self.capacity.max() == 0 {
             return permits;
         }

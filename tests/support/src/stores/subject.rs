@@ -163,10 +163,11 @@ async fn postgres_template() -> &'static Server {
         let options = PostgresOptions::new(&server.url(TEMPLATE)).unwrap();
         PostgresStore::open(options).await.unwrap();
         let clock = format!(
-            "CREATE OR REPLACE FUNCTION meshwork.clock(OUT unix_ms bigint, OUT steady_ms bigint)
-             LANGUAGE sql VOLATILE AS $$
-                SELECT split_part(now, ' ', 1)::bigint, split_part(now, ' ', 2)::bigint
-                FROM pg_read_file('{}/' || current_database()) now
+            "CREATE OR REPLACE FUNCTION meshwork.unix_ms() RETURNS bigint LANGUAGE sql VOLATILE AS $$
+                SELECT split_part(pg_read_file('{0}/' || current_database()), ' ', 1)::bigint
+             $$;
+             CREATE OR REPLACE FUNCTION meshwork.steady_ms(unix_ms bigint) RETURNS bigint LANGUAGE sql VOLATILE AS $$
+                SELECT split_part(pg_read_file('{0}/' || current_database()), ' ', 2)::bigint
              $$",
             server.folder().display()
         );

@@ -19,7 +19,7 @@ use crate::store::postgres::rows::{millis, number, text, uuid};
 use crate::store::postgres::step::{Step, step};
 
 const EXCHANGE: &str = "SELECT * FROM meshwork.exchange(\
-    $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19)";
+    $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21)";
 
 /// The parameters of one exchange. They stay the same if it has to be repeated.
 pub(super) struct Call<'a> {
@@ -31,6 +31,8 @@ pub(super) struct Call<'a> {
     rare: Option<String>,
     new_jobs: Option<String>,
     arguments: Vec<&'a str>,
+    /// The stamp before those of the starts, which the stamps of the claim follow.
+    start_stamp: i64,
     starts: Claims,
     ends: Ends<'a>,
     claim: Option<String>,
@@ -147,6 +149,7 @@ impl<'a> Call<'a> {
         drop(state);
         Self {
             owner,
+            start_stamp: stamps.start() - 1 + (jobs.len() + rare.taken.len()) as i64,
             stamps,
             undone: rare.undo.iter().map(|undo| undo.first).collect(),
             lock_wait,
@@ -179,6 +182,7 @@ impl<'a> Call<'a> {
             self.rare.as_deref(),
             self.new_jobs.as_deref(),
             some(&self.arguments),
+            self.start_stamp,
             some(&starts.ids),
             some(&starts.tokens),
             some(&ends.claims.ids),
@@ -187,6 +191,7 @@ impl<'a> Call<'a> {
             some(&ends.delays_ms),
             some(&ends.are_interrupted),
             some(&ends.texts),
+            self.start_stamp + starts.ids.len() as i64,
             self.claim.as_deref(),
             self.claim.as_ref().and_then(|_| database.memory()),
         )

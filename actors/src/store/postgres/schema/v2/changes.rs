@@ -25,8 +25,8 @@ BEGIN
         )
         RETURNING u.nth
     )
-    SELECT ARRAY(SELECT nth FROM changed) INTO done;
-    IF cardinality(done) < cardinality(ids) AND cardinality(me.paused) > 0 THEN
+    SELECT array_agg(nth) INTO done FROM changed;
+    IF cardinality(me.paused) > 0 THEN
         UPDATE meshwork.job_states s SET state = 1, owner = NULL, token = s.token + 1
         FROM unnest(ids, tokens) u(id, token)
         WHERE s.id = ANY (ARRAY[u.id]) AND s.token = u.token AND s.state + 0 = 2 AND s.owner + 0 = me.node

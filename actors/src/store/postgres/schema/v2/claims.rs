@@ -37,7 +37,9 @@ BEGIN
     SELECT count(*), min(due_ms) INTO promoted, earliest_ms FROM changed;
 END $$;
 
-CREATE TYPE meshwork.candidate AS (id uuid, due_ms bigint, seq bigint, lap integer, tenant text COLLATE "C", weight integer);
+CREATE TYPE meshwork.candidate AS (
+    id uuid, place tid, due_ms bigint, seq bigint, lap integer, tenant text COLLATE "C", weight integer
+);
 
 -- Locks the oldest jobs of a range. A job that SQL enqueued for another node after `fresh_ms` is left to that node.
 CREATE FUNCTION meshwork.lock_oldest(
@@ -46,7 +48,8 @@ CREATE FUNCTION meshwork.lock_oldest(
 BEGIN
     IF is_own THEN
         RETURN ARRAY(
-            SELECT ROW(s.id, s.due_ms, s.seq, r.lap, r.tenant, weight)::meshwork.candidate FROM meshwork.job_states s
+            SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, r.lap, r.tenant, weight)::meshwork.candidate
+            FROM meshwork.job_states s
             WHERE s.state = 1 AND s.handler = r.lane AND s.affinity = me.node AND s.priority = level
                 AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq)
                 AND coalesce(s.queue, 'default') <> ALL (me.paused)
@@ -54,7 +57,8 @@ BEGIN
         );
     END IF;
     RETURN ARRAY(
-        SELECT ROW(s.id, s.due_ms, s.seq, r.lap, r.tenant, weight)::meshwork.candidate FROM meshwork.job_states s
+        SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, r.lap, r.tenant, weight)::meshwork.candidate
+        FROM meshwork.job_states s
         WHERE s.state = 1 AND s.handler + 0 = r.lane AND s.priority = level
             AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq)
             AND coalesce(s.queue, 'default') <> ALL (me.paused)
@@ -77,7 +81,8 @@ BEGIN
             started = CASE WHEN u.ordinality <= starts AND meshwork.may_start(s, j) THEN first_stamp + u.ordinality END,
             attempts = s.attempts + (u.ordinality <= starts AND meshwork.may_start(s, j))::integer
         FROM unnest(chosen) WITH ORDINALITY u JOIN meshwork.jobs j ON j.id = ANY (ARRAY[u.id])
-        WHERE s.id = ANY (ARRAY[u.id])
+        -- A locked row does not move.
+        WHERE s.ctid = ANY (ARRAY[u.place])
         RETURNING meshwork.whole(s, j, me.steady_ms) AS job
     )
     SELECT ARRAY(SELECT job FROM changed) INTO jobs;
@@ -156,7 +161,7 @@ BEGIN
         total := cardinality(chosen);
         IF cardinality(found_now.ranges) > 1 THEN
             chosen := ARRAY(
-                SELECT ROW(c.id, c.due_ms, c.seq, c.lap, c.tenant, c.weight)::meshwork.candidate FROM (
+                SELECT ROW(c.id, c.place, c.due_ms, c.seq, c.lap, c.tenant, c.weight)::meshwork.candidate FROM (
                     SELECT *, (row_number() OVER (PARTITION BY tenant ORDER BY due_ms, seq) - 1) / weight AS round
                     FROM unnest(chosen)
                 ) c WHERE c.round < rounds ORDER BY c.round, c.lap, c.tenant, c.due_ms, c.seq LIMIT room

@@ -36,7 +36,8 @@ CREATE OR REPLACE FUNCTION meshwork.enqueue(
 ) RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_column
 DECLARE
-    now record := meshwork.clock();
+    unix_ms bigint := meshwork.unix_ms();
+    steady_ms bigint := meshwork.steady_ms(unix_ms);
     at_ms bigint := (extract(epoch FROM enqueue.run_at) * 1000)::bigint;
     delay_ms bigint := (extract(epoch FROM enqueue.delay) * 1000)::bigint;
     expires_at_ms bigint := (extract(epoch FROM enqueue.expires_at) * 1000)::bigint;
@@ -93,7 +94,7 @@ BEGIN
         -- UUID version 7: the time, followed by random bits.
         job := encode(
             set_bit(set_bit(overlay(
-                uuid_send(gen_random_uuid()) PLACING substring(int8send(now.unix_ms) FROM 3)
+                uuid_send(gen_random_uuid()) PLACING substring(int8send(unix_ms) FROM 3)
                 FROM 1 FOR 6
             ), 52, 1), 53, 1), 'hex'
         )::uuid;
@@ -109,7 +110,7 @@ BEGIN
             serial_key, expires_by, expires_ms, queue
         ) VALUES (
             job,
-            CASE WHEN at_ms > now.unix_ms THEN at_ms ELSE meshwork.after(now.steady_ms, coalesce(delay_ms, 0)) END,
+            CASE WHEN at_ms > unix_ms THEN at_ms ELSE meshwork.after(steady_ms, coalesce(delay_ms, 0)) END,
             0,
             -- Node 1 is 'sql', which stands for any node.
             coalesce((SELECT n.seq FROM meshwork.nodes n WHERE enqueue.node <> 'sql' AND n.id = enqueue.node), 1),
@@ -120,13 +121,13 @@ BEGIN
                 0
             ),
             enqueue.priority,
-            CASE WHEN waits OR at_ms > now.unix_ms OR delay_ms > 0 THEN 0 ELSE 1 END,
-            CASE WHEN at_ms > now.unix_ms THEN 0 ELSE 1 END
+            CASE WHEN waits OR at_ms > unix_ms OR delay_ms > 0 THEN 0 ELSE 1 END,
+            CASE WHEN at_ms > unix_ms THEN 0 ELSE 1 END
                 + CASE WHEN enqueue.serial_key IS NOT NULL THEN 2 ELSE 0 END + CASE WHEN others > 0 THEN 4 ELSE 0 END,
             others, enqueue.tenant, CASE WHEN enqueue.unique_key IS NOT NULL THEN enqueue.handler END,
             enqueue.unique_key, enqueue.serial_key,
             CASE WHEN expires_at_ms IS NOT NULL THEN 0 WHEN expires_in_ms IS NOT NULL THEN 1 END,
-            coalesce(expires_at_ms, meshwork.after(now.steady_ms, expires_in_ms)),
+            coalesce(expires_at_ms, meshwork.after(steady_ms, expires_in_ms)),
             nullif(enqueue.queue, 'default')
         ) ON CONFLICT DO NOTHING RETURNING s.handler INTO lane;
         EXIT WHEN FOUND;
@@ -150,7 +151,7 @@ BEGIN
         trace, queue
     ) VALUES (
         job, enqueue.handler, enqueue.arguments, enqueue.key, enqueue.tenant, enqueue.priority, at_ms, delay_ms,
-        enqueue.max_attempts, enqueue.pinned, coalesce(enqueue.origin, enqueue.node), now.unix_ms,
+        enqueue.max_attempts, enqueue.pinned, coalesce(enqueue.origin, enqueue.node), unix_ms,
         enqueue.backoff_ms, enqueue.backoff_max_ms, enqueue.timeout_ms, enqueue.at_most_once, expires_at_ms,
         expires_in_ms,
         -- Nodes ignore an invalid trace context.

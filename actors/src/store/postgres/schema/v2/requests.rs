@@ -5,10 +5,15 @@
 
 /// The entry points for nodes.
 pub(in super::super) const REQUESTS: &str = r#"
+-- Unlike the functions of this migration, `settle` has joins that the planner could execute in other ways.
+ALTER FUNCTION meshwork.settle SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off
+    SET enable_mergejoin = off SET enable_material = off SET jit = off SET plan_cache_mode = force_generic_plan;
+
 -- Applies everything that a node has to say about its jobs, and claims more. Parts that are not needed are null.
 --
--- The changes use consecutive stamps after `stamp`. With `is_repeat`, the same call may have been committed before,
--- and its changes are reported as if this call had made them. `rare` has the lists that most calls lack:
+-- New jobs and then taken claims get the stamps after `stamp`. Starts and claims get those after their own stamps.
+-- With `is_repeat`, the same call may have been committed before, and its changes are reported as if this call had
+-- made them. `rare` has the lists that most calls lack:
 --   undo      ranges of stamps from calls whose outcome the node never learned; their claims and starts are released
 --   related   new jobs with a serial key or prerequisites
 --   taken     claims that the node takes over
@@ -16,75 +21,77 @@ pub(in super::super) const REQUESTS: &str = r#"
 CREATE FUNCTION meshwork.exchange(
     epoch bigint, name text, generation bigint, stamp bigint, is_repeat boolean, lock_ms integer, rare text,
     new_jobs text, arguments text[],
-    start_ids uuid[], start_tokens bigint[],
+    start_stamp bigint, start_ids uuid[], start_tokens bigint[],
     end_ids uuid[], end_tokens bigint[], end_states smallint[], end_delays_ms bigint[], end_interrupted boolean[],
     end_texts text[],
-    request text, memory text,
+    claim_stamp bigint, request text, memory text,
     OUT is_live boolean,
     OUT inserted smallint[], OUT inserted_tokens bigint[], OUT holders uuid[],
     OUT taken bigint[], OUT taken_tokens bigint[], OUT taken_jobs bytea[],
     OUT released bigint[], OUT started bigint[], OUT ended bigint[],
     OUT claimed bytea[], OUT others text[], OUT is_untidy boolean, OUT next_memory text
 ) LANGUAGE plpgsql
-SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off
-SET enable_material = off SET jit = off SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-    lists jsonb := coalesce(rare, '{}');
-    is_locked boolean := false;
-    lock_timeout text := set_config('lock_timeout', lock_ms::text, true);
+    lists jsonb;
+    is_locked boolean;
     me meshwork.caller;
-    next_stamp bigint := stamp;
     unsettled uuid[];
+    made bigint[];
     step record;
     nth integer;
 BEGIN
-    IF name IS NOT NULL AND (is_repeat OR num_nonnulls(rare, new_jobs, start_ids, end_ids) > 0) THEN
-        is_locked := meshwork.lock_lease(name, is_repeat OR lists ? 'undo');
-    END IF;
+    -- PL/pgSQL prepares each expression once per transaction, so a typical call should reach few of them.
+    is_locked := set_config('lock_timeout', lock_ms::text, true) IS NOT NULL AND name IS NOT NULL
+        AND (is_repeat OR num_nonnulls(rare, new_jobs, start_ids, end_ids) > 0)
+        AND meshwork.lock_lease(name, is_repeat OR (rare::jsonb ? 'undo') IS TRUE);
     me := meshwork.identify(epoch, name, generation);
-    IF is_repeat THEN
-        PERFORM meshwork.await_durability();
-    END IF;
 
-    IF lists ? 'undo' THEN
-        step := meshwork.release_jobs(me, (
-            SELECT jsonb_agg(jsonb_build_object('id', s.id, 'token', s.token, 'is_started', s.started IS NOT NULL))
-            FROM meshwork.job_states s WHERE s.state = 2 AND s.owner = me.node AND EXISTS (
-                SELECT FROM jsonb_to_recordset(lists -> 'undo') u(first bigint, last bigint)
-                WHERE coalesce(s.started, s.stamp) BETWEEN u.first AND u.last
-            )
-        ));
-        unsettled := step.followed;
-    END IF;
     IF new_jobs IS NOT NULL THEN
         IF me.node IS NULL THEN
             me.node := meshwork.node(name);
         END IF;
-        step := meshwork.insert_jobs(me, next_stamp, is_repeat, new_jobs::json, arguments);
+        step := meshwork.insert_jobs(me, stamp, is_repeat, new_jobs::json, arguments);
         inserted := step.outcomes;
         inserted_tokens := step.tokens;
-        holders := step.holders;
-        IF lists ? 'related' THEN
-            unsettled := unsettled || meshwork.relate_jobs(me, lists -> 'related', step.made, holders);
+        IF step.holders IS NOT NULL OR rare IS NOT NULL THEN
+            holders := step.holders;
+            made := step.made;
         END IF;
-        next_stamp := next_stamp + cardinality(arguments);
     END IF;
-    IF lists ? 'taken' AND me.is_live THEN
-        step := meshwork.take_jobs(me, next_stamp, lists -> 'taken');
-        taken := step.done;
-        taken_tokens := step.tokens;
-        taken_jobs := step.jobs;
+    IF is_repeat OR rare IS NOT NULL THEN
+        lists := rare;
+        IF is_repeat THEN
+            PERFORM meshwork.await_durability();
+        END IF;
+        IF lists ? 'undo' THEN
+            step := meshwork.release_jobs(me, (
+                SELECT jsonb_agg(jsonb_build_object('id', s.id, 'token', s.token, 'is_started', s.started IS NOT NULL))
+                FROM meshwork.job_states s WHERE s.state = 2 AND s.owner = me.node AND EXISTS (
+                    SELECT FROM jsonb_to_recordset(lists -> 'undo') u(first bigint, last bigint)
+                    WHERE coalesce(s.started, s.stamp) BETWEEN u.first AND u.last
+                )
+            ));
+            unsettled := step.followed;
+        END IF;
+        IF lists ? 'related' THEN
+            unsettled := unsettled || meshwork.relate_jobs(me, lists -> 'related', made, holders);
+        END IF;
+        IF lists ? 'taken' AND me.is_live THEN
+            step := meshwork.take_jobs(me, stamp + coalesce(cardinality(arguments), 0), lists -> 'taken');
+            taken := step.done;
+            taken_tokens := step.tokens;
+            taken_jobs := step.jobs;
+        END IF;
+        IF lists ? 'released' AND me.is_current THEN
+            step := meshwork.release_jobs(me, lists -> 'released');
+            released := step.done;
+            unsettled := unsettled || step.followed;
+        END IF;
     END IF;
-    next_stamp := next_stamp + coalesce(jsonb_array_length(lists -> 'taken'), 0);
     IF start_ids IS NOT NULL AND me.is_live THEN
-        started := meshwork.start_jobs(me, next_stamp, start_ids, start_tokens);
-    END IF;
-    next_stamp := next_stamp + coalesce(cardinality(start_ids), 0);
-    IF lists ? 'released' AND me.is_current THEN
-        step := meshwork.release_jobs(me, lists -> 'released');
-        released := step.done;
-        unsettled := unsettled || step.followed;
+        started := meshwork.start_jobs(me, start_stamp, start_ids, start_tokens);
     END IF;
     IF end_ids IS NOT NULL THEN
         step := meshwork.finish_jobs(
@@ -107,19 +114,21 @@ BEGIN
         END IF;
     END IF;
 
-    IF request IS NOT NULL AND me.is_live AND is_repeat THEN
-        SELECT array_agg(meshwork.whole(s, j, me.steady_ms) ORDER BY s.stamp) INTO claimed
-        FROM meshwork.job_states s JOIN meshwork.jobs j ON j.id = ANY (ARRAY[s.id])
-        WHERE s.state = 2 AND s.owner = me.node
-            AND s.stamp BETWEEN next_stamp + 1 AND next_stamp + (request::jsonb ->> 'max')::integer;
-    END IF;
-    IF request IS NOT NULL AND me.is_live AND claimed IS NULL THEN
-        step := meshwork.claim_jobs(me, epoch, name, generation, is_locked, next_stamp, request::jsonb, memory::jsonb);
-        me := step.me;
-        claimed := step.jobs;
-        others := step.others;
-        is_untidy := step.is_untidy;
-        next_memory := step.memory;
+    IF request IS NOT NULL AND me.is_live THEN
+        IF is_repeat THEN
+            SELECT array_agg(meshwork.whole(s, j, me.steady_ms) ORDER BY s.stamp) INTO claimed
+            FROM meshwork.job_states s JOIN meshwork.jobs j ON j.id = ANY (ARRAY[s.id])
+            WHERE s.state = 2 AND s.owner = me.node
+                AND s.stamp BETWEEN claim_stamp + 1 AND claim_stamp + (request::jsonb ->> 'max')::integer;
+        END IF;
+        IF claimed IS NULL THEN
+            step := meshwork.claim_jobs(me, epoch, name, generation, is_locked, claim_stamp, request::jsonb, memory::jsonb);
+            me := step.me;
+            claimed := step.jobs;
+            others := step.others;
+            is_untidy := step.is_untidy;
+            next_memory := step.memory;
+        END IF;
     END IF;
     is_live := me.is_live;
 END $$;
@@ -127,8 +136,7 @@ END $$;
 -- Reports the highest queued priority for a node, and the time until its next scheduled or failed job is due.
 CREATE FUNCTION meshwork.upcoming(epoch bigint, name text, memory text, OUT due_in_ms bigint, OUT highest smallint)
 LANGUAGE plpgsql
-SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off
-SET enable_material = off SET jit = off SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
     me meshwork.caller := meshwork.identify(epoch, name, NULL);
@@ -149,8 +157,7 @@ CREATE FUNCTION meshwork.renew(
     epoch bigint, name text, of_generation bigint, memory text,
     OUT renewed bigint, OUT oldest_version integer, OUT ids uuid[], OUT tokens bigint[], OUT is_untidy boolean
 ) LANGUAGE plpgsql
-SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off
-SET enable_material = off SET jit = off SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
     me meshwork.caller := meshwork.identify(epoch, name, of_generation);
@@ -170,8 +177,7 @@ DROP FUNCTION meshwork.settle_rest;
 -- each clock.
 CREATE FUNCTION meshwork.tidy(epoch bigint, memory text, expires boolean) RETURNS boolean
 LANGUAGE plpgsql SET lock_timeout = 200
-SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off
-SET enable_material = off SET jit = off SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
     me meshwork.caller := meshwork.identify(epoch, NULL, NULL);

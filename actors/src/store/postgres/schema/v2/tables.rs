@@ -12,11 +12,16 @@ CREATE FUNCTION meshwork.server_ms() RETURNS bigint LANGUAGE sql VOLATILE AS $$
     SELECT (date_part('epoch', clock_timestamp()) * 1000)::bigint
 $$;
 
+-- The wall clock, and the clock that delays are measured by. PostgreSQL has no monotonic clock, so they are the same
+-- unless a test replaces them. The planner inlines these two.
+CREATE FUNCTION meshwork.unix_ms() RETURNS bigint LANGUAGE sql VOLATILE AS 'SELECT meshwork.server_ms()';
+CREATE FUNCTION meshwork.steady_ms(unix_ms bigint) RETURNS bigint LANGUAGE sql VOLATILE AS 'SELECT unix_ms';
+
 -- PL/pgSQL, because the server plans a SQL function that it cannot inline again for each statement.
 CREATE OR REPLACE FUNCTION meshwork.clock(OUT unix_ms bigint, OUT steady_ms bigint) LANGUAGE plpgsql AS $$
 BEGIN
-    unix_ms := meshwork.server_ms();
-    steady_ms := unix_ms;
+    unix_ms := meshwork.unix_ms();
+    steady_ms := meshwork.steady_ms(unix_ms);
 END $$;
 
 -- Adds a delay to a time without overflowing.
@@ -116,38 +121,34 @@ CREATE TYPE meshwork.caller AS (
 CREATE FUNCTION meshwork.identify(known_epoch bigint, name text, of_generation bigint) RETURNS meshwork.caller
 LANGUAGE plpgsql AS $$
 DECLARE
-    now record := meshwork.clock();
     me meshwork.caller;
 BEGIN
-    -- A statement that follows a lock has to see what was committed before the lock was granted.
-    IF current_setting('transaction_isolation') <> 'read committed' THEN
+    SELECT n.seq, n.handlers, (n.generation = of_generation) IS TRUE,
+        (n.generation = of_generation AND NOT n.reaped AND n.epoch >= s.rewound) IS TRUE,
+        ARRAY(SELECT p.queue FROM meshwork.paused p), s.token_floor, s.now_ms, meshwork.steady_ms(s.now_ms)
+    INTO me FROM (
+        SELECT s.rewound, s.token_floor, meshwork.unix_ms() AS now_ms FROM meshwork.store s
+        WHERE s.epoch = known_epoch AND s.server = meshwork.server()
+            -- A statement that follows a lock has to see what was committed before the lock was granted.
+            AND current_setting('transaction_isolation') = 'read committed'
+    ) s LEFT JOIN meshwork.nodes n ON n.id = name;
+    IF FOUND THEN
+        RETURN me;
+    ELSIF current_setting('transaction_isolation') <> 'read committed' THEN
         RAISE 'this function needs the isolation level read committed' USING ERRCODE = 'MW002';
     END IF;
-    SELECT n.seq, n.handlers, coalesce(n.generation = of_generation, false),
-        coalesce(n.generation = of_generation AND NOT n.reaped AND n.epoch >= s.rewound, false),
-        ARRAY(SELECT p.queue FROM meshwork.paused p), s.token_floor, now.unix_ms, now.steady_ms
-    INTO me FROM meshwork.store s LEFT JOIN meshwork.nodes n ON n.id = name
-    WHERE s.epoch = known_epoch AND s.server = meshwork.server();
-    IF NOT FOUND THEN
-        RAISE 'the server was restarted or replaced; the node will check for lost commits' USING ERRCODE = 'MW003';
-    END IF;
-    RETURN me;
+    RAISE 'the server was restarted or replaced; the node will check for lost commits' USING ERRCODE = 'MW003';
 END $$;
 
 -- Locks a node's lease until the transaction ends. Requests that rely on the lease share the lock. Ending the lease,
 -- pausing a queue and repeating a request take it exclusively, and so wait for the requests in progress. Unlike a row
 -- lock, an advisory lock writes no WAL.
-CREATE FUNCTION meshwork.lock_lease(name text, is_exclusive boolean) RETURNS boolean LANGUAGE plpgsql AS $$
-DECLARE
-    leases integer := 'meshwork.nodes'::regclass::oid::integer;
-BEGIN
-    IF is_exclusive THEN
-        PERFORM pg_advisory_xact_lock(leases, hashtext(name));
-    ELSIF NOT pg_try_advisory_xact_lock_shared(leases, hashtext(name)) THEN
-        PERFORM pg_advisory_xact_lock_shared(leases, hashtext(name));
-    END IF;
-    RETURN true;
-END $$;
+CREATE FUNCTION meshwork.lock_lease(name text, is_exclusive boolean) RETURNS boolean LANGUAGE sql AS $$
+    SELECT CASE WHEN is_exclusive
+        THEN pg_advisory_xact_lock('meshwork.nodes'::regclass::oid::integer, hashtext(name))
+        ELSE pg_advisory_xact_lock_shared('meshwork.nodes'::regclass::oid::integer, hashtext(name))
+    END IS NOT NULL
+$$;
 
 -- Makes the commit wait for the disk and for synchronous standbys, even if the transaction changes nothing. A reply
 -- that rests on an earlier commit needs this: that commit is visible, but its wait may have been interrupted.
