@@ -80,6 +80,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
                     }
                     Err(error) => {
                         eprintln!("round {round}: {label}: {error:#}");
+                        results.add_failure(case, side);
                         failures.push(label);
                     }
                 }

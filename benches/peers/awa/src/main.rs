@@ -8,7 +8,7 @@ use awa::{
     Client, InsertOpts, JobArgs, JobResult, PartitionedQueue, QueueConfig, QueueStorage,
     QueueStorageConfig,
 };
-use clap::Parser;
+use clap::{Args, Parser};
 use meshwork_peers_driver::load::{Payload, Plan, Queue, SLOTS, Workload, measure};
 use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgPoolOptions;
@@ -18,12 +18,34 @@ use sqlx::postgres::PgPoolOptions;
 struct Arguments {
     #[command(flatten)]
     plan: Plan,
+    #[command(flatten)]
+    settings: Settings,
+}
+
+/// The settings of awa that affect its speed.
+#[derive(Args, Clone, Copy)]
+struct Settings {
     /// The nodes that share one partition of the queue. awa lets at most four claim from each.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..))]
     nodes_per_partition: u8,
     /// The concurrency of a node. Defaults to 8, or to 1024 for no-op jobs.
     #[arg(long)]
     workers: Option<u32>,
+    /// The claim loops of a node.
+    #[arg(long, default_value_t = 1)]
+    claimers: u16,
+    /// The most jobs in one claim.
+    #[arg(long, default_value_t = 512)]
+    claim_batch_size: usize,
+    /// The time between polls of an idle node.
+    #[arg(long, default_value_t = 200)]
+    poll_ms: u64,
+    /// The deadline of a job. With 0, awa writes one row per claim instead of one per job.
+    #[arg(long, default_value_t = 0)]
+    deadline_s: u64,
+    /// The time between rotations of awa's table partitions.
+    #[arg(long, default_value_t = 1_000)]
+    rotate_ms: u64,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -37,7 +59,7 @@ impl JobArgs for Load {
 }
 
 struct Awa {
-    workers: u32,
+    settings: Settings,
     partitions: Vec<String>,
     storage: QueueStorage,
     nodes: Vec<Client>,
@@ -57,6 +79,19 @@ impl Queue for Awa {
     const UNFINISHED_SQL: &str = "SELECT FROM awa.jobs WHERE state <> 'completed'";
 
     async fn start(&mut self, plan: &Plan, url: &str) -> Result<()> {
+        let settings = self.settings;
+        let config = QueueConfig {
+            max_workers: settings.workers.unwrap_or(match plan.workload {
+                Workload::NoOp => 1_024,
+                _ => SLOTS as u32,
+            }),
+            claimers: settings.claimers,
+            claim_batch_size: settings.claim_batch_size,
+            poll_interval: Duration::from_millis(settings.poll_ms),
+            deadline_duration: Duration::from_secs(settings.deadline_s),
+            ..QueueConfig::default()
+        };
+        let rotation = Duration::from_millis(settings.rotate_ms);
         for index in 0..plan.nodes {
             let pool = PgPoolOptions::new().test_before_acquire(false);
             let pool = match plan.workload {
@@ -67,14 +102,9 @@ impl Queue for Awa {
             if index == 0 {
                 awa::migrations::run(&pool).await?;
             }
-            // Without a deadline, awa writes one row per claim instead of one per job.
-            let config = QueueConfig {
-                max_workers: self.workers,
-                deadline_duration: Duration::ZERO,
-                ..QueueConfig::default()
-            };
             let node = Client::builder(pool)
-                .queue(&self.partitions[index % self.partitions.len()], config)
+                .queue(&self.partitions[index % self.partitions.len()], config.clone())
+                .queue_storage(QueueStorageConfig::default(), rotation, rotation)
                 .register::<Load, _, _>(|Load(payload), _| async move {
                     payload.run().await;
                     Ok(JobResult::Completed)
@@ -100,13 +130,10 @@ impl Queue for Awa {
 }
 
 fn main() -> Result<()> {
-    let Arguments { plan, nodes_per_partition, workers } = Arguments::parse();
-    let partitions = plan.nodes.div_ceil(nodes_per_partition.into());
+    let Arguments { plan, settings } = Arguments::parse();
+    let partitions = plan.nodes.div_ceil(settings.nodes_per_partition.into());
     let awa = Awa {
-        workers: workers.unwrap_or(match plan.workload {
-            Workload::NoOp => 1_024,
-            _ => SLOTS as u32,
-        }),
+        settings,
         partitions: PartitionedQueue::new("load", partitions)?.physical_queues().to_vec(),
         storage: QueueStorage::new(QueueStorageConfig::default())?,
         nodes: Vec::new(),

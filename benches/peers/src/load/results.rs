@@ -39,10 +39,19 @@ impl Results {
         self.0.push(Row { case, side, figures });
     }
 
+    /// Records a round that failed or timed out, as a row without figures.
+    pub(super) fn add_failure(&mut self, case: Case, side: Side) {
+        self.add(case, side, Figures::new());
+    }
+
+    fn rounds(&self, case: Case, side: Side) -> impl Iterator<Item = &Figures> {
+        let rows = self.0.iter().filter(move |row| row.case == case && row.side == side);
+        rows.map(|row| &row.figures)
+    }
+
     /// Returns the median of a figure over the rounds, if it was measured.
     pub(super) fn get(&self, case: Case, side: Side, figure: Figure) -> Option<f64> {
-        let rounds = self.0.iter().filter(|row| row.case == case && row.side == side);
-        let values = rounds.filter_map(|row| row.figures.get(&figure).copied());
+        let values = self.rounds(case, side).filter_map(|figures| figures.get(&figure).copied());
         Some(median(values)).filter(|median| !median.is_nan())
     }
 
@@ -58,10 +67,10 @@ impl Results {
     /// Returns one row of medians for each case and side.
     pub(super) fn medians(&self) -> Vec<Row> {
         let mut rows: Vec<Row> = Vec::new();
-        for &Row { case, side, ref figures } in &self.0 {
+        for &Row { case, side, .. } in &self.0 {
             if !rows.iter().any(|row| row.case == case && row.side == side) {
                 let medians =
-                    figures.keys().filter_map(|&it| Some((it, self.get(case, side, it)?)));
+                    COLUMNS.iter().filter_map(|&(it, ..)| Some((it, self.get(case, side, it)?)));
                 rows.push(Row { case, side, figures: medians.collect() });
             }
         }
@@ -73,7 +82,9 @@ impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for rows in self.medians().chunk_by(|a, b| a.case.workload == b.case.workload) {
             let first = &rows[0];
-            let columns = COLUMNS.iter().filter(|column| first.figures.contains_key(&column.0));
+            let columns = COLUMNS
+                .iter()
+                .filter(|column| rows.iter().any(|row| row.figures.contains_key(&column.0)));
             write!(f, "\n{:<20}{:>6}{:>10}", name(&first.case.workload), "nodes", "jobs")?;
             for (_, heading, _) in columns.clone() {
                 write!(f, "{heading:>14}")?;
@@ -81,7 +92,15 @@ impl fmt::Display for Results {
             for Row { case, side, figures } in rows {
                 write!(f, "\n  {:<18}{:>6}{:>10}", name(side), case.nodes, case.jobs)?;
                 for &(figure, _, decimals) in columns.clone() {
-                    write!(f, "{:>14.decimals$}", figures.get(&figure).unwrap_or(&f64::NAN))?;
+                    match figures.get(&figure) {
+                        Some(value) => write!(f, "{value:>14.decimals$}")?,
+                        None => write!(f, "{:>14}", "-")?,
+                    }
+                }
+                let failed = self.rounds(*case, *side).filter(|round| round.is_empty()).count();
+                if failed > 0 {
+                    let rounds = self.rounds(*case, *side).count();
+                    write!(f, "  FAILED in {failed} of {rounds} rounds")?;
                 }
             }
             writeln!(f)?;

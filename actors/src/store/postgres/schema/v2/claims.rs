@@ -82,7 +82,7 @@ BEGIN
             attempts = s.attempts + (u.ordinality <= starts AND meshwork.may_start(s, j))::integer
         FROM unnest(chosen) WITH ORDINALITY u JOIN meshwork.jobs j ON j.id = ANY (ARRAY[u.id])
         -- A locked row does not move.
-        WHERE s.ctid = ANY (ARRAY[u.place])
+        WHERE s.ctid = u.place
         RETURNING meshwork.whole(s, j, me.steady_ms) AS job
     )
     SELECT ARRAY(SELECT job FROM changed) INTO jobs;

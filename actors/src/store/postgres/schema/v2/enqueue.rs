@@ -33,7 +33,8 @@ CREATE OR REPLACE FUNCTION meshwork.enqueue(
     after uuid[] DEFAULT '{}',
     after_end uuid[] DEFAULT '{}',
     queue text DEFAULT 'default'
-) RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+) RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET plan_cache_mode = force_generic_plan AS $$
 #variable_conflict use_column
 DECLARE
     unix_ms bigint := meshwork.unix_ms();
