@@ -56,7 +56,7 @@ fn sealed_datagram(bytes: &[u8]) {
     };
     assert_eq!(take(bytes), None);
     assert_eq!(take(&[&sealed[..DATAGRAM_HEADER_BYTES], rest].concat()), None);
-    assert_eq!(take(&sealed), decode(message).ok());
+    assert_eq!(take(&sealed), decode(Default::default(), message).ok());
     assert_eq!(take(&sealed), None);
 }
 

@@ -18,6 +18,7 @@ use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::membership::config::SwimConfig;
 use meshwork_protocol::store::retention::Retention;
 use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring};
+use meshwork_protocol::wire::version::WireVersion;
 
 use crate::handler::asynchronous::{JobHandler, TypedRunner};
 use crate::handler::blocking::{BlockingHandler, BlockingRunner};
@@ -658,6 +659,14 @@ impl MeshBuilder {
     /// Range: 1 to 4096. Other values make startup fail with [`ConfigError::OutOfRange`].
     pub fn virtual_nodes(mut self, points: u32) -> Self {
         self.config.virtual_nodes = points;
+        self
+    }
+
+    /// Makes the node imitate a release whose wire version is higher by `versions`. This is for
+    /// meshwork's own upgrade tests.
+    #[doc(hidden)]
+    pub fn wire_versions_ahead(mut self, versions: u8) -> Self {
+        self.config.wire_version = WireVersion::ahead(versions);
         self
     }
 

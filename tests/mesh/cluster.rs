@@ -13,6 +13,8 @@ use meshwork_actors::runtime::start::{Deaths, Unstarted};
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::{Leases, Reap, Register};
+use meshwork_test_support::specimens::key;
+use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -110,6 +112,54 @@ async fn meet(_: Meet, seen: Data<Seen>, cx: JobContext) -> Result<String, JobEr
     let met = seen.subscribe().wait_for(|seen| seen.len() == 3).await.map(drop);
     tokio::time::sleep(Duration::from_millis(20)).await;
     met.map(|()| me).map_err(|_| JobError::permanent("the test is over"))
+}
+
+#[actix::test]
+async fn nodes_one_wire_version_apart_join_gossip_and_steal() {
+    // The first node is the seed and the victim. The others have one version each.
+    for (first, key) in [(0, None), (1, None), (0, Some(key(1))), (1, Some(key(1)))] {
+        let store = shared_store();
+        let seen = Seen::new(watch::Sender::new(BTreeSet::new()));
+        let builders = [("a", first), ("b", 0), ("c", 1)].map(|(id, ahead)| {
+            let node = node(id, &store).wire_versions_ahead(ahead).data(seen.clone()).job(meet);
+            match &key {
+                Some(key) => node.keys([key.clone()]),
+                None => node,
+            }
+        });
+        let nodes = start_each(builders.into_iter(), 3).await;
+        let jobs = (0..20).map(|_| Enqueue::new(&Meet));
+        for ticket in &nodes[0].enqueue_all(jobs).await.unwrap() {
+            assert!(nodes[0].outcome(ticket).await.unwrap().succeeded().is_some());
+        }
+        for node in &nodes {
+            eventually("datagrams arrive", async || node.metrics().datagrams_received > 10).await;
+            let metrics = node.metrics();
+            assert_eq!((metrics.datagrams_foreign, metrics.datagrams_unauthentic), (0, 0));
+        }
+        assert!(nodes[1..].iter().all(|thief| thief.metrics().jobs_stolen_in > 0));
+        shut_down_all(&nodes).await;
+    }
+}
+
+#[actix::test]
+async fn a_node_two_wire_versions_apart_is_refused_with_the_reason() {
+    for (of_seed, of_joiner) in [(0, 2), (2, 0)] {
+        let store = shared_store();
+        let seed = node("a", &store).wire_versions_ahead(of_seed).start().await.unwrap();
+        let joiner = node("b", &store).wire_versions_ahead(of_joiner);
+        let reason = match joiner.seed(seed.gossip_addr().to_string()).start().await {
+            Ok(joiner) => {
+                let reason = joiner.joining().unreachable[0].1.clone();
+                shut_down_all(&[joiner]).await;
+                reason
+            }
+            Err(error) => error.to_string(),
+        };
+        assert!(reason.contains("at most one version apart"), "{reason}");
+        assert_eq!(seed.members().present().count(), 1);
+        shut_down_all(&[seed]).await;
+    }
 }
 
 #[actix::test]

@@ -132,7 +132,7 @@ impl GossipSocket {
         let tcp = TcpListener::from_std(bound.tcp)
             .expect("failed to register the gossip listener with the runtime");
         Self {
-            datagrams: Datagrams::new(endpoint.identity.mesh.mark(), endpoint.identity.sender()),
+            datagrams: Datagrams::new(endpoint.identity.mesh.label(), endpoint.identity.sender()),
             endpoint,
             connector,
             udp: Arc::new(udp),
@@ -228,6 +228,10 @@ impl StreamHandler<Arrived> for GossipSocket {
             }
             Err(error @ (DatagramError::Key(_) | DatagramError::NotSealed)) => {
                 metrics.datagrams_wrong_key.increment();
+                self.refusals.warn("a datagram", from, &error);
+            }
+            Err(error @ DatagramError::Version(_)) => {
+                metrics.datagrams_foreign.increment();
                 self.refusals.warn("a datagram", from, &error);
             }
             Err(error) => {

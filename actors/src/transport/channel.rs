@@ -112,7 +112,7 @@ impl Endpoint {
             let opening = frames.read_handshake().await?;
             let local = self.local(port);
             let responder = Responder::read(&local, &random(), &opening);
-            if let Some(refusal) = responder.as_ref().err().and_then(refusal) {
+            if let Some(refusal) = responder.as_ref().err().and_then(|e| refusal(&local, e)) {
                 frames.write(&refusal).await?;
             }
             let responder = responder?;

@@ -12,20 +12,18 @@
 use std::net::SocketAddr;
 
 use crate::id::{Generation, KeyId, NodeId};
-use crate::limits::{SOURCE_RATE_MAX, STALE_PINGS_RATE_MAX};
+use crate::limits::{DATAGRAM_BODY_BYTES_MAX, SOURCE_RATE_MAX, STALE_PINGS_RATE_MAX};
 use crate::time::Instant;
 use crate::transport::keyring::Keyring;
 use crate::transport::rates::{Rates, SourceRates};
 use crate::transport::replay::ReplayWindows;
 use crate::transport::seal::{self, Nonce};
-use crate::wire::datagram::{
-    self, Addressee, Body, CLEAR, Datagram, DatagramError, MeshId, Sender,
-};
+use crate::wire::datagram::{self, Addressee, Body, CLEAR, Datagram, DatagramError, Label, Sender};
 
 /// Both directions of a process's datagrams.
 #[derive(Debug)]
 pub struct Datagrams {
-    mesh: MeshId,
+    label: Label,
     me: NodeId,
     /// The generation that this process began with. Its windows hold for the later ones too.
     first_generation: Generation,
@@ -38,9 +36,9 @@ pub struct Datagrams {
 
 impl Datagrams {
     /// For the process that has registered as `me`.
-    pub fn new(mesh: MeshId, me: Sender) -> Self {
+    pub fn new(label: impl Into<Label>, me: Sender) -> Self {
         Self {
-            mesh,
+            label: label.into(),
             me: me.node,
             first_generation: me.generation,
             sealed: 0,
@@ -59,11 +57,12 @@ impl Datagrams {
         message: &[u8],
         nonce: impl FnOnce() -> Nonce,
     ) -> Vec<u8> {
+        let message = self.label.version.extend(message.to_vec(), DATAGRAM_BODY_BYTES_MAX);
         let Some(key) = keyring.sending_key() else {
-            return datagram::to_clear(self.mesh, message);
+            return datagram::to_clear(self.label, &message);
         };
         self.sealed += 1;
-        seal::seal(key, self.mesh, to, self.sealed, &nonce(), message)
+        seal::seal(key, self.label, to, self.sealed, &nonce(), &message)
     }
 
     /// The datagram in `bytes`, which may be overwritten, and the key that it was sealed with.
@@ -77,33 +76,35 @@ impl Datagrams {
         from: SocketAddr,
         bytes: &mut [u8],
     ) -> Result<(Datagram, Option<KeyId>), DatagramError> {
-        if let (CLEAR, message) = datagram::split_header(self.mesh, bytes)? {
+        let (version, key, message) = datagram::split_header(self.label, bytes)?;
+        if key == CLEAR {
             if !keyring.accepts(None) {
                 return Err(DatagramError::NotSealed);
             }
             if !self.by_source.admit(now, from) {
                 return Err(DatagramError::OverRate);
             }
-            return Ok((datagram::decode(message)?, None));
+            return Ok((datagram::decode(version, message)?, None));
         }
-        let opened = seal::open(keyring, self.mesh, &self.me, bytes)?;
+        let opened = seal::open(keyring, self.label, &self.me, bytes)?;
         let sender = datagram::sender_of(opened.message)?;
         if !self.windows.admit(&sender, opened.sequence) {
             return Err(DatagramError::Replayed);
         }
         if opened.for_generation < self.first_generation {
-            return Ok((self.stale_ping(now, opened.message)?, Some(opened.key)));
+            let datagram = datagram::decode(version, opened.message)?;
+            return Ok((self.stale_ping(now, datagram)?, Some(opened.key)));
         }
         if !self.by_source.admit(now, from) || !self.by_name.admit(now, sender.node) {
             return Err(DatagramError::OverRate);
         }
-        Ok((datagram::decode(opened.message)?, Some(opened.key)))
+        Ok((datagram::decode(version, opened.message)?, Some(opened.key)))
     }
 
     /// What is taken of a message to an earlier process. It is a recording, or its sender has not heard of the restart:
     /// the answer to its ping tells it.
-    fn stale_ping(&mut self, now: Instant, message: &[u8]) -> Result<Datagram, DatagramError> {
-        let Datagram { from, body, .. } = datagram::decode(message)?;
+    fn stale_ping(&mut self, now: Instant, datagram: Datagram) -> Result<Datagram, DatagramError> {
+        let Datagram { from, body, .. } = datagram;
         if !matches!(body, Body::Ping { .. }) || !self.stale_pings.admit(now, ()) {
             return Err(DatagramError::Replayed);
         }

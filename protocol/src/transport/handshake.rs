@@ -8,7 +8,8 @@
 //! ```
 //!
 //! Each [`Hello`] is a handshake payload, so the stream's keys depend on both names and
-//! generations. The prologue adds the version and the port.
+//! generations. The prologue adds the initiator's wire version and the port. If the responder's
+//! version differs, the confirmation repeats it, so that both versions are authenticated.
 //!
 //! An opening can be recorded and replayed, so the responder trusts its peer only after the
 //! confirmation, which costs no extra round trip. A reply that consists only of the prefix rejects
@@ -18,6 +19,7 @@
 //! Without a key, the same three frames are sent unencrypted. There is thus one path to test, and
 //! enabling encryption does not change the timing.
 
+use std::borrow::Cow;
 use std::cell::Cell;
 
 use serde::Serialize;
@@ -29,14 +31,17 @@ use xxhash_rust::xxh3::xxh3_64;
 use zeroize::Zeroizing;
 
 use crate::id::KeyId;
-use crate::limits::HANDSHAKE_BYTES_MAX;
+use crate::limits::{FRAME_BYTES_MAX, FRAME_DECODE_BYTES_MAX, HANDSHAKE_BYTES_MAX};
 use crate::transport::keyring::{KEY_BYTES, Key, Keyring};
 use crate::wire::codec;
-use crate::wire::datagram::{CLEAR, MAGIC, MeshIdentity, Sender, VERSION, prefix};
-use crate::wire::stream::{FRAME_HEADER_BYTES, Hello, StreamError, decode_frame, frame};
+use crate::wire::datagram::{CLEAR, MAGIC, MeshIdentity, Sender, prefix};
+use crate::wire::stream::{FRAME_HEADER_BYTES, Hello, StreamError, frame};
+use crate::wire::version::WireVersion;
 
 const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_SHA256";
 const TAG_BYTES: usize = 16;
+/// The room in a handshake frame beside its prefix, an ephemeral key and a tag.
+const HELLO_BYTES_MAX: usize = HANDSHAKE_BYTES_MAX - 4 - 32 - TAG_BYTES;
 /// The largest message of Noise.
 const RECORD_BYTES: usize = 65_535;
 const RECORD_TEXT_BYTES: usize = RECORD_BYTES - TAG_BYTES;
@@ -85,9 +90,11 @@ impl Local {
     fn greeting(&self, noise: Option<&mut Noise>) -> Vec<u8> {
         let sends_with = self.keyring.sends_with();
         let hello = codec::encode(&Hello { mesh: self.mesh, from: self.me.clone(), sends_with });
+        let version = self.mesh.version;
+        let hello = version.extend(hello, HELLO_BYTES_MAX);
         let payload = match noise {
-            Some(noise) => [&prefix(Some(noise.key))[..], &noise.write(&hello)].concat(),
-            None => [&prefix(None)[..], &hello].concat(),
+            Some(noise) => [&prefix(version, Some(noise.key))[..], &noise.write(&hello)].concat(),
+            None => [&prefix(version, None)[..], &hello].concat(),
         };
         frame(&payload).expect("a greeting fits a frame")
     }
@@ -103,23 +110,28 @@ pub fn handshake_len(header: [u8; FRAME_HEADER_BYTES]) -> Result<usize, StreamEr
 }
 
 /// The frame that tells a peer why its opening failed, where it speaks meshwork.
-pub fn refusal(error: &StreamError) -> Option<Vec<u8>> {
+pub fn refusal(local: &Local, error: &StreamError) -> Option<Vec<u8>> {
     use StreamError::{KeyUnknown, NotSealed, Version};
     matches!(error, KeyUnknown(_) | NotSealed | Version(_))
-        .then(|| frame(&prefix(None)).expect("a prefix fits a frame"))
+        .then(|| frame(&prefix(local.mesh.version, None)).expect("a prefix fits a frame"))
 }
 
 /// The side that has connected, between its opening and the reply.
 #[derive(Debug)]
-pub struct Initiator(Option<Noise>);
+pub struct Initiator {
+    noise: Option<Noise>,
+    version: WireVersion,
+}
 
 impl Initiator {
     /// Begins a handshake with the key that `local` sends with; returns the opening, a whole frame.
     pub fn open(local: &Local, ephemeral: &Ephemeral) -> (Self, Vec<u8>) {
         let key = local.keyring.sending_key();
-        let mut noise = key.map(|key| Noise::new(key, local.port, ephemeral, Role::Initiator));
+        let version = local.mesh.version;
+        let mut noise =
+            key.map(|key| Noise::new(key, version, local.port, ephemeral, Role::Initiator));
         let opening = local.greeting(noise.as_mut());
-        (Self(noise), opening)
+        (Self { noise, version }, opening)
     }
 
     /// Takes the payload of the reply. Returns the peer's greeting, for [`Local::accept`], and the confirmation, a whole
@@ -128,17 +140,18 @@ impl Initiator {
     /// # Errors
     /// [`StreamError`]; the stream is to be closed. A reply in the clear to a sealed opening is one.
     pub fn finish(mut self, reply: &[u8]) -> Result<(Hello, Cipher, Vec<u8>), StreamError> {
-        let hello = match (split_prefix(reply)?, &mut self.0) {
+        let (versions, byte, message) = split_prefix(self.version, reply)?;
+        let hello = match ((byte, message), &mut self.noise) {
             ((CLEAR, []), Some(noise)) => return Err(StreamError::KeyRefused(noise.key)),
             ((CLEAR, []), None) => return Err(StreamError::KeyRequired),
-            ((CLEAR, hello), None) => decode_frame(hello)?,
+            ((CLEAR, hello), None) => versions.decode(hello)?,
             ((byte, message), Some(noise)) if byte == noise.key.byte() => {
-                decode_frame(&noise.read(message).ok_or(StreamError::Unauthentic)?)?
+                versions.decode(&noise.read(message).ok_or(StreamError::Unauthentic)?)?
             }
             _ => return Err(StreamError::Unauthentic),
         };
-        let mut cipher = Cipher::new(self.0);
-        let confirmation = cipher.seal(&())?;
+        let mut cipher = Cipher::new(self.noise, versions);
+        let confirmation = cipher.seal_bytes(&versions.confirmation(versions.theirs))?;
         Ok((hello, cipher, confirmation))
     }
 }
@@ -147,6 +160,7 @@ impl Initiator {
 #[derive(Debug)]
 pub struct Responder {
     noise: Option<Noise>,
+    versions: Versions,
     peer: Hello,
     fingerprint: Option<u64>,
 }
@@ -157,20 +171,23 @@ impl Responder {
     /// # Errors
     /// [`StreamError`]; the stream is to be closed, after its [`refusal`].
     pub fn read(local: &Local, ephemeral: &Ephemeral, opening: &[u8]) -> Result<Self, StreamError> {
-        match split_prefix(opening)? {
+        let (versions, byte, message) = split_prefix(local.mesh.version, opening)?;
+        match (byte, message) {
             (CLEAR, _) if !local.keyring.accepts(None) => Err(StreamError::NotSealed),
             (CLEAR, hello) => {
-                Ok(Self { noise: None, peer: decode_frame(hello)?, fingerprint: None })
+                Ok(Self { noise: None, versions, peer: versions.decode(hello)?, fingerprint: None })
             }
             (byte, message) => {
                 let opened = local.keyring.candidates(byte).find_map(|key| {
-                    let mut noise = Noise::new(key, local.port, ephemeral, Role::Responder);
+                    let mut noise =
+                        Noise::new(key, versions.theirs, local.port, ephemeral, Role::Responder);
                     Some((noise.read(message)?, noise))
                 });
                 let (hello, noise) = opened.ok_or(StreamError::KeyUnknown(byte))?;
                 Ok(Self {
                     noise: Some(noise),
-                    peer: decode_frame(&hello)?,
+                    versions,
+                    peer: versions.decode(&hello)?,
                     fingerprint: Some(xxh3_64(message)),
                 })
             }
@@ -185,7 +202,7 @@ impl Responder {
     /// Returns the reply, a whole frame. That costs two multiplications on the curve.
     pub fn reply(mut self, local: &Local) -> (Unconfirmed, Vec<u8>) {
         let reply = local.greeting(self.noise.as_mut());
-        (Unconfirmed { cipher: Cipher::new(self.noise), peer: self.peer }, reply)
+        (Unconfirmed { cipher: Cipher::new(self.noise, self.versions), peer: self.peer }, reply)
     }
 }
 
@@ -202,7 +219,10 @@ impl Unconfirmed {
     /// # Errors
     /// [`StreamError::Unauthentic`] where the opening was a recording.
     pub fn confirm(mut self, confirmation: &[u8]) -> Result<(Hello, Cipher), StreamError> {
-        self.cipher.open::<()>(confirmation)?;
+        let versions = self.cipher.versions;
+        if *self.cipher.open_bytes(confirmation)? != *versions.confirmation(versions.ours) {
+            return Err(StreamError::Unauthentic);
+        }
         Ok((self.peer, self.cipher))
     }
 }
@@ -212,13 +232,17 @@ impl Unconfirmed {
 /// A sealed payload is a row of Noise messages, all of 65,535 bytes but the last, which is shorter: a frame that is cut
 /// between two of them does not open.
 #[derive(Debug)]
-pub struct Cipher(Option<(KeyId, Box<TransportState>)>);
+pub struct Cipher {
+    noise: Option<(KeyId, Box<TransportState>)>,
+    versions: Versions,
+}
 
 impl Cipher {
-    fn new(noise: Option<Noise>) -> Self {
-        Self(noise.map(|Noise { key, state }| {
+    fn new(noise: Option<Noise>, versions: Versions) -> Self {
+        let noise = noise.map(|Noise { key, state }| {
             (key, Box::new(state.into_transport_mode().expect("both messages have passed")))
-        }))
+        });
+        Self { noise, versions }
     }
 
     /// Whether a node would begin the stream with another key by now. The side that has opened it opens a new one then,
@@ -233,7 +257,7 @@ impl Cipher {
     }
 
     fn key(&self) -> Option<KeyId> {
-        self.0.as_ref().map(|(key, _)| *key)
+        self.noise.as_ref().map(|(key, _)| *key)
     }
 
     /// The whole frame of `message`.
@@ -241,8 +265,11 @@ impl Cipher {
     /// # Errors
     /// [`StreamError::TooLong`]; the stream is to be closed.
     pub fn seal<T: Serialize>(&mut self, message: &T) -> Result<Vec<u8>, StreamError> {
-        let text = codec::encode(message);
-        let Some((_, noise)) = &mut self.0 else { return frame(&text) };
+        self.seal_bytes(&self.versions.ours.extend(codec::encode(message), FRAME_BYTES_MAX))
+    }
+
+    fn seal_bytes(&mut self, text: &[u8]) -> Result<Vec<u8>, StreamError> {
+        let Some((_, noise)) = &mut self.noise else { return frame(text) };
         let mut payload = vec![0; text.len() + (text.len() / RECORD_TEXT_BYTES + 1) * TAG_BYTES];
         let parts = text.chunks(RECORD_TEXT_BYTES).chain([&[][..]]);
         for (record, part) in payload.chunks_mut(RECORD_BYTES).zip(parts) {
@@ -256,7 +283,12 @@ impl Cipher {
     /// # Errors
     /// [`StreamError`]; the stream is to be closed.
     pub fn open<T: DeserializeOwned>(&mut self, payload: &[u8]) -> Result<T, StreamError> {
-        let Some((_, noise)) = &mut self.0 else { return decode_frame(payload) };
+        let text = self.open_bytes(payload)?;
+        self.versions.decode(&text)
+    }
+
+    fn open_bytes<'a>(&mut self, payload: &'a [u8]) -> Result<Cow<'a, [u8]>, StreamError> {
+        let Some((_, noise)) = &mut self.noise else { return Ok(payload.into()) };
         if payload.len().is_multiple_of(RECORD_BYTES) {
             return Err(StreamError::Unauthentic);
         }
@@ -265,15 +297,35 @@ impl Cipher {
             let opened = noise.read_message(record, &mut text[length..]);
             length += opened.map_err(|_| StreamError::Unauthentic)?;
         }
-        decode_frame(&text[..length])
+        text.truncate(length);
+        Ok(text.into())
     }
 }
 
-/// The byte of the key, and what follows it.
-fn split_prefix(payload: &[u8]) -> Result<(u8, &[u8]), StreamError> {
+/// The wire versions of the two ends of a stream.
+#[derive(Clone, Copy, Debug)]
+struct Versions {
+    ours: WireVersion,
+    theirs: WireVersion,
+}
+
+impl Versions {
+    fn decode<T: DeserializeOwned>(self, message: &[u8]) -> Result<T, StreamError> {
+        Ok(self.theirs.decode::<T, FRAME_DECODE_BYTES_MAX>(message)?)
+    }
+
+    /// Returns the contents of the confirmation.
+    fn confirmation(self, of_responder: WireVersion) -> Vec<u8> {
+        if self.ours == self.theirs { Vec::new() } else { vec![of_responder.byte()] }
+    }
+}
+
+/// Checks a prefix. Returns the versions, the byte of the key, and the bytes after the prefix.
+fn split_prefix(ours: WireVersion, payload: &[u8]) -> Result<(Versions, u8, &[u8]), StreamError> {
     match payload.strip_prefix(&MAGIC.to_be_bytes()) {
-        Some([VERSION, key, rest @ ..]) => Ok((*key, rest)),
-        Some([version, _, ..]) => Err(StreamError::Version(*version)),
+        Some([theirs, key, rest @ ..]) => {
+            Ok((Versions { ours, theirs: ours.accept(*theirs)? }, *key, rest))
+        }
         _ => Err(StreamError::Foreign),
     }
 }
@@ -291,8 +343,9 @@ struct Noise {
 }
 
 impl Noise {
-    fn new(key: &Key, port: Port, ephemeral: &Ephemeral, role: Role) -> Self {
-        let prologue = [&prefix(Some(key.id()))[..], &[port as u8]].concat();
+    /// `version` is that of the initiator.
+    fn new(key: &Key, version: WireVersion, port: Port, ephemeral: &Ephemeral, role: Role) -> Self {
+        let prologue = [&prefix(version, Some(key.id()))[..], &[port as u8]].concat();
         let build = || {
             let resolver = Resolver(Cell::new(Some(ephemeral.clone())));
             let builder = Builder::with_resolver(PATTERN.parse()?, Box::new(resolver));

@@ -19,7 +19,7 @@ use ring::aead::{self, Aad, CHACHA20_POLY1305, LessSafeKey, UnboundKey};
 use crate::id::{Generation, KeyId, NodeId};
 use crate::limits::{DATAGRAM_HEADER_BYTES, SEAL_BYTES};
 use crate::transport::keyring::{Key, Keyring};
-use crate::wire::datagram::{self, Addressee, DatagramError, MeshId};
+use crate::wire::datagram::{self, Addressee, DatagramError, Label};
 
 /// The random part of a nonce: from the operating system, for each datagram.
 pub type Nonce = [u8; NONCE_BYTES];
@@ -46,13 +46,13 @@ pub struct Opened<'a> {
 /// Seals `message` for `to`. The result has [`SEAL_BYTES`] more than the same in the clear.
 pub fn seal(
     key: &Key,
-    mesh: MeshId,
+    label: impl Into<Label>,
     to: &Addressee,
     sequence: u64,
     nonce: &Nonce,
     message: &[u8],
 ) -> Vec<u8> {
-    let header = datagram::header(Some(key.id()), mesh);
+    let header = datagram::header(Some(key.id()), label.into());
     let (sequence, generation) = (to_number(sequence), to_number(to.generation.0));
     let mut bytes = [&header[..], nonce, &sequence, &generation, message, &[0; TAG_BYTES]].concat();
     let (text, tag) = bytes[DATAGRAM_HEADER_BYTES + NONCE_BYTES..]
@@ -71,11 +71,11 @@ pub fn seal(
 /// [`DatagramError`]; `bytes` are unchanged.
 pub fn open<'a>(
     keyring: &Keyring,
-    mesh: MeshId,
+    label: impl Into<Label>,
     me: &NodeId,
     bytes: &'a mut [u8],
 ) -> Result<Opened<'a>, DatagramError> {
-    let (byte, _) = datagram::split_header(mesh, bytes)?;
+    let (_, byte, _) = datagram::split_header(label.into(), bytes)?;
     let mut keys = keyring.candidates(byte).peekable();
     keys.peek().ok_or(DatagramError::Key(byte))?;
     let (header, rest) = bytes.split_at_mut(DATAGRAM_HEADER_BYTES);
@@ -130,6 +130,7 @@ mod tests {
 
     use super::*;
     use crate::limits::DATAGRAM_BODY_BYTES_MAX;
+    use crate::wire::datagram::MeshId;
 
     proptest! {
         #[test]

@@ -1,7 +1,8 @@
 //! Encodes and decodes messages. This is the only module that uses bincode.
 //!
 //! The format is bincode 2.0.1 in its standard configuration: little-endian, variable-length
-//! integers, length-prefixed sequences and numbered variants. Decoding must consume every byte.
+//! integers, length-prefixed sequences and numbered variants. Decoding must consume every byte,
+//! unless the writer has a newer [version](super::version).
 //! bincode is no longer maintained. To replace it with a compatible codec, change this file and run
 //! the golden tests.
 //!

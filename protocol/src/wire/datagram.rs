@@ -22,11 +22,10 @@ use crate::limits::{
 use crate::load::LoadReport;
 use crate::member::Member;
 use crate::wire::codec::{self, DecodeError};
+use crate::wire::version::{VersionGap, WireVersion};
 
 /// The first two bytes of everything that meshwork sends: "mw".
 pub const MAGIC: u16 = 0x6d77;
-/// The version of the wire.
-pub const VERSION: u8 = 5;
 /// Stands in the place of a key's id where nothing is sealed.
 pub const CLEAR: u8 = 0;
 
@@ -34,6 +33,19 @@ pub const CLEAR: u8 = 0;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct MeshId(pub u32);
+
+/// The mesh and the wire version that a node states in the header of its datagrams.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Label {
+    mesh: MeshId,
+    pub(crate) version: WireVersion,
+}
+
+impl From<MeshId> for Label {
+    fn from(mesh: MeshId) -> Self {
+        Self { mesh, version: WireVersion::default() }
+    }
+}
 
 /// What the nodes of a mesh have in common. Nodes that differ in any of it take no word from each
 /// other: a greeting says what it is that differs, a datagram is dropped.
@@ -47,18 +59,33 @@ pub struct MeshIdentity {
     virtual_nodes: u32,
     /// How long their leases last, in milliseconds.
     lease_ms: u32,
+    /// The only part that may differ between nodes. It travels in the prefix of a handshake.
+    #[serde(skip)]
+    pub(crate) version: WireVersion,
 }
 
 impl MeshIdentity {
     /// The mesh called `name`, over `store`, of nodes with this number of points on the hash ring.
     pub fn new(name: &str, store: StoreId, virtual_nodes: u32) -> Self {
-        Self { name: low(xxh3_64(name.as_bytes())), store, virtual_nodes, lease_ms: 15_000 }
+        let (name, version) = (low(xxh3_64(name.as_bytes())), WireVersion::default());
+        Self { name, store, virtual_nodes, lease_ms: 15_000, version }
     }
 
     /// The same of nodes whose leases last this long, where that is not 15 seconds.
     #[must_use]
     pub fn with_lease_term(self, term: Duration) -> Self {
         Self { lease_ms: u32::try_from(term.as_millis()).unwrap_or(u32::MAX), ..self }
+    }
+
+    /// Sets the wire version of this node.
+    #[must_use]
+    pub fn with_version(self, version: WireVersion) -> Self {
+        Self { version, ..self }
+    }
+
+    /// Returns the label of this node's datagrams.
+    pub fn label(&self) -> Label {
+        Label { mesh: self.mark(), version: self.version }
     }
 
     /// What its datagrams are marked with.
@@ -223,9 +250,9 @@ pub enum DatagramError {
     /// It is not meshwork's.
     #[error("not a meshwork datagram")]
     Foreign,
-    /// It is of another version.
-    #[error("the datagram uses wire version {0}, but this node uses version {VERSION}")]
-    Version(u8),
+    /// Its wire version is incompatible.
+    #[error(transparent)]
+    Version(#[from] VersionGap),
     /// It is sealed with a key that this node does not have.
     #[error(
         "the datagram is encrypted with a key that this node does not have (key id starts with \
@@ -258,41 +285,43 @@ pub enum DatagramError {
 }
 
 /// How every datagram, and every greeting, begins.
-pub(crate) fn prefix(key: Option<KeyId>) -> [u8; 4] {
+pub(crate) fn prefix(version: WireVersion, key: Option<KeyId>) -> [u8; 4] {
     let [high, low] = MAGIC.to_be_bytes();
-    [high, low, VERSION, key.map_or(CLEAR, KeyId::byte)]
+    [high, low, version.byte(), key.map_or(CLEAR, KeyId::byte)]
 }
 
-pub(crate) fn header(key: Option<KeyId>, mesh: MeshId) -> [u8; DATAGRAM_HEADER_BYTES] {
+pub(crate) fn header(key: Option<KeyId>, label: Label) -> [u8; DATAGRAM_HEADER_BYTES] {
     let mut header = [0; DATAGRAM_HEADER_BYTES];
-    header[..4].copy_from_slice(&prefix(key));
-    header[4..].copy_from_slice(&mesh.0.to_be_bytes());
+    header[..4].copy_from_slice(&prefix(label.version, key));
+    header[4..].copy_from_slice(&label.mesh.0.to_be_bytes());
     header
 }
 
-/// The byte of the key, and what follows the header, if that is one of this mesh.
-pub(crate) fn split_header(mesh: MeshId, bytes: &[u8]) -> Result<(u8, &[u8]), DatagramError> {
+/// Checks a header against this node's `label`. Returns the sender's version, the byte of the key,
+/// and the bytes after the header.
+pub(crate) fn split_header(
+    label: Label,
+    bytes: &[u8],
+) -> Result<(WireVersion, u8, &[u8]), DatagramError> {
     let Some((header, rest)) = bytes.split_at_checked(DATAGRAM_HEADER_BYTES) else {
         return Err(DatagramError::Foreign);
     };
     if header[..2] != MAGIC.to_be_bytes() || bytes.len() > DATAGRAM_BYTES_MAX {
         return Err(DatagramError::Foreign);
     }
-    if header[2] != VERSION {
-        return Err(DatagramError::Version(header[2]));
-    }
-    if header[4..] != mesh.0.to_be_bytes() {
+    let version = label.version.accept(header[2])?;
+    if header[4..] != label.mesh.0.to_be_bytes() {
         return Err(DatagramError::OtherMesh);
     }
-    Ok((header[3], rest))
+    Ok((version, header[3], rest))
 }
 
 /// The datagram of a message that is not sealed.
 ///
 /// # Panics
 /// When the whole would exceed [`DATAGRAM_BYTES_MAX`]: a [`Writer`] never makes such a message.
-pub fn to_clear(mesh: MeshId, message: &[u8]) -> Vec<u8> {
-    let bytes = [&header(None, mesh), message].concat();
+pub fn to_clear(label: impl Into<Label>, message: &[u8]) -> Vec<u8> {
+    let bytes = [&header(None, label.into()), message].concat();
     assert!(bytes.len() <= DATAGRAM_BYTES_MAX, "a datagram of {} bytes", bytes.len());
     bytes
 }
@@ -302,18 +331,18 @@ pub fn to_clear(mesh: MeshId, message: &[u8]) -> Vec<u8> {
 /// # Errors
 /// [`DatagramError`]; the bytes are then to be dropped.
 pub fn from_clear(mesh: MeshId, bytes: &[u8]) -> Result<Datagram, DatagramError> {
-    match split_header(mesh, bytes)? {
-        (CLEAR, message) => decode(message),
-        (key, _) => Err(DatagramError::Key(key)),
+    match split_header(mesh.into(), bytes)? {
+        (version, CLEAR, message) => decode(version, message),
+        (_, key, _) => Err(DatagramError::Key(key)),
     }
 }
 
-/// Decodes what a [`Writer`] has made.
+/// Decodes a message from the [`Writer`] of a node with this wire version.
 ///
 /// # Errors
 /// [`DatagramError::Decode`].
-pub fn decode(message: &[u8]) -> Result<Datagram, DatagramError> {
-    Ok(codec::decode::<Datagram, DATAGRAM_DECODE_BYTES_MAX>(message)?)
+pub fn decode(version: WireVersion, message: &[u8]) -> Result<Datagram, DatagramError> {
+    Ok(version.decode::<Datagram, DATAGRAM_DECODE_BYTES_MAX>(message)?)
 }
 
 /// Decodes no more of a message than who sent it.

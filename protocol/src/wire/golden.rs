@@ -1,7 +1,6 @@
 //! Golden tests for the exact bytes of every message and variant.
 //!
-//! Any change here changes the wire format. Old and new nodes can then no longer communicate, so
-//! [`VERSION`](super::datagram::VERSION) must be incremented.
+//! Any change here changes the wire format, and must follow the rule in [`super::version`].
 
 use std::fmt::{Debug, Write};
 use std::net::SocketAddr;

@@ -6,6 +6,7 @@
 pub mod codec;
 pub mod datagram;
 pub mod stream;
+pub mod version;
 
 #[cfg(test)]
 mod golden;

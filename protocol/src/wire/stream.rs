@@ -18,7 +18,8 @@ use crate::limits::{
 use crate::load::{Load, LoadReport};
 use crate::member::Member;
 use crate::wire::codec::{self, DecodeError};
-use crate::wire::datagram::{Difference, MeshIdentity, Sender, VERSION};
+use crate::wire::datagram::{Difference, MeshIdentity, Sender};
+use crate::wire::version::VersionGap;
 
 /// Bytes of the length before each frame.
 pub const FRAME_HEADER_BYTES: usize = 4;
@@ -82,9 +83,9 @@ pub enum StreamError {
     /// The other side is not meshwork.
     #[error("the peer does not speak meshwork's protocol; check the address and port")]
     Foreign,
-    /// The other side speaks another version.
-    #[error("the peer uses wire version {0}, but this node uses version {VERSION}")]
-    Version(u8),
+    /// The wire version of the other side is incompatible.
+    #[error(transparent)]
+    Version(#[from] VersionGap),
     /// The other side is of another mesh.
     #[error(transparent)]
     OtherMesh(#[from] Difference),

@@ -14,9 +14,10 @@ use meshwork_protocol::transport::handshake::{
 };
 use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring, KeyringError, key_text};
 use meshwork_protocol::wire::datagram::{
-    Addressee, Body, Datagram, DatagramError, MeshIdentity, Sender, VERSION,
+    Addressee, Body, Datagram, DatagramError, MeshIdentity, Sender,
 };
 use meshwork_protocol::wire::stream::StreamError;
+use meshwork_protocol::wire::version::{VERSION, VersionGap, WireVersion};
 
 use meshwork_test_support::specimens::{
     bodies, damaged, key, keyring, lookalike, member, message, sender,
@@ -43,6 +44,13 @@ impl Node {
     fn of(me: Sender, keyring: Keyring) -> Self {
         let datagrams = Datagrams::new(mesh().mark(), me.clone());
         Self { local: Local { port: Port::Steal, mesh: mesh(), me, keyring }, datagrams }
+    }
+
+    /// A node whose wire version is higher than this build's by `versions`.
+    fn ahead(name: &str, keyring: Keyring, versions: u8) -> Self {
+        let (me, mesh) = (sender(name), mesh().with_version(WireVersion::ahead(versions)));
+        let datagrams = Datagrams::new(mesh.label(), me.clone());
+        Self { local: Local { port: Port::Steal, mesh, me, keyring }, datagrams }
     }
 
     fn seal(&mut self, to: &Self, message: &[u8]) -> Vec<u8> {
@@ -86,7 +94,7 @@ fn handshake_over(
     let (unconfirmed, reply) = match Responder::read(b, &[4; 32].into(), &carry(0, opening)) {
         Ok(responder) => responder.reply(b),
         Err(error) => {
-            return Err(initiator.finish(&carry(1, refusal(&error).ok_or(error)?)).unwrap_err());
+            return Err(initiator.finish(&carry(1, refusal(b, &error).ok_or(error)?)).unwrap_err());
         }
     };
     let (of_b, near, confirmation) = initiator.finish(&carry(1, reply))?;
@@ -188,7 +196,7 @@ fn a_peer_of_another_kind_is_refused_at_the_greeting() {
         handshake_over(&a.local, &b.local, change).unwrap_err()
     };
     assert_eq!(with(1, 0), StreamError::Foreign);
-    assert_eq!(with(2, VERSION + 1), StreamError::Version(VERSION + 1));
+    assert_eq!(with(2, 4), VersionGap { ours: VERSION, theirs: 4 }.into());
     for (name, store, points, said) in [
         ("another", 9, 150, "another name"),
         ("meshwork", 2, 150, "another store (0000000000000002; this node: 0000000000000009)"),
@@ -198,6 +206,59 @@ fn a_peer_of_another_kind_is_refused_at_the_greeting() {
         let error = handshake(&a, &b).unwrap_err();
         assert!(matches!(error, StreamError::OtherMesh(_)) && error.to_string().contains(said));
         assert_ne!(mesh().mark(), b.local.mesh.mark(), "its datagrams are dropped");
+    }
+}
+
+#[test]
+fn nodes_work_together_if_they_are_at_most_one_wire_version_apart() {
+    for keys in [Keyring::default(), keyring(&[1])] {
+        for (i, j) in (0..3).flat_map(|i| (0..3).map(move |j| (i, j))) {
+            let (mut a, mut b) =
+                (Node::ahead("a", keys.clone(), i), Node::ahead("b", keys.clone(), j));
+            let bytes = a.send(&b, Body::Updates);
+            let (datagram, stream) = (b.receive(&bytes), handshake(&a, &b));
+            if i.abs_diff(j) > 1 {
+                let gap =
+                    |ours, theirs| VersionGap { ours: VERSION + ours, theirs: VERSION + theirs };
+                assert_eq!(datagram, Err(gap(j, i).into()));
+                assert_eq!(stream.unwrap_err(), gap(i, j).into());
+                continue;
+            }
+            assert_eq!(datagram.unwrap().updates, [member("c")]);
+            let [mut near, mut far] = stream.unwrap();
+            assert_eq!(far.open(&near.seal(&7_u8).unwrap()[4..]), Ok(7_u8));
+            assert_eq!(near.open(&far.seal(&8_u8).unwrap()[4..]), Ok(8_u8));
+        }
+    }
+}
+
+#[test]
+fn only_a_newer_version_may_append_to_a_message() {
+    let [mut old, mut new] = [0, 1].map(|ahead| Node::ahead("a", Keyring::default(), ahead));
+    let mut bytes = new.send(&old, Body::Updates);
+    assert!(bytes.len() > old.send(&new, Body::Updates).len());
+    bytes[2] = VERSION;
+    assert!(matches!(old.receive(&bytes), Err(DatagramError::Decode(_))));
+    let mut sealing = Node::ahead("a", keyring(&[1]), 1);
+    assert_eq!(sealing.seal(&old, &[0; DATAGRAM_BODY_BYTES_MAX]).len(), DATAGRAM_BYTES_MAX);
+}
+
+#[test]
+fn the_wire_versions_of_both_sides_are_authenticated() {
+    for (i, j) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
+        let (mut a, mut b) =
+            (Node::ahead("a", keyring(&[1]), i), Node::ahead("b", keyring(&[1]), j));
+        for (at, other) in [(0, VERSION + 1 - i), (1, VERSION + 1 - j)] {
+            let change = |step, payload: &mut Vec<u8>| {
+                if step == at {
+                    payload[2] = other;
+                }
+            };
+            assert!(handshake_over(&a.local, &b.local, change).is_err(), "{i}, {j}, frame {at}");
+        }
+        let mut bytes = a.send(&b, Body::Updates);
+        bytes[2] = VERSION + 1 - i;
+        assert_eq!(b.receive(&bytes), Err(DatagramError::Unauthentic));
     }
 }
 

@@ -27,6 +27,7 @@ use meshwork_protocol::wire::stream::{
     response_frames,
 };
 use meshwork_protocol::wire::stream::{Request, Response};
+use meshwork_protocol::wire::version::{VERSION, VersionGap};
 use proptest::prelude::*;
 
 const MESH: MeshId = MeshId(7);
@@ -508,7 +509,7 @@ fn the_header_says_why_a_datagram_is_not_for_this_node() {
     assert_eq!(from_clear(MESH, &[]), Err(DatagramError::Foreign));
     assert_eq!(from_clear(MESH, &good[..7]), Err(DatagramError::Foreign));
     assert_eq!(with(0, 0), Err(DatagramError::Foreign));
-    assert_eq!(with(2, 9), Err(DatagramError::Version(9)));
+    assert_eq!(with(2, 9), Err(DatagramError::Version(VersionGap { ours: VERSION, theirs: 9 })));
     assert_eq!(with(3, 5), Err(DatagramError::Key(5)));
     assert_eq!(with(4, 1), Err(DatagramError::OtherMesh));
     assert!(matches!(from_clear(MESH, &good), Err(DatagramError::Decode(_))));

@@ -25,6 +25,7 @@ use meshwork_protocol::membership::config::SwimConfig;
 use meshwork_protocol::store::retention::Retention;
 use meshwork_protocol::tags::{Tags, TagsError};
 use meshwork_protocol::transport::keyring::{Encryption, Key, KeyringError};
+use meshwork_protocol::wire::version::WireVersion;
 
 use crate::node::config::store::{Store, StoreSettings};
 
@@ -68,6 +69,7 @@ pub(crate) struct Config {
     pub(crate) tenants: Vec<(String, TenantOptions)>,
     pub(crate) other_tenants: TenantOptions,
     pub(crate) blocking_threads: usize,
+    pub(crate) wire_version: WireVersion,
 }
 
 /// What the node's passes have that is a setting of the node too.
@@ -95,6 +97,7 @@ impl Config {
             store: Store::memory(),
             of_store: StoreSettings::default(),
             memory_clock: StoreClock::default(),
+            wire_version: WireVersion::default(),
             slots: std::thread::available_parallelism().map_or(4, usize::from),
             buffer: deque.capacity,
             front_every: deque.front_every,

@@ -9,8 +9,9 @@ use meshwork_actors::transport::channel::Endpoint;
 use meshwork_actors::transport::links::LinkError;
 use meshwork_protocol::id::{Generation, NodeId, StoreId};
 use meshwork_protocol::transport::handshake::Port;
-use meshwork_protocol::wire::datagram::{MeshIdentity, Sender, VERSION};
+use meshwork_protocol::wire::datagram::{MeshIdentity, Sender};
 use meshwork_protocol::wire::stream::StreamError;
+use meshwork_protocol::wire::version::VERSION;
 use tokio::net::TcpStream;
 
 use super::finding::{Finding, Severity};
@@ -72,7 +73,8 @@ pub(super) async fn examine(
             _ => Severity::Error.of("ports", error),
         },
     }];
-    let judge = async |address: &String| match greet(&me, address).await {
+    let judge = async |address: &String| {
+        match greet(&me, address).await {
         Ok(node) if node == checked.id => Severity::Warning.of(
             "peers",
             format!(
@@ -83,7 +85,7 @@ pub(super) async fn examine(
         Ok(node) => Severity::Ok.of(
             "peers",
             format!(
-                "{address}: `{node}` answers over TCP; wire version {VERSION}, keys and store match"
+                "{address}: `{node}` answers over TCP; keys and store match, and it is compatible with wire version {VERSION}"
             ),
         ),
         Err(LinkError::Stream(error)) => Severity::Error.of("peers", format!("{address}: {error}")),
@@ -94,6 +96,7 @@ pub(super) async fn examine(
                  UDP and TCP"
             ),
         ),
+    }
     };
     if config.seeds.is_empty() {
         found.push(match others.len() {

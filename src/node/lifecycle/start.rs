@@ -154,7 +154,7 @@ pub(crate) async fn identify(
 ) -> Result<MeshIdentity, StartError> {
     let id = store.call(Identify { mesh: config.mesh_name.clone() }).await?;
     let mesh = MeshIdentity::new(&config.mesh_name, id, config.virtual_nodes);
-    Ok(mesh.with_lease_term(config.lease_term))
+    Ok(mesh.with_lease_term(config.lease_term).with_version(config.wire_version))
 }
 
 /// Registers a new generation, unless the store's record of the last one answers; with the time before

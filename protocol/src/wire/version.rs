@@ -1,0 +1,92 @@
+//! The rule that lets nodes one wire version apart work together.
+//!
+//! Every node writes its own version, and states it in each datagram and handshake. It accepts its
+//! own version and the two adjacent ones. This needs no negotiation, because a new version may only
+//! append fields to the end of a message. A reader ignores the bytes that a newer writer has
+//! appended. `docs/internals/formats.md` explains how to change a message.
+
+use std::fmt;
+
+use serde::de::DeserializeOwned;
+
+use crate::wire::codec::{self, DecodeError};
+
+/// The wire version of this build.
+pub const VERSION: u8 = 5;
+
+/// The first version that follows the rule.
+const FIRST_COMPATIBLE: u8 = 5;
+
+/// The field that a [simulated future version](WireVersion::ahead) appends to its messages.
+const FUTURE_FIELD: &[u8] = b"\x04next";
+
+/// The wire version of a node. The default is [`VERSION`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct WireVersion(u8);
+
+impl Default for WireVersion {
+    fn default() -> Self {
+        Self(VERSION)
+    }
+}
+
+impl fmt::Display for WireVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The error for a peer whose wire version is incompatible with this node's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the peer uses wire version {theirs}, but this node uses version {ours}: nodes work together \
+     only if they are at most one version apart and use version {FIRST_COMPATIBLE} or later, so \
+     upgrade all nodes to one version before you deploy the next"
+)]
+pub struct VersionGap {
+    /// The version of this node.
+    pub ours: u8,
+    /// The version of the peer.
+    pub theirs: u8,
+}
+
+impl WireVersion {
+    /// Simulates a future release, for upgrade tests. Its version is higher by `versions`, and it
+    /// appends a field to its messages that this build does not know.
+    pub fn ahead(versions: u8) -> Self {
+        Self(VERSION.saturating_add(versions))
+    }
+
+    pub(crate) fn byte(self) -> u8 {
+        self.0
+    }
+
+    /// Returns the version that a peer has stated, if this node can work with it.
+    pub(crate) fn accept(self, theirs: u8) -> Result<Self, VersionGap> {
+        if theirs >= FIRST_COMPATIBLE && theirs.abs_diff(self.0) <= 1 {
+            Ok(Self(theirs))
+        } else {
+            Err(VersionGap { ours: self.0, theirs })
+        }
+    }
+
+    /// Returns an encoded message as this version writes it, in at most `limit` bytes.
+    pub(crate) fn extend(self, mut message: Vec<u8>, limit: usize) -> Vec<u8> {
+        if self.0 > VERSION && message.len() + FUTURE_FIELD.len() <= limit {
+            message.extend_from_slice(FUTURE_FIELD);
+        }
+        message
+    }
+
+    /// Decodes a message that a node of this version has written.
+    pub(crate) fn decode<T: DeserializeOwned, const LIMIT: usize>(
+        self,
+        bytes: &[u8],
+    ) -> Result<T, DecodeError> {
+        if self.0 > VERSION {
+            codec::decode_first::<T, LIMIT>(bytes).map(|(message, _)| message)
+        } else {
+            codec::decode::<T, LIMIT>(bytes)
+        }
+    }
+}
