@@ -458,6 +458,21 @@ pub const VIRTUAL_NODES_MAX: u32 = 4_096;
 /// The maximum number of leases that an observer tracks, which is enough for a full member table.
 pub const LEASES_MAX: usize = MEMBERS_MAX;
 
+/// The number of members that scan the leases every period. With two, one can fail without delaying
+/// the takeover of its jobs.
+pub const LEASE_WATCHERS: usize = 2;
+
+/// The number of lease terms between the scans of the other members. These scans matter only if the
+/// watchers are alive but cannot reach the store.
+pub const FALLBACK_SCAN_TERMS: u32 = 3;
+
+/// The number of lease terms between the audits of a node that holds no jobs.
+pub const IDLE_AUDIT_TERMS: u32 = 4;
+
+/// The maximum number of characters of a store's error that are recorded in place of a result that
+/// the store has rejected.
+pub const REJECTION_CHARS_MAX: usize = 500;
+
 /// The maximum number of untracked claims that are remembered from one listing to the next. The
 /// rest are handled in later listings, as recovered claims leave the list.
 pub const ORPHANS_MAX: usize = 4_096;

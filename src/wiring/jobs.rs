@@ -77,12 +77,15 @@ impl Recipients {
                     reap: w.given("LeaseKeeper", STORE, &store.reap),
                     claims_of: w.given("LeaseKeeper", STORE, &store.claims_of),
                     readopt: w.given("LeaseKeeper", STORE, &store.readopt),
+                    finish: w.given("LeaseKeeper", STORE, &store.finish),
                     register: w.given("LeaseKeeper", STORE, &store.register),
                 },
                 cancel: w.recipient("LeaseKeeper", &jobs.executor),
                 cancelled: w.recipient("LeaseKeeper", &jobs.executor),
                 clear: w.recipient("LeaseKeeper", &jobs.deque),
-                known: w.recipient("LeaseKeeper", &jobs.deque),
+                audit_deque: w.recipient("LeaseKeeper", &jobs.deque),
+                audit_executor: w.recipient("LeaseKeeper", &jobs.executor),
+                disown: w.recipient("LeaseKeeper", &jobs.executor),
                 push: w.recipient("LeaseKeeper", &jobs.deque),
                 forget: w.recipient("LeaseKeeper", &jobs.stealer),
                 generation: w.recipient("LeaseKeeper", &membership.members),
@@ -108,6 +111,7 @@ impl Recipients {
                 nudged: w.recipient("DequeOwner", &jobs.prefetcher),
                 leave_out: w.recipient("DequeOwner", &jobs.prefetcher),
                 events: w.recipient("DequeOwner", &jobs.collector),
+                failed: w.recipient("DequeOwner", &jobs.lease_keeper),
                 hints: hints(w, "DequeOwner"),
             },
             prefetcher: prefetcher::Recipients {
@@ -121,7 +125,7 @@ impl Recipients {
                 release: w.recipient("Prefetcher", &jobs.deque),
                 drained: w.recipient("Prefetcher", &jobs.deque),
                 find_work: steals.then(|| w.recipient("Prefetcher", &jobs.stealer)),
-                renew: w.recipient("Prefetcher", &jobs.lease_keeper),
+                failed: w.recipient("Prefetcher", &jobs.lease_keeper),
                 hints: hints(w, "Prefetcher"),
             },
             stealer: stealer::Recipients {
@@ -134,6 +138,7 @@ impl Recipients {
                 acquire: w.recipient("Stealer", &jobs.deque),
                 low_water: w.recipient("Stealer", &jobs.deque),
                 events: w.recipient("Stealer", &jobs.collector),
+                failed: w.recipient("Stealer", &jobs.lease_keeper),
             },
             listener: steal_listener::Recipients {
                 surrender: w.recipient("StealListener", &jobs.deque),
@@ -295,6 +300,7 @@ impl Jobs {
             let setup = lease_keeper::Setup {
                 identity: w.writes("LeaseKeeper", &shared.identity),
                 metrics: w.writes("LeaseKeeper", &shared.metrics),
+                load: w.reads("LeaseKeeper", &shared.load),
             };
             move |_| LeaseKeeper::new(machines.leases, setup, recipients.lease_keeper)
         });

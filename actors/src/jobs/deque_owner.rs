@@ -10,7 +10,7 @@
 //!   and [`LowWater`] from the prefetcher and the stealer;
 //! - [`Credit`] from the executor;
 //! - [`Surrender`] and [`Settle`] from the steal listener;
-//! - [`ClearDeque`] and [`UnknownClaims`] from the lease keeper;
+//! - [`ClearDeque`] and [`AuditClaims`] from the lease keeper;
 //! - [`MembershipChanged`] from the membership store;
 //! - [`ReadDepths`], [`ReadUnserved`] and [`CloseDeque`] from the node.
 //!
@@ -20,6 +20,7 @@
 //! - [`Run`] to the executor;
 //! - [`Idle`], [`LeaveOut`] and [`Nudged`] to the prefetcher;
 //! - [`JobEvent`] to the result collector;
+//! - [`RequestFailed`] to the lease keeper;
 //! - hints to peers.
 //!
 //! The jobs that arrive in one turn are batched into one insert ([`PendingInserts`]).
@@ -51,9 +52,9 @@ use tokio::sync::oneshot;
 
 use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::jobs::messages::{
-    AcquirePermits, AcquireToClaim, ClearDeque, CloseDeque, Credit, Idle, JobEvent, LeaveOut,
-    LowWater, NextJob, PushSorted, ReadDepths, ReadUnserved, ReleasePermits, Room, Run, Settle,
-    SpillDrained, Surrender, UnknownClaims,
+    AcquirePermits, AcquireToClaim, AuditClaims, ClearDeque, CloseDeque, Credit, Idle, JobEvent,
+    LeaveOut, LowWater, NextJob, PushSorted, ReadDepths, ReadUnserved, ReleasePermits,
+    RequestFailed, Room, Run, Settle, SpillDrained, Surrender,
 };
 use crate::jobs::records;
 use crate::membership::hints::Hints;
@@ -107,6 +108,8 @@ pub struct Recipients {
     pub leave_out: Recipient<LeaveOut>,
     /// `ResultCollector`.
     pub events: Recipient<JobEvent>,
+    /// `LeaseKeeper`.
+    pub failed: Recipient<RequestFailed>,
     /// Other nodes.
     pub hints: Hints,
 }
@@ -353,6 +356,9 @@ impl Handler<InsertAnswered> for DequeOwner {
     type Result = ();
 
     fn handle(&mut self, answered: InsertAnswered, ctx: &mut Self::Context) {
+        if answered.answer.is_err() {
+            self.recipients.failed.do_send(RequestFailed);
+        }
         match answered.batch.answered(answered.answer) {
             InsertAnswer::Retry(batches) => self.insert(batches, &ctx.address()),
             InsertAnswer::Done { plans, outcomes, replies } => {
@@ -515,16 +521,16 @@ impl Handler<ClearDeque> for DequeOwner {
     }
 }
 
-impl Handler<UnknownClaims> for DequeOwner {
-    type Result = MessageResult<UnknownClaims>;
+impl Handler<AuditClaims> for DequeOwner {
+    type Result = MessageResult<AuditClaims>;
 
     fn handle(
         &mut self,
-        UnknownClaims(mut claims): UnknownClaims,
+        AuditClaims(mut audit): AuditClaims,
         _: &mut Self::Context,
     ) -> Self::Result {
-        claims.retain(|claim| !self.driver.machine().knows(&claim.job));
-        MessageResult(claims)
+        self.driver.machine().audit(&mut audit);
+        MessageResult(audit)
     }
 }
 

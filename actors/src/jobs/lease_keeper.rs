@@ -4,15 +4,15 @@
 //!
 //! It receives its own timer, [`MembershipChanged`] from the membership store, [`RegisterAgain`]
 //! from the overseer, [`JobCancelled`] from the gossip socket and the result collector, and
-//! [`RenewLease`] from the prefetcher.
+//! [`RequestFailed`] from the deque owner, the prefetcher and the stealer.
 //!
 //! It sends:
 //!
-//! - `Renew`, `Leases`, `Reap`, `ClaimsOf`, `Readopt` and `Register` to the store;
-//! - [`UnknownClaims`] and [`PushSorted`] to the deque owner;
+//! - `Renew`, `Leases`, `Reap`, `ClaimsOf`, `Readopt`, `Finish` and `Register` to the store;
+//! - [`AuditClaims`] and [`PushSorted`] to the deque owner;
 //! - [`JobEvent`] to the result collector;
 //! - [`NodeNotice`] to the overseer;
-//! - [`CancelClaims`] to the executor;
+//! - [`CancelClaims`], [`AuditClaims`] and [`DisownClaims`] to the executor;
 //! - when the lease is lost, [`CancelAll`] to the executor, [`ClearDeque`] to the deque owner and
 //!   [`ForgetSteals`] to the stealer;
 //! - when a new generation is registered, [`GenerationChanged`] to the membership store.
@@ -24,20 +24,23 @@ use crate::runtime::fair::FairContext;
 use crate::store::health::StoreHealth;
 use actix::prelude::*;
 use meshwork_protocol::id::{Generation, Owner};
+use meshwork_protocol::jobs::audit::Audit;
 use meshwork_protocol::jobs::deque::Source;
 use meshwork_protocol::jobs::lease::{Effect, Input, LeaseHolder};
-use meshwork_protocol::membership::Change;
+use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::{
-    ClaimsOf, Leases, Readopt, Reap, Reaped, Register, Renew, StoreError,
+    ClaimsOf, Ended, Finish, Leases, Readopt, Reap, Reaped, Register, Renew, StoreError,
 };
+use meshwork_protocol::time::Instant;
 
 use crate::jobs::messages::{
-    CancelAll, CancelClaims, ClearDeque, ForgetSteals, JobEvent, PushSorted, RenewLease,
-    UnknownClaims,
+    AuditClaims, CancelAll, CancelClaims, ClearDeque, DisownClaims, ForgetSteals, JobEvent,
+    PushSorted, RequestFailed,
 };
 use crate::membership::messages::{GenerationChanged, JobCancelled, MembershipChanged};
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::identity::{Identity, Lease};
+use crate::runtime::load_cell::LoadCell;
 use crate::runtime::messages::{NodeNotice, RegisterAgain};
 use crate::runtime::metrics::Metrics;
 use crate::runtime::process::{self, has_ended};
@@ -59,7 +62,11 @@ pub struct Recipients {
     /// `DequeOwner`.
     pub clear: Recipient<ClearDeque>,
     /// `DequeOwner`.
-    pub known: Recipient<UnknownClaims>,
+    pub audit_deque: Recipient<AuditClaims>,
+    /// `TenantExecutor`.
+    pub audit_executor: Recipient<AuditClaims>,
+    /// `TenantExecutor`.
+    pub disown: Recipient<DisownClaims>,
     /// `DequeOwner`.
     pub push: Recipient<PushSorted>,
     /// `Stealer`.
@@ -84,6 +91,8 @@ pub struct StoreRecipients {
     pub claims_of: Recipient<Call<ClaimsOf>>,
     /// Claims that nobody here remembers.
     pub readopt: Recipient<Call<Readopt>>,
+    /// Attempts that the store shows as running here, but that do not run.
+    pub finish: Recipient<Call<Finish>>,
     /// The next generation.
     pub register: Recipient<Call<Register>>,
 }
@@ -94,6 +103,8 @@ pub struct Setup {
     pub identity: Arc<Identity>,
     /// Its counters.
     pub metrics: Arc<Metrics>,
+    /// Shows whether the node has held jobs.
+    pub load: Arc<LoadCell>,
 }
 
 /// The actor.
@@ -102,6 +113,8 @@ pub struct LeaseKeeper {
     setup: Setup,
     /// The processes of the leases that were listed last.
     processes: HashMap<Owner, String>,
+    /// The last value of [`LoadCell::activity`].
+    activity: u64,
     store_health: StoreHealth,
     recipients: Recipients,
 }
@@ -113,6 +126,7 @@ impl LeaseKeeper {
             driver: Driver::new(holder),
             setup,
             processes: HashMap::new(),
+            activity: 0,
             store_health: StoreHealth::default(),
             recipients,
         }
@@ -134,17 +148,20 @@ impl LeaseKeeper {
         });
     }
 
-    /// Lists this node's claims in the store, and asks the deque which of them it does not know. What
-    /// is not answered is listed again in its time.
-    fn list_claims(&self, generation: Generation, ctx: &FairContext<Self>) {
+    /// Lists this node's claims in the store, and compares them with the deque and the executor. An
+    /// audit that fails is repeated at its next regular time.
+    fn audit(&self, generation: Generation, sent_at: Instant, ctx: &FairContext<Self>) {
         let owner = self.owner(generation);
         let list = self.recipients.store.claims_of.call(ClaimsOf { owner });
-        let known = self.recipients.known.clone();
+        let deque = self.recipients.audit_deque.clone();
+        let executor = self.recipients.audit_executor.clone();
         let me = ctx.address();
         actix_rt::spawn(async move {
-            let Ok(listed) = list.await else { return };
-            let Ok(unknown) = known.send(UnknownClaims(listed.clone())).await else { return };
-            me.do_send(Answered(Input::Claims { generation, listed, unknown }));
+            let Ok(holdings) = list.await else { return };
+            let audit = Audit::new(generation, sent_at, holdings);
+            let Ok(audit) = deque.send(AuditClaims(audit)).await else { return };
+            let Ok(audit) = executor.send(AuditClaims(audit)).await else { return };
+            me.do_send(Answered(Input::Audited(audit)));
         });
     }
 
@@ -188,8 +205,16 @@ impl Carrier for LeaseKeeper {
         &mut self.driver
     }
 
+    fn refresh(&mut self) {
+        let activity = self.setup.load.activity();
+        if std::mem::replace(&mut self.activity, activity) != activity {
+            let now = self.driver.now();
+            self.driver.machine_mut().handle(now, Input::Activity);
+        }
+    }
+
     fn carry(&mut self, effect: Effect, ctx: &mut FairContext<Self>) {
-        let Setup { identity, metrics } = &self.setup;
+        let Setup { identity, metrics, .. } = &self.setup;
         let Recipients { store, cancel, clear, push, forget, .. } = &self.recipients;
         match effect {
             Effect::SetDeadline { generation, deadline } => {
@@ -257,7 +282,27 @@ impl Carrier for LeaseKeeper {
                 Self::when(ctx, reap, move |answer| Input::Reaped { owner, answer });
             }
             Effect::Reaped { from, reaped } => self.tell_reaped(from, reaped),
-            Effect::ListClaims { generation } => self.list_claims(generation, ctx),
+            Effect::ListClaims { generation, sent_at } => self.audit(generation, sent_at, ctx),
+            Effect::Interrupt(ended) => {
+                let end = |(claim, disposition)| Ended { claim, disposition };
+                let finish = Finish { ended: ended.into_iter().map(end).collect() };
+                Self::when(ctx, store.finish.call(finish), Input::Interrupted);
+            }
+            Effect::Interrupted(jobs) => tracing::warn!(
+                jobs,
+                runbook = "docs/RUNBOOK.md#claims-recovered",
+                "the store showed jobs as running on this node that it was not running; their \
+                 attempts were recorded as interrupted",
+            ),
+            Effect::Disown(claims) => {
+                tracing::warn!(
+                    jobs = claims.len(),
+                    runbook = "docs/RUNBOOK.md#claims-recovered",
+                    "this node is running jobs that the store does not show as its own; \
+                     cancelling their handlers",
+                );
+                self.recipients.disown.do_send(DisownClaims(claims));
+            }
             Effect::Readopt { generation, claims } => {
                 let owner = self.owner(generation);
                 let readopt = store.readopt.call(Readopt { owner, claims });
@@ -299,12 +344,11 @@ impl Handler<JobCancelled> for LeaseKeeper {
     }
 }
 
-impl Handler<RenewLease> for LeaseKeeper {
+impl Handler<RequestFailed> for LeaseKeeper {
     type Result = ();
 
-    fn handle(&mut self, _: RenewLease, ctx: &mut Self::Context) {
-        // A cancellation needs the same response: an early renewal.
-        self.input(Input::JobCancelled, ctx);
+    fn handle(&mut self, _: RequestFailed, ctx: &mut Self::Context) {
+        self.input(Input::RequestFailed, ctx);
     }
 }
 
@@ -312,9 +356,7 @@ impl Handler<MembershipChanged> for LeaseKeeper {
     type Result = ();
 
     fn handle(&mut self, MembershipChanged(event): MembershipChanged, ctx: &mut Self::Context) {
-        if event.change == Change::Died {
-            self.input(Input::MemberDied(event.member.id), ctx);
-        }
+        self.input(Input::Member(event.member.id, event.member.state), ctx);
     }
 }
 
@@ -358,7 +400,7 @@ fn warn_of_failure(input: &Input) {
                 "failed to requeue the jobs of a node whose lease has expired; will retry",
             );
         }
-        Input::Readopted { answer: Err(error), .. } => {
+        Input::Readopted { answer: Err(error), .. } | Input::Interrupted(Err(error)) => {
             tracing::warn!(
                 %error,
                 runbook = "docs/RUNBOOK.md#store-fails",

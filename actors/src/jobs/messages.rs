@@ -14,6 +14,7 @@ use futures_util::future::AbortRegistration;
 use meshwork_protocol::fair::{AtLimit, HeldUp};
 use meshwork_protocol::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Recorded};
+use meshwork_protocol::jobs::audit::Audit;
 use meshwork_protocol::jobs::deque::Source;
 use meshwork_protocol::jobs::executor::{Input, Serial};
 use meshwork_protocol::jobs::pace::Pace;
@@ -125,16 +126,16 @@ pub struct Settle {
 #[rtype(result = "()")]
 pub struct ClearDeque;
 
-/// The store has rejected a claim because the lease is lost: `LeaseKeeper` renews it immediately,
-/// and so learns of the loss.
+/// An insert, a claim or a transfer has failed, or the store has reconnected. `LeaseKeeper` renews
+/// the lease early, in case it is lost, and does not skip its next audit.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct RenewLease;
+pub struct RequestFailed;
 
-/// Asks `DequeOwner` which of these claims it does not know.
+/// Asks `DequeOwner` or `TenantExecutor` to compare the jobs that it holds with a listing.
 #[derive(Message)]
-#[rtype(result = "Vec<Claim>")]
-pub struct UnknownClaims(pub Vec<Claim>);
+#[rtype(result = "Audit")]
+pub struct AuditClaims(pub Audit);
 
 /// `DequeOwner` accepts and hands out nothing more; the answer is what is left, to be released.
 #[derive(Message)]
@@ -230,6 +231,11 @@ pub struct CancelAll;
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct CancelClaims(pub Vec<Claim>);
+
+/// The store does not have these claims for this node, so `TenantExecutor` cancels their handlers.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct DisownClaims(pub Vec<Claim>);
 
 /// Asks `ResultCollector` to cancel the jobs with these ids, wherever they are. Answered with those that have
 /// ended by it, or whose handlers are told to end.

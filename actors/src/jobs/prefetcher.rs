@@ -10,7 +10,7 @@
 //! It sends `ClaimDue`, `NextDue` and `Release` to the store, and [`PushSorted`],
 //! [`AcquireToClaim`], [`ReleasePermits`] and [`SpillDrained`] to the deque owner. Permits that a
 //! claim did not use go to the stealer in [`FindWork`]. It also sends nudges to peers, and
-//! [`RenewLease`] to the lease keeper.
+//! [`RequestFailed`] to the lease keeper.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::{ClaimDue, NextDue, Release, StoreResult, Upcoming};
 
 use crate::jobs::messages::{
-    AcquireToClaim, FindWork, Idle, LeaveOut, PushSorted, ReleasePermits, RenewLease, Room,
+    AcquireToClaim, FindWork, Idle, LeaveOut, PushSorted, ReleasePermits, RequestFailed, Room,
     SpillDrained,
 };
 use crate::membership::hints::Hints;
@@ -63,7 +63,7 @@ pub struct Recipients {
     /// `Stealer`, on a node that steals.
     pub find_work: Option<Recipient<FindWork>>,
     /// `LeaseKeeper`.
-    pub renew: Recipient<RenewLease>,
+    pub failed: Recipient<RequestFailed>,
     /// Other nodes.
     pub hints: Hints,
 }
@@ -125,7 +125,7 @@ impl Carrier for Prefetcher {
 
     fn carry(&mut self, effect: Effect, ctx: &mut FairContext<Self>) {
         let me = ctx.address();
-        let Recipients { store, push, acquire, release, drained, find_work, renew, hints } =
+        let Recipients { store, push, acquire, release, drained, find_work, hints, .. } =
             &self.recipients;
         match effect {
             Effect::Claim { generation, max, start, except } => {
@@ -161,7 +161,6 @@ impl Carrier for Prefetcher {
                 drained.do_send(SpillDrained { asked_at: self.driver.machine().asked_at() });
             }
             Effect::Nudge { node, nudge } => hints.send(&node, nudge.to_peer()),
-            Effect::RenewLease => renew.do_send(RenewLease),
             Effect::Look => {
                 let node = self.setup.identity.node.clone();
                 let next_due = store.next_due.call(NextDue { node });
@@ -238,7 +237,8 @@ impl Handler<Answered> for Prefetcher {
                             "no jobs could be claimed because the store request failed; will retry",
                         );
                     }
-                    ClaimFailed::from(error)
+                    self.recipients.failed.do_send(RequestFailed);
+                    ClaimFailed
                 });
                 Input::Claimed { generation, answer }
             }
@@ -246,7 +246,13 @@ impl Handler<Answered> for Prefetcher {
             Answered::NextDue(Err(_)) => return,
             Answered::NextDue(Ok(upcoming)) => Input::NextDue(upcoming),
             Answered::Acquired(room) => idle(room),
-            Answered::Notice(notice) => Input::Notice(notice),
+            Answered::Notice(notice) => {
+                // The store reports this whenever its connection is lost or restored.
+                if matches!(notice, Notice::Listening(_)) {
+                    self.recipients.failed.do_send(RequestFailed);
+                }
+                Input::Notice(notice)
+            }
         };
         self.input(input, ctx);
     }

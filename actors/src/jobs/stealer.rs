@@ -11,6 +11,7 @@
 //!
 //! - steal requests and settlements to victims;
 //! - `Transfer` and `ClaimsOf` to the store;
+//! - [`RequestFailed`] to the lease keeper;
 //! - [`PushSorted`], [`ReleasePermits`], [`AcquirePermits`] and [`LowWater`] to the deque owner;
 //! - [`JobEvent`] to the result collector.
 
@@ -21,21 +22,22 @@ use crate::runtime::fair::FairContext;
 use crate::store::health::log_if_gone;
 use actix::prelude::*;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
-use meshwork_protocol::job::Claim;
 use meshwork_protocol::jobs::deque::Source;
 use meshwork_protocol::jobs::steal::{
     AskError, Effect, Input, StealCounters, Thief, TransferError,
 };
 use meshwork_protocol::member::Member;
 use meshwork_protocol::membership::Change;
-use meshwork_protocol::store::{ClaimsOf, StoreError, StoreResult, Transfer, Transferred};
+use meshwork_protocol::store::{
+    ClaimsOf, Holdings, StoreError, StoreResult, Transfer, Transferred,
+};
 use meshwork_protocol::time::Instant;
 use tokio::sync::mpsc;
 use tracing::{Span, field};
 
 use crate::jobs::messages::{
     AcquirePermits, CloseStealer, FindWork, ForgetSteals, JobEvent, LowWater, PauseStealer,
-    PushSorted, ReleasePermits,
+    PushSorted, ReleasePermits, RequestFailed,
 };
 use crate::jobs::records;
 use crate::jobs::steal_session::{Command, OfferArrived, Session};
@@ -54,7 +56,7 @@ const CONNECTION_QUEUE: usize = 64;
 #[rtype(result = "()")]
 enum Answered {
     Transferred { victim: Owner, offer: u64, answer: StoreResult<Vec<Transferred>> },
-    ReadBack { victim: Owner, offer: u64, answer: StoreResult<Vec<Claim>> },
+    ReadBack { victim: Owner, offer: u64, answer: StoreResult<Holdings> },
     Acquired { permits: usize },
 }
 
@@ -72,6 +74,8 @@ pub struct Recipients {
     pub low_water: Recipient<LowWater>,
     /// `ResultCollector`.
     pub events: Recipient<JobEvent>,
+    /// `LeaseKeeper`.
+    pub failed: Recipient<RequestFailed>,
 }
 
 /// The store, by what is asked of it here.
@@ -152,7 +156,7 @@ impl Carrier for Stealer {
     }
 
     fn carry(&mut self, effect: Effect, ctx: &mut FairContext<Self>) {
-        let Recipients { store, push, release, acquire, low_water, events } = &self.recipients;
+        let Recipients { store, push, release, acquire, low_water, events, .. } = &self.recipients;
         let me = ctx.address();
         match effect {
             Effect::Ask { victim, seq, max } => {
@@ -310,12 +314,14 @@ impl Handler<Answered> for Stealer {
                              another node; the jobs are not lost",
                         );
                     }
+                    self.recipients.failed.do_send(RequestFailed);
                     transfer_error(&error)
                 });
                 Input::Transferred { victim, offer, moved }
             }
             Answered::ReadBack { victim, offer, answer } => {
-                let held = answer.map_err(|error| transfer_error(&error));
+                let held =
+                    answer.map(|held| held.unstarted).map_err(|error| transfer_error(&error));
                 Input::ReadBack { victim, offer, held }
             }
             Answered::Acquired { permits } => Input::Idle { permits, own: self.setup.load.load() },
@@ -414,6 +420,12 @@ mod tests {
         fn handle(&mut self, _: PushSorted, _: &mut Self::Context) {}
     }
 
+    impl Handler<RequestFailed> for Deque {
+        type Result = ();
+
+        fn handle(&mut self, _: RequestFailed, _: &mut Self::Context) {}
+    }
+
     impl Handler<LowWater> for Deque {
         type Result = ();
 
@@ -459,6 +471,7 @@ mod tests {
             release: deque.clone().recipient(),
             acquire: deque.clone().recipient(),
             low_water: deque.clone().recipient(),
+            failed: deque.clone().recipient(),
             events: deque.recipient(),
         };
         let machine = Thief::new(identity.node.clone(), StealConfig::default(), 1);

@@ -8,7 +8,7 @@
 //! - [`Run`] from the deque owner, with one job per credit that it granted;
 //! - [`CancelAll`] when the lease is lost or a drain times out;
 //! - [`AwaitIdle`] during a drain;
-//! - [`CancelClaims`] from the lease keeper;
+//! - [`CancelClaims`], [`AuditClaims`] and [`DisownClaims`] from the lease keeper;
 //! - [`Answered`] from the shards.
 //!
 //! It sends:
@@ -40,8 +40,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::jobs::attempt::Polling;
 use crate::jobs::messages::{
-    Answered, AwaitIdle, Begin, CancelAll, CancelClaims, Credit, JobEvent, JobEvents, NewHandler,
-    NextJob, Run,
+    Answered, AuditClaims, AwaitIdle, Begin, CancelAll, CancelClaims, Credit, DisownClaims,
+    JobEvent, JobEvents, NewHandler, NextJob, Run,
 };
 use crate::jobs::records;
 use crate::jobs::runner::{Attempt, Extensions, Handlers};
@@ -271,8 +271,8 @@ fn log_ends(answer: &StoreResult<Vec<bool>>) {
                 tracing::error!(
                     %error,
                     runbook = "docs/RUNBOOK.md#store-refuses",
-                    "the store rejected the results of attempts; the jobs will run again, at the \
-                     latest after this node's lease ends",
+                    "the store rejected the results of attempts; a job whose result cannot be \
+                     stored is recorded as dead",
                 );
             }
         }
@@ -473,6 +473,27 @@ impl Handler<CancelClaims> for TenantExecutor {
 
     fn handle(&mut self, CancelClaims(claims): CancelClaims, ctx: &mut Self::Context) {
         self.input(Input::Cancelled(claims), ctx);
+    }
+}
+
+impl Handler<AuditClaims> for TenantExecutor {
+    type Result = MessageResult<AuditClaims>;
+
+    fn handle(
+        &mut self,
+        AuditClaims(mut audit): AuditClaims,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        self.driver.machine().audit(&mut audit);
+        MessageResult(audit)
+    }
+}
+
+impl Handler<DisownClaims> for TenantExecutor {
+    type Result = ();
+
+    fn handle(&mut self, DisownClaims(claims): DisownClaims, ctx: &mut Self::Context) {
+        self.input(Input::Disowned(claims), ctx);
     }
 }
 

@@ -11,6 +11,7 @@ use meshwork_protocol::load::Load;
 #[derive(Debug, Default)]
 pub struct LoadCell {
     version: AtomicU64,
+    activity: AtomicU64,
     stealable: AtomicU32,
     queued: AtomicU32,
     running: AtomicU32,
@@ -21,6 +22,7 @@ pub struct LoadCell {
 impl LoadCell {
     /// Written by the deque's owner.
     pub fn set_deque(&self, queued: usize, stealable: usize) {
+        self.activity.fetch_add(u64::from(queued > 0), Ordering::Relaxed);
         self.queued.store(clamp(queued), Ordering::Relaxed);
         self.stealable.store(clamp(stealable), Ordering::Relaxed);
         self.version.fetch_add(1, Ordering::Release);
@@ -28,11 +30,17 @@ impl LoadCell {
 
     /// Written by the executor.
     pub fn set_executor(&self, running: usize, slots: usize, service_us: u64) {
+        self.activity.fetch_add(u64::from(running > 0), Ordering::Relaxed);
         self.running.store(clamp(running), Ordering::Relaxed);
         self.slots.store(clamp(slots), Ordering::Relaxed);
         let service_us = u32::try_from(service_us).unwrap_or(u32::MAX);
         self.service_us.store(service_us, Ordering::Relaxed);
         self.version.fetch_add(1, Ordering::Release);
+    }
+
+    /// Returns a number that changes whenever the node takes a job.
+    pub fn activity(&self) -> u64 {
+        self.activity.load(Ordering::Relaxed)
     }
 
     /// The load now. Its parts may be of slightly different moments.

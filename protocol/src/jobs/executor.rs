@@ -32,7 +32,7 @@ mod outbox;
 mod shards;
 mod solitude;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,12 +40,13 @@ pub use self::effect::{Effect, FinishOutcome, Input, Serial};
 use self::outbox::Outbox;
 use self::shards::Shards;
 use self::solitude::{First, Solitude};
+use super::audit::Audit;
 use super::credit::CreditLine;
 use super::pace::Pace;
 use crate::fair::HeldUp;
 use crate::id::{Generation, HandlerName};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, JobSpec, Recorded, RetryPolicy};
-use crate::limits::{LAPSE_PAUSE, RECORD_AGAIN};
+use crate::limits::{LAPSE_PAUSE, RECORD_AGAIN, REJECTION_CHARS_MAX};
 use crate::machine::Machine;
 use crate::time::Instant;
 
@@ -92,10 +93,14 @@ enum Stage {
         shard: usize,
         /// Not while its shard is blocked by another.
         has_slot: bool,
+        /// The store does not have its claim, and the handler was told to cancel.
+        is_disowned: bool,
     },
     Recording {
         disposition: Disposition,
         ran: Duration,
+        /// The store has rejected the original result or error.
+        is_replaced: bool,
     },
     /// Its start is being taken back.
     Returning,
@@ -197,6 +202,17 @@ impl Executor {
     /// never begun.
     pub fn take_left(&mut self) -> Vec<Arc<JobSpec>> {
         std::mem::take(&mut self.left)
+    }
+
+    /// Removes the claims that this executor holds from an audit, and adds those of running handlers
+    /// that the store did not list.
+    pub fn audit(&self, audit: &mut Audit) {
+        let held: BTreeSet<Claim> = self.jobs.values().map(|held| held.job.claim()).collect();
+        audit.forgotten.retain(|claim| !held.contains(claim));
+        audit.stranded.retain(|running| !held.contains(&running.claim));
+        let runs = |held: &&Held| matches!(held.stage, Stage::Running { is_disowned: false, .. });
+        let running = self.jobs.values().filter(runs).map(|held| held.job.claim());
+        audit.disowned = running.filter(|claim| !audit.listed.contains(claim)).collect();
     }
 
     // From a job's arrival until its start is committed.
@@ -332,7 +348,7 @@ impl Executor {
                 continue;
             };
             self.ready.remove(passed_by);
-            held.stage = Stage::Running { since: now, shard, has_slot: true };
+            held.stage = Stage::Running { since: now, shard, has_slot: true, is_disowned: false };
             self.credits.take_again(usize::from(std::mem::take(&mut held.is_repaid)));
             self.shards.begin(shard);
             self.running += 1;
@@ -350,7 +366,7 @@ impl Executor {
     /// A handler has left its slot; without an end, because its lease ran out.
     fn left_slot(&mut self, now: Instant, serial: Serial, end: Option<AttemptEnd>) {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
-        let Stage::Running { since, shard, has_slot } = held.stage else { return };
+        let Stage::Running { since, shard, has_slot, is_disowned } = held.stage else { return };
         let ran = now.saturating_since(since);
         let spec = &held.job.spec;
         let is_recorded = matches!(end, Some(AttemptEnd::Recorded(_)));
@@ -358,6 +374,9 @@ impl Executor {
         let disposition = match end {
             // It may have failed because it was told to leave off. A result is kept.
             _ if held.is_cancelled && !has_result => Disposition::Cancelled,
+            _ if is_disowned && !has_result => {
+                spec.cut_off("aborted because its node had lost the claim".to_owned(), LAPSE_PAUSE)
+            }
             Some(end) => {
                 let of_handler = self.config.policies.get(&spec.handler).copied();
                 held.job.disposition(of_handler.unwrap_or_default(), end)
@@ -369,7 +388,7 @@ impl Executor {
         };
         let may_wait = !held.is_cancelled && may_delay(&held.job, &disposition);
         self.left.push(held.job.spec.clone());
-        held.stage = Stage::Recording { disposition, ran };
+        held.stage = Stage::Recording { disposition, ran, is_replaced: false };
         let owed = usize::from(!held.is_repaid);
         self.shards.end(shard);
         self.running -= usize::from(has_slot);
@@ -398,13 +417,40 @@ impl Executor {
                 return;
             }
             FinishOutcome::Recorded => self.ended(serial),
+            FinishOutcome::BatchRejected => return self.record_alone(serial),
+            FinishOutcome::Rejected(reason) => return self.record_rejection(serial, &reason),
             FinishOutcome::TooLate | FinishOutcome::Never => {}
         }
         self.forget(serial);
     }
 
+    fn record_alone(&mut self, serial: Serial) {
+        if let Some(end) = self.end_of(serial) {
+            self.effects.push_back(Effect::Finish { serials: vec![serial], ended: vec![end] });
+        }
+    }
+
+    fn end_of(&self, serial: Serial) -> Option<(Claim, Disposition)> {
+        let held = self.jobs.get(&serial)?;
+        let Stage::Recording { disposition, .. } = &held.stage else { return None };
+        Some((held.job.claim(), disposition.clone()))
+    }
+
+    /// Replaces a result or error that the store has rejected. If it also rejects the replacement,
+    /// the job is left to the next audits.
+    fn record_rejection(&mut self, serial: Serial, reason: &str) {
+        match self.jobs.get_mut(&serial).map(|held| &mut held.stage) {
+            Some(Stage::Recording { disposition, is_replaced: is_replaced @ false, .. }) => {
+                *is_replaced = true;
+                replace_text(disposition, reason);
+                self.record_alone(serial);
+            }
+            _ => self.forget(serial),
+        }
+    }
+
     fn ended(&mut self, serial: Serial) {
-        let Some(Held { job, stolen, stage: Stage::Recording { disposition, ran }, .. }) =
+        let Some(Held { job, stolen, stage: Stage::Recording { disposition, ran, .. }, .. }) =
             self.jobs.remove(&serial)
         else {
             return;
@@ -609,11 +655,23 @@ impl Executor {
         }
     }
 
+    /// Cancels handlers but not their jobs, which may have other owners.
+    fn disown(&mut self, claims: &[Claim]) {
+        for (&serial, held) in &mut self.jobs {
+            if let Stage::Running { is_disowned: is_disowned @ false, .. } = &mut held.stage
+                && claims.contains(&held.job.claim())
+            {
+                *is_disowned = true;
+                self.effects.push_back(Effect::Cancel { serial });
+            }
+        }
+    }
+
     /// A job that is started in the store was cancelled before it began.
     fn end_unbegun(&mut self, serial: Serial) {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
         let (disposition, ran) = (Disposition::Cancelled, Duration::ZERO);
-        held.stage = Stage::Recording { disposition, ran };
+        held.stage = Stage::Recording { disposition, ran, is_replaced: false };
         let owed = usize::from(!std::mem::replace(&mut held.is_repaid, true));
         self.left.push(held.job.spec.clone());
         self.in_hand -= 1;
@@ -707,11 +765,7 @@ impl Executor {
         for (generation, (serials, claims)) in by_generation {
             self.effects.push_back(Effect::Start { serials, generation, claims });
         }
-        let end = |serial| {
-            let held = self.jobs.get(&serial)?;
-            let Stage::Recording { disposition, .. } = &held.stage else { return None };
-            Some((serial, (held.job.claim(), disposition.clone())))
-        };
+        let end = |serial| Some((serial, self.end_of(serial)?));
         let (serials, ended): (Vec<_>, Vec<_>) = ends.into_iter().filter_map(end).unzip();
         if !ended.is_empty() {
             self.effects.push_back(Effect::Finish { serials, ended });
@@ -730,6 +784,26 @@ fn may_delay(job: &ClaimedJob, disposition: &Disposition) -> bool {
     let has_key = job.spec.terms.serial.is_some() || job.spec.terms.unique.is_some();
     matches!(disposition, Disposition::Succeeded(_) | Disposition::RetryAfter { .. })
         && !(has_key || job.is_suspect || is_last_attempt(job))
+}
+
+/// Replaces the text of `disposition` with an ASCII error, which every store can hold.
+fn replace_text(disposition: &mut Disposition, reason: &str) {
+    let printable = |c: char| if c.is_ascii_graphic() || c == ' ' { c } else { '?' };
+    let reason: String = reason.chars().take(REJECTION_CHARS_MAX).map(printable).collect();
+    match disposition {
+        Disposition::Succeeded(_) => {
+            let error =
+                format!("the handler succeeded, but its result could not be stored: {reason}");
+            *disposition = Disposition::Dead(error);
+        }
+        Disposition::RetryAfter { error, .. }
+        | Disposition::GivenUp { error, .. }
+        | Disposition::Dead(error)
+        | Disposition::Interrupted(error) => {
+            *error = format!("the error of this attempt could not be stored: {reason}");
+        }
+        Disposition::Cancelled => {}
+    }
 }
 
 impl Machine for Executor {
@@ -754,6 +828,7 @@ impl Machine for Executor {
             Input::Unblocked { shard } => self.unblocked(now, shard),
             Input::CancelAll => self.cancel_all(),
             Input::Cancelled(claims) => self.cancel(&claims),
+            Input::Disowned(claims) => self.disown(&claims),
             Input::Unstarted { serial, is_done: false } if !self.closed => {
                 self.record_again.push_back((now + RECORD_AGAIN, serial));
             }

@@ -1,6 +1,7 @@
 //! The state machines for jobs: placement, queueing, prefetching, execution, work stealing, leases,
 //! outcomes and shutdown.
 
+pub mod audit;
 pub mod credit;
 pub mod deque;
 pub mod drain;

@@ -228,6 +228,7 @@ impl Prefetcher {
         if std::mem::replace(&mut self.generation, generation) != generation {
             // The store is available, and has requeued the jobs of the previous generation.
             (self.failures, self.blocked_until, self.drained_at) = (0, Instant::ZERO, None);
+            self.forget_look();
         }
     }
 
@@ -398,13 +399,10 @@ impl Prefetcher {
             }
             // The failure of an earlier generation does not predict that of the current one.
             Err(_) if generation != self.generation => {}
-            Err(failed) => {
+            Err(ClaimFailed) => {
                 let pause = backoff(CLAIM_BACKOFF, self.failures, CLAIM_BACKOFF_MAX);
                 self.failures = self.failures.saturating_add(1);
                 self.blocked_until = now + pause;
-                if failed == ClaimFailed::LeaseLost {
-                    self.effects.push_back(Effect::RenewLease);
-                }
                 self.wakes.remind(now, self.interval);
             }
         }

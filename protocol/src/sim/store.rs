@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::id::{JobId, StoreId};
 use crate::job::{Claim, ClaimedJob, JobSpec};
+use crate::jobs::audit::Audit;
 use crate::jobs::executor;
 use crate::jobs::{deque, lease, outcomes};
 use crate::sim::host::HostIx;
@@ -296,11 +297,11 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
             let (owner, answer) = (request.owner.clone(), store.ask(request));
             Message::Leases(lease::Input::Reaped { owner, answer })
         }
-        // Which of them are unknown is for the deque to say.
-        Call::ListClaims(request) => {
-            let listed: Vec<Claim> = store.ask(request).ok()?;
-            Message::Deque(ToDeque::UnknownClaims(request.owner.generation, listed))
+        Call::ListClaims(sent_at, request) => {
+            let audit = Audit::new(request.owner.generation, *sent_at, store.ask(request).ok()?);
+            Message::Deque(ToDeque::Audit(audit))
         }
+        Call::Interrupt(request) => Message::Leases(lease::Input::Interrupted(store.ask(request))),
         Call::Readopt(request) => {
             let answer: StoreResult<Vec<ClaimedJob>> = store.ask(request);
             let generation = request.owner.generation;

@@ -398,8 +398,8 @@ impl Request for Retire {
     type Response = usize;
 }
 
-/// Lists what the store says `owner` holds and has not started: the claims that a lost answer may
-/// have hidden from it.
+/// Lists the jobs that the store shows as claimed or running on `owner`, so that the node can
+/// compare them with the jobs that it really holds.
 #[derive(Clone, Debug)]
 pub struct ClaimsOf {
     /// The owner of the claims.
@@ -407,7 +407,36 @@ pub struct ClaimsOf {
 }
 
 impl Request for ClaimsOf {
-    type Response = Vec<Claim>;
+    type Response = Holdings;
+}
+
+/// The jobs that one generation of a node holds. Both lists are in the order of insertion.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Holdings {
+    /// The jobs that are claimed and not started.
+    pub unstarted: Vec<Claim>,
+    /// The jobs that are started.
+    pub running: Vec<RunningClaim>,
+}
+
+impl Holdings {
+    /// Adds a job to the list for its state.
+    pub fn add(&mut self, claim: Claim, is_running: bool, is_last: bool) {
+        if is_running {
+            self.running.push(RunningClaim { claim, is_last });
+        } else {
+            self.unstarted.push(claim);
+        }
+    }
+}
+
+/// The claim on a job that the store shows as running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RunningClaim {
+    /// The claim.
+    pub claim: Claim,
+    /// Whether the job must not start again: it is at-most-once, or this is its last attempt.
+    pub is_last: bool,
 }
 
 /// Takes up claims that the owner has no memory of: token + 1.

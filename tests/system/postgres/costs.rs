@@ -87,7 +87,7 @@ async fn do_everything(t: &Subject, first: u64) {
     let (claims, fetch) = (vec![claim(n6, 1)], vec![id(n6)]);
     let moved = ask(store, Transfer { from: a.clone(), to: b.clone(), claims, fetch }).await;
     let claims = vec![moved.unwrap()[0].claim];
-    assert_eq!(ask(store, ClaimsOf { owner: b.clone() }).await, Ok(claims.clone()));
+    assert_eq!(ask(store, ClaimsOf { owner: b.clone() }).await.unwrap().unstarted, claims);
     assert_eq!(ask(store, Release { owner: b.clone(), claims }).await, Ok(1));
     assert_eq!(start(store, &a, vec![claim(n1, 1), claim(n2, 1)]).await, [true, true]);
     let progress = vec![(claim(n1, 1), Progress::new(1, 2, ""))];

@@ -10,8 +10,9 @@ use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::limits::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::rules::outcome;
 use meshwork_protocol::store::{
-    ClaimsOf, CountJobs, Counts, HandlersOf, JobRow, ListQueues, Lookup, NextDue, PrerequisitePage,
-    QueueStatus, ReadPrerequisites, Request, StoreResult, Unserved, UnservedHandler, Upcoming,
+    ClaimsOf, CountJobs, Counts, HandlersOf, Holdings, JobRow, ListQueues, Lookup, NextDue,
+    PrerequisitePage, QueueStatus, ReadPrerequisites, Request, StoreResult, Unserved,
+    UnservedHandler, Upcoming,
 };
 use tokio_postgres::Row;
 
@@ -22,9 +23,12 @@ use super::step::{Step, step};
 use super::task::Task;
 
 const CLAIMS_OF: &str = "
-    SELECT s.id, s.token FROM meshwork.job_states s
+    SELECT s.id, s.token, s.started IS NOT NULL, s.started IS NOT NULL AND (
+        SELECT j.at_most_once OR s.attempts >= j.max_attempts FROM meshwork.jobs j WHERE j.id = s.id
+    )
+    FROM meshwork.job_states s
     WHERE s.owner = (SELECT n.seq FROM meshwork.nodes n WHERE n.id = $1 AND n.generation = $2)
-        AND s.state = 2 AND s.started IS NULL ORDER BY s.seq";
+        AND s.state = 2 ORDER BY s.seq";
 const LOOKUP: &str = "
     SELECT s.id, s.state, s.started IS NOT NULL, s.attempts, s.error, s.result, s.cause,
         s.progress
@@ -119,14 +123,13 @@ impl Read for ClaimsOf {
         step!(CLAIMS_OF, self.owner.node.as_str(), number(self.owner.generation.0))
     }
 
-    fn response(&self, rows: &[Row]) -> Result<Vec<Claim>, RowError> {
-        let claim = |row: &Row| {
-            Ok(Claim {
-                job: job_id(row.try_get(0)?),
-                token: FencingToken(unsigned(row.try_get(1)?)?),
-            })
-        };
-        rows.iter().map(claim).collect()
+    fn response(&self, rows: &[Row]) -> Result<Holdings, RowError> {
+        let mut holdings = Holdings::default();
+        for row in rows {
+            let (job, token) = (job_id(row.try_get(0)?), FencingToken(unsigned(row.try_get(1)?)?));
+            holdings.add(Claim { job, token }, row.try_get(2)?, row.try_get(3)?);
+        }
+        Ok(holdings)
     }
 }
 

@@ -9,8 +9,8 @@ use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::rules::outcome;
 use meshwork_protocol::store::{
-    ClaimsOf, CountJobs, Counts, HandlersOf, JobRow, LeaseOf, LeaseRow, Leases, Lookup, NextDue,
-    Unserved, UnservedHandler, Upcoming,
+    ClaimsOf, CountJobs, Counts, HandlersOf, Holdings, JobRow, LeaseOf, LeaseRow, Leases, Lookup,
+    NextDue, Unserved, UnservedHandler, Upcoming,
 };
 use rusqlite::types::Type;
 use rusqlite::{OptionalExtension, Row};
@@ -20,9 +20,9 @@ use super::database::Tx;
 use super::operation::{Lane, Operation, Reply};
 
 pub(super) const CLAIMS_OF: &str = "
-    SELECT j.id, s.token
+    SELECT j.id, s.token, s.state = 3, j.at_most_once OR s.attempts >= j.max_attempts
     FROM job_states s INDEXED BY held JOIN jobs j ON j.seq = s.seq
-    WHERE s.state IN (2, 3) AND s.owner = ?1 AND s.state = 2 ORDER BY s.seq";
+    WHERE s.state IN (2, 3) AND s.owner = ?1 ORDER BY s.seq";
 pub(super) const LOOKUP: &str = "
     SELECT j.id, s.state, s.attempts, s.error, s.result, s.cause, s.progress
     FROM jobs j JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1";
@@ -104,15 +104,15 @@ impl Operation for ClaimsOf {
     const LANE: Lane = Lane::Read;
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let Some(owner) = tx.registered(&self.owner)? else { return Ok(Ok(Vec::new())) };
-        tx.connection
-            .prepare_cached(CLAIMS_OF)?
-            .query_map([owner], |row| {
-                let token = FencingToken(unsigned(row, 1)?);
-                Ok(Claim { job: JobId::from_bytes(row.get(0)?), token })
-            })?
-            .collect::<Result<_, _>>()
-            .map(Ok)
+        let mut holdings = Holdings::default();
+        let Some(owner) = tx.registered(&self.owner)? else { return Ok(Ok(holdings)) };
+        let mut statement = tx.connection.prepare_cached(CLAIMS_OF)?;
+        let mut rows = statement.query([owner])?;
+        while let Some(row) = rows.next()? {
+            let (job, token) = (JobId::from_bytes(row.get(0)?), FencingToken(unsigned(row, 1)?));
+            holdings.add(Claim { job, token }, row.get(2)?, row.get(3)?);
+        }
+        Ok(Ok(holdings))
     }
 }
 

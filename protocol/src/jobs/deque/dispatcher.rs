@@ -38,6 +38,7 @@ use crate::fair::{AtLimit, HeldUp, Overload, Sharing};
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use crate::job::{Claim, ClaimedJob, Due, JobSpec};
+use crate::jobs::audit::Audit;
 use crate::jobs::nudge::Nudge;
 use crate::jobs::pace::Pace;
 use crate::jobs::placement::{KnownHandlers, Placement, Refusal};
@@ -119,6 +120,10 @@ pub struct Dispatcher {
     credits: usize,
     /// Credits that are reserved for a claim in flight.
     reserved_starts: usize,
+    /// When the previous such reservation ended. The current one was made after this time.
+    reserved_at: Instant,
+    /// The number of jobs whose insert also starts them and is in flight, by time of acceptance.
+    starting: BTreeMap<Instant, usize>,
     /// Suspects that executors have: each is begun alone, so nothing may be started beside it.
     suspects: BTreeSet<JobId>,
     /// Of this node's jobs, those that are known to wait in the store.
@@ -171,6 +176,8 @@ impl Dispatcher {
             capacity: Capacity::new(config.capacity),
             credits: 0,
             reserved_starts: 0,
+            reserved_at: Instant::ZERO,
+            starting: BTreeMap::new(),
             suspects: BTreeSet::new(),
             spilled: Spilled::default(),
             at_limit: Arc::default(),
@@ -231,6 +238,14 @@ impl Dispatcher {
     /// wait for its start, and is a mere claim to the store.
     pub fn knows(&self, job: &JobId) -> bool {
         self.deque.contains(job) || self.deque.has_popped(job) || self.transit.contains(job)
+    }
+
+    /// Removes the unstarted claims that this node holds from an audit, and notes the requests whose
+    /// replies may bring started jobs.
+    pub fn audit(&self, audit: &mut Audit) {
+        audit.forgotten.retain(|claim| !self.knows(&claim.job));
+        let claim = (self.reserved_starts > 0).then_some(self.reserved_at);
+        audit.starting_since = claim.into_iter().chain(self.starting.keys().next().copied()).min();
     }
 
     /// What has been counted.
@@ -388,7 +403,10 @@ impl Dispatcher {
             self.spilled.add(&spec.tenant, spec.priority);
         }
         let start = claim && self.may_start(&spec);
-        self.credits -= usize::from(start);
+        if start {
+            self.credits -= 1;
+            *self.starting.entry(now).or_default() += 1;
+        }
         let (generation, epoch) = (Generation::default(), self.epoch);
         Plan { spec, affinity, claim, start, generation, accepted_at: now, due_in, epoch }
     }
@@ -409,7 +427,10 @@ impl Dispatcher {
             if plan.claim {
                 self.capacity.end_reservation();
             }
-            self.credits += usize::from(plan.start);
+            if plan.start {
+                self.credits += 1;
+                self.end_starting(plan.accepted_at);
+            }
         }
         let mut entries = Vec::new();
         // Delayed jobs get a nudge of their own, so that the node learns their due time.
@@ -456,6 +477,13 @@ impl Dispatcher {
         self.add(now, entries);
     }
 
+    fn end_starting(&mut self, accepted_at: Instant) {
+        match self.starting.get_mut(&accepted_at) {
+            Some(jobs) if *jobs > 1 => *jobs -= 1,
+            _ => drop(self.starting.remove(&accepted_at)),
+        }
+    }
+
     // Adding jobs to the deque and handing them to executors.
 
     fn push_sorted(&mut self, now: Instant, jobs: Vec<ClaimedJob>, source: Source) {
@@ -466,6 +494,9 @@ impl Dispatcher {
         if let Source::Claimed { starts } = source {
             self.credits += starts;
             self.reserved_starts = self.reserved_starts.saturating_sub(starts);
+            if self.reserved_starts == 0 {
+                self.reserved_at = now;
+            }
         }
         let stolen = source == Source::Stolen;
         let entry = |job: ClaimedJob| {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::fair::HeldUp;
 use crate::id::Generation;
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Recorded};
-use crate::store::StoreResult;
+use crate::store::{StoreError, StoreResult};
 
 /// The number of a job in one executor: in the order of arrival, never used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,6 +79,8 @@ pub enum Input {
     CancelAll,
     /// Somebody has cancelled the jobs of these claims. May be said again.
     Cancelled(Vec<Claim>),
+    /// The store does not have these claims for this node, so their handlers should stop.
+    Disowned(Vec<Claim>),
     /// The answer to [`Effect::Unstart`].
     Unstarted {
         /// Which job.
@@ -111,6 +113,8 @@ impl Input {
                 Ok(recorded) if recorded.get(nth) == Some(&true) => FinishOutcome::Recorded,
                 Ok(_) => FinishOutcome::TooLate,
                 Err(error) if error.is_retryable() => FinishOutcome::NotYet,
+                Err(StoreError::Unusable(_)) if serials.len() > 1 => FinishOutcome::BatchRejected,
+                Err(StoreError::Unusable(reason)) => FinishOutcome::Rejected(reason.clone()),
                 Err(_) => FinishOutcome::Never,
             };
             Self::FinishAnswered { serial, outcome }
@@ -120,7 +124,7 @@ impl Input {
 }
 
 /// What became of an attempt's end in the store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FinishOutcome {
     /// It is recorded.
     Recorded,
@@ -128,7 +132,11 @@ pub enum FinishOutcome {
     TooLate,
     /// The store did not take it, and may later.
     NotYet,
-    /// The store cannot take it. The claim ends with the lease.
+    /// The store has rejected its batch. The fault may lie with another completion.
+    BatchRejected,
+    /// The store has rejected this completion alone, for this reason.
+    Rejected(String),
+    /// The store is gone or has stopped, so the node is stopping.
     Never,
 }
 

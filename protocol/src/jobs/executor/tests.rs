@@ -6,6 +6,7 @@ use crate::id::FencingToken;
 use crate::job::{Claim, Overrides, Terms};
 use crate::jobs::deque::fixtures::{at_ms, claimed, id, spec};
 use crate::limits::STARTED_AHEAD_WAIT;
+use crate::store::{Holdings, StoreError};
 
 pub(super) const NOW: Generation = Generation(3);
 const BEFORE: Generation = Generation(1);
@@ -740,4 +741,75 @@ fn a_last_attempt_is_not_started_to_fill_a_batch() {
     executor.handle_timeout(at_ms(400));
     let release = Effect::Release { claim: claim(5), generation: NOW };
     assert_eq!(sent(&mut executor, 400), [release, Effect::GivenBack { priority: 0 }]);
+}
+
+fn rejected(serials: &[Serial]) -> Vec<Input> {
+    Input::of_ends(serials, &Err(StoreError::Unusable("no \0 or \u{e9}".into())))
+}
+
+#[test]
+fn a_rejected_batch_is_split_and_only_the_rejected_result_is_replaced() {
+    let mut executor = opened(2);
+    (0..2).for_each(|n| started(&mut executor, n));
+    turns(&mut executor, [(1, returned(0)), (1, returned(1))]);
+    let mut answer = |inputs: Vec<Input>| {
+        inputs.into_iter().for_each(|input| executor.handle(at_ms(2), input));
+        effects(&mut executor)
+    };
+    let alone = [finish(0, succeeded()), finish(1, succeeded())];
+    assert_eq!(answer(rejected(&[Serial(0), Serial(1)])), alone);
+    let error = "the handler succeeded, but its result could not be stored: no ? or ?";
+    assert_eq!(answer(rejected(&[Serial(1)])), [finish(1, Disposition::Dead(error.into()))]);
+    let ended = answer([0, 1].map(|n| finished(n, FinishOutcome::Recorded)).into());
+    assert!(matches!(
+        ended[..],
+        [
+            Effect::Ended { recorded: Some(Recorded::Succeeded(_)), .. },
+            Effect::Ended { recorded: Some(Recorded::Dead { .. }), .. },
+        ]
+    ));
+}
+
+#[test]
+fn a_rejected_error_is_replaced_once_and_keeps_its_disposition() {
+    let mut executor = opened(1);
+    started(&mut executor, 0);
+    let delay = Duration::from_secs(7);
+    let end = AttemptEnd::Retry { error: "\0".into(), after: Some(delay) };
+    turns(&mut executor, [(1, Input::Returned { serial: Serial(0), end })]);
+    let error = "the error of this attempt could not be stored: no ? or ?".into();
+    let reject = || [(2, rejected(&[Serial(0)]).remove(0))];
+    assert_eq!(
+        turns(&mut executor, reject()),
+        [finish(0, Disposition::RetryAfter { delay, error })]
+    );
+    assert_eq!(turns(&mut executor, reject()), []);
+    assert_eq!(audited(&executor, &[0]).stranded.len(), 1, "the audit ends the attempt");
+}
+
+/// Audits a listing in which these jobs are running.
+fn audited(executor: &Executor, running: &[u64]) -> Audit {
+    let mut holdings = Holdings::default();
+    running.iter().for_each(|&n| holdings.add(claim(n), true, false));
+    let mut audit = Audit::new(NOW, at_ms(0), holdings);
+    executor.audit(&mut audit);
+    audit
+}
+
+#[test]
+fn an_audit_keeps_only_the_differences_and_a_disowned_job_is_not_recorded_as_cancelled() {
+    let mut executor = opened(4);
+    (0..3).for_each(|n| started(&mut executor, n));
+    turns(&mut executor, [(1, returned(0)), (1, run(job(3)))]);
+    // 0 is being recorded, 1 and 2 are running, and 3 is starting.
+    let audit = audited(&executor, &[0, 1, 3, 9]);
+    assert_eq!(audit.stranded.iter().map(|it| it.claim).collect::<Vec<_>>(), [claim(9)]);
+    assert_eq!(audit.disowned, [claim(2)]);
+    let disown = || (2, Input::Disowned(vec![claim(2)]));
+    assert_eq!(turns(&mut executor, [disown(), disown()]), [Effect::Cancel { serial: Serial(2) }]);
+    assert_eq!(audited(&executor, &[1]).disowned, []);
+    let dropped = Input::Returned { serial: Serial(2), end: AttemptEnd::Cancelled };
+    let error = "aborted because its node had lost the claim".into();
+    let given_up = finish(2, Disposition::GivenUp { delay: LAPSE_PAUSE, error });
+    assert!(turns(&mut executor, [(3, dropped)]).contains(&given_up));
 }

@@ -8,8 +8,10 @@ use super::held::{HeldLease, HeldLeaseEffect, LossReason, RenewOutcome};
 use super::observer::{Observer, ObserverEffect, ReapOutcome};
 use super::orphans::{Orphans, OrphansEffect};
 use crate::id::{Generation, JobId, NodeId, Owner};
-use crate::job::{Claim, ClaimedJob};
+use crate::job::{Claim, ClaimedJob, Disposition};
+use crate::jobs::audit::Audit;
 use crate::machine::Machine;
+use crate::member::MemberState;
 use crate::store::{LeaseRow, Reaped, Registered, StoreError, StoreResult};
 use crate::time::Instant;
 
@@ -46,14 +48,9 @@ pub enum Input {
         answer: StoreResult<Option<Reaped>>,
     },
     /// The answer to [`Effect::ListClaims`]; a listing that failed needs none.
-    Claims {
-        /// As asked.
-        generation: Generation,
-        /// All that the store has.
-        listed: Vec<Claim>,
-        /// Those of them that are neither in the deque nor in transit.
-        unknown: Vec<Claim>,
-    },
+    Audited(Audit),
+    /// The answer to [`Effect::Interrupt`].
+    Interrupted(StoreResult<Vec<bool>>),
     /// The answer to [`Effect::Readopt`].
     Readopted {
         /// As asked.
@@ -61,8 +58,13 @@ pub enum Input {
         /// What the store said.
         answer: StoreResult<Vec<ClaimedJob>>,
     },
-    /// Gossip says that a node is dead.
-    MemberDied(NodeId),
+    /// Gossip reports the state of a member.
+    Member(NodeId, MemberState),
+    /// The node has held a job since it last reported this.
+    Activity,
+    /// An insert, a claim or a transfer has failed, or the store has reconnected. The lease may be
+    /// lost, and the node may own jobs without knowing it.
+    RequestFailed,
 }
 
 impl Input {
@@ -74,6 +76,7 @@ impl Input {
             Self::Leases(answer) => answer.as_ref().err(),
             Self::Reaped { answer, .. } => answer.as_ref().err(),
             Self::Readopted { answer, .. } => answer.as_ref().err(),
+            Self::Interrupted(answer) => answer.as_ref().err(),
             _ => None,
         }
     }
@@ -153,12 +156,21 @@ pub enum Effect {
         /// Its jobs.
         reaped: Reaped,
     },
-    /// List this node's unstarted claims in the store, and which of them the deque does not know;
-    /// [`Input::Claims`] is the answer.
+    /// List this node's claims in the store, and pass an [`Audit`] of them to the deque and then to
+    /// the executor; [`Input::Audited`] is the answer.
     ListClaims {
         /// The generation that holds them.
         generation: Generation,
+        /// To be repeated in the audit.
+        sent_at: Instant,
     },
+    /// Record the ends of attempts that the store shows as running here, but that do not run;
+    /// [`Input::Interrupted`] is the answer.
+    Interrupt(Vec<(Claim, Disposition)>),
+    /// The store has recorded this number of such ends, at least one.
+    Interrupted(usize),
+    /// Cancel the handlers of these claims, which the store does not have for this node.
+    Disown(Vec<Claim>),
     /// Take up claims that the node has no memory of; [`Input::Readopted`] is the answer.
     Readopt {
         /// The generation that holds them.
@@ -254,6 +266,12 @@ impl LeaseHolder {
         }
     }
 
+    fn renew_soon(&mut self, now: Instant) {
+        if let Stage::Held(lease) = &mut self.stage {
+            lease.renew_soon(now);
+        }
+    }
+
     /// Forgets all that the present generation holds, so that another can be registered.
     fn register_again(&mut self, at_least: Generation) {
         self.stage = Stage::Cancelling { at_least };
@@ -292,7 +310,7 @@ impl LeaseHolder {
                 self.effects.push_back(Effect::Yield { to });
             }
             Err(_) => {
-                self.stage = Stage::Waiting { at_least, at: now + self.config.period() };
+                self.stage = Stage::Waiting { at_least, at: now + self.config.spacing() };
             }
         }
     }
@@ -340,8 +358,10 @@ impl LeaseHolder {
         }
         while let Some(effect) = self.orphans.poll_effect() {
             self.effects.push_back(match effect {
-                OrphansEffect::List => Effect::ListClaims { generation },
-                OrphansEffect::Readopt { claims } => Effect::Readopt { generation, claims },
+                OrphansEffect::List { sent_at } => Effect::ListClaims { generation, sent_at },
+                OrphansEffect::Readopt(claims) => Effect::Readopt { generation, claims },
+                OrphansEffect::Interrupt(ended) => Effect::Interrupt(ended),
+                OrphansEffect::Disown(claims) => Effect::Disown(claims),
             });
         }
     }
@@ -357,10 +377,11 @@ impl Machine for LeaseHolder {
             Input::Renewed { generation, sent_at, answer } if generation == present => {
                 self.renewed(now, sent_at, &answer);
             }
-            Input::JobCancelled => {
-                if let Stage::Held(lease) = &mut self.stage {
-                    lease.renew_soon(now);
-                }
+            Input::JobCancelled => self.renew_soon(now),
+            Input::Activity => self.orphans.handle_activity(),
+            Input::RequestFailed => {
+                self.orphans.handle_activity();
+                self.renew_soon(now);
             }
             Input::HandlersCancelled => {
                 if let Stage::Cancelling { at_least } = self.stage {
@@ -380,21 +401,25 @@ impl Machine for LeaseHolder {
                 self.observer.handle_leases(now, live.map(|row| (row.owner, row.renewals)));
             }
             Input::Reaped { owner, answer } => self.reaped(now, owner, answer),
-            Input::Claims { generation, listed, unknown } if generation == present => {
-                self.orphans.handle_listed(now, listed, |claim| !unknown.contains(claim));
+            // Without a lease the node holds nothing, and its next registration requeues the jobs.
+            Input::Audited(audit) => {
+                if audit.generation == present && matches!(self.stage, Stage::Held(_)) {
+                    self.orphans.handle_audit(now, audit);
+                }
+            }
+            Input::Interrupted(answer) => {
+                let jobs = answer.iter().flatten().filter(|is_recorded| **is_recorded).count();
+                self.effects.extend((jobs > 0).then_some(Effect::Interrupted(jobs)));
             }
             Input::Readopted { generation, answer: Ok(jobs) } if generation == present => {
                 if !jobs.is_empty() {
                     self.effects.push_back(Effect::Adopt { jobs });
                 }
             }
-            Input::MemberDied(node) => self.observer.handle_member_dead(now, &node),
+            Input::Member(node, state) => self.observer.handle_member(now, &node, state),
             // Answers to an older generation, and answers that failed: the next listing comes by
             // itself.
-            Input::Renewed { .. }
-            | Input::Leases(Err(_))
-            | Input::Claims { .. }
-            | Input::Readopted { .. } => {}
+            Input::Renewed { .. } | Input::Leases(Err(_)) | Input::Readopted { .. } => {}
         }
         self.collect();
     }

@@ -3,8 +3,8 @@
 //!
 //! [`LeaseHolder`] manages a node's lease across generations, and has three parts. [`HeldLease`]
 //! renews one lease and gives it up when renewals stop succeeding. [`Observer`] reaps (revokes) the
-//! leases of other nodes that have stopped renewing. [`Orphans`] finds claims that the store
-//! records for this node but that the node is not tracking.
+//! leases of other nodes that have stopped renewing. [`Orphans`] repairs differences between
+//! the claims that the store records for this node and the jobs that the node holds.
 //!
 //! Invariant: a lease is reaped only after its holder's own deadline has passed. The holder
 //! measures the term from when it sent a renewal, which is before any observer can see that
@@ -28,7 +28,7 @@ use std::time::Duration;
 pub use held::{HeldLease, HeldLeaseEffect, LossReason, RenewOutcome};
 pub use holder::{Effect, Input, LeaseHolder};
 pub use observer::{Observer, ObserverEffect, ReapOutcome};
-pub use orphans::{Orphans, OrphansEffect};
+pub use orphans::{Orphans, OrphansEffect, STRANDED};
 
 use crate::time::micros;
 

@@ -1,12 +1,19 @@
 //! Monitors the leases of other nodes, and reaps those that have not been renewed for longer than a
 //! term.
+//!
+//! The first [`LEASE_WATCHERS`] alive members by id are the *watchers*, and scan the leases every
+//! period. The other nodes scan every [`FALLBACK_SCAN_TERMS`] terms, when gossip reports a death,
+//! and when the lease of a node that is not a present member may have expired. Each node decides
+//! from its own view, so each side of a partition has its own watchers. A suspected watcher is
+//! replaced at once.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::LeaseConfig;
 use crate::id::{NodeId, Owner};
-use crate::limits::LEASES_MAX;
+use crate::limits::{FALLBACK_SCAN_TERMS, LEASE_WATCHERS, LEASES_MAX};
+use crate::member::MemberState;
 use crate::time::{Instant, micros};
 
 /// The outcome of a reaping.
@@ -49,7 +56,14 @@ pub struct Observer {
     me: Owner,
     rng: fastrand::Rng,
     seen: BTreeMap<Owner, Seen>,
+    /// The present members, each with whether it is alive and not just suspected.
+    present: BTreeMap<NodeId, bool>,
+    /// When a watcher scans next.
     next_scan: Instant,
+    /// Whether the last scan was answered.
+    is_answered: bool,
+    /// Whether gossip has given a reason to scan since the last scan.
+    is_alerted: bool,
     /// The earliest time for the next scan, also when it is asked for.
     scan_floor: Instant,
     effects: VecDeque<ObserverEffect>,
@@ -72,7 +86,10 @@ impl Observer {
             me,
             rng: fastrand::Rng::with_seed(seed),
             seen: BTreeMap::new(),
+            present: BTreeMap::new(),
             next_scan: now,
+            is_answered: false,
+            is_alerted: false,
             scan_floor: now,
             effects: VecDeque::new(),
         }
@@ -105,7 +122,7 @@ impl Observer {
                 self.effects.push_back(ObserverEffect::Reap { owner: owner.clone(), renewals });
             }
         }
-        self.seen = listed;
+        (self.seen, self.is_answered) = (listed, true);
     }
 
     /// The answer to an [`ObserverEffect::Reap`].
@@ -122,11 +139,20 @@ impl Observer {
         }
     }
 
-    /// Gossip says that `node` is dead: scans as soon as the spacing of scans allows, so that the
-    /// term of its last renewal is counted from now if it was not before.
-    pub fn handle_member_dead(&mut self, now: Instant, node: &NodeId) {
-        if *node != self.me.node {
-            self.next_scan = self.next_scan.min(now);
+    /// Gossip reports the state of `node`. A death causes a scan as soon as the spacing of scans
+    /// allows, so that the term of the node's last renewal is counted from now at the latest. On a
+    /// watcher, a suspicion does so too.
+    pub fn handle_member(&mut self, now: Instant, node: &NodeId, state: MemberState) {
+        if *node == self.me.node {
+            return;
+        }
+        if matches!(state, MemberState::Alive | MemberState::Suspect) {
+            self.present.insert(node.clone(), state == MemberState::Alive);
+        } else {
+            self.present.remove(node);
+        }
+        if state == MemberState::Dead || (state == MemberState::Suspect && self.is_watcher()) {
+            (self.next_scan, self.is_alerted) = (self.next_scan.min(now), true);
             self.handle_timeout(now);
         }
     }
@@ -139,7 +165,13 @@ impl Observer {
 
     /// When [`Observer::handle_timeout`] is due at the latest.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        Some(self.next_scan.min(self.next_due()).max(self.scan_floor))
+        let is_watcher = self.is_watcher();
+        let next_scan = if is_watcher || self.is_alerted || !self.is_answered {
+            self.next_scan
+        } else {
+            self.next_scan + (self.config.term() * FALLBACK_SCAN_TERMS - self.config.period())
+        };
+        Some(next_scan.min(self.next_due(is_watcher)).max(self.scan_floor))
     }
 
     /// Time has passed.
@@ -147,6 +179,7 @@ impl Observer {
         if self.poll_timeout().is_none_or(|due| now < due) {
             return;
         }
+        (self.is_answered, self.is_alerted) = (false, false);
         self.scan_floor = now + self.config.spacing();
         self.next_scan = now + self.jittered(self.config.period());
         self.effects.push_back(ObserverEffect::Scan);
@@ -157,10 +190,17 @@ impl Observer {
         self.effects.pop_front()
     }
 
-    /// When the first lease will have stood still for long enough, if it is not renewed.
-    fn next_due(&self) -> Instant {
+    fn is_watcher(&self) -> bool {
+        let ahead = self.present.range(..&self.me.node).filter(|(_, is_alive)| **is_alive);
+        ahead.take(LEASE_WATCHERS).count() < LEASE_WATCHERS
+    }
+
+    /// When the first lease that this node follows will have expired, unless it is renewed.
+    fn next_due(&self, is_watcher: bool) -> Instant {
         let unchanged = self.config.unchanged();
-        let due = self.seen.values().map(|seen| (seen.since + unchanged).max(seen.reap_floor));
+        let is_followed = |owner: &Owner| is_watcher || !self.present.contains_key(&owner.node);
+        let followed = self.seen.iter().filter(|(owner, _)| is_followed(owner));
+        let due = followed.map(|(_, seen)| (seen.since + unchanged).max(seen.reap_floor));
         due.min().unwrap_or(Instant::FAR_FUTURE)
     }
 

@@ -1,40 +1,71 @@
-//! Recovers jobs that this node has claimed in the store but is not tracking, because the response
-//! to the claim was lost.
+//! Schedules the audits of this node's claims, and repairs the differences that they find.
+//!
+//! A lost reply, a failed release or a database that went back in time can leave the store and the
+//! node in disagreement:
+//!
+//! | the store | the node | repair |
+//! |---|---|---|
+//! | claimed | does not hold the job | The node takes the job again, with a new token. |
+//! | running | does not hold the job | The attempt ends as interrupted. |
+//! | not this node's | runs the job | The handler is told to cancel. |
+//!
+//! An interrupted attempt counts, because the node cannot know that the handler never began.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use super::LeaseConfig;
-use crate::job::Claim;
-use crate::limits::ORPHANS_MAX;
+use crate::job::{Claim, Disposition};
+use crate::jobs::audit::Audit;
+use crate::limits::{IDLE_AUDIT_TERMS, ORPHANS_MAX};
+use crate::store::RunningClaim;
 use crate::time::Instant;
 
-/// What is to be done about claims without memory.
+/// The error recorded for a job that the store showed as running on a node that did not run it.
+pub const STRANDED: &str = "interrupted: the store showed it as running, but its node did not";
+
+/// A request of [`Orphans`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OrphansEffect {
-    /// List this node's own unstarted claims in the store, and answer with
-    /// [`Orphans::handle_listed`]. A listing that fails needs no answer.
-    List,
-    /// Take these up again.
-    Readopt {
-        /// As listed.
-        claims: Vec<Claim>,
+    /// List this node's claims in the store, and answer with [`Orphans::handle_audit`]. A listing
+    /// that fails needs no answer.
+    List {
+        /// To be repeated in the audit.
+        sent_at: Instant,
     },
+    /// Take these unstarted claims again.
+    Readopt(Vec<Claim>),
+    /// Record these ends of attempts.
+    Interrupt(Vec<(Claim, Disposition)>),
+    /// Cancel the handlers that run under these claims.
+    Disown(Vec<Claim>),
 }
 
-/// Finds claims that the store has for this node and that the node does not know of, because the
-/// answer that told of them was lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Difference {
+    Forgotten(Claim),
+    Stranded(RunningClaim),
+    Disowned(Claim),
+}
+
+/// Decides when to audit, and what to repair.
 ///
-/// An answer that is only late must not be overtaken: a claim is an orphan when it was unknown in
-/// two listings in a row, half a term apart or more.
+/// A difference may only mean that a reply is late. It is repaired if two successive audits show it,
+/// and the second listing was requested at least half a term after the first audit.
 ///
 /// After each input: [`Orphans::poll_effect`] until `None`, then [`Orphans::poll_timeout`] says when
 /// to call [`Orphans::handle_timeout`].
 #[derive(Debug)]
 pub struct Orphans {
     config: LeaseConfig,
-    /// Claims that the last listing had and nobody knew, with the time they were first seen so.
-    unknown: BTreeMap<Claim, Instant>,
+    /// The differences of the last audit, each with the time when it was first seen.
+    differences: BTreeMap<Difference, Instant>,
     next_list: Instant,
+    listed_at: Instant,
+    /// Whether the last listing has arrived, and showed no job on either side.
+    was_empty: bool,
+    /// Whether the node's claims may have changed since the last listing was requested.
+    is_active: bool,
     effects: VecDeque<OrphansEffect>,
 }
 
@@ -43,39 +74,49 @@ impl Orphans {
     pub fn new(config: LeaseConfig, now: Instant) -> Self {
         Self {
             config,
-            unknown: BTreeMap::new(),
+            differences: BTreeMap::new(),
             next_list: now + config.term(),
+            listed_at: now,
+            was_empty: true,
+            is_active: true,
             effects: VecDeque::new(),
         }
     }
 
-    /// A listing arrived; `is_known` says whether a claim is in the deque, in transit, or with an executor. At
-    /// most [`ORPHANS_MAX`] unknown claims are remembered.
-    pub fn handle_listed(
-        &mut self,
-        now: Instant,
-        listed: impl IntoIterator<Item = Claim>,
-        is_known: impl Fn(&Claim) -> bool,
-    ) {
-        let mut still = BTreeSet::new();
-        for claim in listed {
-            if !is_known(&claim) {
-                still.insert(claim);
-                if still.len() > ORPHANS_MAX {
-                    still.pop_last();
-                }
+    /// The node has held a job, or a request that could have given it one has failed.
+    pub fn handle_activity(&mut self) {
+        self.is_active = true;
+    }
+
+    /// Takes a completed audit. At most [`ORPHANS_MAX`] of its differences are remembered.
+    pub fn handle_audit(&mut self, now: Instant, audit: Audit) {
+        let Audit { sent_at, listed, forgotten, stranded, disowned, starting_since, .. } = audit;
+        let found = forgotten.into_iter().map(Difference::Forgotten);
+        let found = found.chain(stranded.into_iter().map(Difference::Stranded));
+        let found: BTreeSet<_> =
+            found.chain(disowned.into_iter().map(Difference::Disowned)).collect();
+        self.was_empty = sent_at == self.listed_at && listed.is_empty() && found.is_empty();
+        let first_seen = |it| (it, self.differences.get(&it).copied().unwrap_or(now));
+        self.differences = found.into_iter().take(ORPHANS_MAX).map(first_seen).collect();
+
+        let patience = self.config.term() / 2;
+        if !self.differences.is_empty() {
+            self.next_list = self.next_list.min(now + patience);
+        }
+        let (mut readopt, mut interrupt, mut disown) = (Vec::new(), Vec::new(), Vec::new());
+        for (&difference, &since) in &self.differences {
+            match difference {
+                _ if sent_at < since + patience => {}
+                Difference::Forgotten(claim) => readopt.push(claim),
+                // The handler would begin as soon as that reply arrives, without a further check.
+                Difference::Stranded(_) if starting_since.is_some_and(|at| at <= since) => {}
+                Difference::Stranded(running) => interrupt.push(interrupted(running)),
+                Difference::Disowned(claim) => disown.push(claim),
             }
         }
-        let first_seen = |claim: &Claim| self.unknown.get(claim).copied();
-        let ripe = |claim: &Claim| {
-            first_seen(claim).is_some_and(|since| now >= since + self.config.term() / 2)
-        };
-        let claims: Vec<Claim> = still.iter().copied().filter(ripe).collect();
-        self.unknown =
-            still.iter().map(|claim| (*claim, first_seen(claim).unwrap_or(now))).collect();
-        if !claims.is_empty() {
-            self.effects.push_back(OrphansEffect::Readopt { claims });
-        }
+        self.effects.extend((!readopt.is_empty()).then_some(OrphansEffect::Readopt(readopt)));
+        self.effects.extend((!interrupt.is_empty()).then_some(OrphansEffect::Interrupt(interrupt)));
+        self.effects.extend((!disown.is_empty()).then_some(OrphansEffect::Disown(disown)));
     }
 
     /// When [`Orphans::handle_timeout`] is due at the latest.
@@ -85,14 +126,27 @@ impl Orphans {
 
     /// Time has passed.
     pub fn handle_timeout(&mut self, now: Instant) {
-        if now >= self.next_list {
-            self.next_list = now + self.config.term();
-            self.effects.push_back(OrphansEffect::List);
+        if now < self.next_list {
+            return;
+        }
+        self.next_list = now + self.config.term();
+        let is_idle = self.was_empty && !self.is_active;
+        if !is_idle || now >= self.listed_at + self.config.term() * IDLE_AUDIT_TERMS {
+            (self.listed_at, self.was_empty, self.is_active) = (now, false, false);
+            self.effects.push_back(OrphansEffect::List { sent_at: now });
         }
     }
 
     /// The next thing to do, oldest first.
     pub fn poll_effect(&mut self) -> Option<OrphansEffect> {
         self.effects.pop_front()
+    }
+}
+
+fn interrupted(RunningClaim { claim, is_last }: RunningClaim) -> (Claim, Disposition) {
+    if is_last {
+        (claim, Disposition::Interrupted(format!("{STRANDED}, and it has no attempt left")))
+    } else {
+        (claim, Disposition::RetryAfter { delay: Duration::ZERO, error: STRANDED.into() })
     }
 }

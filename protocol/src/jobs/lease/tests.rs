@@ -6,8 +6,11 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::id::{FencingToken, Generation, JobId, NodeId, Owner};
-use crate::job::Claim;
+use crate::job::{Claim, Disposition};
+use crate::jobs::audit::Audit;
 use crate::limits::{LEASES_MAX, ORPHANS_MAX};
+use crate::member::MemberState;
+use crate::store::Holdings;
 use crate::time::Instant;
 
 const fn at(ms: u64) -> Instant {
@@ -233,17 +236,57 @@ mod observer {
     fn gossip_makes_it_look_but_never_shortens_the_term() {
         let mut observer = observer();
         observer.handle_leases(at(10), [(owner("a", 1), 7)]);
-        observer.handle_member_dead(at(20), &NodeId::new("a").unwrap());
+        observer.handle_member(at(20), &NodeId::new("a").unwrap(), MemberState::Dead);
         assert_eq!(effects(&mut observer), [], "it has just looked");
         assert_eq!(observer.poll_timeout(), Some(at(1_000)));
         observer.handle_timeout(at(1_000));
         assert_eq!(effects(&mut observer), [ObserverEffect::Scan]);
         observer.handle_leases(at(1_010), [(owner("a", 1), 7)]);
         assert_eq!(effects(&mut observer), []);
-        observer.handle_member_dead(at(3_000), &NodeId::new("b").unwrap());
+        observer.handle_member(at(3_000), &NodeId::new("b").unwrap(), MemberState::Dead);
         assert_eq!(effects(&mut observer), [ObserverEffect::Scan], "at once");
-        observer.handle_member_dead(at(4_500), &NodeId::new("me").unwrap());
+        observer.handle_member(at(4_500), &NodeId::new("me").unwrap(), MemberState::Dead);
         assert_eq!(effects(&mut observer), []);
+    }
+
+    /// An observer that is third by id, and whose first scan has shown the leases of `a` and `b`.
+    fn third() -> Observer {
+        let mut observer = observer();
+        for node in ["a", "b"] {
+            observer.handle_member(at(0), &owner(node, 1).node, MemberState::Alive);
+        }
+        observer.handle_leases(at(10), [(owner("a", 1), 7), (owner("b", 1), 7)]);
+        observer
+    }
+
+    #[test]
+    fn the_third_member_scans_every_three_terms_and_repeats_a_scan_that_failed() {
+        let mut observer = third();
+        let due = observer.poll_timeout().unwrap();
+        assert!((at(43_750)..=at(45_000)).contains(&due), "{due:?}");
+        observer.handle_timeout(due);
+        assert_eq!(effects(&mut observer), [ObserverEffect::Scan]);
+        assert!(observer.poll_timeout().unwrap() <= due + ms(5_000));
+    }
+
+    #[test]
+    fn the_third_member_replaces_a_suspected_watcher_at_once() {
+        let mut observer = third();
+        observer.handle_member(at(2_000), &owner("z", 1).node, MemberState::Suspect);
+        assert_eq!(effects(&mut observer), []);
+        observer.handle_member(at(2_000), &owner("a", 1).node, MemberState::Suspect);
+        assert_eq!(effects(&mut observer), [ObserverEffect::Scan]);
+        observer.handle_leases(at(2_010), []);
+        assert!(observer.poll_timeout().unwrap() <= at(7_000));
+    }
+
+    #[test]
+    fn the_third_member_follows_the_lease_of_a_dead_node_until_it_expires() {
+        let mut observer = third();
+        observer.handle_member(at(2_000), &owner("z", 1).node, MemberState::Dead);
+        assert_eq!(effects(&mut observer), [ObserverEffect::Scan]);
+        observer.handle_leases(at(2_010), [(owner("a", 1), 7), (owner("z", 1), 7)]);
+        assert_eq!(observer.poll_timeout(), Some(at(17_775)));
     }
 
     #[test]
@@ -299,53 +342,92 @@ mod orphans {
         std::iter::from_fn(|| orphans.poll_effect()).collect()
     }
 
+    /// An audit in which the node holds none of the listed jobs. Even numbers are on their last attempt.
+    fn audit(sent_ms: u64, unstarted: &[u16], running: &[u16]) -> Audit {
+        let mut holdings = Holdings::default();
+        unstarted.iter().for_each(|&n| holdings.add(claim(n), false, false));
+        running.iter().for_each(|&n| holdings.add(claim(n), true, n % 2 == 0));
+        Audit::new(Generation(1), at(sent_ms), holdings)
+    }
+
+    /// Returns the repairs for an audit that completes without delay.
+    fn repairs(orphans: &mut Orphans, audit: Audit) -> Vec<OrphansEffect> {
+        orphans.handle_audit(audit.sent_at, audit);
+        effects(orphans)
+    }
+
     #[test]
-    fn lists_once_a_term() {
+    fn lists_once_a_term_unless_the_node_is_idle() {
         let mut orphans = Orphans::new(config(), at(0));
-        assert_eq!(orphans.poll_timeout(), Some(at(15_000)));
-        orphans.handle_timeout(at(14_999));
+        let mut listed = Vec::new();
+        for term in 1..=14 {
+            assert_eq!(orphans.poll_timeout(), Some(at(term * 15_000)));
+            if term == 7 {
+                orphans.handle_activity();
+            }
+            orphans.handle_timeout(at(term * 15_000));
+            if effects(&mut orphans) == [OrphansEffect::List { sent_at: at(term * 15_000) }] {
+                listed.push(term);
+                // One listing fails.
+                if term != 11 {
+                    repairs(&mut orphans, audit(term * 15_000, &[], &[]));
+                }
+            }
+        }
+        assert_eq!(listed, [1, 5, 7, 11, 12]);
+    }
+
+    #[test]
+    fn readopts_claims_that_two_successive_audits_did_not_find() {
+        let mut orphans = Orphans::new(config(), at(0));
+        assert_eq!(repairs(&mut orphans, audit(1_000, &[2, 3], &[])), [], "a reply may be late");
+        assert_eq!(orphans.poll_timeout(), Some(at(8_500)));
+        let mut listed = |ms, unstarted| repairs(&mut orphans, audit(ms, unstarted, &[]));
+        let readopt = |n| [OrphansEffect::Readopt(vec![claim(n)])];
+        assert_eq!(listed(8_499, &[2, 3]), []);
+        assert_eq!(listed(8_500, &[3, 4]), readopt(3));
+        assert_eq!(listed(45_000, &[2, 4]), readopt(4), "2 was absent in between");
+        assert_eq!(listed(60_000, &[4]), readopt(4), "the readoption may have failed");
+        let mut moved = audit(75_000, &[4], &[]);
+        moved.forgotten[0].token = FencingToken(2);
+        assert_eq!(repairs(&mut orphans, moved), [], "another token is another claim");
+    }
+
+    #[test]
+    fn interrupts_stranded_attempts_unless_an_older_start_is_unanswered() {
+        let mut orphans = Orphans::new(config(), at(0));
+        let starting =
+            |ms, since| Audit { starting_since: Some(at(since)), ..audit(ms, &[], &[1, 2]) };
+        assert_eq!(repairs(&mut orphans, audit(1_000, &[1, 2], &[])), []);
+        assert_eq!(repairs(&mut orphans, starting(10_000, 9_000)), [], "they were unstarted");
+        assert_eq!(repairs(&mut orphans, starting(20_000, 9_000)), []);
+        let retried = Disposition::RetryAfter { delay: ms(0), error: STRANDED.into() };
+        let dead = Disposition::Interrupted(format!("{STRANDED}, and it has no attempt left"));
+        let ended = OrphansEffect::Interrupt(vec![(claim(1), retried), (claim(2), dead)]);
+        assert_eq!(repairs(&mut orphans, starting(30_000, 29_000)), [ended]);
+    }
+
+    #[test]
+    fn disowns_a_handler_only_by_a_listing_that_was_requested_after_it_began() {
+        let mut orphans = Orphans::new(config(), at(0));
+        let unlisted = |ms| Audit { disowned: vec![claim(1)], ..audit(ms, &[], &[]) };
+        orphans.handle_audit(at(20_000), unlisted(1_000));
+        orphans.handle_audit(at(40_000), unlisted(16_000));
         assert_eq!(effects(&mut orphans), []);
-        orphans.handle_timeout(at(15_000));
-        assert_eq!(effects(&mut orphans), [OrphansEffect::List]);
-        assert_eq!(orphans.poll_timeout(), Some(at(30_000)));
-    }
-
-    #[test]
-    fn readopts_what_nobody_knew_twice_on_end() {
-        let mut orphans = Orphans::new(config(), at(0));
-        let known = |claim: &Claim| *claim == self::claim(1);
-        orphans.handle_listed(at(15_000), [1, 2, 3].map(claim), known);
-        assert_eq!(effects(&mut orphans), [], "an answer may be in flight");
-        orphans.handle_listed(at(30_000), [1, 3, 4].map(claim), known);
-        let readopt =
-            |n: &[u16]| [OrphansEffect::Readopt { claims: n.iter().map(|&n| claim(n)).collect() }];
-        assert_eq!(effects(&mut orphans), readopt(&[3]));
-        orphans.handle_listed(at(45_000), [2, 4].map(claim), known);
-        assert_eq!(effects(&mut orphans), readopt(&[4]), "2 was away in between");
-        orphans.handle_listed(at(60_000), [4].map(claim), known);
-        assert_eq!(effects(&mut orphans), readopt(&[4]), "the readoption may have failed");
-        let moved = Claim { token: FencingToken(2), ..claim(4) };
-        orphans.handle_listed(at(75_000), [moved], known);
-        assert_eq!(effects(&mut orphans), [], "another token is another claim");
-    }
-
-    #[test]
-    fn two_listings_in_a_row_do_not_count_twice() {
-        let mut orphans = Orphans::new(config(), at(0));
-        orphans.handle_listed(at(30_000), [claim(1)], |_| false);
-        orphans.handle_listed(at(37_499), [claim(1)], |_| false);
-        assert_eq!(effects(&mut orphans), [], "the first answer was late");
-        orphans.handle_listed(at(37_500), [claim(1)], |_| false);
-        assert_eq!(effects(&mut orphans).len(), 1);
+        assert_eq!(
+            repairs(&mut orphans, unlisted(41_000)),
+            [OrphansEffect::Disown(vec![claim(1)])]
+        );
     }
 
     #[test]
     fn what_is_remembered_is_bounded() {
         let mut orphans = Orphans::new(config(), at(0));
-        let listing = || (0..u16::MAX).rev().map(claim);
-        orphans.handle_listed(at(0), listing(), |_| false);
-        orphans.handle_listed(at(15_000), listing(), |_| false);
-        let [OrphansEffect::Readopt { claims }] = &effects(&mut orphans)[..] else {
+        let listing: Vec<u16> = (0..u16::MAX).rev().collect();
+        repairs(&mut orphans, audit(0, &listing, &[]));
+        let [OrphansEffect::Readopt(claims)] =
+            &repairs(&mut orphans, audit(15_000, &listing, &[]))[..]
+        else {
             panic!("one readoption");
         };
         assert_eq!((claims.len(), claims[0]), (ORPHANS_MAX, claim(0)));

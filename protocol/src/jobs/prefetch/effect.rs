@@ -8,25 +8,11 @@ use crate::job::{Claim, ClaimedJob};
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::pace::Pace;
 use crate::membership::MembershipEvent;
-use crate::store::{StoreError, Upcoming};
+use crate::store::Upcoming;
 
-/// The reason why a claim failed.
+/// The store did not respond to a claim, or reported an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClaimFailed {
-    /// The store did not respond, or reported an error.
-    Unavailable,
-    /// The store has ended the lease of the generation that claimed.
-    LeaseLost,
-}
-
-impl From<StoreError> for ClaimFailed {
-    fn from(error: StoreError) -> Self {
-        match error {
-            StoreError::LeaseLost { .. } => Self::LeaseLost,
-            _ => Self::Unavailable,
-        }
-    }
-}
+pub struct ClaimFailed;
 
 /// What a prefetcher is told.
 #[derive(Clone, Debug)]
@@ -117,6 +103,4 @@ pub enum Effect {
         /// The priority and delay of the jobs.
         nudge: Nudge,
     },
-    /// Renew the lease immediately. The store has ended it, and the renewal will confirm that.
-    RenewLease,
 }

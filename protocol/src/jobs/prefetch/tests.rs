@@ -256,7 +256,7 @@ fn failed_claims_back_off_by_doubling_and_a_nudge_does_not_hurry_them() {
     let mut pauses = Vec::new();
     for _ in 0..8 {
         prefetcher.idle(now, 4, 0);
-        claimed(&mut prefetcher, now, Err(ClaimFailed::Unavailable));
+        claimed(&mut prefetcher, now, Err(ClaimFailed));
         assert_eq!(effects(&mut prefetcher), [claim(4), Effect::FindWork { permits: 4 }]);
         prefetcher.nudged(now, Nudge::now(0));
         prefetcher.idle(now, 1, 0);
@@ -271,7 +271,7 @@ fn failed_claims_back_off_by_doubling_and_a_nudge_does_not_hurry_them() {
     prefetcher.idle(now, 4, 0);
     claimed(&mut prefetcher, now, Ok(4));
     prefetcher.idle(now, 4, 0);
-    claimed(&mut prefetcher, now, Err(ClaimFailed::Unavailable));
+    claimed(&mut prefetcher, now, Err(ClaimFailed));
     assert_eq!(prefetcher.poll_timeout(), Some(now + ms(250)), "a success ends the row");
 }
 
@@ -367,7 +367,7 @@ fn starts_go_with_one_claim_and_come_back_with_its_answer() {
     claimed(&mut prefetcher, at(1), Ok(16));
     assert_eq!(all(&mut prefetcher), [Effect::Push { jobs: jobs(16), starts: 4 }, claim(6, 0)]);
     prefetcher.idle(at(1), 1, 1);
-    claimed(&mut prefetcher, at(1), Err(ClaimFailed::Unavailable));
+    claimed(&mut prefetcher, at(1), Err(ClaimFailed));
     let unused = Effect::Push { jobs: vec![], starts: 1 };
     assert_eq!(all(&mut prefetcher), [unused.clone(), Effect::FindWork { permits: 7 }]);
     prefetcher.idle(at(2), 1, 1);
@@ -385,7 +385,7 @@ fn starts_go_with_one_claim_and_come_back_with_its_answer() {
 fn an_answer_without_a_claim_is_ignored_and_one_too_large_is_cut() {
     let mut prefetcher = prefetcher();
     claimed(&mut prefetcher, at(0), Ok(5));
-    claimed(&mut prefetcher, at(0), Err(ClaimFailed::Unavailable));
+    claimed(&mut prefetcher, at(0), Err(ClaimFailed));
     prefetcher.idle(at(0), 4, 0);
     claimed(&mut prefetcher, at(0), Ok(9));
     assert_eq!(effects(&mut prefetcher), [claim(4)]);
@@ -430,7 +430,7 @@ fn the_present_members_share_a_claim() {
     let mut claims = |input: Option<MembershipEvent>| {
         prefetcher.handle(at(0), input.map_or(Input::NextDue(due_in(None)), Input::Membership));
         prefetcher.idle(at(0), 16, 0);
-        claimed(&mut prefetcher, at(0), Err(ClaimFailed::Unavailable));
+        claimed(&mut prefetcher, at(0), Err(ClaimFailed));
         prefetcher.blocked_until = at(0);
         effects(&mut prefetcher).remove(0)
     };
@@ -514,11 +514,11 @@ fn a_nudge_causes_a_look_only_if_its_claim_finds_nothing() {
 }
 
 #[test]
-fn a_lost_lease_is_renewed_and_the_next_generation_claims_without_backoff() {
+fn the_next_generation_claims_without_backoff() {
     let mut prefetcher = prefetcher();
     prefetcher.idle(at(0), 4, 0);
-    claimed(&mut prefetcher, at(1), Err(ClaimFailed::LeaseLost));
-    let failed = [claim(4), Effect::RenewLease, Effect::FindWork { permits: 4 }];
+    claimed(&mut prefetcher, at(1), Err(ClaimFailed));
+    let failed = [claim(4), Effect::FindWork { permits: 4 }];
     assert_eq!(effects(&mut prefetcher), failed);
     prefetcher.handle(at(2), Input::Generation(Generation(1)));
     assert_eq!(prefetcher.poll_timeout(), Some(at(251)));
@@ -585,7 +585,7 @@ proptest! {
                     }
                     wanted = prefetcher.permits > got.unwrap_or(0);
                     failing_until = if got.is_none() { now + CLAIM_BACKOFF_MAX } else { now };
-                    claimed(&mut prefetcher, now, got.ok_or(ClaimFailed::Unavailable));
+                    claimed(&mut prefetcher, now, got.ok_or(ClaimFailed));
                 }
                 Op::NextDue(after) => prefetcher.handle(now, Input::NextDue(due_in(after.map(ms)))),
                 Op::Wait(wait) => {
@@ -607,7 +607,7 @@ proptest! {
                     }
                     Effect::Acquire { .. } => prop_assert!(in_flight.is_none()),
                     Effect::Drained | Effect::Look | Effect::Push { .. } => {}
-                    Effect::Release { .. } | Effect::ReleaseClaims { .. } | Effect::RenewLease => {
+                    Effect::Release { .. } | Effect::ReleaseClaims { .. } => {
                         prop_assert!(false, "the generation has not changed");
                     }
                     Effect::Nudge { .. } => {

@@ -115,15 +115,22 @@ impl Transfers {
         }
     }
 
-    /// The unstarted claims that this node holds, read after the transfer was sent: those of the
-    /// offer, with the next token, came by it.
+    /// Concludes a transfer from the unstarted claims that this node holds, read after it was sent.
+    ///
+    /// A token can grow by more than one, for example after a failover. The victim has then lost the
+    /// job too, but the job may have run since the offer, so the offered copy is not used. The audit
+    /// of this node's claims reads the job from the store.
     pub(super) fn read(&mut self, key: &Key, held: &BTreeSet<Claim>) -> Option<Concluded> {
-        let transfer = self.in_flight.get(key).filter(|transfer| transfer.tries > 0)?;
-        let moved = transfer
-            .claims_after()
-            .filter(|claim| held.contains(claim))
-            .map(|claim| Transferred { claim, job: None })
-            .collect();
+        let transfer = self.in_flight.get_mut(key).filter(|transfer| transfer.tries > 0)?;
+        let mut moved = Vec::new();
+        for &claim in held {
+            let Some(offered) = transfer.jobs.get_mut(&claim.job) else { continue };
+            let before = offered.claim();
+            if claim.token > before.token.next() {
+                *offered = OfferedJob::Named(before);
+            }
+            moved.extend((claim.token > before.token).then_some(Transferred { claim, job: None }));
+        }
         self.conclude(key, moved)
     }
 

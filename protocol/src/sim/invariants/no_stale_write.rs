@@ -119,7 +119,7 @@ fn is_allowed(applied: &Applied, job: &JobId, before: &Standing, after: &Standin
                 && live(&request.owner)
                 && (becomes(JobState::Running, Some(node), 0) || becomes(JobState::Queued, None, 1))
         }
-        Call::Finish(_, request) => {
+        Call::Finish(_, request) | Call::Interrupt(request) => {
             let claim = Claim { job: *job, token: before.token };
             let ends = [JobState::Succeeded, JobState::Failed, JobState::Dead, JobState::Cancelled];
             request.ended.iter().any(|ended| ended.claim == claim)

@@ -5,7 +5,7 @@ use super::{ToDeque, ToPrefetcher, ToStealer};
 use crate::id::JobId;
 use crate::job::JobSpec;
 use crate::jobs::deque::{Effect, Input, InsertAnswer, InsertBatch, Source};
-use crate::jobs::{executor, lease, prefetch};
+use crate::jobs::{executor, prefetch};
 use crate::load::LoadReport;
 use crate::machine::Machine;
 use crate::membership::Change;
@@ -43,11 +43,9 @@ impl Jobs {
                 );
             }
             ToDeque::Surrender(request) => self.surrender(now, &request),
-            ToDeque::UnknownClaims(generation, listed) => {
-                let known = |job| self.dispatcher.knows(job);
-                let unknown = listed.iter().filter(|claim| !known(&claim.job)).copied().collect();
-                let input = lease::Input::Claims { generation, listed, unknown };
-                self.post(Part::Deque, Message::Leases(input));
+            ToDeque::Audit(mut audit) => {
+                self.dispatcher.audit(&mut audit);
+                self.post(Part::Deque, Message::AuditExecutor(audit));
             }
             ToDeque::Membership(event) => {
                 self.set_ring(now, &event);
@@ -167,6 +165,7 @@ impl Jobs {
         batch: InsertBatch<JobId>,
         answer: StoreResult<Vec<Inserted>>,
     ) {
+        self.report_failure(Part::Deque, &answer);
         match batch.answered(answer) {
             InsertAnswer::Retry(batches) => self.insert(batches),
             InsertAnswer::Done { plans, outcomes, replies } => {

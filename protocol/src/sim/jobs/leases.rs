@@ -6,7 +6,7 @@ use crate::jobs::deque::Source;
 use crate::jobs::lease::Effect;
 use crate::jobs::{deque, executor, steal};
 use crate::machine::Machine;
-use crate::store::{ClaimsOf, Leases, Readopt, Reap, Register, Renew};
+use crate::store::{ClaimsOf, Ended, Finish, Leases, Readopt, Reap, Register, Renew};
 use crate::time::Instant;
 
 impl Jobs {
@@ -59,9 +59,17 @@ impl Jobs {
                 Effect::Reap { owner, renewals } => {
                     self.ask(Call::Reap(Reap { owner, renewals, ended: true }));
                 }
-                Effect::ListClaims { generation } => {
+                Effect::ListClaims { generation, sent_at } => {
                     let owner = me(generation);
-                    self.ask(Call::ListClaims(ClaimsOf { owner }));
+                    self.ask(Call::ListClaims(sent_at, ClaimsOf { owner }));
+                }
+                Effect::Interrupt(ended) => {
+                    let end = |(claim, disposition)| Ended { claim, disposition };
+                    let ended = ended.into_iter().map(end).collect();
+                    self.ask(Call::Interrupt(Finish { ended }));
+                }
+                Effect::Disown(claims) => {
+                    self.post(Part::Leases, Message::Executor(executor::Input::Disowned(claims)));
                 }
                 Effect::Readopt { generation, claims } => {
                     let owner = me(generation);
@@ -76,7 +84,10 @@ impl Jobs {
                     self.post(Part::Leases, Message::Executor(cancelled));
                 }
                 // Events for those who follow the node's jobs.
-                Effect::Lost { .. } | Effect::Requeued { .. } | Effect::Reaped { .. } => {}
+                Effect::Interrupted(_)
+                | Effect::Lost { .. }
+                | Effect::Requeued { .. }
+                | Effect::Reaped { .. } => {}
             }
         }
     }

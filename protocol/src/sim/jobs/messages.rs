@@ -4,7 +4,8 @@
 //! from one part to another are delayed but stay in order.
 
 use crate::id::{Generation, JobId, Owner};
-use crate::job::{Claim, ClaimedJob, JobSpec};
+use crate::job::{ClaimedJob, JobSpec};
+use crate::jobs::audit::Audit;
 use crate::jobs::deque::InsertBatch;
 use crate::jobs::executor::{self, Serial};
 use crate::jobs::nudge::Nudge;
@@ -12,8 +13,8 @@ use crate::jobs::{deque, lease, outcomes, prefetch, steal};
 use crate::load::Load;
 use crate::membership::MembershipEvent;
 use crate::store::{
-    Cancel, ClaimDue, ClaimsOf, Finish, HandlersOf, Insert, Inserted, Leases, Lookup, NextDue,
-    Readopt, Reap, Register, Release, Renew, Retake, Retire, Start, StoreResult, Transfer,
+    Cancel, ClaimDue, ClaimsOf, Finish, HandlersOf, Holdings, Insert, Inserted, Leases, Lookup,
+    NextDue, Readopt, Reap, Register, Release, Renew, Retake, Retire, Start, StoreResult, Transfer,
     Transferred, Unserved, Unstart, Upcoming,
 };
 use crate::time::Instant;
@@ -51,6 +52,8 @@ pub enum Message {
     Executor(executor::Input),
     /// Several inputs that reach the executor in one message.
     ExecutorBatch(Vec<executor::Input>),
+    /// An audit on its way from the deque to the executor.
+    AuditExecutor(Audit),
     /// To the keeper of leases.
     Leases(lease::Input),
     /// To the collector of outcomes.
@@ -64,7 +67,7 @@ impl Message {
             Self::Deque(_) => Part::Deque,
             Self::Prefetcher(_) => Part::Prefetcher,
             Self::Stealer(_) => Part::Stealer,
-            Self::Executor(_) | Self::ExecutorBatch(_) => Part::Executor,
+            Self::Executor(_) | Self::ExecutorBatch(_) | Self::AuditExecutor(_) => Part::Executor,
             Self::Leases(_) => Part::Leases,
             Self::Outcomes(_) => Part::Outcomes,
         }
@@ -87,8 +90,8 @@ pub enum ToDeque {
     AcquirePermits(Part, Option<i16>),
     /// A thief asks.
     Surrender(Surrender),
-    /// Which of these claims, that the store lists for this generation, are unknown?
-    UnknownClaims(Generation, Vec<Claim>),
+    /// An audit of the claims that the store has listed.
+    Audit(Audit),
     /// A member changed.
     Membership(MembershipEvent),
 }
@@ -132,8 +135,8 @@ pub enum ToStealer {
     FindWork(usize),
     /// What became of a transfer.
     Transferred(Owner, u64, StoreResult<Vec<Transferred>>),
-    /// The unstarted claims that the store lists for this node.
-    ReadBack(Owner, u64, StoreResult<Vec<Claim>>),
+    /// The claims that the store lists for this node.
+    ReadBack(Owner, u64, StoreResult<Holdings>),
 }
 
 /// A request to the store, with what the part that asks needs to know of it when it is answered.
@@ -172,7 +175,9 @@ pub enum Call {
     /// By the keeper of leases.
     Reap(Reap),
     /// By the keeper of leases.
-    ListClaims(ClaimsOf),
+    ListClaims(Instant, ClaimsOf),
+    /// By the keeper of leases.
+    Interrupt(Finish),
     /// By the keeper of leases.
     Readopt(Readopt),
     /// By the drain.
@@ -198,7 +203,8 @@ impl Call {
             | Self::Register(_)
             | Self::Leases(_)
             | Self::Reap(_)
-            | Self::ListClaims(_)
+            | Self::ListClaims(..)
+            | Self::Interrupt(_)
             | Self::Readopt(_) => Part::Leases,
             Self::Retire(_) => Part::Outside,
             Self::Lookup(_) => Part::Outcomes,

@@ -37,9 +37,9 @@ use crate::jobs::{prefetch, steal};
 use crate::load::Load;
 use crate::machine::Machine;
 use crate::member::Member;
+use crate::membership::MembershipEvent;
 use crate::membership::hash_ring::HashRing;
-use crate::membership::{self, MembershipEvent};
-use crate::store::Registered;
+use crate::store::{Registered, StoreResult};
 use crate::time::Instant;
 use crate::wire::datagram::{Body, Sender};
 use crate::wire::stream::Offer;
@@ -247,6 +247,10 @@ impl Jobs {
             Message::ExecutorBatch(inputs) => {
                 inputs.into_iter().for_each(|input| self.executor.handle(now, input));
             }
+            Message::AuditExecutor(mut audit) => {
+                self.executor.audit(&mut audit);
+                self.post(Part::Executor, Message::Leases(lease::Input::Audited(audit)));
+            }
             Message::Leases(input) => self.leases.handle(now, input),
             Message::Outcomes(input) => self.outcomes.handle(now, input),
         }
@@ -311,23 +315,21 @@ impl Jobs {
 
     /// The member table has changed: its snapshot at once, then the message to each who follows it.
     pub(super) fn publish(&mut self, now: Instant, event: &MembershipEvent) {
-        let MembershipEvent { change, member, .. } = event;
+        let member = &event.member;
         if member.is_present() {
             self.table.insert(member.id.clone(), member.clone());
         } else {
             self.table.remove(&member.id);
         }
-        let died = (*change == membership::Change::Died)
-            .then(|| lease::Input::MemberDied(member.id.clone()));
-        let to_leases = died.map(Message::Leases);
         let to_prefetcher = prefetch::Input::Membership(event.clone());
         let to_stealer = steal::Input::Membership(event.clone());
         let messages = [
             Message::Deque(ToDeque::Membership(event.clone())),
             Message::Prefetcher(ToPrefetcher::Input(to_prefetcher)),
             Message::Stealer(ToStealer::Input(to_stealer)),
+            Message::Leases(lease::Input::Member(member.id.clone(), member.state)),
         ];
-        for message in messages.into_iter().chain(to_leases) {
+        for message in messages {
             self.outputs.push_back(Output::Post(Part::Outside, message));
         }
         self.refresh(now);
@@ -342,6 +344,16 @@ impl Jobs {
         self.carry_leases();
         self.carry_outcomes(now);
         self.tell_load();
+        if self.load.queued > 0 || self.load.running > 0 {
+            self.leases.handle(now, lease::Input::Activity);
+        }
+    }
+
+    /// Notifies the keeper of leases if an insert, a claim or a transfer has failed.
+    fn report_failure<T>(&mut self, from: Part, answer: &StoreResult<T>) {
+        if answer.is_err() {
+            self.post(from, Message::Leases(lease::Input::RequestFailed));
+        }
     }
 
     /// What actors read from snapshots before they handle a message.

@@ -3,7 +3,6 @@
 use super::{Call, Jobs, Message, Output, Part, ToDeque, ToPrefetcher, ToStealer};
 use crate::id::Owner;
 use crate::jobs::deque::{Input as ToDispatcher, Source};
-use crate::jobs::lease;
 use crate::jobs::prefetch::{ClaimFailed, Effect, Input};
 use crate::machine::Machine;
 use crate::store::{ClaimDue, NextDue, Release};
@@ -15,7 +14,8 @@ impl Jobs {
         let input = match message {
             ToPrefetcher::Input(input) => input,
             ToPrefetcher::Claimed(generation, answer) => {
-                Input::Claimed { generation, answer: answer.map_err(ClaimFailed::from) }
+                self.report_failure(Part::Prefetcher, &answer);
+                Input::Claimed { generation, answer: answer.map_err(|_| ClaimFailed) }
             }
             ToPrefetcher::NextDue(Err(_)) => return,
             ToPrefetcher::NextDue(Ok(upcoming)) => Input::NextDue(upcoming),
@@ -54,9 +54,6 @@ impl Jobs {
                 }
                 Effect::Nudge { node, nudge } => {
                     self.outputs.push_back(Output::Hint(node, nudge.to_peer()));
-                }
-                Effect::RenewLease => {
-                    self.post(Part::Prefetcher, Message::Leases(lease::Input::JobCancelled));
                 }
                 Effect::Look => {
                     let node = self.me.clone();

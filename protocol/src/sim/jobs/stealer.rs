@@ -20,11 +20,13 @@ impl Jobs {
                 self.thief.handle(now, Input::Idle { permits, own: self.load });
             }
             ToStealer::Transferred(victim, offer, answer) => {
+                self.report_failure(Part::Stealer, &answer);
                 let moved = answer.map_err(|error| transfer_error(&error));
                 self.thief.handle(now, Input::Transferred { victim, offer, moved });
             }
             ToStealer::ReadBack(victim, offer, answer) => {
-                let held = answer.map_err(|error| transfer_error(&error));
+                let held =
+                    answer.map(|held| held.unstarted).map_err(|error| transfer_error(&error));
                 self.thief.handle(now, Input::ReadBack { victim, offer, held });
             }
         }

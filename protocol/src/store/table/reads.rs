@@ -11,19 +11,21 @@ use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::queues::of_handler;
 use crate::store::requests::{
-    ClaimsOf, CountJobs, Counts, HandlersOf, JobRow, Lookup, NextDue, Unserved, UnservedHandler,
-    Upcoming,
+    ClaimsOf, CountJobs, Counts, HandlersOf, Holdings, JobRow, Lookup, NextDue, Unserved,
+    UnservedHandler, Upcoming,
 };
 
 impl Apply<ClaimsOf> for JobTable {
-    fn apply(&mut self, _: StoreTime, m: &ClaimsOf) -> StoreResult<Vec<Claim>> {
+    fn apply(&mut self, _: StoreTime, m: &ClaimsOf) -> StoreResult<Holdings> {
         let held = self.nodes.get(&m.owner.node).filter(|lease| lease.owner == m.owner);
         let held = held.and_then(|_| self.held.get(&m.owner.node)).into_iter().flatten();
-        let rows = held.filter_map(|seq| self.rows.get(seq));
-        Ok(rows
-            .filter(|row| row.state == JobState::Claimed)
-            .map(|row| Claim { job: row.spec.id, token: row.token })
-            .collect())
+        let mut holdings = Holdings::default();
+        for row in held.filter_map(|seq| self.rows.get(seq)) {
+            let is_last = row.spec.terms.at_most_once || row.attempts >= row.spec.max_attempts;
+            let claim = Claim { job: row.spec.id, token: row.token };
+            holdings.add(claim, row.state == JobState::Running, is_last);
+        }
+        Ok(holdings)
     }
 }
 

@@ -59,7 +59,8 @@ impl Steady {
         let jobs = runs.iter().filter(|(at, _)| (from..to).contains(at)).count();
         let mut requests = world.take_requests();
         requests.retain(|(at, _, call)| {
-            let is_upkeep = matches!(call, Call::Renew(..) | Call::Leases(_) | Call::ListClaims(_));
+            let is_upkeep =
+                matches!(call, Call::Renew(..) | Call::Leases(_) | Call::ListClaims(..));
             (from..to).contains(at) && !is_upkeep && !matches!(call, Call::Lookup(_))
         });
         Self { jobs, utilisation, requests }

@@ -432,16 +432,17 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>) {
     }
 }
 
-/// Each claimed job is in the list of one live owner, and of no other.
+/// Each claimed or running job is in the list of one live owner, and of no other.
 async fn one_owner_a_claim(t: &Subject, rows: &[JobRow], leases: &[LeaseRow]) {
     let mut listed = Vec::new();
     for lease in leases {
         let claims = ask(&t.store, ClaimsOf { owner: lease.owner.clone() }).await.unwrap();
-        listed.extend(claims.into_iter().map(|claim| claim.job));
+        listed.extend(claims.unstarted.iter().map(|claim| (claim.job, JobState::Claimed)));
+        listed.extend(claims.running.iter().map(|it| (it.claim.job, JobState::Running)));
     }
-    listed.sort_unstable();
-    let claimed = rows.iter().filter(|row| row.state == JobState::Claimed).map(|row| row.id);
-    assert_eq!(listed, claimed.collect::<Vec<_>>());
+    listed.sort_unstable_by_key(|(job, _)| *job);
+    let held = rows.iter().filter(|row| matches!(row.state, JobState::Claimed | JobState::Running));
+    assert_eq!(listed, held.map(|row| (row.id, row.state)).collect::<Vec<_>>());
 }
 
 /// Checks that the stores which `open` returns answer random conversations as the memory store does.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::*;
 use crate::id::FencingToken;
 use crate::jobs::deque::fixtures::{at_ms, id, job, node, owner as first_owner};
+use crate::store::Holdings;
 
 /// Valid for 14,235 ms, renewed every 5,000 ms.
 fn config() -> LeaseConfig {
@@ -57,6 +58,11 @@ fn register(at_least: u64, over: u64) -> Effect {
 /// What is to be dropped before another generation is registered.
 fn dropped() -> [Effect; 4] {
     [Effect::EndLease, Effect::ClearDeque, Effect::ForgetSteals, Effect::CancelHandlers]
+}
+
+fn forgotten(generation: Generation, sent_ms: u64, claim: Claim) -> Input {
+    let holdings = Holdings { unstarted: vec![claim], running: vec![] };
+    Input::Audited(Audit::new(generation, at_ms(sent_ms), holdings))
 }
 
 fn busy() -> StoreError {
@@ -130,15 +136,13 @@ fn answers_of_an_older_generation_change_nothing() {
     let generation = Generation(3);
     holder.handle(at_ms(6_600), Input::Readopted { generation, answer: Ok(jobs.clone()) });
     for ms in [21_000, 40_000] {
-        let (listed, unknown) = (vec![claim], vec![claim]);
-        holder.handle(at_ms(ms), Input::Claims { generation, listed, unknown });
+        holder.handle(at_ms(ms), forgotten(generation, ms, claim));
     }
     assert_eq!(own(&mut holder), []);
 
     let generation = Generation(4);
     for ms in [41_000, 60_000] {
-        let (listed, unknown) = (vec![claim], vec![claim]);
-        holder.handle(at_ms(ms), Input::Claims { generation, listed, unknown });
+        holder.handle(at_ms(ms), forgotten(generation, ms, claim));
     }
     assert_eq!(own(&mut holder), [Effect::Readopt { generation, claims: vec![claim] }]);
     holder.handle(at_ms(60_100), Input::Readopted { generation, answer: Ok(vec![]) });
@@ -149,15 +153,15 @@ fn answers_of_an_older_generation_change_nothing() {
 }
 
 #[test]
-fn a_registration_that_failed_is_tried_again_after_a_period() {
+fn a_registration_that_failed_is_tried_again_after_a_second() {
     let mut holder = registering();
     holder.handle(at_ms(6_500), Input::Registered(Err(busy())));
-    holder.handle_timeout(at_ms(11_499));
+    holder.handle_timeout(at_ms(7_499));
     assert_eq!(own(&mut holder), []);
-    holder.handle_timeout(at_ms(11_500));
+    holder.handle_timeout(at_ms(7_500));
     assert_eq!(own(&mut holder), [register(4, 3)]);
-    holder.handle(at_ms(11_600), Input::Registered(Ok(registered(4))));
-    let answered = [deadline(4, 25_735), Effect::GenerationChanged(Generation(4))];
+    holder.handle(at_ms(7_600), Input::Registered(Ok(registered(4))));
+    let answered = [deadline(4, 21_735), Effect::GenerationChanged(Generation(4))];
     assert_eq!(own(&mut holder), answered, "counted from the second request");
 }
 
@@ -230,7 +234,7 @@ fn a_lease_that_stands_still_is_reaped_unless_the_store_says_that_it_has_ended()
 #[test]
 fn others_are_watched_while_the_own_lease_is_registered() {
     let mut holder = registering();
-    holder.handle(at_ms(7_000), Input::MemberDied(node("other")));
+    holder.handle(at_ms(7_000), Input::Member(node("other"), MemberState::Dead));
     assert_eq!(effects(&mut holder), [Effect::ListLeases]);
     let next = holder.poll_timeout().unwrap();
     assert!(next <= at_ms(7_000) + Duration::from_secs(5), "{next:?}");
@@ -249,4 +253,22 @@ fn a_renewal_tells_of_cancelled_jobs_and_comes_soon_where_there_are_some() {
     holder.handle(at_ms(2_500), Input::JobCancelled);
     holder.handle_timeout(at_ms(2_500));
     assert_eq!(own(&mut holder), [renew(3, 2_500)], "at once");
+}
+
+#[test]
+fn a_failed_request_brings_the_renewal_forward() {
+    let mut holder = holder();
+    holder.handle(at_ms(2_000), Input::RequestFailed);
+    holder.handle_timeout(at_ms(2_000));
+    assert_eq!(own(&mut holder), [renew(3, 2_000)]);
+}
+
+#[test]
+fn nothing_is_repaired_without_a_lease() {
+    let mut holder = registering();
+    let claim = Claim { job: id(1), token: FencingToken(1) };
+    for ms in [21_000, 40_000] {
+        holder.handle(at_ms(ms), forgotten(Generation(3), ms, claim));
+    }
+    assert_eq!(own(&mut holder), []);
 }

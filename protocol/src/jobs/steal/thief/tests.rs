@@ -304,7 +304,7 @@ fn backoff_doubles_up_to_its_bound_and_an_answer_ends_it() {
 }
 
 #[test]
-fn a_lost_transfer_answer_is_read_back_and_only_the_next_token_counts() {
+fn a_lost_transfer_answer_is_read_back_and_a_job_whose_token_has_jumped_is_left_to_the_audit() {
     let mut it = offered();
     transferred(&mut it, 50, owner("b"), 7, Err(TransferError::Unknown));
     let read = |it: &mut Thief| {
@@ -321,7 +321,7 @@ fn a_lost_transfer_answer_is_read_back_and_only_the_next_token_counts() {
     read_back(&mut it, 2_060, owner("b"), 7, Ok(held));
     let got = pushed(vec![claimed(spec(2), 2)]);
     let rest = Effect::Release { permits: 1 };
-    assert_eq!(effects(&mut it), [got, settle(&[2]), rest, Effect::Acquire]);
+    assert_eq!(effects(&mut it), [got, settle(&[1, 2]), rest, Effect::Acquire]);
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub(super) async fn what_no_handler_has_begun_ends_when_it_is_cancelled(t: Subje
     assert_eq!(ask(&t.store, transfer(&a, &b, vec![claim(3, 1)])).await, Ok(vec![]));
     let owner = a.clone();
     assert_eq!(ask(&t.store, Release { owner, claims: vec![claim(3, 1)] }).await, Ok(0));
-    assert_eq!(ask(&t.store, ClaimsOf { owner: a.clone() }).await, Ok(vec![]));
+    assert_eq!(ask(&t.store, ClaimsOf { owner: a.clone() }).await.unwrap().unstarted, []);
     assert_eq!(claim_due(&t.store, &a, 9).await, []);
 }
 

@@ -192,7 +192,7 @@ pub(super) async fn registering_reaps_the_older_generation(t: Subject) {
         Ok(0),
         "an older generation of the same name holds nothing, whatever token it names"
     );
-    assert_eq!(ask(&t.store, ClaimsOf { owner: a1 }).await, Ok(vec![]));
+    assert_eq!(ask(&t.store, ClaimsOf { owner: a1 }).await, Ok(Holdings::default()));
 }
 
 pub(super) async fn a_generation_that_cannot_be_stored_is_refused(t: Subject) {
@@ -251,9 +251,17 @@ pub(super) async fn hidden_claims_are_listed_and_readopted(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
     insert(&t.store, &b, vec![claimed(4, &b)]).await;
-    start(&t.store, &a, vec![claim(3, 1)]).await;
-    let listed = ask(&t.store, ClaimsOf { owner: a.clone() }).await.unwrap();
-    assert_eq!(listed, [claim(1, 1), claim(2, 1)], "not those that run");
+    let last = JobSpec { max_attempts: 1, ..spec(5) };
+    let mut once = spec(6);
+    once.terms.at_most_once = true;
+    let jobs = [last, once].map(|spec| NewJob { spec: Arc::new(spec), ..claimed(0, &a) });
+    insert(&t.store, &a, jobs.into()).await;
+    start(&t.store, &a, [3, 5, 6].map(|n| claim(n, 1)).into()).await;
+    let Holdings { unstarted: listed, running } =
+        ask(&t.store, ClaimsOf { owner: a.clone() }).await.unwrap();
+    assert_eq!(listed, [claim(1, 1), claim(2, 1)]);
+    let run = |(n, is_last)| RunningClaim { claim: claim(n, 1), is_last };
+    assert_eq!(running, [(3, false), (5, true), (6, true)].map(run));
     ask(&t.store, transfer(&a, &b, vec![claim(1, 1)])).await.unwrap();
     let adopted = ask(&t.store, Readopt { owner: a.clone(), claims: listed }).await.unwrap();
     assert_eq!(brief(&adopted), [(id(2), 2, 1)], "one has moved since");

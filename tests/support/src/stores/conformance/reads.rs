@@ -51,7 +51,10 @@ pub(super) async fn what_is_unknown_is_left_out(t: Subject) {
     assert_eq!(finish(&t.store, vec![succeeded(1, 1)]).await, [false]);
     assert_eq!(start(&t.store, &a, vec![claim(1, 1)]).await, [false]);
     assert_eq!(insert(&t.store, &a, vec![]).await, []);
-    assert_eq!(ask(&t.store, ClaimsOf { owner: owner("nobody", 1) }).await, Ok(vec![]));
+    assert_eq!(
+        ask(&t.store, ClaimsOf { owner: owner("nobody", 1) }).await,
+        Ok(Holdings::default())
+    );
     assert_eq!(ask(&t.store, Retire { owner: owner("nobody", 1) }).await, Ok(0));
     let stranger = owner("nobody", 1);
     assert_eq!(

@@ -61,7 +61,7 @@ pub(super) async fn a_retake_after_a_transfer_hits_no_row(t: Subject) {
         Ok(vec![]),
         "a transfer sent again moves nothing: the thief reads back what it holds"
     );
-    assert_eq!(ask(&t.store, ClaimsOf { owner: b }).await, Ok(vec![claim(1, 2)]));
+    assert_eq!(ask(&t.store, ClaimsOf { owner: b }).await.unwrap().unstarted, [claim(1, 2)]);
 }
 
 pub(super) async fn a_thief_without_a_lease_gets_nothing(t: Subject) {

@@ -1,0 +1,42 @@
+//! The comparison of the claims that the store lists for a node with the jobs that the node holds.
+//!
+//! An [`Audit`] begins with the store's listing and visits the deque and then the executor. Each
+//! removes the jobs that it holds. Jobs move only in that direction, so none can slip between the
+//! two. The differences that remain may be due to requests in flight, so
+//! [`Orphans`](super::lease::Orphans) repairs only those that persist.
+
+use std::collections::BTreeSet;
+
+use crate::id::Generation;
+use crate::job::Claim;
+use crate::store::{Holdings, RunningClaim};
+use crate::time::Instant;
+
+/// One listing of a node's claims, and its differences from the node's own state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Audit {
+    /// The generation whose claims were listed.
+    pub(super) generation: Generation,
+    /// When the listing was requested.
+    pub(super) sent_at: Instant,
+    /// All claims in the listing.
+    pub(super) listed: BTreeSet<Claim>,
+    /// The unstarted claims that the node does not hold.
+    pub(super) forgotten: Vec<Claim>,
+    /// The running claims that the node does not hold.
+    pub(super) stranded: Vec<RunningClaim>,
+    /// The claims of running handlers that are not in the listing.
+    pub(super) disowned: Vec<Claim>,
+    /// The time of the oldest unanswered insert or claim that may have started jobs.
+    pub(super) starting_since: Option<Instant>,
+}
+
+impl Audit {
+    /// Begins the audit of a listing that was requested at `sent_at`.
+    pub fn new(generation: Generation, sent_at: Instant, holdings: Holdings) -> Self {
+        let Holdings { unstarted: forgotten, running: stranded } = holdings;
+        let listed = forgotten.iter().copied().chain(stranded.iter().map(|it| it.claim)).collect();
+        let (disowned, starting_since) = (Vec::new(), None);
+        Self { generation, sent_at, listed, forgotten, stranded, disowned, starting_since }
+    }
+}
