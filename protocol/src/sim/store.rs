@@ -16,6 +16,9 @@ use crate::store::{
     StoreResult, StoreTime,
 };
 
+/// The rise of the fencing tokens at a failover. No job changes hands this often in a run.
+const TOKEN_JUMP: u64 = 1_000_000;
+
 /// What a store does to those who ask it.
 #[derive(Clone, Debug)]
 pub struct StoreFaults {
@@ -29,6 +32,9 @@ pub struct StoreFaults {
     pub failing: f64,
     /// The share of answers that are lost, of requests whose callers bear that.
     pub losing: f64,
+    /// The share of commits in doubt: the request is applied, but its caller gets
+    /// [`StoreError::Failed`]. Registrations are exempt, because a store must recognize a repeated one.
+    pub doubting: f64,
 }
 
 impl StoreFaults {
@@ -41,12 +47,14 @@ impl StoreFaults {
             slow_delay: us(500_000)..=us(4_000_000),
             failing: 0.0,
             losing: 0.0,
+            doubting: 0.0,
         }
     }
 
-    /// A store that is slow, refuses, and loses answers, each to a share of the requests.
+    /// A store that is slow, refuses, loses answers and leaves commits in doubt, each to a share of the requests.
     pub fn flaky(share: f64) -> Self {
-        Self { slow: share / 4.0, failing: share / 2.0, losing: share, ..Self::none() }
+        let (slow, failing, doubting) = (share / 4.0, share / 2.0, share / 2.0);
+        Self { slow, failing, losing: share, doubting, ..Self::none() }
     }
 }
 
@@ -59,6 +67,8 @@ pub enum Sabotage {
     LostInserts,
     /// A renewal is answered, and not done.
     LostRenewals,
+    /// The listing for an audit omits the running jobs.
+    UnlistedRuns,
 }
 
 /// One change of one job's row.
@@ -103,6 +113,12 @@ pub(super) struct StoreParty {
     pub(super) sabotage: Option<Sabotage>,
     /// How far its time of day is ahead.
     pub(super) ahead_ms: i64,
+    /// The state that the next failover returns to, if the standby lags.
+    pub(super) standby: Option<JobTable>,
+    /// The lowest token that a claim gets since the last failover.
+    pub(super) token_floor: u64,
+    /// The jobs whose inserts a failover has lost.
+    pub(super) rolled_back: BTreeSet<JobId>,
     /// Every job that was ever to be inserted, and its row.
     rows: Vec<(JobId, Option<Standing>)>,
 }
@@ -111,7 +127,9 @@ pub(super) struct StoreParty {
 struct Visit<'a> {
     table: Result<&'a mut JobTable, StoreError>,
     now: StoreTime,
-    answer_is_lost: bool,
+    /// The error that the caller gets although the request is applied.
+    doubt: Option<StoreError>,
+    lists_runs: bool,
 }
 
 impl Visit<'_> {
@@ -121,7 +139,7 @@ impl Visit<'_> {
     {
         let table = self.table.as_mut().map_err(|error| error.clone())?;
         let answer = table.apply(self.now, request);
-        if self.answer_is_lost { Err(StoreError::Stopped) } else { answer }
+        self.doubt.clone().map_or(answer, Err)
     }
 }
 
@@ -133,7 +151,25 @@ impl StoreParty {
             unreachable: BTreeSet::new(),
             sabotage: None,
             ahead_ms: 0,
+            standby: None,
+            token_floor: 0,
+            rolled_back: BTreeSet::new(),
             rows: Vec::new(),
+        }
+    }
+
+    /// Replaces the table with the standby's, and raises the tokens above all that were issued.
+    pub(super) fn fail_over(&mut self, is_loss_detected: bool) {
+        if let Some(standby) = self.standby.take() {
+            self.table = standby;
+        }
+        self.token_floor += TOKEN_JUMP;
+        self.table.fail_over(self.token_floor, is_loss_detected);
+        for (job, known) in &mut self.rows {
+            let before = std::mem::replace(known, self.table.standing_of(job));
+            if before.is_some() && known.is_none() {
+                self.rolled_back.insert(*job);
+            }
         }
     }
 
@@ -156,7 +192,9 @@ impl StoreParty {
         let lost = rng.f64() < self.faults.losing && call.bears_doubt();
         let failed =
             || StoreError::Failed("the store is unavailable (simulated failure)".to_owned());
-        self.apply(now, call, refused.then(failed), lost)
+        let is_in_doubt = rng.f64() < self.faults.doubting && !matches!(call, Call::Register(_));
+        let doubt = if lost { Some(StoreError::Stopped) } else { is_in_doubt.then(failed) };
+        self.apply(now, call, refused.then(failed), doubt)
     }
 
     pub(super) fn apply(
@@ -164,7 +202,7 @@ impl StoreParty {
         now: StoreTime,
         call: Call,
         refusal: Option<StoreError>,
-        answer_is_lost: bool,
+        doubt: Option<StoreError>,
     ) -> (Option<Message>, Applied) {
         if let Call::Insert(_, insert) = &call {
             for new in &insert.jobs {
@@ -179,7 +217,8 @@ impl StoreParty {
             Some(error) => Err(error),
             None => Ok(&mut self.table),
         };
-        let mut visit = Visit { table, now, answer_is_lost };
+        let lists_runs = self.sabotage != Some(Sabotage::UnlistedRuns);
+        let mut visit = Visit { table, now, doubt, lists_runs };
         let answer = match sabotaged {
             Some(Sabotaged::Altered(asked)) => answer(&mut visit, &asked),
             Some(Sabotaged::Answered(message)) => Some(message),
@@ -298,8 +337,9 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
             Message::Leases(lease::Input::Reaped { owner, answer })
         }
         Call::ListClaims(sent_at, request) => {
-            let audit = Audit::new(request.owner.generation, *sent_at, store.ask(request).ok()?);
-            Message::Deque(ToDeque::Audit(audit))
+            let mut holdings = store.ask(request).ok()?;
+            holdings.running.retain(|_| store.lists_runs);
+            Message::Deque(ToDeque::Audit(Audit::new(request.owner.generation, *sent_at, holdings)))
         }
         Call::Interrupt(request) => Message::Leases(lease::Input::Interrupted(store.ask(request))),
         Call::Readopt(request) => {

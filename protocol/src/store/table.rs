@@ -42,7 +42,7 @@ pub trait Apply<R: Request> {
 }
 
 /// Jobs and leases in memory: the reference model of a store.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct JobTable {
     crash_rule: CrashRule,
     id: StoreId,
@@ -88,6 +88,11 @@ pub struct JobTable {
     behind: BTreeMap<HandlerQueue, BTreeSet<u64>>,
     /// Who waits for whom.
     edges: Edges,
+    /// The lowest token that a claim gets. It rises at a [failover](Self::fail_over).
+    token_floor: u64,
+    /// The nodes that have registered since commits were last found lost, if they ever were. The
+    /// leases of all other nodes are void.
+    registered_since_loss: Option<BTreeSet<NodeId>>,
 }
 
 /// How a job stands: what fences every write to it.
@@ -120,6 +125,16 @@ impl JobTable {
         Some(Standing { state, owner, token, is_cancelled, crashes })
     }
 
+    /// Models a change of the database server. Claims get tokens of at least `token_floor`. If commits
+    /// are known to be lost, all leases are void, and their jobs stay held until they are reaped or
+    /// their nodes register again.
+    pub fn fail_over(&mut self, token_floor: u64, has_lost_commits: bool) {
+        self.token_floor = token_floor;
+        if has_lost_commits {
+            self.registered_since_loss = Some(BTreeSet::new());
+        }
+    }
+
     fn insert_one(&mut self, now: StoreTime, owner: &Owner, job: &NewJob) -> Inserted {
         if self.seqs.contains_key(&job.spec.id) {
             return Inserted::Duplicate;
@@ -150,7 +165,7 @@ impl JobTable {
             },
             due,
             owner: claim.then(|| owner.node.clone()),
-            token: FencingToken(u64::from(claim)),
+            token: FencingToken(if claim { self.token_floor.max(1) } else { 0 }),
             attempts: u32::from(start),
             started: if start { self.starts } else { 0 },
             expires: job.spec.terms.expires.map(|expires| now.expiry(expires)),
@@ -232,8 +247,9 @@ impl JobTable {
         claims: &[Claim],
     ) -> StoreResult<Vec<ClaimedJob>> {
         self.check_live(owner)?;
+        let floor = self.token_floor;
         let renew = |row: &mut Row| {
-            row.token = row.token.next();
+            row.issue_token(floor);
             row.claimed(now)
         };
         Ok(claims.iter().filter_map(|c| self.change_unstarted(owner, c, renew)).collect())
@@ -244,10 +260,12 @@ impl JobTable {
     }
 
     fn check_live(&mut self, owner: &Owner) -> StoreResult<()> {
-        match self.live_mut(owner) {
-            Some(_) => Ok(()),
-            None => Err(StoreError::LeaseLost(owner.clone())),
-        }
+        let is_live = self.live_mut(owner).is_some() && !self.is_void(&owner.node);
+        if is_live { Ok(()) } else { Err(StoreError::LeaseLost(owner.clone())) }
+    }
+
+    fn is_void(&self, node: &NodeId) -> bool {
+        self.registered_since_loss.as_ref().is_some_and(|nodes| !nodes.contains(node))
     }
 
     /// Changes a row that `owner` holds unstarted by the claim.
@@ -480,11 +498,11 @@ impl Apply<Finish> for JobTable {
 impl Apply<Transfer> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Transfer) -> StoreResult<Vec<Transferred>> {
         self.check_live(&m.to)?;
-        let to = Some(m.to.node.clone());
+        let (to, floor) = (Some(m.to.node.clone()), self.token_floor);
         let moved = m.claims.iter().filter_map(|claim| {
             let job = self.change_unstarted(&m.from, claim, |row| {
                 row.owner.clone_from(&to);
-                row.token = row.token.next();
+                row.issue_token(floor);
                 row.claimed(now)
             })?;
             let claim = job.claim();

@@ -750,7 +750,7 @@ fn rejected(serials: &[Serial]) -> Vec<Input> {
 #[test]
 fn a_rejected_batch_is_split_and_only_the_rejected_result_is_replaced() {
     let mut executor = opened(2);
-    (0..2).for_each(|n| started(&mut executor, n));
+    started(&mut executor, 2);
     turns(&mut executor, [(1, returned(0)), (1, returned(1))]);
     let mut answer = |inputs: Vec<Input>| {
         inputs.into_iter().for_each(|input| executor.handle(at_ms(2), input));
@@ -773,7 +773,7 @@ fn a_rejected_batch_is_split_and_only_the_rejected_result_is_replaced() {
 #[test]
 fn a_rejected_error_is_replaced_once_and_keeps_its_disposition() {
     let mut executor = opened(1);
-    started(&mut executor, 0);
+    started(&mut executor, 1);
     let delay = Duration::from_secs(7);
     let end = AttemptEnd::Retry { error: "\0".into(), after: Some(delay) };
     turns(&mut executor, [(1, Input::Returned { serial: Serial(0), end })]);
@@ -799,7 +799,7 @@ fn audited(executor: &Executor, running: &[u64]) -> Audit {
 #[test]
 fn an_audit_keeps_only_the_differences_and_a_disowned_job_is_not_recorded_as_cancelled() {
     let mut executor = opened(4);
-    (0..3).for_each(|n| started(&mut executor, n));
+    started(&mut executor, 3);
     turns(&mut executor, [(1, returned(0)), (1, run(job(3)))]);
     // 0 is being recorded, 1 and 2 are running, and 3 is starting.
     let audit = audited(&executor, &[0, 1, 3, 9]);

@@ -23,6 +23,10 @@ impl Invariant for Attempts {
         "no job is begun too often"
     }
 
+    fn needs_durable_commits(&self) -> bool {
+        true
+    }
+
     fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
         for output in step.outputs {
             let Output::Jobs(JobsOutput::Polled(Turn { job, first: true })) = output else {

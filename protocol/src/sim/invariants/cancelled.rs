@@ -26,6 +26,10 @@ impl Invariant for CancelledJobs {
         "what is cancelled is not begun"
     }
 
+    fn needs_durable_commits(&self) -> bool {
+        true
+    }
+
     fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
         for output in step.outputs {
             if let Output::Jobs(JobsOutput::Polled(Turn { job, first: true })) = output

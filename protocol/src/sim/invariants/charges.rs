@@ -18,6 +18,10 @@ impl Invariant for ChargedAlone {
         "a crash is charged to a job that ran alone"
     }
 
+    fn needs_durable_commits(&self) -> bool {
+        true
+    }
+
     fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
         let host = &step.world.hosts()[step.host];
         if let Some(jobs) = host.machines.as_ref().and_then(|machines| machines.jobs.as_ref()) {

@@ -22,6 +22,10 @@ impl Invariant for ExpiredJobs {
         "what has expired is not started"
     }
 
+    fn needs_durable_commits(&self) -> bool {
+        true
+    }
+
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
         let now = world.store_time();
         for spec in applied.inserted() {

@@ -25,9 +25,10 @@ mod serial;
 mod silence;
 mod tokens_grow;
 mod unique;
+mod unique_tokens;
 
 pub use converged::converged;
-pub use nothing_lost::settled;
+pub use nothing_lost::{finished, settled};
 
 /// Every rule of jobs.
 pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
@@ -49,6 +50,7 @@ pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
         Box::<silence::Silence>::default(),
         Box::new(tokens_grow::TokensGrow),
         Box::<unique::UniqueJobs>::default(),
+        Box::<unique_tokens::UniqueTokens>::default(),
     ]
 }
 

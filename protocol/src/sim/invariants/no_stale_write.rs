@@ -22,18 +22,19 @@ impl Invariant for NoStaleWrite {
     }
 
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
+        let floor = world.with_jobs().store.token_floor;
         for change in &applied.changes {
             let Change { job, before, after } = change;
             let Some(after) = after else { return Err(format!("{job} is gone")) };
             let allowed = match before {
-                None => is_insert(applied, job, after),
+                None => is_insert(applied, job, after, floor),
                 Some(before) if expires(world, applied, job, before) => {
                     after.state == JobState::Cancelled && after.token == before.token
                 }
                 Some(before) if depends(world, job) && has_failed_with_another(before, after) => {
                     true
                 }
-                Some(before) => is_allowed(applied, job, before, after),
+                Some(before) => is_allowed(applied, job, before, after, floor),
             };
             if !allowed {
                 return Err(format!(
@@ -46,7 +47,7 @@ impl Invariant for NoStaleWrite {
     }
 }
 
-fn is_insert(applied: &Applied, job: &JobId, after: &Standing) -> bool {
+fn is_insert(applied: &Applied, job: &JobId, after: &Standing, floor: u64) -> bool {
     let Call::Insert(_, request) = &applied.call else { return false };
     let Some(new) = request.jobs.iter().find(|new| new.spec.id == *job) else { return false };
     // What it depends on may have failed before.
@@ -58,7 +59,7 @@ fn is_insert(applied: &Applied, job: &JobId, after: &Standing) -> bool {
         after.token.0 == 0
     } else {
         (after.state == JobState::Claimed || is_started)
-            && after.token.0 == 1
+            && after.token.0 == floor.max(1)
             && after.owner.as_ref() == Some(&request.owner.node)
             && is_live(&applied.leases, &request.owner)
     }
@@ -89,9 +90,17 @@ fn expires(world: &World, applied: &Applied, job: &JobId, before: &Standing) -> 
         && may_expire(job)
 }
 
-fn is_allowed(applied: &Applied, job: &JobId, before: &Standing, after: &Standing) -> bool {
+fn is_allowed(
+    applied: &Applied,
+    job: &JobId,
+    before: &Standing,
+    after: &Standing,
+    floor: u64,
+) -> bool {
     let live = |owner: &Owner| is_live(&applied.leases, owner);
-    let steps = |by: u64| after.token.0 == before.token.0 + by;
+    // After a failover, a new claim gets a token of at least `floor`.
+    let lowest = |by: u64| if by > 0 && after.owner.is_some() { floor } else { 0 };
+    let steps = |by: u64| after.token.0 == (before.token.0 + by).max(lowest(by));
     let becomes = |state: JobState, owner: Option<&NodeId>, by: u64| {
         after.state == state && after.owner.as_ref() == owner && steps(by)
     };

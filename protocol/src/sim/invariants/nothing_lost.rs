@@ -19,6 +19,7 @@ impl Invariant for NothingLost {
         for output in step.outputs {
             if let Output::Jobs(JobsOutput::Accepted(job, Ok(stored))) = output
                 && step.world.standing_of(stored).is_none()
+                && !step.world.was_rolled_back(stored)
             {
                 return Err(format!("{job} is accepted, and {stored} is not in the store"));
             }
@@ -49,6 +50,22 @@ pub fn settled(world: &mut World) -> Result<(), String> {
         let has_ended = standing.as_ref().is_none_or(|standing| standing.state.is_final());
         if wanted.unknown || recorded.is_none() || wanted.outcome != recorded || !has_ended {
             return Err(format!("{job} is {standing:?}, {row:?}; its client: {wanted:?}"));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no job is stranded, and that every acknowledged job has finished unless a failover
+/// has lost its insert. Unlike [`settled`], this can hold after a loss of commits.
+///
+/// # Errors
+/// A description of the first job that has not finished.
+pub fn finished(world: &World) -> Result<(), String> {
+    for (job, wanted) in world.wanted() {
+        match world.standing_of(&wanted.awaits) {
+            Some(standing) if standing.state.is_final() => {}
+            None if wanted.accepted.is_some() && world.was_rolled_back(&wanted.awaits) => {}
+            standing => return Err(format!("{job} is {standing:?}")),
         }
     }
     Ok(())

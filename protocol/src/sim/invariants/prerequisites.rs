@@ -43,6 +43,10 @@ impl Invariant for Prerequisites {
         "a job begins after those that it waits for"
     }
 
+    fn needs_durable_commits(&self) -> bool {
+        true
+    }
+
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
         for spec in applied.inserted() {
             // One that is not there has ended, and what depends on it must not begin.

@@ -21,6 +21,10 @@ impl Invariant for SerialJobs {
         "jobs of one serial key run one after another"
     }
 
+    fn needs_durable_commits(&self) -> bool {
+        true
+    }
+
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
         for spec in applied.inserted() {
             let Some(key) = &spec.terms.serial else { continue };

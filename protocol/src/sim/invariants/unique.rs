@@ -19,6 +19,10 @@ impl Invariant for UniqueJobs {
         "a unique key has one job"
     }
 
+    fn needs_durable_commits(&self) -> bool {
+        true
+    }
+
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
         for spec in applied.inserted() {
             let Some(key) = &spec.terms.unique else { continue };

@@ -41,6 +41,27 @@ impl World {
         self.with_jobs_mut().store.sabotage = Some(sabotage);
     }
 
+    /// Stops replication: the next [failover](Self::fail_over) loses all commits from here on.
+    pub fn detach_standby(&mut self) {
+        let store = &mut self.with_jobs_mut().store;
+        store.standby = Some(store.table.clone());
+    }
+
+    /// Promotes the store's standby. The fencing tokens jump, and if the store detects a loss of
+    /// commits, all leases are void. After a loss, the invariants that rely on durable commits are
+    /// not checked.
+    pub fn fail_over(&mut self, is_loss_detected: bool) {
+        if self.with_jobs().store.standby.is_some() {
+            self.invariants.retain(|invariant| !invariant.needs_durable_commits());
+        }
+        self.with_jobs_mut().store.fail_over(is_loss_detected);
+    }
+
+    /// Whether a failover has lost an insert of the job.
+    pub fn was_rolled_back(&self, job: &JobId) -> bool {
+        self.with_jobs().store.rolled_back.contains(job)
+    }
+
     /// Sets the kinds of job that a host runs from its next start on.
     pub fn deploy(&mut self, host: HostIx, kinds: &[Kind]) {
         self.hosts[host].kinds = kinds.to_vec();
@@ -160,7 +181,7 @@ impl World {
         let register = Register { node, at_least, gossip, over, ended, process, slots, handlers };
         let call = Call::Register(register);
         let now = self.store_time();
-        let (answer, applied) = self.with_jobs_mut().store.apply(now, call, None, false);
+        let (answer, applied) = self.with_jobs_mut().store.apply(now, call, None, None);
         self.check_store(host, &applied);
         match answer {
             Some(Message::Leases(lease::Input::Registered(Ok(registered)))) => registered,

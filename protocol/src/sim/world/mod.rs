@@ -62,6 +62,11 @@ pub trait Invariant: std::fmt::Debug {
     /// What it is called when it is broken.
     fn name(&self) -> &'static str;
 
+    /// Whether the rule can break when the store loses commits.
+    fn needs_durable_commits(&self) -> bool {
+        false
+    }
+
     /// Looks at one step.
     ///
     /// # Errors

@@ -39,11 +39,11 @@ impl JobTable {
     ) -> Vec<ClaimedJob> {
         let claim = |(at, seq)| {
             self.starts += u64::from(at < start);
-            let nth = self.starts;
+            let (nth, floor) = (self.starts, self.token_floor);
             self.change(seq, |row| {
                 row.state = JobState::Claimed;
                 row.owner = Some(owner.node.clone());
-                row.token = row.token.next();
+                row.issue_token(floor);
                 let mut job = row.claimed(now);
                 if at < start && job.may_start_at_once() {
                     row.state = JobState::Running;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Edges {
     /// By the job that waits or has waited.
     pub(super) of: HashMap<u64, Waits>,
@@ -15,14 +15,14 @@ pub(super) struct Edges {
 }
 
 /// What a job waits for, in the order in which it names them.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Waits {
     pub(super) edges: BTreeMap<u32, Edge>,
     /// How many of them have not ended.
     pub(super) open: usize,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Edge {
     pub(super) job: u64,
     pub(super) must_succeed: bool,

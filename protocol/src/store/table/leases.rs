@@ -61,7 +61,9 @@ impl JobTable {
 impl Apply<Register> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Register) -> StoreResult<Registered> {
         let previous = self.nodes.get(&m.node).map_or(0, |row| row.owner.generation.0);
-        if m.over.is_some_and(|over| over.0 != previous) {
+        // After a loss of commits, the caller's last generation may be missing.
+        let is_void = self.is_void(&m.node);
+        if m.over.is_some_and(|over| over.0 < previous || (over.0 > previous && !is_void)) {
             return Err(StoreError::Taken(m.node.clone(), Generation(previous)));
         }
         let generation = next_generation(previous, m.at_least)?;
@@ -75,6 +77,9 @@ impl Apply<Register> for JobTable {
             process: m.process.clone(),
         };
         self.nodes.insert(m.node.clone(), lease);
+        if let Some(nodes) = &mut self.registered_since_loss {
+            nodes.insert(m.node.clone());
+        }
         self.handlers.insert(m.node.clone(), m.handlers.clone());
         self.slots.insert(m.node.clone(), m.slots);
         self.sets.insert(m.handlers.digest(), m.handlers.clone());
@@ -90,8 +95,10 @@ impl Apply<LeaseOf> for JobTable {
 
 impl Apply<Renew> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Renew) -> StoreResult<Vec<Claim>> {
-        let lease = self.live_mut(&m.owner);
-        lease.ok_or_else(|| StoreError::LeaseLost(m.owner.clone()))?.renewals += 1;
+        self.check_live(&m.owner)?;
+        if let Some(lease) = self.live_mut(&m.owner) {
+            lease.renewals += 1;
+        }
         self.expire(now);
         let held = self.held.get(&m.owner.node).into_iter().flatten();
         let rows = held.filter_map(|seq| self.rows.get(seq)).filter(|row| row.is_cancelled);

@@ -19,7 +19,7 @@ pub(super) type UniqueKey = (HandlerName, Tenant, Arc<str>);
 /// A tenant, and a key of which its jobs run one after another.
 pub(super) type SerialKey = (Tenant, Arc<str>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Row {
     pub(super) spec: Arc<JobSpec>,
     pub(super) affinity: NodeId,
@@ -56,6 +56,11 @@ pub(super) struct Row {
 }
 
 impl Row {
+    /// Advances the token for a new claim.
+    pub(super) fn issue_token(&mut self, floor: u64) {
+        self.token = self.token.next().max(FencingToken(floor));
+    }
+
     /// It is nobody's any more, and waits in this state, unless somebody has cancelled it.
     pub(super) fn wait(&mut self, now: StoreTime, state: JobState) {
         self.owner = None;

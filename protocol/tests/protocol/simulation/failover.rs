@@ -1,0 +1,117 @@
+//! Simulates commits in doubt, and failovers of the store with and without a loss of commits.
+
+use meshwork_protocol::job::Terms;
+use meshwork_protocol::jobs::lease::LeaseConfig;
+use meshwork_protocol::sim::invariants::finished;
+use meshwork_protocol::sim::jobs::{Act, JobsConfig, Play};
+use meshwork_protocol::sim::{Faults, Order, Sabotage, StoreFaults, World, for_seeds};
+
+use super::jobs_common::{TERM, calm, ms, settle, small, swim};
+
+const NODES: usize = 3;
+
+fn mesh(seed: u64, config: JobsConfig) -> World {
+    let mut world = World::mesh_with_jobs(seed, swim(), config, Faults::none(), NODES);
+    world.run_for(ms(1_000));
+    world
+}
+
+/// Submits jobs of various lengths and terms for about `duration_ms`.
+fn load(world: &mut World, rng: &mut fastrand::Rng, duration_ms: u64) {
+    for _ in 0..duration_ms / 50 {
+        let act = if rng.u32(..8) == 0 { Act::Retry } else { Act::Succeed };
+        let attempts = vec![(ms(rng.u64(..300)), act), (ms(10), Act::Succeed)];
+        let terms = Terms { at_most_once: rng.u32(..4) == 0, ..Terms::default() };
+        let (play, max_attempts) = (Play { attempts }, rng.u32(1..4));
+        world.submit(rng.usize(..NODES), Order { play, max_attempts, terms, ..Order::default() });
+        world.run_for(ms(rng.u64(..100)));
+    }
+}
+
+fn finish(world: &mut World) -> Result<(), String> {
+    world.run_until(10 * TERM, |world| finished(world).is_ok());
+    finished(world)
+}
+
+fn commits_in_doubt(seed: u64, sabotage: Option<Sabotage>) -> World {
+    let (mut world, mut rng) = (mesh(seed, small()), fastrand::Rng::with_seed(seed));
+    sabotage.into_iter().for_each(|sabotage| world.sabotage_store(sabotage));
+    world.store_faults().doubting = 0.2;
+    load(&mut world, &mut rng, 1_000);
+    world.fail_over(false);
+    load(&mut world, &mut rng, 1_000);
+    calm(&mut world);
+    world
+}
+
+fn undetected_loss(seed: u64, sabotage: Option<Sabotage>) -> World {
+    let (mut world, mut rng) = (mesh(seed, small()), fastrand::Rng::with_seed(seed));
+    sabotage.into_iter().for_each(|sabotage| world.sabotage_store(sabotage));
+    load(&mut world, &mut rng, 500);
+    world.detach_standby();
+    load(&mut world, &mut rng, 500);
+    world.fail_over(false);
+    load(&mut world, &mut rng, 500);
+    world
+}
+
+#[test]
+fn commits_in_doubt_and_a_lossless_failover_strand_no_job() {
+    for_seeds(200, |seed| settle(&mut commits_in_doubt(seed, None)));
+}
+
+#[test]
+fn a_loss_of_commits_that_the_store_does_not_detect_strands_no_job() {
+    for_seeds(200, |seed| finish(&mut undetected_loss(seed, None)).unwrap());
+}
+
+#[test]
+fn both_strand_jobs_if_running_jobs_are_not_audited() {
+    for scenario in [commits_in_doubt, undetected_loss] {
+        let strands = |seed| {
+            let finished = finish(&mut scenario(seed, Some(Sabotage::UnlistedRuns)));
+            finished.is_err_and(|job| job.contains("state: Running"))
+        };
+        assert!((1..=20).any(strands));
+    }
+}
+
+#[test]
+fn after_each_step_back_in_time_tokens_are_new_and_the_surviving_jobs_finish() {
+    for_seeds(200, |seed| {
+        let (mut world, mut rng) = (mesh(seed, small()), fastrand::Rng::with_seed(seed));
+        *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.1);
+        for _ in 0..3 {
+            load(&mut world, &mut rng, 500);
+            world.detach_standby();
+            let lag_ms = rng.u64(..1_500);
+            load(&mut world, &mut rng, lag_ms);
+            (0..NODES).for_each(|host| world.set_store_reachable(host, false));
+            world.run_for(TERM.mul_f64(1.5 * rng.f64()));
+            world.fail_over(true);
+            (0..NODES).for_each(|host| world.set_store_reachable(host, true));
+        }
+        calm(&mut world);
+        finish(&mut world).unwrap();
+        assert!(world.hosts().iter().all(|host| host.machines.is_some()), "a node has stopped");
+    });
+}
+
+#[test]
+fn with_the_default_lease_work_resumes_within_5_s_of_a_promotion() {
+    for_seeds(200, |seed| {
+        let mut world = mesh(seed, JobsConfig { lease: LeaseConfig::default(), ..small() });
+        let mut rng = fastrand::Rng::with_seed(seed);
+        load(&mut world, &mut rng, 500);
+        world.detach_standby();
+        (0..NODES).for_each(|host| world.set_store_reachable(host, false));
+        world.run_for(ms(rng.u64(..25_000)));
+        world.fail_over(true);
+        (0..NODES).for_each(|host| world.set_store_reachable(host, true));
+        let jobs: Vec<_> = (0..NODES).map(|host| world.submit(host, Order::default())).collect();
+        world.run_for(ms(5_000));
+        for job in &jobs {
+            assert!(world.standing_of(job).is_some_and(|standing| standing.state.is_final()));
+        }
+    });
+}
