@@ -221,5 +221,5 @@ fn a_store_that_loses_what_it_accepted_is_seen() {
 
 #[test]
 fn a_store_that_does_not_renew_leases_is_seen() {
-    assert_seen(Sabotage::LostRenewals, "two runs of a job do not overlap", 27);
+    assert_seen(Sabotage::LostRenewals, "two runs of a job do not overlap", 123);
 }
