@@ -466,6 +466,9 @@ pub const LEASE_WATCHERS: usize = 2;
 /// watchers are alive but cannot reach the store.
 pub const FALLBACK_SCAN_TERMS: u32 = 3;
 
+/// The minimum interval between two reports of failed inserts to the lease keeper.
+pub const FAILED_INSERT_REPORTS_EVERY: Duration = Duration::from_millis(100);
+
 /// The number of lease terms between the audits of a node that holds no jobs.
 pub const IDLE_AUDIT_TERMS: u32 = 4;
 

@@ -128,7 +128,7 @@ async fn nodes_one_wire_version_apart_join_gossip_and_steal() {
             }
         });
         let nodes = start_each(builders.into_iter(), 3).await;
-        let jobs = (0..20).map(|_| Enqueue::new(&Meet));
+        let jobs = (0..60).map(|_| Enqueue::new(&Meet));
         for ticket in &nodes[0].enqueue_all(jobs).await.unwrap() {
             assert!(nodes[0].outcome(ticket).await.unwrap().succeeded().is_some());
         }

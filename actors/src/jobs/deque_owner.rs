@@ -39,6 +39,7 @@ use meshwork_protocol::jobs::deque::{
     Dispatcher, Effect, Input, InsertAnswer, InsertBatch, PendingInserts,
 };
 use meshwork_protocol::jobs::placement::Refusal;
+use meshwork_protocol::limits::FAILED_INSERT_REPORTS_EVERY;
 use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::membership::Change;
@@ -65,6 +66,7 @@ use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::identity::Identity;
 use crate::runtime::load_cell::LoadCell;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::throttle::Throttle;
 use crate::store::messages::{AskStore, Call};
 
 /// Replies to one enqueue request.
@@ -158,6 +160,8 @@ pub struct DequeOwner {
     inserts: PendingInserts<Caller>,
     /// Jobs that leave for the executor.
     next: Vec<NextJob>,
+    /// Keeps a flood of failed inserts away from the lease keeper's arbiter.
+    failures: Throttle,
     recipients: Recipients,
 }
 
@@ -172,6 +176,7 @@ impl DequeOwner {
             stolen_out: 0,
             inserts: PendingInserts::default(),
             next: Vec::new(),
+            failures: Throttle::new(FAILED_INSERT_REPORTS_EVERY),
             recipients,
         }
     }
@@ -356,7 +361,7 @@ impl Handler<InsertAnswered> for DequeOwner {
     type Result = ();
 
     fn handle(&mut self, answered: InsertAnswered, ctx: &mut Self::Context) {
-        if answered.answer.is_err() {
+        if answered.answer.is_err() && self.failures.admit(self.driver.now()).is_some() {
             self.recipients.failed.do_send(RequestFailed);
         }
         match answered.batch.answered(answered.answer) {
