@@ -128,7 +128,8 @@ pub const AFFINITY_PATIENCE: Duration = Duration::from_millis(40);
 pub const MARKS_MAX: usize = 16;
 
 /// How long a commit is checked for. This is less than the shortest retention period, so a job that
-/// has been pruned is not mistaken for a lost one.
+/// has been pruned is not mistaken for a lost one. If an operator prunes sooner and a connection
+/// breaks just then, all nodes register again.
 #[cfg(feature = "postgres")]
 pub const MARKS_KEPT: Duration = Duration::from_secs(30);
 

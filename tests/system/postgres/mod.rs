@@ -12,6 +12,7 @@ mod released;
 mod schema;
 mod store;
 mod transactions;
+mod upgrade;
 
 mod conformance {
     use meshwork_test_support::stores::model;

@@ -179,8 +179,13 @@ impl<'a> Migrator<'a> {
         let is_index = |migration: &Migration| matches!(migration, Migration::Index { .. });
         let mut builder = None;
         if self.migrations.iter().skip(found.version).any(is_index) {
-            builder =
-                Some(connect(self.options).await.map_err(|e| failed(self.options, e))?.client);
+            let connection = connect(self.options).await.map_err(|e| failed(self.options, e))?;
+            // A concurrent build cannot run in a transaction, and a pooled session must stay as it is.
+            if !connection.is_pooled {
+                let unlimited = "SET statement_timeout = 0; SET lock_timeout = 0";
+                connection.client.batch_execute(unlimited).await.map_err(refused)?;
+            }
+            builder = Some(connection.client);
         }
         while found.version < known {
             match self.apply_stage(builder.as_ref().unwrap_or(&self.client)).await {

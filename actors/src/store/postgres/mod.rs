@@ -4,8 +4,8 @@
 //! blocks a thread. If it dies, the requests that it has already received still complete.
 //!
 //! Requests that arrive while a connection is busy are batched. Everything that concerns running
-//! jobs travels in one function call per batch (see `exchange`). Leases have another connection, so
-//! they never queue behind that work, and large inserts and slow reads have the third. All times
+//! jobs travels in one function call per batch (see `exchange`). Leases share another connection with
+//! short requests only, and large inserts and slow reads have the third. All times
 //! come from the server, so node clocks do not matter.
 //!
 //! Users' transactions only add rows and never lock existing ones, so they cannot block claims,

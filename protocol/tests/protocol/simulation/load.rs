@@ -82,7 +82,7 @@ impl Steady {
 fn assert_batched(nodes: usize, round_trip: Duration, lengths_ms: std::ops::RangeInclusive<u64>) {
     let case = format!("{nodes} nodes, {round_trip:?} to the store, jobs of {lengths_ms:?} ms");
     let mut rng = fastrand::Rng::with_seed(1);
-    let lengths = (0..nodes * SLOTS * 20).map(|_| ms(rng.u64(lengths_ms.clone())));
+    let lengths = (0..nodes * SLOTS * 30).map(|_| ms(rng.u64(lengths_ms.clone())));
     let run = Steady::of(mesh(nodes, round_trip, Faults::none()), lengths);
     let (jobs, trips, requests) = (run.jobs, run.round_trips(), run.requests.len());
     let utilisation = run.utilisation;

@@ -9,7 +9,7 @@
 //! one exception: a running job has state 2 (claimed) and a value in `started`. Starting a job
 //! therefore changes no indexed column, and PostgreSQL does not have to update any index.
 //!
-//! From version 2 on, a migration only adds, so that nodes of the previous release keep working
+//! After version 2, a migration only adds, so that nodes of the previous release keep working
 //! while it is applied. A function whose parameters change gets a new name or overload. An index on
 //! an existing table is a [`Migration::Index`]. A migration that does break older nodes raises
 //! `store.oldest`, which makes them stop.

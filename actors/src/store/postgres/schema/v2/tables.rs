@@ -3,6 +3,7 @@
 /// Adds the columns for failover and for repeated requests, and limits the lanes of each handler.
 pub(in super::super) const TABLES: &str = r#"
 -- Identifies this run of the server, and this copy of the tables. A restart, a failover and a restore all change it.
+-- Crash recovery under the same postmaster does not, but it loses no durable commit.
 CREATE FUNCTION meshwork.server() RETURNS bigint LANGUAGE sql STABLE AS $$
     SELECT (date_part('epoch', pg_postmaster_start_time()) * 1000000)::bigint
         + 'meshwork.store'::regclass::oid::bigint
