@@ -59,6 +59,9 @@ pub(crate) struct SideOptions {
     /// Overrides River's fetch cooldown.
     #[arg(long)]
     cooldown_ms: Option<u64>,
+    /// Overrides River's poll interval, which must be at least the cooldown.
+    #[arg(long)]
+    poll_ms: Option<u64>,
 }
 
 /// Runs the selected workloads and prints the comparison.
@@ -166,7 +169,9 @@ pub(crate) fn run_side(options: &SideOptions) -> Result<()> {
                 measure(plan, Graphile::new(options.side == Side::Graphile)).await
             }
             Side::River => {
-                measure(plan, River::new(options.cooldown_ms.map(Duration::from_millis))).await
+                let cooldown = options.cooldown_ms.map(Duration::from_millis);
+                let poll = options.poll_ms.map(Duration::from_millis);
+                measure(plan, River::new(cooldown, poll)).await
             }
             side => bail!("{} has a program of its own", name(&side)),
         }

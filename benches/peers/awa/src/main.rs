@@ -11,7 +11,7 @@ use awa::{
 use clap::{Args, Parser};
 use meshwork_peers_driver::load::{Payload, Plan, Queue, SLOTS, Workload, measure};
 use serde::{Deserialize, Serialize};
-use sqlx::postgres::PgPoolOptions;
+use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 
 /// Runs one workload on awa, and prints its figures as a line of JSON.
 #[derive(Parser)]
@@ -25,8 +25,9 @@ struct Arguments {
 /// The settings of awa that affect its speed.
 #[derive(Args, Clone, Copy)]
 struct Settings {
-    /// The nodes that share one partition of the queue. awa lets at most four claim from each.
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..))]
+    /// The nodes that share one partition of the queue. awa lets one to four of them claim,
+    /// depending on the backlog.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
     nodes_per_partition: u8,
     /// The concurrency of a node. Defaults to 8, or to 1024 for no-op jobs.
     #[arg(long)]
@@ -43,9 +44,28 @@ struct Settings {
     /// The deadline of a job. With 0, awa writes one row per claim instead of one per job.
     #[arg(long, default_value_t = 0)]
     deadline_s: u64,
-    /// The time between rotations of awa's table partitions.
-    #[arg(long, default_value_t = 1_000)]
-    rotate_ms: u64,
+    /// The time between rotations of awa's tables. Defaults to 60000, or to 1000 for no-op jobs.
+    #[arg(long)]
+    rotate_ms: Option<u64>,
+    /// The size of a node's pool, of which awa holds up to four connections permanently.
+    /// Defaults to 6, or to 12 for no-op jobs.
+    #[arg(long)]
+    connections: Option<u32>,
+    /// Set `plan_cache_mode = force_generic_plan` on the nodes' connections.
+    #[arg(long)]
+    generic_plans: bool,
+}
+
+/// Returns the fewest table partitions that awa accepts, which makes its statements cheaper to
+/// plan. They need a separate schema, because the migrations fix the sizes in the default one.
+fn storage_config() -> QueueStorageConfig {
+    QueueStorageConfig {
+        schema: "awa_small".to_owned(),
+        queue_slot_count: 4,
+        lease_slot_count: 2,
+        claim_slot_count: 2,
+        ..QueueStorageConfig::default()
+    }
 }
 
 #[derive(Deserialize, Serialize)]
@@ -76,35 +96,44 @@ impl Awa {
 }
 
 impl Queue for Awa {
-    const UNFINISHED_SQL: &str = "SELECT FROM awa.jobs WHERE state <> 'completed'";
+    // Compares the jobs enqueued with those completed. Querying the view `awa.jobs` instead can
+    // take a minute after 10,000 jobs.
+    const UNFINISHED_SQL: &str = "SELECT FROM awa_small.job_id_seq WHERE is_called AND last_value >
+        (SELECT coalesce(sum(completed_count), 0) FROM awa_small.receipt_completion_batches)
+        + (SELECT count(*) FROM awa_small.done_entries WHERE state = 'completed')
+        + (SELECT coalesce(sum(pruned_completed_count), 0) FROM awa_small.queue_terminal_rollups)";
 
     async fn start(&mut self, plan: &Plan, url: &str) -> Result<()> {
         let settings = self.settings;
+        // Each connection plans awa's large statements separately, and again after a rotation has
+        // truncated a table. Small pools and rare rotations keep the plans cached.
+        let (workers, connections, rotate_ms) = match plan.workload {
+            Workload::NoOp => (1_024, 12, 1_000),
+            _ => (SLOTS as u32, 6, 60_000),
+        };
         let config = QueueConfig {
-            max_workers: settings.workers.unwrap_or(match plan.workload {
-                Workload::NoOp => 1_024,
-                _ => SLOTS as u32,
-            }),
+            max_workers: settings.workers.unwrap_or(workers),
             claimers: settings.claimers,
             claim_batch_size: settings.claim_batch_size,
             poll_interval: Duration::from_millis(settings.poll_ms),
             deadline_duration: Duration::from_secs(settings.deadline_s),
             ..QueueConfig::default()
         };
-        let rotation = Duration::from_millis(settings.rotate_ms);
+        let rotation = Duration::from_millis(settings.rotate_ms.unwrap_or(rotate_ms));
+        let connections = settings.connections.unwrap_or(connections);
+        let mut options: PgConnectOptions = url.parse()?;
+        if settings.generic_plans {
+            options = options.options([("plan_cache_mode", "force_generic_plan")]);
+        }
         for index in 0..plan.nodes {
-            let pool = PgPoolOptions::new().test_before_acquire(false);
-            let pool = match plan.workload {
-                Workload::NoOp => pool.max_connections(100),
-                _ => pool,
-            };
-            let pool = pool.connect(url).await?;
+            let pool = PgPoolOptions::new().test_before_acquire(false).max_connections(connections);
+            let pool = pool.connect_with(options.clone()).await?;
             if index == 0 {
                 awa::migrations::run(&pool).await?;
             }
             let node = Client::builder(pool)
                 .queue(&self.partitions[index % self.partitions.len()], config.clone())
-                .queue_storage(QueueStorageConfig::default(), rotation, rotation)
+                .queue_storage(storage_config(), rotation, rotation)
                 .register::<Load, _, _>(|Load(payload), _| async move {
                     payload.run().await;
                     Ok(JobResult::Completed)
@@ -117,7 +146,8 @@ impl Queue for Awa {
     }
 
     async fn enqueue(&self, node: usize, job: Payload) -> Result<()> {
-        awa::insert_with(self.nodes[node].pool(), &Load(job), self.next_options()).await?;
+        let job = awa::model::insert::params_with(&Load(job), self.next_options())?;
+        self.storage.enqueue_params_batch(self.nodes[node].pool(), &[job]).await?;
         Ok(())
     }
 
@@ -135,7 +165,7 @@ fn main() -> Result<()> {
     let awa = Awa {
         settings,
         partitions: PartitionedQueue::new("load", partitions)?.physical_queues().to_vec(),
-        storage: QueueStorage::new(QueueStorageConfig::default())?,
+        storage: QueueStorage::new(storage_config())?,
         nodes: Vec::new(),
         enqueued: Cell::new(0),
     };

@@ -23,12 +23,14 @@ async fn load(_: WorkContext, job: Job<Load>) -> Result<WorkOutcome, BoxError> {
 pub(super) struct River {
     /// Overrides the minimum time between a node's fetches.
     cooldown: Option<Duration>,
+    /// Overrides the time between a node's polls.
+    poll: Option<Duration>,
     nodes: Vec<Client>,
 }
 
 impl River {
-    pub(super) fn new(cooldown: Option<Duration>) -> Self {
-        Self { cooldown, nodes: Vec::new() }
+    pub(super) fn new(cooldown: Option<Duration>, poll: Option<Duration>) -> Self {
+        Self { cooldown, poll, nodes: Vec::new() }
     }
 }
 
@@ -39,10 +41,16 @@ impl Queue for River {
     async fn start(&mut self, plan: &Plan, url: &str) -> Result<()> {
         // River fetches one job per free worker, so only many workers give it large batches.
         let (connections, workers, cooldown_ms) = match plan.workload {
-            Workload::NoOp => (100, 2_000, 2),
+            Workload::NoOp => (100, 2_000, 20),
             Workload::Backlog | Workload::Latency => (10, SLOTS, plan.job_ms() / 5),
             _ => (10, SLOTS, 1),
         };
+        let cooldown = self.cooldown.unwrap_or(Duration::from_millis(cooldown_ms));
+        // A worker that finishes during a fetch stays idle until the next completion or poll.
+        let poll = self.poll.unwrap_or(match plan.workload {
+            Workload::Backlog | Workload::Latency => cooldown,
+            _ => riverqueue::FETCH_POLL_INTERVAL_DEFAULT,
+        });
         for index in 0..plan.nodes {
             let pool = PgPoolOptions::new().test_before_acquire(false).max_connections(connections);
             let pool = pool.connect(url).await?;
@@ -53,8 +61,8 @@ impl Queue for River {
             handlers.add_fn(load)?;
             let node = Client::builder(pool)
                 .workers(handlers)
-                .fetch_cooldown(self.cooldown.unwrap_or(Duration::from_millis(cooldown_ms)))
-                .queue("default", QueueConfig::new(workers))
+                .fetch_cooldown(cooldown)
+                .queue("default", QueueConfig::new(workers).with_fetch_poll_interval(poll))
                 .build()?;
             let mut running = node.start()?;
             running.wait_ready().await?;
