@@ -26,9 +26,9 @@ struct Arguments {
 #[derive(Args, Clone, Copy)]
 struct Settings {
     /// The nodes that share one partition of the queue. awa lets one to four of them claim,
-    /// depending on the backlog.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
-    nodes_per_partition: u8,
+    /// depending on the backlog. Defaults to 1, or to 4 for single enqueues.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..))]
+    nodes_per_partition: Option<u8>,
     /// The concurrency of a node. Defaults to 8, or to 1024 for no-op jobs.
     #[arg(long)]
     workers: Option<u32>,
@@ -39,7 +39,7 @@ struct Settings {
     #[arg(long, default_value_t = 512)]
     claim_batch_size: usize,
     /// The time between polls of an idle node.
-    #[arg(long, default_value_t = 200)]
+    #[arg(long, default_value_t = 1_000)]
     poll_ms: u64,
     /// The deadline of a job. With 0, awa writes one row per claim instead of one per job.
     #[arg(long, default_value_t = 0)]
@@ -161,7 +161,11 @@ impl Queue for Awa {
 
 fn main() -> Result<()> {
     let Arguments { plan, settings } = Arguments::parse();
-    let partitions = plan.nodes.div_ceil(settings.nodes_per_partition.into());
+    let sharing = settings.nodes_per_partition.unwrap_or(match plan.workload {
+        Workload::Single | Workload::SingleTrips => 4,
+        _ => 1,
+    });
+    let partitions = plan.nodes.div_ceil(sharing.into());
     let awa = Awa {
         settings,
         partitions: PartitionedQueue::new("load", partitions)?.physical_queues().to_vec(),
