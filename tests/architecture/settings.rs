@@ -12,8 +12,9 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/SETTINGS.md");
 const HEAD: &str = "|---|---|---|---|---|---|---|\n";
 
 /// Methods of the builder that set nothing which a text could say, or the same as another.
-const NO_SETTINGS: [(&str, &str); 24] = [
+const NO_SETTINGS: [(&str, &str); 25] = [
     ("data", "a value of the program"),
+    ("wire_versions_ahead", "hidden, for upgrade tests"),
     ("data_later", "a type"),
     ("diagnose", "reads"),
     ("job_named", "a handler"),

@@ -413,15 +413,15 @@ impl Prefetcher {
     }
 
     fn came_full(&mut self, now: Instant, got: usize) {
-        // A small share is no sign of a backlog if the next claim can check for more.
-        let is_large = got > 1 && got >= adaptive_prefetch_size(self.capacity, 0);
-        if is_large || self.was_full || self.permits == 0 {
-            self.wakes.found_backlog(now, self.interval);
-        }
         if (1..=got).contains(&self.pace.claim) && self.permits > 0 {
             // A small claim for the rest would cost a round trip of its own.
             let permits = std::mem::take(&mut self.permits);
             self.effects.push_back(Effect::Release { permits });
+        }
+        // A small share is no sign of a backlog if the next claim can check for more.
+        let is_large = got > 1 && got >= adaptive_prefetch_size(self.capacity, 0);
+        if is_large || self.was_full || self.permits == 0 {
+            self.wakes.found_backlog(now, self.interval);
         }
     }
 

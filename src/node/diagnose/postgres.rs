@@ -12,6 +12,9 @@ const MAJOR_MIN: i32 = 13;
 /// The connections that a node needs besides those for its handlers' transactions.
 const OWN_CONNECTIONS: usize = 3;
 
+/// The connections without which a node cannot start: one for jobs and one for leases.
+const START_CONNECTIONS: i64 = 2;
+
 /// A snapshot is reported once it is this many transactions old. Claims have to skip the row versions
 /// that vacuum cannot remove, and a busy node leaves several of them per transaction.
 const SNAPSHOT_TRANSACTIONS_MAX: i32 = 50_000;
@@ -36,6 +39,13 @@ pub(super) fn judge(options: &PostgresOptions, facts: &ServerFacts) -> Vec<Findi
             "the database has the encoding SQL_ASCII, so other programs can enqueue text that is not \
              valid UTF-8; prefer a database that was created with ENCODING 'UTF8'",
         );
+    } else if encoding != "UTF8" && facts.store_id.is_some() {
+        let text = format!(
+            "the database has the encoding {encoding}; the existing tables keep working, but text \
+             outside that encoding cannot be enqueued or returned by a job; prefer a database that \
+             was created with ENCODING 'UTF8'"
+        );
+        note(Severity::Warning, &text);
     } else if encoding != "UTF8" {
         let text = format!(
             "the database has the encoding {encoding}, but jobs can contain any Unicode text; use a \
@@ -55,8 +65,8 @@ pub(super) fn judge(options: &PostgresOptions, facts: &ServerFacts) -> Vec<Findi
     if facts.is_pooled {
         note(
             Severity::Ok,
-            "connections go through a pooler, so nodes do not use LISTEN; they find jobs from SQL and \
-             from transactions by polling, within poll_interval",
+            "connections go through a pooler, so nodes do not use LISTEN; one node for each set of \
+             handlers polls every 100 ms for jobs from SQL and from transactions",
         );
     }
     if !facts.is_durable {
@@ -102,9 +112,17 @@ fn clock(offset: Duration) -> Finding {
     }
 }
 
-/// A shortage is only a warning, because the node may be running and holding its connections already.
+/// Returns an error if no node could start. A smaller shortage is only a warning, because the node may
+/// be running and holding its connections already.
 fn connections(options: &PostgresOptions, activity: &Activity) -> Option<Finding> {
     let Activity { free_connections, connection_limit, .. } = activity;
+    if *free_connections < START_CONNECTIONS {
+        let text = format!(
+            "too few connections are free ({free_connections}): a node cannot start with fewer than \
+             {START_CONNECTIONS}, and needs {OWN_CONNECTIONS}; raise {connection_limit}"
+        );
+        return Some(Severity::Error.of("store", text));
+    }
     let transactions = options.connections;
     let is_enough = usize::try_from(*free_connections)
         .is_ok_and(|free| free >= OWN_CONNECTIONS.saturating_add(transactions));

@@ -3,6 +3,8 @@
 #[cfg(any(feature = "sqlite", feature = "postgres"))]
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
+#[cfg(feature = "postgres")]
+use meshwork_actors::store::postgres::{ConnectError, PostgresOptions, PostgresStore, ServerFacts};
 use meshwork_protocol::store::{LeaseRow, Leases};
 use meshwork_protocol::wire::datagram::MeshIdentity;
 
@@ -37,8 +39,17 @@ pub(super) async fn examine(config: &Config, found: &mut Vec<Finding>) -> Option
         #[cfg(feature = "sqlite")]
         Kind::Sqlite { path, options } => sqlite(path, options, found),
         #[cfg(feature = "postgres")]
-        Kind::Postgres(options) => postgres(options, found).await,
+        Kind::Postgres(options) => return postgres(config, options, found).await,
     };
+    read(config, opened, found).await
+}
+
+/// Reads the mesh and its nodes from the store, or reports why the store could not be opened.
+async fn read(
+    config: &Config,
+    opened: Result<Option<StoreHandle>, String>,
+    found: &mut Vec<Finding>,
+) -> Option<Known> {
     let store =
         opened.inspect_err(|error| found.push(Severity::Error.of("store", error))).ok()??;
     let known = async {
@@ -113,14 +124,33 @@ fn sqlite(
 
 #[cfg(feature = "postgres")]
 async fn postgres(
-    options: &meshwork_actors::store::postgres::PostgresOptions,
+    config: &Config,
+    options: &PostgresOptions,
+    found: &mut Vec<Finding>,
+) -> Option<Known> {
+    let facts = match ServerFacts::ask(options).await {
+        Ok(facts) => facts,
+        Err(error) => {
+            found.push(Severity::Error.of("store", format!("cannot use {options}: {error}")));
+            return None;
+        }
+    };
+    let opened = open_postgres(options, &facts, found).await;
+    // An older schema cannot be opened, but the handshake with its running nodes needs the store's id.
+    read(config, opened, found).await.or_else(|| {
+        let mesh = MeshIdentity::new(&config.mesh_name, facts.store_id?, config.virtual_nodes);
+        let mesh = mesh.with_lease_term(config.lease_term).with_version(config.wire_version);
+        Some(Known { mesh, leases: Vec::new() })
+    })
+}
+
+#[cfg(feature = "postgres")]
+async fn open_postgres(
+    options: &PostgresOptions,
+    facts: &ServerFacts,
     found: &mut Vec<Finding>,
 ) -> Result<Option<StoreHandle>, String> {
-    use meshwork_actors::store::postgres::{ConnectError, PostgresStore, ServerFacts};
-
-    let facts =
-        ServerFacts::ask(options).await.map_err(|e| format!("cannot use {options}: {e}"))?;
-    let judged = super::postgres::judge(options, &facts);
+    let judged = super::postgres::judge(options, facts);
     let is_unusable = judged.iter().any(|finding| finding.severity == Severity::Error);
     found.extend(judged);
     if is_unusable {

@@ -65,7 +65,8 @@ pub(crate) fn jobs(
         ..StealConfig::default()
     };
     let prefetch = PrefetchConfig {
-        capacity: config.buffer,
+        // A node without slots has nothing to claim.
+        capacity: if config.slots == 0 { 0 } else { config.buffer },
         poll_interval: config.poll_interval,
         protocol_period: config.swim.protocol_period,
     };

@@ -63,9 +63,12 @@ async fn requests_read_only_their_own_rows_whenever_their_plans_were_cached() {
             )))::bigint FROM pg_stat_user_tables t
             WHERE relname IN ('jobs', 'job_states', 'prerequisites', 'attempt_errors', 'unsettled')";
         let read = counted(&t, read).await;
+        let most =
+            "SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes ORDER BY 2 DESC LIMIT 4";
         assert!(
             read < 3_000,
-            "{before}, {after}: read {read} rows and entries, beside 20,000 jobs"
+            "{before}, {after}: read {read} rows and entries, beside 20,000 jobs: {}",
+            SERVER.ask(&t.database(), most)
         );
     }
 }

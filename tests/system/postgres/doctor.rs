@@ -66,6 +66,13 @@ fn doctor_finds_an_unfit_database() {
         assert_eq!(severity(&server.url(name), &format!("encoding {name}")), expected);
     }
 
+    let (place, latin) = (Place::new(), server.url("LATIN1"));
+    place.run(0, "meshwork migrate --print >install.sql");
+    server.load("LATIN1", &place.0.path().join("install.sql"));
+    server.ask("LATIN1", "UPDATE meshwork.store SET version = 1");
+    assert_eq!(severity(&latin, "encoding LATIN1"), "warning");
+    assert_eq!(severity(&latin, "stop them and back up"), "warning");
+
     server.ask("postgres", "ALTER ROLE app SET default_transaction_read_only = on");
     assert_eq!(severity(&url, "default_transaction_read_only"), "error");
 
@@ -80,6 +87,18 @@ fn doctor_finds_an_unfit_database() {
 }
 
 #[test]
+fn doctor_recognizes_a_running_node_on_an_older_schema() {
+    let (place, server) = (Place::new(), Server::start(false));
+    let db = format!("--db {}", server.tcp_url("postgres"));
+    let _node = place.node(&db);
+    let status: Value = serde_json::from_str(&place.run(0, "meshwork status --json")).unwrap();
+    server.ask("postgres", "UPDATE meshwork.store SET version = 1");
+    let doctor = format!("meshwork doctor --id a --bind {} {db}", status["gossip"]);
+    let said = place.run(0, &doctor);
+    assert!(said.contains("in use by this node") && said.contains("back up"), "{said}");
+}
+
+#[test]
 fn doctor_names_the_tightest_connection_limit() {
     let (server, url) = server_with_role();
     server.ask("postgres", "ALTER ROLE app CONNECTION LIMIT 20");
@@ -88,6 +107,8 @@ fn doctor_names_the_tightest_connection_limit() {
     assert_eq!(severity(&url, "raise the role's CONNECTION LIMIT"), "warning");
     server.ask("postgres", "ALTER DATABASE postgres CONNECTION LIMIT 6");
     assert_eq!(severity(&url, "raise the database's CONNECTION LIMIT"), "warning");
+    server.ask("postgres", "CREATE ROLE single LOGIN CONNECTION LIMIT 1");
+    assert_eq!(severity(&url.replace("app@", "single@"), "cannot start with fewer"), "error");
 }
 
 #[test]
@@ -95,7 +116,7 @@ fn doctor_describes_a_pooler() {
     let server = Server::start(false);
     assert_eq!(severity(&server.url("postgres"), "pooler"), "none");
     let pooler = Pooler::start(&server, PoolMode::Transaction);
-    assert_eq!(severity(&pooler.url("postgres"), "do not use LISTEN"), "ok");
+    assert_eq!(severity(&pooler.url("postgres"), "polls every 100 ms"), "ok");
     let pooler = Pooler::start(&server, PoolMode::Statement);
     assert_eq!(severity(&pooler.url("postgres"), "pool_mode"), "error");
 }

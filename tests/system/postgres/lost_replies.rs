@@ -13,7 +13,8 @@ use meshwork_test_support::stores::*;
 use super::fixtures::*;
 use super::proxy::{Loss, Proxy};
 
-const EXCHANGE: &str = "meshwork.exchange(";
+/// Part of the `Bind` message of `meshwork.exchange`, the only statement with 21 parameters.
+const EXCHANGE: &str = "\0\0\x15\0\x01\0\x01\0\x01";
 
 /// Sends every kind of change, calls `before` ahead of each, and returns the answers as text.
 async fn converse(store: &StoreHandle, before: impl Fn()) -> Vec<String> {

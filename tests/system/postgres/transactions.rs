@@ -357,11 +357,11 @@ async fn any_program_can_enqueue_by_a_statement() {
     assert_eq!(mesh.outcome(&Ticket::<Add>::of(id)).await, Ok(Outcome::Succeeded(1)));
     assert_eq!(count(&database, "sql"), "1");
     // What has passed is due at once.
-    let late =
-        "run_at => '1950-01-01', delay => interval '-1 hour', priority => 3, serial_key => 'k'";
-    let late = enqueue.replace("')", &format!("', {late})"));
-    let id: JobId = serde_json::from_value(SERVER.ask(&database, &late).into()).unwrap();
-    assert_eq!(mesh.outcome(&Ticket::<Add>::of(id)).await, Ok(Outcome::Succeeded(1)));
+    for late in ["run_at => '1950-01-01'", "delay => interval '-1 hour'"] {
+        let late = enqueue.replace("')", &format!("', {late}, priority => 3, serial_key => 'k')"));
+        let id: JobId = serde_json::from_value(SERVER.ask(&database, &late).into()).unwrap();
+        assert_eq!(mesh.outcome(&Ticket::<Add>::of(id)).await, Ok(Outcome::Succeeded(1)));
+    }
     let after = format!("', after => ARRAY['{id}']::uuid[])");
     let id: JobId =
         serde_json::from_value(SERVER.ask(&database, &enqueue.replace("')", &after)).into())
@@ -376,6 +376,7 @@ async fn any_program_can_enqueue_by_a_statement() {
         ("'two words', '1'", "'two words' is no name: a name is 1 to 64 bytes of visible text"),
         ("'add', '1', max_attempts => 0", "a job has at least one attempt"),
         ("'a\u{a0}b', '1'", "is no name"),
+        ("'add', '1', run_at => now(), delay => '1 s'", "give either run_at or delay"),
         ("'add', '1', timeout_ms => -1", "a time-out at least a millisecond"),
         ("'add', '1', key => repeat('k', 257)", "a key 256 bytes"),
     ] {

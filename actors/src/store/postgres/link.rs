@@ -95,13 +95,32 @@ impl Link {
             prepared: RefCell::default(),
         };
         let facts = step!(
-            "SELECT id, oldest, current_setting('transaction_isolation') <> 'read committed'
+            "SELECT id, oldest, current_setting('transaction_isolation') <> 'read committed',
+                 current_setting('client_min_messages') = 'error'
              FROM meshwork.store"
         );
         let row = link.first_row(link.send(&[facts], false).await?)?;
         database.check(row.try_get(0)?, row.try_get(1)?)?;
         link.needs_begin = row.try_get(2)?;
+        if row.try_get(3)? {
+            link.ask_for_warnings().await?;
+        }
         Ok(link)
+    }
+
+    /// A warning is the server's only sign that a commit has not reached the synchronous standbys.
+    /// It comes after the transaction, so it needs a session setting.
+    async fn ask_for_warnings(&self) -> Result<(), Error> {
+        if !self.connection.is_pooled {
+            return self.connection.client.batch_execute("SET client_min_messages = warning").await;
+        }
+        tracing::warn!(
+            database = %self.database.options(),
+            runbook = "docs/RUNBOOK.md#store-rewound",
+            "client_min_messages is `error`, so a commit that did not reach a synchronous standby \
+             looks successful; set it to `warning` for this role",
+        );
+        Ok(())
     }
 
     /// Adopts the server's epoch, and warns if commits have been lost.

@@ -192,8 +192,10 @@ impl<'a> Migrator<'a> {
                 Ok(true) => {}
                 Ok(false) => sleep(RECONNECT_PAUSE).await,
                 Err(e)
-                    if e.code() == Some(&SqlState::LOCK_NOT_AVAILABLE)
-                        && tries < MIGRATION_TRIES_MAX =>
+                    if matches!(
+                        e.code(),
+                        Some(&SqlState::LOCK_NOT_AVAILABLE | &SqlState::T_R_DEADLOCK_DETECTED)
+                    ) && tries < MIGRATION_TRIES_MAX =>
                 {
                     tracing::info!(
                         database = %self.options,

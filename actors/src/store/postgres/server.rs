@@ -4,12 +4,14 @@
 use std::time::Duration;
 
 use actix_rt::time::timeout;
+use meshwork_protocol::id::StoreId;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
 use super::connect::{Connection, connect, explain};
 use super::options::PostgresOptions;
+use super::schema::in_schema;
 use crate::runtime::clock::unix_ms;
 
 const SETTINGS: &str = "
@@ -28,6 +30,7 @@ const SETTINGS: &str = "
                 AND CASE WHEN o.option_name = 'autovacuum_enabled' THEN NOT o.option_value::boolean END
         ) AS has_autovacuum,
         n.oid IS NOT NULL AS has_schema,
+        EXISTS (SELECT FROM pg_class c WHERE c.relnamespace = n.oid AND c.relname = 'store') AS has_tables,
         coalesce(
             has_schema_privilege(n.oid, 'CREATE') AND has_schema_privilege(n.oid, 'USAGE'),
             has_database_privilege(current_database(), 'CREATE')
@@ -94,6 +97,8 @@ pub struct ServerFacts {
     pub has_autovacuum: bool,
     /// Whether the store's schema exists, with or without tables.
     pub has_schema: bool,
+    /// The id of the store, in any schema version, or `None` if its tables are missing or unreadable.
+    pub store_id: Option<StoreId>,
     /// Whether the role may create the store's tables, and the schema if it is missing.
     pub may_create: bool,
     /// What other sessions are doing, or `None` if the role may not read the statistics views.
@@ -151,6 +156,8 @@ impl ServerFacts {
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => None,
             activity => Some(activity?),
         };
+        let has_tables: bool = row.try_get("has_tables")?;
+        let store_id = if has_tables { store_id(&connection.client, schema).await } else { None };
         Ok(Self {
             version: row.try_get("version")?,
             major: row.try_get("major")?,
@@ -162,6 +169,7 @@ impl ServerFacts {
             is_pooled: connection.is_pooled,
             has_autovacuum: row.try_get("has_autovacuum")?,
             has_schema: row.try_get("has_schema")?,
+            store_id,
             may_create: row.try_get("may_create")?,
             activity,
         })
@@ -196,6 +204,13 @@ impl Activity {
         }
         Ok(activity)
     }
+}
+
+/// Reads the id of the store. Errors are ignored, because opening the store reports them.
+async fn store_id(client: &Client, schema: &str) -> Option<StoreId> {
+    let sql = in_schema("SELECT id FROM meshwork.store", schema);
+    let row = client.query_typed_one(&sql, &[]).await.ok()?;
+    Some(StoreId(row.try_get::<_, i64>(0).ok()?.unsigned_abs()))
 }
 
 /// Splits `synchronous_standby_names`, such as `a, b` or `ANY 2 (a, b, c)`, into the number of standbys

@@ -212,10 +212,10 @@ impl Session {
     fn publish(&self, is_direct: StoreResult<bool>) {
         match (self.role, &self.database.state().listener) {
             (Role::Jobs, Some(_)) => {
-                drop(self.database.jobs_link().send_replace(is_direct.map(drop)))
+                drop(self.database.jobs_link().send_replace(is_direct.map(drop)));
             }
             (Role::Leases, Some(listener)) => {
-                listener.send(Notice::Listening(is_direct == Ok(true)))
+                listener.send(Notice::Listening(is_direct == Ok(true)));
             }
             _ => {}
         }

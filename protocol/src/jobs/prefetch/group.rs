@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::handlers::HandlersDigest;
 use crate::id::NodeId;
-use crate::member::Member;
+use crate::member::{Member, MemberState};
 
 /// This node's group.
 #[derive(Debug)]
@@ -18,14 +18,26 @@ pub(super) struct Group {
     present: BTreeMap<NodeId, HandlersDigest>,
     /// The members of the group. It always contains this node.
     members: BTreeSet<NodeId>,
+    /// The other members that may have crashed.
+    suspected: BTreeSet<NodeId>,
 }
 
 impl Group {
     pub(super) fn new(me: &NodeId) -> Self {
-        Self { me: me.clone(), present: BTreeMap::new(), members: [me.clone()].into() }
+        Self {
+            me: me.clone(),
+            present: BTreeMap::new(),
+            members: [me.clone()].into(),
+            suspected: BTreeSet::new(),
+        }
     }
 
     pub(super) fn update(&mut self, member: &Member) {
+        if member.state == MemberState::Suspect && member.id != self.me {
+            self.suspected.insert(member.id.clone());
+        } else {
+            self.suspected.remove(&member.id);
+        }
         if member.is_present() {
             self.present.insert(member.id.clone(), member.handlers);
         } else {
@@ -65,9 +77,9 @@ impl Group {
         self.members.iter().filter(|id| **id != self.me)
     }
 
-    /// Whether this node polls the store for the group.
+    /// Whether this node polls the store for the group. A suspected member is passed over.
     pub(super) fn is_poller(&self) -> bool {
-        self.members.first() == Some(&self.me)
+        self.members.iter().find(|id| !self.suspected.contains(*id)) == Some(&self.me)
     }
 
     /// Whether this node responds to an announcement of a job with the affinity `node`.

@@ -112,7 +112,9 @@ impl Reply {
                 Change::Insert(asked) => {
                     let jobs = &asked.request.jobs;
                     let inserted: Vec<_> = self.inserted.by_ref().take(jobs.len()).collect();
-                    if !self.is_live && needs_lease(&asked.request) {
+                    let was_stored = !inserted.is_empty()
+                        && inserted.iter().all(|it| *it == Inserted::Unclaimed);
+                    if !self.is_live && needs_lease(&asked.request) && !was_stored {
                         let lost = StoreError::LeaseLost(asked.request.owner.clone());
                         asked.answer(Err(lost));
                         continue;

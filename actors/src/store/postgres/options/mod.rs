@@ -33,6 +33,18 @@ pub const SCHEMA_DEFAULT: &str = "meshwork";
 /// Leaves room for a suffix within PostgreSQL's limit of 63 bytes for a name.
 const SCHEMA_BYTES_MAX: usize = 40;
 
+/// The key words that cannot name a schema without quotes. Appendix C of PostgreSQL's manual lists
+/// them as "reserved" or "reserved (can be function or type)".
+const RESERVED_WORDS: &str = "
+    all analyse analyze and any array as asc asymmetric authorization binary both case cast check
+    collate collation column concurrently constraint create cross current_catalog current_date
+    current_role current_schema current_time current_timestamp current_user default deferrable desc
+    distinct do else end except false fetch for foreign freeze from full grant group having ilike in
+    initially inner intersect into is isnull join lateral leading left like limit localtime
+    localtimestamp natural not notnull null offset on only or order outer overlaps placing primary
+    references returning right select session_user similar some symmetric system_user table
+    tablesample then to trailing true union unique user using variadic verbose when where window with";
+
 /// The address and options of a PostgreSQL store.
 ///
 /// The address is a connection string as accepted by `psql`: a URL such as
@@ -146,7 +158,8 @@ impl PostgresOptions {
     /// # Errors
     ///
     /// Returns a [`UrlError`] unless the name has 1 to 40 lowercase ASCII letters, digits and
-    /// underscores, and starts with neither a digit nor `pg_`.
+    /// underscores, starts with neither a digit nor `pg_`, and is not a reserved SQL word such as
+    /// `user`.
     pub fn with_schema(mut self, schema: &str) -> Result<Self, UrlError> {
         check_schema(schema).map_err(|reason| UrlError { reason })?;
         let named = Some(schema).filter(|schema| *schema != SCHEMA_DEFAULT);
@@ -196,6 +209,12 @@ impl PostgresOptions {
 ///
 /// Returns the rule for such names.
 pub fn check_schema(schema: &str) -> Result<(), String> {
+    if RESERVED_WORDS.split_whitespace().any(|word| word == schema) {
+        return Err(format!(
+            "`schema` cannot be `{schema}`, which is a reserved word in PostgreSQL; choose another \
+             name, such as `{schema}_jobs`"
+        ));
+    }
     let is_valid = schema.starts_with(|c: char| !c.is_ascii_digit())
         && schema.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'_'))
         && schema.len() <= SCHEMA_BYTES_MAX

@@ -85,7 +85,9 @@ fn url(scheme: &str, rest: &str) -> Result<Parsed, String> {
         return Err(MISPLACED_AT.into());
     }
     let (user, password) = login.split_once(':').map_or((login, None), |(u, p)| (u, Some(p)));
-    let mut password = password.map(|it| percent_decode_str(it).collect());
+    // libpq ignores an empty password here, so that the other sources apply.
+    let mut password =
+        password.filter(|it| !it.is_empty()).map(|it| percent_decode_str(it).collect());
     let (authority, database) = location.split_once('/').unwrap_or((location, ""));
     let (mut hosts, mut ports) = hosts_and_ports(authority)?;
 
@@ -123,7 +125,12 @@ fn url(scheme: &str, rest: &str) -> Result<Parsed, String> {
             (key, _) => return Err(unknown(key)),
         }
     }
-    if more_hosts.is_empty() && !more_ports.is_empty() {
+    // An address such as `:5433` has a port but no host, so the `host` parameters are the whole list.
+    let is_host_replaced = !more_hosts.is_empty() && hosts == [""];
+    if is_host_replaced {
+        hosts.clear();
+    }
+    if (more_hosts.is_empty() || is_host_replaced) && !more_ports.is_empty() {
         ports.clear();
     }
     hosts.append(&mut more_hosts);

@@ -26,6 +26,8 @@ fn every_form_names_its_database_and_keeps_its_password_apart() {
         ("postgres://db:1/app?port=2&password=s3cret", "postgres://db:2/app"),
         ("postgres://db/app?user=ann@corp&password=s3cret", "postgres://ann@corp@db:5432/app"),
         ("postgres://:s3cret@/app?host=a&host=b&port=1&port=2", "postgres://a:1,b:2/app"),
+        ("postgres://:s3cret@:5433/app?host=/my/pg", "postgres:///app?host=/my/pg&port=5433"),
+        ("postgres://:s3cret@:5433/app?host=a&port=1", "postgres://a:1/app"),
         ("postgres://:s3cret@%2Frun%2Fpg/app", "postgres:///app?host=/run/pg&port=5432"),
         ("postgres://:s3cret@/app?hostaddr=10.0.0.1", "postgres://10.0.0.1:5432/app"),
         ("postgres://:s3cret@db/app?schema=two", "postgres://db:5432/app?schema=two"),
@@ -105,6 +107,22 @@ fn a_schema_is_validated_and_kept_in_the_url() {
         assert!(options.clone().with_schema(wrong).is_err(), "{wrong}");
     }
     assert!(parse_in(&[], "host=db schema=Big").is_err());
+}
+
+#[test]
+fn a_reserved_word_is_refused_as_a_schema() {
+    for word in ["all", "user", "left", "with"] {
+        let error = parse_in(&[], &format!("postgres://db/app?schema={word}")).unwrap_err();
+        assert!(error.contains(&format!("`{word}`, which is a reserved word")), "{error}");
+    }
+    assert_eq!(parse("postgres://db/app?schema=user_jobs").schema(), "user_jobs");
+}
+
+#[test]
+fn an_empty_password_in_a_url_counts_as_none() {
+    let options = parse_in(&[("PGPASSWORD", "s3cret")], "postgres://app:@db/app").unwrap();
+    assert_eq!(options.password().as_deref(), Some("s3cret"));
+    assert!(parse("postgres://app:@db/app?password_file=f").password.file.is_some());
 }
 
 #[test]

@@ -104,6 +104,14 @@ fn the_first_member_polls_and_the_next_takes_over_when_it_dies() {
 }
 
 #[test]
+fn the_next_member_polls_while_the_first_is_suspected() {
+    let mut second = Node::new(1);
+    second.run_to(20_500);
+    second.handle(joined(member("worker-0", MemberState::Suspect)));
+    assert_eq!(second.run_to(23_000).claims, [21_000, 22_000, 23_000]);
+}
+
+#[test]
 fn a_backlog_wakes_the_group_at_once_and_then_once_per_interval() {
     let mut node = Node::new(0);
     node.stored = 1_000;

@@ -261,9 +261,9 @@ BEGIN
         THEN
             RETURN;
         END IF;
-        -- All nodes together spend at most a tenth of the time on searches without floors.
-        until_ms := meshwork.server_ms() + 1000 * date_part('epoch', clock_timestamp() - began)
-            * (SELECT greatest(10 * count(*), 30) FROM meshwork.nodes n WHERE NOT n.reaped);
+        -- All nodes together spend a tenth of the time on searches without floors, but no job is hidden for over 5 s.
+        until_ms := meshwork.server_ms() + least(5000, 1000 * date_part('epoch', clock_timestamp() - began)
+            * (SELECT greatest(10 * count(*), 30) FROM meshwork.nodes n WHERE NOT n.reaped));
     END IF;
     IF is_tidy THEN
         unsettled := (SELECT last_value - 256 FROM meshwork.unsettled_seq_seq);

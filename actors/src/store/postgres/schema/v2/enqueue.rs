@@ -192,7 +192,7 @@ END $$;
 -- announcement, because a sequence can be set without locking anything until the commit.
 CREATE SEQUENCE meshwork.announced_ms;
 CREATE FUNCTION meshwork.announce() RETURNS trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
     now_ms bigint := meshwork.server_ms();
 BEGIN

@@ -94,6 +94,8 @@ BEGIN
             AND h.state IN (0, 1, 2, 5) OFFSET 0
     ) holder ON true
     CROSS JOIN LATERAL (SELECT CASE
+        -- The first try inserted it, and the lease has ended since.
+        WHEN u.needs_lease AND NOT me.is_live AND is_repeat AND s.nth = u.ordinality THEN 1
         WHEN u.needs_lease AND NOT me.is_live THEN 0
         WHEN s.nth = u.ordinality THEN
             CASE WHEN s.state <> 2 THEN 1 WHEN s.started IS NULL THEN 2 ELSE 3 END

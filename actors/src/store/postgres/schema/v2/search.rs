@@ -43,17 +43,22 @@ $$;
 CREATE FUNCTION meshwork.begin_search(me meshwork.caller, memory jsonb) RETURNS meshwork.search LANGUAGE plpgsql AS $$
 DECLARE
     from_ms bigint := meshwork.floor(memory, 'due_ms');
+    never CONSTANT bigint := 9223372036854775807;
+    -- The jobs of a paused queue in the shared lane are stepped over one by one, so that search looks only a minute ahead.
+    horizon_ms bigint := CASE WHEN cardinality(me.paused) > 0 THEN 60000 ELSE never END;
     search meshwork.search;
 BEGIN
     SELECT array_agg(h.seq), array_agg(h.name), min(least((
         SELECT s.due_ms - me.unix_ms FROM meshwork.job_states s
         WHERE s.state IN (0, 5) AND s.handler = h.seq AND s.due_by = 0
             AND s.due_ms >= coalesce(from_ms + me.unix_ms - me.steady_ms, 0)
+            AND s.due_ms <= CASE h.queue WHEN '' THEN meshwork.after(me.unix_ms, horizon_ms) ELSE never END
             AND coalesce(s.queue, 'default') <> ALL (me.paused)
         ORDER BY s.due_ms LIMIT 1
     ), (
         SELECT s.due_ms - me.steady_ms FROM meshwork.job_states s
         WHERE s.state IN (0, 5) AND s.handler = h.seq AND s.due_by = 1 AND s.due_ms >= coalesce(from_ms, 0)
+            AND s.due_ms <= CASE h.queue WHEN '' THEN meshwork.after(me.steady_ms, horizon_ms) ELSE never END
             AND coalesce(s.queue, 'default') <> ALL (me.paused)
         ORDER BY s.due_ms LIMIT 1
     )))
@@ -212,9 +217,11 @@ DECLARE
     entries bigint := 0;
     pages bigint := 0;
 BEGIN
-    FOREACH index IN ARRAY
-        '{meshwork.due, meshwork.due_of, meshwork.later, meshwork.expiring, meshwork.unsettled_pkey}'::regclass[]
-    LOOP
+    -- Unlike an array literal, these constants follow a `REINDEX CONCURRENTLY`.
+    FOREACH index IN ARRAY ARRAY[
+        'meshwork.due'::regclass, 'meshwork.due_of'::regclass, 'meshwork.later'::regclass,
+        'meshwork.expiring'::regclass, 'meshwork.unsettled_pkey'::regclass
+    ] LOOP
         entries := entries + pg_stat_get_xact_tuples_returned(index);
         pages := pages + pg_stat_get_xact_blocks_fetched(index);
     END LOOP;

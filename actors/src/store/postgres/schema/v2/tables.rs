@@ -2,6 +2,9 @@
 
 /// Adds the columns for failover and for repeated requests, and limits the lanes of each handler.
 pub(in super::super) const TABLES: &str = r#"
+-- `enqueue` locks this table first. Any other order could deadlock with an application's transaction.
+LOCK TABLE meshwork.job_states;
+
 -- Identifies this run of the server, and this copy of the tables. A restart, a failover and a restore all change it.
 -- Crash recovery under the same postmaster does not, but it loses no durable commit.
 CREATE FUNCTION meshwork.server() RETURNS bigint LANGUAGE sql STABLE AS $$
@@ -141,12 +144,22 @@ BEGIN
     RAISE 'the server was restarted or replaced; the node will check for lost commits' USING ERRCODE = 'MW003';
 END $$;
 
+-- Ends the sessions that hold a node's lease lock and have waited long for a silent client. Returns `name`.
+CREATE FUNCTION meshwork.end_stalled(name text) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM pg_terminate_backend(l.pid) FROM pg_locks l JOIN pg_stat_activity a ON a.pid = l.pid
+    WHERE l.locktype = 'advisory' AND l.granted AND l.objsubid = 2 AND a.datname = current_database()
+        AND l.classid = 'meshwork.nodes'::regclass AND l.objid = hashtext(name)::oid
+        AND a.wait_event IN ('ClientWrite', 'ClientRead') AND a.query_start < clock_timestamp() - interval '2 s';
+    RETURN name;
+END $$;
+
 -- Locks a node's lease until the transaction ends. Requests that rely on the lease share the lock. Ending the lease,
 -- pausing a queue and repeating a request take it exclusively, and so wait for the requests in progress. Unlike a row
 -- lock, an advisory lock writes no WAL.
 CREATE FUNCTION meshwork.lock_lease(name text, is_exclusive boolean) RETURNS boolean LANGUAGE sql AS $$
     SELECT CASE WHEN is_exclusive
-        THEN pg_advisory_xact_lock('meshwork.nodes'::regclass::oid::integer, hashtext(name))
+        THEN pg_advisory_xact_lock('meshwork.nodes'::regclass::oid::integer, hashtext(meshwork.end_stalled(name)))
         ELSE pg_advisory_xact_lock_shared('meshwork.nodes'::regclass::oid::integer, hashtext(name))
     END IS NOT NULL
 $$;
