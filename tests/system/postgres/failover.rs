@@ -111,6 +111,8 @@ async fn lost_commit_voids_all_leases_and_no_token_is_issued_twice() {
 #[actix::test]
 async fn commit_that_no_synchronous_standby_has_is_never_acknowledged() {
     let primary = Server::start(true);
+    // This setting hides the server's warning about a cancelled wait.
+    primary.set(&[("client_min_messages", "error")]);
     let standby = primary.synchronous_standby();
     let mut options = PostgresOptions::new(&primary.tcp_url("postgres")).unwrap();
     options.busy_wait = Duration::from_secs(2);

@@ -9,6 +9,7 @@ use meshwork_protocol::id::{FencingToken, Generation, Owner};
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Prerequisite, Terms};
 use meshwork_protocol::store::*;
 use meshwork_test_support::stores::*;
+use meshwork_test_support::wait::eventually;
 
 use super::fixtures::*;
 use super::proxy::{Loss, Proxy};
@@ -128,4 +129,17 @@ async fn claims_and_starts_of_an_unconfirmed_exchange_are_undone() {
         }
     }
     panic!("the store does not reconnect");
+}
+
+#[actix::test]
+async fn session_whose_client_went_silent_does_not_block_the_lease() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    let silent = client(&t).await;
+    silent.batch_execute("BEGIN; SELECT meshwork.lock_lease('a', false)").await.unwrap();
+    eventually("the lease can be ended", async || {
+        ask(&t.store, Reap { owner: a.clone(), renewals: 0, ended: true }).await.is_ok()
+    })
+    .await;
+    assert!(silent.batch_execute("COMMIT").await.is_err(), "the silent session has ended");
 }

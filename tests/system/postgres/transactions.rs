@@ -373,12 +373,12 @@ async fn any_program_can_enqueue_by_a_statement() {
     assert_eq!(SERVER.ask(&database, role), "1", "who may use the schema may enqueue, and no more");
     for (arguments, says) in [
         ("'add', '{'", "invalid input syntax for type json"),
-        ("'two words', '1'", "'two words' is no name: a name is 1 to 64 bytes of visible text"),
-        ("'add', '1', max_attempts => 0", "a job has at least one attempt"),
-        ("'a\u{a0}b', '1'", "is no name"),
+        ("'two words', '1'", "'two words' is not a valid name; use 1 to 64 bytes"),
+        ("'add', '1', max_attempts => 0", "max_attempts must be between 1 and"),
+        ("'a\u{a0}b', '1'", "is not a valid name"),
         ("'add', '1', run_at => now(), delay => '1 s'", "give either run_at or delay"),
-        ("'add', '1', timeout_ms => -1", "a time-out at least a millisecond"),
-        ("'add', '1', key => repeat('k', 257)", "a key 256 bytes"),
+        ("'add', '1', timeout_ms => -1", "timeout_ms must be at least 1"),
+        ("'add', '1', key => repeat('k', 257)", "each key at most 256 bytes"),
     ] {
         let refused = SERVER.sql(&database, &format!("SELECT meshwork.enqueue({arguments})"));
         let error = String::from_utf8(refused.stderr).unwrap();

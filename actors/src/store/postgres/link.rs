@@ -20,13 +20,12 @@ use super::step::{Step, step};
 
 /// A statement that follows a lock has to see what was committed before the lock was granted.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
-/// Makes plans use the indexes, whatever statistics the server has.
-const BY_INDEX: &str =
-    "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off";
-/// Makes joins look up their rows one by one, also in the cached plans of functions.
-const BY_LOOKUP: &str = "
-    SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_material = off;
-    SET LOCAL plan_cache_mode = force_generic_plan";
+/// Makes plans look up their rows one by one in the indexes, whatever statistics the server has.
+const BY_INDEX: &str = "
+    SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;
+    SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_material = off";
+/// Keeps functions from planning their statements again for each call.
+const CACHED_PLANS: &str = "SET LOCAL plan_cache_mode = force_generic_plan";
 
 /// Why an attempt did not succeed.
 #[derive(Debug)]
@@ -197,7 +196,7 @@ impl Link {
         // The limits end the transaction on the server if this process freezes. With the default
         // lease, a lock is awaited for longer than the server takes to detect a deadlock.
         self.begin.set(Some(format!(
-            "{BEGIN}; {BY_INDEX}; {BY_LOOKUP}; SET LOCAL statement_timeout = {};
+            "{BEGIN}; {BY_INDEX}; {CACHED_PLANS}; SET LOCAL statement_timeout = {};
              SET LOCAL lock_timeout = {}; SET LOCAL idle_in_transaction_session_timeout = {wait};
              SELECT meshwork.identify({epoch}, NULL, NULL) {durable}",
             wait * 4 / 5,
