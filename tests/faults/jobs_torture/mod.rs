@@ -74,10 +74,10 @@ pub(crate) const TESTS: &[Named<fn()>] = &[
     ("synchronous_failovers", || promote_under_load(Synchronous, None)),
     ("asynchronous_failovers", || promote_under_load(Asynchronous, None)),
     ("synchronous_failovers_behind_a_pooler", || {
-        promote_under_load(Synchronous, Some(PoolMode::Session))
+        promote_under_load(Synchronous, Some(PoolMode::Session));
     }),
     ("asynchronous_failovers_behind_a_pooler", || {
-        promote_under_load(Asynchronous, Some(PoolMode::Transaction))
+        promote_under_load(Asynchronous, Some(PoolMode::Transaction));
     }),
 ];
 

@@ -287,7 +287,7 @@ async fn target_session_attrs_selects_the_server() {
         match ServerFacts::ask(&at_ports(ports, query)).await {
             Ok(facts) => assert_eq!(Some(facts.is_standby), expected, "{ports:?} {target}"),
             Err(error) => {
-                assert!(expected.is_none() && error.contains("target_session"), "{error}")
+                assert!(expected.is_none() && error.contains("target_session"), "{error}");
             }
         }
     }

@@ -7,7 +7,7 @@ use meshwork_actors::store::postgres::{
     ConnectError, MIGRATIONS, Migrated, Migration, PostgresOptions, migrate, migrate_to,
     migration_sql,
 };
-use meshwork_protocol::job::{JobSpec, JobState, Terms};
+use meshwork_protocol::job::{ClaimedJob, JobSpec, JobState, Terms};
 use meshwork_protocol::store::*;
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::stores::*;
@@ -56,7 +56,7 @@ async fn work(server: &Server, database: &str, schema: &str, url: &str) {
     let [a] = register(&store, ["a"]).await;
     server.ask(database, &format!("SELECT {schema}.enqueue('digest', '1', id => '{}')", id(1)));
     insert(&store, &a, vec![unclaimed(serial(2, "k"), "a")]).await;
-    let claims: Vec<_> = claim_due(&store, &a, 9).await.iter().map(|job| job.claim()).collect();
+    let claims: Vec<_> = claim_due(&store, &a, 9).await.iter().map(ClaimedJob::claim).collect();
     assert_eq!(start(&store, &a, claims).await, [true; 2]);
     assert_eq!(finish(&store, vec![succeeded(1, 1), succeeded(2, 1)]).await, [true; 2]);
     assert_eq!(renew(&store, &a).await, Ok(vec![]));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use actix_rt::time::sleep;
 use futures_util::future::join;
 use meshwork::prelude::*;
-use meshwork::{JobId, PostgresOptions};
+use meshwork::{JobId, PostgresOptions, Ticket};
 use meshwork_actors::store::postgres::{MIGRATIONS, Migration, migrate_to};
 use meshwork_test_support::stores::SERVER;
 use meshwork_test_support::wait::eventually;
@@ -63,7 +63,7 @@ async fn rolling_upgrade_under_load_loses_and_repeats_nothing() {
         while !is_over.get() {
             let jobs = (0..4).map(|n| Enqueue::new(&Note).key(format!("{}", accepted.len() + n)));
             let node = entrance.borrow().clone();
-            accepted.extend(node.enqueue_all(jobs).await.unwrap().iter().map(|ticket| ticket.id()));
+            accepted.extend(node.enqueue_all(jobs).await.unwrap().iter().map(Ticket::id));
             sleep(Duration::from_millis(20)).await;
         }
         accepted

@@ -5,7 +5,7 @@
 //! therefore neither roll back a renewal nor delay the takeover of a dead node's jobs.
 
 use actix_rt::time::Instant;
-use meshwork_protocol::id::{FencingToken, Generation, NodeId, Owner, StoreId};
+use meshwork_protocol::id::{FencingToken, Generation, HandlerName, NodeId, Owner, StoreId};
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::store::rules::{LeaseEnd, next_generation};
 use meshwork_protocol::store::{
@@ -118,7 +118,7 @@ async fn register(link: &Link, request: &Register, stamp: i64) -> Result<Registe
     let Reaped { buffered, interrupted, dead } =
         orphan(link, seq, LeaseEnd::of_silent(request.ended)).await?;
     let digest = number(request.handlers.digest().0);
-    let handlers: Vec<&str> = request.handlers.names().map(|name| name.as_str()).collect();
+    let handlers: Vec<&str> = request.handlers.names().map(HandlerName::as_str).collect();
     let gossip = request.gossip.map(|gossip| gossip.to_string());
     let (slots, process) = (i64::from(request.slots), request.process.as_deref());
     link.commit(&[

@@ -113,7 +113,7 @@ pub(super) fn returned(n: u64) -> Input {
 }
 
 fn finish(n: u64, disposition: Disposition) -> Effect {
-    finishes(n..n + 1, &disposition)
+    Effect::Finish { serials: vec![Serial(n)], ended: vec![(claim(n), disposition)] }
 }
 
 fn finishes(jobs: std::ops::Range<u64>, disposition: &Disposition) -> Effect {

@@ -101,8 +101,9 @@ pub(super) async fn log_in(
 /// Returns the other way to connect, if `mode` leaves the choice and `error` suggests trying it.
 fn second_try(mode: Mode, security: &Security, error: &Error) -> Option<SslMode> {
     let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
-    let is_handshake =
-        cause.and_then(io::Error::get_ref).is_some_and(|it| it.is::<rustls::Error>());
+    let is_handshake = cause
+        .and_then(io::Error::get_ref)
+        .is_some_and(<dyn std::error::Error + Send + Sync>::is::<rustls::Error>);
     // `pg_hba.conf` has no entry for this kind of connection. A wrong password has another code.
     let is_rejected = error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION);
     match mode {

@@ -125,10 +125,10 @@ impl<'a> Call<'a> {
                     take(&transfer.from, &transfer.claims, &|job| transfer.fetch.contains(job));
                 }
                 Change::Retake(asked) => {
-                    take(&asked.request.owner, &asked.request.claims, &|_| false)
+                    take(&asked.request.owner, &asked.request.claims, &|_| false);
                 }
                 Change::Readopt(asked) => {
-                    take(&asked.request.owner, &asked.request.claims, &|_| true)
+                    take(&asked.request.owner, &asked.request.claims, &|_| true);
                 }
             }
         }

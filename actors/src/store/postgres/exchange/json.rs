@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Not;
 
-use meshwork_protocol::id::{JobId, NodeId, QueueName};
+use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::job::Due;
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::prerequisites::{Waiting, waiting};
@@ -238,7 +238,7 @@ impl<'a> ClaimRow<'a> {
             start: (*start).min(CLAIM_MAX),
             weight,
             weights: weights.filter(|(_, of_tenant)| *of_tenant != weight).collect(),
-            handlers: except.handlers.iter().map(|handler| handler.as_str()).collect(),
+            handlers: except.handlers.iter().map(HandlerName::as_str).collect(),
             skipped: except.tenants.iter().map(ToString::to_string).chain(kinds).collect(),
             patience_ms: None,
             has_tidied: false,

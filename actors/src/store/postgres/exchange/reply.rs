@@ -68,7 +68,7 @@ impl Reply {
             match whole.job(owner.map(|owner| owner.generation)) {
                 Ok(job) => claimed.push(job),
                 Err(error) => {
-                    unreadable.push((whole.id, format!("its row cannot be read: {error}")))
+                    unreadable.push((whole.id, format!("its row cannot be read: {error}")));
                 }
             }
         }
