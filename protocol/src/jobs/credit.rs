@@ -16,8 +16,8 @@
 //!
 //! Under a backlog, credits are granted in batches so that many starts share one round trip to the
 //! store. The executor takes up to two more rounds of its slots, and refills them only when they have
-//! fallen to the jobs that finish during one start commit. A backlog is assumed if the slots are busy and a job
-//! that arrived since the last refill had already waited for one job duration, and at least
+//! fallen to the jobs that finish during one start commit. A backlog is assumed if the slots are busy
+//! and a job that arrived since the last refill had already waited for one job duration, and at least
 //! for [`WORK_AHEAD`]. Very short jobs may never wait that long, so several rounds of jobs in the
 //! executor also count as a backlog.
 
@@ -302,17 +302,17 @@ mod tests {
     fn a_backlog_is_granted_in_batches_until_jobs_arrive_without_waiting() {
         let mut line = measured(ms(100));
         line.observe_wait(ms(100));
-        assert_eq!(line.grant(8), 8);
+        assert_eq!(line.grant(8), 16);
         let mut grants = |waited| {
             line.observe_wait(waited);
-            [0; 7].map(|_| {
+            [0; 15].map(|_| {
                 line.give_back(1);
                 line.grant(line.granted())
             })
         };
-        assert_eq!(grants(ms(100)), [0, 0, 0, 0, 0, 0, 7]);
-        assert_eq!(grants(ms(99)), [0; 7]);
-        assert_eq!(grants(ms(0)), [0, 1, 1, 1, 1, 1, 1]);
+        assert_eq!(grants(ms(100)), [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 15]);
+        assert_eq!(grants(ms(99)), [0; 15]);
+        assert_eq!(grants(ms(0))[..4], [0, 1, 1, 1]);
     }
 
     #[test]

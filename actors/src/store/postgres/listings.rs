@@ -23,10 +23,21 @@ macro_rules! summary {
          s.finished_ms, o.id, s.error, j.key, j.priority"
     };
 }
+/// The two joins of jobs and states. `OFFSET 0` fixes the outer table, which stale statistics could swap.
+macro_rules! by_job {
+    () => {
+        "meshwork.jobs j CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = j.id OFFSET 0) s"
+    };
+}
+macro_rules! by_state {
+    () => {
+        "meshwork.job_states s CROSS JOIN LATERAL (SELECT * FROM meshwork.jobs WHERE id = s.id OFFSET 0) j"
+    };
+}
 /// A page, from an order of jobs (what runs has the next number after what is claimed): where that begins and ends, then the rows. `$1` is how far a page looks,
 /// where it looks at jobs that it does not list; `$2` the place that it comes before.
 macro_rules! listed {
-    ($order:literal, $from:literal, $look:literal) => {
+    ($order:literal, $from:literal, $look:literal, $tables:expr) => {
         concat!(
             "WITH around AS MATERIALIZED (
                 SELECT (SELECT min(seq) ", $order, ") AS first,
@@ -34,7 +45,7 @@ macro_rules! listed {
              )
              SELECT around.first, around.last, page.* FROM around LEFT JOIN LATERAL (
                 SELECT ", $from, " AS place, ", summary!(), "
-                FROM meshwork.job_states s JOIN meshwork.jobs j ON j.id = s.id
+                FROM ", $tables, "
                 LEFT JOIN meshwork.nodes o ON o.seq = s.owner CROSS JOIN meshwork.clock() c
                 WHERE ", $look, " AND ", $from, " < $2 AND $3::int >> (s.state + (s.state = 2 AND s.started IS NOT NULL)::int) & 1 = 1
                     AND ($4::text IS NULL OR j.handler = $4) AND ($5::text IS NULL OR j.tenant = $5)
@@ -46,13 +57,24 @@ macro_rules! listed {
 }
 /// Of all jobs; of those that failed, or ended otherwise than they should; of those that a node has.
 const LISTS: [&str; 3] = [
-    listed!("FROM meshwork.jobs WHERE true", "j.seq", "j.seq > around.last - $1::bigint"),
+    listed!(
+        "FROM meshwork.jobs WHERE true",
+        "j.seq",
+        "j.seq > around.last - $1::bigint",
+        by_job!()
+    ),
     listed!(
         "FROM meshwork.job_states WHERE state >= 5",
         "s.seq",
-        "s.state >= 5 AND $1::bigint > 0"
+        "s.state >= 5 AND $1::bigint > 0",
+        by_state!()
     ),
-    listed!("FROM meshwork.job_states WHERE state = 2", "s.seq", "s.state = 2 AND $1::bigint > 0"),
+    listed!(
+        "FROM meshwork.job_states WHERE state = 2",
+        "s.seq",
+        "s.state = 2 AND $1::bigint > 0",
+        by_state!()
+    ),
 ];
 const RECORD: &str = concat!(
     "SELECT meshwork.whole(s, j, c.steady_ms), ",

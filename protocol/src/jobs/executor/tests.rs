@@ -653,18 +653,18 @@ fn backlogged(first: ClaimedJob) -> Executor {
     for job in [first, job(2), job(3), job(4)] {
         executor.handle(at_ms(100), overdue(job));
     }
-    assert_eq!(effects(&mut executor), [Effect::Credit(4), starts(1..5)]);
+    assert_eq!(effects(&mut executor), [Effect::Credit(8), starts(1..5)]);
     (1..5).for_each(|n| executor.handle(at_ms(100), may_run(n)));
     effects(&mut executor);
     executor
 }
 
-/// The same, with jobs 5 to 8 started ahead.
+/// The same, with jobs 5 to 12 started ahead.
 fn batching(first: ClaimedJob) -> Executor {
     let mut executor = backlogged(first);
-    (5..9).for_each(|n| executor.handle(at_ms(100), overdue(job(n))));
+    (5..13).for_each(|n| executor.handle(at_ms(100), overdue(job(n))));
     effects(&mut executor);
-    (5..9).for_each(|n| executor.handle(at_ms(100), may_run(n)));
+    (5..13).for_each(|n| executor.handle(at_ms(100), may_run(n)));
     executor
 }
 
@@ -678,20 +678,20 @@ fn sent(executor: &mut Executor, ms: u64) -> Vec<Effect> {
 #[test]
 fn completions_under_a_backlog_leave_with_the_next_batch_of_starts() {
     let mut executor = batching(job(1));
-    for (n, credits) in [(1, None), (2, None), (3, Some(Effect::Credit(3)))] {
-        executor.handle(at_ms(200), returned(n));
-        assert_eq!(sent(&mut executor, 200), Vec::from_iter(credits));
+    for (n, ms) in (1..).zip([200, 200, 200, 200, 300, 300, 300]) {
+        executor.handle(at_ms(ms), returned(n));
+        assert_eq!(sent(&mut executor, ms), Vec::from_iter((n == 7).then_some(Effect::Credit(7))));
     }
-    (9..12).for_each(|n| executor.handle(at_ms(200), overdue(job(n))));
-    assert_eq!(sent(&mut executor, 200), [starts(9..12), finishes(1..4, &succeeded())]);
+    (13..20).for_each(|n| executor.handle(at_ms(300), overdue(job(n))));
+    assert_eq!(sent(&mut executor, 300), [starts(13..20), finishes(1..8, &succeeded())]);
 }
 
 #[test]
-fn a_completion_waits_for_one_job_duration_at_most() {
+fn a_completion_waits_for_two_job_durations_at_most() {
     let mut executor = batching(job(1));
     executor.handle(at_ms(200), returned(1));
     assert_eq!(sent(&mut executor, 200), []);
-    for (ms, effect) in [(295, Effect::Credit(1)), (300, finish(1, succeeded()))] {
+    for (ms, effect) in [(395, Effect::Credit(1)), (400, finish(1, succeeded()))] {
         assert_eq!(executor.poll_timeout(), Some(at_ms(ms)));
         executor.handle_timeout(at_ms(ms));
         assert_eq!(sent(&mut executor, ms), [effect]);
@@ -737,10 +737,10 @@ fn a_last_attempt_is_not_started_to_fill_a_batch() {
     assert_eq!(sent(&mut executor, 200), [start(5), finish(1, succeeded())]);
 
     let mut executor = deferred();
-    assert_eq!(executor.poll_timeout(), Some(at_ms(400)));
-    executor.handle_timeout(at_ms(400));
+    assert_eq!(executor.poll_timeout(), Some(at_ms(600)));
+    executor.handle_timeout(at_ms(600));
     let release = Effect::Release { claim: claim(5), generation: NOW };
-    assert_eq!(sent(&mut executor, 400), [release, Effect::GivenBack { priority: 0 }]);
+    assert_eq!(sent(&mut executor, 600), [release, Effect::GivenBack { priority: 0 }]);
 }
 
 fn rejected(serials: &[Serial]) -> Vec<Input> {
