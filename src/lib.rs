@@ -211,6 +211,7 @@ pub use meshwork_protocol::id::{Generation, HandlerName, JobId, KeyId, NodeId, Q
 pub use meshwork_protocol::job::{
     Due, JobSpec, JobState, Overrides, Prerequisite, Recorded, RetryPolicy, Terms,
 };
+pub use meshwork_protocol::jobs::quarantine::JobScope;
 pub use meshwork_protocol::load::Load;
 pub use meshwork_protocol::member::{Accusers, Member, MemberState};
 pub use meshwork_protocol::membership::config::SwimConfig;

@@ -208,7 +208,7 @@ impl<'a> Scrape<'a, '_> {
                 "prefetch_count" => ("prefetches", Counter),
                 "gossip_bytes_sent" => ("gossip_sent_bytes", Counter),
                 "datagram_bytes_max" => ("datagram_max_bytes", Gauge),
-                "handlers_unserved" | "health_score" | "isolated" | "suspects"
+                "handlers_unserved" | "health_score" | "isolated" | "quarantines" | "suspects"
                 | "updates_queued" => (name, Gauge),
                 _ => (name, Counter),
             };

@@ -66,6 +66,14 @@ groups:
           summary: "{{ $labels.node }} has queued jobs but is not starting any"
           action: Run `meshwork jobs --state running` to find the jobs that hold the slots. Cancel the stuck jobs, and give their handlers a shorter timeout.
 
+      - alert: MeshworkNodeQuarantined
+        expr: meshwork_quarantines > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} fails jobs that succeed on other nodes, and has stopped taking them"
+          action: Run `meshwork status` on that node to find the handler, and read the errors in its log. The node resumes by itself once the cause is fixed.
+
       - alert: MeshworkHandlerUnserved
         expr: max(meshwork_handlers_unserved) > 0
         for: 10m

@@ -333,6 +333,57 @@ pub const SOLITUDE_MAX: Duration = Duration::from_secs(5);
 /// jobs that take a second each, 60 have run alone by then.
 pub const SOLITUDE_TOTAL_MAX: Duration = Duration::from_secs(15);
 
+/// How long a node leaves suspects to another member: long enough for that member to rerun them all.
+pub const SUSPECTS_DEFERRED: Duration = SOLITUDE_TOTAL_MAX.saturating_add(SOLITUDE_MAX);
+
+/// How long a node then accepts suspects itself.
+pub const SUSPECTS_ACCEPTED: Duration = Duration::from_secs(5);
+
+/// The head start that a node gives the member to which it has moved a retry. It must cover a claim.
+pub const RETRY_HEAD_START: Duration = Duration::from_millis(100);
+
+/// The number of attempts per handler whose results a node remembers, to compare failure rates.
+pub const ATTEMPTS_REMEMBERED: usize = 64;
+
+/// The number of recent attempts in which a node looks for [`TRIAL_FAILURES`].
+pub const TRIAL_WINDOW: usize = 16;
+
+/// The number of failures at which a node compares itself with its peers. A lower number would save
+/// attempts on a broken node, but an ordinary failure rate of 10 % would often reach it by chance.
+pub const TRIAL_FAILURES: usize = 8;
+
+/// The number of consecutive successes that end a trial or a quarantine.
+pub const TRIAL_SUCCESSES: u32 = 3;
+
+/// A node's failure rate is far above a peer's if it is more than this many times as high.
+pub const TRIAL_RATE_FACTOR: u32 = 3;
+
+/// The number of peers that a node compares itself with.
+pub const TRIAL_PEERS: usize = 8;
+
+/// The most trials on one node. With [`TRIAL_ASK_BACKOFF_MAX`], it limits the requests to one peer to
+/// 32 per second.
+pub const TRIALS_MAX: usize = 64;
+
+/// The delay between a trial's first two requests to its peers. It doubles with each request.
+pub const TRIAL_ASK_BACKOFF: Duration = Duration::from_millis(100);
+
+/// The longest delay between two requests of a trial.
+pub const TRIAL_ASK_BACKOFF_MAX: Duration = Duration::from_secs(2);
+
+/// How long a peer's report counts. Several datagrams can be lost within this time.
+pub const TRIAL_REPORT_AGE_MAX: Duration = Duration::from_secs(10);
+
+/// The age at which a result says nothing more about a node's health.
+pub const TRIAL_EVIDENCE_AGE_MAX: Duration = Duration::from_secs(60);
+
+/// The delay between a failing node's first two probes. It doubles with each probe that fails.
+pub const PROBE_BACKOFF: Duration = Duration::from_secs(1);
+
+/// The longest delay between two probes. Each costs a job an attempt, and a repaired node stays idle
+/// for up to this time.
+pub const PROBE_BACKOFF_MAX: Duration = Duration::from_secs(15);
+
 /// The delay before retrying a failed retake of offered jobs.
 pub const RETAKE_RETRY: Duration = Duration::from_secs(1);
 
@@ -461,6 +512,10 @@ pub const LEASES_MAX: usize = MEMBERS_MAX;
 /// The number of members that scan the leases every period. With two, one can fail without delaying
 /// the takeover of its jobs.
 pub const LEASE_WATCHERS: usize = 2;
+
+/// The time between the scans of a watcher that is running jobs. A lease's term is counted from the
+/// scan that first shows its last renewal, so this is the most that a takeover adds to the term.
+pub const BUSY_SCAN_EVERY: Duration = Duration::from_millis(750);
 
 /// The number of lease terms between the scans of the other members. These scans matter only if the
 /// watchers are alive but cannot reach the store.

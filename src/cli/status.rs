@@ -93,6 +93,14 @@ fn table(status: &Status) -> String {
         let rows = rows.collect::<Vec<_>>().join(", ");
         text.push_str(&format!("jobs with no handler on any node: {rows}\n\n"));
     }
+    for scope in &status.quarantined {
+        let tenant =
+            scope.tenant.as_ref().map(|it| format!(" for tenant {it}")).unwrap_or_default();
+        let handler = &scope.handler;
+        text.push_str(&format!(
+            "quarantined: {handler}{tenant} fails here but not on other nodes\n\n"
+        ));
+    }
     if !status.tenants.is_empty() {
         push(&mut text, &tenants(&status.tenants));
         text.push('\n');
@@ -200,6 +208,7 @@ mod tests {
             counters: BTreeMap::from([("local_pops".into(), 12)]),
             store: Some(BTreeMap::from([("queued".into(), 0), ("running".into(), 4)])),
             unserved: BTreeMap::from([("archive".into(), 3)]),
+            quarantined: Vec::new(),
             tenants: vec![acme],
         };
         assert_eq!(

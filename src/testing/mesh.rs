@@ -203,7 +203,7 @@ impl TestMesh {
         let attempt = attempt(job.clone(), self.mesh.id().clone(), extensions.clone(), false);
         let end = attempted(handlers.clone(), attempt, Duration::ZERO).await;
         let disposition = job.disposition(handlers[&job.spec.handler].retry_policy(), end);
-        self.ask(Finish { ended: vec![Ended { claim, disposition: disposition.clone() }] }).await;
+        self.ask(Finish::new(vec![Ended { claim, disposition: disposition.clone() }])).await;
         Some(disposition)
     }
 

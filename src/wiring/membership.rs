@@ -34,6 +34,7 @@ impl Recipients {
                 nudged: w.recipient("GossipSocket", &jobs.prefetcher),
                 hinted: w.recipient("GossipSocket", &jobs.stealer),
                 ended: w.recipient("GossipSocket", &jobs.collector),
+                surveyed: w.recipient("GossipSocket", &jobs.deque),
                 cancelled: w.recipient("GossipSocket", &jobs.lease_keeper),
             },
             prober: swim_prober::Recipients {

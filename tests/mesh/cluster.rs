@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use meshwork::prelude::*;
 use meshwork::{
-    Change, JobEvent, JobState, MeshBuilder, MetricsSnapshot, SubscribeMembership, Tags,
+    Change, JobEvent, JobScope, JobState, MeshBuilder, MetricsSnapshot, SubscribeMembership, Tags,
+    Tenant,
 };
 use meshwork_actors::runtime::start::{Deaths, Unstarted};
 use meshwork_actors::store::memory::MemoryStore;
@@ -197,6 +199,55 @@ async fn idle_nodes_take_work_from_a_busy_one_and_every_job_has_one_outcome() {
         }
     }
     assert_eq!(started.len(), 60);
+}
+
+#[actix::test]
+async fn failing_node_is_quarantined_until_it_is_repaired() {
+    static IS_BROKEN: AtomicBool = AtomicBool::new(true);
+    async fn save(job: Nap, cx: JobContext) -> Result<String, JobError> {
+        if cx.node().as_str() == "b" && IS_BROKEN.load(Ordering::Relaxed) {
+            return Err(JobError::retry("no space left on device"));
+        }
+        nap(job, cx).await
+    }
+    let store = shared_store();
+    let builder = |id| Mesh::builder(id).store(store.clone()).slots(2).job(save);
+    let nodes = start_each(["a", "b", "c"].into_iter().map(builder), 3).await;
+    let broken = &nodes[1];
+    let mut events = broken.job_events(100_000);
+    // Returns the nodes on which a round of jobs has succeeded.
+    let round = async || {
+        let mut runners = BTreeSet::new();
+        for ticket in broken.enqueue_all(naps(20, 20)).await.unwrap() {
+            runners.insert(broken.outcome(&ticket).await.unwrap().into_result().unwrap());
+        }
+        runners
+    };
+
+    eventually("a quarantine", async || {
+        assert!(!round().await.contains("b"));
+        !broken.quarantined().await.is_empty()
+    })
+    .await;
+    let scope = JobScope::new("nap".parse().unwrap(), Some(Tenant::default_tenant()));
+    assert_eq!(broken.quarantined().await, std::slice::from_ref(&scope));
+    assert_eq!(nodes.iter().map(|it| it.metrics().quarantines).collect::<Vec<_>>(), [0, 1, 0]);
+
+    IS_BROKEN.store(false, Ordering::Relaxed);
+    eventually("the recovery", async || {
+        round().await.contains("b") && broken.metrics().quarantines == 0
+    })
+    .await;
+    shut_down_all(&nodes).await;
+    let mut changes = Vec::new();
+    while let Some(delivery) = events.next().await {
+        match delivery {
+            Delivery::Event(JobEvent::Quarantined { scope }) => changes.push((true, scope)),
+            Delivery::Event(JobEvent::QuarantineEnded { scope }) => changes.push((false, scope)),
+            _ => {}
+        }
+    }
+    assert_eq!(changes, [(true, scope.clone()), (false, scope)]);
 }
 
 #[actix::test]

@@ -8,17 +8,18 @@
 //! - enqueue requests from the application and from handlers (see `callers.rs`);
 //! - [`PushSorted`], [`ReleasePermits`], [`AcquireToClaim`], [`AcquirePermits`], [`SpillDrained`]
 //!   and [`LowWater`] from the prefetcher and the stealer;
-//! - [`Credit`] from the executor;
+//! - [`Credit`], [`Isolating`] and [`AttemptsEnded`] from the executor;
+//! - [`Surveyed`] from the gossip socket;
 //! - [`Surrender`] and [`Settle`] from the steal listener;
 //! - [`ClearDeque`] and [`AuditClaims`] from the lease keeper;
 //! - [`MembershipChanged`] from the membership store;
-//! - [`ReadDepths`], [`ReadUnserved`] and [`CloseDeque`] from the node.
+//! - [`ReadDepths`], [`ReadUnserved`], [`ReadQuarantined`] and [`CloseDeque`] from the node.
 //!
 //! It sends:
 //!
 //! - `Insert`, `Retake`, `Release`, `HandlersOf` and `Unserved` to the store;
-//! - [`Run`] to the executor;
-//! - [`Idle`], [`LeaveOut`] and [`Nudged`] to the prefetcher;
+//! - [`Run`] and [`PeersChanged`] to the executor;
+//! - [`Idle`], [`LeaveOut`], [`Defer`] and [`Nudged`] to the prefetcher;
 //! - [`JobEvent`] to the result collector;
 //! - [`RequestFailed`] to the lease keeper;
 //! - hints to peers.
@@ -38,6 +39,7 @@ use meshwork_protocol::job::Claim;
 use meshwork_protocol::jobs::deque::{
     Dispatcher, Effect, Input, InsertAnswer, InsertBatch, PendingInserts,
 };
+use meshwork_protocol::jobs::peers::Peers;
 use meshwork_protocol::jobs::placement::Refusal;
 use meshwork_protocol::limits::FAILED_INSERT_REPORTS_EVERY;
 use meshwork_protocol::load::LoadReport;
@@ -53,14 +55,15 @@ use tokio::sync::oneshot;
 
 use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::jobs::messages::{
-    AcquirePermits, AcquireToClaim, AuditClaims, ClearDeque, CloseDeque, Credit, Idle, JobEvent,
-    LeaveOut, LowWater, NextJob, PushSorted, ReadDepths, ReadUnserved, ReleasePermits,
-    RequestFailed, Room, Run, Settle, SpillDrained, Surrender,
+    AcquirePermits, AcquireToClaim, AttemptsEnded, AuditClaims, ClearDeque, CloseDeque, Credit,
+    Defer, Idle, Isolating, JobEvent, LeaveOut, LowWater, NextJob, PeersChanged, PushSorted,
+    ReadDepths, ReadQuarantined, ReadUnserved, ReleasePermits, RequestFailed, Room, Run, Settle,
+    SpillDrained, Surrender,
 };
 use crate::jobs::records;
 use crate::membership::hints::Hints;
 use crate::membership::member_table::MemberTable;
-use crate::membership::messages::{MembershipChanged, Nudged};
+use crate::membership::messages::{MembershipChanged, Nudged, Surveyed};
 use crate::runtime::clock::unix_ms;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::identity::Identity;
@@ -102,6 +105,10 @@ pub struct Recipients {
     pub store: StoreRecipients,
     /// `TenantExecutor`.
     pub run: Recipient<Run>,
+    /// `TenantExecutor`.
+    pub peers: Recipient<PeersChanged>,
+    /// `Prefetcher`.
+    pub defer: Recipient<Defer>,
     /// `Prefetcher`.
     pub idle: Recipient<Idle>,
     /// `Prefetcher`.
@@ -155,6 +162,8 @@ pub struct DequeOwner {
     /// What the machine was told last.
     ring: Arc<HashRing>,
     table: Arc<MemberTable>,
+    /// What the executor was sent last.
+    peers: Arc<Peers>,
     stolen_out: u64,
     /// What one turn has accepted.
     inserts: PendingInserts<Caller>,
@@ -169,6 +178,7 @@ impl DequeOwner {
     /// Creates the actor that drives the `dispatcher` state machine.
     pub fn new(dispatcher: Dispatcher, setup: Setup, recipients: Recipients) -> Self {
         Self {
+            peers: dispatcher.peers().clone(),
             driver: Driver::new(dispatcher),
             setup,
             ring: Arc::new(HashRing::new(1)),
@@ -282,6 +292,11 @@ impl Carrier for DequeOwner {
                 idle.do_send(Idle { room, pace: self.driver.machine().pace() });
             }
             Effect::AtLimit(at_limit) => leave_out.do_send(LeaveOut(at_limit)),
+            Effect::Defer(deference) => self.recipients.defer.do_send(Defer(deference)),
+            Effect::Survey(node, survey) => hints.send(&node, Body::Survey(survey)),
+            Effect::Quarantine(change) => {
+                events.do_send(records::quarantine(&self.setup.metrics, change))
+            }
             Effect::Retake { offer, claims } => {
                 let owner = self.setup.identity.owner();
                 let retake = store.retake.call(Retake { owner, claims });
@@ -329,6 +344,10 @@ impl Carrier for DequeOwner {
     }
 
     fn publish(&mut self, _: &mut FairContext<Self>) {
+        if !Arc::ptr_eq(&self.peers, self.driver.machine().peers()) {
+            self.peers = self.driver.machine().peers().clone();
+            self.recipients.peers.do_send(PeersChanged(self.peers.clone()));
+        }
         if !self.next.is_empty() {
             self.recipients.run.do_send(Run(std::mem::take(&mut self.next)));
         }
@@ -401,7 +420,7 @@ impl Handler<AcquirePermits> for DequeOwner {
     type Result = usize;
 
     fn handle(&mut self, _: AcquirePermits, ctx: &mut Self::Context) -> usize {
-        let permits = self.driver.machine_mut().acquire(None);
+        let permits = self.driver.machine_mut().acquire_to_steal();
         self.dispatch(ctx);
         permits
     }
@@ -444,6 +463,38 @@ impl Handler<Credit> for DequeOwner {
         let Credit { more, left, held_up, pace } = credit;
         let before = [held_up.map(Input::HeldUp), Some(Input::Pace(pace))];
         self.inputs(before.into_iter().flatten().chain([Input::Credit { more, left }]), ctx);
+    }
+}
+
+impl Handler<Isolating> for DequeOwner {
+    type Result = ();
+
+    fn handle(&mut self, Isolating(is_active): Isolating, ctx: &mut Self::Context) {
+        self.input(Input::Isolating(is_active), ctx);
+    }
+}
+
+impl Handler<AttemptsEnded> for DequeOwner {
+    type Result = ();
+
+    fn handle(&mut self, AttemptsEnded(attempts): AttemptsEnded, ctx: &mut Self::Context) {
+        self.input(Input::Ended(attempts), ctx);
+    }
+}
+
+impl Handler<Surveyed> for DequeOwner {
+    type Result = ();
+
+    fn handle(&mut self, Surveyed { from, survey }: Surveyed, ctx: &mut Self::Context) {
+        self.input(Input::Survey(from, survey), ctx);
+    }
+}
+
+impl Handler<ReadQuarantined> for DequeOwner {
+    type Result = MessageResult<ReadQuarantined>;
+
+    fn handle(&mut self, _: ReadQuarantined, _: &mut Self::Context) -> Self::Result {
+        MessageResult(self.driver.machine().quarantined())
     }
 }
 

@@ -8,9 +8,10 @@
 //!
 //! It sends:
 //!
-//! - `Renew`, `Leases`, `Reap`, `ClaimsOf`, `Readopt`, `Finish` and `Register` to the store;
+//! - `Renew`, `Leases`, `Reap`, `ClaimsOf`, `Readopt`, `Release`, `Finish` and `Register` to the store;
 //! - [`AuditClaims`] and [`PushSorted`] to the deque owner;
 //! - [`JobEvent`] to the result collector;
+//! - [`Nudged`] to the prefetcher, and nudges to peers, when it has requeued jobs;
 //! - [`NodeNotice`] to the overseer;
 //! - [`CancelClaims`], [`AuditClaims`] and [`DisownClaims`] to the executor;
 //! - when the lease is lost, [`CancelAll`] to the executor, [`ClearDeque`] to the deque owner and
@@ -29,7 +30,7 @@ use meshwork_protocol::jobs::deque::Source;
 use meshwork_protocol::jobs::lease::{Effect, Input, LeaseHolder};
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::{
-    ClaimsOf, Ended, Finish, Leases, Readopt, Reap, Reaped, Register, Renew, StoreError,
+    ClaimsOf, Ended, Finish, Leases, Readopt, Reap, Reaped, Register, Release, Renew, StoreError,
 };
 use meshwork_protocol::time::Instant;
 
@@ -37,7 +38,8 @@ use crate::jobs::messages::{
     AuditClaims, CancelAll, CancelClaims, ClearDeque, DisownClaims, ForgetSteals, JobEvent,
     PushSorted, RequestFailed,
 };
-use crate::membership::messages::{GenerationChanged, JobCancelled, MembershipChanged};
+use crate::membership::hints::Hints;
+use crate::membership::messages::{GenerationChanged, JobCancelled, MembershipChanged, Nudged};
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::identity::{Identity, Lease};
 use crate::runtime::load_cell::LoadCell;
@@ -77,6 +79,10 @@ pub struct Recipients {
     pub notices: Recipient<NodeNotice>,
     /// `ResultCollector`.
     pub events: Recipient<JobEvent>,
+    /// `Prefetcher`.
+    pub nudged: Recipient<Nudged>,
+    /// Other nodes.
+    pub hints: Hints,
 }
 
 /// The store, by what is asked of it here.
@@ -93,6 +99,8 @@ pub struct StoreRecipients {
     pub readopt: Recipient<Call<Readopt>>,
     /// Attempts that the store shows as running here, but that do not run.
     pub finish: Recipient<Call<Finish>>,
+    /// The unstarted claims of dead members.
+    pub release: Recipient<Call<Release>>,
     /// The next generation.
     pub register: Recipient<Call<Register>>,
 }
@@ -163,6 +171,29 @@ impl LeaseKeeper {
             let Ok(audit) = executor.send(AuditClaims(audit)).await else { return };
             me.do_send(Answered(Input::Audited(audit)));
         });
+    }
+
+    fn has_exited(&self, owner: &Owner) -> bool {
+        self.processes.get(owner).and_then(|name| has_ended(name)).unwrap_or(false)
+    }
+
+    fn release_unstarted(&self, owner: Owner, ctx: &FairContext<Self>) {
+        let list = self.recipients.store.claims_of.call(ClaimsOf { owner: owner.clone() });
+        let (release, metrics) =
+            (self.recipients.store.release.clone(), self.setup.metrics.clone());
+        let released = async move {
+            let claims = list.await.map(|holdings| holdings.unstarted).unwrap_or_default();
+            if claims.is_empty() {
+                return 0;
+            }
+            let jobs = release.call(Release { owner: owner.clone(), claims }).await.unwrap_or(0);
+            if jobs > 0 {
+                metrics.jobs_requeued.add(jobs);
+                tracing::info!(from = %owner, jobs, "released the jobs that a dead node had claimed but not started");
+            }
+            jobs
+        };
+        Self::when(ctx, released, Input::Released);
     }
 
     /// Logs what an answer reveals about the store, and stops the node if the store is gone.
@@ -276,16 +307,25 @@ impl Carrier for LeaseKeeper {
             Effect::ListLeases => Self::when(ctx, store.leases.call(Leases), Input::Leases),
             Effect::Reap { owner, renewals } => {
                 // Nobody ends a lease for a crash that may be a stopped process.
-                let process = self.processes.get(&owner);
-                let ended = process.and_then(|name| has_ended(name)).unwrap_or(false);
+                let ended = self.has_exited(&owner);
                 let reap = store.reap.call(Reap { owner: owner.clone(), renewals, ended });
                 Self::when(ctx, reap, move |answer| Input::Reaped { owner, answer });
             }
+            Effect::CheckProcess(owner) => {
+                if self.has_exited(&owner) {
+                    ctx.notify(Answered(Input::Exited(owner)));
+                }
+            }
+            Effect::ReleaseUnstarted(owner) => self.release_unstarted(owner, ctx),
+            Effect::Nudge(node, nudge) if node == identity.node => {
+                self.recipients.nudged.do_send(Nudged(nudge))
+            }
+            Effect::Nudge(node, nudge) => self.recipients.hints.send(&node, nudge.to_peer()),
             Effect::Reaped { from, reaped } => self.tell_reaped(from, reaped),
             Effect::ListClaims { generation, sent_at } => self.audit(generation, sent_at, ctx),
             Effect::Interrupt(ended) => {
                 let end = |(claim, disposition)| Ended { claim, disposition };
-                let finish = Finish { ended: ended.into_iter().map(end).collect() };
+                let finish = Finish::new(ended.into_iter().map(end).collect());
                 Self::when(ctx, store.finish.call(finish), Input::Interrupted);
             }
             Effect::Interrupted(jobs) => tracing::warn!(

@@ -15,9 +15,13 @@ use meshwork_protocol::fair::{AtLimit, HeldUp};
 use meshwork_protocol::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Recorded};
 use meshwork_protocol::jobs::audit::Audit;
+use meshwork_protocol::jobs::deque::EndedAttempt;
 use meshwork_protocol::jobs::deque::Source;
 use meshwork_protocol::jobs::executor::{Input, Serial};
 use meshwork_protocol::jobs::pace::Pace;
+use meshwork_protocol::jobs::peers::Peers;
+use meshwork_protocol::jobs::prefetch::Deference;
+use meshwork_protocol::jobs::quarantine::JobScope;
 use meshwork_protocol::limits::AWAITS_MAX;
 use meshwork_protocol::load::Load;
 use meshwork_protocol::progress::Progress;
@@ -94,6 +98,31 @@ pub struct Credit {
     /// The executor's current pace.
     pub pace: Pace,
 }
+
+/// Whether the executor is running a crash suspect alone, for `DequeOwner`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct Isolating(pub bool);
+
+/// The attempts that succeeded or failed in one turn, for `DequeOwner`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct AttemptsEnded(pub Vec<EndedAttempt>);
+
+/// The other members and their handlers, for `TenantExecutor`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct PeersChanged(pub Arc<Peers>);
+
+/// What this node leaves to its peers, for `Prefetcher`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct Defer(pub Deference);
+
+/// Asks `DequeOwner` for which jobs this node is quarantined.
+#[derive(Message)]
+#[rtype(result = "Vec<JobScope>")]
+pub struct ReadQuarantined;
 
 /// A thief's request, for `DequeOwner`.
 #[derive(Message)]
@@ -387,6 +416,20 @@ pub enum JobEvent {
     Served {
         /// The name of the handler.
         handler: HandlerName,
+    },
+    /// This node has stopped taking some jobs, because they fail here but succeed on its peers.
+    ///
+    /// The node still runs one such job now and then, and sends
+    /// [`QuarantineEnded`](Self::QuarantineEnded) once it takes them again.
+    Quarantined {
+        /// The jobs that this node leaves to its peers.
+        scope: JobScope,
+    },
+    /// This node takes the jobs of an earlier [`Quarantined`](Self::Quarantined) event again: they
+    /// succeed here, they fail on the peers too, or no peer can run them.
+    QuarantineEnded {
+        /// The jobs that this node takes again.
+        scope: JobScope,
     },
 }
 

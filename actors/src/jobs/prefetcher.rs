@@ -3,9 +3,9 @@
 //! It owns the schedule for polling the store, a [`prefetch::Prefetcher`]. If it dies, the node
 //! stops.
 //!
-//! It receives [`Idle`] and [`LeaveOut`] from the deque owner, [`Nudged`] from the deque owner, the
-//! executor and the gossip socket, notifications from the database, [`MembershipChanged`], and its
-//! own timer.
+//! It receives [`Idle`], [`LeaveOut`] and [`Defer`] from the deque owner, [`Nudged`] from the deque
+//! owner, the executor, the lease keeper and the gossip socket, notifications from the database,
+//! [`MembershipChanged`], and its own timer.
 //!
 //! It sends `ClaimDue`, `NextDue` and `Release` to the store, and [`PushSorted`],
 //! [`AcquireToClaim`], [`ReleasePermits`] and [`SpillDrained`] to the deque owner. Permits that a
@@ -26,8 +26,8 @@ use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::{ClaimDue, NextDue, Release, StoreResult, Upcoming};
 
 use crate::jobs::messages::{
-    AcquireToClaim, FindWork, Idle, LeaveOut, PushSorted, ReleasePermits, RequestFailed, Room,
-    SpillDrained,
+    AcquireToClaim, Defer, FindWork, Idle, LeaveOut, PushSorted, ReleasePermits, RequestFailed,
+    Room, SpillDrained,
 };
 use crate::membership::hints::Hints;
 use crate::membership::messages::{MembershipChanged, Nudged};
@@ -204,6 +204,14 @@ impl Handler<LeaveOut> for Prefetcher {
 
     fn handle(&mut self, LeaveOut(at_limit): LeaveOut, ctx: &mut Self::Context) {
         self.input(Input::AtLimit(at_limit), ctx);
+    }
+}
+
+impl Handler<Defer> for Prefetcher {
+    type Result = ();
+
+    fn handle(&mut self, Defer(deference): Defer, ctx: &mut Self::Context) {
+        self.input(Input::Defer(deference), ctx);
     }
 }
 

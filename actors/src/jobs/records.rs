@@ -6,6 +6,7 @@ use meshwork_protocol::fair::Usage;
 use meshwork_protocol::id::{NodeId, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec, Recorded};
 use meshwork_protocol::jobs::deque::{Plan, ServiceChange};
+use meshwork_protocol::jobs::quarantine::QuarantineChange;
 use meshwork_protocol::store::Inserted;
 
 use crate::jobs::enqueue::UntypedEnqueue;
@@ -128,6 +129,37 @@ impl Failures {
                 runbook = "docs/RUNBOOK.md#dead-job",
                 "job failed permanently and will not be retried",
             ),
+        }
+    }
+}
+
+/// Counts and logs the beginning or end of a quarantine, and returns its event.
+pub(super) fn quarantine(metrics: &Metrics, change: QuarantineChange) -> JobEvent {
+    let quarantines = &metrics.quarantines;
+    match change {
+        QuarantineChange::Began { scope, own, peers } => {
+            quarantines.increment();
+            tracing::warn!(
+                handler = %scope.handler,
+                tenant = scope.tenant.as_ref().map(Tenant::as_str),
+                failed_here = own.failed,
+                succeeded_here = own.succeeded,
+                failed_on_peers = peers.failed,
+                succeeded_on_peers = peers.succeeded,
+                runbook = "docs/RUNBOOK.md#quarantined",
+                "jobs fail on this node but succeed on its peers; leaving them to the peers until \
+                 a probe succeeds",
+            );
+            JobEvent::Quarantined { scope }
+        }
+        QuarantineChange::Ended(scope) => {
+            quarantines.set(quarantines.value().saturating_sub(1));
+            tracing::info!(
+                handler = %scope.handler,
+                tenant = scope.tenant.as_ref().map(Tenant::as_str),
+                "quarantine ended; this node takes these jobs again",
+            );
+            JobEvent::QuarantineEnded { scope }
         }
     }
 }

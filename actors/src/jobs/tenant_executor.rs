@@ -6,6 +6,7 @@
 //! It receives:
 //!
 //! - [`Run`] from the deque owner, with one job per credit that it granted;
+//! - [`PeersChanged`] from the deque owner;
 //! - [`CancelAll`] when the lease is lost or a drain times out;
 //! - [`AwaitIdle`] during a drain;
 //! - [`CancelClaims`], [`AuditClaims`] and [`DisownClaims`] from the lease keeper;
@@ -15,7 +16,7 @@
 //!
 //! - [`Begin`] to the shards;
 //! - `Start`, `Finish`, `Unstart` and `Release` to the store;
-//! - [`Credit`] to the deque owner;
+//! - [`Credit`], [`Isolating`] and [`AttemptsEnded`] to the deque owner;
 //! - [`JobEvents`] to the result collector;
 //! - [`Nudged`] to the prefetcher.
 
@@ -32,6 +33,7 @@ use futures_util::future::{AbortHandle, LocalBoxFuture, Shared, ready};
 use meshwork_protocol::fair::HeldUp;
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::job::ClaimedJob;
+use meshwork_protocol::jobs::deque::EndedAttempt;
 use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
 use meshwork_protocol::jobs::nudge::Nudge;
 use meshwork_protocol::limits::LOOK_FOR_LONG_POLLS;
@@ -40,8 +42,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::jobs::attempt::Polling;
 use crate::jobs::messages::{
-    Answered, AuditClaims, AwaitIdle, Begin, CancelAll, CancelClaims, Credit, DisownClaims,
-    JobEvent, JobEvents, NewHandler, NextJob, Run,
+    Answered, AttemptsEnded, AuditClaims, AwaitIdle, Begin, CancelAll, CancelClaims, Credit,
+    DisownClaims, Isolating, JobEvent, JobEvents, NewHandler, NextJob, PeersChanged, Run,
 };
 use crate::jobs::records;
 use crate::jobs::runner::{Attempt, Extensions, Handlers};
@@ -59,6 +61,10 @@ pub struct Recipients {
     pub store: StoreRecipients,
     /// `DequeOwner`.
     pub credit: Recipient<Credit>,
+    /// `DequeOwner`.
+    pub isolating: Recipient<Isolating>,
+    /// `DequeOwner`.
+    pub attempts: Recipient<AttemptsEnded>,
     /// `ResultCollector`.
     pub events: Recipient<JobEvents>,
     /// `Prefetcher`.
@@ -122,6 +128,7 @@ pub struct TenantExecutor {
     /// The handlers and events of the current dispatch. The handlers are listed by shard.
     begins: Vec<Vec<NewHandler>>,
     events: Vec<JobEvent>,
+    attempts: Vec<EndedAttempt>,
     idle_waiters: Vec<oneshot::Sender<()>>,
     recipients: Recipients,
 }
@@ -148,6 +155,7 @@ impl TenantExecutor {
             failures: records::Failures::default(),
             begins: begins.collect(),
             events: Vec::new(),
+            attempts: Vec::new(),
             idle_waiters: Vec::new(),
             recipients,
         }
@@ -339,11 +347,13 @@ impl Carrier for TenantExecutor {
                     handler.abort.abort();
                 }
             }
-            Effect::Finish { serials, ended } => {
+            Effect::Finish { serials, ended, reassigned } => {
                 let end = |(claim, disposition)| Ended { claim, disposition };
                 let ended = ended.into_iter().map(end).collect();
-                let (finish, me) =
-                    (self.recipients.store.finish.call(Finish { ended }), ctx.address());
+                let (finish, me) = (
+                    self.recipients.store.finish.call(Finish { ended, reassigned }),
+                    ctx.address(),
+                );
                 actix_rt::spawn(async move {
                     let answer = finish.await;
                     log_ends(&answer);
@@ -373,18 +383,21 @@ impl Carrier for TenantExecutor {
                 });
             }
             Effect::HeldUp(held_up) => self.send_credit(0, Some(held_up)),
+            Effect::Isolating(is_active) => self.recipients.isolating.do_send(Isolating(is_active)),
             Effect::GivenBack { priority } => {
                 self.recipients.nudged.do_send(Nudged(Nudge::now(priority)));
             }
-            Effect::Ended { job, stolen, ran, recorded, again_in, error, failed } => {
+            Effect::Ended { job, stolen, ran, recorded, again_in, retry_on, error, failed } => {
                 records::ended(&self.setup.metrics, &job.spec, recorded.as_ref(), failed, ran);
                 if failed {
                     self.failures.tell(&job, error.as_deref(), again_in);
                 }
-                if let Some(due_in) = again_in {
+                if let (Some(due_in), None) = (again_in, &retry_on) {
                     let priority = job.spec.priority;
                     self.recipients.nudged.do_send(Nudged(Nudge { priority, due_in }));
                 }
+                let retry = retry_on.zip(again_in);
+                self.attempts.extend(EndedAttempt::new(&job, recorded.as_ref(), failed, retry));
                 self.events.push(JobEvent::Ended {
                     job: job.spec.id,
                     attempt: job.attempt,
@@ -396,7 +409,7 @@ impl Carrier for TenantExecutor {
                 });
             }
             Effect::Release { claim, generation } => {
-                tracing::debug!(job = %claim.job, "this node has no handler for the job; releasing it");
+                tracing::debug!(job = %claim.job, "releasing a job that this node will not start");
                 let (owner, claims) = (self.owner(generation), vec![claim]);
                 self.recipients.store.release.tell(Release { owner, claims });
             }
@@ -416,6 +429,9 @@ impl Carrier for TenantExecutor {
                 shard.do_send(Begin(std::mem::take(begins)));
             }
         }
+        if !self.attempts.is_empty() {
+            self.recipients.attempts.do_send(AttemptsEnded(std::mem::take(&mut self.attempts)));
+        }
         if !self.events.is_empty() {
             self.recipients.events.do_send(JobEvents(std::mem::take(&mut self.events)));
         }
@@ -432,6 +448,14 @@ impl Handler<Run> for TenantExecutor {
         let generation = self.setup.identity.generation();
         let run = |NextJob { job, waited, stolen }| Input::Run { job, generation, waited, stolen };
         self.inputs(jobs.into_iter().map(run), ctx);
+    }
+}
+
+impl Handler<PeersChanged> for TenantExecutor {
+    type Result = ();
+
+    fn handle(&mut self, PeersChanged(peers): PeersChanged, ctx: &mut Self::Context) {
+        self.input(Input::Peers(peers), ctx);
     }
 }
 

@@ -33,7 +33,7 @@ use tokio::net::{TcpListener, UdpSocket};
 
 use crate::membership::messages::{
     Dial, EndedElsewhere, JobCancelled, Nudged, PeerRequest, Received, SetKeyring, SurplusHinted,
-    Transmit,
+    Surveyed, Transmit,
 };
 use crate::runtime::clock::Clock;
 use crate::transport::channel::Endpoint;
@@ -65,6 +65,8 @@ pub struct Recipients {
     pub ended: Recipient<EndedElsewhere>,
     /// `LeaseKeeper`.
     pub cancelled: Recipient<JobCancelled>,
+    /// `DequeOwner`.
+    pub surveyed: Recipient<Surveyed>,
 }
 
 /// The sockets of the gossip port, bound but not yet served.
@@ -156,6 +158,11 @@ impl GossipSocket {
                 jobs.truncate(FINISHED_IDS_MAX);
                 self.recipients.ended.try_send(EndedElsewhere { jobs }).is_ok()
             }
+            Body::Survey(survey) => self
+                .recipients
+                .surveyed
+                .try_send(Surveyed { from: datagram.from.node, survey })
+                .is_ok(),
             Body::Cancelled => self.recipients.cancelled.try_send(JobCancelled).is_ok(),
             _ => self.recipients.prober.try_send(Received { from, datagram }).is_ok(),
         };

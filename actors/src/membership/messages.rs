@@ -9,6 +9,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use meshwork_protocol::id::{Generation, JobId, NodeId};
 use meshwork_protocol::jobs::nudge::Nudge;
+use meshwork_protocol::jobs::quarantine::Survey;
 use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::membership::members::{DialError, Target};
 use meshwork_protocol::membership::{Changed, Heard, MembershipEvent, MembershipSnapshot, Verdict};
@@ -166,6 +167,16 @@ pub struct SurplusHinted {
     pub from: NodeId,
     /// The number of jobs that can be stolen from it.
     pub stealable: u32,
+}
+
+/// A member's request for failure rates, or its answer, for `DequeOwner`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct Surveyed {
+    /// The member.
+    pub from: NodeId,
+    /// The request or answer.
+    pub survey: Survey,
 }
 
 /// Somebody has cancelled a job that runs here, for `LeaseKeeper`: its next renewal says which.

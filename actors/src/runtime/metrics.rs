@@ -30,6 +30,7 @@ macro_rules! counters {
         /// Counters start at zero when the node starts. Each value is read atomically, but
         /// different values may be read at slightly different times.
         #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+        #[serde(default)]
         #[non_exhaustive]
         pub struct MetricsSnapshot {
             $($(#[doc = $doc])* pub $name: u64,)*
@@ -91,6 +92,8 @@ counters! {
     jobs_requeued,
     /// Current number of handlers that have queued jobs but no node to run them.
     handlers_unserved,
+    /// Current number of handlers, each for one tenant or all, whose jobs this node leaves to its peers because they fail here.
+    quarantines,
     /// Expired leases of other nodes that this node ended in order to release their jobs.
     leases_reaped,
     /// Times this node lost its own lease.

@@ -2,6 +2,7 @@
 //! exited.
 
 use std::fs;
+use std::io::ErrorKind;
 
 /// This process's namespace of a kind, such as `pid`; 0 where `/proc` does not say.
 pub fn namespace(kind: &str) -> u64 {
@@ -17,7 +18,10 @@ pub fn namespace(kind: &str) -> u64 {
 /// When a process started, in ticks since the machine started; 0 if there is none, or `/proc` does not say.
 /// One that has ended, and that its parent has not waited for, is none.
 pub fn start_of(pid: u32) -> u64 {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    start_in(&fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default())
+}
+
+fn start_in(stat: &str) -> u64 {
     // The second field is the program's name in brackets, and may hold anything; the state is the third,
     // the start the 22nd.
     let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
@@ -66,8 +70,14 @@ pub fn has_ended(name: &str) -> Option<bool> {
     let (before, start) = name.rsplit_once(' ')?;
     let (machine, pid) = before.rsplit_once(' ')?;
     let (start, pid): (u64, u32) = (start.parse().ok()?, pid.parse().ok()?);
-    let found = if machine == here()? { start_of(pid) } else { return None };
-    (found != 0 || shows_others()).then_some(found != start)
+    if machine != here()? {
+        return None;
+    }
+    match fs::read_to_string(format!("/proc/{pid}/stat")) {
+        Ok(stat) => Some(start_in(&stat) != start),
+        // Other errors, such as a lack of file descriptors, say nothing about the process.
+        Err(error) => (error.kind() == ErrorKind::NotFound && shows_others()).then_some(true),
+    }
 }
 
 #[cfg(test)]

@@ -28,6 +28,8 @@ pub struct AtLimit {
     pub handlers: BTreeSet<HandlerName>,
     /// Handlers of one tenant each.
     pub kinds: HeldUp,
+    /// Whether jobs that are suspected of crashing a node are left out.
+    pub suspects: bool,
     /// The options that weights stand in; the default ones where all are equal.
     pub options: Arc<Tenants>,
 }
@@ -135,6 +137,7 @@ impl Gates {
             tenants: self.tenants.leave_out(),
             handlers: self.handlers.leave_out(),
             kinds: HeldUp::new(),
+            suspects: false,
             options: self.options.clone(),
         })
     }

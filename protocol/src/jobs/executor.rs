@@ -43,8 +43,9 @@ use self::solitude::{First, Solitude};
 use super::audit::Audit;
 use super::credit::CreditLine;
 use super::pace::Pace;
+use super::peers::Peers;
 use crate::fair::HeldUp;
-use crate::id::{Generation, HandlerName};
+use crate::id::{Generation, HandlerName, NodeId};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, JobSpec, Recorded, RetryPolicy};
 use crate::limits::{LAPSE_PAUSE, RECORD_AGAIN, REJECTION_CHARS_MAX};
 use crate::machine::Machine;
@@ -71,6 +72,8 @@ struct Held {
     is_repaid: bool,
     /// Somebody has cancelled it.
     is_cancelled: bool,
+    /// The other node that should run the retry of this failed attempt.
+    retry_on: Option<NodeId>,
     stage: Stage,
 }
 
@@ -120,6 +123,9 @@ pub struct Executor {
     outbox: Outbox,
     is_flush_requested: bool,
     solitude: Solitude,
+    /// The last value of [`Effect::Isolating`].
+    is_isolating: bool,
+    peers: Option<Arc<Peers>>,
     /// May run, and wait for a slot; the oldest first.
     ready: VecDeque<Serial>,
     shards: Shards,
@@ -153,6 +159,8 @@ impl Executor {
             outbox: Outbox::default(),
             is_flush_requested: false,
             solitude: Solitude::default(),
+            is_isolating: false,
+            peers: None,
             ready: VecDeque::new(),
             running: 0,
             in_hand: 0,
@@ -246,7 +254,16 @@ impl Executor {
         let stage =
             if is_started { Stage::Ready { since: now } } else { Stage::Waiting { since: now } };
         let (is_repaid, is_cancelled) = (false, false);
-        let held = Held { job, generation, waited, stolen, is_repaid, is_cancelled, stage };
+        let held = Held {
+            job,
+            generation,
+            waited,
+            stolen,
+            is_repaid,
+            is_cancelled,
+            retry_on: None,
+            stage,
+        };
         self.jobs.insert(serial, held);
         if !is_started {
             self.waiting.push_back(serial);
@@ -281,6 +298,26 @@ impl Executor {
         }
     }
 
+    /// While a suspect runs alone, releases the waiting jobs that peers can run.
+    fn review_isolation(&mut self, now: Instant) {
+        if self.is_isolating && self.waiting.is_empty() {
+            // Ends an isolation whose time is up, although no job is waiting here.
+            self.solitude.leaves_room(now, Serial(self.next_serial - 1), &self.shards);
+        }
+        let peers =
+            self.peers.as_ref().filter(|peers| self.solitude.is_active() && !peers.is_empty());
+        let peers = peers.filter(|_| !self.closed).cloned();
+        if std::mem::replace(&mut self.is_isolating, peers.is_some()) != peers.is_some() {
+            self.effects.push_back(Effect::Isolating(self.is_isolating));
+        }
+        let Some(peers) = peers else { return };
+        let is_movable = |held: &Held| !held.job.is_suspect && peers.run(&held.job.spec.handler);
+        let (movable, waiting): (VecDeque<Serial>, _) =
+            self.waiting.iter().partition(|serial| self.jobs.get(serial).is_some_and(is_movable));
+        self.waiting = waiting;
+        movable.into_iter().for_each(|serial| self.release(serial));
+    }
+
     /// Whether one more job would be started even without a backlog.
     fn has_unbatched_room(&self) -> bool {
         let started = self.in_hand - self.waiting.len();
@@ -289,11 +326,16 @@ impl Executor {
 
     /// Releases the first waiting job if the running jobs have kept it waiting for too long.
     fn release_deferred(&mut self, now: Instant) {
-        if self.deferred_until.take_if(|until| *until <= now).is_none() {
-            return;
+        if self.deferred_until.take_if(|until| *until <= now).is_some()
+            && let Some(first) = self.waiting.pop_front()
+        {
+            self.release(first);
         }
-        let first = self.waiting.pop_front().and_then(|serial| self.jobs.remove(&serial));
-        let Some(Held { job, generation, .. }) = first else { return };
+    }
+
+    /// Returns a waiting job to the store.
+    fn release(&mut self, serial: Serial) {
+        let Some(Held { job, generation, .. }) = self.jobs.remove(&serial) else { return };
         self.in_hand -= 1;
         self.effects.push_back(Effect::Release { claim: job.claim(), generation });
         self.effects.push_back(Effect::GivenBack { priority: job.spec.priority });
@@ -386,6 +428,9 @@ impl Executor {
                 spec.cut_off("aborted because its node's lease expired".to_owned(), LAPSE_PAUSE)
             }
         };
+        if let (Disposition::RetryAfter { .. }, Some(peers)) = (&disposition, &self.peers) {
+            held.retry_on = peers.successor(spec).cloned();
+        }
         let may_wait = !held.is_cancelled && may_delay(&held.job, &disposition);
         self.left.push(held.job.spec.clone());
         held.stage = Stage::Recording { disposition, ran, is_replaced: false };
@@ -417,23 +462,26 @@ impl Executor {
                 return;
             }
             FinishOutcome::Recorded => self.ended(serial),
-            FinishOutcome::BatchRejected => return self.record_alone(serial),
+            FinishOutcome::BatchRejected => return self.finish([serial]),
             FinishOutcome::Rejected(reason) => return self.record_rejection(serial, &reason),
             FinishOutcome::TooLate | FinishOutcome::Never => {}
         }
         self.forget(serial);
     }
 
-    fn record_alone(&mut self, serial: Serial) {
-        if let Some(end) = self.end_of(serial) {
-            self.effects.push_back(Effect::Finish { serials: vec![serial], ended: vec![end] });
+    /// Sends these completions to the store in one request.
+    fn finish(&mut self, jobs: impl IntoIterator<Item = Serial>) {
+        let (mut serials, mut ended, mut reassigned) = (Vec::new(), Vec::new(), Vec::new());
+        for serial in jobs {
+            let Some(held) = self.jobs.get(&serial) else { continue };
+            let Stage::Recording { disposition, .. } = &held.stage else { continue };
+            serials.push(serial);
+            ended.push((held.job.claim(), disposition.clone()));
+            reassigned.extend(held.retry_on.clone().map(|node| (held.job.claim(), node)));
         }
-    }
-
-    fn end_of(&self, serial: Serial) -> Option<(Claim, Disposition)> {
-        let held = self.jobs.get(&serial)?;
-        let Stage::Recording { disposition, .. } = &held.stage else { return None };
-        Some((held.job.claim(), disposition.clone()))
+        if !ended.is_empty() {
+            self.effects.push_back(Effect::Finish { serials, ended, reassigned });
+        }
     }
 
     /// Replaces a result or error that the store has rejected. If it also rejects the replacement,
@@ -443,15 +491,20 @@ impl Executor {
             Some(Stage::Recording { disposition, is_replaced: is_replaced @ false, .. }) => {
                 *is_replaced = true;
                 replace_text(disposition, reason);
-                self.record_alone(serial);
+                self.finish([serial]);
             }
             _ => self.forget(serial),
         }
     }
 
     fn ended(&mut self, serial: Serial) {
-        let Some(Held { job, stolen, stage: Stage::Recording { disposition, ran, .. }, .. }) =
-            self.jobs.remove(&serial)
+        let Some(Held {
+            job,
+            stolen,
+            retry_on,
+            stage: Stage::Recording { disposition, ran, .. },
+            ..
+        }) = self.jobs.remove(&serial)
         else {
             return;
         };
@@ -473,7 +526,7 @@ impl Executor {
         };
         let next = (recorded.is_some() && job.spec.terms.serial.is_some())
             .then_some(Effect::GivenBack { priority: job.spec.priority });
-        let ended = Effect::Ended { job, stolen, ran, recorded, again_in, error, failed };
+        let ended = Effect::Ended { job, stolen, ran, recorded, again_in, retry_on, error, failed };
         self.effects.push_back(ended);
         self.effects.extend(next);
     }
@@ -765,11 +818,7 @@ impl Executor {
         for (generation, (serials, claims)) in by_generation {
             self.effects.push_back(Effect::Start { serials, generation, claims });
         }
-        let end = |serial| Some((serial, self.end_of(serial)?));
-        let (serials, ended): (Vec<_>, Vec<_>) = ends.into_iter().filter_map(end).unzip();
-        if !ended.is_empty() {
-            self.effects.push_back(Effect::Finish { serials, ended });
-        }
+        self.finish(ends);
     }
 }
 
@@ -826,6 +875,7 @@ impl Machine for Executor {
             Input::Recalled { serial } => self.recalled(now, serial),
             Input::Blocked { shard, serial } => self.blocked(now, shard, serial),
             Input::Unblocked { shard } => self.unblocked(now, shard),
+            Input::Peers(peers) => self.peers = Some(peers),
             Input::CancelAll => self.cancel_all(),
             Input::Cancelled(claims) => self.cancel(&claims),
             Input::Disowned(claims) => self.disown(&claims),
@@ -855,6 +905,7 @@ impl Machine for Executor {
             Input::Flush => self.flush(now),
         }
         self.start_waiting(now);
+        self.review_isolation(now);
         self.review_outbox(now);
     }
 
@@ -869,6 +920,7 @@ impl Machine for Executor {
         self.give_back_late(now);
         self.release_deferred(now);
         self.start_waiting(now);
+        self.review_isolation(now);
         if self.outbox.take_refill(now) {
             self.credits.refill();
             self.request_flush();
@@ -882,7 +934,8 @@ impl Machine for Executor {
 
     fn poll_timeout(&self) -> Option<Instant> {
         let again = self.record_again.front().map(|(at, _)| *at);
-        let first = self.waiting.front().and_then(|_| self.solitude.poll_timeout(&self.shards));
+        let is_awaited = self.is_isolating || !self.waiting.is_empty();
+        let first = self.solitude.poll_timeout(&self.shards).filter(|_| is_awaited);
         let ends = self.outbox.poll_timeout().filter(|_| !self.is_flush_requested);
         [again, first, ends, self.deferred_until, self.ahead_until()].into_iter().flatten().min()
     }

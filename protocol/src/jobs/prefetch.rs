@@ -51,7 +51,7 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-pub use self::effect::{ClaimFailed, Effect, Input};
+pub use self::effect::{ClaimFailed, Deference, Effect, Input};
 use self::group::Group;
 use self::wakes::Wakes;
 use crate::backoff::backoff;
@@ -62,7 +62,7 @@ use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::pace::Pace;
 use crate::limits::{
     CLAIM_BACKOFF, CLAIM_BACKOFF_MAX, FALLBACK_POLL_INTERVALS, FAST_POLL, FAST_POLL_WINDOW,
-    UNANNOUNCED_POLL,
+    RETRY_HEAD_START, UNANNOUNCED_POLL,
 };
 use crate::machine::Machine;
 use crate::store::Upcoming;
@@ -136,6 +136,7 @@ pub struct Prefetcher {
     starts: usize,
     /// Who is at a limit.
     except: Arc<AtLimit>,
+    deference: Deference,
     pace: Pace,
     /// Whether the last claim came back full, which indicates a backlog.
     was_full: bool,
@@ -195,6 +196,7 @@ impl Prefetcher {
             permits: 0,
             starts: 0,
             except: Arc::default(),
+            deference: Deference::default(),
             pace: Pace::default(),
             was_full: false,
             asked: None,
@@ -315,6 +317,9 @@ impl Prefetcher {
     }
 
     fn upcoming(&mut self, now: Instant, Upcoming { due_in, highest }: Upcoming) {
+        // The job may be a retry that failed here, so the peer that it was moved to claims first.
+        let is_moved = |due_in| now + due_in < self.deference.retries_until + RETRY_HEAD_START;
+        let due_in = due_in.map(|it| if is_moved(it) { it + RETRY_HEAD_START } else { it });
         if std::mem::take(&mut self.is_look_fresh) {
             let kept = self.period().max(self.interval).saturating_mul(LOOKS_KEPT);
             self.quiet_until = now + due_in.unwrap_or(Duration::MAX).min(kept);
@@ -395,7 +400,7 @@ impl Prefetcher {
                     self.came_short(now, got);
                 }
                 self.was_full = got >= asked;
-                self.wake_for_excluded(now);
+                self.wake_for_excluded(now, got);
             }
             // The failure of an earlier generation does not predict that of the current one.
             Err(_) if generation != self.generation => {}
@@ -441,8 +446,12 @@ impl Prefetcher {
     }
 
     /// Peers may be able to run the jobs that this node's claims exclude.
-    fn wake_for_excluded(&mut self, now: Instant) {
-        let AtLimit { tenants, handlers, kinds, options: _ } = &*self.except;
+    fn wake_for_excluded(&mut self, now: Instant, got: usize) {
+        let is_first_to_know = self.expects_job || (got == 0 && self.group.is_poller());
+        if self.deference.leaves_jobs && is_first_to_know {
+            return self.wakes.request();
+        }
+        let AtLimit { tenants, handlers, kinds, .. } = &*self.except;
         if tenants.is_empty() && handlers.is_empty() && kinds.is_empty() {
             return;
         }
@@ -488,10 +497,12 @@ impl Prefetcher {
             self.wants_work = true;
             let permits = std::mem::take(&mut self.permits);
             self.push(Vec::new());
-            self.effects.push_back(match std::mem::take(&mut self.may_steal) {
-                true => Effect::FindWork { permits },
-                false => Effect::Release { permits },
-            });
+            self.effects.push_back(
+                match std::mem::take(&mut self.may_steal) && !self.deference.leaves_jobs {
+                    true => Effect::FindWork { permits },
+                    false => Effect::Release { permits },
+                },
+            );
         }
     }
 
@@ -580,6 +591,7 @@ impl Machine for Prefetcher {
             Input::Membership(event) => self.group.update(&event.member),
             Input::Idle { permits, starts } => self.idle(now, permits, starts),
             Input::AtLimit(at_limit) => self.except = at_limit,
+            Input::Defer(deference) => self.deference = deference,
             Input::Pace(pace) => self.pace = pace,
             Input::Nudged(nudge) => self.nudged(now, nudge),
             Input::Notice(notice) => self.notice(now, notice),

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{HandlerName, NodeId};
+use crate::jobs::peers::Peers;
 use crate::limits::READ_HANDLERS_AGAIN;
 use crate::time::Instant;
 
@@ -75,6 +76,13 @@ impl Runners {
     /// The digests of every present member, this node included.
     pub fn digests(&self) -> BTreeSet<HandlersDigest> {
         self.others.values().copied().chain([self.here.digest()]).collect()
+    }
+
+    /// Returns a snapshot of the other members whose handlers are known.
+    pub fn peers(&self) -> Peers {
+        let known =
+            |(node, digest): (&NodeId, _)| Some((node.clone(), self.sets.get(digest)?.clone()));
+        Peers::new(self.me.clone(), self.here.clone(), self.others.iter().filter_map(known))
     }
 
     /// Whether the handler runs here.

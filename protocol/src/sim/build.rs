@@ -67,6 +67,7 @@ impl World {
             clients: Clients::default(),
             steal_steps: Vec::new(),
             requests: None,
+            is_one_machine: false,
         };
         let invariants = invariants::all().into_iter().chain(invariants::of_jobs()).collect();
         let mut world = Self::of(seed, swim, faults, invariants, Some(jobs));

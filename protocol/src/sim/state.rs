@@ -71,6 +71,8 @@ pub(super) struct JobsWorld {
     pub(super) steal_steps: Vec<(Instant, HostIx, StealStep)>,
     /// The requests that were sent to the store, once a test has asked to record them.
     pub(super) requests: Option<Vec<(Instant, HostIx, Call)>>,
+    /// Whether the hosts can see each other's processes exit.
+    pub(super) is_one_machine: bool,
 }
 
 impl JobsWorld {

@@ -12,7 +12,7 @@ use crate::jobs::{deque, lease, outcomes};
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{Call, Message, ToDeque, ToPrefetcher, ToStealer};
 use crate::store::{
-    Apply, CrashRule, Inserted, JobTable, LeaseRow, Leases, Request, Standing, StoreError,
+    Apply, CrashRule, Inserted, JobTable, LeaseRow, Leases, Release, Request, Standing, StoreError,
     StoreResult, StoreTime,
 };
 
@@ -340,6 +340,13 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
             let mut holdings = store.ask(request).ok()?;
             holdings.running.retain(|_| store.lists_runs);
             Message::Deque(ToDeque::Audit(Audit::new(request.owner.generation, *sent_at, holdings)))
+        }
+        Call::ListClaimsOfDead(request) => {
+            let claims = store.ask(request).ok()?.unstarted;
+            Message::ClaimsOfDead(Release { owner: request.owner.clone(), claims })
+        }
+        Call::ReleaseOfDead(request) => {
+            Message::Leases(lease::Input::Released(store.ask(request).ok()?))
         }
         Call::Interrupt(request) => Message::Leases(lease::Input::Interrupted(store.ask(request))),
         Call::Readopt(request) => {

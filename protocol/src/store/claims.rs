@@ -301,6 +301,8 @@ pub(super) struct InMemory<'a> {
     pub(super) node: &'a NodeId,
     /// Handlers of one tenant each, whose jobs are left out.
     pub(super) except: &'a HeldUp,
+    /// The numbers of single jobs that are left out.
+    pub(super) skipped: &'a BTreeSet<u64>,
 }
 
 impl<'a> InMemory<'a> {
@@ -356,7 +358,7 @@ impl<'a> DueJobs for InMemory<'a> {
         max: usize,
     ) -> Result<Vec<DueJob>, Infallible> {
         let due = self.of(affinity, of).filter(|_| !self.leaves_out(tenant, of));
-        Ok(due.map(|due| due.jobs(level, tenant, max)).unwrap_or_default())
+        Ok(due.map(|due| due.jobs(level, tenant, max, self.skipped)).unwrap_or_default())
     }
 }
 
@@ -420,11 +422,22 @@ impl DueSet {
         tenants.range::<Tenant, _>((from, Unbounded)).next().map(|(tenant, _)| tenant.clone())
     }
 
-    /// As [`DueJobs::jobs`].
-    pub fn jobs(&self, level: i16, tenant: &Tenant, max: usize) -> Vec<DueJob> {
+    /// As [`DueJobs::jobs`], without the jobs whose numbers are `skipped`.
+    pub fn jobs(
+        &self,
+        level: i16,
+        tenant: &Tenant,
+        max: usize,
+        skipped: &BTreeSet<u64>,
+    ) -> Vec<DueJob> {
         let jobs = self.levels.get(&level).and_then(|tenants| tenants.get(tenant));
         let job = |&(due_ms, seq): &(u64, u64)| DueJob { due_ms, seq, tenant: tenant.clone() };
-        jobs.into_iter().flatten().take(max).map(job).collect()
+        jobs.into_iter()
+            .flatten()
+            .filter(|(_, seq)| !skipped.contains(seq))
+            .take(max)
+            .map(job)
+            .collect()
     }
 }
 
@@ -472,7 +485,7 @@ mod tests {
             let except = AtLimit { tenants, ..AtLimit::default() };
             let none = HeldUp::new();
             let (own, any, node) = (&self.own, &self.any, &self.node);
-            let mut due = InMemory { own, any, node, except: &none };
+            let mut due = InMemory { own, any, node, except: &none, skipped: &BTreeSet::new() };
             let highest = self.any.get(&self.handler).and_then(DueSet::highest);
             let handlers = highest.map(|highest| (&self.handler, highest));
             let Ok(taken) = turns.take(&mut due, handlers.into_iter().collect(), &except, max);

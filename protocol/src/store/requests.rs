@@ -140,6 +140,15 @@ pub struct Ended {
 pub struct Finish {
     /// The ends.
     pub ended: Vec<Ended>,
+    /// New affinities for some of these jobs, so that another node runs their retry.
+    pub reassigned: Vec<(Claim, NodeId)>,
+}
+
+impl Finish {
+    /// Creates a request that changes no affinity.
+    pub fn new(ended: Vec<Ended>) -> Self {
+        Self { ended, reassigned: Vec::new() }
+    }
 }
 
 impl Request for Finish {
@@ -206,7 +215,8 @@ impl Request for Retake {
     type Response = Vec<Claim>;
 }
 
-/// Gives unstarted claims back: claimed to queued, for anyone who runs them.
+/// Gives unstarted claims back: claimed to queued, for anyone who runs them. A node also sends this for
+/// the claims of a member that gossip has declared dead.
 #[derive(Clone, Debug)]
 pub struct Release {
     /// The node that holds them.

@@ -69,6 +69,8 @@ pub struct JobTable {
     due_of: BTreeMap<(NodeId, HandlerQueue), DueSet>,
     /// Queued, by handler and queue.
     due: BTreeMap<HandlerQueue, DueSet>,
+    /// Queued, and suspected of crashing a node.
+    suspects: BTreeSet<u64>,
     /// Whose turn it is at claims.
     turns: ClaimTurns,
     /// Scheduled and failed, by handler and queue, and by when they become due.
@@ -339,6 +341,7 @@ impl JobTable {
                 remove_from(&mut self.behind, &HandlerQueue::of(&row.spec), &seq);
             }
             JobState::Queued => {
+                self.suspects.remove(&seq);
                 let (of, job) = (HandlerQueue::of(&row.spec), row.due_job(seq));
                 remove_due(&mut self.due, &of, row.spec.priority, &job);
                 let of = (row.affinity.clone(), of);
@@ -376,6 +379,7 @@ impl JobTable {
                 self.behind.entry(HandlerQueue::of(&row.spec)).or_default().insert(seq);
             }
             JobState::Queued => {
+                self.suspects.extend(row.is_suspect.then_some(seq));
                 let (of, priority) = (HandlerQueue::of(&row.spec), row.spec.priority);
                 let due = self.due.entry(of.clone()).or_default();
                 due.insert(priority, row.due_job(seq));
@@ -489,6 +493,10 @@ impl Apply<Unstart> for JobTable {
 
 impl Apply<Finish> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Finish) -> StoreResult<Vec<bool>> {
+        for (claim, node) in &m.reassigned {
+            let runs = |row: &Row| row.state == JobState::Running && row.token == claim.token;
+            self.change_if(&claim.job, runs, |row| row.affinity = node.clone());
+        }
         let finished = m.ended.iter().map(|ended| self.finish_one(now, ended)).collect();
         self.settle(now);
         Ok(finished)

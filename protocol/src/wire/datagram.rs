@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::id::{Generation, JobId, KeyId, NodeId, StoreId};
+use crate::jobs::quarantine::Survey;
 use crate::limits::{
     DATAGRAM_BODY_BYTES_MAX, DATAGRAM_BYTES_MAX, DATAGRAM_DECODE_BYTES_MAX, DATAGRAM_HEADER_BYTES,
     DATAGRAM_ITEMS_MAX, FINISHED_IDS_MAX,
@@ -241,6 +242,8 @@ pub enum Body {
     Cancelled,
     /// See the updates. Nobody answers.
     Updates,
+    /// A request for failure rates, or its answer. Older nodes drop it.
+    Survey(Survey),
 }
 
 /// Why bytes are not a datagram for this node.

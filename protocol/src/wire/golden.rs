@@ -17,6 +17,7 @@ use crate::id::{
     FencingToken, Generation, HandlerName, Incarnation, JobId, NodeId, StoreId, Tenant,
 };
 use crate::job::{Claim, ClaimedJob, Due, JobSpec};
+use crate::jobs::quarantine::{JobScope, Survey, Tally};
 use crate::limits::FRAME_DECODE_BYTES_MAX;
 use crate::load::{Load, LoadReport};
 use crate::member::{Member, MemberState};
@@ -131,6 +132,9 @@ fn integers_take_one_byte_up_to_250_and_then_a_mark_and_their_width() {
 
 #[test]
 fn every_body_of_a_datagram() {
+    let scope = |tenant| JobScope::new(HandlerName::new("h").unwrap(), tenant);
+    let (tenant, tally) = (Tenant::new("t").ok(), Tally { succeeded: 2, failed: 3 });
+    golden(Survey::Report { scope: scope(tenant), tally }, "01 0168 01 0174 02 03");
     let bodies = [
         (Body::Ping { seq: 7, to: node("b") }, "00070162"),
         (Body::Ack { seq: 7 }, "0107"),
@@ -143,6 +147,7 @@ fn every_body_of_a_datagram() {
         (Body::Finished { jobs: vec![job_id()] }, "0801 30313233343536373839616263646566"),
         (Body::Cancelled, "09"),
         (Body::Updates, "0a"),
+        (Body::Survey(Survey::Request { scope: scope(None), within_ms: 7 }), "0b 00 0168 00 07"),
     ];
     for (number, (body, bytes)) in bodies.into_iter().enumerate() {
         // A new variant does not compile here until it has its bytes above.
@@ -158,6 +163,7 @@ fn every_body_of_a_datagram() {
             Body::Finished { .. } => 8,
             Body::Cancelled => 9,
             Body::Updates => 10,
+            Body::Survey(_) => 11,
         };
         assert_eq!(place, number);
         golden(body, bytes);

@@ -14,6 +14,7 @@ use crate::node::handle::reading::{MemberView, Reading};
 use crate::{Encryption, Keyring, TenantMetrics};
 use meshwork_protocol::id::{Generation, JobId, NodeId, Tenant};
 use meshwork_protocol::job::Recorded;
+use meshwork_protocol::jobs::quarantine::JobScope;
 use meshwork_protocol::load::Load;
 use meshwork_protocol::member::Member;
 use meshwork_protocol::membership::LocalHealth;
@@ -219,6 +220,9 @@ pub struct Status {
     /// The number of waiting jobs for each handler that no live node runs.
     #[serde(default)]
     pub unserved: BTreeMap<String, u64>,
+    /// The jobs that this node leaves to its peers, because they fail here.
+    #[serde(default)]
+    pub quarantined: Vec<JobScope>,
     /// The metrics of each tenant, with the heaviest user first.
     #[serde(default)]
     pub tenants: Vec<TenantMetrics>,

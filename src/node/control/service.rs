@@ -169,6 +169,7 @@ impl Service {
             counters: counters.collect(),
             store,
             unserved: unserved.map(|it| (it.handler.to_string(), it.waiting)).collect(),
+            quarantined: mesh.quarantined().await,
             tenants: metrics.tenants,
         }
     }

@@ -17,7 +17,7 @@ use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, Ticket};
 use meshwork_actors::jobs::messages::{
     Await, AwaitWithin, CancelJobs, JobDelivery, OutcomeError, PauseStealer, ReadDepths,
-    ReadUnserved, SubscribeJobs,
+    ReadQuarantined, ReadUnserved, SubscribeJobs,
 };
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::membership::membership_store::MembershipStore;
@@ -33,6 +33,7 @@ use meshwork_actors::runtime::overseer::{Joining, StopReason};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::activity::ByName;
 use meshwork_protocol::id::{Generation, JobId, NodeId, QueueName};
+use meshwork_protocol::jobs::quarantine::JobScope;
 use meshwork_protocol::load::Load;
 use meshwork_protocol::membership::LocalHealth;
 use meshwork_protocol::membership::hash_ring::HashRing;
@@ -519,6 +520,15 @@ impl Mesh {
     pub async fn unserved(&self) -> Result<Vec<UnservedHandler>, StoreError> {
         let asked = self.0.wired.deque.send(ReadUnserved).await;
         asked.unwrap_or(Err(StoreError::Stopped))
+    }
+
+    /// Returns the jobs that this node leaves to its peers, because they fail here but succeed there.
+    ///
+    /// The node runs one such job now and then, and ends the quarantine by itself once they succeed.
+    /// The list is empty after the node has stopped.
+    #[doc(alias = "circuit_breaker", alias = "outlier")]
+    pub async fn quarantined(&self) -> Vec<JobScope> {
+        self.0.wired.deque.send(ReadQuarantined).await.unwrap_or_default()
     }
 
     /// Pauses a queue on all nodes. Returns `false` if the queue was already paused.

@@ -52,6 +52,7 @@ impl Operation for ClaimDue {
         expire(tx)?;
         promote(tx, set)?;
         let mut due = DueRows::new(tx, owner, &self.except.kinds)?;
+        due.skips_suspects = self.except.suspects;
         let handlers = due.handlers(set, &self.except.handlers)?;
         let max = self.max.min(CLAIM_MAX);
         // A transaction that fails has had its turn all the same.

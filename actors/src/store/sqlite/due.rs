@@ -47,6 +47,11 @@ pub(super) const TENANT: ByAffinity =
     due!("tenant, seq", "priority = ?3 AND tenant > ?4 ORDER BY tenant LIMIT 1");
 pub(super) const OF_TENANT: ByAffinity =
     due!("due_ms, seq", "priority = ?3 AND tenant = ?4 ORDER BY due_ms, seq LIMIT ?5");
+/// Unlike [`OF_TENANT`], this has to read each row besides the index.
+const UNSUSPECTED: ByAffinity = due!(
+    "due_ms, seq",
+    "priority = ?3 AND tenant = ?4 AND NOT suspect ORDER BY due_ms, seq LIMIT ?5"
+);
 
 /// The due jobs, as a node looks at them.
 pub(super) struct DueRows<'a> {
@@ -55,13 +60,20 @@ pub(super) struct DueRows<'a> {
     pub(super) owner: i64,
     /// Handlers of one tenant each, whose jobs are left out.
     pub(super) except: BTreeSet<(Tenant, i64)>,
+    /// Whether jobs that are suspected of crashing a node are left out.
+    pub(super) skips_suspects: bool,
 }
 
 impl<'a> DueRows<'a> {
     /// Those that `owner` may claim.
     pub(super) fn new(tx: &'a Tx<'a>, owner: i64, except: &HeldUp) -> rusqlite::Result<Self> {
         let except = except.iter().map(|(tenant, name)| Ok((tenant.clone(), tx.handler(name)?)));
-        Ok(Self { tx, owner, except: except.collect::<rusqlite::Result<_>>()? })
+        Ok(Self {
+            tx,
+            owner,
+            except: except.collect::<rusqlite::Result<_>>()?,
+            skips_suspects: false,
+        })
     }
 
     /// The handlers of a set, in queues that are not paused, which have due jobs; each with its highest priority.
@@ -155,7 +167,8 @@ impl DueJobs for DueRows<'_> {
         if self.leaves_out(tenant, of) {
             return Ok(Vec::new());
         }
-        let mut jobs = self.tx.connection.prepare_cached(by(affinity, OF_TENANT))?;
+        let sql = if self.skips_suspects { UNSUSPECTED } else { OF_TENANT };
+        let mut jobs = self.tx.connection.prepare_cached(by(affinity, sql))?;
         let job = |row: &rusqlite::Row<'_>| {
             let (due_ms, seq) = (unsigned(row, 0)?, unsigned(row, 1)?);
             Ok(DueJob { due_ms, seq, tenant: tenant.clone() })

@@ -101,6 +101,8 @@ pub(super) const RETRY: &str = concat!(
     of_job!(),
     " AND state = 3 AND token = ?2"
 );
+pub(super) const REASSIGN: &str =
+    concat!("UPDATE job_states SET affinity = ?3", of_job!(), " AND state = 3 AND token = ?2");
 pub(super) const GIVE_UP: &str = concat!(
     waits!(5),
     "error = ?3, due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL, attempts = attempts - 1",
@@ -329,6 +331,10 @@ impl Operation for Finish {
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let now_ms = number(tx.now.unix_ms);
         let due = |delay: &Duration| number(tx.now.after(micros(*delay).div_ceil(1_000)).ms);
+        for (claim, node) in &self.reassigned {
+            let of = (claim.job.as_bytes(), number(claim.token.0), tx.node(node)?);
+            tx.connection.prepare_cached(REASSIGN)?.execute(of)?;
+        }
         let finished = self.ended.iter().map(|Ended { claim, disposition }| {
             let (job, token) = (claim.job.as_bytes(), number(claim.token.0));
             let change = |sql, of: &[&dyn ToSql]| {

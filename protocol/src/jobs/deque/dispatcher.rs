@@ -19,6 +19,10 @@
 //! Claims, nudges, offers and hints for a job go only to nodes that can run it. A queued job never
 //! keeps out a job of higher priority: if no permit is free, the newest job of the lowest priority
 //! is released to the store.
+//!
+//! A node leaves jobs to its peers while it fails them (`quarantine.rs`) or reruns a crash suspect
+//! alone (`isolation.rs`). It releases such jobs, excludes them from its claims, places new ones
+//! elsewhere, and does not steal.
 
 mod effect;
 
@@ -28,6 +32,7 @@ use std::time::Duration;
 
 use super::capacity::Capacity;
 use super::insert_time::InsertTime;
+use super::isolation::Isolation;
 use super::lifelines::Lifelines;
 use super::nudges::Nudges;
 use super::offers::{InTransit, Settled};
@@ -41,7 +46,10 @@ use crate::job::{Claim, ClaimedJob, Due, JobSpec};
 use crate::jobs::audit::Audit;
 use crate::jobs::nudge::Nudge;
 use crate::jobs::pace::Pace;
+use crate::jobs::peers::Peers;
 use crate::jobs::placement::{KnownHandlers, Placement, Refusal};
+use crate::jobs::prefetch::Deference;
+use crate::jobs::quarantine::{self, JobScope, Quarantine};
 use crate::limits::{
     DEQUE_CAPACITY_MAX, LIFELINES_MAX, OFFER_EXPIRY, RETAKE_RETRY, STEAL_BATCH_MAX,
 };
@@ -50,7 +58,7 @@ use crate::machine::Machine;
 use crate::store::Inserted;
 use crate::time::Instant;
 
-pub use effect::{Effect, Input, OfferPlan, Plan, Source};
+pub use effect::{Effect, EndedAttempt, Input, OfferPlan, Plan, Source};
 
 /// How a deque is set up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,6 +140,15 @@ pub struct Dispatcher {
     at_limit: Arc<AtLimit>,
     /// Kinds of job that executors cannot begin now: the store has them.
     held_up: HeldUp,
+    /// The tenants and handlers that are at a configured limit.
+    limits: AtLimit,
+    peers: Arc<Peers>,
+    quarantine: Quarantine,
+    isolation: Isolation,
+    /// What the prefetcher was sent last.
+    deference: Deference,
+    /// When the last retry that was moved to a peer is due.
+    retries_until: Instant,
     low_water: usize,
     pace: Pace,
     armed: bool,
@@ -162,6 +179,7 @@ impl Dispatcher {
             ..config
         };
         let mut this = Self {
+            peers: Arc::new(Peers::new(me.clone(), here.clone(), [])),
             placement: Placement::new(me.clone(), here, handlers, seed),
             me,
             config,
@@ -182,6 +200,11 @@ impl Dispatcher {
             spilled: Spilled::default(),
             at_limit: Arc::default(),
             held_up: HeldUp::new(),
+            limits: AtLimit::default(),
+            quarantine: Quarantine::default(),
+            isolation: Isolation::default(),
+            deference: Deference::default(),
+            retries_until: Instant::ZERO,
             low_water: 0,
             pace: Pace::default(),
             armed: true,
@@ -268,6 +291,16 @@ impl Dispatcher {
         self.placement.runners().digests().into_iter().collect()
     }
 
+    /// Returns the other members and their handlers. The executor needs each new snapshot.
+    pub fn peers(&self) -> &Arc<Peers> {
+        &self.peers
+    }
+
+    /// Returns the jobs for which this node is quarantined.
+    pub fn quarantined(&self) -> Vec<JobScope> {
+        self.quarantine.reported()
+    }
+
     // Calls that return an answer immediately.
 
     /// Accepts `jobs`, all or none, and says how each is to be inserted. None of a tenant is accepted whose
@@ -345,6 +378,12 @@ impl Dispatcher {
         usize::from(acquired)
     }
 
+    /// Acquires permits for a steal. Returns 0 while this node leaves jobs to its peers, because it
+    /// cannot choose which jobs it is offered.
+    pub fn acquire_to_steal(&mut self) -> usize {
+        if self.is_deferring() { 0 } else { self.acquire(None) }
+    }
+
     /// The same to claim jobs from the store: the permits, and how many of the jobs their claim may start.
     pub fn acquire_to_claim(&mut self, above: Option<i16>) -> (usize, usize) {
         let permits = self.acquire(above);
@@ -382,7 +421,10 @@ impl Dispatcher {
     // Newly enqueued jobs: planning the insert and processing its result.
 
     fn plan(&mut self, now: Instant, spec: Arc<JobSpec>, now_unix_ms: u64) -> Plan {
-        let affinity = self.placement.place(&spec);
+        let mut affinity = self.placement.place(&spec);
+        if affinity == self.me && self.is_left_to_peers(&spec) {
+            affinity = self.peers.successor(&spec).cloned().unwrap_or(affinity);
+        }
         let due_in = match spec.due {
             Due::AtOnce => Duration::ZERO,
             Due::At { unix_ms } => Duration::from_millis(unix_ms.saturating_sub(now_unix_ms)),
@@ -397,7 +439,8 @@ impl Dispatcher {
         let is_mine = affinity == self.me && runs_here && !self.closed;
         let mine_now = is_free && due_in.is_zero() && is_mine;
         let overtakes = self.spilled.is_before(&spec.tenant, spec.priority);
-        let may_begin = self.deque.is_open(&spec) && !self.is_held_up(&spec);
+        let may_begin =
+            self.deque.is_open(&spec) && !self.is_held_up(&spec) && !self.is_left_to_peers(&spec);
         let claim = mine_now && may_begin && !overtakes && self.reserve(&spec);
         if mine_now && !claim {
             self.spilled.add(&spec.tenant, spec.priority);
@@ -470,8 +513,8 @@ impl Dispatcher {
         for ((node, _), nudge) in nudges {
             if node == self.me {
                 self.nudge_self(nudge);
-            } else if self.nudges.cause(now, &node, nudge) {
-                self.effects.push_back(Effect::Nudge { node, nudge });
+            } else {
+                self.nudge(now, node, nudge);
             }
         }
         self.add(now, entries);
@@ -499,6 +542,9 @@ impl Dispatcher {
             }
         }
         let stolen = source == Source::Stolen;
+        if !jobs.is_empty() {
+            self.isolation.expects_suspects = jobs.iter().any(|job| job.is_suspect);
+        }
         let entry = |job: ClaimedJob| {
             let owned = self.placement.owns(&job.spec);
             Entry { job, owned, queued_at: now, stolen }
@@ -524,6 +570,7 @@ impl Dispatcher {
         let (held_up, entries): (Vec<_>, Vec<_>) =
             entries.into_iter().partition(|entry| self.is_held_up(&entry.job.spec));
         self.release_held_up(&held_up);
+        let entries = self.admit(now, entries);
         let grows = !entries.is_empty();
         self.deque.push_sorted(entries);
         self.advance(now);
@@ -641,7 +688,7 @@ impl Dispatcher {
 
     /// Whether a job that came now would begin before all others, given a credit.
     fn begins_at_once(&self) -> bool {
-        self.deque.may_begin() == 0 && self.suspects.is_empty()
+        self.deque.may_begin() == 0 && self.suspects.is_empty() && !self.is_deferring()
     }
 
     /// Permits that jobs have taken.
@@ -682,8 +729,20 @@ impl Dispatcher {
 
     /// Says who is at a limit, before anything that a claim may follow from.
     fn tell_at_limit(&mut self) {
-        let at_limit = self.deque.take_at_limit().unwrap_or_else(|| (*self.at_limit).clone());
-        let at_limit = AtLimit { kinds: self.held_up.clone(), ..at_limit };
+        if let Some(limits) = self.deque.take_at_limit() {
+            self.limits = limits;
+        }
+        let (kinds, suspects) = (self.held_up.clone(), self.isolation.excludes_suspects());
+        let mut at_limit = AtLimit { kinds, suspects, ..self.limits.clone() };
+        self.quarantine.exclude(&mut at_limit);
+        if self.isolation.is_active && !self.isolation.expects_suspects {
+            at_limit.handlers.extend(self.peers.shared_handlers().cloned());
+        }
+        let deference =
+            Deference { leaves_jobs: self.is_deferring(), retries_until: self.retries_until };
+        if std::mem::replace(&mut self.deference, deference) != deference {
+            self.effects.push_back(Effect::Defer(deference));
+        }
         if at_limit != *self.at_limit {
             self.at_limit = Arc::new(at_limit);
             self.effects.push_back(Effect::AtLimit(self.at_limit.clone()));
@@ -695,6 +754,12 @@ impl Dispatcher {
         self.effects.push_back(Effect::NudgeSelf(nudge));
     }
 
+    fn nudge(&mut self, now: Instant, node: NodeId, nudge: Nudge) {
+        if self.nudges.cause(now, &node, nudge) {
+            self.effects.push_back(Effect::Nudge { node, nudge });
+        }
+    }
+
     fn is_held_up(&self, job: &JobSpec) -> bool {
         !self.held_up.is_empty()
             && self.held_up.contains(&(job.tenant.clone(), job.handler.clone()))
@@ -703,9 +768,9 @@ impl Dispatcher {
     /// Executors cannot begin jobs of these kinds now. Those that are here would be in the way of others.
     fn hold_up(&mut self, now: Instant, held_up: HeldUp) {
         let some_are_free = !self.held_up.is_subset(&held_up);
-        let entries = self
-            .deque
-            .take_where(|job| held_up.contains(&(job.tenant.clone(), job.handler.clone())));
+        let entries = self.deque.take_where(|job| {
+            held_up.contains(&(job.spec.tenant.clone(), job.spec.handler.clone()))
+        });
         self.held_up = held_up;
         self.release_held_up(&entries);
         if some_are_free {
@@ -722,6 +787,107 @@ impl Dispatcher {
         let claims: Vec<Claim> = entries.iter().map(|entry| entry.job.claim()).collect();
         if !claims.is_empty() {
             self.effects.push_back(Effect::Release { claims });
+        }
+    }
+
+    // Jobs that are left to peers.
+
+    fn is_deferring(&self) -> bool {
+        self.isolation.is_active || self.quarantine.is_holding()
+    }
+
+    fn is_left_to_peers(&self, job: &JobSpec) -> bool {
+        self.quarantine.excludes(job) || (self.isolation.is_active && self.peers.run(&job.handler))
+    }
+
+    /// Releases the claimed jobs that peers should run, and returns the others.
+    fn admit(&mut self, now: Instant, mut entries: Vec<Entry>) -> Vec<Entry> {
+        if self.quarantine.is_holding() {
+            // The job with the most attempts left is the best probe.
+            entries.sort_by_key(|entry| entry.job.attempt);
+        }
+        let mut isolator = None;
+        let mut is_refused = |Entry { job, .. }: &mut Entry| {
+            if job.is_suspect
+                && let Some(node) = self.isolation.defer(now, &self.peers)
+            {
+                isolator = Some((node, Nudge::now(job.spec.priority)));
+                return true;
+            }
+            let is_in_the_way = self.isolation.is_active && !job.is_suspect;
+            (is_in_the_way && self.peers.run(&job.spec.handler)) || !self.quarantine.admit(now, job)
+        };
+        let refused: Vec<Entry> = entries.extract_if(.., |entry| is_refused(entry)).collect();
+        self.leave_to_peers(&refused);
+        if let Some((node, nudge)) = isolator {
+            self.nudge(now, node, nudge);
+        }
+        entries
+    }
+
+    /// Releases jobs, and nudges the prefetcher. Its claim excludes them and follows their release, so
+    /// the peers that it then wakes find them.
+    fn leave_to_peers(&mut self, entries: &[Entry]) {
+        let Some(priority) = entries.iter().map(|entry| entry.job.spec.priority).max() else {
+            return;
+        };
+        self.effects.push_back(Effect::Release {
+            claims: entries.iter().map(|entry| entry.job.claim()).collect(),
+        });
+        self.nudge_self(Nudge::now(priority));
+    }
+
+    fn set_isolating(&mut self, now: Instant, is_active: bool) {
+        self.isolation.is_active = is_active;
+        if is_active {
+            let peers = &self.peers;
+            let entries =
+                self.deque.take_where(|job| !job.is_suspect && peers.run(&job.spec.handler));
+            self.leave_to_peers(&entries);
+            self.tell_at_limit();
+        } else {
+            self.nudge_self(Nudge::WAKE);
+        }
+        self.advance(now);
+    }
+
+    fn ended(&mut self, now: Instant, attempts: Vec<EndedAttempt>) {
+        for EndedAttempt { job, has_failed, retry } in attempts {
+            self.quarantine.record(now, &job, has_failed, &self.peers);
+            if let Some((node, due_in)) = retry {
+                self.retries_until = self.retries_until.max(now + due_in);
+                self.nudge(now, node, Nudge { priority: job.priority, due_in });
+            }
+        }
+        if self.retries_until != self.deference.retries_until {
+            self.tell_at_limit();
+        }
+        self.drive_quarantine(now);
+    }
+
+    fn drive_quarantine(&mut self, now: Instant) {
+        while let Some(effect) = self.quarantine.poll_effect() {
+            match effect {
+                quarantine::Effect::Send(to, survey) => {
+                    self.effects.push_back(Effect::Survey(to, survey))
+                }
+                quarantine::Effect::Changed(change) => {
+                    self.effects.push_back(Effect::Quarantine(change))
+                }
+                quarantine::Effect::Open => self.nudge_self(Nudge::WAKE),
+                quarantine::Effect::Hold => {
+                    let entries = self.deque.take_where(|job| self.quarantine.holds(&job.spec));
+                    self.leave_to_peers(&entries);
+                    self.tell_at_limit();
+                    self.advance(now);
+                }
+            }
+        }
+    }
+
+    fn review_isolation(&mut self, now: Instant) {
+        if self.isolation.review(now, &self.peers) {
+            self.nudge_self(Nudge::WAKE);
         }
     }
 
@@ -777,7 +943,13 @@ impl Dispatcher {
     fn members(&mut self, now: Instant, others: BTreeMap<NodeId, HandlersDigest>) {
         if self.placement.runners_mut().set_others(now, others) {
             self.unserved.want();
+            self.update_peers(now);
         }
+    }
+
+    fn update_peers(&mut self, now: Instant) {
+        self.peers = Arc::new(self.placement.runners().peers());
+        self.review_isolation(now);
     }
 
     /// What these members run is known from now on. A job of theirs may have come in before: the store
@@ -790,9 +962,7 @@ impl Dispatcher {
         };
         let nudge = Nudge::WAKE;
         for node in of_digest {
-            if self.nudges.cause(now, &node, nudge) {
-                self.effects.push_back(Effect::Nudge { node, nudge });
-            }
+            self.nudge(now, node, nudge);
         }
     }
 
@@ -822,6 +992,7 @@ impl Machine for Dispatcher {
                 let is_known = set.is_some();
                 self.placement.runners_mut().read(now, digest, set);
                 if is_known {
+                    self.update_peers(now);
                     self.nudge_runners(now, digest);
                 }
                 self.hint(now);
@@ -844,6 +1015,12 @@ impl Machine for Dispatcher {
                 self.ask_when_low();
             }
             Input::HeldUp(held_up) => self.hold_up(now, held_up),
+            Input::Isolating(is_active) => self.set_isolating(now, is_active),
+            Input::Ended(attempts) => self.ended(now, attempts),
+            Input::Survey(from, survey) => {
+                self.quarantine.receive(now, from, survey, &self.peers);
+                self.drive_quarantine(now);
+            }
             Input::Pace(pace) => self.set_pace(pace),
             Input::Credit { more, left } => {
                 for job in left {
@@ -878,6 +1055,9 @@ impl Machine for Dispatcher {
             self.effects.push_back(Effect::Nudge { node, nudge });
         }
         self.ask_of_handlers(now);
+        self.review_isolation(now);
+        self.quarantine.handle_timeout(now, &self.peers);
+        self.drive_quarantine(now);
         if self.deque.next_deadline().is_some_and(|at| at <= now) {
             self.deque.handle_timeout(now);
             self.advance(now);
@@ -895,7 +1075,8 @@ impl Machine for Dispatcher {
         let handlers = self.placement.runners().next_deadline();
         let limits = self.deque.next_deadline().filter(|_| !self.closed);
         let deadlines = [self.transit.next_deadline(), self.nudges.next_deadline(), limits];
-        deadlines.into_iter().chain([unserved, handlers]).flatten().min()
+        let peers = [self.quarantine.poll_timeout(), self.isolation.next_deadline()];
+        deadlines.into_iter().chain([unserved, handlers]).chain(peers).flatten().min()
     }
 }
 

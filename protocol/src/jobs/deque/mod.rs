@@ -13,6 +13,7 @@ mod dispatcher;
 pub(crate) mod fixtures;
 mod insert_batch;
 mod insert_time;
+mod isolation;
 mod lifelines;
 mod nudges;
 mod offers;
@@ -23,7 +24,7 @@ mod unserved;
 
 pub use capacity::Capacity;
 pub use dispatcher::{
-    DequeConfig, DequeCounters, Dispatcher, Effect, Input, OfferPlan, Plan, Source,
+    DequeConfig, DequeCounters, Dispatcher, Effect, EndedAttempt, Input, OfferPlan, Plan, Source,
 };
 pub use insert_batch::{InsertAnswer, InsertBatch, PendingInserts};
 pub use lifelines::{Lifelines, lifelines_of};

@@ -304,9 +304,9 @@ impl Deque {
     }
 
     /// Takes the jobs that `is_so` says.
-    pub fn take_where(&mut self, is_so: impl Fn(&JobSpec) -> bool) -> Vec<Entry> {
+    pub fn take_where(&mut self, is_so: impl Fn(&ClaimedJob) -> bool) -> Vec<Entry> {
         let jobs = self.classes.iter().enumerate().flat_map(|(class, jobs)| {
-            let jobs = jobs.iter().filter(|(_, entry)| is_so(&entry.job.spec));
+            let jobs = jobs.iter().filter(|(_, entry)| is_so(&entry.job));
             jobs.map(move |(&place, _)| Position { class, place })
         });
         let jobs: Vec<Position> = jobs.collect();

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::fair::HeldUp;
-use crate::id::Generation;
+use crate::id::{Generation, NodeId};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Recorded};
+use crate::jobs::peers::Peers;
 use crate::store::{StoreError, StoreResult};
 
 /// The number of a job in one executor: in the order of arrival, never used again.
@@ -75,6 +76,8 @@ pub enum Input {
         /// Which one.
         shard: usize,
     },
+    /// The other members have changed.
+    Peers(Arc<Peers>),
     /// The lease is lost: no handler may be polled again.
     CancelAll,
     /// Somebody has cancelled the jobs of these claims. May be said again.
@@ -192,6 +195,8 @@ pub enum Effect {
         serials: Vec<Serial>,
         /// The claim that each job ran under, and what happens to the job.
         ended: Vec<(Claim, Disposition)>,
+        /// The jobs whose retry should run on another node, and that node.
+        reassigned: Vec<(Claim, NodeId)>,
     },
     /// Take back the start of a job that was never begun; [`Input::Unstarted`] is the answer.
     Unstart {
@@ -205,6 +210,9 @@ pub enum Effect {
     /// Jobs of these kinds cannot begin now, and no others: one of each blocks an arbiter. To be told to the
     /// deque, before the next [`Credit`](Self::Credit).
     HeldUp(HeldUp),
+    /// Whether a suspect is running alone, or is waiting to. It is sent to the deque before the next
+    /// [`Credit`](Self::Credit), and only if the node has peers.
+    Isolating(bool),
     /// A job of this priority is in the store again, for this node as for others; or the next one of a serial
     /// key is due now, mostly of the same priority.
     GivenBack {
@@ -223,12 +231,14 @@ pub enum Effect {
         recorded: Option<Recorded>,
         /// How long it is until then.
         again_in: Option<Duration>,
+        /// The other node that should run the retry.
+        retry_on: Option<NodeId>,
         /// What failed, if anything did.
         error: Option<String>,
         /// Whether the handler has failed; one that snoozes or is cut off has not.
         failed: bool,
     },
-    /// Give back a claim that was not started, for no handler here runs it.
+    /// Give back a claim that was not started, and will not be started here.
     Release {
         /// The claim.
         claim: Claim,

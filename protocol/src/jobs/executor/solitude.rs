@@ -87,6 +87,11 @@ impl Solitude {
         is_over
     }
 
+    /// Returns `true` if other jobs cannot start.
+    pub(super) fn is_active(&self) -> bool {
+        matches!(self, Self::Awaited { .. } | Self::Kept { .. })
+    }
+
     /// When the first in line, which was not admitted, is to be looked at again, whatever happens until then.
     pub(super) fn poll_timeout(&self, shards: &Shards) -> Option<Instant> {
         match *self {

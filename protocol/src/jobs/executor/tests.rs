@@ -113,13 +113,17 @@ pub(super) fn returned(n: u64) -> Input {
 }
 
 fn finish(n: u64, disposition: Disposition) -> Effect {
-    Effect::Finish { serials: vec![Serial(n)], ended: vec![(claim(n), disposition)] }
+    Effect::Finish {
+        serials: vec![Serial(n)],
+        ended: vec![(claim(n), disposition)],
+        reassigned: Vec::new(),
+    }
 }
 
 fn finishes(jobs: std::ops::Range<u64>, disposition: &Disposition) -> Effect {
     let end = |n| (Serial(n), (claim(n), disposition.clone()));
     let (serials, ended) = jobs.map(end).unzip();
-    Effect::Finish { serials, ended }
+    Effect::Finish { serials, ended, reassigned: Vec::new() }
 }
 
 /// The last effect of the turn, which is its batch of completions if it has one.
@@ -166,6 +170,7 @@ fn a_job_passes_its_stages_and_its_slot_is_free_before_its_end_is_recorded() {
     assert_eq!((executor.in_hand(), executor.service_us()), (1, 8_000));
     executor.handle(at_ms(10), finished(0, FinishOutcome::Recorded));
     let ended = Effect::Ended {
+        retry_on: None,
         failed: false,
         job: Arc::new(job(0)),
         stolen: false,
@@ -203,6 +208,7 @@ fn an_end_becomes_what_the_policy_of_its_handler_says() {
     assert_eq!(effects(&mut executor), [Effect::Credit(3), finish(0, retry)]);
     executor.handle(at_ms(0), finished(0, FinishOutcome::Recorded));
     let ended = |n, attempt, recorded: Option<Recorded>, error: &str| Effect::Ended {
+        retry_on: None,
         failed: true,
         job: Arc::new(ClaimedJob { attempt, ..job(n) }),
         stolen: false,

@@ -10,6 +10,8 @@ use super::orphans::{Orphans, OrphansEffect};
 use crate::id::{Generation, JobId, NodeId, Owner};
 use crate::job::{Claim, ClaimedJob, Disposition};
 use crate::jobs::audit::Audit;
+use crate::jobs::nudge::Nudge;
+use crate::limits::LAPSE_PAUSE;
 use crate::machine::Machine;
 use crate::member::MemberState;
 use crate::store::{LeaseRow, Reaped, Registered, StoreError, StoreResult};
@@ -47,6 +49,10 @@ pub enum Input {
         /// What the store said; `None`: the lease was renewed, or ended by another node.
         answer: StoreResult<Option<Reaped>>,
     },
+    /// The answer to [`Effect::CheckProcess`], if the process has exited.
+    Exited(Owner),
+    /// The answer to [`Effect::ReleaseUnstarted`]: this number of claims was released.
+    Released(usize),
     /// The answer to [`Effect::ListClaims`]; a listing that failed needs none.
     Audited(Audit),
     /// The answer to [`Effect::Interrupt`].
@@ -149,6 +155,13 @@ pub enum Effect {
         /// As observed.
         renewals: u64,
     },
+    /// Check whether the process that holds this lease has exited; [`Input::Exited`] is the answer if so.
+    CheckProcess(Owner),
+    /// List the claims of this dead member and release the unstarted ones; [`Input::Released`] is the
+    /// answer. If a request fails, the claims are released when the lease is reaped.
+    ReleaseUnstarted(Owner),
+    /// Notify a member, which may be this node, that the store has jobs.
+    Nudge(NodeId, Nudge),
     /// Another node's lease was ended by this one, and its jobs are requeued.
     Reaped {
         /// The lease's owner.
@@ -330,8 +343,20 @@ impl LeaseHolder {
         };
         self.observer.handle_reaped(now, &owner, outcome);
         if let Ok(Some(reaped)) = answer {
+            if !reaped.buffered.is_empty() || !reaped.interrupted.is_empty() {
+                self.nudge_all(Nudge::WAKE);
+            }
+            if !reaped.interrupted.is_empty() {
+                self.nudge_all(Nudge { due_in: LAPSE_PAUSE, ..Nudge::WAKE });
+            }
             self.effects.push_back(Effect::Reaped { from: owner, reaped });
         }
+    }
+
+    /// Notifies every member of requeued jobs, because their handlers are not known here.
+    fn nudge_all(&mut self, nudge: Nudge) {
+        let members = self.observer.present().chain([&self.me.node]);
+        self.effects.extend(members.map(|node| Effect::Nudge(node.clone(), nudge)));
     }
 
     /// Takes over the effects of its parts, the own lease's first.
@@ -354,6 +379,8 @@ impl LeaseHolder {
             self.effects.push_back(match effect {
                 ObserverEffect::Scan => Effect::ListLeases,
                 ObserverEffect::Reap { owner, renewals } => Effect::Reap { owner, renewals },
+                ObserverEffect::ReleaseUnstarted(owner) => Effect::ReleaseUnstarted(owner),
+                ObserverEffect::CheckProcess(owner) => Effect::CheckProcess(owner),
             });
         }
         while let Some(effect) = self.orphans.poll_effect() {
@@ -378,7 +405,13 @@ impl Machine for LeaseHolder {
                 self.renewed(now, sent_at, &answer);
             }
             Input::JobCancelled => self.renew_soon(now),
-            Input::Activity => self.orphans.handle_activity(),
+            Input::Activity => {
+                self.orphans.handle_activity();
+                self.observer.handle_activity(now);
+            }
+            Input::Exited(owner) => self.observer.handle_exited(now, &owner),
+            Input::Released(0) => {}
+            Input::Released(_) => self.nudge_all(Nudge::WAKE),
             Input::RequestFailed => {
                 self.orphans.handle_activity();
                 self.renew_soon(now);

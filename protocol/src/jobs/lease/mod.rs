@@ -119,7 +119,7 @@ impl LeaseConfig {
 
     /// How long an observer must have seen a lease unchanged, by its clock.
     pub fn unchanged(&self) -> Duration {
-        self.term + self.drift() + self.margin
+        self.term + self.drift()
     }
 
     /// Time between renewals, scans and the like: three in a term.

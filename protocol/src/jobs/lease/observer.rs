@@ -5,14 +5,19 @@
 //! period. The other nodes scan every [`FALLBACK_SCAN_TERMS`] terms, when gossip reports a death,
 //! and when the lease of a node that is not a present member may have expired. Each node decides
 //! from its own view, so each side of a partition has its own watchers. A suspected watcher is
-//! replaced at once.
+//! replaced at once. A watcher that is running jobs scans every [`BUSY_SCAN_EVERY`].
+//!
+//! Two things need not wait for the term. A start is a compare-and-set, so the watchers release the
+//! unstarted claims of a member as soon as gossip declares it dead, even if it is in fact alive. And a
+//! lease is reaped at once if its process is known to have exited. That requires gossip to doubt the
+//! member too, because cloned virtual machines can share the identifiers that name a process.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::LeaseConfig;
 use crate::id::{NodeId, Owner};
-use crate::limits::{FALLBACK_SCAN_TERMS, LEASE_WATCHERS, LEASES_MAX};
+use crate::limits::{BUSY_SCAN_EVERY, FALLBACK_SCAN_TERMS, LEASE_WATCHERS, LEASES_MAX};
 use crate::member::MemberState;
 use crate::time::{Instant, micros};
 
@@ -40,6 +45,10 @@ pub enum ObserverEffect {
         /// As observed.
         renewals: u64,
     },
+    /// Release the claims that this dead member has not started.
+    ReleaseUnstarted(Owner),
+    /// Check whether the process of this lease has exited. If so, call [`Observer::handle_exited`].
+    CheckProcess(Owner),
 }
 
 /// The reaper's side: watches all leases but its own.
@@ -49,7 +58,7 @@ pub enum ObserverEffect {
 ///
 /// It trusts only what it saw: a lease is due when its renewals were the same in every listing for
 /// [`LeaseConfig::unchanged`], counted by this clock from the moment when the first of them had
-/// arrived. What gossip says of a node makes it look, never reap.
+/// arrived. Gossip alone never makes it reap.
 #[derive(Debug)]
 pub struct Observer {
     config: LeaseConfig,
@@ -58,6 +67,12 @@ pub struct Observer {
     seen: BTreeMap<Owner, Seen>,
     /// The present members, each with whether it is alive and not just suspected.
     present: BTreeMap<NodeId, bool>,
+    /// The members that gossip has declared dead and that may still have a lease.
+    dead: BTreeSet<NodeId>,
+    /// The dead members whose unstarted claims are to be released once their lease is listed.
+    unreleased: BTreeSet<NodeId>,
+    /// Until when this node counts as running jobs.
+    busy_until: Instant,
     /// When a watcher scans next.
     next_scan: Instant,
     /// Whether the last scan was answered.
@@ -87,6 +102,9 @@ impl Observer {
             rng: fastrand::Rng::with_seed(seed),
             seen: BTreeMap::new(),
             present: BTreeMap::new(),
+            dead: BTreeSet::new(),
+            unreleased: BTreeSet::new(),
+            busy_until: Instant::ZERO,
             next_scan: now,
             is_answered: false,
             is_alerted: false,
@@ -120,9 +138,40 @@ impl Observer {
                 seen.reap_floor = now + again;
                 let renewals = seen.renewals;
                 self.effects.push_back(ObserverEffect::Reap { owner: owner.clone(), renewals });
+            } else if now >= seen.reap_floor
+                && (self.dead.contains(&owner.node)
+                    || self.present.get(&owner.node) == Some(&false))
+            {
+                self.effects.push_back(ObserverEffect::CheckProcess(owner.clone()));
             }
         }
         (self.seen, self.is_answered) = (listed, true);
+        self.dead.retain(|node| self.seen.keys().any(|owner| owner.node == *node));
+        self.release_unstarted();
+        self.unreleased.clear();
+    }
+
+    /// The process of a lease has exited, so none of its handlers can be running.
+    pub fn handle_exited(&mut self, now: Instant, owner: &Owner) {
+        let Some(seen) = self.seen.get_mut(owner).filter(|seen| now >= seen.reap_floor) else {
+            return;
+        };
+        seen.reap_floor = now + self.config.period();
+        self.effects
+            .push_back(ObserverEffect::Reap { owner: owner.clone(), renewals: seen.renewals });
+    }
+
+    /// This node has held a job, so other members probably hold some too.
+    pub fn handle_activity(&mut self, now: Instant) {
+        if now >= self.busy_until && self.is_watcher() && !self.present.is_empty() {
+            self.next_scan = self.next_scan.min(now + BUSY_SCAN_EVERY);
+        }
+        self.busy_until = now + self.config.term();
+    }
+
+    /// Returns the other members that are alive or suspected.
+    pub fn present(&self) -> impl Iterator<Item = &NodeId> {
+        self.present.keys()
     }
 
     /// The answer to an [`ObserverEffect::Reap`].
@@ -150,6 +199,13 @@ impl Observer {
             self.present.insert(node.clone(), state == MemberState::Alive);
         } else {
             self.present.remove(node);
+        }
+        if state != MemberState::Dead {
+            self.dead.remove(node);
+            self.unreleased.remove(node);
+        } else if self.dead.insert(node.clone()) && self.is_watcher() {
+            self.unreleased.insert(node.clone());
+            self.release_unstarted();
         }
         if state == MemberState::Dead || (state == MemberState::Suspect && self.is_watcher()) {
             (self.next_scan, self.is_alerted) = (self.next_scan.min(now), true);
@@ -182,12 +238,22 @@ impl Observer {
         (self.is_answered, self.is_alerted) = (false, false);
         self.scan_floor = now + self.config.spacing();
         self.next_scan = now + self.jittered(self.config.period());
+        if now < self.busy_until && self.is_watcher() && !self.present.is_empty() {
+            self.next_scan = self.next_scan.min(now + BUSY_SCAN_EVERY);
+            self.scan_floor = self.scan_floor.min(self.next_scan);
+        }
         self.effects.push_back(ObserverEffect::Scan);
     }
 
     /// The next thing to do, oldest first.
     pub fn poll_effect(&mut self) -> Option<ObserverEffect> {
         self.effects.pop_front()
+    }
+
+    fn release_unstarted(&mut self) {
+        for owner in self.seen.keys().filter(|owner| self.unreleased.remove(&owner.node)) {
+            self.effects.push_back(ObserverEffect::ReleaseUnstarted(owner.clone()));
+        }
     }
 
     fn is_watcher(&self) -> bool {

@@ -538,6 +538,7 @@ impl World {
         }
         while let Some(effect) = self.observer.poll_effect() {
             match effect {
+                ObserverEffect::ReleaseUnstarted(_) | ObserverEffect::CheckProcess(_) => {}
                 ObserverEffect::Scan => self.post(Message::Scan),
                 ObserverEffect::Reap { renewals, .. } => self.post(Message::Reap(renewals)),
             }

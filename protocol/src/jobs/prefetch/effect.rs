@@ -9,10 +9,21 @@ use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::pace::Pace;
 use crate::membership::MembershipEvent;
 use crate::store::Upcoming;
+use crate::time::Instant;
 
 /// The store did not respond to a claim, or reported an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClaimFailed;
+
+/// What a node leaves to its peers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Deference {
+    /// Whether its claims exclude jobs that peers should run. It then wakes them promptly, and does not
+    /// steal.
+    pub leaves_jobs: bool,
+    /// When the last retry that it has moved to a peer is due.
+    pub retries_until: Instant,
+}
 
 /// What a prefetcher is told.
 #[derive(Clone, Debug)]
@@ -31,6 +42,8 @@ pub enum Input {
     },
     /// Who is at a limit on this node from now on: claims leave them out.
     AtLimit(Arc<AtLimit>),
+    /// What this node leaves to its peers from now on.
+    Defer(Deference),
     /// The executor's current pace.
     Pace(Pace),
     /// The store has jobs for this node, or will have.

@@ -151,7 +151,7 @@ fn is_allowed(
                 && live(&request.owner)
                 && becomes(JobState::Claimed, Some(&request.owner.node), 1)
         }
-        Call::Release(request) => {
+        Call::Release(request) | Call::ReleaseOfDead(request) => {
             holds(&request.claims, &request.owner) && becomes(JobState::Queued, None, 1)
         }
         Call::Unstart(_, request) => {

@@ -1,5 +1,7 @@
 //! Simulates the `DequeOwner` actor by routing the effects of its state machine.
 
+use std::sync::Arc;
+
 use super::{Call, Jobs, Message, Output, Part, Refused, Surrender};
 use super::{ToDeque, ToPrefetcher, ToStealer};
 use crate::id::JobId;
@@ -28,7 +30,7 @@ impl Jobs {
             }
             ToDeque::AcquirePermits(to, above) => {
                 let (permits, starts) = match to {
-                    Part::Stealer => (self.dispatcher.acquire(above), 0),
+                    Part::Stealer => (self.dispatcher.acquire_to_steal(), 0),
                     _ => self.dispatcher.acquire_to_claim(above),
                 };
                 self.post(
@@ -85,6 +87,10 @@ impl Jobs {
 
     pub(super) fn carry_deque(&mut self, now: Instant) {
         let mut runs = Vec::new();
+        if !Arc::ptr_eq(&self.peers, self.dispatcher.peers()) {
+            self.peers = self.dispatcher.peers().clone();
+            runs.push(executor::Input::Peers(self.peers.clone()));
+        }
         while let Some(effect) = self.dispatcher.poll_effect() {
             match effect {
                 Effect::Run { entry, waited } => {
@@ -102,6 +108,14 @@ impl Jobs {
                     let at_limit = ToPrefetcher::Input(prefetch::Input::AtLimit(at_limit));
                     self.post(Part::Deque, Message::Prefetcher(at_limit));
                 }
+                Effect::Defer(deference) => {
+                    let defer = ToPrefetcher::Input(prefetch::Input::Defer(deference));
+                    self.post(Part::Deque, Message::Prefetcher(defer));
+                }
+                Effect::Survey(node, survey) => {
+                    self.outputs.push_back(Output::Hint(node, Body::Survey(survey)))
+                }
+                Effect::Quarantine(change) => self.quarantine_changes.push(change),
                 Effect::Retake { offer, claims } => {
                     let owner = self.owner();
                     self.ask(Call::Retake(offer, Retake { owner, claims }));

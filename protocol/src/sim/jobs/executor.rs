@@ -3,6 +3,7 @@
 
 use super::{Call, Jobs, Message, Part, ToDeque, ToPrefetcher};
 use crate::id::{Generation, Owner};
+use crate::jobs::deque::EndedAttempt;
 use crate::jobs::executor::Effect;
 use crate::jobs::nudge::Nudge;
 use crate::jobs::{deque, executor, outcomes, prefetch};
@@ -12,6 +13,7 @@ use crate::time::Instant;
 
 impl Jobs {
     pub(super) fn carry_executor(&mut self, now: Instant) {
+        let mut attempts = Vec::new();
         while let Some(effect) = self.executor.poll_effect() {
             match effect {
                 Effect::RequestFlush => {
@@ -33,10 +35,10 @@ impl Jobs {
                 }
                 Effect::Cancel { serial } => self.runner.cancel(now, serial),
                 Effect::Abort { serial } => self.runner.abort(serial),
-                Effect::Finish { serials, ended } => {
+                Effect::Finish { serials, ended, reassigned } => {
                     let end = |(claim, disposition)| Ended { claim, disposition };
                     let ended = ended.into_iter().map(end).collect();
-                    self.ask(Call::Finish(serials, Finish { ended }));
+                    self.ask(Call::Finish(serials, Finish { ended, reassigned }));
                 }
                 Effect::Unstart { serial, generation, claim } => {
                     let (owner, claims) = (self.owner_in(generation), vec![claim]);
@@ -46,16 +48,22 @@ impl Jobs {
                     let held_up = deque::Input::HeldUp(held_up);
                     self.post(Part::Executor, Message::Deque(ToDeque::Input(held_up)));
                 }
+                Effect::Isolating(is_active) => {
+                    let isolating = deque::Input::Isolating(is_active);
+                    self.post(Part::Executor, Message::Deque(ToDeque::Input(isolating)));
+                }
                 Effect::GivenBack { priority } => {
                     let nudged = prefetch::Input::Nudged(Nudge::now(priority));
                     self.post(Part::Executor, Message::Prefetcher(ToPrefetcher::Input(nudged)));
                 }
-                Effect::Ended { job, recorded, again_in, .. } => {
-                    if let Some(due_in) = again_in {
+                Effect::Ended { job, recorded, again_in, retry_on, failed, .. } => {
+                    if let (Some(due_in), None) = (again_in, &retry_on) {
                         let nudge = Nudge { priority: job.spec.priority, due_in };
                         let nudged = ToPrefetcher::Input(prefetch::Input::Nudged(nudge));
                         self.post(Part::Executor, Message::Prefetcher(nudged));
                     }
+                    let retry = retry_on.zip(again_in);
+                    attempts.extend(EndedAttempt::new(&job, recorded.as_ref(), failed, retry));
                     let (id, origin) = (job.spec.id, job.spec.origin.clone());
                     if let Some(recorded) = recorded {
                         let ended = outcomes::Input::Ended { job: id, origin, recorded };
@@ -74,6 +82,10 @@ impl Jobs {
                 }
                 Effect::Idle => {}
             }
+        }
+        if !attempts.is_empty() {
+            let ended = deque::Input::Ended(attempts);
+            self.post(Part::Executor, Message::Deque(ToDeque::Input(ended)));
         }
     }
 

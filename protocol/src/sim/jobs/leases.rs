@@ -1,10 +1,10 @@
 //! Simulates the `LeaseKeeper` actor by routing the effects of its state machine.
 
-use super::{Call, Jobs, Lease, Message, Output, Part, ToDeque, ToStealer};
+use super::{Call, Jobs, Lease, Message, Output, Part, ToDeque, ToPrefetcher, ToStealer};
 use crate::id::Owner;
 use crate::jobs::deque::Source;
 use crate::jobs::lease::Effect;
-use crate::jobs::{deque, executor, steal};
+use crate::jobs::{deque, executor, prefetch, steal};
 use crate::machine::Machine;
 use crate::store::{ClaimsOf, Ended, Finish, Leases, Readopt, Reap, Register, Renew};
 use crate::time::Instant;
@@ -59,6 +59,17 @@ impl Jobs {
                 Effect::Reap { owner, renewals } => {
                     self.ask(Call::Reap(Reap { owner, renewals, ended: true }));
                 }
+                Effect::CheckProcess(owner) => self.outputs.push_back(Output::CheckProcess(owner)),
+                Effect::ReleaseUnstarted(owner) => {
+                    self.ask(Call::ListClaimsOfDead(ClaimsOf { owner }))
+                }
+                Effect::Nudge(node, nudge) if node == self.me => {
+                    let nudged = ToPrefetcher::Input(prefetch::Input::Nudged(nudge));
+                    self.post(Part::Leases, Message::Prefetcher(nudged));
+                }
+                Effect::Nudge(node, nudge) => {
+                    self.outputs.push_back(Output::Hint(node, nudge.to_peer()))
+                }
                 Effect::ListClaims { generation, sent_at } => {
                     let owner = me(generation);
                     self.ask(Call::ListClaims(sent_at, ClaimsOf { owner }));
@@ -66,7 +77,7 @@ impl Jobs {
                 Effect::Interrupt(ended) => {
                     let end = |(claim, disposition)| Ended { claim, disposition };
                     let ended = ended.into_iter().map(end).collect();
-                    self.ask(Call::Interrupt(Finish { ended }));
+                    self.ask(Call::Interrupt(Finish::new(ended)));
                 }
                 Effect::Disown(claims) => {
                     self.post(Part::Leases, Message::Executor(executor::Input::Disowned(claims)));

@@ -56,6 +56,8 @@ pub enum Message {
     AuditExecutor(Audit),
     /// To the keeper of leases.
     Leases(lease::Input),
+    /// The unstarted claims of a dead member, which the keeper of leases releases.
+    ClaimsOfDead(Release),
     /// To the collector of outcomes.
     Outcomes(outcomes::Input),
 }
@@ -68,7 +70,7 @@ impl Message {
             Self::Prefetcher(_) => Part::Prefetcher,
             Self::Stealer(_) => Part::Stealer,
             Self::Executor(_) | Self::ExecutorBatch(_) | Self::AuditExecutor(_) => Part::Executor,
-            Self::Leases(_) => Part::Leases,
+            Self::Leases(_) | Self::ClaimsOfDead(_) => Part::Leases,
             Self::Outcomes(_) => Part::Outcomes,
         }
     }
@@ -180,6 +182,10 @@ pub enum Call {
     Interrupt(Finish),
     /// By the keeper of leases.
     Readopt(Readopt),
+    /// By the keeper of leases, for a dead member.
+    ListClaimsOfDead(ClaimsOf),
+    /// By the keeper of leases, for a dead member.
+    ReleaseOfDead(Release),
     /// By the drain.
     Retire(Retire),
     /// By the collector of outcomes.
@@ -205,6 +211,8 @@ impl Call {
             | Self::Reap(_)
             | Self::ListClaims(..)
             | Self::Interrupt(_)
+            | Self::ListClaimsOfDead(_)
+            | Self::ReleaseOfDead(_)
             | Self::Readopt(_) => Part::Leases,
             Self::Retire(_) => Part::Outside,
             Self::Lookup(_) => Part::Outcomes,
@@ -236,6 +244,10 @@ pub(in crate::sim) fn of_datagram(datagram: &Datagram) -> Option<Message> {
             Message::Stealer(ToStealer::Input(steal::Input::Hint { from, stealable }))
         }
         Body::Finished { jobs } => Message::Outcomes(outcomes::Input::EndedElsewhere(jobs.clone())),
+        Body::Survey(survey) => {
+            let survey = deque::Input::Survey(datagram.from.node.clone(), survey.clone());
+            Message::Deque(ToDeque::Input(survey))
+        }
         Body::Cancelled => Message::Leases(lease::Input::JobCancelled),
         _ => return None,
     })

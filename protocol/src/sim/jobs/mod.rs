@@ -30,8 +30,10 @@ use crate::jobs::deque::{DequeConfig, Dispatcher, PendingInserts, ServiceChange}
 use crate::jobs::executor::{Executor, ExecutorConfig};
 use crate::jobs::lease::{self, LeaseConfig, LeaseHolder};
 use crate::jobs::outcomes::{Answer, Outcomes, WaiterId};
+use crate::jobs::peers::Peers;
 use crate::jobs::placement::RunsAt;
 use crate::jobs::prefetch::{PrefetchConfig, Prefetcher};
+use crate::jobs::quarantine::QuarantineChange;
 use crate::jobs::steal::{RateLimit, StealConfig, Thief};
 use crate::jobs::{prefetch, steal};
 use crate::load::Load;
@@ -98,6 +100,8 @@ pub enum Output {
     Accepted(JobId, Result<JobId, Refused>),
     /// What somebody who awaits a job is told.
     Outcome(WaiterId, Answer),
+    /// Check whether the process of this lease has exited.
+    CheckProcess(Owner),
     /// The node has a new generation.
     GenerationChanged(Generation),
     /// Stop: another process has the node's name.
@@ -141,6 +145,9 @@ pub struct Jobs {
     readopted: u64,
     handlers: HandlerSet,
     service_changes: Vec<(Instant, ServiceChange)>,
+    pub(super) quarantine_changes: Vec<QuarantineChange>,
+    /// What the executor was sent last.
+    peers: Arc<Peers>,
     outputs: VecDeque<Output>,
 }
 
@@ -222,6 +229,8 @@ impl Jobs {
             load: Load::default(),
             readopted: 0,
             service_changes: Vec::new(),
+            quarantine_changes: Vec::new(),
+            peers: Arc::new(Peers::new(me.clone(), handlers.clone(), [])),
             handlers,
             outputs: VecDeque::new(),
             config,
@@ -252,6 +261,8 @@ impl Jobs {
                 self.post(Part::Executor, Message::Leases(lease::Input::Audited(audit)));
             }
             Message::Leases(input) => self.leases.handle(now, input),
+            Message::ClaimsOfDead(release) if release.claims.is_empty() => {}
+            Message::ClaimsOfDead(release) => self.ask(Call::ReleaseOfDead(release)),
             Message::Outcomes(input) => self.outcomes.handle(now, input),
         }
         self.carry(now);
@@ -411,6 +422,11 @@ impl Jobs {
     pub(super) fn permits(&self) -> [usize; 4] {
         let deque = &self.dispatcher;
         [deque.queued(), deque.in_transit(), deque.reserved(), deque.acquired()]
+    }
+
+    /// Makes every attempt end at once with `defect`, or repairs the node.
+    pub(super) fn set_defect(&mut self, defect: Option<Act>) {
+        self.runner.defect = defect;
     }
 
     /// Handlers that are running.

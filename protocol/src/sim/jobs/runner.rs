@@ -55,6 +55,8 @@ pub(super) struct Runner {
     pub(super) runs: BTreeMap<Serial, Run>,
     /// The shards that do not turn.
     pub(super) blocked: BTreeMap<usize, Blocked>,
+    /// How every attempt ends, after a millisecond, while the node is broken.
+    pub(super) defect: Option<Act>,
 }
 
 impl Runner {
@@ -65,7 +67,10 @@ impl Runner {
         job: Arc<ClaimedJob>,
         generation: Generation,
     ) {
-        let (takes, act) = Play::of(&job.spec.arguments, job.attempt);
+        let (takes, act) = match self.defect {
+            Some(act) => (Duration::from_millis(1), act),
+            None => Play::of(&job.spec.arguments, job.attempt),
+        };
         let ends = now + takes;
         let (begun, stood_still, is_dropped, next_poll) = (false, false, false, now);
         let run =

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::World;
-use crate::id::{Generation, JobId, NodeId, QueueName};
+use crate::id::{Generation, JobId, NodeId, Owner, QueueName};
 use crate::jobs::deque::ServiceChange;
 use crate::jobs::lease;
+use crate::jobs::quarantine::QuarantineChange;
 use crate::sim::host::{End, HostIx};
-use crate::sim::jobs::{Call, Jobs, Kind, Message, Output, Part, handlers_of};
+use crate::sim::jobs::{Act, Call, Jobs, Kind, Message, Output, Part, handlers_of};
 use crate::sim::machines::Input;
 use crate::sim::network::within;
 use crate::sim::state::{Event, JobsEvent, JobsWorld, StealStep};
@@ -73,6 +74,25 @@ impl World {
         let changes = machines.and_then(|machines| machines.jobs.as_ref());
         let changes = changes.map(|jobs| jobs.service_changes()).unwrap_or_default();
         changes.iter().map(|(_, change)| change.clone()).collect()
+    }
+
+    /// Makes every attempt in a host's running process end at once with `defect`, or repairs the host.
+    pub fn set_defect(&mut self, host: HostIx, defect: Option<Act>) {
+        let machines = self.hosts[host].machines.as_mut();
+        if let Some(jobs) = machines.and_then(|machines| machines.jobs.as_mut()) {
+            jobs.set_defect(defect);
+        }
+    }
+
+    /// Returns the quarantines that a running host has reported.
+    pub fn quarantine_changes(&self, host: HostIx) -> Vec<QuarantineChange> {
+        let jobs = self.hosts[host].machines.as_ref().and_then(|machines| machines.jobs.as_ref());
+        jobs.map(|jobs| jobs.quarantine_changes.clone()).unwrap_or_default()
+    }
+
+    /// Lets the hosts see each other's processes exit, as on one machine.
+    pub fn share_one_machine(&mut self) {
+        self.with_jobs_mut().is_one_machine = true;
     }
 
     /// Lets a host reach the store, or not.
@@ -297,8 +317,16 @@ impl World {
             Output::GenerationChanged(generation) => {
                 self.post(host, Input::registered(generation));
             }
+            Output::CheckProcess(owner) => self.check_process(host, owner),
             Output::Yield(by) => self.end(host, End::Fenced(by)),
             Output::Crashed => self.crash(host),
+        }
+    }
+
+    fn check_process(&mut self, host: HostIx, owner: Owner) {
+        let is_running = self.hosts.iter().any(|it| it.id == owner.node && it.machines.is_some());
+        if self.with_jobs().is_one_machine && !is_running {
+            self.mail(host, Part::Leases, Message::Leases(lease::Input::Exited(owner)));
         }
     }
 

@@ -1,5 +1,7 @@
 //! Implements claims of due jobs for the in-memory table.
 
+use std::collections::BTreeSet;
+
 use super::{Apply, JobTable};
 use crate::id::Owner;
 use crate::job::{ClaimedJob, JobState};
@@ -19,7 +21,9 @@ impl Apply<ClaimDue> for JobTable {
         let max = m.max.min(CLAIM_MAX);
         let except = &m.except.kinds;
         let mut turns = std::mem::take(&mut self.turns);
-        let mut due = InMemory { own: &self.due_of, any: &self.due, node, except };
+        let none = BTreeSet::new();
+        let skipped = if m.except.suspects { &self.suspects } else { &none };
+        let mut due = InMemory { own: &self.due_of, any: &self.due, node, except, skipped };
         let mut levels = self.levels(&handlers);
         levels.retain(|(of, _)| !m.except.handlers.contains(&of.handler));
         let Ok(seqs) = turns.take(&mut due, levels, &m.except, max);

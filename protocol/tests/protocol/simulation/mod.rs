@@ -1,5 +1,6 @@
 //! Whole meshes in the simulator, on virtual time.
 
+mod bad_nodes;
 mod chaos;
 mod common;
 mod deploys;

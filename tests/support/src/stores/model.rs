@@ -185,7 +185,7 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(owner, claims)| Step::Unstart(Unstart { owner, claims })),
         3 => (some_claims(), some_end()).prop_map(|(claims, disposition)| {
             let ended = |claim| Ended { claim, disposition: disposition.clone() };
-            Step::Finish(Finish { ended: claims.into_iter().map(ended).collect() })
+            Step::Finish(Finish::new(claims.into_iter().map(ended).collect()))
         }),
         3 => (some_owner(), some_owner(), some_claims(), some_jobs()).prop_map(
             |(from, to, claims, fetch)| Step::Transfer(Transfer { from, to, claims, fetch })

@@ -130,7 +130,7 @@ pub async fn start(store: &StoreHandle, owner: &Owner, claims: Vec<Claim>) -> Ve
 }
 
 pub async fn finish(store: &StoreHandle, ended: Vec<Ended>) -> Vec<bool> {
-    ask(store, Finish { ended }).await.unwrap()
+    ask(store, Finish::new(ended)).await.unwrap()
 }
 
 pub async fn state(store: &StoreHandle, n: u64) -> JobState {

@@ -11,7 +11,7 @@ use meshwork_protocol::store::Ended;
 use uuid::Uuid;
 
 use super::change::{Change, needs_lease};
-use super::json::{ClaimRow, JobRow, Rare, Released, Taken, Undo, relate, to_json};
+use super::json::{ClaimRow, JobRow, Rare, Reassigned, Released, Taken, Undo, relate, to_json};
 use crate::store::limits::AFFINITY_PATIENCE;
 use crate::store::postgres::database::Database;
 use crate::store::postgres::notices::Listener;
@@ -117,7 +117,16 @@ impl<'a> Call<'a> {
                 }
                 Change::ClaimDue(asked) => claim = Some(ClaimRow::new(&asked.request)),
                 Change::Start(asked) => asked.request.claims.iter().for_each(|it| starts.push(it)),
-                Change::Finish(asked) => asked.request.ended.iter().for_each(|it| ends.push(it)),
+                Change::Finish(asked) => {
+                    asked.request.ended.iter().for_each(|it| ends.push(it));
+                    rare.reassigned.extend(asked.request.reassigned.iter().map(|(claim, node)| {
+                        Reassigned {
+                            id: uuid(&claim.job),
+                            token: number(claim.token.0),
+                            node: node.as_str(),
+                        }
+                    }));
+                }
                 Change::Release(asked) => release(&asked.request.claims, false),
                 Change::Unstart(asked) => release(&asked.request.claims, true),
                 Change::Transfer(asked) => {

@@ -183,6 +183,14 @@ pub(super) struct Released {
     pub(super) is_started: bool,
 }
 
+/// A running job whose retry should run on `node`.
+#[derive(Serialize)]
+pub(super) struct Reassigned<'a> {
+    pub(super) id: Uuid,
+    pub(super) token: i64,
+    pub(super) node: &'a str,
+}
+
 /// A range of stamps whose claims and starts are to be undone.
 #[derive(Serialize)]
 pub(super) struct Undo {
@@ -201,6 +209,8 @@ pub(super) struct Rare<'a> {
     pub(super) taken: Vec<Taken<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) released: Vec<Released>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) reassigned: Vec<Reassigned<'a>>,
 }
 
 /// The request for a claim.
@@ -218,6 +228,9 @@ pub(super) struct ClaimRow<'a> {
     /// The tenants whose jobs are skipped, alone or as `HANDLER TENANT`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     skipped: Vec<String>,
+    /// Whether jobs that are suspected of crashing a node are skipped.
+    #[serde(skip_serializing_if = "Not::not")]
+    skips_suspects: bool,
     /// How long a job that SQL enqueued for another node is left to that node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) patience_ms: Option<i64>,
@@ -240,6 +253,7 @@ impl<'a> ClaimRow<'a> {
             weights: weights.filter(|(_, of_tenant)| *of_tenant != weight).collect(),
             handlers: except.handlers.iter().map(HandlerName::as_str).collect(),
             skipped: except.tenants.iter().map(ToString::to_string).chain(kinds).collect(),
+            skips_suspects: except.suspects,
             patience_ms: None,
             has_tidied: false,
         }

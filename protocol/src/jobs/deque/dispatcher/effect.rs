@@ -7,12 +7,14 @@ use std::time::Duration;
 use crate::fair::{AtLimit, HeldUp};
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{Generation, JobId, NodeId, Owner};
-use crate::job::{Claim, ClaimedJob, JobSpec};
+use crate::job::{Claim, ClaimedJob, JobSpec, Recorded};
 use crate::jobs::deque::offers::offer_frame;
 use crate::jobs::deque::order::Entry;
 use crate::jobs::deque::unserved::ServiceChange;
 use crate::jobs::nudge::Nudge;
 use crate::jobs::pace::Pace;
+use crate::jobs::prefetch::Deference;
+use crate::jobs::quarantine::{QuarantineChange, Survey};
 use crate::load::LoadReport;
 use crate::membership::hash_ring::HashRing;
 use crate::store::{Inserted, UnservedHandler};
@@ -73,6 +75,29 @@ impl OfferPlan {
     }
 }
 
+/// An attempt on this node that has succeeded or failed.
+#[derive(Clone, Debug)]
+pub struct EndedAttempt {
+    pub(super) job: Arc<JobSpec>,
+    pub(super) has_failed: bool,
+    /// The member that should run the next attempt, and the backoff.
+    pub(super) retry: Option<(NodeId, Duration)>,
+}
+
+impl EndedAttempt {
+    /// Summarizes the executor's [`Ended`](crate::jobs::executor::Effect::Ended). Returns `None` for an
+    /// attempt that was snoozed, cancelled or interrupted, which says nothing about the node.
+    pub fn new(
+        job: &ClaimedJob,
+        recorded: Option<&Recorded>,
+        has_failed: bool,
+        retry: Option<(NodeId, Duration)>,
+    ) -> Option<Self> {
+        let counts = has_failed || matches!(recorded, Some(Recorded::Succeeded(_)));
+        counts.then(|| Self { job: job.spec.clone(), has_failed, retry })
+    }
+}
+
 /// What a dispatcher is told.
 #[derive(Clone, Debug)]
 pub enum Input {
@@ -113,6 +138,12 @@ pub enum Input {
     LowWater(usize),
     /// Executors cannot begin jobs of these kinds now, and can begin all others.
     HeldUp(HeldUp),
+    /// Whether the executor is running a suspect alone, or is waiting to.
+    Isolating(bool),
+    /// Attempts have ended, and their results are recorded.
+    Ended(Vec<EndedAttempt>),
+    /// A member has sent a datagram about failure rates.
+    Survey(NodeId, Survey),
     /// An executor has room.
     Credit {
         /// The number of jobs that it can take beyond those before.
@@ -168,6 +199,13 @@ pub enum Effect {
     /// Who is at a limit from now on: claims are to leave them out. Comes before each effect that a claim may
     /// follow from, where it has changed.
     AtLimit(Arc<AtLimit>),
+    /// What this node leaves to its peers has changed. It is sent at the same moments as
+    /// [`AtLimit`](Self::AtLimit).
+    Defer(Deference),
+    /// Send a datagram about failure rates to a peer.
+    Survey(NodeId, Survey),
+    /// A quarantine of this node has begun or ended.
+    Quarantine(QuarantineChange),
     /// Retake these claims in the store; [`Input::Retaken`] is the answer.
     Retake {
         /// The offer that expired.

@@ -338,6 +338,9 @@ impl Model {
     fn follow(&mut self) {
         while let Some(effect) = self.it.poll_effect() {
             match effect {
+                Effect::Defer(_) | Effect::Survey(..) | Effect::Quarantine(_) => {
+                    panic!("no attempt has ended, but the effect is {effect:?}")
+                }
                 Effect::Run { entry, .. } => {
                     let held = (Place::Deque, entry.job.token);
                     let place = match entry.job.started_in {

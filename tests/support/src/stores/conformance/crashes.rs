@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meshwork_protocol::fair::AtLimit;
 use meshwork_protocol::id::{Generation, JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, JobSpec, Recorded, Terms};
 use meshwork_protocol::store::rules::LeaseEnd;
@@ -192,4 +193,17 @@ pub(super) async fn what_is_given_up_counts_no_attempt(t: Subject) {
     assert_eq!(claim_due(&t.store, &a, 1).await, []);
     t.clock.advance(delay);
     assert_eq!(brief(&claim_due(&t.store, &a, 1).await), [(id(1), 2, 1)]);
+}
+
+pub(super) async fn a_claim_can_leave_out_suspects(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    insert(&t.store, &a, (1..=4).map(|n| claimed(n, &a)).collect()).await;
+    start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
+    ask(&t.store, Reap { owner: a, renewals: 0, ended: true }).await.unwrap();
+    let except = std::sync::Arc::new(AtLimit { suspects: true, ..AtLimit::default() });
+    for expected in [vec![(id(3), 3, 1)], vec![(id(4), 3, 1)], vec![]] {
+        let claim = ClaimDue { owner: b.clone(), max: 1, start: 0, except: except.clone() };
+        assert_eq!(brief(&ask(&t.store, claim).await.unwrap()), expected);
+    }
+    assert_eq!(brief(&claim_due(&t.store, &b, 9).await), [(id(1), 3, 2), (id(2), 3, 2)]);
 }

@@ -94,6 +94,7 @@ cases! {
         the_time_of_day_moves_what_is_due_by_it_and_nothing_else,
         a_job_at_a_time_of_day_comes_when_the_clock_shows_it,
         failed_jobs_are_tried_again_at_their_time,
+        a_retry_is_reassigned_only_under_the_token_of_its_run,
     }
     cancellation {
         what_no_handler_has_begun_ends_when_it_is_cancelled,
@@ -138,6 +139,7 @@ cases! {
     crashes {
         a_start_is_taken_back_with_its_attempt,
         a_crash_costs_an_attempt_whatever_was_started,
+        a_claim_can_leave_out_suspects,
         a_crash_makes_suspects_and_is_charged_to_one_that_was_started_alone,
         a_job_is_never_begun_more_often_than_it_has_attempts,
         what_runs_at_most_once_is_over_by_whatever_cuts_it_off,

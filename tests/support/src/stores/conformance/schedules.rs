@@ -110,3 +110,18 @@ pub(super) async fn failed_jobs_are_tried_again_at_their_time(t: Subject) {
     let row = &ask(&t.store, Lookup { jobs: vec![id(1)] }).await.unwrap()[0];
     assert_eq!((row.attempts, &row.last_error), (2, &None));
 }
+
+pub(super) async fn a_retry_is_reassigned_only_under_the_token_of_its_run(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    insert(&t.store, &a, (1..=2).map(|n| claimed(n, &a)).collect()).await;
+    start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
+    let retry = Disposition::RetryAfter { delay: Duration::ZERO, error: "no space".into() };
+    let finish = Finish {
+        ended: vec![ended(1, retry.clone()), ended(2, retry)],
+        reassigned: vec![(claim(1, 7), b.node.clone()), (claim(2, 1), b.node.clone())],
+    };
+    assert_eq!(ask(&t.store, finish).await.unwrap(), [true, true]);
+    assert_eq!(brief(&claim_due(&t.store, &b, 1).await), [(id(2), 2, 2)]);
+    let first = ask(&t.store, ReadJob { job: id(1) }).await.unwrap().unwrap();
+    assert_eq!(first.affinity, a.node);
+}

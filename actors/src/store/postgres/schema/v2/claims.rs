@@ -43,7 +43,8 @@ CREATE TYPE meshwork.candidate AS (
 
 -- Locks the oldest jobs of a range. A job that SQL enqueued for another node after `fresh_ms` is left to that node.
 CREATE FUNCTION meshwork.lock_oldest(
-    me meshwork.caller, r meshwork.range, level smallint, is_own boolean, weight integer, most integer, fresh_ms bigint
+    me meshwork.caller, r meshwork.range, level smallint, is_own boolean, weight integer, most integer, fresh_ms bigint,
+    skips_suspects boolean
 ) RETURNS meshwork.candidate[] LANGUAGE plpgsql AS $$
 BEGIN
     IF is_own THEN
@@ -51,7 +52,7 @@ BEGIN
             SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, r.lap, r.tenant, weight)::meshwork.candidate
             FROM meshwork.job_states s
             WHERE s.state = 1 AND s.handler = r.lane AND s.affinity = me.node AND s.priority = level
-                AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq)
+                AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq) AND NOT (s.suspect AND skips_suspects)
                 AND coalesce(s.queue, 'default') <> ALL (me.paused)
             ORDER BY s.due_ms, s.seq LIMIT most FOR NO KEY UPDATE SKIP LOCKED
         );
@@ -60,7 +61,7 @@ BEGIN
         SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, r.lap, r.tenant, weight)::meshwork.candidate
         FROM meshwork.job_states s
         WHERE s.state = 1 AND s.handler + 0 = r.lane AND s.priority = level
-            AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq)
+            AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq) AND NOT (s.suspect AND skips_suspects)
             AND coalesce(s.queue, 'default') <> ALL (me.paused)
             -- Node 1 is 'sql', which stands for any node.
             AND (s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN (1, me.node)) IS NOT TRUE
@@ -143,7 +144,9 @@ BEGIN
         is_drained := cardinality(found_now.ranges) < room;
         FOREACH r IN ARRAY found_now.ranges LOOP
             quota := least(rounds * (weights ->> r.tenant)::integer, room);
-            locked := meshwork.lock_oldest(me, r, level, is_own, (weights ->> r.tenant)::integer, quota, fresh_ms);
+            locked := meshwork.lock_oldest(
+                me, r, level, is_own, (weights ->> r.tenant)::integer, quota, fresh_ms, request ? 'skips_suspects'
+            );
             chosen := chosen || locked;
             is_drained := is_drained AND cardinality(locked) < quota;
             IF cardinality(locked) = 0 THEN

@@ -18,6 +18,7 @@ ALTER FUNCTION meshwork.settle SET enable_seqscan = off SET enable_bitmapscan = 
 --   related   new jobs with a serial key or prerequisites
 --   taken     claims that the node takes over
 --   released  claims that the node gives up
+--   reassigned  new affinities for jobs that are retried
 CREATE FUNCTION meshwork.exchange(
     epoch bigint, name text, generation bigint, stamp bigint, is_repeat boolean, lock_ms integer, rare text,
     new_jobs text, arguments text[],
@@ -83,6 +84,12 @@ BEGIN
             taken := step.done;
             taken_tokens := step.tokens;
             taken_jobs := step.jobs;
+        END IF;
+        IF lists ? 'reassigned' THEN
+            UPDATE meshwork.job_states s
+            SET affinity = coalesce((SELECT n.seq FROM meshwork.nodes n WHERE n.id = u.node), meshwork.node(u.node))
+            FROM jsonb_to_recordset(lists -> 'reassigned') u(id uuid, token bigint, node text)
+            WHERE s.id = ANY (ARRAY[u.id]) AND s.token = u.token AND s.state + 0 = 2 AND s.started IS NOT NULL;
         END IF;
         IF lists ? 'released' AND me.is_current THEN
             step := meshwork.release_jobs(me, lists -> 'released');

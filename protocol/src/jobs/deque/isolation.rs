@@ -1,0 +1,58 @@
+//! Keeps the reruns after a crash from delaying other jobs.
+//!
+//! A *suspect* was running when its node crashed, and is rerun alone (`executor/solitude.rs`). A node
+//! that does so leaves all other work to its peers. That helps only if the peers are not doing the
+//! same, so one member of each group, the *isolator*, gets all suspects. It is the last member by
+//! name, because the first one polls the store for the group.
+//!
+//! Any other member that claims a suspect releases it, notifies the isolator, and excludes suspects
+//! from its claims for [`SUSPECTS_DEFERRED`]. It then accepts them for [`SUSPECTS_ACCEPTED`], in case
+//! the isolator cannot take them.
+
+use crate::id::NodeId;
+use crate::jobs::peers::Peers;
+use crate::limits::{SUSPECTS_ACCEPTED, SUSPECTS_DEFERRED};
+use crate::time::Instant;
+
+/// A node's part in rerunning suspects.
+#[derive(Debug, Default)]
+pub(super) struct Isolation {
+    /// Whether the executor is running a suspect alone, or is waiting to.
+    pub(super) is_active: bool,
+    /// Whether the last claim that returned jobs had a suspect, so that the store may have more.
+    pub(super) expects_suspects: bool,
+    /// The isolator that suspects are left to, and until when.
+    deferred: Option<(NodeId, Instant)>,
+    accepts_until: Instant,
+}
+
+impl Isolation {
+    /// Returns the member that should get a suspect which this node has claimed, if any.
+    pub(super) fn defer(&mut self, now: Instant, peers: &Peers) -> Option<NodeId> {
+        let isolator = peers.last_of_group().filter(|_| now >= self.accepts_until)?;
+        self.deferred.get_or_insert_with(|| (isolator.clone(), now + SUSPECTS_DEFERRED));
+        Some(isolator.clone())
+    }
+
+    /// Returns `true` if claims are to exclude suspects.
+    pub(super) fn excludes_suspects(&self) -> bool {
+        self.deferred.is_some()
+    }
+
+    /// Stops excluding suspects if the time is up or the isolator has changed. Returns whether it did.
+    pub(super) fn review(&mut self, now: Instant, peers: &Peers) -> bool {
+        let is_over = |(isolator, until): &mut (NodeId, Instant)| {
+            *until <= now || peers.last_of_group() != Some(isolator)
+        };
+        let Some((_, until)) = self.deferred.take_if(is_over) else { return false };
+        if until <= now {
+            self.accepts_until = now + SUSPECTS_ACCEPTED;
+        }
+        true
+    }
+
+    /// Returns when [`Self::review`] is due.
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.deferred.as_ref().map(|(_, until)| *until)
+    }
+}

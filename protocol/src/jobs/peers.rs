@@ -1,0 +1,120 @@
+//! Chooses among the other members that can run a job.
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::handlers::HandlerSet;
+use crate::id::{HandlerName, NodeId};
+use crate::job::JobSpec;
+
+/// A snapshot of the other present members that run any handler.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Peers {
+    me: NodeId,
+    here: HandlerSet,
+    /// Ordered by name.
+    others: Vec<(NodeId, HandlerSet)>,
+}
+
+impl Peers {
+    /// Creates the snapshot of the node `me`, which runs the handlers `here`.
+    pub fn new(
+        me: NodeId,
+        here: HandlerSet,
+        others: impl IntoIterator<Item = (NodeId, HandlerSet)>,
+    ) -> Self {
+        let mut others: Vec<_> = others.into_iter().filter(|(_, set)| !set.is_empty()).collect();
+        others.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+        Self { me, here, others }
+    }
+
+    /// Returns `true` if no other member runs any handler.
+    pub fn is_empty(&self) -> bool {
+        self.others.is_empty()
+    }
+
+    /// Returns `true` if another member runs the handler.
+    pub fn run(&self, handler: &HandlerName) -> bool {
+        self.running(handler).next().is_some()
+    }
+
+    /// Returns the handlers of this node that another member runs too.
+    pub fn shared_handlers(&self) -> impl Iterator<Item = &HandlerName> {
+        self.here.names().filter(|handler| self.run(handler))
+    }
+
+    /// Returns the member that should run a job instead of this node, unless the job is pinned.
+    ///
+    /// The job's id shuffles the members into a cycle, and the choice is this node's successor. Every
+    /// node derives the same cycle, so a job that is passed on visits all members before any repeats.
+    pub fn successor(&self, job: &JobSpec) -> Option<&NodeId> {
+        let place = |node: &NodeId| rank(node, job.id.as_bytes());
+        let own = place(&self.me);
+        let others = self.running(&job.handler).filter(|_| !job.pinned);
+        others.min_by_key(|node| place(node).wrapping_sub(own))
+    }
+
+    /// Returns up to `max` members that run the handler. The sample is stable, differs from node to
+    /// node, and does not follow the members' names, which may encode a rack or a zone.
+    pub fn sample(&self, handler: &HandlerName, max: usize) -> Vec<&NodeId> {
+        let mut sample: Vec<&NodeId> = self.running(handler).collect();
+        sample.sort_by_cached_key(|node| rank(node, self.me.as_str().as_bytes()));
+        sample.truncate(max);
+        sample
+    }
+
+    /// Returns the last member by name with the same handlers as this node, or `None` if that is this
+    /// node.
+    pub fn last_of_group(&self) -> Option<&NodeId> {
+        let last = self.others.iter().rfind(|(_, set)| set.digest() == self.here.digest());
+        last.map(|(node, _)| node).filter(|node| **node > self.me)
+    }
+
+    fn running(&self, handler: &HandlerName) -> impl Iterator<Item = &NodeId> {
+        self.others.iter().filter(|(_, set)| set.contains(handler)).map(|(node, _)| node)
+    }
+}
+
+fn rank(node: &NodeId, salt: &[u8]) -> u64 {
+    xxh3_64_with_seed(node.as_str().as_bytes(), xxh3_64_with_seed(salt, 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::jobs::deque::fixtures::{handlers, node, spec};
+
+    const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+
+    fn view_of(me: &str) -> Peers {
+        let others = NAMES.into_iter().filter(|name| *name != me);
+        let others = others.map(|name| (node(name), handlers(&["digest"])));
+        let stranger = (node("z"), handlers(&["mail"]));
+        Peers::new(node(me), handlers(&["digest"]), others.chain([stranger]))
+    }
+
+    #[test]
+    fn a_job_that_is_passed_on_visits_every_member_with_its_handler_once() {
+        let mut first_choices = BTreeSet::new();
+        for job in (0..50).map(spec) {
+            let mut path = vec![node("a")];
+            while path.len() <= NAMES.len() {
+                let view = view_of(path[path.len() - 1].as_str());
+                path.push(view.successor(&job).unwrap().clone());
+            }
+            first_choices.insert(path[1].clone());
+            assert_eq!(path.pop(), Some(node("a")));
+            path.sort();
+            assert_eq!(path, NAMES.map(node));
+        }
+        assert_eq!(first_choices.len(), NAMES.len() - 1);
+        assert_eq!(view_of("a").successor(&JobSpec { pinned: true, ..spec(0) }), None);
+    }
+
+    #[test]
+    fn a_group_agrees_on_its_last_member() {
+        assert_eq!(view_of("a").last_of_group(), Some(&node("e")));
+        assert_eq!(view_of("e").last_of_group(), None);
+    }
+}

@@ -1,0 +1,438 @@
+//! Stops a node from taking jobs that fail on it but succeed on its peers.
+//!
+//! A node that fails quickly is always idle, so it would otherwise get most of the jobs and use up
+//! their attempts. Its own results cannot tell a broken node from bad jobs, so it runs an experiment,
+//! a *trial*:
+//!
+//! 1. A trial begins when [`TRIAL_FAILURES`] of the last [`TRIAL_WINDOW`] attempts of a [`JobScope`] have
+//!    failed. The node asks a sample of its peers how their attempts in that scope went, and keeps
+//!    asking.
+//! 2. Unless most of the peers that answer fail comparably often, the node *holds* the scope: it
+//!    leaves the jobs to its peers, which thereby get the same jobs to compare. It still takes a single
+//!    job, a *probe*, with an exponential backoff.
+//! 3. If the peers succeed while a probe fails, the node reports that it is *quarantined*.
+//! 4. The trial ends after [`TRIAL_SUCCESSES`] consecutive successes.
+//!
+//! A scope is one tenant's jobs of one handler, so a tenant's bad jobs never affect other tenants. A
+//! whole handler is put on trial only if the failures belong to as many different tenants.
+//!
+//! Invariant: a node holds a scope only while a peer that runs the handler answers. A node that is
+//! alone or partitioned therefore keeps running all jobs.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::backoff::backoff;
+use crate::fair::AtLimit;
+use crate::id::{HandlerName, NodeId, Tenant};
+use crate::job::{ClaimedJob, JobSpec};
+use crate::jobs::peers::Peers;
+use crate::limits::{
+    ATTEMPTS_REMEMBERED, PROBE_BACKOFF, PROBE_BACKOFF_MAX, TRIAL_ASK_BACKOFF,
+    TRIAL_ASK_BACKOFF_MAX, TRIAL_EVIDENCE_AGE_MAX, TRIAL_FAILURES, TRIAL_PEERS, TRIAL_RATE_FACTOR,
+    TRIAL_REPORT_AGE_MAX, TRIAL_SUCCESSES, TRIAL_WINDOW, TRIALS_MAX,
+};
+use crate::time::Instant;
+
+/// The jobs of one handler, for one tenant or for all.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobScope {
+    /// The name of the handler.
+    pub handler: HandlerName,
+    /// The tenant, or `None` for all tenants.
+    pub tenant: Option<Tenant>,
+}
+
+impl JobScope {
+    /// Creates the scope of a handler's jobs for `tenant`, or for all tenants.
+    pub fn new(handler: HandlerName, tenant: Option<Tenant>) -> Self {
+        Self { handler, tenant }
+    }
+
+    fn has_tenant(&self, tenant: &Tenant) -> bool {
+        self.tenant.as_ref().is_none_or(|own| own == tenant)
+    }
+
+    fn contains(&self, job: &JobSpec) -> bool {
+        self.handler == job.handler && self.has_tenant(&job.tenant)
+    }
+}
+
+/// A count of finished attempts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tally {
+    /// The attempts that succeeded.
+    pub succeeded: u32,
+    /// The attempts that failed.
+    pub failed: u32,
+}
+
+impl Tally {
+    fn add(&mut self, has_failed: bool) {
+        let count = if has_failed { &mut self.failed } else { &mut self.succeeded };
+        *count = count.saturating_add(1);
+    }
+
+    fn total(self) -> u128 {
+        u128::from(self.succeeded) + u128::from(self.failed)
+    }
+
+    /// Returns `true` if the failure rate of `own` is not far above that of this tally.
+    fn is_comparable_to(self, own: Self) -> bool {
+        let scaled = u128::from(self.failed) * u128::from(TRIAL_RATE_FACTOR) * own.total();
+        self.failed > 0 && scaled >= u128::from(own.failed) * self.total()
+    }
+}
+
+/// A datagram's content about failure rates.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Survey {
+    /// Asks how the receiver's recent attempts went.
+    Request {
+        /// The jobs to count.
+        scope: JobScope,
+        /// How far back to count, in milliseconds.
+        within_ms: u32,
+    },
+    /// Answers a request.
+    Report {
+        /// The jobs that were counted.
+        scope: JobScope,
+        /// The sender's attempts.
+        tally: Tally,
+    },
+}
+
+/// The beginning or end of a quarantine, which operators should learn of.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QuarantineChange {
+    /// The node is quarantined.
+    Began {
+        /// The jobs that it leaves to its peers.
+        scope: JobScope,
+        /// Its attempts since the failures began.
+        own: Tally,
+        /// The attempts that its peers reported.
+        peers: Tally,
+    },
+    /// The node takes these jobs again.
+    Ended(JobScope),
+}
+
+/// What a [`Quarantine`] asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Send a datagram to a peer.
+    Send(NodeId, Survey),
+    /// Release the queued jobs that [`Quarantine::holds`].
+    Hold,
+    /// The node takes jobs that it had excluded, so claim them.
+    Open,
+    /// Report a change to operators.
+    Changed(QuarantineChange),
+}
+
+#[derive(Debug)]
+struct Attempt {
+    at: Instant,
+    tenant: Tenant,
+    has_failed: bool,
+    /// Whether a trial has ended since, so that this attempt cannot begin another.
+    is_settled: bool,
+}
+
+#[derive(Debug)]
+struct Trial {
+    /// The time of the first failure that led to the trial.
+    since: Instant,
+    own: Tally,
+    last_failure: Instant,
+    consecutive_successes: u32,
+    reports: BTreeMap<NodeId, (Instant, Tally)>,
+    asks: u32,
+    ask_at: Instant,
+    hold: Option<Hold>,
+}
+
+#[derive(Debug)]
+struct Hold {
+    since: Instant,
+    /// When the next probe is admitted. `None` means now.
+    closed_until: Option<Instant>,
+    /// The probes since the last success.
+    probes: u32,
+    has_probe_failed: bool,
+    is_reported: bool,
+}
+
+/// A node's recent results, and its trials.
+#[derive(Debug, Default)]
+pub struct Quarantine {
+    /// The last attempts of each handler, oldest first.
+    history: BTreeMap<HandlerName, VecDeque<Attempt>>,
+    trials: BTreeMap<JobScope, Trial>,
+    effects: VecDeque<Effect>,
+}
+
+impl Quarantine {
+    /// Records the result of an attempt on this node.
+    pub fn record(&mut self, now: Instant, job: &JobSpec, has_failed: bool, peers: &Peers) {
+        if !self.history.contains_key(&job.handler) {
+            self.history.insert(job.handler.clone(), VecDeque::new());
+        }
+        if let Some(history) = self.history.get_mut(&job.handler) {
+            if history.len() == ATTEMPTS_REMEMBERED {
+                history.pop_front();
+            }
+            let tenant = job.tenant.clone();
+            history.push_back(Attempt { at: now, tenant, has_failed, is_settled: false });
+        }
+        if !has_failed && self.trials.is_empty() {
+            return;
+        }
+        for tenant in [None, Some(job.tenant.clone())] {
+            let scope = JobScope::new(job.handler.clone(), tenant);
+            if self.trials.contains_key(&scope) {
+                self.continue_trial(now, &scope, has_failed);
+            } else if has_failed && self.trials.len() < TRIALS_MAX && peers.run(&job.handler) {
+                self.consider_trial(now, scope);
+            }
+        }
+        self.handle_timeout(now, peers);
+    }
+
+    /// Handles a datagram from the member `from`.
+    pub fn receive(&mut self, now: Instant, from: NodeId, survey: Survey, peers: &Peers) {
+        match survey {
+            Survey::Request { scope, within_ms } => {
+                let tally = self.tally(&scope, now - Duration::from_millis(within_ms.into()));
+                self.effects.push_back(Effect::Send(from, Survey::Report { scope, tally }));
+            }
+            Survey::Report { scope, tally } => {
+                let Some(trial) = self.trials.get_mut(&scope) else { return };
+                if peers.sample(&scope.handler, TRIAL_PEERS).contains(&&from) {
+                    trial.reports.insert(from, (now, tally));
+                    self.judge(now, &scope);
+                }
+            }
+        }
+    }
+
+    /// Returns `true` if any scope is held.
+    pub fn is_holding(&self) -> bool {
+        self.holds_by_scope().next().is_some()
+    }
+
+    /// Returns `true` if the job is left to the peers, unless it is admitted as a probe.
+    pub fn holds(&self, job: &JobSpec) -> bool {
+        self.holds_by_scope().any(|(scope, _)| scope.contains(job))
+    }
+
+    /// Returns `true` if the job is held, and no probe is due.
+    pub fn excludes(&self, job: &JobSpec) -> bool {
+        self.closed().any(|scope| scope.contains(job))
+    }
+
+    /// Adds the jobs that this node [excludes](Self::excludes) to those that claims leave out.
+    pub fn exclude(&self, except: &mut AtLimit) {
+        for JobScope { handler, tenant } in self.closed().cloned() {
+            match tenant {
+                Some(tenant) => except.kinds.insert((tenant, handler)),
+                None => except.handlers.insert(handler),
+            };
+        }
+    }
+
+    /// Returns `true` if a job that this node has claimed may run here. A held job uses up the probe that
+    /// is due. It is refused all the same if it has failed before and the probe would be its last attempt.
+    pub fn admit(&mut self, now: Instant, job: &ClaimedJob) -> bool {
+        if self.excludes(&job.spec) {
+            return false;
+        }
+        let mut is_probe = false;
+        for (_, trial) in self.trials.iter_mut().filter(|(scope, _)| scope.contains(&job.spec)) {
+            let Some(hold) = &mut trial.hold else { continue };
+            hold.closed_until = Some(now + backoff(PROBE_BACKOFF, hold.probes, PROBE_BACKOFF_MAX));
+            hold.probes = hold.probes.saturating_add(1);
+            is_probe = true;
+        }
+        !is_probe || job.attempt == 1 || job.attempt < job.spec.max_attempts
+    }
+
+    /// Returns the scopes for which this node has reported a quarantine.
+    pub fn reported(&self) -> Vec<JobScope> {
+        let reported = self.holds_by_scope().filter(|(_, hold)| hold.is_reported);
+        reported.map(|(scope, _)| scope.clone()).collect()
+    }
+
+    /// Asks the peers and admits probes when it is time to, and ends the trials that have gone quiet.
+    pub fn handle_timeout(&mut self, now: Instant, peers: &Peers) {
+        let mut due = Vec::new();
+        for (scope, trial) in &mut self.trials {
+            let closed_until = trial.hold.as_mut().map(|hold| &mut hold.closed_until);
+            if closed_until.and_then(|until| until.take_if(|until| *until <= now)).is_some() {
+                self.effects.push_back(Effect::Open);
+            }
+            if trial.ask_at <= now {
+                due.push(scope.clone());
+            }
+        }
+        for scope in due {
+            self.ask(now, &scope, peers);
+        }
+    }
+
+    /// Returns when [`Self::handle_timeout`] is due.
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        let probes = self.holds_by_scope().filter_map(|(_, hold)| hold.closed_until);
+        self.trials.values().map(|trial| trial.ask_at).chain(probes).min()
+    }
+
+    /// Returns the next effect, oldest first.
+    pub fn poll_effect(&mut self) -> Option<Effect> {
+        self.effects.pop_front()
+    }
+
+    fn holds_by_scope(&self) -> impl Iterator<Item = (&JobScope, &Hold)> {
+        self.trials.iter().filter_map(|(scope, trial)| Some((scope, trial.hold.as_ref()?)))
+    }
+
+    fn closed(&self) -> impl Iterator<Item = &JobScope> {
+        let closed = self.holds_by_scope().filter(|(_, hold)| hold.closed_until.is_some());
+        closed.map(|(scope, _)| scope)
+    }
+
+    /// Returns the attempts of a scope that ended at `since` or later, newest first.
+    fn attempts<'a>(
+        &'a self,
+        scope: &'a JobScope,
+        since: Instant,
+    ) -> impl Iterator<Item = &'a Attempt> {
+        let history = self.history.get(&scope.handler).into_iter().flatten().rev();
+        history.take_while(move |it| it.at >= since).filter(|it| scope.has_tenant(&it.tenant))
+    }
+
+    fn tally(&self, scope: &JobScope, since: Instant) -> Tally {
+        // Other tenants' attempts may have displaced those of a held scope from the history.
+        if let Some(trial) = self.trials.get(scope) {
+            return trial.own;
+        }
+        let mut tally = Tally::default();
+        self.attempts(scope, since).for_each(|attempt| tally.add(attempt.has_failed));
+        tally
+    }
+
+    fn consider_trial(&mut self, now: Instant, scope: JobScope) {
+        let window = self.attempts(&scope, Instant::ZERO).take(TRIAL_WINDOW);
+        let failures: Vec<&Attempt> = window.filter(|it| it.has_failed && !it.is_settled).collect();
+        let count = match scope.tenant {
+            Some(_) => failures.len(),
+            None => failures.iter().map(|it| &it.tenant).collect::<BTreeSet<_>>().len(),
+        };
+        let Some(first) = failures.last().filter(|_| count >= TRIAL_FAILURES) else { return };
+        let trial = Trial {
+            since: first.at,
+            own: self.tally(&scope, first.at),
+            last_failure: now,
+            consecutive_successes: 0,
+            reports: BTreeMap::new(),
+            asks: 0,
+            ask_at: now,
+            hold: None,
+        };
+        self.trials.insert(scope, trial);
+    }
+
+    fn continue_trial(&mut self, now: Instant, scope: &JobScope, has_failed: bool) {
+        let Some(trial) = self.trials.get_mut(scope) else { return };
+        trial.own.add(has_failed);
+        if has_failed {
+            (trial.last_failure, trial.consecutive_successes) = (now, 0);
+        } else {
+            trial.consecutive_successes += 1;
+        }
+        if trial.consecutive_successes >= TRIAL_SUCCESSES {
+            return self.end_trial(scope);
+        }
+        match &mut trial.hold {
+            Some(hold) if has_failed => hold.has_probe_failed |= hold.probes > 0,
+            Some(hold) => (hold.closed_until, hold.probes) = (Some(now), 0),
+            None => {}
+        }
+    }
+
+    fn ask(&mut self, now: Instant, scope: &JobScope, peers: &Peers) {
+        let Some(trial) = self.trials.get_mut(scope) else { return };
+        let is_reported = trial.hold.as_ref().is_some_and(|hold| hold.is_reported);
+        if !is_reported && now >= trial.last_failure + TRIAL_EVIDENCE_AGE_MAX {
+            return self.end_trial(scope);
+        }
+        let sample = peers.sample(&scope.handler, TRIAL_PEERS);
+        let is_fresh = |at: Instant| now < at + TRIAL_REPORT_AGE_MAX;
+        trial.reports.retain(|node, (at, _)| is_fresh(*at) && sample.contains(&node));
+        trial.ask_at = now + backoff(TRIAL_ASK_BACKOFF, trial.asks, TRIAL_ASK_BACKOFF_MAX);
+        trial.asks = trial.asks.saturating_add(1);
+        let within = now.saturating_since(trial.since).min(TRIAL_EVIDENCE_AGE_MAX);
+        let within_ms = u32::try_from(within.as_millis() + 1).unwrap_or(u32::MAX);
+        let request = Survey::Request { scope: scope.clone(), within_ms };
+        self.effects.extend(sample.into_iter().map(|to| Effect::Send(to.clone(), request.clone())));
+        if trial.reports.is_empty() {
+            self.judge(now, scope);
+        }
+    }
+
+    /// Compares this node with the peers that have answered.
+    fn judge(&mut self, now: Instant, scope: &JobScope) {
+        let Some(trial) = self.trials.get_mut(scope) else { return };
+        let (mut failing, mut healthy, mut peers) = (0, 0, Tally::default());
+        for &(_, tally) in trial.reports.values() {
+            if tally.is_comparable_to(trial.own) {
+                failing += 1;
+            } else if tally.succeeded > 0 {
+                healthy += 1;
+                peers.succeeded = peers.succeeded.saturating_add(tally.succeeded);
+                peers.failed = peers.failed.saturating_add(tally.failed);
+            }
+        }
+        // A peer without results counts as not failing: it may be running these jobs successfully.
+        if trial.reports.is_empty() || 2 * failing > trial.reports.len() {
+            let hold = trial.hold.take();
+            return self.lift(scope, hold);
+        }
+        let hold = trial.hold.get_or_insert_with(|| {
+            self.effects.push_back(Effect::Hold);
+            Hold {
+                since: now,
+                closed_until: None,
+                probes: 0,
+                has_probe_failed: false,
+                is_reported: false,
+            }
+        });
+        // The peers need some time to run the jobs that this node has left to them.
+        let is_confirmed = hold.has_probe_failed && now >= hold.since + PROBE_BACKOFF;
+        let peers_succeed = healthy >= failing && peers.succeeded >= TRIAL_SUCCESSES;
+        if is_confirmed && peers_succeed && !std::mem::replace(&mut hold.is_reported, true) {
+            let began = QuarantineChange::Began { scope: scope.clone(), own: trial.own, peers };
+            self.effects.push_back(Effect::Changed(began));
+        }
+    }
+
+    fn end_trial(&mut self, scope: &JobScope) {
+        let history = self.history.get_mut(&scope.handler).into_iter().flatten();
+        history.filter(|it| scope.has_tenant(&it.tenant)).for_each(|it| it.is_settled = true);
+        let hold = self.trials.remove(scope).and_then(|trial| trial.hold);
+        self.lift(scope, hold);
+    }
+
+    fn lift(&mut self, scope: &JobScope, hold: Option<Hold>) {
+        let Some(hold) = hold else { return };
+        self.effects.push_back(Effect::Open);
+        if hold.is_reported {
+            self.effects.push_back(Effect::Changed(QuarantineChange::Ended(scope.clone())));
+        }
+    }
+}
