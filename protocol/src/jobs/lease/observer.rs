@@ -240,7 +240,8 @@ impl Observer {
         self.next_scan = now + self.jittered(self.config.period());
         if now < self.busy_until && self.is_watcher() && !self.present.is_empty() {
             self.next_scan = self.next_scan.min(now + BUSY_SCAN_EVERY);
-            self.scan_floor = self.scan_floor.min(self.next_scan);
+            // A lease that falls due between two scans does not wait for the second.
+            self.scan_floor = self.scan_floor.min(now + BUSY_SCAN_EVERY / 8);
         }
         self.effects.push_back(ObserverEffect::Scan);
     }

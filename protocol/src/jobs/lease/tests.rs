@@ -25,7 +25,7 @@ fn owner(node: &str, generation: u64) -> Owner {
     Owner { node: NodeId::new(node).unwrap(), generation: Generation(generation) }
 }
 
-/// Term 15 s: valid for 14,235 ms, unchanged for 15,765 ms.
+/// Term 15 s: valid for 14,235 ms, unchanged for 15,015 ms.
 fn config() -> LeaseConfig {
     LeaseConfig::default()
 }
@@ -34,9 +34,9 @@ fn config() -> LeaseConfig {
 fn the_holder_counts_less_than_a_term_and_the_observer_more() {
     let config = config();
     assert_eq!((config.term(), config.period()), (ms(15_000), ms(5_000)));
-    assert_eq!((config.valid(), config.unchanged()), (ms(14_235), ms(15_765)));
+    assert_eq!((config.valid(), config.unchanged()), (ms(14_235), ms(15_015)));
     let short = LeaseConfig::with_term(ms(3_000)).unwrap();
-    assert_eq!((short.valid(), short.unchanged()), (ms(2_847), ms(3_153)));
+    assert_eq!((short.valid(), short.unchanged()), (ms(2_847), ms(3_003)));
 }
 
 #[test]
@@ -163,9 +163,9 @@ mod observer {
         let mut observer = observer();
         observer.handle_leases(at(10), [(owner("dead", 1), 7), (owner("live", 1), 7)]);
         observer.handle_leases(at(5_000), [(owner("dead", 1), 7), (owner("live", 1), 8)]);
-        observer.handle_leases(at(15_774), [(owner("dead", 1), 7), (owner("live", 1), 8)]);
+        observer.handle_leases(at(15_024), [(owner("dead", 1), 7), (owner("live", 1), 8)]);
         assert_eq!(effects(&mut observer), []);
-        observer.handle_leases(at(15_775), [(owner("dead", 1), 7), (owner("live", 1), 8)]);
+        observer.handle_leases(at(15_025), [(owner("dead", 1), 7), (owner("live", 1), 8)]);
         assert_eq!(effects(&mut observer), [reap("dead", 7)]);
         observer.handle_leases(at(15_900), [(owner("dead", 1), 7), (owner("live", 1), 9)]);
         assert_eq!(effects(&mut observer), [], "the reaping is in flight");
@@ -179,16 +179,16 @@ mod observer {
         let mut observer = observer();
         observer.handle_leases(at(10), [(owner("dead", 1), 7)]);
         let mut scans = Vec::new();
-        while scans.last() < Some(&15_775) {
+        while scans.last() < Some(&15_025) {
             let due = observer.poll_timeout().unwrap();
             observer.handle_timeout(due);
             assert_eq!(effects(&mut observer), [ObserverEffect::Scan]);
             scans.push(due.as_micros() / 1_000);
         }
-        assert_eq!(scans.last(), Some(&15_775), "{scans:?}");
+        assert_eq!(scans.last(), Some(&15_025), "{scans:?}");
         assert!(scans.windows(2).all(|pair| (1_000..=5_000).contains(&(pair[1] - pair[0]))));
         // The answer to that scan is lost; the next comes after a pause, though the lease is due.
-        assert_eq!(observer.poll_timeout(), Some(at(16_775)));
+        assert_eq!(observer.poll_timeout(), Some(at(16_025)));
     }
 
     #[test]
@@ -200,7 +200,7 @@ mod observer {
         observer.handle_leases(at(16_000), [(owner("a", 1), 8), (owner("b", 1), 7)]);
         observer.handle_leases(at(16_001), [(owner("a", 2), 0), (owner("b", 1), 7)]);
         assert_eq!(effects(&mut observer), []);
-        observer.handle_leases(at(24_765), [(owner("a", 2), 0), (owner("b", 1), 7)]);
+        observer.handle_leases(at(24_015), [(owner("a", 2), 0), (owner("b", 1), 7)]);
         assert_eq!(effects(&mut observer), [reap("b", 7)]);
     }
 
@@ -209,7 +209,7 @@ mod observer {
         let mut observer = observer();
         observer.handle_leases(at(0), [(owner("a", 1), 8)]);
         observer.handle_leases(at(10), [(owner("a", 1), 7)]);
-        observer.handle_leases(at(15_765), [(owner("a", 1), 8)]);
+        observer.handle_leases(at(15_015), [(owner("a", 1), 8)]);
         assert_eq!(effects(&mut observer), [reap("a", 8)]);
     }
 
@@ -237,16 +237,29 @@ mod observer {
         let mut observer = observer();
         observer.handle_leases(at(10), [(owner("a", 1), 7)]);
         observer.handle_member(at(20), &NodeId::new("a").unwrap(), MemberState::Dead);
-        assert_eq!(effects(&mut observer), [], "it has just looked");
+        let release = ObserverEffect::ReleaseUnstarted(owner("a", 1));
+        assert_eq!(effects(&mut observer), [release], "it has just looked");
         assert_eq!(observer.poll_timeout(), Some(at(1_000)));
         observer.handle_timeout(at(1_000));
         assert_eq!(effects(&mut observer), [ObserverEffect::Scan]);
         observer.handle_leases(at(1_010), [(owner("a", 1), 7)]);
-        assert_eq!(effects(&mut observer), []);
+        assert_eq!(effects(&mut observer), [ObserverEffect::CheckProcess(owner("a", 1))]);
         observer.handle_member(at(3_000), &NodeId::new("b").unwrap(), MemberState::Dead);
         assert_eq!(effects(&mut observer), [ObserverEffect::Scan], "at once");
         observer.handle_member(at(4_500), &NodeId::new("me").unwrap(), MemberState::Dead);
         assert_eq!(effects(&mut observer), []);
+    }
+
+    #[test]
+    fn only_the_process_of_a_doubted_member_is_checked_and_its_exit_reaps_once() {
+        let mut observer = third();
+        assert_eq!(effects(&mut observer), []);
+        observer.handle_member(at(20), &owner("a", 1).node, MemberState::Suspect);
+        observer.handle_leases(at(30), [(owner("a", 1), 7), (owner("b", 1), 7)]);
+        assert_eq!(effects(&mut observer), [ObserverEffect::CheckProcess(owner("a", 1))]);
+        observer.handle_exited(at(31), &owner("a", 1));
+        observer.handle_exited(at(32), &owner("a", 1));
+        assert_eq!(effects(&mut observer), [reap("a", 7)]);
     }
 
     /// An observer that is third by id, and whose first scan has shown the leases of `a` and `b`.
@@ -286,7 +299,7 @@ mod observer {
         observer.handle_member(at(2_000), &owner("z", 1).node, MemberState::Dead);
         assert_eq!(effects(&mut observer), [ObserverEffect::Scan]);
         observer.handle_leases(at(2_010), [(owner("a", 1), 7), (owner("z", 1), 7)]);
-        assert_eq!(observer.poll_timeout(), Some(at(17_775)));
+        assert_eq!(observer.poll_timeout(), Some(at(17_025)));
     }
 
     #[test]
@@ -294,12 +307,12 @@ mod observer {
         let mut observer = observer();
         let mine = |generation| (owner("me", generation), 5);
         observer.handle_leases(at(0), [mine(2), mine(3)]);
-        observer.handle_leases(at(15_765), [mine(2), mine(3)]);
+        observer.handle_leases(at(15_015), [mine(2), mine(3)]);
         let old = ObserverEffect::Reap { owner: owner("me", 2), renewals: 5 };
         assert_eq!(effects(&mut observer), [old]);
         observer.handle_registered(owner("me", 4));
         observer.handle_leases(at(16_000), [mine(3), mine(4)]);
-        observer.handle_leases(at(31_765), [mine(3), mine(4)]);
+        observer.handle_leases(at(31_015), [mine(3), mine(4)]);
         let old = ObserverEffect::Reap { owner: owner("me", 3), renewals: 5 };
         assert_eq!(effects(&mut observer), [old]);
     }

@@ -851,6 +851,7 @@ fn half_of_the_credits_are_reserved_for_a_claim_that_may_start_its_jobs() {
     assert_eq!(it.credits(), 1);
     // A suspect is begun alone.
     let mut it = dispatcher(8);
+    it.handle(at_ms(0), Input::Members(BTreeMap::new()));
     credit(&mut it, at_ms(0), 4);
     let suspect = ClaimedJob { is_suspect: true, ..job(1) };
     it.handle(at_ms(0), Input::PushSorted { jobs: vec![suspect], source: Source::Readopted });
