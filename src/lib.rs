@@ -211,7 +211,6 @@ pub use meshwork_protocol::id::{Generation, HandlerName, JobId, KeyId, NodeId, Q
 pub use meshwork_protocol::job::{
     Due, JobSpec, JobState, Overrides, Prerequisite, Recorded, RetryPolicy, Terms,
 };
-pub use meshwork_protocol::jobs::quarantine::JobScope;
 pub use meshwork_protocol::load::Load;
 pub use meshwork_protocol::member::{Accusers, Member, MemberState};
 pub use meshwork_protocol::membership::config::SwimConfig;
@@ -224,6 +223,7 @@ pub use meshwork_protocol::store::{
     AttemptError, Counts, CrashRule, JobFilter, JobPage, JobRecord, JobRow, JobSummary, ListPlace,
     QueueStatus, StoreError, UnservedHandler,
 };
+pub use meshwork_protocol::survey::JobScope;
 pub use meshwork_protocol::tags::{Tags, TagsError};
 pub use meshwork_protocol::trace::TraceContext;
 pub use meshwork_protocol::transport::keyring::{Encryption, Key, KeyError, Keyring, KeyringError};

@@ -39,6 +39,7 @@ pub mod progress;
 #[cfg(feature = "sim")]
 pub mod sim;
 pub mod store;
+pub mod survey;
 pub mod tags;
 pub mod time;
 pub mod trace;

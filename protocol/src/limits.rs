@@ -355,14 +355,21 @@ pub const TRIAL_FAILURES: usize = 8;
 /// The number of consecutive successes that end a trial or a quarantine.
 pub const TRIAL_SUCCESSES: u32 = 3;
 
+/// The number of consecutive failed probes after which a node reports a quarantine. They take 3 s, in
+/// which the peers run the jobs that the node has left to them.
+pub const TRIAL_PROBES: u32 = 3;
+
+/// The shortest time between two trials of jobs that fail everywhere, and the shortest history that a
+/// trial requests from its peers.
+pub const TRIAL_COOLDOWN: Duration = Duration::from_secs(1);
+
 /// A node's failure rate is far above a peer's if it is more than this many times as high.
 pub const TRIAL_RATE_FACTOR: u32 = 3;
 
 /// The number of peers that a node compares itself with.
 pub const TRIAL_PEERS: usize = 8;
 
-/// The most trials on one node. With [`TRIAL_ASK_BACKOFF_MAX`], it limits the requests to one peer to
-/// 32 per second.
+/// The most trials on one node, which bounds its requests to its peers.
 pub const TRIALS_MAX: usize = 64;
 
 /// The delay between a trial's first two requests to its peers. It doubles with each request.

@@ -45,7 +45,7 @@ use crate::runtime::identity::{Identity, Lease};
 use crate::runtime::load_cell::LoadCell;
 use crate::runtime::messages::{NodeNotice, RegisterAgain};
 use crate::runtime::metrics::Metrics;
-use crate::runtime::process::{self, has_ended};
+use crate::runtime::process::{has_ended, have_handlers_ended};
 use crate::store::messages::{AskStore, Call};
 
 /// An answer to what the keeper asked for.
@@ -173,10 +173,6 @@ impl LeaseKeeper {
         });
     }
 
-    fn has_exited(&self, owner: &Owner) -> bool {
-        self.processes.get(owner).and_then(|name| has_ended(name)).unwrap_or(false)
-    }
-
     fn release_unstarted(&self, owner: Owner, ctx: &FairContext<Self>) {
         let list = self.recipients.store.claims_of.call(ClaimsOf { owner: owner.clone() });
         let (release, metrics) =
@@ -279,7 +275,7 @@ impl Carrier for LeaseKeeper {
                 let (over, slots) = (Some(over), identity.slots);
                 let handlers = identity.handlers.clone();
                 // It is this process that lost its last lease.
-                let (ended, process) = (false, process::this());
+                let (ended, process) = (false, identity.process.clone());
                 let register =
                     Register { node, at_least, gossip, over, ended, process, slots, handlers };
                 Self::when(ctx, store.register.call(register), Input::Registered);
@@ -307,12 +303,13 @@ impl Carrier for LeaseKeeper {
             Effect::ListLeases => Self::when(ctx, store.leases.call(Leases), Input::Leases),
             Effect::Reap { owner, renewals } => {
                 // Nobody ends a lease for a crash that may be a stopped process.
-                let ended = self.has_exited(&owner);
+                let process = self.processes.get(&owner);
+                let ended = process.and_then(|name| has_ended(name)).unwrap_or(false);
                 let reap = store.reap.call(Reap { owner: owner.clone(), renewals, ended });
                 Self::when(ctx, reap, move |answer| Input::Reaped { owner, answer });
             }
             Effect::CheckProcess(owner) => {
-                if self.has_exited(&owner) {
+                if self.processes.get(&owner).is_some_and(|name| have_handlers_ended(name)) {
                     ctx.notify(Answered(Input::Exited(owner)));
                 }
             }

@@ -21,11 +21,11 @@ use meshwork_protocol::jobs::executor::{Input, Serial};
 use meshwork_protocol::jobs::pace::Pace;
 use meshwork_protocol::jobs::peers::Peers;
 use meshwork_protocol::jobs::prefetch::Deference;
-use meshwork_protocol::jobs::quarantine::JobScope;
 use meshwork_protocol::limits::AWAITS_MAX;
 use meshwork_protocol::load::Load;
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::{StoreResult, UnservedHandler};
+use meshwork_protocol::survey::JobScope;
 use meshwork_protocol::wire::stream::Offer;
 use tokio::sync::mpsc;
 

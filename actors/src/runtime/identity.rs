@@ -29,6 +29,8 @@ pub struct Identity {
     pub handlers: HandlerSet,
     /// Handlers that it runs at once.
     pub slots: u32,
+    /// The name of its process, for other nodes on the same machine.
+    pub process: Option<String>,
     gossip: SocketAddr,
     /// Both parts change at once: a new generation without its deadline would end its first handlers
     /// before they began.
@@ -44,7 +46,15 @@ impl Identity {
         gossip: SocketAddr,
         lease: Lease,
     ) -> Self {
-        Self { mesh, node, handlers, slots, gossip, lease: ArcSwap::from_pointee(lease) }
+        Self {
+            mesh,
+            node,
+            handlers,
+            slots,
+            process: None,
+            gossip,
+            lease: ArcSwap::from_pointee(lease),
+        }
     }
 
     /// Where others find it.

@@ -64,9 +64,23 @@ pub fn this() -> Option<String> {
     here().filter(|_| start != 0).map(|here| format!("{here} {pid} {start}"))
 }
 
+/// Marks the name of a node whose handlers can outlive its process.
+const WITH_WORKERS: &str = "workers ";
+
+/// Returns the name that a node registers. `has_workers` is set if it runs handlers in worker processes.
+pub fn of_node(has_workers: bool) -> Option<String> {
+    this().map(|name| if has_workers { format!("{WITH_WORKERS}{name}") } else { name })
+}
+
+/// Returns `true` if no handler of the node that registered `name` can still be running.
+pub fn have_handlers_ended(name: &str) -> bool {
+    !name.starts_with(WITH_WORKERS) && has_ended(name) == Some(true)
+}
+
 /// Whether the process of this name has ended; `None` where that cannot be said from here: it is of
 /// another machine, or another container.
 pub fn has_ended(name: &str) -> Option<bool> {
+    let name = name.strip_prefix(WITH_WORKERS).unwrap_or(name);
     let (before, start) = name.rsplit_once(' ')?;
     let (machine, pid) = before.rsplit_once(' ')?;
     let (start, pid): (u64, u32) = (start.parse().ok()?, pid.parse().ok()?);
@@ -96,6 +110,12 @@ mod tests {
         child.kill().unwrap();
         child.wait().unwrap();
         assert_eq!(has_ended(&name), Some(true));
+        let with_workers = format!("{WITH_WORKERS}{name}");
+        assert_eq!(has_ended(&with_workers), Some(true));
+        assert_eq!(
+            [&name, &with_workers, &this].map(|it| have_handlers_ended(it)),
+            [true, false, false]
+        );
         assert_eq!(has_ended(&format!("another-machine 1 {pid} {start}")), None);
         for text in ["", "1", "a b c d", "x 1 -1 7"] {
             assert_eq!(has_ended(text), None, "{text}");

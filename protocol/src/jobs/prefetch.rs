@@ -435,7 +435,9 @@ impl Prefetcher {
             // The reported job may have a delay.
             self.forget_look();
         }
-        self.wakes.found_empty();
+        if !self.deference.leaves_jobs {
+            self.wakes.found_empty();
+        }
         (self.urgent, self.drained_at, self.due_at) = (None, Some(now), Instant::FAR_FUTURE);
         self.effects.push_back(Effect::Drained);
         if now < self.quiet_until {
@@ -447,7 +449,8 @@ impl Prefetcher {
 
     /// Peers may be able to run the jobs that this node's claims exclude.
     fn wake_for_excluded(&mut self, now: Instant, got: usize) {
-        let is_first_to_know = self.expects_job || (got == 0 && self.group.is_poller());
+        let is_regular_poll = got == 0 && self.group.is_poller() && self.period() == self.interval;
+        let is_first_to_know = self.expects_job || is_regular_poll;
         if self.deference.leaves_jobs && is_first_to_know {
             return self.wakes.request();
         }

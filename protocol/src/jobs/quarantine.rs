@@ -10,8 +10,9 @@
 //! 2. Unless most of the peers that answer fail comparably often, the node *holds* the scope: it
 //!    leaves the jobs to its peers, which thereby get the same jobs to compare. It still takes a single
 //!    job, a *probe*, with an exponential backoff.
-//! 3. If the peers succeed while a probe fails, the node reports that it is *quarantined*.
-//! 4. The trial ends after [`TRIAL_SUCCESSES`] consecutive successes.
+//! 3. If the peers succeed while [`TRIAL_PROBES`] probes in a row fail, the node reports that it is *quarantined*.
+//! 4. The trial ends after [`TRIAL_SUCCESSES`] consecutive successes, or once no job has failed for
+//!    [`TRIAL_EVIDENCE_AGE_MAX`].
 //!
 //! A scope is one tenant's jobs of one handler, so a tenant's bad jobs never affect other tenants. A
 //! whole handler is put on trial only if the failures belong to as many different tenants.
@@ -22,8 +23,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use crate::backoff::backoff;
 use crate::fair::AtLimit;
 use crate::id::{HandlerName, NodeId, Tenant};
@@ -31,80 +30,11 @@ use crate::job::{ClaimedJob, JobSpec};
 use crate::jobs::peers::Peers;
 use crate::limits::{
     ATTEMPTS_REMEMBERED, PROBE_BACKOFF, PROBE_BACKOFF_MAX, TRIAL_ASK_BACKOFF,
-    TRIAL_ASK_BACKOFF_MAX, TRIAL_EVIDENCE_AGE_MAX, TRIAL_FAILURES, TRIAL_PEERS, TRIAL_RATE_FACTOR,
-    TRIAL_REPORT_AGE_MAX, TRIAL_SUCCESSES, TRIAL_WINDOW, TRIALS_MAX,
+    TRIAL_ASK_BACKOFF_MAX, TRIAL_COOLDOWN, TRIAL_EVIDENCE_AGE_MAX, TRIAL_FAILURES, TRIAL_PEERS,
+    TRIAL_PROBES, TRIAL_REPORT_AGE_MAX, TRIAL_SUCCESSES, TRIAL_WINDOW, TRIALS_MAX,
 };
+use crate::survey::{JobScope, Survey, Tally};
 use crate::time::Instant;
-
-/// The jobs of one handler, for one tenant or for all.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct JobScope {
-    /// The name of the handler.
-    pub handler: HandlerName,
-    /// The tenant, or `None` for all tenants.
-    pub tenant: Option<Tenant>,
-}
-
-impl JobScope {
-    /// Creates the scope of a handler's jobs for `tenant`, or for all tenants.
-    pub fn new(handler: HandlerName, tenant: Option<Tenant>) -> Self {
-        Self { handler, tenant }
-    }
-
-    fn has_tenant(&self, tenant: &Tenant) -> bool {
-        self.tenant.as_ref().is_none_or(|own| own == tenant)
-    }
-
-    fn contains(&self, job: &JobSpec) -> bool {
-        self.handler == job.handler && self.has_tenant(&job.tenant)
-    }
-}
-
-/// A count of finished attempts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tally {
-    /// The attempts that succeeded.
-    pub succeeded: u32,
-    /// The attempts that failed.
-    pub failed: u32,
-}
-
-impl Tally {
-    fn add(&mut self, has_failed: bool) {
-        let count = if has_failed { &mut self.failed } else { &mut self.succeeded };
-        *count = count.saturating_add(1);
-    }
-
-    fn total(self) -> u128 {
-        u128::from(self.succeeded) + u128::from(self.failed)
-    }
-
-    /// Returns `true` if the failure rate of `own` is not far above that of this tally.
-    fn is_comparable_to(self, own: Self) -> bool {
-        let scaled = u128::from(self.failed) * u128::from(TRIAL_RATE_FACTOR) * own.total();
-        self.failed > 0 && scaled >= u128::from(own.failed) * self.total()
-    }
-}
-
-/// A datagram's content about failure rates.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Survey {
-    /// Asks how the receiver's recent attempts went.
-    Request {
-        /// The jobs to count.
-        scope: JobScope,
-        /// How far back to count, in milliseconds.
-        within_ms: u32,
-    },
-    /// Answers a request.
-    Report {
-        /// The jobs that were counted.
-        scope: JobScope,
-        /// The sender's attempts.
-        tally: Tally,
-    },
-}
 
 /// The beginning or end of a quarantine, which operators should learn of.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,12 +89,11 @@ struct Trial {
 
 #[derive(Debug)]
 struct Hold {
-    since: Instant,
     /// When the next probe is admitted. `None` means now.
     closed_until: Option<Instant>,
     /// The probes since the last success.
     probes: u32,
-    has_probe_failed: bool,
+    failed_probes: u32,
     is_reported: bool,
 }
 
@@ -174,6 +103,8 @@ pub struct Quarantine {
     /// The last attempts of each handler, oldest first.
     history: BTreeMap<HandlerName, VecDeque<Attempt>>,
     trials: BTreeMap<JobScope, Trial>,
+    /// Until when a scope that failed comparably on the peers is not tried again.
+    cooldowns: BTreeMap<JobScope, Instant>,
     effects: VecDeque<Effect>,
 }
 
@@ -215,7 +146,7 @@ impl Quarantine {
                 let Some(trial) = self.trials.get_mut(&scope) else { return };
                 if peers.sample(&scope.handler, TRIAL_PEERS).contains(&&from) {
                     trial.reports.insert(from, (now, tally));
-                    self.judge(now, &scope);
+                    self.judge(&scope);
                 }
             }
         }
@@ -224,6 +155,11 @@ impl Quarantine {
     /// Returns `true` if any scope is held.
     pub fn is_holding(&self) -> bool {
         self.holds_by_scope().next().is_some()
+    }
+
+    /// Returns `true` if any scope is held and has no probe due.
+    pub fn is_excluding(&self) -> bool {
+        self.closed().next().is_some()
     }
 
     /// Returns `true` if the job is left to the peers, unless it is admitted as a probe.
@@ -326,6 +262,9 @@ impl Quarantine {
     }
 
     fn consider_trial(&mut self, now: Instant, scope: JobScope) {
+        if self.cooldowns.get(&scope).is_some_and(|until| now < *until) {
+            return;
+        }
         let window = self.attempts(&scope, Instant::ZERO).take(TRIAL_WINDOW);
         let failures: Vec<&Attempt> = window.filter(|it| it.has_failed && !it.is_settled).collect();
         let count = match scope.tenant {
@@ -355,37 +294,39 @@ impl Quarantine {
             trial.consecutive_successes += 1;
         }
         if trial.consecutive_successes >= TRIAL_SUCCESSES {
-            return self.end_trial(scope);
+            return self.end_trial(now, scope);
         }
         match &mut trial.hold {
-            Some(hold) if has_failed => hold.has_probe_failed |= hold.probes > 0,
-            Some(hold) => (hold.closed_until, hold.probes) = (Some(now), 0),
+            Some(hold) if has_failed => {
+                hold.failed_probes = hold.probes.min(hold.failed_probes + 1)
+            }
+            Some(hold) => (hold.closed_until, hold.probes, hold.failed_probes) = (Some(now), 0, 0),
             None => {}
         }
     }
 
     fn ask(&mut self, now: Instant, scope: &JobScope, peers: &Peers) {
         let Some(trial) = self.trials.get_mut(scope) else { return };
-        let is_reported = trial.hold.as_ref().is_some_and(|hold| hold.is_reported);
-        if !is_reported && now >= trial.last_failure + TRIAL_EVIDENCE_AGE_MAX {
-            return self.end_trial(scope);
+        if now >= trial.last_failure + TRIAL_EVIDENCE_AGE_MAX {
+            return self.end_trial(now, scope);
         }
         let sample = peers.sample(&scope.handler, TRIAL_PEERS);
         let is_fresh = |at: Instant| now < at + TRIAL_REPORT_AGE_MAX;
         trial.reports.retain(|node, (at, _)| is_fresh(*at) && sample.contains(&node));
         trial.ask_at = now + backoff(TRIAL_ASK_BACKOFF, trial.asks, TRIAL_ASK_BACKOFF_MAX);
         trial.asks = trial.asks.saturating_add(1);
-        let within = now.saturating_since(trial.since).min(TRIAL_EVIDENCE_AGE_MAX);
+        let within =
+            now.saturating_since(trial.since).clamp(TRIAL_COOLDOWN, TRIAL_EVIDENCE_AGE_MAX);
         let within_ms = u32::try_from(within.as_millis() + 1).unwrap_or(u32::MAX);
         let request = Survey::Request { scope: scope.clone(), within_ms };
         self.effects.extend(sample.into_iter().map(|to| Effect::Send(to.clone(), request.clone())));
         if trial.reports.is_empty() {
-            self.judge(now, scope);
+            self.judge(scope);
         }
     }
 
     /// Compares this node with the peers that have answered.
-    fn judge(&mut self, now: Instant, scope: &JobScope) {
+    fn judge(&mut self, scope: &JobScope) {
         let Some(trial) = self.trials.get_mut(scope) else { return };
         let (mut failing, mut healthy, mut peers) = (0, 0, Tally::default());
         for &(_, tally) in trial.reports.values() {
@@ -404,16 +345,9 @@ impl Quarantine {
         }
         let hold = trial.hold.get_or_insert_with(|| {
             self.effects.push_back(Effect::Hold);
-            Hold {
-                since: now,
-                closed_until: None,
-                probes: 0,
-                has_probe_failed: false,
-                is_reported: false,
-            }
+            Hold { closed_until: None, probes: 0, failed_probes: 0, is_reported: false }
         });
-        // The peers need some time to run the jobs that this node has left to them.
-        let is_confirmed = hold.has_probe_failed && now >= hold.since + PROBE_BACKOFF;
+        let is_confirmed = hold.failed_probes >= TRIAL_PROBES;
         let peers_succeed = healthy >= failing && peers.succeeded >= TRIAL_SUCCESSES;
         if is_confirmed && peers_succeed && !std::mem::replace(&mut hold.is_reported, true) {
             let began = QuarantineChange::Began { scope: scope.clone(), own: trial.own, peers };
@@ -421,10 +355,14 @@ impl Quarantine {
         }
     }
 
-    fn end_trial(&mut self, scope: &JobScope) {
+    fn end_trial(&mut self, now: Instant, scope: &JobScope) {
         let history = self.history.get_mut(&scope.handler).into_iter().flatten();
         history.filter(|it| scope.has_tenant(&it.tenant)).for_each(|it| it.is_settled = true);
         let hold = self.trials.remove(scope).and_then(|trial| trial.hold);
+        self.cooldowns.retain(|_, until| now < *until);
+        if hold.is_none() && self.cooldowns.len() < TRIALS_MAX {
+            self.cooldowns.insert(scope.clone(), now + TRIAL_COOLDOWN);
+        }
         self.lift(scope, hold);
     }
 

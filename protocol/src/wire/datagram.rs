@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::id::{Generation, JobId, KeyId, NodeId, StoreId};
-use crate::jobs::quarantine::Survey;
 use crate::limits::{
     DATAGRAM_BODY_BYTES_MAX, DATAGRAM_BYTES_MAX, DATAGRAM_DECODE_BYTES_MAX, DATAGRAM_HEADER_BYTES,
     DATAGRAM_ITEMS_MAX, FINISHED_IDS_MAX,
 };
 use crate::load::LoadReport;
 use crate::member::Member;
+use crate::survey::Survey;
 use crate::wire::codec::{self, DecodeError};
 use crate::wire::version::{VersionGap, WireVersion};
 

@@ -17,10 +17,10 @@ use crate::id::{
     FencingToken, Generation, HandlerName, Incarnation, JobId, NodeId, StoreId, Tenant,
 };
 use crate::job::{Claim, ClaimedJob, Due, JobSpec};
-use crate::jobs::quarantine::{JobScope, Survey, Tally};
 use crate::limits::FRAME_DECODE_BYTES_MAX;
 use crate::load::{Load, LoadReport};
 use crate::member::{Member, MemberState};
+use crate::survey::{JobScope, Survey, Tally};
 use crate::tags::Tags;
 
 fn hex(bytes: &[u8]) -> String {

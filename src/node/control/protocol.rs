@@ -14,10 +14,10 @@ use crate::node::handle::reading::{MemberView, Reading};
 use crate::{Encryption, Keyring, TenantMetrics};
 use meshwork_protocol::id::{Generation, JobId, NodeId, Tenant};
 use meshwork_protocol::job::Recorded;
-use meshwork_protocol::jobs::quarantine::JobScope;
 use meshwork_protocol::load::Load;
 use meshwork_protocol::member::Member;
 use meshwork_protocol::membership::LocalHealth;
+use meshwork_protocol::survey::JobScope;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

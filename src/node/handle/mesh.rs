@@ -33,7 +33,6 @@ use meshwork_actors::runtime::overseer::{Joining, StopReason};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::activity::ByName;
 use meshwork_protocol::id::{Generation, JobId, NodeId, QueueName};
-use meshwork_protocol::jobs::quarantine::JobScope;
 use meshwork_protocol::load::Load;
 use meshwork_protocol::membership::LocalHealth;
 use meshwork_protocol::membership::hash_ring::HashRing;
@@ -41,6 +40,7 @@ use meshwork_protocol::store::{
     CountJobs, Counts, JobFilter, JobPage, JobRecord, JobRow, ListJobs, ListPlace, ListQueues,
     Lookup, QueueStatus, ReadJob, Replay, SetPaused, StoreError, UnservedHandler,
 };
+use meshwork_protocol::survey::JobScope;
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::keyring::Keyring;

@@ -14,6 +14,7 @@ use meshwork_actors::runtime::fair::BlockingPool;
 use meshwork_actors::runtime::identity::{Identity, Lease};
 use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::runtime::overseer::StopReason;
+use meshwork_actors::runtime::process;
 use meshwork_actors::runtime::start::{Deaths, Running};
 use meshwork_actors::store::messages::StoreHandle;
 #[cfg(feature = "postgres")]
@@ -125,6 +126,10 @@ pub(crate) async fn start_actors(
     config.reconcile();
     config.of_store.put_into(&mut config.store);
     #[cfg(target_os = "linux")]
+    let process = process::of_node(!program.in_workers.is_empty());
+    #[cfg(not(target_os = "linux"))]
+    let process = process::of_node(false);
+    #[cfg(target_os = "linux")]
     let passes = join_passes(&config, &mut program)?;
     let (metrics, tenants) = (Arc::<Metrics>::default(), Arc::new(checked.tenants.clone()));
     let pool = BlockingPool::new(config.blocking_threads, metrics.tenants.clone());
@@ -174,7 +179,7 @@ pub(crate) async fn start_actors(
             &checked,
             mesh,
             (advertised_gossip, &gossip.tcp),
-            (here.clone(), slots),
+            (here.clone(), slots, process.clone()),
             connector.as_ref(),
             &config.store,
         );
@@ -194,8 +199,10 @@ pub(crate) async fn start_actors(
 
     let deadline = registered_at + checked.lease.valid();
     let lease = Lease { generation: registered.generation, deadline };
-    let identity =
-        Arc::new(Identity::new(mesh, checked.id.clone(), (here, slots), advertised_gossip, lease));
+    let mut identity =
+        Identity::new(mesh, checked.id.clone(), (here, slots), advertised_gossip, lease);
+    identity.process = process;
+    let identity = Arc::new(identity);
     let leases = LeaseHolder::new(
         checked.lease,
         identity.node.clone(),

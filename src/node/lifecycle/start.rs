@@ -164,7 +164,7 @@ pub(crate) async fn register(
     Checked { id, keyring, .. }: &Checked,
     mesh: MeshIdentity,
     (gossip, listener): (SocketAddr, &TcpListener),
-    (handlers, slots): (HandlerSet, u32),
+    (handlers, slots, process): (HandlerSet, u32, Option<String>),
     connector: &dyn Connector,
     kind: &Store,
 ) -> Result<(Registered, Instant), StartError> {
@@ -201,16 +201,8 @@ pub(crate) async fn register(
     };
     let registered_at = Clock.now();
     let (node, over) = (id.clone(), Some(over));
-    let register = Register {
-        node,
-        at_least,
-        gossip: Some(gossip),
-        over,
-        ended,
-        process: process::this(),
-        slots,
-        handlers,
-    };
+    let register =
+        Register { node, at_least, gossip: Some(gossip), over, ended, process, slots, handlers };
     let registered = match store.call(register).await {
         Err(StoreError::Taken(..)) => {
             // Two processes started with this id at once: the other was a moment faster.

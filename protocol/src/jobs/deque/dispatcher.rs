@@ -49,13 +49,14 @@ use crate::jobs::pace::Pace;
 use crate::jobs::peers::Peers;
 use crate::jobs::placement::{KnownHandlers, Placement, Refusal};
 use crate::jobs::prefetch::Deference;
-use crate::jobs::quarantine::{self, JobScope, Quarantine};
+use crate::jobs::quarantine::{self, Quarantine};
 use crate::limits::{
     DEQUE_CAPACITY_MAX, LIFELINES_MAX, OFFER_EXPIRY, RETAKE_RETRY, STEAL_BATCH_MAX,
 };
 use crate::load::Load;
 use crate::machine::Machine;
 use crate::store::Inserted;
+use crate::survey::JobScope;
 use crate::time::Instant;
 
 pub use effect::{Effect, EndedAttempt, Input, OfferPlan, Plan, Source};
@@ -688,7 +689,7 @@ impl Dispatcher {
 
     /// Whether a job that came now would begin before all others, given a credit.
     fn begins_at_once(&self) -> bool {
-        self.deque.may_begin() == 0 && self.suspects.is_empty() && !self.is_deferring()
+        self.deque.may_begin() == 0 && self.suspects.is_empty() && !self.quarantine.is_holding()
     }
 
     /// Permits that jobs have taken.
@@ -793,7 +794,7 @@ impl Dispatcher {
     // Jobs that are left to peers.
 
     fn is_deferring(&self) -> bool {
-        self.isolation.is_active || self.quarantine.is_holding()
+        self.isolation.is_active || self.quarantine.is_excluding()
     }
 
     fn is_left_to_peers(&self, job: &JobSpec) -> bool {
@@ -1017,6 +1018,8 @@ impl Machine for Dispatcher {
             Input::HeldUp(held_up) => self.hold_up(now, held_up),
             Input::Isolating(is_active) => self.set_isolating(now, is_active),
             Input::Ended(attempts) => self.ended(now, attempts),
+            // A node that is shutting down cannot take the jobs of a failing peer.
+            Input::Survey(..) if self.closed => {}
             Input::Survey(from, survey) => {
                 self.quarantine.receive(now, from, survey, &self.peers);
                 self.drive_quarantine(now);

@@ -147,6 +147,22 @@ fn jobs_that_fail_everywhere_take_no_node_out() {
 }
 
 #[test]
+fn random_failures_on_all_nodes_take_no_node_out() {
+    for_seeds(10, |seed| {
+        for rate in [0.15, 0.4] {
+            let (mut world, mut rng) = (mesh(seed, 4, 4), fastrand::Rng::with_seed(seed));
+            for n in 0..400 {
+                let act = if rng.f64() < rate { Act::Fail } else { Act::Succeed };
+                world.submit(n % 4, job(100, act));
+                world.run_for(ms(15));
+            }
+            settle(&mut world);
+            assert_eq!(ever_quarantined(&world), [0; 0], "{rate}");
+        }
+    });
+}
+
+#[test]
 fn a_retry_runs_on_a_node_that_has_not_failed_the_job() {
     for_seeds(40, |seed| {
         let mut world = mesh(seed, 4, 4);

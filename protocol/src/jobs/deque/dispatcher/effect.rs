@@ -14,10 +14,11 @@ use crate::jobs::deque::unserved::ServiceChange;
 use crate::jobs::nudge::Nudge;
 use crate::jobs::pace::Pace;
 use crate::jobs::prefetch::Deference;
-use crate::jobs::quarantine::{QuarantineChange, Survey};
+use crate::jobs::quarantine::QuarantineChange;
 use crate::load::LoadReport;
 use crate::membership::hash_ring::HashRing;
 use crate::store::{Inserted, UnservedHandler};
+use crate::survey::Survey;
 use crate::time::Instant;
 use crate::wire::stream::Offer;
 
@@ -94,7 +95,9 @@ impl EndedAttempt {
         retry: Option<(NodeId, Duration)>,
     ) -> Option<Self> {
         let counts = has_failed || matches!(recorded, Some(Recorded::Succeeded(_)));
-        counts.then(|| Self { job: job.spec.clone(), has_failed, retry })
+        // The retries of a pinned job stay here, so one bad job could look like a broken node.
+        let is_repeat = job.spec.pinned && job.attempt > 1;
+        (counts && !is_repeat).then(|| Self { job: job.spec.clone(), has_failed, retry })
     }
 }
 

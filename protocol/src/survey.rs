@@ -1,0 +1,77 @@
+//! The datagrams by which nodes compare their failure rates. `jobs/quarantine.rs` has the rules.
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::{HandlerName, Tenant};
+use crate::job::JobSpec;
+use crate::limits::TRIAL_RATE_FACTOR;
+
+/// The jobs of one handler, for one tenant or for all.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobScope {
+    /// The name of the handler.
+    pub handler: HandlerName,
+    /// The tenant, or `None` for all tenants.
+    pub tenant: Option<Tenant>,
+}
+
+impl JobScope {
+    /// Creates the scope of a handler's jobs for `tenant`, or for all tenants.
+    pub fn new(handler: HandlerName, tenant: Option<Tenant>) -> Self {
+        Self { handler, tenant }
+    }
+
+    pub(crate) fn has_tenant(&self, tenant: &Tenant) -> bool {
+        self.tenant.as_ref().is_none_or(|own| own == tenant)
+    }
+
+    pub(crate) fn contains(&self, job: &JobSpec) -> bool {
+        self.handler == job.handler && self.has_tenant(&job.tenant)
+    }
+}
+
+/// A count of finished attempts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tally {
+    /// The attempts that succeeded.
+    pub succeeded: u32,
+    /// The attempts that failed.
+    pub failed: u32,
+}
+
+impl Tally {
+    pub(crate) fn add(&mut self, has_failed: bool) {
+        let count = if has_failed { &mut self.failed } else { &mut self.succeeded };
+        *count = count.saturating_add(1);
+    }
+
+    fn total(self) -> u128 {
+        u128::from(self.succeeded) + u128::from(self.failed)
+    }
+
+    /// Returns `true` if the failure rate of `own` is not far above that of this tally.
+    pub(crate) fn is_comparable_to(self, own: Self) -> bool {
+        let scaled = u128::from(self.failed) * u128::from(TRIAL_RATE_FACTOR) * own.total();
+        self.failed > 0 && scaled >= u128::from(own.failed) * self.total()
+    }
+}
+
+/// A datagram's content about failure rates.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Survey {
+    /// Asks how the receiver's recent attempts went.
+    Request {
+        /// The jobs to count.
+        scope: JobScope,
+        /// How far back to count, in milliseconds.
+        within_ms: u32,
+    },
+    /// Answers a request.
+    Report {
+        /// The jobs that were counted.
+        scope: JobScope,
+        /// The sender's attempts.
+        tally: Tally,
+    },
+}
