@@ -69,7 +69,7 @@
 //! | `periodic` | Jobs on a cron schedule. |
 //! | `settings` | Settings from a TOML file and from environment variables. |
 //! | `metrics` | Prometheus metrics. |
-//! | `web` | The live dashboard and HTTP health checks. Enables `metrics`. |
+//! | `web` | The live dashboard, HTTP health checks, and tenant isolation for actix-web. Enables `metrics`. |
 //! | `otel` | OpenTelemetry traces. |
 //! | `cli` (default) | The `meshwork` binary. Enables `sqlite`, `postgres`, `settings` and `web`. |
 //!
@@ -139,7 +139,7 @@ mod job_pages {
 struct WatchingPage;
 
 /// Compiles and runs the examples on the fair scheduling page.
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "web"))]
 #[doc = include_str!("../docs/FAIR.md")]
 struct FairPage;
 

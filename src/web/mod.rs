@@ -3,6 +3,8 @@
 //! Use [`scope`] to mount a [`Dashboard`] in an existing actix-web app, or [`serve`] if your program has
 //! no HTTP server. [`Access`] controls who may view the dashboard and who may modify jobs.
 //!
+//! The [`fair`] module isolates the tenants of your own actix-web app from each other.
+//!
 //! # Examples
 //!
 //! ```no_run
@@ -22,6 +24,7 @@
 mod access;
 mod assets;
 mod dashboard;
+pub mod fair;
 mod feed;
 mod history;
 mod jobs;
