@@ -14,6 +14,7 @@ use actix_web::web::{self, Bytes, BytesMut, ServiceConfig};
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer};
 use futures_util::{StreamExt, stream};
 use meshwork::web::fair::{self, FairServer, Tenants};
+use rustix::thread::{CpuSet, sched_setaffinity};
 use rustix::time::{ClockId, clock_gettime};
 
 pub(crate) const MESSAGE_BYTES: usize = 32;
@@ -21,7 +22,9 @@ pub(crate) const MESSAGE_BYTES: usize = 32;
 pub(crate) const FRAME_BYTES: usize = 6 + MESSAGE_BYTES;
 
 /// The requests, chunks and messages that the flooding tenant has been served.
-static UNITS: AtomicU64 = AtomicU64::new(0);
+pub(crate) static UNITS: AtomicU64 = AtomicU64::new(0);
+/// The value of [`UNITS`] when the bystander was last served.
+pub(crate) static UNITS_AT_BYSTANDER: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Clone, Copy)]
 pub(crate) enum Setup {
@@ -48,18 +51,20 @@ pub(crate) struct Work {
 
 pub(crate) struct Running {
     pub(crate) address: SocketAddr,
+    pub(crate) setup: Setup,
     handle: ServerHandle,
     worker: ArbiterHandle,
     thread: JoinHandle<()>,
 }
 
 impl Running {
-    pub(crate) fn start(setup: Setup) -> Self {
+    pub(crate) fn start(setup: Setup, cpu: CpuSet) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
         let address = listener.local_addr().expect("read the address");
         rustix::net::listen(&listener, 1_024).expect("raise the backlog");
         let (worker_sender, worker) = mpsc::channel();
         let plain = move || {
+            sched_setaffinity(None, &cpu).expect("set the CPU affinity");
             worker_sender.send(Arbiter::current()).expect("the benchmark waits");
             App::new().configure(routes)
         };
@@ -87,7 +92,7 @@ impl Running {
         };
         let handle = server.handle();
         let thread = thread::spawn(move || System::new().block_on(server).expect("serve"));
-        Self { address, handle, worker: worker.recv().expect("the worker starts"), thread }
+        Self { address, setup, handle, worker: worker.recv().expect("the worker starts"), thread }
     }
 
     pub(crate) fn work(&self) -> Work {
@@ -124,7 +129,11 @@ fn routes(config: &mut ServiceConfig) {
 fn worker_for(request: &HttpRequest, time: Duration) -> impl Fn() + use<> {
     let is_flood = request.headers().get("x-tenant").is_some_and(|tenant| tenant == "loud");
     move || {
-        UNITS.fetch_add(u64::from(is_flood), Ordering::Relaxed);
+        if is_flood {
+            UNITS.fetch_add(1, Ordering::Relaxed);
+        } else {
+            UNITS_AT_BYSTANDER.store(UNITS.load(Ordering::Relaxed), Ordering::Relaxed);
+        }
         let began = Instant::now();
         while began.elapsed() < time {
             std::hint::spin_loop();
