@@ -85,7 +85,7 @@ fn run(command: Command) -> ExitCode {
         Command::Enqueue(args) => cli::jobs::enqueue::run(args),
         Command::Jobs(args) => cli::jobs::list::run(&args),
         Command::Dead(args) => cli::jobs::dead::run(&args),
-        Command::Retry(args) => cli::jobs::change::run_retry(args),
+        Command::Retry(args) => cli::jobs::retry::run(&args),
         Command::Cancel(args) => cli::jobs::change::run_cancel(&args),
         Command::Prune(args) => cli::jobs::change::run_prune(&args),
         Command::Queues(args) => cli::jobs::queues::run_queues(&args),

@@ -232,6 +232,9 @@ impl ClaimedJob {
         let policy = self.spec.overrides.retry.unwrap_or(of_handler);
         match policy.decide(&self.spec.id, self.attempt, self.spec.max_attempts, end) {
             Disposition::GivenUp { delay, error } => self.spec.cut_off(error, delay),
+            Disposition::Snoozed { reason, .. } if self.spec.terms.at_most_once => {
+                Disposition::Interrupted(reason)
+            }
             disposition => disposition,
         }
     }
@@ -295,7 +298,8 @@ pub struct Claim {
 #[non_exhaustive]
 pub enum JobState {
     /// The job is waiting for its due time, for an earlier job with the same [serial
-    /// key](Terms::serial), or for its [prerequisites](Terms::after).
+    /// key](Terms::serial), or for its [prerequisites](Terms::after). A job that its handler has
+    /// snoozed is also scheduled.
     Scheduled = 0,
     /// The job is due, and no node has claimed it yet.
     Queued = 1,
@@ -393,6 +397,13 @@ pub enum AttemptEnd {
         /// The delay before the job runs again.
         delay: Duration,
     },
+    /// The node lacked something that the handler needs, such as a thread, and did not call it.
+    NotStarted {
+        /// The error message.
+        error: String,
+        /// The delay before the job runs again.
+        delay: Duration,
+    },
     /// The handler returned an error that must not be retried.
     Permanent(String),
     /// The arguments could not be decoded into the handler's argument type.
@@ -422,8 +433,15 @@ pub enum Disposition {
         /// The error message.
         error: String,
     },
-    /// The attempt was snoozed or aborted through no fault of the job. It does not count, and the
-    /// job will run again.
+    /// The handler postponed the job. The attempt does not count and is not recorded as an error.
+    Snoozed {
+        /// The delay before the job runs again.
+        delay: Duration,
+        /// The reason that the handler gave.
+        reason: String,
+    },
+    /// The attempt was aborted through no fault of the job. It does not count, and the job will run
+    /// again.
     GivenUp {
         /// The delay before the job runs again.
         delay: Duration,
@@ -445,6 +463,7 @@ impl Disposition {
         match self {
             Self::Succeeded(result) => result,
             Self::RetryAfter { error, .. }
+            | Self::Snoozed { reason: error, .. }
             | Self::GivenUp { error, .. }
             | Self::Interrupted(error)
             | Self::Dead(error) => error,
@@ -513,7 +532,10 @@ impl RetryPolicy {
             }
             AttemptEnd::Cancelled => return Disposition::Cancelled,
             AttemptEnd::Snoozed { reason, delay } => {
-                return Disposition::GivenUp { delay, error: cut(reason) };
+                return Disposition::Snoozed { delay, reason: cut(reason) };
+            }
+            AttemptEnd::NotStarted { error, delay } => {
+                return Disposition::GivenUp { delay, error: cut(error) };
             }
             AttemptEnd::TimedOut { limit, after } => {
                 (format!("handler timed out after {limit:?}"), after)
@@ -665,7 +687,7 @@ mod tests {
         let snoozed = AttemptEnd::Snoozed { reason: "not paid yet".into(), delay: pause };
         assert_eq!(
             policy.decide(&JobId::new(), 2, 2, snoozed),
-            Disposition::GivenUp { delay: pause, error: "not paid yet".into() },
+            Disposition::Snoozed { delay: pause, reason: "not paid yet".into() },
             "also where it would be the last"
         );
     }

@@ -137,6 +137,10 @@ pub const HANDLERS_MAX: usize = 4_096;
 /// query takes a fraction of a second.
 pub const UNSERVED_PAUSE: Duration = Duration::from_secs(1);
 
+/// The interval at which one node looks for unserved handlers whose jobs came from the command line
+/// or SQL. This is short beside the ten minutes after which the alert fires.
+pub const UNSERVED_EVERY: Duration = Duration::from_secs(30);
+
 /// The delay before retrying a failed read of a member's handler set from the store.
 pub const READ_HANDLERS_AGAIN: Duration = Duration::from_secs(1);
 

@@ -441,7 +441,8 @@ pub(crate) struct DoctorArgs {
     about = "Create or upgrade the database's tables",
     long_about = "Creates the tables, or upgrades them to the schema version of this program. A \
                   node does the same when it starts, unless its setting auto_migrate is off. The \
-                  command changes nothing if the tables are up to date.\n\n\
+                  command changes nothing if the tables are up to date, except that it rewrites a \
+                  SQLite file that cannot shrink yet, if no node has the file open.\n\n\
                   With --print, it writes the SQL for PostgreSQL to stdout instead, without \
                   connecting. Only the `schema` parameter of --db matters then.",
     after_help = "Examples:\n  \

@@ -7,7 +7,9 @@ use std::process::ExitCode;
 use actix_rt::System;
 use meshwork::SqliteOptions;
 use meshwork_actors::store::postgres::{Migrated, SCHEMA_DEFAULT, migrate, migration_sql};
-use meshwork_actors::store::sqlite::{OpenError, SCHEMA_VERSION, SqliteStore};
+use meshwork_actors::store::sqlite::{
+    OpenError, Rewrite, SCHEMA_VERSION, SqliteStore, make_shrinkable,
+};
 use serde_json::json;
 
 use crate::cli::args::MigrateArgs;
@@ -73,5 +75,12 @@ fn sqlite(path: &Path) -> Result<Migrated, OpenError> {
         Err(OpenError::Older { found, .. }) => open(true).map(|_| found as usize)?,
         Err(error) => return Err(error),
     };
+    if make_shrinkable(path, u64::MAX)? == Rewrite::InUse {
+        output::err(&format!(
+            "{} is in use, so it was not rewritten and cannot shrink; run this command again while \
+             all nodes are stopped",
+            path.display()
+        ));
+    }
     Ok(Migrated { from, to: SCHEMA_VERSION })
 }

@@ -13,6 +13,6 @@ const NOT_BEGUN_PAUSE: Duration = Duration::from_secs(1);
 pub(super) fn not_begun(at_most_once: bool, error: String) -> AttemptEnd {
     match at_most_once {
         true => AttemptEnd::Retry { error, after: None },
-        false => AttemptEnd::Snoozed { reason: error, delay: NOT_BEGUN_PAUSE },
+        false => AttemptEnd::NotStarted { error, delay: NOT_BEGUN_PAUSE },
     }
 }

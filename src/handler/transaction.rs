@@ -76,7 +76,7 @@ pub(super) async fn run(
         Ok(transaction) => transaction,
         Err(error) => {
             let mut end = not_begun(attempt.job.spec.terms.at_most_once, error);
-            if let AttemptEnd::Snoozed { delay, .. } = &mut end {
+            if let AttemptEnd::NotStarted { delay, .. } = &mut end {
                 // The longer it lasts, the less often it is tried.
                 *delay += transactions.outage();
             }

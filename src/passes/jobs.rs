@@ -48,7 +48,8 @@ impl From<AttemptEnd> for Ended {
             AttemptEnd::Retry { error, after } => {
                 Self::Retry { error, after_ms: after.map(millis) }
             }
-            AttemptEnd::Snoozed { reason, delay } => {
+            AttemptEnd::Snoozed { reason, delay }
+            | AttemptEnd::NotStarted { error: reason, delay } => {
                 Self::Snoozed { reason, delay_ms: millis(delay) }
             }
             AttemptEnd::BadArguments(error) => Self::BadArguments(error),

@@ -183,7 +183,10 @@ impl TestMesh {
             match self.run(job).await {
                 Some(Disposition::Succeeded(_)) => drained.succeeded += 1,
                 Some(Disposition::RetryAfter { error, .. }) => drained.retried.push(error),
-                Some(Disposition::GivenUp { error, .. }) => drained.snoozed.push(error),
+                Some(
+                    Disposition::Snoozed { reason, .. }
+                    | Disposition::GivenUp { error: reason, .. },
+                ) => drained.snoozed.push(reason),
                 Some(Disposition::Dead(error) | Disposition::Interrupted(error)) => {
                     drained.dead.push(error);
                 }

@@ -6,12 +6,15 @@ use std::str::FromStr;
 use actix_web::http::StatusCode;
 use actix_web::web::{Json, Path, Query};
 use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_actors::store::dependants::cancelled_because_of;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::limits::LIST_MAX;
+use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::{
-    CountJobs, Counts, JobFilter, JobPage, JobRecord, ListJobs, ListPlace, ReadJob,
+    CheckReplay, CountJobs, Counts, JobFilter, JobPage, JobRecord, ListJobs, ListPlace, ReadJob,
+    ReadWaits,
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::web::dashboard::{Operator, Viewer};
@@ -64,23 +67,59 @@ pub(super) async fn counts(Viewer(page): Viewer) -> Result<Json<Counts>, Refusal
     Ok(Json(page.read(CountJobs).await?))
 }
 
-pub(super) async fn read(
-    Viewer(page): Viewer,
-    id: Path<String>,
-) -> Result<Json<JobRecord>, Refusal> {
-    let record = page.read(ReadJob { job: parsed("job", &id)? }).await?;
-    record
-        .map(Json)
-        .ok_or_else(|| Refusal(StatusCode::NOT_FOUND, format!("job {id} was not found")))
+/// One job, with what it waits for.
+#[derive(Serialize)]
+pub(super) struct Detail {
+    #[serde(flatten)]
+    record: JobRecord,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    waits_for: Vec<Wait>,
 }
 
+pub(super) async fn read(Viewer(page): Viewer, id: Path<String>) -> Result<Json<Detail>, Refusal> {
+    let job = parsed("job", &id)?;
+    let record = page.read(ReadJob { job }).await?;
+    let record =
+        record.ok_or_else(|| Refusal(StatusCode::NOT_FOUND, format!("job {id} was not found")))?;
+    let waits = page.read(ReadWaits { jobs: vec![job] }).await?.pop();
+    Ok(Json(Detail { record, waits_for: waits.map(|(_, waits)| waits).unwrap_or_default() }))
+}
+
+/// Requeues a job. The answer counts the jobs that were cancelled because of it, if there are any.
 pub(super) async fn retry(
     Operator(page): Operator,
     id: Path<String>,
 ) -> Result<Json<Value>, Refusal> {
-    let retried = page.source.retry(vec![parsed("job", &id)?]).await?;
-    let not = "cannot retry the job: it must be dead or cancelled, and no other job may hold its unique key";
-    done(if retried.is_empty() { Err(not) } else { Ok("the job was requeued") })
+    let jobs = vec![parsed("job", &id)?];
+    if page.source.retry(jobs.clone()).await?.is_empty() {
+        let refusal = page.read(CheckReplay { jobs }).await?.pop();
+        let reason = refusal
+            .map_or_else(|| "it must be dead or cancelled".to_owned(), |(_, it)| it.to_string());
+        return done(Err(format!("cannot retry the job: {reason}")));
+    }
+    let mut answer = done(Ok("the job was requeued"))?;
+    let dependants = cancelled_because_of(page.source.store(), &jobs, LIST_MAX).await?;
+    if !dependants.is_empty() {
+        answer["dependants"] = dependants.len().into();
+    }
+    Ok(answer)
+}
+
+/// Requeues the jobs that were cancelled because of a job.
+pub(super) async fn retry_dependants(
+    Operator(page): Operator,
+    id: Path<String>,
+) -> Result<Json<Value>, Refusal> {
+    let job = parsed("job", &id)?;
+    let dependants = cancelled_because_of(page.source.store(), &[job], usize::MAX).await?;
+    if dependants.is_empty() {
+        return done(Err("no job is cancelled because of this job"));
+    }
+    let mut retried = 0;
+    for jobs in dependants.chunks(LIST_MAX) {
+        retried += page.source.retry(jobs.to_vec()).await?.len();
+    }
+    done(Ok(format!("{retried} of {} dependent jobs were requeued", dependants.len())))
 }
 
 pub(super) async fn cancel(

@@ -49,6 +49,7 @@ pub fn scope(path: &str, dashboard: &Dashboard) -> impl HttpServiceFactory + use
         .service(resource("/api/jobs").get(jobs::list))
         .service(resource("/api/jobs/{id}").get(jobs::read))
         .service(resource("/api/jobs/{id}/retry").post(jobs::retry))
+        .service(resource("/api/jobs/{id}/retry-dependants").post(jobs::retry_dependants))
         .service(resource("/api/jobs/{id}/cancel").post(jobs::cancel))
         .service(resource("/api/replay").post(jobs::replay))
         .service(resource("/api/demo/{action}/{of}").post(control))

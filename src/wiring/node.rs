@@ -22,7 +22,7 @@ use meshwork_actors::runtime::overseer::{Joining, Overseer, StopReason};
 use meshwork_actors::runtime::start::{Death, Deaths, Running};
 use meshwork_actors::store::messages::{Call, Close, StoreHandle};
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::store::{Foretell, NoteProgress, Prune, Release, Retire};
+use meshwork_protocol::store::{Foretell, NoteProgress, Prune, Release, Retire, Shrink};
 use meshwork_protocol::transport::keyring::Keyring;
 use tokio::sync::{mpsc, watch};
 
@@ -115,6 +115,7 @@ pub(crate) struct DrainRecipients {
 /// What removes old jobs asks of the store, and what says whose it is to do.
 pub(crate) struct RetentionRecipients {
     pub(crate) prune: Recipient<Call<Prune>>,
+    pub(crate) shrink: Recipient<Call<Shrink>>,
     pub(crate) ring: Arc<ArcSwap<HashRing>>,
 }
 
@@ -178,6 +179,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     };
     let retention = RetentionRecipients {
         prune: w.given("Retention", STORE, &store.prune),
+        shrink: w.given("Retention", STORE, &store.shrink),
         ring: w.reads("Retention", &shared.ring),
     };
     let progress = ProgressRecipients {

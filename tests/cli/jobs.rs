@@ -30,7 +30,8 @@ fn of_a_unique_key_one_job_is_there_and_no_retry_brings_a_second() {
     assert_eq!(tell(temp, &[&enqueue[..], &[OTHER]].concat()), format!("{OTHER}\n"));
     let (stdout, stderr, status) = run(temp, &["retry", ID]);
     assert_eq!((&*stdout, status), ("queued: 0\n", Some(1)));
-    assert_eq!(stderr, format!("{ID} is cancelled: another unfinished job holds its unique key\n"));
+    let why = "another unfinished job holds its unique key";
+    assert_eq!(stderr, format!("{ID} is cancelled: {why}: {OTHER}\n"));
     let line =
         "{\"handler\":\"report\",\"unique\":\"u\"}\n{\"handler\":\"report\",\"unique\":\"v\"}\n";
     fs::write(temp.join("jobs.ndjson"), line).expect("a file");
@@ -262,10 +263,11 @@ fn a_running_node_finds_what_is_enqueued_and_the_dead_live_again() {
     let unique = ["enqueue", "digest", "--max-attempts", "1", "--unique", "u"];
     let dead = tell(temp, &unique);
     assert_eq!(ended(dead.trim_end())["state"], "dead");
-    tell(temp, &[&unique[..], &["--delay", "1h"]].concat());
+    let holder = tell(temp, &[&unique[..], &["--delay", "1h"]].concat());
     let (stdout, stderr, status) = run(temp, &["retry", "--dead", "--json"]);
     assert_eq!((&*stdout, status), ("{\"left\":1,\"queued\":0}\n", Some(1)));
-    assert_eq!(stderr, "dead jobs not requeued because other jobs hold their unique keys: 1\n");
+    let why = "another unfinished job holds its unique key";
+    assert_eq!(stderr, format!("{} is dead: {why}: {holder}", dead.trim_end()));
 }
 
 #[test]

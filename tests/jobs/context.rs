@@ -28,6 +28,7 @@ async fn act(Act(how): Act, begun: Data<Begun>, cx: JobContext) -> Result<u32, J
         "hangs once" if cx.attempt() == 1 => std::future::pending().await,
         "fails" => Err(JobError::permanent("never")),
         "panics" => panic!("thirteen"),
+        "snoozes" => Err(JobError::snooze(Duration::from_secs(3_600), "not paid")),
         "stays" => {
             begun.notify_one();
             std::future::pending().await
@@ -69,6 +70,23 @@ async fn a_handler_that_leaves_off_at_a_shutdown_goes_on_elsewhere_and_has_lost_
     let second = node("second").0.store(store()).job(act).start().await.unwrap();
     assert_eq!(second.outcome(&ticket).await.unwrap(), Outcome::Succeeded(1));
     second.shutdown(Duration::ZERO).await;
+}
+
+#[actix::test]
+async fn a_snooze_is_not_reported_or_counted_as_a_failure() {
+    let mesh = node("a").0.job(act).start().await.unwrap();
+    let mut events = mesh.job_events(64);
+    let ticket = mesh.enqueue(job("snoozes")).await.unwrap();
+    let error = loop {
+        if let Some(Delivery::Event(JobEvent::Ended { error, .. })) = events.next().await {
+            break error;
+        }
+    };
+    let record = mesh.job(ticket.id()).await.unwrap().unwrap();
+    assert_eq!(record.summary.state, meshwork::JobState::Scheduled);
+    assert_eq!((error, record.summary.error, record.errors), (None, None, vec![]));
+    assert_eq!((mesh.metrics().jobs_retried, mesh.metrics().jobs_failed), (0, 0));
+    mesh.shutdown(Duration::ZERO).await;
 }
 
 /// Enqueues another job when it is let go, and returns that one's id.

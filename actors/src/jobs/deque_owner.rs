@@ -331,8 +331,8 @@ impl Carrier for DequeOwner {
                     me.do_send(Answered(Input::Handlers(digest, set)));
                 });
             }
-            Effect::ReadUnserved { by } => {
-                let read = store.unserved.call(Unserved { by });
+            Effect::ReadUnserved { by, known } => {
+                let read = store.unserved.call(Unserved { by, known });
                 actix_rt::spawn(async move {
                     me.do_send(Answered(Input::Unserved(read.await.ok())));
                 });
@@ -612,7 +612,7 @@ impl Handler<ReadUnserved> for DequeOwner {
     fn handle(&mut self, _: ReadUnserved, _: &mut Self::Context) -> Self::Result {
         self.refresh();
         let by = self.driver.machine().handlers_of_members();
-        Box::pin(self.recipients.store.unserved.call(Unserved { by }))
+        Box::pin(self.recipients.store.unserved.call(Unserved { by, known: Vec::new() }))
     }
 }
 

@@ -47,7 +47,9 @@ impl<'a> AttemptResult<'a> {
             Some(AttemptEnd::Permanent(error) | AttemptEnd::BadArguments(error)) => {
                 Self::FailedForGood(error)
             }
-            Some(AttemptEnd::Snoozed { reason, .. }) => Self::Snoozed(reason),
+            Some(
+                AttemptEnd::Snoozed { reason, .. } | AttemptEnd::NotStarted { error: reason, .. },
+            ) => Self::Snoozed(reason),
             Some(AttemptEnd::Panicked(text)) => Self::Panicked(text),
             Some(AttemptEnd::TimedOut { .. }) => Self::TimedOut,
             Some(AttemptEnd::Cancelled) => Self::Cancelled,

@@ -72,11 +72,13 @@ pub(super) fn started(metrics: &Metrics, attempt: &Attempt) {
     }
 }
 
-/// `recorded` is `None` where the job is to be tried again.
+/// Counts an attempt. `recorded` is `None` if the job will run again, and so is `error` if the job
+/// was snoozed.
 pub(super) fn ended(
     metrics: &Metrics,
     job: &JobSpec,
     recorded: Option<&Recorded>,
+    error: Option<&str>,
     has_failed: bool,
     ran: Duration,
 ) {
@@ -84,7 +86,7 @@ pub(super) fn ended(
         Some(Recorded::Succeeded(_)) => metrics.jobs_succeeded.increment(),
         Some(Recorded::Cancelled | Recorded::Expired | Recorded::DependencyFailed) => {}
         Some(_) => metrics.jobs_failed.increment(),
-        None => metrics.jobs_retried.increment(),
+        None => metrics.jobs_retried.add(usize::from(error.is_some())),
     }
     let mut activity = metrics.jobs();
     let flow = activity.tenants.row(job.tenant.as_str());

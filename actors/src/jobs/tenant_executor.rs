@@ -388,7 +388,15 @@ impl Carrier for TenantExecutor {
                 self.recipients.nudged.do_send(Nudged(Nudge::now(priority)));
             }
             Effect::Ended { job, stolen, ran, recorded, again_in, retry_on, error, failed } => {
-                records::ended(&self.setup.metrics, &job.spec, recorded.as_ref(), failed, ran);
+                let metrics = &self.setup.metrics;
+                records::ended(
+                    metrics,
+                    &job.spec,
+                    recorded.as_ref(),
+                    error.as_deref(),
+                    failed,
+                    ran,
+                );
                 if failed {
                     self.failures.tell(&job, error.as_deref(), again_in);
                 }

@@ -84,7 +84,7 @@ counters! {
     jobs_succeeded,
     /// Jobs that failed permanently on this node.
     jobs_failed,
-    /// Attempts on this node after which the job was scheduled to run again.
+    /// Attempts on this node after which the job was scheduled to run again, except for snoozes.
     jobs_retried,
     /// Jobs that this node rejected because their tenant's queueing time exceeded its limit.
     jobs_shed,

@@ -56,6 +56,22 @@ pub const CHECKPOINT_EVERY: Duration = Duration::from_secs(10);
 /// A log of this size is small: a thousand renewals of leases.
 pub const LOG_BYTES_IDLE: u64 = 1 << 20;
 
+/// The number of pages in the write-ahead log that triggers a checkpoint. With 2 KiB pages this is
+/// 16 MB, and costs two more fsyncs per several hundred commits.
+pub const LOG_PAGES_MAX: i64 = 8_000;
+
+/// The number of free pages that one transaction returns to the filesystem. Each may require moving
+/// a used page, so this takes about as long as an ordinary full commit.
+pub const SHRINK_PAGES: i64 = 512;
+
+/// A database keeps one page in this many free for reuse, so that a steady flow of new and pruned
+/// jobs does not move pages.
+pub const FREE_PART: i64 = 16;
+
+/// The most data with which a database is rewritten on opening so that it can shrink. That takes a
+/// few seconds, well below the [`BUSY_WAIT`] of a process that starts meanwhile.
+pub const REWRITE_BYTES_MAX: u64 = 128 << 20;
+
 /// Connections for the transactions of a node's handlers, unless set.
 #[cfg(feature = "postgres")]
 pub const CONNECTIONS_MAX: usize = 8;

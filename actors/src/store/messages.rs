@@ -6,10 +6,11 @@ use actix::prelude::*;
 use futures_util::FutureExt;
 use futures_util::future::Map;
 use meshwork_protocol::store::{
-    Cancel, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell, HandlersOf, Identify, Insert, LeaseOf,
-    Leases, ListJobs, ListQueues, Lookup, NextDue, NoteProgress, Prune, ReadJob, ReadPrerequisites,
-    Readopt, Reap, Register, Release, Renew, Replay, Request, Retake, Retire, SetPaused, Start,
-    StoreError, StoreResult, Transfer, Unserved, Unstart,
+    Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
+    HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListQueues, Lookup, NextDue,
+    NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap, Register, Release,
+    Renew, Replay, Request, Retake, Retire, SetPaused, Shrink, Start, StoreError, StoreResult,
+    Transfer, Unserved, Unstart,
 };
 
 /// A request to a store, as a message.
@@ -130,8 +131,12 @@ store_handle! {
     list: ListJobs,
     read: ReadJob,
     prerequisites: ReadPrerequisites,
+    waits: ReadWaits,
     replay: Replay,
+    check_replay: CheckReplay,
+    dependants: CancelledDependants,
     prune: Prune,
+    shrink: Shrink,
     set_paused: SetPaused,
     list_queues: ListQueues,
 }

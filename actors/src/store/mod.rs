@@ -4,6 +4,7 @@
 //! [`Call`](messages::Call) message, and passes the same conformance test suite.
 
 mod clock;
+pub mod dependants;
 pub(crate) mod health;
 pub mod limits;
 pub mod memory;

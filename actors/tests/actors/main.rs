@@ -7,5 +7,6 @@ mod pass_memory;
 mod pass_snapshot;
 mod passes;
 mod store_shared_file;
+mod store_space;
 mod store_sqlite;
 mod stores;

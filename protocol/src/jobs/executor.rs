@@ -516,6 +516,7 @@ impl Executor {
                 (Some(Recorded::Dead { error: error.clone(), attempts }), None, Some(error))
             }
             Disposition::Cancelled => (Some(Recorded::Cancelled), None, None),
+            Disposition::Snoozed { delay, .. } => (None, Some(delay), None),
             Disposition::Interrupted(error) => {
                 let attempts = job.attempt;
                 (Some(Recorded::Interrupted { error: error.clone(), attempts }), None, Some(error))
@@ -846,6 +847,7 @@ fn replace_text(disposition: &mut Disposition, reason: &str) {
             *disposition = Disposition::Dead(error);
         }
         Disposition::RetryAfter { error, .. }
+        | Disposition::Snoozed { reason: error, .. }
         | Disposition::GivenUp { error, .. }
         | Disposition::Dead(error)
         | Disposition::Interrupted(error) => {

@@ -1,7 +1,7 @@
 //! The rules of the store, which is the source of truth for jobs and leases.
 //!
 //! - [`requests`] defines the requests that nodes send to a store, for any database backend.
-//! - [`operator`] and [`queues`] define the administrative requests.
+//! - [`operator`], [`replay`], [`waits`] and [`queues`] define the administrative requests.
 //! - [`rules`] holds the decisions that all backends share.
 //! - [`JobTable`] is the in-memory reference model. It answers each request immediately, and every
 //!   backend must give the same answers.
@@ -21,16 +21,20 @@ pub mod limits;
 pub mod operator;
 pub mod prerequisites;
 pub mod queues;
+pub mod replay;
 pub mod requests;
 pub mod retention;
 pub mod rules;
 mod table;
+pub mod waits;
 
 pub use clock::StoreTime;
 pub use error::{StoreError, StoreResult};
 pub use operator::*;
 pub use prerequisites::{PrerequisitePage, ReadPrerequisites};
 pub use queues::*;
+pub use replay::{CancelledDependants, CheckReplay, Replay};
 pub use requests::*;
 pub use rules::CrashRule;
 pub use table::{Apply, JobTable, Standing};
+pub use waits::ReadWaits;

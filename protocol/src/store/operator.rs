@@ -1,5 +1,4 @@
-//! Administrative store requests: listing and inspecting jobs, retrying dead jobs, and pruning old
-//! ones.
+//! Administrative store requests: listing and inspecting jobs, and pruning old ones.
 //!
 //! None of these requests needs a lease or a running node.
 
@@ -179,23 +178,6 @@ pub struct AttemptError {
     pub error: String,
 }
 
-/// Gives dead and cancelled jobs another life: to queued, due now, nobody's; attempts and charges from
-/// zero, without an error, token + 1. What they were accepted with stays, but for the time by which they were to
-/// begin, and so do the errors on record. One whose unique key another job has by now stays as it is; one with a
-/// serial key is the next of it, or behind the one that is in front. It waits for no other jobs.
-///
-/// Who has been told of the first end hears of no second one.
-#[derive(Clone, Debug)]
-pub struct Replay {
-    /// Their ids.
-    pub jobs: Vec<JobId>,
-}
-
-impl Request for Replay {
-    /// Those that are queued again, in the order of the request. Others are not there, or have not ended so.
-    type Response = Vec<JobId>;
-}
-
 /// Removes jobs that ended long ago, those first that ended first. Their ids are forgotten: a job of the
 /// same id is a new one. One that another has waited for stays until that has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -211,4 +193,13 @@ pub struct Prune {
 impl Request for Prune {
     /// The number of jobs that were removed; fewer than were asked for when no more are there.
     type Response = usize;
+}
+
+/// Returns a bounded amount of unused disk space to the filesystem. Only SQLite needs this request.
+#[derive(Clone, Copy, Debug)]
+pub struct Shrink;
+
+impl Request for Shrink {
+    /// Whether another request would return more space.
+    type Response = bool;
 }

@@ -5,14 +5,14 @@
 //! due time or immediately, whichever is later. If a prerequisite that must succeed does not, the
 //! job is cancelled, and this can cascade to its own dependants.
 //!
-//! A prerequisite counts as finished immediately and permanently: its dependants do not wait again
-//! if it is [replayed](super::Replay). A job that is not in the store counts as finished without
-//! success.
+//! A dependant does not wait again when a finished prerequisite is [replayed](super::Replay), unless
+//! the dependant is replayed too. A job that is not in the store counts as finished without success.
 //!
-//! Invariant: there are no dependency cycles. A job waits only for jobs that were stored before it
-//! ([`waiting`] enforces this within one request), and a replayed job has no prerequisites. So a
-//! job waits either for a job that was inserted or replayed earlier, or for the head of its serial
-//! key. That head can be younger only if it was replayed, and then it waits for nothing.
+//! Invariant: there are no dependency cycles. Order the jobs by when they were last inserted or
+//! replayed. A job waits only for prerequisites that are earlier in that order ([`waiting`] enforces
+//! this within one request), or for the head of its serial key. That head can be later only if it
+//! was replayed ahead of younger jobs, and then it waits for no prerequisite
+//! ([`WouldBlockSerialKey`](super::replay::Refusal::WouldBlockSerialKey)).
 //!
 //! A job is kept beyond its retention period until all its dependants have finished, because they
 //! may read its outcome.

@@ -589,6 +589,17 @@ impl Request for HandlersOf {
 pub struct Unserved {
     /// The sets of the nodes that are there.
     pub by: Vec<HandlersDigest>,
+    /// Handlers whose jobs are not counted, so that polling stays cheap however many there are.
+    /// Such a handler is reported with one waiting job if it has any.
+    pub known: Vec<HandlerName>,
+}
+
+impl Unserved {
+    /// Returns the entry of the response for a handler of which `found` jobs were found, if any.
+    pub fn entry(&self, handler: HandlerName, found: u64) -> Option<UnservedHandler> {
+        let waiting = if self.known.contains(&handler) { found.min(1) } else { found };
+        (waiting > 0).then_some(UnservedHandler { handler, waiting })
+    }
 }
 
 impl Request for Unserved {

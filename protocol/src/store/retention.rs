@@ -122,6 +122,11 @@ impl Pruner {
                 return PRUNE_EVERY;
             }
         }
+        Self::pause_after(took)
+    }
+
+    /// Returns the pause after a step of pruning or [shrinking](super::Shrink) that took this long.
+    pub fn pause_after(took: Duration) -> Duration {
         took.saturating_mul(2).clamp(PRUNE_PAUSE_MIN, PRUNE_EVERY)
     }
 }

@@ -253,6 +253,12 @@ pub fn next_generation(previous: u64, at_least: Generation) -> StoreResult<Gener
     Ok(next)
 }
 
+/// Returns a job's last error, given the text that the store keeps in its place. While the job is
+/// scheduled, that text is the reason for its snooze. It is cleared when the job leaves that state.
+pub fn failure(state: JobState, text: Option<String>) -> Option<String> {
+    text.filter(|_| state != JobState::Scheduled)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

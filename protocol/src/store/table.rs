@@ -12,7 +12,9 @@ mod prerequisites;
 mod progress;
 mod queues;
 mod reads;
+mod replay;
 mod row;
+mod waits;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -223,6 +225,16 @@ impl JobTable {
                 row.is_suspect = false;
                 row.due = now.after(micros(*delay).div_ceil(1_000));
             }
+            Disposition::Snoozed { delay, reason } => {
+                row.wait(now, JobState::Scheduled);
+                if !row.is_cancelled {
+                    row.error = Some(reason.clone());
+                }
+                row.expires = None;
+                row.attempts -= 1;
+                row.is_suspect = false;
+                row.due = now.after(micros(*delay).div_ceil(1_000));
+            }
             Disposition::Dead(error) => {
                 row.fail(now, error);
                 row.state = JobState::Dead;
@@ -406,7 +418,7 @@ impl JobTable {
             && let Some(forgotten) = self.rows.remove(&oldest)
         {
             self.seqs.remove(&forgotten.spec.id);
-            self.edges.forget(oldest);
+            self.edges.forget(oldest, forgotten.state);
         }
     }
 }
@@ -554,6 +566,7 @@ impl Apply<Cancel> for JobTable {
                 if row.state == JobState::Running {
                     return row.owner.clone();
                 }
+                row.error = row.failure();
                 row.wait(now, JobState::Cancelled);
                 None
             };

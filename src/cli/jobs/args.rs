@@ -132,7 +132,7 @@ pub(crate) struct JobFlags {
     about = "List jobs, or show one job in detail",
     long_about = "Lists the jobs in the database, newest first. Given a job id, shows that job in \
                   detail, including its arguments, its result and the errors of its most recent \
-                  attempts.",
+                  attempts. A waiting job shows what it waits for.",
     after_help = "Examples:\n  \
                   meshwork jobs --db jobs.db                          list the newest 20\n  \
                   meshwork jobs --state running                       list running jobs\n  \
@@ -188,17 +188,25 @@ pub(crate) struct OfArgs {
 #[derive(Args, Clone, Debug)]
 #[command(
     about = "Requeue dead or cancelled jobs",
-    long_about = "Requeues dead or cancelled jobs and resets their attempt count. A job is not \
-                  requeued while another unfinished job holds its uniqueness key.\n\n\
+    long_about = "Requeues dead or cancelled jobs and resets their attempt count. A job waits again \
+                  for its unfinished prerequisites. It is not requeued if a prerequisite that must \
+                  succeed is dead, cancelled or missing, or while another unfinished job holds its \
+                  uniqueness key.\n\n\
                   The exit status is 1 when a job could not be requeued or does not exist.",
     after_help = "Examples:\n  \
                   meshwork retry 019b2a5e-3c1f-7000-8000-0123456789ab\n  \
-                  meshwork retry --dead --handler resize  requeue all dead resize jobs"
+                  meshwork retry --dead --handler resize  requeue all dead resize jobs\n  \
+                  meshwork retry --dead --dependants      also the jobs that they cancelled"
 )]
 pub(crate) struct RetryArgs {
     /// Ids of the jobs to requeue
-    #[arg(required_unless_present = "dead", conflicts_with = "dead")]
+    #[arg(required_unless_present_any = ["dead", "dependants"], conflicts_with = "dead")]
     pub(crate) ids: Vec<JobId>,
+
+    /// Also requeue the jobs that were cancelled because of these jobs. Without ids or --dead,
+    /// requeue every job whose failed prerequisites have been retried
+    #[arg(long, alias = "dependents")]
+    pub(crate) dependants: bool,
 
     /// Requeue all dead jobs, optionally filtered by --handler and --tenant
     #[arg(long)]
@@ -262,7 +270,7 @@ pub(crate) struct DeadArgs {
     long_about = "Deletes old finished jobs. The command works in small batches, so nodes can keep \
                   using the database. Nodes also prune automatically: by default, succeeded and \
                   cancelled jobs after 7 days, and dead jobs after 30 days.\n\n\
-                  The database file does not shrink; the freed space is reused.",
+                  A SQLite file shrinks as jobs are deleted.",
     after_help = "Examples:\n  \
                   meshwork prune --older-than 2d                delete succeeded and cancelled\n  \
                   meshwork prune --older-than 90d --state dead  delete dead jobs"

@@ -1,19 +1,19 @@
-//! Implements `meshwork retry`, `cancel` and `prune`, which modify or delete existing jobs.
+//! Implements `meshwork cancel` and `prune`, which end or delete existing jobs.
 
+use std::cell::Cell;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use meshwork::{JobId, JobState};
-use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::store::limits::{LIST_MAX, PRUNE_MAX};
-use meshwork_protocol::store::{
-    Cancel, Cancelled, JobFilter, JobRow, Lookup, Prune, Replay, StoreResult,
-};
+use meshwork::JobId;
+use meshwork_actors::store::limits::REWRITE_BYTES_MAX;
+use meshwork_actors::store::sqlite::{Rewrite, make_shrinkable};
+use meshwork_protocol::store::limits::PRUNE_MAX;
+use meshwork_protocol::store::{Cancel, Cancelled, Lookup, Prune, Shrink};
 use serde_json::json;
 
-use crate::cli::database;
-use crate::cli::jobs::args::{CancelArgs, PruneArgs, RetryArgs};
-use crate::cli::jobs::list::Pages;
+use crate::cli::database::{self, Database};
+use crate::cli::jobs::args::{CancelArgs, PruneArgs};
 use crate::cli::output;
 use crate::cli::signals::{self, Signals};
 use crate::cli::text::print;
@@ -21,107 +21,35 @@ use crate::cli::text::print;
 /// The pause between two steps of `prune`: nodes that use the store come first.
 const PRUNE_PAUSE: Duration = Duration::from_millis(5);
 
-/// Queues dead and cancelled jobs again.
-pub(crate) fn run_retry(args: RetryArgs) -> ExitCode {
-    database::ask(args.store.db.as_ref(), async |store| {
-        if !args.dead {
-            let done = store.call(Replay { jobs: args.ids.clone() }).await;
-            return named(store, &args.ids, done, "queued", why_not_queued, args.store.json).await;
-        }
-        let filter = JobFilter {
-            states: vec![JobState::Dead],
-            handler: args.handler,
-            tenant: args.tenant,
-            ..JobFilter::default()
-        };
-        let mut pages = Pages::new(store, filter);
-        let (mut queued, mut left) = (0, 0);
-        while let Some(jobs) = pages.next(LIST_MAX).await? {
-            let jobs: Vec<JobId> = jobs.into_iter().map(|job| job.id).collect();
-            let replayed = store.call(Replay { jobs: jobs.clone() }).await;
-            let replayed = replayed
-                .map_err(|e| format!("{e}; {queued} jobs were requeued before this error"))?;
-            queued += replayed.len();
-            // Somebody else may have queued the others meanwhile.
-            let others = lookup(store, &without(&jobs, &replayed)).await?;
-            left += others.iter().filter(|job| job.state == JobState::Dead).count();
-        }
-        if args.store.json {
-            output::out(&json!({ "queued": queued, "left": left }).to_string());
-        } else {
-            output::out(&format!("queued: {queued}"));
-        }
-        if left == 0 {
-            return Ok(ExitCode::SUCCESS);
-        }
-        output::err(&format!(
-            "dead jobs not requeued because other jobs hold their unique keys: {left}"
-        ));
-        Ok(ExitCode::FAILURE)
-    })
-}
-
-/// Why a job in this state was not queued again.
-fn why_not_queued(state: JobState) -> &'static str {
-    match state {
-        JobState::Dead | JobState::Cancelled => "another unfinished job holds its unique key",
-        _ => "only dead or cancelled jobs can be retried",
-    }
-}
-
 /// Cancels jobs.
 pub(crate) fn run_cancel(args: &CancelArgs) -> ExitCode {
     database::ask(args.store.db.as_ref(), async |store| {
         let done = store.call(Cancel { jobs: args.ids.clone() }).await;
-        let done = done.map(|Cancelled { ended, running }| {
-            ended.into_iter().chain(running.into_iter().map(|(job, _)| job)).collect()
-        });
-        named(store, &args.ids, done, "cancelled", why_not_cancelled, args.store.json).await
+        let Cancelled { ended, running } = done.map_err(|e| e.to_string())?;
+        let done: Vec<JobId> =
+            ended.into_iter().chain(running.into_iter().map(|(job, _)| job)).collect();
+        let told = if args.store.json {
+            json!({ "cancelled": done.len(), "ids": done }).to_string()
+        } else {
+            format!("cancelled: {}", done.len())
+        };
+        // Unlike `output::out`, this does not truncate a long list of ids.
+        print(format!("{told}\n").as_bytes())?;
+        let left: Vec<JobId> = args.ids.iter().filter(|id| !done.contains(id)).copied().collect();
+        if left.is_empty() {
+            return Ok(ExitCode::SUCCESS);
+        }
+        let known = store.call(Lookup { jobs: left.clone() }).await.map_err(|e| e.to_string())?;
+        for id in left {
+            output::err(&match known.iter().find(|row| row.id == id) {
+                Some(row) => {
+                    format!("{id} is {}: only unfinished jobs can be cancelled", row.state)
+                }
+                None => format!("{id} was not found"),
+            });
+        }
+        Ok(ExitCode::FAILURE)
     })
-}
-
-fn why_not_cancelled(_: JobState) -> &'static str {
-    "only unfinished jobs can be cancelled"
-}
-
-/// Tells what was done to jobs that were named, and of each other one why it was not.
-async fn named(
-    store: &StoreHandle,
-    ids: &[JobId],
-    done: StoreResult<Vec<JobId>>,
-    what: &str,
-    why_not: fn(JobState) -> &'static str,
-    json: bool,
-) -> Result<ExitCode, String> {
-    let done = done.map_err(|e| e.to_string())?;
-    let told = if json {
-        json!({ what: done.len(), "ids": done }).to_string()
-    } else {
-        format!("{what}: {}", done.len())
-    };
-    // However many ids it has: it is not cut as a line of a log is.
-    print(format!("{told}\n").as_bytes())?;
-    let left = without(ids, &done);
-    if left.is_empty() {
-        return Ok(ExitCode::SUCCESS);
-    }
-    let known = lookup(store, &left).await?;
-    for id in left {
-        output::err(&match known.iter().find(|row| row.id == id) {
-            Some(row) => format!("{id} is {}: {}", row.state, why_not(row.state)),
-            None => format!("{id} was not found"),
-        });
-    }
-    Ok(ExitCode::FAILURE)
-}
-
-/// Those of `ids` that are not in `done`.
-fn without(ids: &[JobId], done: &[JobId]) -> Vec<JobId> {
-    ids.iter().filter(|id| !done.contains(id)).copied().collect()
-}
-
-async fn lookup(store: &StoreHandle, jobs: &[JobId]) -> Result<Vec<JobRow>, String> {
-    store.call(Lookup { jobs: jobs.to_vec() }).await.map_err(|e| e.to_string())
 }
 
 fn tell_removed(jobs: usize, json: bool) {
@@ -132,32 +60,54 @@ fn tell_removed(jobs: usize, json: bool) {
     });
 }
 
-/// Removes old jobs.
+/// Deletes old jobs, and returns their disk space.
 pub(crate) fn run_prune(args: &PruneArgs) -> ExitCode {
-    database::ask(args.store.db.as_ref(), async |store| {
+    let has_pruned = Cell::new(false);
+    let status = database::ask(args.store.db.as_ref(), async |store| {
         let mut signals =
             Signals::new().map_err(|e| format!("failed to install signal handlers: {e}"))?;
-        let mut removed = 0;
-        for &state in &args.state {
-            loop {
-                let prune = Prune { state, age: args.older_than, max: PRUNE_MAX };
-                let step = store.call(prune).await;
-                let step = step
-                    .map_err(|e| format!("{e}; {removed} jobs were removed before this error"))?;
+        let (mut removed, mut states, mut is_shrinking) = (0, &args.state[..], false);
+        let failed = |e, removed| format!("{e}; {removed} jobs were removed before this error");
+        while is_shrinking || !states.is_empty() {
+            if let (false, [state, rest @ ..]) = (is_shrinking, states) {
+                let prune = Prune { state: *state, age: args.older_than, max: PRUNE_MAX };
+                let step = store.call(prune).await.map_err(|e| failed(e, removed))?;
                 removed += step;
                 if step < PRUNE_MAX {
-                    break;
+                    states = rest;
                 }
-                tokio::select! {
-                    signal = signals.next() => {
-                        tell_removed(removed, args.store.json);
-                        return Ok(ExitCode::from(signals::exit_status(signal)));
-                    }
-                    () = actix_rt::time::sleep(PRUNE_PAUSE) => {}
+            }
+            is_shrinking = store.call(Shrink).await.map_err(|e| failed(e, removed))?;
+            tokio::select! {
+                signal = signals.next() => {
+                    tell_removed(removed, args.store.json);
+                    return Ok(ExitCode::from(signals::exit_status(signal)));
                 }
+                () = actix_rt::time::sleep(PRUNE_PAUSE) => {}
             }
         }
         tell_removed(removed, args.store.json);
+        has_pruned.set(removed > 0);
         Ok(ExitCode::SUCCESS)
-    })
+    });
+    if has_pruned.get()
+        && let Ok(database) = Database::named(args.store.db.as_ref())
+        && let Some(path) = database.unwrap_or_default().file()
+    {
+        shrink_older_file(path);
+    }
+    status
+}
+
+/// Rewrites a file that was created without the ability to shrink, if that is quick.
+fn shrink_older_file(path: &Path) {
+    match make_shrinkable(path, REWRITE_BYTES_MAX) {
+        Ok(Rewrite::NotNeeded | Rewrite::Done) => {}
+        Ok(Rewrite::InUse | Rewrite::TooLarge) => output::err(&format!(
+            "{} reuses the freed space but cannot shrink; to change that, run `meshwork migrate` \
+             once while all nodes are stopped",
+            path.display()
+        )),
+        Err(error) => output::err(&format!("the file was not shrunk: {error}")),
+    }
 }

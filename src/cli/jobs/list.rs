@@ -13,7 +13,7 @@ use meshwork_protocol::store::{
 
 use crate::cli::database;
 use crate::cli::jobs::args::JobsArgs;
-use crate::cli::jobs::show;
+use crate::cli::jobs::{show, waits};
 use crate::cli::output;
 use crate::cli::text::print;
 
@@ -36,10 +36,11 @@ async fn one(store: &StoreHandle, job: JobId, json: bool) -> Result<ExitCode, St
     let row = row.filter(|row| row.state == record.summary.state);
     let outcome = row.and_then(|row| row.recorded);
     let after = awaited(store, job, if json { usize::MAX } else { AWAITED_SHOWN }).await?;
+    let waits = waits::of(store, &record.summary).await?;
     let text = if json {
-        format!("{}\n", show::record_json(&record, outcome.as_ref(), &after))
+        format!("{}\n", show::record_json(&record, outcome.as_ref(), &after, &waits))
     } else {
-        show::record(&record, outcome.as_ref(), &after)
+        show::record(&record, outcome.as_ref(), &after, &waits)
     };
     print(text.as_bytes())?;
     Ok(ExitCode::SUCCESS)
@@ -81,6 +82,7 @@ async fn list(store: &StoreHandle, args: &JobsArgs) -> Result<ExitCode, String> 
         && let Some(jobs) = pages.next(left.min(LIST_MAX)).await?
     {
         left -= jobs.len();
+        let jobs = waits::explain(store, jobs).await?;
         if !args.store.json {
             listed.extend(jobs);
             continue;

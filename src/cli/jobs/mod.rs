@@ -14,5 +14,7 @@ pub(crate) mod dead;
 pub(crate) mod enqueue;
 pub(crate) mod list;
 pub(crate) mod queues;
+pub(crate) mod retry;
 mod show;
 mod spec;
+mod waits;

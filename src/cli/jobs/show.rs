@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use meshwork::{JobId, JobState, Recorded};
+use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::{AttemptError, JobRecord, JobSummary};
 use serde::Serialize;
 
+use crate::cli::jobs::waits::Listed;
 use crate::cli::text::{has_room_for, new_table, push};
 
 /// An error in a table has no more characters.
@@ -22,6 +24,8 @@ struct RecordLine<'a> {
     /// What it waits for, or has.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     after: Vec<AwaitedLine>,
+    #[serde(skip_serializing_if = "<[Wait]>::is_empty")]
+    waits_for: &'a [Wait],
 }
 
 #[derive(Serialize)]
@@ -34,9 +38,10 @@ pub(super) fn record_json(
     job: &JobRecord,
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
+    waits_for: &[Wait],
 ) -> String {
     let after = after.iter().map(|&(id, state)| AwaitedLine { id, state }).collect();
-    to_json(&RecordLine { job, outcome: recorded.map(outcome), after })
+    to_json(&RecordLine { job, outcome: recorded.map(outcome), after, waits_for })
 }
 
 /// How a job has ended, which its state alone does not always tell.
@@ -57,7 +62,7 @@ pub(super) fn to_json(value: &impl Serialize) -> String {
 }
 
 /// A job a line; on a narrow terminal with the rest below it, in words.
-pub(super) fn table(jobs: &[JobSummary], now_ms: u64) -> String {
+pub(super) fn table(jobs: &[Listed], now_ms: u64) -> String {
     let mut table = new_table();
     table.set_header([
         "job", "state", "handler", "tenant", "attempts", "accepted", "detail", "error",
@@ -82,8 +87,8 @@ pub(super) fn table(jobs: &[JobSummary], now_ms: u64) -> String {
     text
 }
 
-fn paragraph(job: &JobSummary, now_ms: u64) -> String {
-    let JobSummary { id, state, handler, tenant, attempts, max_attempts, .. } = job;
+fn paragraph(job: &Listed, now_ms: u64) -> String {
+    let JobSummary { id, state, handler, tenant, attempts, max_attempts, .. } = &job.summary;
     let (accepted, then) = (age(now_ms, job.accepted_ms), then(job, now_ms));
     let more = format!(
         "tenant {tenant}, attempts {attempts}/{max_attempts}, accepted {accepted} ago, {then}"
@@ -94,9 +99,17 @@ fn paragraph(job: &JobSummary, now_ms: u64) -> String {
 }
 
 /// What comes next for a job, or came last.
-fn then(job: &JobSummary, now_ms: u64) -> String {
+fn then(job: &Listed, now_ms: u64) -> String {
+    let due = job.due_in.filter(|due| !due.is_zero()).map(|due| format!("due in {}", short(due)));
+    let wait = job.waits_for.first().map(|wait| match wait {
+        Wait::Snooze { reason } => format!("snoozed: {}", in_a_line(reason)),
+        wait => format!("waits for {wait}"),
+    });
+    if due.is_some() || wait.is_some() {
+        return due.into_iter().chain(wait).collect::<Vec<_>>().join(", ");
+    }
     match (job.due_in, job.finished_ms, &job.owner) {
-        (Some(due), ..) => format!("due in {}", short(due)),
+        (Some(_), ..) => "due now".into(),
         (_, Some(ended), _) => format!("ended {} ago", age(now_ms, ended)),
         (_, _, Some(owner)) => format!("on {owner}"),
         _ => String::new(),
@@ -108,6 +121,7 @@ pub(super) fn record(
     job: &JobRecord,
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
+    waits_for: &[Wait],
 ) -> String {
     let JobRecord { summary, spec, .. } = job;
     let outcome = recorded.map(outcome).filter(|outcome| *outcome != summary.state.name());
@@ -119,13 +133,17 @@ pub(super) fn record(
         ("priority", spec.priority.to_string()),
         ("accepted", format!("{} by {}", time(summary.accepted_ms), spec.origin)),
     ];
+    let is_due = summary.due_in == Some(Duration::ZERO) && waits_for.is_empty();
+    let waits: Vec<String> = waits_for.iter().map(|wait| clean(&wait.to_string())).collect();
     let optional = [
         ("outcome", outcome.map(|outcome| outcome.replace('_', " "))),
         ("key", spec.key.as_deref().map(clean)),
         ("unique", spec.terms.unique.as_deref().map(clean)),
         ("serial", spec.terms.serial.as_deref().map(clean)),
         ("queue", spec.terms.queue.as_ref().map(ToString::to_string)),
-        ("due in", summary.due_in.map(short)),
+        ("due in", summary.due_in.filter(|due| !due.is_zero()).map(short)),
+        ("due", is_due.then(|| "now".to_owned())),
+        ("waits for", (!waits.is_empty()).then(|| waits.join("\n"))),
         ("ended", summary.finished_ms.map(time)),
         ("node", summary.owner.as_ref().map(ToString::to_string)),
         ("progress", job.progress.as_ref().map(ToString::to_string)),
@@ -221,6 +239,20 @@ mod tests {
     }
 
     #[test]
+    fn a_waiting_job_shows_its_delay_and_its_first_reason() {
+        let detail = |due_s, waits_for| {
+            let due_in = Some(Duration::from_secs(due_s));
+            let summary = JobSummary { due_in, ..job(1, JobState::Scheduled) };
+            then(&Listed { summary, waits_for }, 0)
+        };
+        let paused = Wait::PausedQueue { queue: "mail".parse().unwrap() };
+        let snooze = Wait::Snooze { reason: "not\npaid".into() };
+        assert_eq!(detail(0, vec![]), "due now");
+        assert_eq!(detail(0, vec![paused, snooze.clone()]), "waits for paused queue mail");
+        assert_eq!(detail(60, vec![snooze]), "due in 60s, snoozed: not paid");
+    }
+
+    #[test]
     fn a_list_is_a_table_for_people() {
         let failed = JobSummary {
             due_in: Some(Duration::from_secs(7_300)),
@@ -235,9 +267,10 @@ mod tests {
         };
         let running =
             JobSummary { owner: Some(NodeId::new("b").unwrap()), ..job(3, JobState::Running) };
+        let jobs = [running, dead, failed].map(|summary| Listed { summary, waits_for: vec![] });
         let cut = format!("{}…", "é".repeat(71));
         assert_eq!(
-            table(&[running, dead, failed], 181_000).lines().collect::<Vec<_>>(),
+            table(&jobs, 181_000).lines().collect::<Vec<_>>(),
             [
                 " job                                   state    handler  tenant  attempts  accepted  detail        error",
                 " 00000000-0003-7000-8000-000000000000  running  resize   acme    1/5       3m ago    on b",

@@ -416,8 +416,13 @@ impl Mesh {
     /// Requeues a dead or cancelled job. The job is due immediately and gets its full number of
     /// attempts again.
     ///
-    /// Returns `false` if the job is in another state, is not in the store, or has a
-    /// [unique key](Enqueue::unique) that another job has taken in the meantime.
+    /// The job waits again for its unfinished [prerequisites](Enqueue::after). Jobs that were
+    /// cancelled because of it stay cancelled until they are retried too.
+    ///
+    /// Returns `false` if the job is in another state or is not in the store. It also returns
+    /// `false` if another job has taken its [unique key](Enqueue::unique), if a prerequisite that
+    /// must succeed is dead, cancelled or missing, or if the job would wait for a prerequisite ahead
+    /// of younger jobs with its serial key.
     ///
     /// An idle node picks the job up within its
     /// [`poll_interval`](crate::MeshBuilder::poll_interval). Later calls to
@@ -433,7 +438,7 @@ impl Mesh {
     }
 
     /// Requeues several dead or cancelled jobs as [`retry`](Self::retry) does, and returns the ids
-    /// of those that were requeued.
+    /// of those that were requeued. A job and its prerequisites may be given together, in any order.
     ///
     /// # Errors
     ///

@@ -1,16 +1,17 @@
 //! Deletes finished jobs from the store when their retention period is over.
 //!
 //! Only the node that owns the retention key on the hash ring does this. It drives [`Pruner`],
-//! which deletes at most 512 jobs per step and uses at most a third of the store's time.
+//! which deletes at most 512 jobs per step and uses at most a third of the store's time. After
+//! each step it lets the store return the freed disk space, at the same pace.
 
 use std::time::Duration;
 
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::store::messages::AskStore;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::store::StoreError;
 use meshwork_protocol::store::limits::PRUNE_EVERY;
 use meshwork_protocol::store::retention::{PRUNE_KEY, Pruner, Retention};
+use meshwork_protocol::store::{Prune, Shrink, StoreError, StoreResult};
 
 use crate::wiring::node::RetentionRecipients;
 
@@ -27,14 +28,8 @@ pub(crate) async fn prune(retention: Retention, me: NodeId, recipients: Retentio
             pause = PRUNE_EVERY;
             continue;
         }
-        let began = Clock.now();
-        pause = match recipients.prune.call(step).await {
-            Ok(jobs) => {
-                if jobs > 0 {
-                    tracing::debug!(jobs, state = %step.state, "deleted old finished jobs");
-                }
-                pruner.removed(jobs, Clock.now().saturating_since(began))
-            }
+        pause = match run_step(&mut pruner, step, &recipients).await {
+            Ok(pause) => pause,
             Err(StoreError::Stopped | StoreError::Gone(_)) => return,
             Err(error) => {
                 tracing::warn!(
@@ -46,4 +41,22 @@ pub(crate) async fn prune(retention: Retention, me: NodeId, recipients: Retentio
             }
         };
     }
+}
+
+/// Deletes one batch of jobs and returns their space. Returns the pause before the next step.
+async fn run_step(
+    pruner: &mut Pruner,
+    step: Prune,
+    recipients: &RetentionRecipients,
+) -> StoreResult<Duration> {
+    let mut began = Clock.now();
+    let jobs = recipients.prune.call(step).await?;
+    if jobs > 0 {
+        tracing::debug!(jobs, state = %step.state, "deleted old finished jobs");
+    }
+    while recipients.shrink.call(Shrink).await? {
+        actix_rt::time::sleep(Pruner::pause_after(Clock.now().saturating_since(began))).await;
+        began = Clock.now();
+    }
+    Ok(pruner.removed(jobs, Clock.now().saturating_since(began)))
 }

@@ -58,9 +58,19 @@ async function replay(filter) {
 
 async function change(id, action) {
   byId("job").close();
-  await post(`jobs/${id}/${action}`).then(({ done }) => notice(done), ({ message }) => notice(message));
+  const { done, message, dependants } = await post(`jobs/${id}/${action}`).catch((error) => error);
+  notice(done ?? message);
   load();
+  if (dependants && confirm("Other jobs were cancelled because of this job. Retry them too?")) await change(id, "retry-dependants");
 }
+
+const WAITS = {
+  prerequisite: ({ job }) => `prerequisite ${job}`,
+  serial_key: ({ job }) => `job ${job} of its serial key`,
+  paused_queue: ({ queue }) => `paused queue ${queue}`,
+  handler: ({ handler }) => `a node with handler ${handler}`,
+  snooze: ({ reason }) => `the end of its snooze: ${reason}`,
+};
 
 /** Keeps the digits of numbers that JavaScript would round, such as ids of 64 bits. */
 const exactly = (_, value, context) =>
@@ -79,7 +89,8 @@ function facts(job) {
     Priority: job.priority,
     Attempts: `${job.attempts} of ${job.max_attempts}`,
     Node: job.owner,
-    "Due in": job.due_in_ms && duration(job.due_in_ms.rawJSON ?? job.due_in_ms),
+    "Due in": job.due_in_ms ? duration(job.due_in_ms.rawJSON ?? job.due_in_ms) : null,
+    "Waits for": job.waits_for?.map((wait) => WAITS[wait.kind](wait)).join("; "),
     Progress: progress && `${JSON.stringify(progress.done)} of ${JSON.stringify(progress.total)} ${progress.note}`,
     Crashes: job.crashes || null,
     Trace: job.traceparent,

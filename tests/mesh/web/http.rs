@@ -47,11 +47,12 @@ async fn each_request_gets_a_clear_status() {
     let token = format!("Authorization: Bearer {}", node.url.rsplit('=').next().unwrap());
     let changes = [
         format!("{JOB}/retry"),
+        format!("{JOB}/retry-dependants"),
         format!("{JOB}/cancel"),
         "/api/demo/kill/a".into(),
         "/api/replay".into(),
     ];
-    for (path, done) in changes.iter().zip([409, 409, 409, 200]) {
+    for (path, done) in changes.iter().zip([409, 409, 409, 409, 200]) {
         let post =
             async |headers: &[&str]| ask(node.address, &format!("POST {path}"), headers).await.0;
         assert_eq!(post(&[SAME]).await, 401);

@@ -110,7 +110,13 @@ async fn do_everything(t: &Subject, first: u64) {
     for _ in 0..8 {
         claim_due(store, &b, 1).await;
     }
-    assert_eq!(ask(store, Replay { jobs: vec![id(n3)] }).await, Ok(vec![id(n3)]));
+    let chain = vec![id(n3), id(n5)];
+    ask(store, Cancel { jobs: vec![id(n5)] }).await.unwrap();
+    assert_eq!(ask(store, CheckReplay { jobs: chain.clone() }).await, Ok(vec![]));
+    assert_eq!(ask(store, CancelledDependants { jobs: vec![id(n1)], max: 9 }).await, Ok(vec![]));
+    assert_eq!(ask(store, Replay { jobs: chain.clone() }).await, Ok(chain.clone()));
+    ask(store, ReadWaits { jobs: chain }).await.unwrap();
+    ask(store, Unserved { by: vec![], known: vec![handler("other")] }).await.unwrap();
     let enqueue = format!(
         "SELECT meshwork.enqueue('digest', '1', id => '{}', unique_key => 'v', after => ARRAY['{}']::uuid[])",
         id(first),

@@ -19,6 +19,21 @@ use meshwork_test_support::stores::*;
 use super::fixtures::*;
 
 #[actix::test]
+async fn a_job_from_sql_for_an_unknown_handler_is_unserved() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    let enqueue =
+        format!("SELECT meshwork.enqueue('typo', '1', serial_key => 'k', id => '{}')", id(1));
+    SERVER.ask(&t.database(), &enqueue);
+    let waits = vec![(id(1), vec![waits::Wait::Handler { handler: handler("typo") }])];
+    assert_eq!(ask(&t.store, ReadWaits { jobs: vec![id(1)] }).await, Ok(waits));
+    // A renewal gives the job its lane, even if no node claims anything.
+    renew(&t.store, &a).await.unwrap();
+    let unserved = ask(&t.store, Unserved { by: vec![handlers().digest()], known: vec![] }).await;
+    assert_eq!(unserved, Ok(vec![UnservedHandler { handler: handler("typo"), waiting: 1 }]));
+}
+
+#[actix::test]
 async fn what_is_asked_while_the_server_is_away_is_done_when_it_is_back() {
     let server = Server::start(true);
     let store = open(&server.url("postgres")).await;

@@ -1,13 +1,13 @@
-//! The writes that operators and background tasks request: cancelling, replaying and pruning jobs,
+//! The writes that operators and background tasks request: cancelling and pruning jobs,
 //! pausing queues, and recording progress.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use actix_rt::time::Instant;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::store::limits::{PRUNE_MAX, SETTLE_MAX};
 use meshwork_protocol::store::{
-    Cancel, Cancelled, NoteProgress, Prune, Replay, SetPaused, StoreResult,
+    Cancel, Cancelled, NoteProgress, Prune, SetPaused, Shrink, StoreResult,
 };
 use tokio_postgres::Row;
 use uuid::Uuid;
@@ -17,40 +17,17 @@ use super::rows::{millis, number, uuid};
 use super::session::{Access, Session};
 use super::step::{Step, step};
 use super::task::Task;
-use super::upkeep::{followed, settle_rest};
+use super::upkeep::followed;
 
 /// Cancels jobs that are not running, and marks those that are. Returns the node of each running job.
 const CANCEL: &str = "
     UPDATE meshwork.job_states s SET
-        cancelled = true,
+        cancelled = true, error = CASE WHEN s.state <> 0 THEN s.error END,
         state = CASE WHEN s.state = 2 AND s.started IS NOT NULL THEN 2 ELSE 7 END,
         owner = CASE WHEN s.state = 2 AND s.started IS NOT NULL THEN s.owner END,
         finished_ms = CASE WHEN s.state = 2 AND s.started IS NOT NULL THEN NULL ELSE c.unix_ms END
     FROM meshwork.clock() c WHERE s.id = ANY ($1) AND s.state + 0 IN (0, 1, 2, 5)
     RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited, (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.owner)";
-/// Requeues dead and cancelled jobs; of several with one unique key, only the first. A job with a serial key goes
-/// behind the others until it is settled. A job is skipped while its dependants have not been told that it finished.
-const REPLAY: &str = "
-    UPDATE meshwork.job_states s SET
-        state = CASE WHEN s.serial_key IS NULL THEN 1 ELSE 0 END,
-        due_by = CASE WHEN s.serial_key IS NULL THEN 1 ELSE 3 END,
-        due_ms = c.steady_ms, owner = NULL, started = NULL, token = s.token + 1, attempts = 0, crashes = 0,
-        lapses = 0, error = NULL, finished_ms = NULL, cause = 0, cancelled = false, suspect = false,
-        expires_by = NULL, expires_ms = NULL, progress = NULL
-    FROM meshwork.clock() c WHERE s.state + 0 IN (6, 7) AND s.id = ANY (ARRAY(
-        SELECT DISTINCT ON (k.key) s.id
-        FROM unnest($1) WITH ORDINALITY u(id, nth) JOIN meshwork.job_states s ON s.id = ANY (ARRAY[u.id]),
-            coalesce(s.unique_of || ' ' || s.tenant || ' ' || s.unique_key, s.id::text) k(key)
-        WHERE s.state + 0 IN (6, 7) AND NOT EXISTS (
-            SELECT FROM meshwork.job_states o
-            WHERE o.unique_of = s.unique_of AND o.tenant = s.tenant AND o.unique_key = s.unique_key
-                AND o.state IN (0, 1, 2, 5) OFFSET 0
-        ) AND NOT EXISTS (
-            SELECT FROM meshwork.prerequisites p WHERE p.other = s.id AND p.is_noted AND NOT p.has_ended OFFSET 0
-        )
-        ORDER BY k.key, u.nth
-    ))
-    RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited";
 /// Skips locked rows, because the transaction of a handler that has returned may be finishing the job.
 const NOTE_PROGRESS: &str = "
     WITH runs AS MATERIALIZED (
@@ -61,6 +38,7 @@ const NOTE_PROGRESS: &str = "
     UPDATE meshwork.job_states s SET progress = r.progress FROM runs r WHERE s.id = ANY (ARRAY[r.id]) RETURNING 1";
 /// Deletes up to `$3` jobs that finished in state `$1` at least `$2` ago, except those with unfinished dependants.
 /// If the next job of a serial key has not been released yet, that job is left unsettled in its predecessor's place.
+/// A link to a job that had to succeed and did not is kept without its target, so that a replay is refused.
 const PRUNE: &str = "
     WITH old AS MATERIALIZED (
         SELECT s.id FROM meshwork.job_states s
@@ -82,7 +60,15 @@ const PRUNE: &str = "
         WHERE o.id = ANY (ARRAY(SELECT id FROM old)) AND o.serial_key IS NOT NULL AND l.due_by & 2 = 2
     ),
     waits AS (DELETE FROM meshwork.prerequisites WHERE job = ANY (ARRAY(SELECT id FROM old))),
-    awaited AS (DELETE FROM meshwork.prerequisites WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended),
+    awaited AS (
+        DELETE FROM meshwork.prerequisites
+        WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended AND ($1 = 4 OR NOT must_succeed)
+    ),
+    missing AS (
+        UPDATE meshwork.prerequisites SET other = NULL
+        WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended AND $1 <> 4 AND must_succeed
+            AND job <> ALL (ARRAY(SELECT id FROM old))
+    ),
     errors AS (DELETE FROM meshwork.attempt_errors WHERE job = ANY (ARRAY(SELECT id FROM old))),
     bodies AS (DELETE FROM meshwork.jobs WHERE id = ANY (ARRAY(SELECT id FROM old)))
     DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM old)) RETURNING 1";
@@ -96,7 +82,7 @@ const RESUME: &str = "DELETE FROM meshwork.paused WHERE queue = $1 RETURNING 1";
 /// Nudges all nodes with the lowest priority, so that none releases a job before it knows what is waiting.
 const NUDGE: &str = "SELECT 1 FROM pg_notify('meshwork', 'sql -32768 0')";
 
-/// Runs a statement that finishes or requeues `jobs`, settles them, and commits.
+/// Runs a statement that finishes `jobs`, settles them, and commits.
 async fn change(link: &Link, sql: &'static str, jobs: &[JobId]) -> Result<Vec<Row>, Trouble> {
     let [rows] = link.run([step!(sql, jobs.iter().map(uuid).collect::<Vec<_>>())]).await?;
     let followed = followed(&rows)?;
@@ -136,15 +122,10 @@ impl Task for Cancel {
     }
 }
 
-impl Task for Replay {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobId>> {
-        settle_rest(session).await;
-        let replay = async |link: &Link| {
-            let rows = change(link, REPLAY, &self.jobs).await?;
-            Ok(rows.iter().map(|row| row.try_get(0)).collect::<Result<HashSet<Uuid>, _>>()?)
-        };
-        let mut replayed = session.transact(Access::Once, deadline, replay).await?;
-        Ok(self.jobs.iter().copied().filter(|job| replayed.remove(&uuid(job))).collect())
+/// Reusing the space of deleted rows is left to autovacuum.
+impl Task for Shrink {
+    async fn run(&self, _: &mut Session, _: Instant) -> StoreResult<bool> {
+        Ok(false)
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshwork_protocol::id::{HandlerName, NodeId, Tenant};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::limits::{LIST_LOOK_MAX, LIST_MAX};
-use meshwork_protocol::store::rules::Charges;
+use meshwork_protocol::store::rules::{Charges, failure};
 use meshwork_protocol::store::{
     AttemptError, JobFilter, JobPage, JobRecord, JobSummary, ListJobs, ListPlace, ReadJob,
 };
@@ -174,7 +174,7 @@ fn summary(row: &Row, at: usize) -> Result<JobSummary, RowError> {
         due_in,
         finished_ms: finished_ms.filter(|_| state.is_final()).map(unsigned).transpose()?,
         owner: owner.map(NodeId::new).transpose()?,
-        error: row.try_get(at + 11)?,
+        error: failure(state, row.try_get(at + 11)?),
     })
 }
 

@@ -29,6 +29,7 @@ mod notices;
 mod options;
 mod orphans;
 mod reads;
+mod replay;
 mod rows;
 mod schema;
 mod server;
@@ -37,6 +38,7 @@ mod step;
 mod task;
 mod transactions;
 mod upkeep;
+mod waits;
 mod worker;
 
 use std::fmt;
@@ -49,10 +51,11 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::batch::Lane as Turn;
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::{
-    Cancel, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell, HandlersOf, Identify, Insert, LeaseOf,
-    Leases, ListJobs, ListQueues, Lookup, NextDue, NoteProgress, Prune, ReadJob, ReadPrerequisites,
-    Readopt, Reap, Register, Release, Renew, Replay, Request, Retake, Retire, SetPaused, Start,
-    StoreResult, Transfer, Unserved, Unstart,
+    Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
+    HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListQueues, Lookup, NextDue,
+    NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap, Register, Release,
+    Renew, Replay, Request, Retake, Retire, SetPaused, Shrink, Start, StoreResult, Transfer,
+    Unserved, Unstart,
 };
 use tokio::sync::oneshot;
 
@@ -188,6 +191,7 @@ tasks! {
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, Foretell;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites;
     Bulk, Write: CountJobs, Unserved, ListJobs, ListQueues, Replay, Prune;
+    Bulk, Write: ReadWaits, CheckReplay, CancelledDependants, Shrink;
 }
 
 impl<O: Operation> Handler<Call<O>> for PostgresStore {

@@ -8,7 +8,7 @@ use meshwork_protocol::id::{FencingToken, HandlerName, QueueName};
 use meshwork_protocol::job::{Cause, Claim, JobState};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::limits::PREREQUISITES_PAGE_MAX;
-use meshwork_protocol::store::rules::outcome;
+use meshwork_protocol::store::rules::{failure, outcome};
 use meshwork_protocol::store::{
     ClaimsOf, CountJobs, Counts, HandlersOf, Holdings, JobRow, ListQueues, Lookup, NextDue,
     PrerequisitePage, QueueStatus, ReadPrerequisites, Request, StoreResult, Unserved,
@@ -40,9 +40,11 @@ const PREREQUISITES: &str = "
     WHERE p.job = $1 AND p.nth >= $2::bigint ORDER BY p.nth LIMIT $3";
 const UNSERVED: &str = "
     SELECT h.name, sum((
-        SELECT count(*) FROM meshwork.job_states s WHERE s.state = 1 AND s.handler + 0 = h.seq
-    ) + (
-        SELECT count(*) FROM meshwork.job_states s WHERE s.state IN (0, 5) AND s.handler = h.seq
+        SELECT count(*) FROM (
+            SELECT FROM meshwork.job_states s WHERE s.state = 1 AND s.handler + 0 = h.seq
+            UNION ALL SELECT FROM meshwork.job_states s WHERE s.state IN (0, 5) AND s.handler = h.seq
+            LIMIT CASE WHEN h.name = ANY ($2) THEN 1 END
+        ) waiting
     ))::bigint
     FROM meshwork.handlers h WHERE NOT EXISTS (
         SELECT FROM meshwork.handlers_of_sets s WHERE s.digest = ANY ($1::bigint[]) AND s.handler = h.seq
@@ -147,7 +149,7 @@ fn job(row: &Row) -> Result<JobRow, RowError> {
     let state = state(row.try_get(1)?, row.try_get(2)?)?;
     let attempts = u32::try_from(row.try_get::<_, i32>(3)?)?;
     let error: Option<String> = row.try_get(4)?;
-    let last_error = error.clone().filter(|_| !state.is_final());
+    let last_error = failure(state, error.clone()).filter(|_| !state.is_final());
     let result = row.try_get::<_, Option<&str>>(5)?.map(Into::into);
     let cause = u8::try_from(row.try_get::<_, i16>(6)?).ok().and_then(Cause::from_number);
     let recorded = outcome(state, cause, attempts, error, result);
@@ -223,16 +225,15 @@ impl Read for HandlersOf {
 
 impl Read for Unserved {
     fn query(&self) -> Step<'_> {
-        step!(UNSERVED, self.by.iter().map(|digest| number(digest.0)).collect::<Vec<_>>())
+        let by: Vec<i64> = self.by.iter().map(|digest| number(digest.0)).collect();
+        step!(UNSERVED, by, self.known.iter().map(HandlerName::as_str).collect::<Vec<_>>())
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<UnservedHandler>, RowError> {
         let read = |row: &Row| {
             let handler = HandlerName::new(row.try_get::<_, &str>(0)?)?;
-            Ok(UnservedHandler { handler, waiting: unsigned(row.try_get(1)?)? })
+            Ok(self.entry(handler, unsigned(row.try_get(1)?)?))
         };
-        let rows =
-            rows.iter().map(read).filter(|row| row.as_ref().map_or(true, |row| row.waiting > 0));
-        rows.collect()
+        rows.iter().map(read).filter_map(Result::transpose).collect()
     }
 }

@@ -27,7 +27,8 @@ pub(super) const HANDLERS_LATER: &str = "
         WHERE s.state IN (0, 5) AND s.handler = h.handler AND s.due_by = 1 AND s.due_ms <= ?3
     ))";
 pub(super) const PROMOTE: &str = "
-    UPDATE job_states SET state = 1, due_by = 1, due_ms = max(due_ms + ?5, 0) WHERE seq IN (
+    UPDATE job_states SET state = 1, due_by = 1, due_ms = max(due_ms + ?5, 0),
+        error = iif(state = 0, NULL, error) WHERE seq IN (
         SELECT seq FROM job_states INDEXED BY later
         WHERE state IN (0, 5) AND handler = ?1 AND due_by = ?2 AND due_ms <= ?3
         ORDER BY due_ms, seq LIMIT ?4

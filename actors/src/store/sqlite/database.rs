@@ -52,6 +52,8 @@ pub(super) struct Database {
     turns_of_tenants: RefCell<ClaimTurns>,
     last_start: Cell<i64>,
     last_checkpoint: Cell<Option<Instant>>,
+    /// Whether the file is waiting for a checkpoint to cut off the pages that were given up.
+    has_shrunk: Cell<bool>,
     failures: Throttle,
     /// To who listens for jobs that become due by the end of others.
     notices: Option<mpsc::Sender<Notice>>,
@@ -82,6 +84,7 @@ pub(super) struct Tx<'a> {
     seqs: &'a RefCell<Seqs>,
     pub(super) queues: &'a RefCell<Queues>,
     last_start: &'a Cell<i64>,
+    pub(super) has_shrunk: &'a Cell<bool>,
     notices: Option<&'a mpsc::Sender<Notice>>,
 }
 
@@ -102,6 +105,7 @@ impl Database {
             turns_of_tenants: RefCell::default(),
             last_start: Cell::default(),
             last_checkpoint: Cell::default(),
+            has_shrunk: Cell::default(),
             failures: Throttle::new(FAILURES_EVERY),
             notices: None,
         })
@@ -139,13 +143,32 @@ impl Database {
     /// in its file. What cannot be moved now is moved another time.
     fn checkpoint_if_idle(&self) {
         let due = self.last_checkpoint.get().is_none_or(|last| last.elapsed() >= CHECKPOINT_EVERY);
-        if due && (self.place.is_unmarked() || self.place.log_bytes() > LOG_BYTES_IDLE) {
+        if self.has_shrunk.take()
+            || due && (self.place.is_unmarked() || self.place.log_bytes() > LOG_BYTES_IDLE)
+        {
             self.last_checkpoint.set(Some(Instant::now()));
-            let moved = self.connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(()));
-            if let Err(error) = moved {
+            if let Err(error) = self.checkpoint() {
                 tracing::debug!(%error, "WAL checkpoint failed; will retry");
             }
         }
+    }
+
+    /// Moves the log to the database, and empties a log file that is much larger than its content.
+    /// Neither step waits for other connections.
+    fn checkpoint(&self) -> rusqlite::Result<()> {
+        let (logged, moved): (i64, i64) =
+            self.connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |row| {
+                Ok((row.get(1)?, row.get(2)?))
+            })?;
+        let page_bytes: i64 =
+            self.connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
+        // A busy log is left alone, because overwriting a file is cheaper than growing it.
+        let is_light = (0..=number(LOG_BYTES_IDLE)).contains(&(logged * page_bytes));
+        if is_light && logged == moved && self.place.log_bytes() > LOG_BYTES_IDLE {
+            let sql = "PRAGMA wal_checkpoint(TRUNCATE)";
+            self.turns.without_waiting(|| self.connection.query_row(sql, [], |_| Ok(())))?;
+        }
+        Ok(())
     }
 
     /// Does what `batch` asks of one unchanging state of the database.
@@ -221,6 +244,7 @@ impl Database {
                 seqs: &self.seqs,
                 queues: &self.queues,
                 last_start: &self.last_start,
+                has_shrunk: &self.has_shrunk,
                 notices: self.notices.as_ref(),
             };
             execute(self, &tx, batch)?;

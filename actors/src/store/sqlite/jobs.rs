@@ -109,6 +109,14 @@ pub(super) const GIVE_UP: &str = concat!(
     of_job!(),
     " AND state = 3 AND token = ?2"
 );
+/// A scheduled job keeps the reason for its snooze in `error`.
+pub(super) const SNOOZE: &str = concat!(
+    waits!(0),
+    "error = iif(cancelled, error, ?3), due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL,
+    attempts = attempts - 1",
+    of_job!(),
+    " AND state = 3 AND token = ?2"
+);
 pub(super) const DEAD_LETTER: &str = concat!(
     "UPDATE job_states SET state = 6, error = ?3, finished_ms = ?4",
     of_job!(),
@@ -137,7 +145,7 @@ const END_CANCELLED: &str = concat!(
     " AND state = 3 AND token = ?2"
 );
 const CANCEL: &str = concat!(
-    "UPDATE job_states SET state = 7, owner = NULL, finished_ms = ?2",
+    "UPDATE job_states SET state = 7, owner = NULL, finished_ms = ?2, error = iif(state = 0, NULL, error)",
     of_job!(),
     " AND state IN (0, 1, 2, 5)"
 );
@@ -341,7 +349,10 @@ impl Operation for Finish {
                 let of = [&[&job as &dyn ToSql, &token], of].concat();
                 tx.connection.prepare_cached(sql)?.execute(&of[..])
             };
-            if !matches!(disposition, Disposition::Succeeded(_) | Disposition::Cancelled) {
+            if !matches!(
+                disposition,
+                Disposition::Succeeded(_) | Disposition::Snoozed { .. } | Disposition::Cancelled
+            ) {
                 let mut running = tx.connection.prepare_cached(RUNNING)?;
                 let running = running.query_row((job, token), |row| row.get(0)).optional()?;
                 let Some(seq) = running else { return Ok(false) };
@@ -354,6 +365,9 @@ impl Operation for Finish {
                 Disposition::Cancelled => change(END_CANCELLED, &[&now_ms]),
                 Disposition::RetryAfter { delay, error } => {
                     change(RETRY, &[error, &now_ms, &due(delay)])
+                }
+                Disposition::Snoozed { delay, reason } => {
+                    change(SNOOZE, &[reason, &now_ms, &due(delay)])
                 }
                 Disposition::GivenUp { delay, error } => {
                     change(GIVE_UP, &[error, &now_ms, &due(delay)])

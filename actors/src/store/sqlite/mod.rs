@@ -18,6 +18,7 @@ mod leases;
 mod open;
 mod operation;
 mod operator;
+mod pages;
 mod place;
 #[cfg(test)]
 mod plans;
@@ -25,8 +26,11 @@ mod prerequisites;
 mod queues;
 mod reads;
 mod remembered;
+mod replay;
 mod schema;
+mod space;
 mod turns;
+mod waits;
 mod whole;
 
 use std::fmt;
@@ -42,7 +46,7 @@ use meshwork_protocol::store::batch::{Batch, Batcher, Effect, Input};
 use meshwork_protocol::time::Instant;
 
 use self::database::{Database, Pending};
-pub use self::open::{Durability, OpenError, SqliteOptions};
+pub use self::open::{Durability, OpenError, Rewrite, SqliteOptions, make_shrinkable};
 use self::operation::{Operation, Reply, Waiting};
 use super::limits::MAILBOX_MAX;
 use super::messages::{Call, Close};

@@ -10,14 +10,18 @@ use meshwork_protocol::store::CrashRule;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags, TransactionBehavior};
 
+use super::pages::{can_shrink, used_bytes};
 use super::place::{Place, log_of};
 use super::schema::{APPLICATION_ID, MIGRATIONS};
 use super::turns::{Turns, wait_in_short_pauses};
 use crate::store::StoreClock;
-use crate::store::limits::{BUSY_PAUSE, BUSY_WAIT};
+use crate::store::limits::{BUSY_PAUSE, BUSY_WAIT, LOG_PAGES_MAX, REWRITE_BYTES_MAX};
 
 /// Statements kept prepared: more than there are.
-const STATEMENTS_MAX: usize = 96;
+const STATEMENTS_MAX: usize = 128;
+
+/// No URIs: a path is a path, whatever characters it has. No mutex: one thread has the connection.
+const FLAGS: OpenFlags = OpenFlags::SQLITE_OPEN_READ_WRITE.union(OpenFlags::SQLITE_OPEN_NO_MUTEX);
 
 /// Options for a SQLite store.
 ///
@@ -125,8 +129,84 @@ pub enum OpenError {
     Failed { path: PathBuf, reason: String },
 }
 
-/// Opens, and if it is new makes, the database at `path`.
+/// The result of [`make_shrinkable`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rewrite {
+    /// The file could shrink already.
+    NotNeeded,
+    /// The file was rewritten, and can shrink from now on.
+    Done,
+    /// Another connection has the file open.
+    InUse,
+    /// The file holds more data than the caller allowed.
+    TooLarge,
+}
+
+/// Rewrites a database that was created without incremental vacuum, if it holds at most `bytes_max`
+/// of data. Its schema version stays the same.
+///
+/// This never happens while another connection has the file open. Its writes would stall, and it
+/// could mistake the partly checkpointed file for one that was overwritten.
+///
+/// # Errors
+///
+/// Returns an error if the file is not a store or cannot be rewritten, for example because the disk
+/// is full. The file is then unchanged.
+pub fn make_shrinkable(path: &Path, bytes_max: u64) -> Result<Rewrite, OpenError> {
+    let rewrite = || -> Result<Rewrite, Trouble> {
+        let connect = |busy_wait| {
+            let connection = Connection::open_with_flags(path, FLAGS)?;
+            connection.busy_timeout(busy_wait).map(|()| connection)
+        };
+        let connection = connect(BUSY_WAIT)?;
+        if check(path, &connection)? == 0 || can_shrink(&connection)? {
+            return Ok(Rewrite::NotNeeded);
+        }
+        if used_bytes(&connection)? > bytes_max {
+            return Ok(Rewrite::TooLarge);
+        }
+        drop(connection);
+        // The copy goes to a temporary file, because this connection has the default `temp_store`.
+        connect(Duration::ZERO)?.execute_batch(
+            "PRAGMA locking_mode = EXCLUSIVE; PRAGMA auto_vacuum = INCREMENTAL; VACUUM",
+        )?;
+        Ok(Rewrite::Done)
+    };
+    match rewrite() {
+        Ok(rewrite) => Ok(rewrite),
+        Err(Trouble::Sqlite(e)) if is_busy(&e) => Ok(Rewrite::InUse),
+        Err(Trouble::Sqlite(e)) => Err(explain(path, &e)),
+        Err(Trouble::Known(e)) => Err(e),
+    }
+}
+
+/// Opens the database at `path`, after creating or upgrading it if necessary.
 pub(super) fn open(
+    path: &Path,
+    options: &SqliteOptions,
+) -> Result<(Connection, Turns, Place), OpenError> {
+    let opened = open_when_unlocked(path, options)?;
+    if !options.upgrade || can_shrink(&opened.0).map_err(|e| explain(path, &e))? {
+        return Ok(opened);
+    }
+    drop(opened);
+    let shown = path.display();
+    match make_shrinkable(path, REWRITE_BYTES_MAX) {
+        Ok(Rewrite::NotNeeded) => {}
+        Ok(Rewrite::Done) => {
+            tracing::info!(path = %shown, "rewrote the SQLite database so that it can shrink");
+        }
+        reason => tracing::info!(
+            path = %shown,
+            ?reason,
+            "the SQLite database reuses free space but cannot shrink; to change that, run \
+             `meshwork migrate` once while all nodes are stopped",
+        ),
+    }
+    open_when_unlocked(path, options)
+}
+
+fn open_when_unlocked(
     path: &Path,
     options: &SqliteOptions,
 ) -> Result<(Connection, Turns, Place), OpenError> {
@@ -164,11 +244,9 @@ impl From<rusqlite::Error> for Trouble {
 fn try_open(path: &Path, options: &SqliteOptions) -> Result<(Connection, Turns, Place), Trouble> {
     // Where this fails SQLite finds no file, and `explain` says why.
     let _ = create_private(path);
-    // No URIs: a path is a path, whatever characters it has. No mutex: one thread has it.
-    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let mut connection = Connection::open_with_flags(path, flags)?;
+    let mut connection = Connection::open_with_flags(path, FLAGS)?;
     wait_in_short_pauses(&mut connection, options.busy_wait)?;
-    check(path, &connection)?;
+    let is_new = check(path, &connection)? == 0;
     if connection.is_readonly("main")? {
         return Err(Trouble::Known(OpenError::PermissionDenied(path.to_owned())));
     }
@@ -176,6 +254,10 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<(Connection, Turns, 
     // Of a new database. A job that comes alone writes three or four pages in each of its commits, for some
     // hundred bytes: half the size is half the log. Where many come together it makes no difference.
     connection.execute_batch("PRAGMA page_size = 2048")?;
+    if is_new {
+        // This takes effect only before the first page is written, which the change to WAL does.
+        connection.execute_batch("PRAGMA auto_vacuum = INCREMENTAL")?;
+    }
     let mode: String = connection.query_row("PRAGMA journal_mode = WAL", [], |row| row.get(0))?;
     if mode != "wal" {
         let reason = format!(
@@ -187,14 +269,17 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<(Connection, Turns, 
         Durability::Full => "FULL",
         Durability::Normal => "NORMAL",
     };
+    // A long reader makes the log grow. It is cut back to a little more than it needs under load.
+    let page_bytes: i64 = connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
+    let log_bytes_max = LOG_PAGES_MAX * page_bytes * 5 / 4;
     // 8 MB hold what is written to beside a million queued jobs: the newest and the next due pages, and
     // the inner ones of each index. More costs: SQLite walks its whole table of pages at the end of a
-    // commit that has split a page out of order, which was a tenth of all time with 64 MB. A checkpoint
-    // each 16 MB of the log costs two more syncs in some hundred commits, and bounds the log's file.
+    // commit that has split a page out of order, which was a tenth of all time with 64 MB.
     connection.execute_batch(&format!(
         "PRAGMA synchronous = {synchronous};
          PRAGMA cache_size = -8192;
-         PRAGMA wal_autocheckpoint = 8000;
+         PRAGMA wal_autocheckpoint = {LOG_PAGES_MAX};
+         PRAGMA journal_size_limit = {log_bytes_max};
          PRAGMA temp_store = MEMORY;
          PRAGMA foreign_keys = OFF;
          PRAGMA trusted_schema = OFF;"

@@ -1,5 +1,4 @@
-//! The requests behind operator commands: listing and inspecting jobs, retrying dead jobs, and
-//! removing old ones.
+//! The requests behind operator commands: listing and inspecting jobs, and removing old ones.
 
 use std::time::Duration;
 
@@ -7,16 +6,16 @@ use meshwork_protocol::id::{HandlerName, JobId, NodeId, Tenant};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::limits::{LIST_LOOK_MAX, LIST_MAX, PRUNE_MAX};
-use meshwork_protocol::store::rules::Charges;
+use meshwork_protocol::store::rules::{Charges, failure};
 use meshwork_protocol::store::{
-    AttemptError, JobPage, JobRecord, JobSummary, ListJobs, ListPlace, Prune, ReadJob, Replay,
+    AttemptError, JobPage, JobRecord, JobSummary, ListJobs, ListPlace, Prune, ReadJob,
 };
 use rusqlite::{Row, params};
 
 use super::columns::{name, number, unsigned};
 use super::database::Tx;
 use super::due::is_of_the_row;
-use super::ends::{BEHIND, may_have_ended};
+use super::ends::BEHIND;
 use super::jobs::whole;
 use super::operation::{Lane, Operation, Reply};
 use super::prerequisites::forget_prerequisites;
@@ -56,19 +55,6 @@ const RECORD: &str = "
 const ERRORS: &str = "
     SELECT e.at_ms, e.attempt, n.id, e.error
     FROM attempt_errors e JOIN nodes n ON n.seq = e.node WHERE e.seq = ?1 ORDER BY e.token";
-const REPLAY: &str = "
-    UPDATE job_states SET
-        state = iif(serial_key IS NULL, 1, 0), due_by = iif(serial_key IS NULL, 1, 3), due_ms = ?2,
-        owner = NULL, token = token + 1, attempts = 0, crashes = 0, lapses = 0, error = NULL,
-        finished_ms = NULL, cause = 0, cancelled = 0, started = 0, suspect = 0, expires_ms = NULL,
-        progress = NULL
-    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (6, 7)
-        AND NOT EXISTS (SELECT 1 FROM untold u WHERE u.seq = job_states.seq)
-        AND (unique_key IS NULL OR NOT EXISTS (
-            SELECT 1 FROM job_states o INDEXED BY unique_keys
-            WHERE o.unique_of = job_states.unique_of AND o.tenant = job_states.tenant
-                AND o.unique_key = job_states.unique_key AND o.state IN (0, 1, 2, 3, 5)
-        ))";
 /// Without those that one which has not ended has waited for.
 pub(super) const OLD: &str = "
     SELECT seq FROM job_states INDEXED BY ended
@@ -162,7 +148,7 @@ fn summary(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<JobSummary> {
         due_in,
         finished_ms,
         owner: has_owner.then(|| name(row, 11, NodeId::new)).transpose()?,
-        error: row.get(12)?,
+        error: failure(state, row.get(12)?),
     })
 }
 
@@ -194,27 +180,6 @@ impl Operation for ReadJob {
     }
 }
 
-impl Operation for Replay {
-    const LANE: Lane = Lane::Write;
-
-    fn units(&self) -> usize {
-        self.jobs.len()
-    }
-
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let mut replay = tx.connection.prepare_cached(REPLAY)?;
-        let due_ms = number(tx.now.after(0).ms);
-        let mut replayed = Vec::new();
-        for job in &self.jobs {
-            if replay.execute((job.as_bytes(), due_ms))? == 1 {
-                may_have_ended(tx, [job])?;
-                replayed.push(*job);
-            }
-        }
-        Ok(Ok(replayed))
-    }
-}
-
 impl Operation for Prune {
     const LANE: Lane = Lane::Write;
 
@@ -230,7 +195,7 @@ impl Operation for Prune {
             .prepare_cached(OLD)?
             .query_map((self.state.number(), number(until_ms), max), |row| row.get(0))?
             .collect::<rusqlite::Result<Vec<i64>>>()?;
-        forget_prerequisites(tx, &old)?;
+        forget_prerequisites(tx, &old, self.state)?;
         for sql in REMOVE {
             let mut remove = tx.connection.prepare_cached(sql)?;
             for seq in &old {

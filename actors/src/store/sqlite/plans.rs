@@ -7,8 +7,8 @@ use super::claims::{CLAIM, CLAIM_STARTED, HANDLERS_LATER, PROMOTE};
 use super::due::{LEVEL, LOWEST, NEXT_HANDLER, OF_TENANT, TENANT};
 use super::ends::{ANY_BEHIND, EXPIRED, FOLLOW, FOLLOW_JOB, IS_BEHIND};
 use super::jobs::{
-    DEAD_LETTER, GIVE_UP, HAND_ON, HOLD_BACK, HOLDER, RELEASE, RETRY, RUNNING, START, SUCCEED,
-    UNSTART,
+    DEAD_LETTER, GIVE_UP, HAND_ON, HOLD_BACK, HOLDER, RELEASE, RETRY, RUNNING, SNOOZE, START,
+    SUCCEED, UNSTART,
 };
 use super::leases::{CANCELLING, HELD, REQUEUE};
 use super::open::{SqliteOptions, open};
@@ -16,6 +16,8 @@ use super::operator::{LIST, LIST_HELD, LIST_SET_ASIDE, OLD};
 use super::prerequisites::{AWAITED_BY, MAKE_DUE, NOTE_END, PREREQUISITES};
 use super::queues::OF_SET;
 use super::reads::{CLAIMS_OF, LOOKUP, NEXT_DUE, UNSERVED};
+use super::replay::{CANDIDATE, DEPENDANTS, LINKS};
+use super::waits::WAITS;
 use super::whole::{BY_ID, BY_SEQ};
 
 fn plan(connection: &Connection, sql: &str) -> Vec<String> {
@@ -126,6 +128,7 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
         (SUCCEED, by_id.to_vec()),
         (RETRY, by_id.to_vec()),
         (GIVE_UP, by_id.to_vec()),
+        (SNOOZE, by_id.to_vec()),
         (DEAD_LETTER, by_id.to_vec()),
         (REQUEUE, vec![by_seq]),
         (RUNNING, by_id.to_vec()),
@@ -202,22 +205,26 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
                 "SEARCH b USING COVERING INDEX sqlite_autoindex_handlers_1 (name=? AND queue=?)",
             ],
         ),
-        (
-            UNSERVED,
-            vec![
-                "SCAN h USING COVERING INDEX sqlite_autoindex_handlers_1",
-                "LIST SUBQUERY 3",
-                "SCAN json_each VIRTUAL TABLE INDEX 1:",
-                "SEARCH handler_sets USING PRIMARY KEY (digest=?)",
-                "CREATE BLOOM FILTER",
-                "CORRELATED SCALAR SUBQUERY 1",
-                due,
-                "CORRELATED SCALAR SUBQUERY 2",
-                "SEARCH s USING INDEX later (handler=?)",
-            ],
-        ),
     ];
     let planned = plans.into_iter().map(|(sql, expected)| (sql, plan(&connection, sql), expected));
     let others: Vec<_> = planned.filter(|(_, plan, expected)| plan != expected).collect();
     assert!(others.is_empty(), "statements, their plans, and what these should be: {others:#?}");
+}
+
+#[test]
+fn explanations_and_polls_scan_only_the_tables_of_nodes_and_handlers() {
+    let folder = tempfile::tempdir().unwrap();
+    let (connection, ..) = open(&folder.path().join("jobs.db"), &SqliteOptions::default()).unwrap();
+    for (sql, scanned) in [
+        (CANDIDATE, vec![]),
+        (LINKS, vec![]),
+        (DEPENDANTS, vec![]),
+        (WAITS, vec!["n"]),
+        (UNSERVED, vec!["h", "json_each", "json_each"]),
+    ] {
+        let plan = plan(&connection, sql);
+        let scans = plan.iter().filter_map(|step| step.strip_prefix("SCAN ")?.split(' ').next());
+        assert_eq!(scans.collect::<Vec<_>>(), scanned, "{plan:#?}");
+        assert!(!plan.iter().any(|step| step.contains("TEMP B-TREE")), "{plan:#?}");
+    }
 }

@@ -19,6 +19,10 @@ use super::reads::{job, state};
 /// Beside a clock in `due_by`. The statements here spell it out.
 pub(super) const AFTER: u8 = 4;
 
+/// Stands in `awaited` for a prerequisite that must succeed, but was never stored or was deleted
+/// without having succeeded. No job has this seq. The statements spell it out.
+const MISSING: i64 = 0;
+
 const FIND: &str =
     "SELECT j.seq, s.state FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1";
 const NOTE: &str = "
@@ -47,6 +51,8 @@ pub(super) const PREREQUISITES: &str = "
     FROM jobs w CROSS JOIN prerequisites p ON p.job = w.seq
     CROSS JOIN job_states s ON s.seq = p.awaited CROSS JOIN jobs j ON j.seq = p.awaited
     WHERE w.id = ?1 AND p.nth >= ?2 ORDER BY p.nth LIMIT ?3";
+const LOSE: &str =
+    "UPDATE prerequisites SET awaited = 0, has_ended = 1 WHERE awaited = ?1 AND must_succeed";
 const FORGET: [&str; 2] =
     ["DELETE FROM prerequisites WHERE job = ?1", "DELETE FROM prerequisites WHERE awaited = ?1"];
 
@@ -59,13 +65,16 @@ pub(super) fn wait_for(tx: &Tx<'_>, waiting: &Waiting) -> rusqlite::Result<Optio
     };
     let Some((seq, _)) = find(waiting.job.as_bytes())? else { return Ok(None) };
     let (mut has_failed, mut is_open) = (waiting.has_failed, false);
+    if has_failed {
+        note.execute((seq, -1, MISSING, true, true))?;
+    }
     for (nth, Prerequisite { job, must_succeed }) in (0_u32..).zip(&waiting.after) {
         let found = find(job.as_bytes())?;
         let state = found.map(|(_, state)| state);
         let has_ended = state.is_none_or(JobState::is_final);
         has_failed |= *must_succeed && has_ended && state != Some(JobState::Succeeded);
         is_open |= !has_ended;
-        if let Some((awaited, _)) = found {
+        if let Some(awaited) = found.map(|(seq, _)| seq).or(must_succeed.then_some(MISSING)) {
             note.execute((seq, nth, awaited, must_succeed, has_ended))?;
         }
     }
@@ -118,10 +127,14 @@ pub(super) fn settle(tx: &Tx<'_>, ended: &[i64], room: &mut usize) -> rusqlite::
     Ok(failed)
 }
 
-/// Before jobs are removed.
-pub(super) fn forget_prerequisites(tx: &Tx<'_>, jobs: &[i64]) -> rusqlite::Result<()> {
+/// Removes the links of jobs that finished in `state` and are about to be deleted.
+pub(super) fn forget_prerequisites(
+    tx: &Tx<'_>,
+    jobs: &[i64],
+    state: JobState,
+) -> rusqlite::Result<()> {
     if tx.connection.prepare_cached("SELECT 1 FROM prerequisites LIMIT 1")?.exists([])? {
-        for sql in FORGET {
+        for sql in (state != JobState::Succeeded).then_some(LOSE).into_iter().chain(FORGET) {
             let mut forget = tx.connection.prepare_cached(sql)?;
             jobs.iter().try_for_each(|seq| forget.execute([seq]).map(drop))?;
         }

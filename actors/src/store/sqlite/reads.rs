@@ -7,10 +7,10 @@ use meshwork_protocol::id::{FencingToken, Generation, HandlerName, JobId, NodeId
 use meshwork_protocol::job::{Cause, Claim, JobState};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
-use meshwork_protocol::store::rules::outcome;
+use meshwork_protocol::store::rules::{failure, outcome};
 use meshwork_protocol::store::{
     ClaimsOf, CountJobs, Counts, HandlersOf, Holdings, JobRow, LeaseOf, LeaseRow, Leases, Lookup,
-    NextDue, Unserved, UnservedHandler, Upcoming,
+    NextDue, Unserved, Upcoming,
 };
 use rusqlite::types::Type;
 use rusqlite::{OptionalExtension, Row};
@@ -42,14 +42,18 @@ pub(super) const NEXT_DUE: &str = "
     FROM nodes n CROSS JOIN handler_sets h ON h.digest = n.handlers
     CROSS JOIN handlers k ON k.seq = h.handler
     WHERE n.id = ?1 AND NOT EXISTS (SELECT 1 FROM paused p WHERE p.queue = k.queue)";
-/// The sets are given as an array in JSON.
+/// The sets and the known handlers are given as JSON arrays.
 pub(super) const UNSERVED: &str = "
-    SELECT h.name, sum((
+    SELECT h.name, sum(iif(h.name IN (SELECT value FROM json_each(?2)), EXISTS (
+        SELECT 1 FROM job_states s INDEXED BY due WHERE s.state = 1 AND s.handler = h.seq
+    ) OR EXISTS (
+        SELECT 1 FROM job_states s INDEXED BY later WHERE s.state IN (0, 5) AND s.handler = h.seq
+    ), (
         SELECT count(*) FROM job_states s INDEXED BY due WHERE s.state = 1 AND s.handler = h.seq
     ) + (
         SELECT count(*) FROM job_states s INDEXED BY later
         WHERE s.state IN (0, 5) AND s.handler = h.seq
-    ))
+    )))
     FROM handlers h WHERE h.seq NOT IN (
         SELECT handler FROM json_each(?1) CROSS JOIN handler_sets ON digest = value
     ) GROUP BY h.name ORDER BY h.name";
@@ -137,7 +141,7 @@ pub(super) fn job(row: &Row<'_>) -> rusqlite::Result<JobRow> {
     let state = state(row, 1)?;
     let attempts = row.get(2)?;
     let error: Option<String> = row.get(3)?;
-    let last_error = error.clone().filter(|_| !state.is_final());
+    let last_error = failure(state, error.clone()).filter(|_| !state.is_final());
     let recorded = outcome(state, Cause::from_number(row.get(5)?), attempts, error, row.get(4)?);
     let (id, progress) = (JobId::from_bytes(row.get(0)?), progress(row, 6)?);
     Ok(JobRow { id, state, attempts, recorded, last_error, progress })
@@ -210,13 +214,14 @@ impl Operation for Unserved {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let by: Vec<String> = self.by.iter().map(|digest| number(digest.0).to_string()).collect();
+        let known: Vec<&str> = self.known.iter().map(HandlerName::as_str).collect();
+        let known = serde_json::Value::from(known).to_string();
         tx.connection
             .prepare_cached(UNSERVED)?
-            .query_map([format!("[{}]", by.join(","))], |row| {
-                let handler = name(row, 0, HandlerName::new)?;
-                Ok(UnservedHandler { handler, waiting: unsigned(row, 1)? })
+            .query_map([format!("[{}]", by.join(",")), known], |row| {
+                Ok(self.entry(name(row, 0, HandlerName::new)?, unsigned(row, 1)?))
             })?
-            .filter(|row| row.as_ref().map_or(true, |row| row.waiting > 0))
+            .filter_map(Result::transpose)
             .collect::<Result<_, _>>()
             .map(Ok)
     }

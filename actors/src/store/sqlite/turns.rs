@@ -22,6 +22,7 @@
 
 use std::cell::Cell;
 use std::fs::{File, TryLockError};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -58,7 +59,8 @@ impl Turns {
         log: File,
         busy_wait: Duration,
     ) -> rusqlite::Result<Self> {
-        let flag = Arc::new(Flag { log, asking: Mutex::default() });
+        let flag =
+            Arc::new(Flag { log, asking: Mutex::default(), is_hasty: AtomicBool::new(false) });
         let asking = flag.clone();
         wait(connection, busy_wait, move |waited| asking.pauses(waited))?;
         Ok(Self { flag, courtesy: busy_wait / COURTESY_PART, is_ignored: Cell::new(false) })
@@ -74,6 +76,14 @@ impl Turns {
         if is_passed_over && outcome.is_ok() && !asking.has_paused() {
             self.is_ignored.set(true);
         }
+        outcome
+    }
+
+    /// Runs `work` so that SQLite reports a lock as busy instead of waiting for it.
+    pub(super) fn without_waiting<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.flag.is_hasty.store(true, Ordering::Relaxed);
+        let outcome = work();
+        self.flag.is_hasty.store(false, Ordering::Relaxed);
         outcome
     }
 
@@ -98,6 +108,8 @@ struct Flag {
     /// would not lower it. One thread has all of this; the lock is for SQLite's handler, which must be
     /// `Send`.
     asking: Mutex<Option<Request>>,
+    /// Whether the connection gives up as soon as it meets a lock.
+    is_hasty: AtomicBool,
 }
 
 #[derive(Clone, Copy)]
@@ -130,6 +142,9 @@ impl Flag {
 
     /// SQLite has waited so long. Raises the flag if that is due; one at a time can, others try again.
     fn pauses(&self, waited: Duration) -> Wait {
+        if self.is_hasty.load(Ordering::Relaxed) {
+            return Wait { waited: Duration::MAX, goes_first: false };
+        }
         let mut asking = self.asking();
         let Some(asked) = &mut *asking else { return Wait { waited, goes_first: false } };
         asked.has_paused = true;

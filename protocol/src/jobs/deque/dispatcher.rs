@@ -942,6 +942,7 @@ impl Dispatcher {
     }
 
     fn members(&mut self, now: Instant, others: BTreeMap<NodeId, HandlersDigest>) {
+        self.unserved.set_poller(now, others.keys().all(|other| *other > self.me));
         if self.placement.runners_mut().set_others(now, others) {
             self.unserved.want();
             self.update_peers(now);
@@ -973,7 +974,8 @@ impl Dispatcher {
             self.effects.push_back(Effect::ReadHandlers(digest));
         }
         if !self.closed && self.unserved.ask(now) {
-            self.effects.push_back(Effect::ReadUnserved { by: self.handlers_of_members() });
+            let (by, known) = (self.handlers_of_members(), self.unserved.known());
+            self.effects.push_back(Effect::ReadUnserved { by, known });
         }
     }
 }

@@ -1,15 +1,20 @@
 //! Tracks unserved handlers, which have waiting jobs but are not registered on any present member.
 //!
-//! The store is not polled. It is queried at startup, when the members' handlers change, and when
-//! this node accepts a job that no node can run, but at most once per [`UNSERVED_PAUSE`]. Each
-//! result is compared with the previous one to find what changed.
+//! The store is queried when the members' handlers change, and when this node accepts a job that no
+//! node can run, but at most once per [`UNSERVED_PAUSE`]. Jobs from the command line or SQL pass
+//! through no node, so the store is also polled. The member with the lowest name polls every
+//! [`UNSERVED_EVERY`], and so does a node that has reported a handler, to notice when its jobs are
+//! cancelled. All other nodes poll a tenth as often. Each result is compared with the previous one.
 
 use std::collections::BTreeMap;
 
 use crate::id::HandlerName;
-use crate::limits::UNSERVED_PAUSE;
+use crate::limits::{UNSERVED_EVERY, UNSERVED_PAUSE};
 use crate::store::UnservedHandler;
 use crate::time::Instant;
+
+/// How many poll intervals pass between the polls of a node that is not the poller.
+const FALLBACK_INTERVALS: u32 = 10;
 
 /// What has changed for the jobs of a handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,12 +32,27 @@ pub struct UnservedWatch {
     wanted: bool,
     asked: bool,
     not_before: Instant,
+    /// Whether this node has the lowest name among the present members.
+    is_poller: bool,
+    /// The time of the last query, or before the first one, when the members became known.
+    polled_at: Option<Instant>,
 }
 
 impl UnservedWatch {
     /// There is a reason to ask.
     pub fn want(&mut self) {
         self.wanted = true;
+    }
+
+    /// Sets whether this node polls for the whole mesh. The first call starts the polling.
+    pub fn set_poller(&mut self, now: Instant, is_poller: bool) {
+        self.is_poller = is_poller;
+        self.polled_at.get_or_insert(now);
+    }
+
+    /// Returns the handlers that have been reported as unserved.
+    pub fn known(&self) -> Vec<HandlerName> {
+        self.known.keys().cloned().collect()
     }
 
     /// A job of `handler` was accepted that nobody can run.
@@ -42,17 +62,21 @@ impl UnservedWatch {
 
     /// Whether the store is to be asked now; it counts as asked then.
     pub fn ask(&mut self, now: Instant) -> bool {
-        let asks = self.wanted && !self.asked && now >= self.not_before;
+        let asks = self.next_deadline().is_some_and(|at| at <= now);
         if asks {
             (self.wanted, self.asked) = (false, true);
             self.not_before = now + UNSERVED_PAUSE;
+            self.polled_at = Some(now);
         }
         asks
     }
 
     /// When [`Self::ask`] says yes next, unless something happens.
     pub fn next_deadline(&self) -> Option<Instant> {
-        (self.wanted && !self.asked).then_some(self.not_before)
+        let is_frequent = self.is_poller || !self.known.is_empty();
+        let every = UNSERVED_EVERY * if is_frequent { 1 } else { FALLBACK_INTERVALS };
+        let poll = self.polled_at.map(|at| at + every);
+        self.wanted.then_some(self.not_before).or(poll).filter(|_| !self.asked)
     }
 
     /// The store has answered; `None` when it did not.
@@ -95,7 +119,26 @@ mod tests {
         assert!(!it.ask(at_ms(999)) && it.ask(at_ms(1_000)));
         assert_eq!(it.answered(waiting(&["x"])), [], "each is told once");
         it.accepted(&handler("x"));
-        assert_eq!(it.next_deadline(), None, "it is known to wait");
+        assert_eq!(it.next_deadline(), Some(at_ms(31_000)), "it is known to wait");
+    }
+
+    #[test]
+    fn the_poller_and_nodes_with_a_report_poll_ten_times_as_often_as_others() {
+        let polls = |is_poller, names: &[&str]| {
+            let mut it = UnservedWatch::default();
+            it.set_poller(at_ms(0), is_poller);
+            let polls = (1..=600).filter(|second| {
+                let asks = it.ask(at_ms(second * 1_000));
+                if asks {
+                    it.answered(waiting(names));
+                }
+                asks
+            });
+            polls.collect::<Vec<_>>()
+        };
+        assert!(polls(true, &[]).into_iter().eq((30..=600).step_by(30)));
+        assert_eq!(polls(false, &[]), [300, 600]);
+        assert!(polls(false, &["x"]).into_iter().eq((300..=600).step_by(30)));
     }
 
     #[test]

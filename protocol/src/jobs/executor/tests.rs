@@ -273,7 +273,7 @@ fn a_job_whose_lease_ran_out_is_given_up_and_its_attempt_does_not_count() {
 #[test]
 fn what_was_snoozed_goes_on_later_unless_it_runs_at_most_once() {
     let (delay, reason) = (Duration::from_secs(5), "not paid yet".to_owned());
-    let later = Disposition::GivenUp { delay, error: reason.clone() };
+    let later = Disposition::Snoozed { delay, reason: reason.clone() };
     for (at_most_once, expected) in
         [(false, later), (true, Disposition::Interrupted(reason.clone()))]
     {

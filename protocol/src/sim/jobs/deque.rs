@@ -134,9 +134,9 @@ impl Jobs {
                 Effect::ReadHandlers(digest) => {
                     self.ask(Call::HandlersOf(HandlersOf { digest }));
                 }
-                Effect::ReadUnserved { by } => {
+                Effect::ReadUnserved { by, known } => {
                     self.flush_inserts();
-                    self.ask(Call::Unserved(Unserved { by }));
+                    self.ask(Call::Unserved(Unserved { by, known }));
                 }
                 Effect::Service(change) => self.service_changes.push((now, change)),
                 Effect::Release { claims } => {

@@ -39,6 +39,7 @@ impl JobTable {
         let seqs: Vec<u64> = due.map(|&(_, seq)| seq).collect();
         for seq in seqs {
             self.change(seq, |row| {
+                row.error = row.failure();
                 row.state = JobState::Queued;
                 row.due = now.due_since(row.due);
             });

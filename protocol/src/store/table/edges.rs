@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use crate::job::JobState;
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Edges {
     /// By the job that waits or has waited.
@@ -20,6 +22,8 @@ pub(super) struct Waits {
     pub(super) edges: BTreeMap<u32, Edge>,
     /// How many of them have not ended.
     pub(super) open: usize,
+    /// Whether one that must succeed was never stored, or was deleted without having succeeded.
+    pub(super) has_missing: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -30,8 +34,17 @@ pub(super) struct Edge {
 }
 
 impl Edges {
-    /// A job is gone.
-    pub(super) fn forget(&mut self, seq: u64) {
+    /// Makes a replayed job wait for the prerequisites at the sorted positions `open`, and no others.
+    pub(super) fn reopen(&mut self, seq: u64, open: &[u32]) {
+        let Some(waits) = self.of.get_mut(&seq) else { return };
+        waits.open = open.len();
+        for (nth, edge) in &mut waits.edges {
+            edge.has_ended = open.binary_search(nth).is_err();
+        }
+    }
+
+    /// Removes a job that had finished in `state`.
+    pub(super) fn forget(&mut self, seq: u64, state: JobState) {
         for (nth, edge) in self.of.remove(&seq).unwrap_or_default().edges {
             if let Some(awaited_by) = self.awaited_by.get_mut(&edge.job) {
                 awaited_by.remove(&(seq, nth));
@@ -41,8 +54,10 @@ impl Edges {
             }
         }
         for (waits, nth) in self.awaited_by.remove(&seq).into_iter().flatten() {
-            if let Some(waits) = self.of.get_mut(&waits) {
-                waits.edges.remove(&nth);
+            if let Some(waits) = self.of.get_mut(&waits)
+                && let Some(edge) = waits.edges.remove(&nth)
+            {
+                waits.has_missing |= edge.must_succeed && state != JobState::Succeeded;
             }
         }
     }
@@ -50,7 +65,7 @@ impl Edges {
     /// One that a job waits for has ended; returns whether that must have succeeded, and how many are left. `None`
     /// when it had ended before.
     pub(super) fn end(&mut self, waits: u64, nth: u32) -> Option<(bool, usize)> {
-        let Waits { edges, open } = self.of.get_mut(&waits)?;
+        let Waits { edges, open, .. } = self.of.get_mut(&waits)?;
         let edge = edges.get_mut(&nth).filter(|edge| !edge.has_ended)?;
         edge.has_ended = true;
         *open -= 1;

@@ -4,15 +4,13 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::{Apply, JobTable, Row};
-use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::limits::{LIST_MAX, PRUNE_MAX};
 use crate::store::operator::{
-    JobFilter, JobPage, JobRecord, JobSummary, ListJobs, ListPlace, Prune, ReadJob, Replay,
+    JobFilter, JobPage, JobRecord, JobSummary, ListJobs, ListPlace, Prune, ReadJob, Shrink,
 };
-use crate::store::rules::Charges;
 
 impl Row {
     fn summary(&self, now: StoreTime) -> JobSummary {
@@ -31,7 +29,7 @@ impl Row {
             due_in: waits.then(|| until(self.due)),
             finished_ms: self.state.is_final().then_some(self.finished_ms),
             owner: self.owner.clone(),
-            error: self.error.clone(),
+            error: self.failure(),
         }
     }
 
@@ -76,41 +74,6 @@ impl Apply<ReadJob> for JobTable {
     }
 }
 
-impl Apply<Replay> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &Replay) -> StoreResult<Vec<JobId>> {
-        let replay = |row: &mut Row| {
-            row.is_after = false;
-            row.is_behind = row.spec.terms.serial.is_some();
-            row.state = if row.is_behind { JobState::Scheduled } else { JobState::Queued };
-            row.is_cancelled = false;
-            row.cause = None;
-            row.expires = None;
-            row.due = now.after(0);
-            row.owner = None;
-            row.token = row.token.next();
-            row.attempts = 0;
-            row.charges = Charges::default();
-            row.is_suspect = false;
-            row.error = None;
-            row.progress = None;
-        };
-        let mut replayed = Vec::new();
-        for id in &m.jobs {
-            let Some(row) = self.seqs.get(id).and_then(|seq| self.rows.get(seq)) else { continue };
-            let has_ended_so = matches!(row.state, JobState::Dead | JobState::Cancelled);
-            if !has_ended_so || self.holder(&row.spec).is_some() {
-                continue;
-            }
-            let _ = self.change_if(id, |_| true, replay);
-            replayed.push(*id);
-            if let Some(key) = self.seqs.get(id).and_then(|seq| self.rows.get(seq)?.serial_key()) {
-                self.follow(&key);
-            }
-        }
-        Ok(replayed)
-    }
-}
-
 impl Apply<Prune> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Prune) -> StoreResult<usize> {
         let Some(until_ms) = now.ended_until(m.age) else { return Ok(0) };
@@ -120,9 +83,16 @@ impl Apply<Prune> for JobTable {
         for seq in &old {
             if let Some(row) = self.take(*seq) {
                 self.seqs.remove(&row.spec.id);
-                self.edges.forget(*seq);
+                self.edges.forget(*seq, row.state);
             }
         }
         Ok(old.len())
+    }
+}
+
+/// The table has no file.
+impl Apply<Shrink> for JobTable {
+    fn apply(&mut self, _: StoreTime, Shrink: &Shrink) -> StoreResult<bool> {
+        Ok(false)
     }
 }

@@ -21,12 +21,14 @@ impl JobTable {
         Waiting { job, after, has_failed }: &Waiting,
     ) {
         let Some(&seq) = self.seqs.get(job) else { return };
-        let (mut waits, mut has_failed) = (Waits::default(), *has_failed);
+        let mut waits = Waits { has_missing: *has_failed, ..Waits::default() };
+        let mut has_failed = *has_failed;
         for (nth, it) in (0..).zip(after) {
             let known = self.seqs.get(&it.job).and_then(|job| Some((*job, self.rows.get(job)?)));
             let state = known.map(|(_, row)| row.state);
             let has_ended = state.is_none_or(JobState::is_final);
             has_failed |= it.must_succeed && has_ended && state != Some(JobState::Succeeded);
+            waits.has_missing |= it.must_succeed && known.is_none();
             if let Some((job, _)) = known {
                 waits.open += usize::from(!has_ended);
                 waits.edges.insert(nth, Edge { job, must_succeed: it.must_succeed, has_ended });

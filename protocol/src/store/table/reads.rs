@@ -81,7 +81,6 @@ impl Apply<Unserved> for JobTable {
                 *waiting.entry(&of.handler).or_default() += jobs as u64;
             }
         }
-        let rows = waiting.into_iter().map(|(handler, waiting)| (handler.clone(), waiting));
-        Ok(rows.map(|(handler, waiting)| UnservedHandler { handler, waiting }).collect())
+        Ok(waiting.into_iter().filter_map(|(name, jobs)| m.entry(name.clone(), jobs)).collect())
     }
 }

@@ -11,7 +11,7 @@ use crate::store::clock::{DueTime, StoreTime};
 use crate::store::limits::ATTEMPT_ERRORS_MAX;
 use crate::store::operator::AttemptError;
 use crate::store::requests::JobRow;
-use crate::store::rules::{Charges, outcome};
+use crate::store::rules::{Charges, failure, outcome};
 
 /// A handler, a tenant, and a key of which they have one job at most.
 pub(super) type UniqueKey = (HandlerName, Tenant, Arc<str>);
@@ -42,6 +42,7 @@ pub(super) struct Row {
     pub(super) charges: Charges,
     /// It may have taken its node down, and has not returned since.
     pub(super) is_suspect: bool,
+    /// The last error, or the reason for the snooze while the job is scheduled.
     pub(super) error: Option<String>,
     pub(super) result: Option<Arc<str>>,
     pub(super) cause: Option<Cause>,
@@ -79,6 +80,11 @@ impl Row {
         }
         let (at_ms, attempt, error) = (now.unix_ms, self.attempts, error.into());
         self.errors.push(AttemptError { at_ms, attempt, node, error });
+    }
+
+    /// Returns the last error, but not the reason for a snooze.
+    pub(super) fn failure(&self) -> Option<String> {
+        failure(self.state, self.error.clone())
     }
 
     pub(super) fn claimed(&self, now: StoreTime) -> ClaimedJob {
@@ -126,7 +132,7 @@ impl Row {
                 self.error.clone(),
                 self.result.clone(),
             ),
-            last_error: self.error.clone().filter(|_| !self.state.is_final()),
+            last_error: self.failure().filter(|_| !self.state.is_final()),
             progress: self.progress.clone(),
         }
     }

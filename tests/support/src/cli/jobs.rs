@@ -117,6 +117,7 @@ pub fn manage_jobs(db: &[&str]) {
             "id": id, "state": state, "handler": handler, "tenant": tenant, "attempts": 0,
             "max_attempts": max_attempts, "accepted_ms": null, "due_in_ms": null,
             "finished_ms": null, "owner": null, "error": null, "key": key, "priority": priority,
+            "waits_for": [{ "kind": "handler", "handler": handler }],
         })
     };
     let scheduled = job(OTHER, "scheduled", "report", "default", 5, None, 0);
@@ -141,6 +142,7 @@ pub fn manage_jobs(db: &[&str]) {
             "  attempts   0 of 2",
             "  priority   -3",
             "  key        k",
+            "  waits for  a node with handler resize",
             "  arguments  {\"b\": 1, \"a\": 2}",
         ]
     );
@@ -161,4 +163,41 @@ pub fn manage_jobs(db: &[&str]) {
     assert_eq!(tell(&["prune", "--older-than", "0s", "--state", "dead"]), "removed: 0\n");
     assert_eq!(tell(&["prune", "--older-than", "0s"]), "removed: 1\n");
     assert_eq!(ids(&[]), [ID]);
+    retry_a_chain(temp.path(), db);
+}
+
+/// Cancels the first of three jobs that depend on each other, and retries them in each way.
+fn retry_a_chain(temp: &Path, db: &[&str]) {
+    let run = |args: &[&str]| run(temp, &[args, db].concat());
+    let tell = |args: &[&str]| tell(temp, &[args, db].concat());
+    let enqueue = |args: &[&str]| tell(&[&["enqueue", "step"], args].concat()).trim().to_owned();
+    let first = enqueue(&[]);
+    let second = enqueue(&["--after", &first]);
+    let third = enqueue(&["--after", &second]);
+    let cancel = || assert_eq!(tell(&["cancel", &first]), "cancelled: 1\n");
+
+    cancel();
+    let refusal = format!(
+        "{second} is cancelled: its prerequisite {first} is cancelled; retry that job as well\n"
+    );
+    assert_eq!(run(&["retry", &second]), ("queued: 0\n".into(), refusal, Some(1)));
+    assert_eq!(tell(&["retry", "--dependants"]), "queued: 0\n");
+    let offer = "jobs that were cancelled because of the requeued jobs: 2; to requeue them too, run \
+                 this command again with --dependants\n";
+    assert_eq!(run(&["retry", &first]), ("queued: 1\n".into(), offer.into(), Some(0)));
+    assert_eq!(tell(&["retry", &first, "--dependants"]), "queued: 2\n");
+    let shown = tell(&["jobs", &third]);
+    assert!(shown.contains(&format!("  waits for  prerequisite {second}\n")), "{shown}");
+    assert!(!shown.contains("  due"), "{shown}");
+    assert!(tell(&["jobs"]).contains(&format!("waits for prerequisite {first}")));
+    let waits = lines(&tell(&["jobs", &third, "--json"]))[0]["waits_for"].take();
+    assert_eq!(waits[0], json!({ "kind": "prerequisite", "job": second }));
+
+    cancel();
+    assert_eq!(tell(&["retry", &third, &second, &first]), "queued: 3\n");
+    cancel();
+    assert_eq!(tell(&["retry", &third, &first, "--dependants"]), "queued: 3\n");
+    cancel();
+    assert_eq!(lines(&run(&["retry", &first, "--json"]).0)[0]["dependants"], 2);
+    assert_eq!(tell(&["retry", "--dependants"]), "queued: 2\n");
 }

@@ -12,6 +12,8 @@ use meshwork_protocol::id::{Generation, JobId, Owner, Tenant};
 use meshwork_protocol::job::{
     Claim, ClaimedJob, Disposition, Due, JobSpec, JobState, Prerequisite, Terms,
 };
+use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::*;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
@@ -165,6 +167,10 @@ fn some_end() -> impl Strategy<Value = Disposition> {
             delay: Duration::from_millis(ms),
             error: "lapsed".into()
         }),
+        2 => (0_u64..10).prop_map(|ms| Disposition::Snoozed {
+            delay: Duration::from_millis(ms),
+            reason: "later".into()
+        }),
     ]
 }
 
@@ -202,7 +208,7 @@ fn step() -> impl Strategy<Value = Step> {
         ),
         1 => (some_set(), some_set()).prop_map(|(one, two)| {
             let by = vec![one.digest(), two.digest()];
-            Step::Unserved(HandlersOf { digest: one.digest() }, Unserved { by })
+            Step::Unserved(HandlersOf { digest: one.digest() }, Unserved { by, known: vec![handler("rare")] })
         }),
         1 => some_owner().prop_map(|owner| Step::Renew(Renew { owner })),
         1 => (some_owner(), 0_u64..2)
@@ -213,6 +219,9 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(owner, claims)| Step::Readopt(Readopt { owner, claims })),
         1 => some_jobs().prop_map(|jobs| Step::Cancel(Cancel { jobs })),
         1 => some_jobs().prop_map(|jobs| Step::Replay(Replay { jobs })),
+        2 => subsequence((0..JOBS).map(id).collect::<Vec<_>>(), 4..=JOBS as usize)
+            .prop_shuffle()
+            .prop_map(|jobs| Step::Replay(Replay { jobs })),
         2 => (select(vec!["q", "q", "r", "default"]), any::<bool>()).prop_map(
             |(queue, is_paused)| Step::SetPaused(SetPaused { queue: queue.parse().unwrap(), is_paused })
         ),
@@ -408,6 +417,34 @@ async fn overview(t: &Subject) -> Overview {
     )
 }
 
+type Waits = Vec<(JobId, Vec<Wait>)>;
+
+/// What jobs wait for, why they cannot be replayed, and which ones the even jobs have cancelled.
+async fn explanations(t: &Subject) -> (Waits, Vec<(JobId, Refusal)>, Vec<JobId>) {
+    let jobs: Vec<JobId> = (0..JOBS).map(id).collect();
+    let even = CancelledDependants { jobs: jobs.iter().copied().step_by(2).collect(), max: 99 };
+    (
+        ask(&t.store, ReadWaits { jobs: jobs.clone() }).await.unwrap(),
+        ask(&t.store, CheckReplay { jobs }).await.unwrap(),
+        ask(&t.store, even).await.unwrap().into_iter().map(|(_, job)| job).collect(),
+    )
+}
+
+fn assert_no_cycle(waits: &Waits) {
+    let mut blocked: BTreeMap<JobId, &Vec<Wait>> =
+        waits.iter().map(|(job, it)| (*job, it)).collect();
+    for _ in 0..JOBS {
+        let before = blocked.clone();
+        blocked.retain(|_, waits| {
+            waits.iter().any(|wait| match wait {
+                Wait::Prerequisite { job } | Wait::SerialKey { job } => before.contains_key(job),
+                _ => false,
+            })
+        });
+    }
+    assert!(blocked.is_empty(), "these jobs wait for each other: {blocked:?}");
+}
+
 /// One crash is forgiven, the second is not: both are met often.
 const CRASH_RULE: CrashRule = CrashRule { crash_budget: 2, lapse_budget: 2 };
 
@@ -428,6 +465,9 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>) {
         }
         let seen = overview(&model).await;
         assert_eq!(overview(&subject).await, seen, "after {step:?}");
+        let expected = explanations(&model).await;
+        assert_eq!(explanations(&subject).await, expected, "after {step:?}");
+        assert_no_cycle(&expected.0);
         one_owner_a_claim(&model, &seen.0, &seen.2).await;
     }
 }

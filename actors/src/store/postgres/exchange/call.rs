@@ -68,6 +68,7 @@ impl<'a> Ends<'a> {
             Disposition::Interrupted(_) => (JobState::Dead, Duration::ZERO, true),
             Disposition::Cancelled => (JobState::Cancelled, Duration::ZERO, false),
             Disposition::RetryAfter { delay, .. } => (JobState::Failed, *delay, false),
+            Disposition::Snoozed { delay, .. } => (JobState::Scheduled, *delay, true),
             Disposition::GivenUp { delay, .. } => (JobState::Failed, *delay, true),
         };
         self.claims.push(claim);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::fair::{AtLimit, HeldUp};
 use crate::handlers::{HandlerSet, HandlersDigest};
-use crate::id::{Generation, JobId, NodeId, Owner};
+use crate::id::{Generation, HandlerName, JobId, NodeId, Owner};
 use crate::job::{Claim, ClaimedJob, JobSpec, Recorded};
 use crate::jobs::deque::offers::offer_frame;
 use crate::jobs::deque::order::Entry;
@@ -239,6 +239,8 @@ pub enum Effect {
     ReadUnserved {
         /// The sets of the present members, this node included.
         by: Vec<HandlersDigest>,
+        /// The handlers that have been reported, whose jobs need not be counted again.
+        known: Vec<HandlerName>,
     },
     /// Jobs of a handler wait that no present member runs, or no longer do so: to be told to people.
     Service(ServiceChange),

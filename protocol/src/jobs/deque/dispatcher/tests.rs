@@ -29,7 +29,7 @@ fn dispatcher(capacity: usize) -> Dispatcher {
     it.handle(at_ms(0), Input::Ring(ring()));
     let digest = handlers(&["digest"]).digest();
     members(&mut it, 0, ["b", "c", "d", "t", "u"].map(|name| (name, digest)));
-    assert_eq!(effects(&mut it), [Effect::ReadUnserved { by: vec![digest] }]);
+    assert_eq!(effects(&mut it), [Effect::ReadUnserved { by: vec![digest], known: vec![] }]);
     it.handle(at_ms(0), Input::Unserved(Some(vec![])));
     it
 }
@@ -366,7 +366,7 @@ fn an_expired_offer_is_retaken_and_the_store_says_what_comes_back() {
     it.handle_timeout(at_ms(5_001));
     let claims = vec![claim(1, 1), claim(2, 1), claim(3, 1)];
     assert_eq!(effects(&mut it), [Effect::Retake { offer: 1, claims }]);
-    assert_eq!(it.poll_timeout(), None);
+    assert_eq!(it.poll_timeout(), Some(at_ms(30_000)), "the poll for unserved handlers");
     settle(&mut it, at_ms(5_002), &owner("t"), 1, &[id(3)]);
     assert_eq!(it.in_transit(), 3, "only the store knows the tokens now");
     retaken(&mut it, at_ms(5_003), 1, Some(&[claim(2, 2), claim(99, 2)]));
@@ -480,7 +480,7 @@ fn a_peer_is_nudged_at_once_and_for_all_later_causes_once_after_the_pause() {
     it.handle_timeout(at_ms(12));
     assert_eq!(effects(&mut it), nudge_b);
     it.handle_timeout(at_ms(14));
-    assert_eq!((effects(&mut it), it.poll_timeout()), (vec![], None));
+    assert_eq!((effects(&mut it), it.poll_timeout()), (vec![], Some(at_ms(30_000))));
     assert_eq!(insert(&mut it, 15), nudge_b);
 }
 
@@ -528,19 +528,22 @@ fn what_cannot_run_here_is_never_claimed_and_what_nobody_runs_is_asked_about_onc
     assert_eq!((effects(&mut it), it.queued()), (vec![], 1), "nobody is nudged");
     assert_eq!(it.poll_timeout(), Some(at_ms(0)));
     it.handle_timeout(at_ms(1));
-    let ask = |digests: &[HandlersDigest]| Effect::ReadUnserved { by: digests.to_vec() };
-    assert_eq!(effects(&mut it), [ask(&[here.digest()])]);
+    let ask = |by: &[HandlersDigest], known| Effect::ReadUnserved { by: by.to_vec(), known };
+    assert_eq!(effects(&mut it), [ask(&[here.digest()], vec![])]);
     let waiting = UnservedHandler { handler: handler("archive"), waiting: 2 };
     it.handle(at_ms(2), Input::Unserved(Some(vec![waiting])));
     let told = Effect::Service(ServiceChange::Unserved(handler("archive"), 2));
     assert_eq!(effects(&mut it), [told]);
     planned(&mut it, 3, &[archive(4)]);
-    assert_eq!(it.poll_timeout(), None, "it is known");
+    assert_eq!(it.poll_timeout(), Some(at_ms(30_001)), "it is known");
     let set = handlers(&["archive"]);
     members(&mut it, 1_500, [("b", set.digest())]);
     let mut by = vec![here.digest(), set.digest()];
     by.sort_unstable();
-    assert_eq!(effects(&mut it), [Effect::ReadHandlers(set.digest()), ask(&by)]);
+    assert_eq!(
+        effects(&mut it),
+        [Effect::ReadHandlers(set.digest()), ask(&by, vec![handler("archive")])]
+    );
     it.handle(at_ms(1_501), Input::Unserved(Some(vec![])));
     let told = Effect::Service(ServiceChange::Served(handler("archive")));
     assert_eq!(effects(&mut it), [told]);

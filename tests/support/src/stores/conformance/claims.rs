@@ -409,7 +409,7 @@ pub(super) async fn what_nobody_runs_is_counted_and_sets_are_on_record(t: Subjec
     ];
     insert(&t.store, &a, jobs).await;
     let unserved = async |by: &[HandlersDigest]| {
-        let unserved = ask(&t.store, Unserved { by: by.to_vec() }).await.unwrap();
+        let unserved = ask(&t.store, Unserved { by: by.to_vec(), known: vec![] }).await.unwrap();
         unserved.into_iter().map(|it| (it.handler.to_string(), it.waiting)).collect::<Vec<_>>()
     };
     let rows = |rows: &[(&str, u64)]| -> Vec<(String, u64)> {
@@ -417,6 +417,12 @@ pub(super) async fn what_nobody_runs_is_counted_and_sets_are_on_record(t: Subjec
     };
     let digest = handlers().digest();
     assert_eq!(unserved(&[digest]).await, rows(&[("late", 1), ("short", 2)]));
+    let known = Unserved { by: vec![digest], known: vec![handler("short"), handler("gone")] };
+    let polled = ask(&t.store, known).await.unwrap();
+    assert!(
+        polled.iter().map(|it| it.waiting).eq([1, 1]),
+        "known jobs are not counted: {polled:?}"
+    );
     assert_eq!(unserved(&[]).await, rows(&[("digest", 1), ("late", 1), ("short", 2)]));
     let wide = set(&["digest", "late", "short"]);
     assert_eq!(unserved(&[wide.digest(), digest]).await.len(), 2, "nobody registered it");

@@ -11,9 +11,11 @@ mod leases;
 mod prerequisites;
 mod queues;
 mod reads;
+mod replay;
 mod schedules;
 mod serial;
 mod transfers;
+mod waits;
 
 use futures_util::future::LocalBoxFuture;
 
@@ -118,6 +120,17 @@ cases! {
         what_has_ended_counts_at_once_and_what_is_unknown_has_failed,
         nobody_waits_for_another_life_of_a_job,
         what_others_have_waited_for_is_kept_and_read_in_its_order,
+    }
+    replay {
+        a_replayed_job_waits_again_for_unfinished_prerequisites,
+        a_replayed_job_is_cancelled_again_if_its_prerequisite_fails_again,
+        a_missing_prerequisite_refuses_a_replay_unless_it_had_succeeded,
+        a_replay_cannot_form_a_cycle_through_serial_keys,
+        cancelled_dependants_are_found_and_replayed_however_many,
+    }
+    waits {
+        a_job_lists_everything_that_it_waits_for,
+        a_snoozed_job_is_scheduled_and_has_no_error,
     }
     queues {
         no_job_of_a_paused_queue_is_claimed_or_started,

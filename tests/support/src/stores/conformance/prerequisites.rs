@@ -169,9 +169,7 @@ pub(super) async fn nobody_waits_for_another_life_of_a_job(t: Subject) {
     cancel(&t, [1]).await;
     assert_eq!(recorded(&t, [4]).await, [Some(Recorded::DependencyFailed)]);
     assert_eq!(replay(1).await, [id(1)]);
-    assert_eq!(replay(4).await, [id(4)], "it waits for nobody any more");
-    let free: Vec<_> = claim_due(&t.store, &a, 9).await.iter().map(|job| job.spec.id).collect();
-    assert_eq!(free, [1, 4].map(id));
+    assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(1), 3, 1)]);
     cancel(&t, [1]).await;
     assert_eq!(claim_due(&t.store, &a, 9).await, [], "its second end is not that of the other job");
     cancel(&t, [2]).await;

@@ -94,9 +94,12 @@ pub(super) async fn what_is_of_a_handler_is_of_all_its_queues(t: Subject) {
     let second = JobSpec { terms: Terms { queue: None, ..first.terms.clone() }, ..spec(2) };
     let inserted = insert(&t.store, &a, vec![unclaimed(first, "a"), unclaimed(second, "a")]).await;
     assert_eq!(inserted, [Inserted::Unclaimed, Inserted::Another(id(1))]);
-    let unserved = ask(&t.store, Unserved { by: vec![] }).await.unwrap();
+    let unserved = ask(&t.store, Unserved { by: vec![], known: vec![] }).await.unwrap();
     assert_eq!(unserved, [UnservedHandler { handler: handler("digest"), waiting: 1 }]);
-    assert_eq!(ask(&t.store, Unserved { by: vec![handlers().digest()] }).await, Ok(vec![]));
+    assert_eq!(
+        ask(&t.store, Unserved { by: vec![handlers().digest()], known: vec![] }).await,
+        Ok(vec![])
+    );
     let limited = AtLimit { handlers: [handler("digest")].into(), ..AtLimit::default() };
     let due = ClaimDue { owner: a.clone(), max: 9, start: 0, except: limited.into() };
     assert_eq!(ask(&t.store, due).await, Ok(vec![]));

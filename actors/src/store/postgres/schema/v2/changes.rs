@@ -35,8 +35,9 @@ BEGIN
     RETURN done;
 END $$;
 
--- Records the results of attempts. The new state is succeeded (4), failed (5), dead (6) or cancelled (7). An attempt
--- that was interrupted does not count if the job is retried. `followed` has the jobs that others may wait for.
+-- Records the results of attempts. The new state is succeeded (4), failed (5), dead (6) or cancelled (7), or
+-- scheduled (0) after a snooze, whose reason is kept in `error`. An attempt that was interrupted does not count if the
+-- job is retried. `followed` has the jobs that others may wait for.
 CREATE FUNCTION meshwork.finish_jobs(
     me meshwork.caller, is_repeat boolean, ids uuid[], tokens bigint[], states smallint[], delays_ms bigint[],
     are_interrupted boolean[], texts text[], OUT done bigint[], OUT followed uuid[]
@@ -70,9 +71,9 @@ BEGIN
             suspect = false,
             finished_ms = CASE WHEN NOT e.is_retried OR s.cancelled THEN me.unix_ms END,
             result = CASE WHEN e.state = 4 THEN u.text END,
-            error = CASE e.state WHEN 4 THEN NULL WHEN 7 THEN s.error ELSE u.text END
+            error = CASE WHEN e.state = 7 OR e.state = 0 AND s.cancelled THEN s.error WHEN e.state <> 4 THEN u.text END
         FROM unnest(texts) WITH ORDINALITY u(text, nth),
-            LATERAL (SELECT states[u.nth] AS state, states[u.nth] = 5 AS is_retried) e
+            LATERAL (SELECT states[u.nth] AS state, states[u.nth] IN (0, 5) AS is_retried) e
         WHERE s.id = ANY (ARRAY[ids[u.nth]]) AND s.token = tokens[u.nth] AND s.state + 0 = 2 AND s.started IS NOT NULL
         RETURNING u.nth, s.id, s.serial_key IS NOT NULL OR s.awaited AS is_followed
     )

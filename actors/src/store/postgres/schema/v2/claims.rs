@@ -31,7 +31,8 @@ BEGIN
         ) l
     ),
     changed AS (
-        UPDATE meshwork.job_states s SET state = 1, due_by = 1, due_ms = greatest(s.due_ms + me.steady_ms - due.now_ms, 0)
+        UPDATE meshwork.job_states s SET state = 1, due_by = 1, due_ms = greatest(s.due_ms + me.steady_ms - due.now_ms, 0),
+            error = CASE WHEN s.state <> 0 THEN s.error END
         FROM due WHERE s.id = ANY (ARRAY[due.id]) RETURNING s.due_ms
     )
     SELECT count(*), min(due_ms) INTO promoted, earliest_ms FROM changed;

@@ -132,6 +132,11 @@ BEGIN
         FROM u, ROWS FROM (jsonb_to_recordset(u.after) AS (id uuid, via integer, must_succeed boolean)) WITH ORDINALITY a
         RETURNING job, is_noted
     ),
+    -- A prerequisite that comes later in the request was not stored in time. This link makes a replay refuse the job.
+    missing AS (
+        INSERT INTO meshwork.prerequisites (job, nth, must_succeed, is_noted, has_ended)
+        SELECT id, -1, true, true, true FROM u WHERE has_failed
+    ),
     failed AS (
         UPDATE meshwork.job_states s SET state = 7, cause = 3, finished_ms = me.unix_ms
         WHERE s.id = ANY (ARRAY(SELECT id FROM u WHERE has_failed)) AND s.state + 0 IN (0, 1) RETURNING s.id

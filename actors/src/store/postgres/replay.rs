@@ -1,0 +1,158 @@
+//! Requeues dead and cancelled jobs, and finds the jobs that were cancelled because of them.
+//!
+//! A replay does not lock the prerequisites that it reads. It resets the links to the unfinished
+//! ones as if the job were new, and `settle` then handles any that have finished meanwhile.
+
+use std::collections::HashSet;
+
+use actix_rt::time::Instant;
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::store::limits::SETTLE_MAX;
+use meshwork_protocol::store::replay::{self, Candidate, Plan, Refusal};
+use meshwork_protocol::store::{CancelledDependants, CheckReplay, Replay, StoreResult};
+use tokio_postgres::Row;
+use uuid::Uuid;
+
+use super::link::Link;
+use super::reads::{Read, state};
+use super::rows::{RowError, job_id, unsigned, uuid};
+use super::session::{Access, Session};
+use super::step::{Step, step};
+use super::task::Task;
+use super::upkeep::{followed, settle_rest};
+
+const LOCK: &str = "
+    SELECT s.id FROM meshwork.job_states s WHERE s.id = ANY ($1) AND s.state + 0 IN (6, 7) FOR NO KEY UPDATE";
+/// A link without a job counts as missing, unless that job had succeeded when it was named.
+const CANDIDATES: &str = "
+    SELECT s.id, s.seq, s.unique_of || ' ' || s.tenant || ' ' || s.unique_key, (
+        SELECT o.id FROM meshwork.job_states o
+        WHERE o.unique_of = s.unique_of AND o.tenant = s.tenant AND o.unique_key = s.unique_key
+            AND o.state IN (0, 1, 2, 5)
+    ), EXISTS (
+        SELECT FROM meshwork.job_states o
+        WHERE o.tenant = s.tenant AND o.serial_key = s.serial_key AND o.state IN (0, 1, 2, 5)
+            AND o.due_by & 2 = 2 AND o.seq > s.seq OFFSET 0
+    ), EXISTS (
+        SELECT FROM meshwork.prerequisites p WHERE p.other = s.id AND p.is_noted AND NOT p.has_ended OFFSET 0
+    ), l.*
+    FROM unnest($1) WITH ORDINALITY u(id, nth)
+    CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = u.id AND state + 0 IN (6, 7) OFFSET 0) s
+    CROSS JOIN LATERAL (
+        SELECT bool_or(p.must_succeed AND o.id IS NULL AND (p.other IS NULL OR NOT p.has_ended)) IS TRUE,
+            array_agg(p.nth ORDER BY p.nth) FILTER (WHERE o.id IS NOT NULL),
+            array_agg(o.id ORDER BY p.nth) FILTER (WHERE o.id IS NOT NULL),
+            array_agg(o.state ORDER BY p.nth) FILTER (WHERE o.id IS NOT NULL),
+            array_agg(p.must_succeed ORDER BY p.nth) FILTER (WHERE o.id IS NOT NULL)
+        FROM meshwork.prerequisites p LEFT JOIN LATERAL (
+            SELECT o.id, o.state FROM meshwork.job_states o WHERE o.id = p.other AND o.seq < s.seq OFFSET 0
+        ) o ON true
+        WHERE p.job = s.id
+    ) l
+    ORDER BY u.nth";
+const CLOSE_LINKS: &str =
+    "UPDATE meshwork.prerequisites SET has_ended = true WHERE job = ANY ($1) AND NOT has_ended";
+const OPEN_LINKS: &str = "
+    UPDATE meshwork.prerequisites p SET has_ended = false, is_noted = false
+    FROM unnest($1, $2) u(job, nth) WHERE p.job = ANY (ARRAY[u.job]) AND p.nth = ANY (ARRAY[u.nth])";
+/// A job with a serial key goes behind the others until it is settled.
+const REVIVE: &str = "
+    UPDATE meshwork.job_states s SET
+        state = CASE WHEN s.serial_key IS NULL AND u.open = 0 THEN 1 ELSE 0 END,
+        due_by = CASE WHEN s.serial_key IS NULL THEN 1 ELSE 3 END + CASE WHEN u.open = 0 THEN 0 ELSE 4 END,
+        waits_for = u.open, due_ms = c.steady_ms, owner = NULL, started = NULL, token = s.token + 1, attempts = 0,
+        crashes = 0, lapses = 0, error = NULL, finished_ms = NULL, cause = 0, cancelled = false, suspect = false,
+        expires_by = NULL, expires_ms = NULL, progress = NULL
+    FROM unnest($1, $2) u(id, open), meshwork.clock() c WHERE s.id = ANY (ARRAY[u.id])
+    RETURNING s.id, s.state = 0 OR s.awaited";
+const DEPENDANTS: &str = "
+    SELECT s.seq, s.id FROM (
+        SELECT s.seq, s.id FROM (
+            SELECT DISTINCT p.job FROM meshwork.prerequisites p WHERE p.other = ANY ($1) AND p.must_succeed
+        ) p
+        CROSS JOIN LATERAL (
+            SELECT s.seq, s.id FROM meshwork.job_states s WHERE s.id = p.job AND s.state + 0 = 7 AND s.cause = 3 OFFSET 0
+        ) s LIMIT $2
+    ) s ORDER BY s.seq";
+
+fn uuids(jobs: &[JobId]) -> Vec<Uuid> {
+    jobs.iter().map(uuid).collect()
+}
+
+fn candidate(row: &Row) -> Result<Candidate, RowError> {
+    let nths = row.try_get::<_, Option<Vec<i32>>>(7)?.unwrap_or_default();
+    let jobs = row.try_get::<_, Option<Vec<Uuid>>>(8)?.unwrap_or_default();
+    let states = row.try_get::<_, Option<Vec<i16>>>(9)?.unwrap_or_default();
+    let musts = row.try_get::<_, Option<Vec<bool>>>(10)?.unwrap_or_default();
+    let links = nths.into_iter().zip(jobs).zip(states.into_iter().zip(musts));
+    let link = |((nth, job), (number, must_succeed))| {
+        let (nth, job, state) = (u32::try_from(nth)?, job_id(job), state(number, false)?);
+        Ok(replay::Link { nth, job, state, must_succeed })
+    };
+    Ok(Candidate {
+        id: job_id(row.try_get(0)?),
+        seq: unsigned(row.try_get(1)?)?,
+        unique: row.try_get(2)?,
+        holder: row.try_get::<_, Option<Uuid>>(3)?.map(job_id),
+        has_younger_behind: row.try_get(4)?,
+        is_settling: row.try_get(5)?,
+        has_missing_prerequisite: row.try_get(6)?,
+        after: links.map(link).collect::<Result<_, RowError>>()?,
+    })
+}
+
+fn plan(candidates: &[Row]) -> Result<Plan, RowError> {
+    candidates.iter().map(candidate).collect::<Result<_, _>>().map(replay::plan)
+}
+
+/// Returns the statements that requeue the jobs of `plan`.
+fn revive(plan: &Plan) -> [Step<'static>; 3] {
+    let jobs = || plan.revived.iter();
+    let ids: Vec<Uuid> = jobs().map(|job| uuid(&job.id)).collect();
+    let counts: Vec<i32> = jobs().map(|job| job.open.len() as i32).collect();
+    let links =
+        jobs().flat_map(|job| job.open.iter().map(|nth| (uuid(&job.id), nth.cast_signed())));
+    let (waiting, nths): (Vec<Uuid>, Vec<i32>) = links.unzip();
+    [step!(CLOSE_LINKS, ids.clone()), step!(OPEN_LINKS, waiting, nths), step!(REVIVE, ids, counts)]
+}
+
+impl Task for Replay {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobId>> {
+        settle_rest(session).await;
+        let replay = async |link: &Link| {
+            let [locked] = link.run([step!(LOCK, uuids(&self.jobs))]).await?;
+            // A job that died after the lock statement is left out.
+            let locked = locked.iter().map(|row| row.try_get(0));
+            let locked = locked.collect::<Result<HashSet<Uuid>, _>>()?;
+            let mut jobs = uuids(&self.jobs);
+            jobs.retain(|job| locked.contains(job));
+            let [candidates] = link.run([step!(CANDIDATES, jobs)]).await?;
+            let plan = plan(&candidates)?;
+            let [_, _, revived] = link.run(revive(&plan)).await?;
+            let (sql, most) = ("SELECT 1 FROM meshwork.settle($1, $2)", SETTLE_MAX as i32);
+            link.commit(&[step!(sql, followed(&revived)?, most)]).await?;
+            Ok(plan.response(self))
+        };
+        session.transact(Access::Once, deadline, replay).await
+    }
+}
+
+impl Read for CheckReplay {
+    fn query(&self) -> Step<'_> {
+        step!(CANDIDATES, uuids(&self.jobs))
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Vec<(JobId, Refusal)>, RowError> {
+        Ok(plan(rows)?.refused)
+    }
+}
+
+impl Read for CancelledDependants {
+    fn query(&self) -> Step<'_> {
+        step!(DEPENDANTS, uuids(&self.jobs), i64::try_from(self.max).unwrap_or(i64::MAX))
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Vec<(u64, JobId)>, RowError> {
+        rows.iter().map(|row| Ok((unsigned(row.try_get(0)?)?, job_id(row.try_get(1)?)))).collect()
+    }
+}

@@ -1,0 +1,54 @@
+//! Finds what jobs wait for.
+
+use meshwork_protocol::id::{HandlerName, JobId, QueueName};
+use meshwork_protocol::store::ReadWaits;
+use meshwork_protocol::store::waits::{Wait, Waits};
+use tokio_postgres::Row;
+
+use super::reads::Read;
+use super::rows::{RowError, job_id, uuid};
+use super::step::{Step, step};
+
+/// A job from SQL counts as behind until it is settled, even if it is the first of its serial key. It may also have no
+/// lane yet, so its handler is looked up by name.
+const WAITS: &str = "
+    WITH live AS MATERIALIZED (SELECT DISTINCT n.handlers FROM meshwork.nodes n WHERE NOT n.reaped)
+    SELECT s.id, CASE WHEN s.due_by >= 4 THEN (
+        SELECT p.other FROM meshwork.prerequisites p WHERE p.job = s.id AND NOT p.has_ended ORDER BY p.nth LIMIT 1
+    ) END, CASE WHEN s.due_by & 2 = 2 THEN nullif((
+        SELECT f.id FROM meshwork.job_states f
+        WHERE f.tenant = s.tenant AND f.serial_key = s.serial_key AND f.state IN (0, 1, 2, 5)
+        ORDER BY f.due_by & 2, f.seq LIMIT 1
+    ), s.id) END,
+    (SELECT p.queue FROM meshwork.paused p WHERE p.queue = coalesce(j.queue, 'default')),
+    CASE WHEN NOT EXISTS (
+        SELECT FROM meshwork.handlers h CROSS JOIN live
+        JOIN meshwork.handler_sets x ON x.digest = live.handlers AND x.handler = h.seq
+        WHERE h.name = j.handler AND h.queue = 'default' OFFSET 0
+    ) THEN j.handler END,
+    CASE WHEN s.state = 0 THEN s.error END
+    FROM unnest($1) WITH ORDINALITY u(id, nth)
+    CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = u.id AND state + 0 IN (0, 1, 5) OFFSET 0) s
+    CROSS JOIN LATERAL (SELECT handler, queue FROM meshwork.jobs WHERE id = u.id OFFSET 0) j
+    ORDER BY u.nth";
+
+impl Read for ReadWaits {
+    fn query(&self) -> Step<'_> {
+        step!(WAITS, self.jobs.iter().map(uuid).collect::<Vec<_>>())
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Vec<(JobId, Vec<Wait>)>, RowError> {
+        let entry = |row: &Row| {
+            let text = |at| row.try_get::<_, Option<&str>>(at);
+            let waits = Waits {
+                prerequisite: row.try_get::<_, Option<_>>(1)?.map(job_id),
+                serial_key: row.try_get::<_, Option<_>>(2)?.map(job_id),
+                paused_queue: text(3)?.map(QueueName::new).transpose()?,
+                handler: text(4)?.map(HandlerName::new).transpose()?,
+                snooze: row.try_get(5)?,
+            };
+            Ok(waits.entry(job_id(row.try_get(0)?)))
+        };
+        rows.iter().map(entry).filter_map(Result::transpose).collect()
+    }
+}

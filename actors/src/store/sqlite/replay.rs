@@ -1,0 +1,134 @@
+//! Requeues dead and cancelled jobs, and finds the jobs that were cancelled because of them.
+
+use std::collections::BTreeMap;
+
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::store::replay::{Candidate, Link, Plan, Revival, plan};
+use meshwork_protocol::store::{CancelledDependants, CheckReplay, Replay};
+use rusqlite::OptionalExtension;
+
+use super::columns::{number, unsigned};
+use super::database::Tx;
+use super::ends::{BEHIND, may_have_ended};
+use super::operation::{Lane, Operation, Reply};
+use super::prerequisites::AFTER;
+use super::reads::state;
+
+pub(super) const CANDIDATE: &str = "
+    SELECT s.seq, s.unique_of || ' ' || s.tenant || ' ' || s.unique_key, (
+        SELECT h.id FROM job_states o INDEXED BY unique_keys CROSS JOIN jobs h ON h.seq = o.seq
+        WHERE o.unique_of = s.unique_of AND o.tenant = s.tenant AND o.unique_key = s.unique_key
+            AND o.state IN (0, 1, 2, 3, 5)
+    ), EXISTS (
+        SELECT 1 FROM job_states o INDEXED BY serial_keys
+        WHERE o.tenant = s.tenant AND o.serial_key = s.serial_key AND o.state IN (0, 1, 2, 3, 5)
+            AND o.due_by & 2 = 2 AND o.seq > s.seq
+    ), EXISTS (SELECT 1 FROM untold u WHERE u.seq = s.seq),
+    EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.awaited + 0 = 0)
+    FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (6, 7)";
+pub(super) const LINKS: &str = "
+    SELECT p.nth, j.id, s.state, p.must_succeed FROM prerequisites p
+    CROSS JOIN job_states s ON s.seq = p.awaited CROSS JOIN jobs j ON j.seq = p.awaited
+    WHERE p.job = ?1 ORDER BY p.nth";
+const CLOSE_LINKS: &str = "UPDATE prerequisites SET has_ended = 1 WHERE job = ?1 AND has_ended = 0";
+const OPEN_LINK: &str = "UPDATE prerequisites SET has_ended = 0 WHERE job = ?1 AND nth = ?2";
+/// `?3` is added to `due_by` for a serial key, and `?4` for unfinished prerequisites.
+const REVIVE: &str = "
+    UPDATE job_states SET
+        state = serial_key IS NULL AND ?4 = 0, due_by = 1 + iif(serial_key IS NULL, 0, ?3) + ?4,
+        due_ms = ?2, owner = NULL, token = token + 1, attempts = 0, crashes = 0, lapses = 0,
+        error = NULL, finished_ms = NULL, cause = 0, cancelled = 0, started = 0, suspect = 0,
+        expires_ms = NULL, progress = NULL
+    WHERE seq = ?1";
+pub(super) const DEPENDANTS: &str = "
+    SELECT s.seq, d.id FROM jobs j
+    CROSS JOIN prerequisites p INDEXED BY awaited_by ON p.awaited = j.seq
+    CROSS JOIN job_states s ON s.seq = p.job CROSS JOIN jobs d ON d.seq = p.job
+    WHERE j.id = ?1 AND p.must_succeed AND s.state = 7 AND s.cause = 3";
+
+fn candidate(tx: &Tx<'_>, id: JobId) -> rusqlite::Result<Option<Candidate>> {
+    let mut links = tx.connection.prepare_cached(LINKS)?;
+    let mut read = tx.connection.prepare_cached(CANDIDATE)?;
+    let found = read.query_row([id.as_bytes()], |row| {
+        let seq = unsigned(row, 0)?;
+        let after = links.query_map([number(seq)], |row| {
+            let (job, state) = (JobId::from_bytes(row.get(1)?), state(row, 2)?);
+            Ok(Link { nth: row.get(0)?, job, state, must_succeed: row.get(3)? })
+        })?;
+        Ok(Candidate {
+            id,
+            seq,
+            unique: row.get(1)?,
+            holder: row.get::<_, Option<_>>(2)?.map(JobId::from_bytes),
+            has_younger_behind: row.get(3)?,
+            is_settling: row.get(4)?,
+            has_missing_prerequisite: row.get(5)?,
+            after: after.collect::<rusqlite::Result<_>>()?,
+        })
+    });
+    found.optional()
+}
+
+fn plan_replay(tx: &Tx<'_>, jobs: &[JobId]) -> rusqlite::Result<Plan> {
+    let candidates = jobs.iter().filter_map(|job| candidate(tx, *job).transpose());
+    candidates.collect::<rusqlite::Result<_>>().map(plan)
+}
+
+impl Operation for Replay {
+    const LANE: Lane = Lane::Write;
+
+    fn units(&self) -> usize {
+        self.jobs.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let plan = plan_replay(tx, &self.jobs)?;
+        let mut close_links = tx.connection.prepare_cached(CLOSE_LINKS)?;
+        let mut open_link = tx.connection.prepare_cached(OPEN_LINK)?;
+        let mut revive = tx.connection.prepare_cached(REVIVE)?;
+        let due_ms = number(tx.now.after(0).ms);
+        for Revival { seq, open, .. } in &plan.revived {
+            let seq = number(*seq);
+            close_links.execute([seq])?;
+            open.iter().try_for_each(|nth| open_link.execute((seq, nth)).map(drop))?;
+            revive.execute((seq, due_ms, BEHIND, if open.is_empty() { 0 } else { AFTER }))?;
+        }
+        // This releases the first job of each serial key.
+        may_have_ended(tx, plan.revived.iter().map(|job| &job.id))?;
+        Ok(Ok(plan.response(self)))
+    }
+}
+
+impl Operation for CheckReplay {
+    const LANE: Lane = Lane::Read;
+
+    fn units(&self) -> usize {
+        self.jobs.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        Ok(Ok(plan_replay(tx, &self.jobs)?.refused))
+    }
+}
+
+impl Operation for CancelledDependants {
+    const LANE: Lane = Lane::Read;
+
+    fn units(&self) -> usize {
+        self.jobs.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut read = tx.connection.prepare_cached(DEPENDANTS)?;
+        let mut dependants = BTreeMap::new();
+        for job in &self.jobs {
+            let mut rows = read.query([job.as_bytes()])?;
+            while dependants.len() < self.max
+                && let Some(row) = rows.next()?
+            {
+                dependants.insert(unsigned(row, 0)?, JobId::from_bytes(row.get(1)?));
+            }
+        }
+        Ok(Ok(dependants.into_iter().collect()))
+    }
+}

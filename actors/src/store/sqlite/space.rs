@@ -1,0 +1,27 @@
+//! Returns the pages of deleted jobs to the filesystem, with SQLite's incremental vacuum.
+
+use meshwork_protocol::store::Shrink;
+
+use super::database::Tx;
+use super::operation::{Lane, Operation, Reply};
+use super::pages::{can_shrink, has_spare_pages};
+use crate::store::limits::SHRINK_PAGES;
+
+impl Operation for Shrink {
+    const LANE: Lane = Lane::Write;
+
+    fn units(&self) -> usize {
+        SHRINK_PAGES as usize
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        if !can_shrink(tx.connection)? || !has_spare_pages(tx.connection)? {
+            return Ok(Ok(false));
+        }
+        // The statement frees one page per row.
+        tx.connection.pragma(None, "incremental_vacuum", SHRINK_PAGES, |_| Ok(()))?;
+        let has_more = has_spare_pages(tx.connection)?;
+        tx.has_shrunk.set(!has_more);
+        Ok(Ok(has_more))
+    }
+}

@@ -1,0 +1,56 @@
+//! Finds what jobs wait for.
+
+use meshwork_protocol::id::{HandlerName, JobId, QueueName};
+use meshwork_protocol::store::ReadWaits;
+use meshwork_protocol::store::waits::Waits;
+use rusqlite::{OptionalExtension, Row};
+
+use super::columns::name;
+use super::database::Tx;
+use super::operation::{Lane, Operation, Reply};
+
+pub(super) const WAITS: &str = "
+    SELECT iif(s.due_by >= 4, (
+        SELECT o.id FROM prerequisites p INDEXED BY not_ended CROSS JOIN jobs o ON o.seq = p.awaited
+        WHERE p.job = s.seq AND p.has_ended = 0 ORDER BY p.nth LIMIT 1
+    ), NULL), iif(s.due_by & 2, (
+        SELECT o.id FROM job_states f INDEXED BY serial_keys CROSS JOIN jobs o ON o.seq = f.seq
+        WHERE f.tenant = s.tenant AND f.serial_key = s.serial_key AND f.state IN (0, 1, 2, 3, 5)
+            AND f.due_by & 2 = 0
+    ), NULL), iif(s.state = 0, s.error, NULL),
+    h.queue, EXISTS (SELECT 1 FROM paused p WHERE p.queue = h.queue),
+    h.name, NOT EXISTS (
+        SELECT 1 FROM nodes n CROSS JOIN handler_sets x ON x.digest = n.handlers AND x.handler = h.seq
+        WHERE n.reaped = 0
+    )
+    FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq CROSS JOIN handlers h ON h.seq = s.handler
+    WHERE j.id = ?1 AND s.state IN (0, 1, 5)";
+
+fn waits(row: &Row<'_>) -> rusqlite::Result<Waits> {
+    let job = |at| row.get::<_, Option<_>>(at).map(|id| id.map(JobId::from_bytes));
+    Ok(Waits {
+        prerequisite: job(0)?,
+        serial_key: job(1)?,
+        snooze: row.get(2)?,
+        paused_queue: row.get::<_, bool>(4)?.then(|| name(row, 3, QueueName::new)).transpose()?,
+        handler: row.get::<_, bool>(6)?.then(|| name(row, 5, HandlerName::new)).transpose()?,
+    })
+}
+
+impl Operation for ReadWaits {
+    const LANE: Lane = Lane::Read;
+
+    fn units(&self) -> usize {
+        self.jobs.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut read = tx.connection.prepare_cached(WAITS)?;
+        let mut found = Vec::new();
+        for job in &self.jobs {
+            let waits = read.query_row([job.as_bytes()], waits).optional()?;
+            found.extend(waits.and_then(|waits| waits.entry(*job)));
+        }
+        Ok(Ok(found))
+    }
+}

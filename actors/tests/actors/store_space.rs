@@ -1,0 +1,118 @@
+//! Tests that the SQLite store returns disk space: of deleted jobs, and of its write-ahead log.
+
+use std::path::Path;
+use std::time::Duration;
+
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::store::sqlite::{Rewrite, SqliteOptions, make_shrinkable};
+use meshwork_protocol::job::{JobSpec, JobState};
+use meshwork_protocol::store::*;
+use rusqlite::Connection;
+
+use meshwork_test_support::stores::*;
+
+const MIB: u64 = 1 << 20;
+
+fn bytes(path: &Path) -> u64 {
+    path.metadata().unwrap().len()
+}
+
+/// Stores cancelled jobs of 1 MiB each, numbered from 1.
+async fn fill(store: &StoreHandle, jobs: u64) {
+    for n in 1..=jobs {
+        let job = JobSpec { arguments: "1".repeat(MIB as usize).into(), ..spec(n) };
+        insert(store, &owner("a", 1), vec![unclaimed(job, "a")]).await;
+        ask(store, Cancel { jobs: vec![id(n)] }).await.unwrap();
+    }
+}
+
+/// Deletes the cancelled jobs, and returns how many requests it took to return their space.
+async fn prune(store: &StoreHandle) -> usize {
+    let prune = Prune { state: JobState::Cancelled, age: Duration::ZERO, max: 99 };
+    while ask(store, prune).await.unwrap() > 0 {}
+    let mut steps = 1;
+    while ask(store, Shrink).await.unwrap() {
+        steps += 1;
+    }
+    steps
+}
+
+fn options() -> SqliteOptions {
+    SqliteOptions { clock: TestClock::new().source(), ..SqliteOptions::default() }
+}
+
+#[actix::test]
+async fn the_file_shrinks_in_steps_while_another_process_uses_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    let [(store, _first), (other, _second)] = [(); 2].map(|()| start_sqlite(&path, &options()));
+    let [a] = register(&other, ["a"]).await;
+    fill(&store, 20).await;
+    // Its pages are at the end of the file, and have to move.
+    let kept = JobSpec { arguments: "2".repeat(100_000).into(), ..spec(0) };
+    insert(&other, &a, vec![unclaimed(kept.clone(), "a")]).await;
+    assert!(bytes(&path) > 10 * MIB);
+    assert!(prune(&store).await >= 19, "a step returns 1 MiB");
+    assert!(bytes(&path) < 2 * MIB, "{} bytes", bytes(&path));
+    assert_eq!(*claim_due(&other, &a, 9).await[0].spec, kept);
+    let check = "PRAGMA integrity_check";
+    let check = Connection::open(&path).unwrap().query_row(check, [], |row| row.get(0));
+    assert_eq!(check, Ok("ok".to_owned()));
+}
+
+#[actix::test]
+async fn a_file_that_cannot_shrink_is_rewritten_only_while_nobody_has_it_open() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/released/stores/sqlite-6.db");
+    std::fs::write(&path, std::fs::read(released).unwrap()).unwrap();
+    let (command, _first) = start_sqlite(&path, &SqliteOptions { upgrade: false, ..options() });
+    fill(&command, 8).await;
+    let (node, _second) = start_sqlite(&path, &options());
+    assert_eq!(prune(&node).await, 1);
+    assert_eq!(make_shrinkable(&path, u64::MAX), Ok(Rewrite::InUse));
+    let counts = ask(&command, CountJobs).await.unwrap();
+    command.close().await;
+    node.close().await;
+    assert!(bytes(&path) > 8 * MIB);
+    assert_eq!(make_shrinkable(&path, 1), Ok(Rewrite::TooLarge));
+
+    let (node, _third) = start_sqlite(&path, &options());
+    assert!(bytes(&path) < MIB, "{} bytes", bytes(&path));
+    assert_eq!(ask(&node, CountJobs).await, Ok(counts));
+    assert_eq!(make_shrinkable(&path, u64::MAX), Ok(Rewrite::NotNeeded));
+    fill(&node, 8).await;
+    assert!(prune(&node).await >= 7);
+}
+
+#[actix::test]
+async fn the_log_shrinks_after_a_long_reader_and_never_waits_for_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let (path, log) = (folder.path().join("jobs.db"), folder.path().join("jobs.db-wal"));
+    // A store that waited for the reader would hang.
+    let patient = SqliteOptions { busy_wait: Duration::from_secs(86_400), ..options() };
+    let (store, _first) = start_sqlite(&path, &patient);
+    let [a] = register(&store, ["a"]).await;
+    let reader = Connection::open(&path).unwrap();
+    reader.execute_batch("BEGIN; SELECT count(*) FROM jobs").unwrap();
+    fill(&store, 30).await;
+    assert!(bytes(&log) > 30 * MIB);
+    reader.execute_batch("COMMIT").unwrap();
+    for _ in 0..3 {
+        renew(&store, &a).await.unwrap();
+    }
+    assert!(bytes(&log) < 20 * MIB, "{} bytes", bytes(&log));
+
+    // A store checks whether it is idle at its first write, and then at intervals.
+    let check_idle = async || {
+        let (other, _arbiter) = start_sqlite(&path, &patient);
+        ask(&other, Cancel { jobs: vec![] }).await.unwrap();
+        other.close().await;
+    };
+    reader.execute_batch("BEGIN; SELECT count(*) FROM jobs").unwrap();
+    check_idle().await;
+    reader.execute_batch("COMMIT").unwrap();
+    check_idle().await;
+    assert!(bytes(&log) <= MIB, "{} bytes", bytes(&log));
+    assert_eq!(renew(&store, &a).await, Ok(vec![]));
+}

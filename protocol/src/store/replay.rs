@@ -1,0 +1,285 @@
+//! Decides which dead and cancelled jobs a [`Replay`] requeues, and what they wait for.
+//!
+//! Each store reads the [`Candidate`]s, calls [`plan`] and applies the result in one transaction.
+
+use std::collections::{HashMap, HashSet};
+use std::fmt;
+
+use super::requests::Request;
+use crate::id::JobId;
+use crate::job::JobState;
+
+/// Requeues dead and cancelled jobs, unless a [`Refusal`] applies.
+///
+/// A requeued job is due immediately and has no owner, error or expiry. Its attempts and charges
+/// start from zero, its token grows by one, and its error history stays. It waits again for those
+/// of its prerequisites that are unfinished, including the ones that the same request requeues. A
+/// job with a serial key waits for the job that is first in that key.
+///
+/// Callers and dependants that were notified of the first outcome are not notified again.
+#[derive(Clone, Debug)]
+pub struct Replay {
+    /// The ids of the jobs. Of several with one unique key, only the first can be requeued.
+    pub jobs: Vec<JobId>,
+}
+
+impl Request for Replay {
+    /// The jobs that were requeued, in the order of the request.
+    type Response = Vec<JobId>;
+}
+
+/// Reads which jobs a [`Replay`] would refuse, and why. Changes nothing.
+#[derive(Clone, Debug)]
+pub struct CheckReplay {
+    /// The ids of the jobs. Those that are not dead or cancelled are ignored.
+    pub jobs: Vec<JobId>,
+}
+
+impl Request for CheckReplay {
+    /// The refused jobs, oldest first.
+    type Response = Vec<(JobId, Refusal)>;
+}
+
+/// Finds the jobs that were cancelled by a failed prerequisite, and that need one of `jobs` to
+/// succeed. Only direct dependants are returned.
+#[derive(Clone, Debug)]
+pub struct CancelledDependants {
+    /// The ids of the prerequisites, in any state.
+    pub jobs: Vec<JobId>,
+    /// The maximum number of dependants. If there are more, the store chooses which to return.
+    pub max: usize,
+}
+
+impl Request for CancelledDependants {
+    /// Each dependant once, oldest first, after its position in the store's order of insertion.
+    type Response = Vec<(u64, JobId)>;
+}
+
+/// Why a dead or cancelled job is not requeued.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// This prerequisite must succeed, but is dead or cancelled.
+    PrerequisiteFailed(JobId, JobState),
+    /// A prerequisite that must succeed was never stored, or was deleted without having succeeded.
+    PrerequisiteMissing,
+    /// This job is unfinished and has the same unique key.
+    UniqueKeyHeld(JobId),
+    /// The job would wait for this prerequisite ahead of younger jobs of its serial key. The
+    /// prerequisite might itself be waiting for one of them.
+    WouldBlockSerialKey(JobId),
+    /// The store has not yet applied the job's outcome to all its dependants.
+    Settling,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::PrerequisiteFailed(job, state) => {
+                write!(f, "its prerequisite {job} is {state}; retry that job as well")
+            }
+            Self::PrerequisiteMissing => f.write_str(
+                "one of its prerequisites did not succeed and is not in the store; enqueue the job \
+                 again instead",
+            ),
+            Self::UniqueKeyHeld(job) => {
+                write!(f, "another unfinished job holds its unique key: {job}")
+            }
+            Self::WouldBlockSerialKey(job) => write!(
+                f,
+                "it would hold up later jobs of its serial key while it waits for {job}; retry it \
+                 when that job has finished"
+            ),
+            Self::Settling => f.write_str(
+                "the jobs that depend on it are still being updated; try again while a node is \
+                 running",
+            ),
+        }
+    }
+}
+
+/// What a store knows about a dead or cancelled job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    /// The id of the job.
+    pub id: JobId,
+    /// The job's position in the order of insertion.
+    pub seq: u64,
+    /// The job's unique key, in a form that also identifies its handler and tenant.
+    pub unique: Option<String>,
+    /// The unfinished job that has the same unique key.
+    pub holder: Option<JobId>,
+    /// Whether a younger job is waiting for its turn in the job's serial key.
+    pub has_younger_behind: bool,
+    /// See [`Refusal::Settling`].
+    pub is_settling: bool,
+    /// See [`Refusal::PrerequisiteMissing`].
+    pub has_missing_prerequisite: bool,
+    /// The prerequisites that are in the store, in the order in which the job names them.
+    pub after: Vec<Link>,
+}
+
+/// One prerequisite of a [`Candidate`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Link {
+    /// The position in the candidate's list of prerequisites.
+    pub nth: u32,
+    /// The id of the prerequisite.
+    pub job: JobId,
+    /// The state of the prerequisite.
+    pub state: JobState,
+    /// Whether the prerequisite must succeed.
+    pub must_succeed: bool,
+}
+
+/// A job to requeue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Revival {
+    /// The id of the job.
+    pub id: JobId,
+    /// The job's position in the order of insertion.
+    pub seq: u64,
+    /// The positions of the prerequisites to wait for. All others count as finished.
+    pub open: Vec<u32>,
+}
+
+/// The decisions about one request. Both lists are oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// The jobs to requeue.
+    pub revived: Vec<Revival>,
+    /// The jobs to leave as they are.
+    pub refused: Vec<(JobId, Refusal)>,
+}
+
+impl Plan {
+    /// Returns the response to `request`.
+    pub fn response(&self, request: &Replay) -> Vec<JobId> {
+        let mut revived: HashSet<JobId> = self.revived.iter().map(|job| job.id).collect();
+        request.jobs.iter().copied().filter(|job| revived.remove(job)).collect()
+    }
+}
+
+/// Decides about `candidates`, which are in the order of the request and may repeat.
+pub fn plan(mut candidates: Vec<Candidate>) -> Plan {
+    // A prerequisite is older than its dependants, so it is decided first.
+    let mut oldest_first = candidates.clone();
+    oldest_first.sort_by_key(|job| job.seq);
+    oldest_first.dedup_by_key(|job| job.seq);
+    let mut plan = decide(&oldest_first);
+
+    // Only a job that could be requeued takes a unique key from the others of the request.
+    let possible: HashSet<JobId> = plan.revived.iter().map(|job| job.id).collect();
+    candidates.retain(|job| possible.contains(&job.id));
+    let mut holders = HashMap::new();
+    for job in &candidates {
+        if let Some(key) = &job.unique {
+            holders.entry(key).or_insert(job.id);
+        }
+    }
+    if !holders.is_empty() {
+        for job in &mut oldest_first {
+            let first = job.unique.as_ref().and_then(|key| holders.get(key)).copied();
+            job.holder = job.holder.or(first.filter(|first| *first != job.id));
+        }
+        plan = decide(&oldest_first);
+    }
+    plan
+}
+
+fn decide(oldest_first: &[Candidate]) -> Plan {
+    let (mut plan, mut revived) = (Plan::default(), HashSet::new());
+    for job in oldest_first {
+        match open_links(job, &revived) {
+            Ok(open) => {
+                revived.insert(job.id);
+                plan.revived.push(Revival { id: job.id, seq: job.seq, open });
+            }
+            Err(refusal) => plan.refused.push((job.id, refusal)),
+        }
+    }
+    plan
+}
+
+/// Returns the positions of the prerequisites that `job` has to wait for.
+fn open_links(job: &Candidate, revived: &HashSet<JobId>) -> Result<Vec<u32>, Refusal> {
+    if job.has_missing_prerequisite {
+        return Err(Refusal::PrerequisiteMissing);
+    }
+    let (open, ended): (Vec<&Link>, Vec<&Link>) =
+        job.after.iter().partition(|link| !link.state.is_final() || revived.contains(&link.job));
+    if let Some(link) = ended.iter().find(|it| it.must_succeed && it.state != JobState::Succeeded) {
+        return Err(Refusal::PrerequisiteFailed(link.job, link.state));
+    }
+    if let Some(holder) = job.holder {
+        return Err(Refusal::UniqueKeyHeld(holder));
+    }
+    if let Some(link) = open.first().filter(|_| job.has_younger_behind) {
+        return Err(Refusal::WouldBlockSerialKey(link.job));
+    }
+    if job.is_settling {
+        return Err(Refusal::Settling);
+    }
+    Ok(open.iter().map(|link| link.nth).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(n: u64) -> JobId {
+        JobId::from_parts(n, [0; 10])
+    }
+
+    fn job(n: u64, after: &[(u64, JobState, bool)]) -> Candidate {
+        let link = |(nth, &(n, state, must_succeed))| Link { nth, job: id(n), state, must_succeed };
+        Candidate {
+            id: id(n),
+            seq: n,
+            unique: None,
+            holder: None,
+            has_younger_behind: false,
+            is_settling: false,
+            has_missing_prerequisite: false,
+            after: (0..).zip(after).map(link).collect(),
+        }
+    }
+
+    fn revival(n: u64, open: &[u32]) -> Revival {
+        Revival { id: id(n), seq: n, open: open.to_vec() }
+    }
+
+    #[test]
+    fn each_state_of_a_prerequisite_is_awaited_accepted_or_refused() {
+        for state in JobState::ALL {
+            for must_succeed in [false, true] {
+                let Plan { revived, refused } = plan(vec![job(2, &[(1, state, must_succeed)])]);
+                let expected = match state {
+                    JobState::Dead | JobState::Cancelled if must_succeed => {
+                        (vec![], vec![(id(2), Refusal::PrerequisiteFailed(id(1), state))])
+                    }
+                    _ if state.is_final() => (vec![revival(2, &[])], vec![]),
+                    _ => (vec![revival(2, &[0])], vec![]),
+                };
+                assert_eq!((revived, refused), expected, "{state}, {must_succeed}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_job_that_loses_its_unique_key_takes_its_dependants_along() {
+        let unique = |job| Candidate { unique: Some("k".into()), ..job };
+        let blocked = unique(job(4, &[(0, JobState::Dead, true)]));
+        let dependant = job(3, &[(1, JobState::Dead, true)]);
+        let [older, newer] = [1, 2].map(|n| unique(job(n, &[])));
+        let Plan { revived, refused } = plan(vec![blocked, dependant, newer.clone(), older, newer]);
+        assert_eq!(revived, [revival(2, &[])]);
+        assert_eq!(
+            refused,
+            [
+                (id(1), Refusal::UniqueKeyHeld(id(2))),
+                (id(3), Refusal::PrerequisiteFailed(id(1), JobState::Dead)),
+                (id(4), Refusal::PrerequisiteFailed(id(0), JobState::Dead)),
+            ]
+        );
+    }
+}

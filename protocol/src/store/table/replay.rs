@@ -1,0 +1,97 @@
+//! Requeues dead and cancelled jobs in the in-memory table.
+
+use std::collections::BTreeMap;
+
+use super::{Apply, JobTable};
+use crate::id::JobId;
+use crate::job::{Cause, JobState};
+use crate::store::clock::StoreTime;
+use crate::store::error::StoreResult;
+use crate::store::replay::{
+    CancelledDependants, Candidate, CheckReplay, Link, Plan, Refusal, Replay, Revival, plan,
+};
+use crate::store::rules::Charges;
+
+impl JobTable {
+    fn plan_replay(&self, jobs: &[JobId]) -> Plan {
+        plan(jobs.iter().filter_map(|job| self.candidate(*job)).collect())
+    }
+
+    fn candidate(&self, id: JobId) -> Option<Candidate> {
+        let seq = *self.seqs.get(&id)?;
+        let row = self.rows.get(&seq)?;
+        if !matches!(row.state, JobState::Dead | JobState::Cancelled) {
+            return None;
+        }
+        let (spec, waits) = (&row.spec, self.edges.of.get(&seq));
+        let after = waits.into_iter().flat_map(|waits| &waits.edges).filter_map(|(nth, edge)| {
+            let other = self.rows.get(&edge.job)?;
+            let (job, state) = (other.spec.id, other.state);
+            Some(Link { nth: *nth, job, state, must_succeed: edge.must_succeed })
+        });
+        let serial = spec.terms.serial.clone().map(|key| (spec.tenant.clone(), key));
+        let last_of_key = serial.and_then(|key| self.serial.get(&key)?.last().copied());
+        let unique = spec.terms.unique.as_ref();
+        Some(Candidate {
+            id,
+            seq,
+            unique: unique.map(|key| format!("{} {} {key}", spec.handler, spec.tenant)),
+            holder: self.holder(spec),
+            has_younger_behind: last_of_key.is_some_and(|last| last > (true, seq)),
+            is_settling: false,
+            has_missing_prerequisite: waits.is_some_and(|waits| waits.has_missing),
+            after: after.collect(),
+        })
+    }
+
+    fn revive(&mut self, now: StoreTime, Revival { seq, open, .. }: &Revival) {
+        self.edges.reopen(*seq, open);
+        let serial = self.change(*seq, |row| {
+            row.is_after = !open.is_empty();
+            row.is_behind = row.spec.terms.serial.is_some();
+            let waits = row.is_after || row.is_behind;
+            row.state = if waits { JobState::Scheduled } else { JobState::Queued };
+            row.is_cancelled = false;
+            row.cause = None;
+            row.expires = None;
+            row.due = now.after(0);
+            row.owner = None;
+            row.token = row.token.next();
+            row.attempts = 0;
+            row.charges = Charges::default();
+            row.is_suspect = false;
+            row.error = None;
+            row.progress = None;
+            row.serial_key()
+        });
+        if let Some(key) = serial.flatten() {
+            self.follow(&key);
+        }
+    }
+}
+
+impl Apply<Replay> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &Replay) -> StoreResult<Vec<JobId>> {
+        let plan = self.plan_replay(&m.jobs);
+        plan.revived.iter().for_each(|job| self.revive(now, job));
+        Ok(plan.response(m))
+    }
+}
+
+impl Apply<CheckReplay> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &CheckReplay) -> StoreResult<Vec<(JobId, Refusal)>> {
+        Ok(self.plan_replay(&m.jobs).refused)
+    }
+}
+
+impl Apply<CancelledDependants> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &CancelledDependants) -> StoreResult<Vec<(u64, JobId)>> {
+        let links = m.jobs.iter().filter_map(|job| self.edges.awaited_by.get(self.seqs.get(job)?));
+        let cancelled = links.flatten().filter_map(|(seq, nth)| {
+            let (row, edge) = (self.rows.get(seq)?, self.edges.of.get(seq)?.edges.get(nth)?);
+            let has_failed = edge.must_succeed && row.cause == Some(Cause::DependencyFailed);
+            has_failed.then_some((*seq, row.spec.id))
+        });
+        Ok(cancelled.collect::<BTreeMap<_, _>>().into_iter().take(m.max).collect())
+    }
+}

@@ -1,0 +1,43 @@
+//! Finds what jobs wait for in the in-memory table.
+
+use super::{Apply, JobTable};
+use crate::id::{HandlerName, JobId, QueueName};
+use crate::job::JobState;
+use crate::store::clock::StoreTime;
+use crate::store::error::StoreResult;
+use crate::store::waits::{ReadWaits, Wait, Waits};
+
+impl JobTable {
+    fn waits(&self, job: &JobId) -> Option<Waits> {
+        let seq = self.seqs.get(job)?;
+        let row = self.rows.get(seq)?;
+        if !matches!(row.state, JobState::Scheduled | JobState::Queued | JobState::Failed) {
+            return None;
+        }
+        let id = |seq: u64| self.rows.get(&seq).map(|row| row.spec.id);
+        let links = self.edges.of.get(seq).filter(|_| row.is_after);
+        let open = links.and_then(|links| links.edges.values().find(|edge| !edge.has_ended));
+        let serial = row.serial_key().filter(|_| row.is_behind);
+        let (handler, queue) = (&row.spec.handler, row.spec.terms.queue.as_ref());
+        Some(Waits {
+            prerequisite: open.and_then(|edge| id(edge.job)),
+            serial_key: serial.and_then(|key| id(self.serial.get(&key)?.first()?.1)),
+            paused_queue: self
+                .is_paused(queue)
+                .then(|| queue.cloned().unwrap_or_else(QueueName::default_queue)),
+            handler: (!self.is_served(handler)).then(|| handler.clone()),
+            snooze: row.error.clone().filter(|_| row.state == JobState::Scheduled),
+        })
+    }
+
+    fn is_served(&self, handler: &HandlerName) -> bool {
+        let live = self.nodes.iter().filter(|(_, lease)| !lease.reaped);
+        live.filter_map(|(node, _)| self.handlers.get(node)).any(|set| set.contains(handler))
+    }
+}
+
+impl Apply<ReadWaits> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &ReadWaits) -> StoreResult<Vec<(JobId, Vec<Wait>)>> {
+        Ok(m.jobs.iter().filter_map(|job| self.waits(job)?.entry(*job)).collect())
+    }
+}

@@ -1,0 +1,90 @@
+//! Explains why a job that no node has claimed is not running.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use super::requests::Request;
+use crate::id::{HandlerName, JobId, QueueName};
+
+/// Reads what scheduled, queued and failed jobs wait for, apart from their due time and a free slot.
+#[derive(Clone, Debug)]
+pub struct ReadWaits {
+    /// The ids of the jobs.
+    pub jobs: Vec<JobId>,
+}
+
+impl Request for ReadWaits {
+    /// The jobs that wait for anything, in the order of the request.
+    type Response = Vec<(JobId, Vec<Wait>)>;
+}
+
+/// One reason why a job cannot start.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum Wait {
+    /// A prerequisite is unfinished.
+    Prerequisite {
+        /// The first such prerequisite, in the order in which the job names them.
+        job: JobId,
+    },
+    /// Another job of the same serial key is ahead.
+    SerialKey {
+        /// The job that is first in the key.
+        job: JobId,
+    },
+    /// The job's queue is paused.
+    PausedQueue {
+        /// The name of the queue.
+        queue: QueueName,
+    },
+    /// No node that holds a lease has the job's handler.
+    Handler {
+        /// The name of the handler.
+        handler: HandlerName,
+    },
+    /// The handler has postponed the job.
+    Snooze {
+        /// The reason that the handler gave.
+        reason: String,
+    },
+}
+
+/// Completes the phrase "waits for".
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Prerequisite { job } => write!(f, "prerequisite {job}"),
+            Self::SerialKey { job } => write!(f, "job {job} of its serial key"),
+            Self::PausedQueue { queue } => write!(f, "paused queue {queue}"),
+            Self::Handler { handler } => write!(f, "a node with handler {handler}"),
+            Self::Snooze { reason } => write!(f, "the end of its snooze: {reason}"),
+        }
+    }
+}
+
+/// What a store has found out about one job. Each field is set if the [`Wait`] of its name applies.
+#[derive(Clone, Debug)]
+#[allow(missing_docs, reason = "described by the variants of `Wait`")]
+pub struct Waits {
+    pub prerequisite: Option<JobId>,
+    pub serial_key: Option<JobId>,
+    pub paused_queue: Option<QueueName>,
+    pub handler: Option<HandlerName>,
+    pub snooze: Option<String>,
+}
+
+impl Waits {
+    /// Returns the entry for `job` in the response to [`ReadWaits`], if it has one.
+    pub fn entry(self, job: JobId) -> Option<(JobId, Vec<Wait>)> {
+        let waits = [
+            self.prerequisite.map(|job| Wait::Prerequisite { job }),
+            self.serial_key.map(|job| Wait::SerialKey { job }),
+            self.paused_queue.map(|queue| Wait::PausedQueue { queue }),
+            self.handler.map(|handler| Wait::Handler { handler }),
+            self.snooze.map(|reason| Wait::Snooze { reason }),
+        ];
+        let waits: Vec<Wait> = waits.into_iter().flatten().collect();
+        (!waits.is_empty()).then_some((job, waits))
+    }
+}

@@ -1,0 +1,155 @@
+//! Replays of jobs that have prerequisites.
+
+use std::time::Duration;
+
+use meshwork_actors::store::dependants::cancelled_because_of;
+use meshwork_protocol::id::{JobId, Owner};
+use meshwork_protocol::job::{ClaimedJob, Disposition, JobSpec, JobState, Recorded, Terms};
+use meshwork_protocol::store::limits::{CLAIM_MAX, SETTLE_MAX};
+use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::*;
+
+use crate::stores::*;
+
+use super::fixtures::*;
+
+async fn replay<const N: usize>(t: &Subject, jobs: [u64; N]) -> Vec<JobId> {
+    ask(&t.store, Replay { jobs: jobs.map(id).into() }).await.unwrap()
+}
+
+/// Replays a job that has to be refused, and returns the reason.
+async fn refusal(t: &Subject, n: u64) -> Refusal {
+    assert_eq!(replay(t, [n]).await, []);
+    ask(&t.store, CheckReplay { jobs: vec![id(n)] }).await.unwrap()[0].1
+}
+
+/// Runs the jobs that are due to the same end, and returns their sorted ids.
+async fn run_due(t: &Subject, owner: &Owner, disposition: Disposition) -> Vec<JobId> {
+    let claims: Vec<_> =
+        claim_due(&t.store, owner, CLAIM_MAX).await.iter().map(ClaimedJob::claim).collect();
+    start(&t.store, owner, claims.clone()).await;
+    let ended = claims.iter().map(|&claim| Ended { claim, disposition: disposition.clone() });
+    finish(&t.store, ended.collect()).await;
+    let mut jobs: Vec<_> = claims.iter().map(|claim| claim.job).collect();
+    jobs.sort_unstable();
+    jobs
+}
+
+async fn succeed(t: &Subject, owner: &Owner) -> Vec<JobId> {
+    run_due(t, owner, Disposition::Succeeded("1".into())).await
+}
+
+async fn fail(t: &Subject, owner: &Owner) -> Vec<JobId> {
+    run_due(t, owner, Disposition::Dead("no".into())).await
+}
+
+async fn store(t: &Subject, jobs: impl IntoIterator<Item = JobSpec>) -> Owner {
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, jobs.into_iter().map(|job| unclaimed(job, "a")).collect()).await;
+    a
+}
+
+fn of_key(key: &str, spec: JobSpec) -> JobSpec {
+    JobSpec { terms: Terms { serial: Some(key.into()), ..spec.terms }, ..spec }
+}
+
+pub(super) async fn a_replayed_job_waits_again_for_unfinished_prerequisites(t: Subject) {
+    let chain = [after(2, &[(1, true), (1, false)]), after(3, &[(2, true)])];
+    let [second, third] = chain.map(|job| of_key("k", job));
+    let a = store(&t, [spec(1), second, third, after(4, &[(3, false)])]).await;
+    assert_eq!(fail(&t, &a).await, [id(1)]);
+    assert_eq!(fail(&t, &a).await, [id(4)]);
+    assert_eq!(refusal(&t, 2).await, Refusal::PrerequisiteFailed(id(1), JobState::Dead));
+    assert_eq!(refusal(&t, 3).await, Refusal::PrerequisiteFailed(id(2), JobState::Cancelled));
+    assert_eq!(replay(&t, [4]).await, [id(4)], "any outcome of its prerequisite will do");
+    assert_eq!(fail(&t, &a).await, [id(4)]);
+
+    assert_eq!(replay(&t, [1]).await, [id(1)]);
+    assert_eq!(replay(&t, [4, 3, 2, 3]).await, [4, 3, 2].map(id));
+    for n in 1..=4 {
+        assert_eq!(succeed(&t, &a).await, [id(n)]);
+    }
+}
+
+pub(super) async fn a_replayed_job_is_cancelled_again_if_its_prerequisite_fails_again(t: Subject) {
+    let a = store(&t, [spec(1), after(2, &[(1, true)])]).await;
+    // The dependant is cancelled while it waits, and nothing waits when its prerequisite dies.
+    cancel(&t, [2]).await;
+    assert_eq!(fail(&t, &a).await, [id(1)]);
+    assert_eq!(replay(&t, [2, 1]).await, [2, 1].map(id));
+    assert_eq!(fail(&t, &a).await, [id(1)]);
+    assert_eq!(recorded(&t, [2]).await, [Some(Recorded::DependencyFailed)]);
+    assert_eq!(replay(&t, [1]).await, [id(1)]);
+    assert_eq!(succeed(&t, &a).await, [id(1)]);
+    assert_eq!(replay(&t, [2]).await, [id(2)]);
+    assert_eq!(succeed(&t, &a).await, [id(2)]);
+}
+
+pub(super) async fn a_missing_prerequisite_refuses_a_replay_unless_it_had_succeeded(t: Subject) {
+    let prune = async |state| ask(&t.store, Prune { state, age: Duration::ZERO, max: 9 }).await;
+    let unknown = after(1, &[(99, true)]);
+    let too_early = after(2, &[(3, true)]);
+    let jobs = [unknown, too_early, spec(3), after(4, &[(3, true)]), after(5, &[(3, false)])];
+    let a = store(&t, jobs).await;
+    cancel(&t, [5]).await;
+    assert_eq!(fail(&t, &a).await, [id(3)]);
+    let jobs = [spec(6), after(7, &[(6, true), (99, false)])];
+    insert(&t.store, &a, jobs.map(|job| unclaimed(job, "a")).into()).await;
+    assert_eq!(succeed(&t, &a).await, [id(6)]);
+    cancel(&t, [7]).await;
+    t.clock.advance(Duration::from_secs(1));
+    assert_eq!([prune(JobState::Dead).await, prune(JobState::Succeeded).await], [Ok(1), Ok(1)]);
+    for n in [1, 2, 4] {
+        assert_eq!(refusal(&t, n).await, Refusal::PrerequisiteMissing, "job {n}");
+    }
+    assert_eq!(replay(&t, [5, 7]).await, [5, 7].map(id));
+    assert_eq!(succeed(&t, &a).await, [5, 7].map(id));
+}
+
+/// If job 3 were replayed, it would be next in key "x" and wait for 2, which is behind 5, which
+/// waits for 4, which is behind 3.
+pub(super) async fn a_replay_cannot_form_a_cycle_through_serial_keys(t: Subject) {
+    let jobs = [
+        of_key("x", spec(1)),
+        of_key("y", spec(2)),
+        of_key("x", after(3, &[(2, true)])),
+        of_key("x", spec(4)),
+        of_key("y", after(5, &[(4, true)])),
+    ];
+    let a = store(&t, jobs).await;
+    cancel(&t, [2]).await;
+    assert_eq!(replay(&t, [2]).await, [id(2)]);
+    assert_eq!(refusal(&t, 3).await, Refusal::WouldBlockSerialKey(id(2)));
+    for n in [1, 4, 5, 2] {
+        assert_eq!(succeed(&t, &a).await, [id(n)]);
+    }
+    assert_eq!(replay(&t, [3]).await, [id(3)]);
+    assert_eq!(succeed(&t, &a).await, [id(3)]);
+}
+
+pub(super) async fn cancelled_dependants_are_found_and_replayed_however_many(t: Subject) {
+    let last = SETTLE_MAX as u64 + 9;
+    let fan = (3..last).map(|n| after(n, &[(0, true)]));
+    let withdrawn = [after(1, &[(0, true)]), after(2, &[(0, false)])];
+    let join = after(last, &[(3, true), (4, true)]);
+    let a = store(&t, [spec(0)].into_iter().chain(withdrawn).chain(fan).chain([join])).await;
+    cancel(&t, [1, 2]).await;
+    assert_eq!(fail(&t, &a).await, [id(0)]);
+    // Claims apply the outcome to the dependants that one transaction had no room for.
+    for _ in 0..3 {
+        assert_eq!(succeed(&t, &a).await, []);
+    }
+    let dependants = cancelled_because_of(&t.store, &[id(0)], usize::MAX).await.unwrap();
+    assert_eq!(dependants, (3..=last).map(id).collect::<Vec<_>>());
+    assert_eq!(cancelled_because_of(&t.store, &[id(0)], 7).await.unwrap().len(), 7);
+
+    let jobs = [dependants, vec![id(0)]].concat();
+    assert_eq!(ask(&t.store, Replay { jobs: jobs.clone() }).await, Ok(jobs));
+    assert_eq!(succeed(&t, &a).await, [id(0)]);
+    let mut ran = Vec::new();
+    for _ in 0..4 {
+        ran.extend(succeed(&t, &a).await);
+    }
+    ran.sort_unstable();
+    assert_eq!(ran, (3..=last).map(id).collect::<Vec<_>>());
+}
