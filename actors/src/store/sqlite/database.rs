@@ -15,6 +15,7 @@ use meshwork_protocol::store::{CrashRule, StoreError, StoreTime};
 use rusqlite::{Connection, ErrorCode, OptionalExtension, ffi};
 use tokio::sync::mpsc;
 
+use super::announcements;
 use super::clock::SteadyClock;
 use super::columns::number;
 use super::open::{self, OpenError, SqliteOptions};
@@ -57,6 +58,8 @@ pub(super) struct Database {
     failures: Throttle,
     /// To who listens for jobs that become due by the end of others.
     notices: Option<mpsc::Sender<Notice>>,
+    /// The number of announcements that was read last.
+    announcements: u64,
 }
 
 /// Seqs of nodes and of handlers by name: rows of these are never removed. Emptied when a transaction is undone,
@@ -108,6 +111,7 @@ impl Database {
             has_shrunk: Cell::default(),
             failures: Throttle::new(FAILURES_EVERY),
             notices: None,
+            announcements: 0,
         })
     }
 
@@ -116,6 +120,15 @@ impl Database {
         let (sender, notices) = Notices::new();
         self.notices = Some(sender);
         notices
+    }
+
+    /// Notifies the listener of newly announced jobs. After an error, they are found by the next poll.
+    pub(super) fn forward_announcements(&mut self) {
+        if let Some(notices) = &self.notices
+            && let Ok(Some(notice)) = announcements::poll(&self.connection, &mut self.announcements)
+        {
+            let _ = notices.try_send(notice);
+        }
     }
 
     /// Does what `batch` asks in one transaction that may write.

@@ -19,6 +19,7 @@ use meshwork_protocol::time::micros;
 use meshwork_protocol::trace::TraceContext;
 use rusqlite::{OptionalExtension, ToSql, params};
 
+use super::announcements::announce;
 use super::columns::{name, number};
 use super::database::Tx;
 use super::ends::{BEHIND, is_behind, may_have_ended, rows_may_have_ended};
@@ -178,6 +179,7 @@ impl Operation for Insert {
                 rows_may_have_ended(tx, [failed])?;
             }
         }
+        announce(tx, &self.owner)?;
         Ok(Ok(inserted))
     }
 }

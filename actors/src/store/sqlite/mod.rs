@@ -7,6 +7,7 @@
 //! A [`Batcher`] decides which requests are committed together. A reply is sent only after the
 //! commit that it depends on. Processes that share the file take turns writing.
 
+mod announcements;
 mod claims;
 mod clock;
 mod columns;
@@ -41,6 +42,7 @@ use crate::runtime::fair::FairContext;
 use crate::runtime::filesystem::{Filesystem, Medium};
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
+use meshwork_protocol::limits::ANNOUNCE_EVERY;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::batch::{Batch, Batcher, Effect, Input};
 use meshwork_protocol::time::Instant;
@@ -97,7 +99,8 @@ impl SqliteStore {
         Ok(Self { database: Some(database), batcher: Arc::default() })
     }
 
-    /// What the store says of jobs that become due because others have ended by its requests. For one listener.
+    /// Returns notices of jobs that this store's requests made due, or that a process without a lease
+    /// inserted. There can be only one listener.
     pub fn notices(&mut self) -> Option<Notices> {
         self.database.as_mut().map(Database::notices)
     }
@@ -168,6 +171,7 @@ impl Actor for SqliteStore {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_MAX);
+        ctx.run_interval(ANNOUNCE_EVERY, |it, _| it.database.iter_mut().for_each(Database::forward_announcements));
     }
 }
 

@@ -54,6 +54,11 @@ BEGIN
             me.node := meshwork.node(name);
         END IF;
         step := meshwork.insert_jobs(me, stamp, is_repeat, new_jobs::json, arguments);
+        -- A caller without a lease, such as the command line, cannot notify nodes by gossip.
+        IF generation = 0 THEN
+            PERFORM pg_notify('meshwork', format('%s %s 0 %s', coalesce(job ->> 'affinity', 'sql'), job ->> 'priority', stamp & 65535))
+            FROM json_array_element(new_jobs::json, 0) job;
+        END IF;
         inserted := step.outcomes;
         inserted_tokens := step.tokens;
         IF step.holders IS NOT NULL OR rare IS NOT NULL THEN

@@ -1,0 +1,29 @@
+//! Lets nodes notice jobs that a process without a lease, such as the command line, has inserted.
+//!
+//! SQLite has no notifications. Such a process counts its inserts in its row of `nodes`, whose
+//! `renewals` is otherwise unused, and each node reads the sum once per
+//! [`ANNOUNCE_EVERY`](meshwork_protocol::limits::ANNOUNCE_EVERY). Unlike a claim, that takes no write lock.
+
+use meshwork_protocol::id::{Generation, Owner};
+use meshwork_protocol::jobs::nudge::{Notice, Nudge};
+use rusqlite::Connection;
+
+use super::columns::unsigned;
+use super::database::Tx;
+
+/// Announces an insert by `owner`, unless it is a node, which notifies its peers itself.
+pub(super) fn announce(tx: &Tx<'_>, owner: &Owner) -> rusqlite::Result<()> {
+    if owner.generation == Generation::default() {
+        let count = "UPDATE nodes SET renewals = renewals + 1 WHERE seq = ?1 AND generation = 0";
+        tx.connection.prepare_cached(count)?.execute([tx.node(&owner.node)?])?;
+    }
+    Ok(())
+}
+
+/// Returns a notice if the number of announcements differs from `seen`, which it updates.
+pub(super) fn poll(connection: &Connection, seen: &mut u64) -> rusqlite::Result<Option<Notice>> {
+    let sum = "SELECT coalesce(sum(renewals), 0) FROM nodes WHERE generation = 0";
+    let ticket = connection.prepare_cached(sum)?.query_row([], |row| unsigned(row, 0))?;
+    let is_new = std::mem::replace(seen, ticket) != ticket;
+    Ok(is_new.then_some(Notice::Announced { node: None, nudge: Nudge::WAKE, ticket }))
+}
