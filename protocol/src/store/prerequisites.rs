@@ -9,8 +9,8 @@
 //! the dependant is replayed too. A job that is not in the store counts as finished without success.
 //!
 //! Invariant: there are no dependency cycles. Order the jobs by when they were last inserted or
-//! replayed. A job waits only for prerequisites that are earlier in that order ([`waiting`] enforces
-//! this within one request), or for the head of its serial key. That head can be later only if it
+//! replayed. A job waits only for prerequisites that are earlier in that order (each store compares
+//! the order of their rows), or for the head of its serial key. That head can be later only if it
 //! was replayed ahead of younger jobs, and then it waits for no prerequisite
 //! ([`WouldBlockSerialKey`](super::replay::Refusal::WouldBlockSerialKey)).
 //!
@@ -54,15 +54,15 @@ pub struct PrerequisitePage {
 pub struct Waiting {
     /// The job.
     pub job: JobId,
-    /// Its prerequisites, of which the store may not know all.
+    /// Its prerequisites. One that the store does not have, or that was not stored before the job,
+    /// counts as missing.
     pub after: Vec<Prerequisite>,
-    /// It depends on a job that stands behind it in the request.
-    pub has_failed: bool,
 }
 
-/// Which jobs of a request wait for others, once all of it is inserted. Of the request's jobs one can name
-/// those that stand before it; for one that was not inserted, because another has its unique key, that one
-/// counts.
+/// Returns the jobs of an inserted request that have prerequisites.
+///
+/// If an earlier job of the request was not inserted because another job holds its unique key, the
+/// holder takes its place as a prerequisite.
 pub fn waiting<'a>(
     jobs: impl ExactSizeIterator<Item = &'a NewJob> + Clone,
     inserted: &[Inserted],
@@ -70,26 +70,18 @@ pub fn waiting<'a>(
     if jobs.clone().all(|job| job.spec.terms.prerequisites().is_empty()) {
         return Vec::new();
     }
-    // Where each of the request is found; not yet, while it is to come.
-    let mut stored: HashMap<JobId, Option<JobId>> =
-        jobs.clone().map(|job| (job.spec.id, None)).collect();
+    let mut stored_as = HashMap::<JobId, JobId>::new();
     let mut waiting = Vec::new();
     for (job, inserted) in jobs.zip(inserted) {
         let (id, prerequisites) = (job.spec.id, job.spec.terms.prerequisites());
         if !prerequisites.is_empty() && *inserted == Inserted::Unclaimed {
-            let found = prerequisites.iter().map(|it| {
-                let job = stored.get(&it.job).copied().unwrap_or(Some(it.job));
-                job.map(|job| Prerequisite { job, ..*it }).ok_or(it.must_succeed)
+            let after = prerequisites.iter().map(|it| Prerequisite {
+                job: stored_as.get(&it.job).copied().unwrap_or(it.job),
+                ..*it
             });
-            let (found, to_come): (Vec<_>, Vec<_>) = found.partition(Result::is_ok);
-            waiting.push(Waiting {
-                job: id,
-                after: found.into_iter().flatten().collect(),
-                has_failed: to_come.contains(&Err(true)),
-            });
+            waiting.push(Waiting { job: id, after: after.collect() });
         }
-        let found = if let Inserted::Another(holder) = inserted { *holder } else { id };
-        stored.insert(id, Some(found));
+        stored_as.insert(id, if let Inserted::Another(holder) = inserted { *holder } else { id });
     }
     waiting
 }
@@ -127,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_of_a_request_waits_for_those_before_it_and_for_none_behind() {
+    fn the_holder_of_a_unique_key_replaces_an_earlier_job_of_the_request() {
         let jobs = [
             job(1, &[]),
             job(2, &[(1, true), (9, false)]),
@@ -143,13 +135,13 @@ mod tests {
             Inserted::Duplicate,
         ];
         let after = |n, must_succeed| Prerequisite { job: id(n), must_succeed };
-        let waits = |n, after, has_failed| Waiting { job: id(n), after, has_failed };
+        let waits = |n, after| Waiting { job: id(n), after };
         assert_eq!(
             waiting(jobs.iter(), &inserted),
             [
-                waits(2, vec![after(7, true), after(9, false)], false),
-                waits(3, vec![after(2, false)], false),
-                waits(4, vec![], true),
+                waits(2, vec![after(7, true), after(9, false)]),
+                waits(3, vec![after(4, false), after(3, false), after(2, false)]),
+                waits(4, vec![after(5, true)]),
             ]
         );
         assert_eq!(waiting(jobs[..1].iter(), &inserted), []);

@@ -64,12 +64,9 @@ pub(super) fn wait_for(tx: &Tx<'_>, waiting: &Waiting) -> rusqlite::Result<Optio
         find.query_row([id], |row| Ok((row.get(0)?, state(row, 1)?))).optional()
     };
     let Some((seq, _)) = find(waiting.job.as_bytes())? else { return Ok(None) };
-    let (mut has_failed, mut is_open) = (waiting.has_failed, false);
-    if has_failed {
-        note.execute((seq, -1, MISSING, true, true))?;
-    }
+    let (mut has_failed, mut is_open) = (false, false);
     for (nth, Prerequisite { job, must_succeed }) in (0_u32..).zip(&waiting.after) {
-        let found = find(job.as_bytes())?;
+        let found = find(job.as_bytes())?.filter(|(other, _)| *other < seq);
         let state = found.map(|(_, state)| state);
         let has_ended = state.is_none_or(JobState::is_final);
         has_failed |= *must_succeed && has_ended && state != Some(JobState::Succeeded);

@@ -4,12 +4,7 @@
 //! transaction. If the store rejects a combined insert, each caller's jobs are retried separately,
 //! so that one caller's bad value does not fail the others.
 //!
-//! A job does not wait for a prerequisite that comes later in the same insert. That later job may
-//! be the repetition of one that is already stored, so its request begins a new insert.
-//!
 //! The type parameter `C` is the driver's handle for replying to a caller.
-
-use std::collections::BTreeSet;
 
 use super::dispatcher::Plan;
 use crate::id::{JobId, Owner};
@@ -17,15 +12,11 @@ use crate::store::{Insert, Inserted, NewJob, StoreError, StoreResult};
 
 /// The requests that were accepted and have not been sent to the store yet.
 #[derive(Debug)]
-pub struct PendingInserts<C> {
-    batches: Vec<InsertBatch<C>>,
-    /// The prerequisites of the jobs in the last batch.
-    awaited: BTreeSet<JobId>,
-}
+pub struct PendingInserts<C>(Vec<InsertBatch<C>>);
 
 impl<C> Default for PendingInserts<C> {
     fn default() -> Self {
-        Self { batches: Vec::new(), awaited: BTreeSet::new() }
+        Self(Vec::new())
     }
 }
 
@@ -33,26 +24,18 @@ impl<C> PendingInserts<C> {
     /// Adds one caller's jobs. Returns `true` for the first request since the last
     /// [`take`](Self::take), which the driver must then schedule for the end of its turn.
     pub fn push(&mut self, plans: Vec<Plan>, caller: C) -> bool {
-        let is_first = self.batches.is_empty();
+        let is_first = self.0.is_empty();
         let is_alone = plans.iter().any(|plan| plan.spec.terms.unique.is_some());
-        let is_awaited = plans.iter().any(|plan| self.awaited.contains(&plan.spec.id));
-        let shared =
-            self.batches.last_mut().filter(|last| !(is_alone || is_awaited || last.is_alone));
-        if shared.is_none() {
-            self.awaited.clear();
-        }
-        let prerequisites = plans.iter().flat_map(|plan| plan.spec.terms.prerequisites());
-        self.awaited.extend(prerequisites.map(|it| it.job));
-        match shared {
-            Some(last) => last.callers.push((plans, caller)),
-            None => self.batches.push(InsertBatch { callers: vec![(plans, caller)], is_alone }),
+        match self.0.last_mut() {
+            Some(last) if !is_alone && !last.is_alone => last.callers.push((plans, caller)),
+            _ => self.0.push(InsertBatch { callers: vec![(plans, caller)], is_alone }),
         }
         is_first
     }
 
     /// Takes the inserts to send, in the order of their requests.
     pub fn take(&mut self) -> Vec<InsertBatch<C>> {
-        std::mem::take(&mut self.batches)
+        std::mem::take(&mut self.0)
     }
 }
 

@@ -15,16 +15,12 @@ impl JobTable {
     }
 
     /// A job that was inserted now waits for others, or has failed with one of them.
-    pub(super) fn wait_for(
-        &mut self,
-        now: StoreTime,
-        Waiting { job, after, has_failed }: &Waiting,
-    ) {
+    pub(super) fn wait_for(&mut self, now: StoreTime, Waiting { job, after }: &Waiting) {
         let Some(&seq) = self.seqs.get(job) else { return };
-        let mut waits = Waits { has_missing: *has_failed, ..Waits::default() };
-        let mut has_failed = *has_failed;
+        let (mut waits, mut has_failed) = (Waits::default(), false);
         for (nth, it) in (0..).zip(after) {
             let known = self.seqs.get(&it.job).and_then(|job| Some((*job, self.rows.get(job)?)));
+            let known = known.filter(|(other, _)| *other < seq);
             let state = known.map(|(_, row)| row.state);
             let has_ended = state.is_none_or(JobState::is_final);
             has_failed |= it.must_succeed && has_ended && state != Some(JobState::Succeeded);

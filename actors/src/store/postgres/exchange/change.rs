@@ -43,15 +43,6 @@ impl Change {
         let owners = self.owner().zip(others.iter().find_map(Self::owner));
         owners.is_none_or(|(mine, theirs)| mine == theirs)
             && !(is_claim(self) && others.iter().any(is_claim))
-            && !others.iter().any(|other| other.awaits(self))
-    }
-
-    /// Returns `true` if this request has a prerequisite that `later` inserts. In one exchange, that
-    /// prerequisite would count as missing, even if `later` only repeats a stored job.
-    fn awaits(&self, later: &Self) -> bool {
-        let (Self::Insert(first), Self::Insert(later)) = (self, later) else { return false };
-        let mut awaited = first.request.jobs.iter().flat_map(|job| job.spec.terms.prerequisites());
-        awaited.any(|it| later.request.jobs.iter().any(|job| job.spec.id == it.job))
     }
 }
 

@@ -6,8 +6,7 @@ use std::ops::Not;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::job::Due;
 use meshwork_protocol::store::limits::CLAIM_MAX;
-use meshwork_protocol::store::prerequisites::{Waiting, waiting};
-use meshwork_protocol::store::{ClaimDue, Inserted, NewJob};
+use meshwork_protocol::store::{ClaimDue, NewJob};
 use meshwork_protocol::trace::TraceContext;
 use serde::Serialize;
 use uuid::Uuid;
@@ -117,13 +116,12 @@ pub(super) struct Related<'a> {
     serial_key: Option<&'a str>,
     claim: bool,
     after: Vec<After>,
-    has_failed: bool,
 }
 
 #[derive(Serialize)]
 struct After {
     id: Uuid,
-    /// The position of the prerequisite, if it is among the new jobs.
+    /// The position of the prerequisite, if it is among the earlier new jobs.
     via: Option<usize>,
     must_succeed: bool,
 }
@@ -136,14 +134,10 @@ pub(super) fn relate<'a>(jobs: &[&NewJob], rows: &mut [JobRow<'a>]) -> Vec<Relat
         return Vec::new();
     }
     // The server substitutes the holder of a unique key for a prerequisite that it does not insert.
-    let mut waits =
-        waiting(jobs.iter().copied(), &vec![Inserted::Unclaimed; jobs.len()]).into_iter();
+    // It also treats a prerequisite as missing unless that job was stored before its dependant.
     let (mut related, mut positions) = (Vec::new(), HashMap::<JobId, usize>::new());
     for (at, job) in jobs.iter().enumerate() {
-        let waits = if has_prerequisites(job) { waits.next() } else { None };
-        let (after, has_failed) = waits
-            .map_or((Vec::new(), false), |Waiting { after, has_failed, .. }| (after, has_failed));
-        let after = after.iter().map(|other| {
+        let after = job.spec.terms.prerequisites().iter().map(|other| {
             let via = positions.get(&other.job).copied();
             if let Some(via) = via {
                 rows[via - 1].awaited = true;
@@ -155,7 +149,7 @@ pub(super) fn relate<'a>(jobs: &[&NewJob], rows: &mut [JobRow<'a>]) -> Vec<Relat
             rows[at].waits_for = Some(after.len());
             let JobRow { id, tenant, serial_key, claim, .. } = rows[at];
             let position = at + 1;
-            related.push(Related { position, id, tenant, serial_key, claim, after, has_failed });
+            related.push(Related { position, id, tenant, serial_key, claim, after });
         }
         positions.insert(job.spec.id, at + 1);
     }

@@ -118,6 +118,7 @@ cases! {
         however_many_wait_for_a_job_all_hear_of_its_end,
         what_depends_on_a_job_that_fails_ends_and_so_does_what_depends_on_that,
         what_has_ended_counts_at_once_and_what_is_unknown_has_failed,
+        a_stored_prerequisite_counts_although_the_request_repeats_it_later,
         nobody_waits_for_another_life_of_a_job,
         what_others_have_waited_for_is_kept_and_read_in_its_order,
     }

@@ -160,6 +160,28 @@ pub(super) async fn what_has_ended_counts_at_once_and_what_is_unknown_has_failed
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(9), 1, 1)]);
 }
 
+pub(super) async fn a_stored_prerequisite_counts_although_the_request_repeats_it_later(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, vec![claimed(1, &a)]).await;
+    let jobs = [
+        after(2, &[(1, true)]),
+        after(3, &[(1, false)]),
+        spec(1),
+        // The repetition of a job that is new in this request does not make it an earlier job.
+        after(4, &[(5, true)]),
+        after(5, &[(4, true)]),
+        spec(5),
+    ];
+    let inserted = insert(&t.store, &a, jobs.map(|job| unclaimed(job, "a")).into()).await;
+    assert_eq!([inserted[2], inserted[5]], [Inserted::Duplicate; 2]);
+    let failed = || Some(Recorded::DependencyFailed);
+    assert_eq!(recorded(&t, [2, 3, 4, 5]).await, [None, None, failed(), failed()]);
+    assert_eq!(claim_due(&t.store, &a, 9).await, []);
+    start(&t.store, &a, vec![claim(1, 1)]).await;
+    finish(&t.store, vec![succeeded(1, 1)]).await;
+    assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [2, 3].map(|n| (id(n), 1, 1)));
+}
+
 pub(super) async fn nobody_waits_for_another_life_of_a_job(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let replay = async |n| ask(&t.store, Replay { jobs: vec![id(n)] }).await.unwrap();

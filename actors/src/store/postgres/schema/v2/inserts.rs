@@ -115,14 +115,14 @@ END $$;
 
 -- Records what the jobs that were just inserted wait for, and returns those that have to be settled. `via` is the
 -- position of a prerequisite that is in the same request.
-CREATE FUNCTION meshwork.relate_jobs(me meshwork.caller, related jsonb, made bigint[], holders uuid[]) RETURNS uuid[]
+CREATE FUNCTION meshwork.relate_jobs(related jsonb, made bigint[], holders uuid[]) RETURNS uuid[]
 LANGUAGE plpgsql AS $$
 DECLARE
     unsettled uuid[];
 BEGIN
     WITH u AS MATERIALIZED (
         SELECT * FROM jsonb_to_recordset(related)
-            u(position bigint, id uuid, tenant text, serial_key text, after jsonb, has_failed boolean)
+            u(position bigint, id uuid, tenant text, serial_key text, after jsonb)
         WHERE (u.position IN (SELECT unnest(made))) IS TRUE
     ),
     waits AS (
@@ -131,22 +131,12 @@ BEGIN
             (a.via IN (SELECT unnest(made))) IS TRUE
         FROM u, ROWS FROM (jsonb_to_recordset(u.after) AS (id uuid, via integer, must_succeed boolean)) WITH ORDINALITY a
         RETURNING job, is_noted
-    ),
-    -- A prerequisite that comes later in the request was not stored in time. This link makes a replay refuse the job.
-    missing AS (
-        INSERT INTO meshwork.prerequisites (job, nth, must_succeed, is_noted, has_ended)
-        SELECT id, -1, true, true, true FROM u WHERE has_failed
-    ),
-    failed AS (
-        UPDATE meshwork.job_states s SET state = 7, cause = 3, finished_ms = me.unix_ms
-        WHERE s.id = ANY (ARRAY(SELECT id FROM u WHERE has_failed)) AND s.state + 0 IN (0, 1) RETURNING s.id
     )
     SELECT ARRAY(
         -- The other jobs of a serial key are behind the first.
         (SELECT DISTINCT ON (tenant, serial_key) id FROM u WHERE serial_key IS NOT NULL
             ORDER BY tenant, serial_key, position)
         UNION SELECT job FROM waits WHERE NOT is_noted
-        UNION SELECT id FROM failed
     ) INTO unsettled;
     RETURN unsettled;
 END $$;

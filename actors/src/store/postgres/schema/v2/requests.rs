@@ -82,7 +82,7 @@ BEGIN
             unsettled := step.followed;
         END IF;
         IF lists ? 'related' THEN
-            unsettled := unsettled || meshwork.relate_jobs(me, lists -> 'related', made, holders);
+            unsettled := unsettled || meshwork.relate_jobs(lists -> 'related', made, holders);
         END IF;
         IF lists ? 'taken' AND me.is_live THEN
             step := meshwork.take_jobs(me, stamp + coalesce(cardinality(arguments), 0), lists -> 'taken');
