@@ -287,7 +287,7 @@ fn what_cannot_be_done_is_told_with_what_to_do() {
         (&["jobs", ID], 1, "the store has no job 019b2a5e"),
         (&["jobs", ID, "--state", "dead"], 2, "cannot be used with"),
         (&["jobs", "--state", "asleep"], 2, "expected one of scheduled, queued, claimed, running"),
-        (&["jobs", "--since", "yesterday"], 2, "'--since <AGE>'"),
+        (&["jobs", "--since", "yesterday"], 2, "'--since <AGE|DATE>'"),
         (&["enqueue"], 2, "<HANDLER>"),
         (&["enqueue", "two words"], 2, "[HANDLER]"),
         (&["enqueue", "a", "{"], 1, "ARGUMENTS: not JSON"),

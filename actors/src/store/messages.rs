@@ -10,7 +10,7 @@ use meshwork_protocol::store::{
     HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListQueues, Lookup, NextDue,
     NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap, Register, Release,
     Renew, Replay, Request, Retake, Retire, SetPaused, Shrink, Start, StoreError, StoreResult,
-    Transfer, Unserved, Unstart,
+    Transfer, Unserved, Unstart, WasQueueUsed,
 };
 
 /// A request to a store, as a message.
@@ -138,6 +138,7 @@ store_handle! {
     prune: Prune,
     shrink: Shrink,
     set_paused: SetPaused,
+    was_queue_used: WasQueueUsed,
     list_queues: ListQueues,
 }
 

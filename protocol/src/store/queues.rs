@@ -38,6 +38,18 @@ impl Request for SetPaused {
     type Response = bool;
 }
 
+/// Checks whether a job has been enqueued in a queue. A store may forget a queue once all of its
+/// jobs have been deleted. The default queue always counts as used.
+#[derive(Clone, Debug)]
+pub struct WasQueueUsed {
+    /// The queue.
+    pub queue: QueueName,
+}
+
+impl Request for WasQueueUsed {
+    type Response = bool;
+}
+
 /// Reads the queues that are paused, or have jobs which wait.
 #[derive(Clone, Debug)]
 pub struct ListQueues;

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, value_parser};
 use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use meshwork::{JobId, JobState, QueueName, Tenant, parse_duration};
 use meshwork_protocol::id::HandlerName;
 
@@ -157,13 +159,14 @@ pub(crate) struct JobsArgs {
     #[command(flatten)]
     pub(crate) of: OfArgs,
 
-    /// Only jobs enqueued within this period, such as 30m, 2h or 7d
-    #[arg(long, value_name = "AGE", value_parser = parse_duration)]
-    pub(crate) since: Option<Duration>,
+    /// Only jobs enqueued within this period, such as 30m, 2h or 7d, or since this date or time, such as
+    /// 2030-01-31 or 2030-01-31T06:00 (in UTC, unless it has an offset)
+    #[arg(long, value_name = "AGE|DATE", value_parser = parse_past)]
+    pub(crate) since: Option<Past>,
 
-    /// Only jobs enqueued more than this long ago
-    #[arg(long, value_name = "AGE", value_parser = parse_duration)]
-    pub(crate) older_than: Option<Duration>,
+    /// Only jobs enqueued more than this long ago, or before this date or time
+    #[arg(long, value_name = "AGE|DATE", value_parser = parse_past)]
+    pub(crate) older_than: Option<Past>,
 
     /// Maximum number of jobs to list; 0 lists all
     #[arg(long, value_name = "N", default_value_t = 20)]
@@ -313,7 +316,9 @@ pub(crate) struct QueuesArgs {
     about = "Pause a queue on all nodes",
     long_about = "Stops all nodes from starting jobs of a queue until the queue is resumed. \
                   Running jobs continue. New jobs are still accepted, and wait. Jobs enqueued \
-                  without a queue belong to the queue named `default`.",
+                  without a queue belong to the queue named `default`.\n\n\
+                  A queue that has never had a job is paused too, with a warning, because its name \
+                  may be misspelled.",
     after_help = "Examples:\n  \
                   meshwork pause mail --db jobs.db\n  \
                   meshwork enqueue welcome --queue mail  waits until mail is resumed"
@@ -366,6 +371,35 @@ pub(crate) fn parse_time(text: &str) -> Result<u64, String> {
     time.and_then(|time| u64::try_from(time.as_millisecond()).ok()).ok_or_else(|| {
         "expected a timestamp with a UTC offset, such as 2030-01-01T06:00:00Z or \
          2030-01-01T08:00+02:00"
+            .into()
+    })
+}
+
+/// A point in time, given as an age or as a date.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Past {
+    Ago(Duration),
+    At { unix_ms: u64 },
+}
+
+impl Past {
+    pub(crate) fn unix_ms(self, now_ms: u64) -> u64 {
+        match self {
+            Self::Ago(age) => now_ms.saturating_sub(age.as_millis() as u64),
+            Self::At { unix_ms } => unix_ms,
+        }
+    }
+}
+
+/// A time without an offset is in UTC, like the times that the commands print.
+fn parse_past(text: &str) -> Result<Past, String> {
+    let in_utc = || Offset::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
+    // jiff would accept a zone name such as `[Europe/Paris]` without an offset, and ignore it.
+    let time = text.parse().ok().or_else(|| in_utc().filter(|_| !text.contains('[')));
+    let at = |time: Timestamp| Past::At { unix_ms: time.as_millisecond().max(0).unsigned_abs() };
+    parse_duration(text).ok().map(Past::Ago).or(time.map(at)).ok_or_else(|| {
+        "expected an age such as 30m, 2h or 7d, or a date such as 2030-01-31, 2030-01-31T06:00 or \
+         2030-01-31T08:00+02:00"
             .into()
     })
 }

@@ -1,7 +1,6 @@
 //! Implements `meshwork jobs`, which lists the jobs in a store or shows one in detail.
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use meshwork::{JobId, JobState};
 use meshwork_actors::runtime::clock::unix_ms;
@@ -65,42 +64,56 @@ async fn awaited(
 
 async fn list(store: &StoreHandle, args: &JobsArgs) -> Result<ExitCode, String> {
     let now_ms = unix_ms();
-    let before = |age: Duration| now_ms.saturating_sub(age.as_millis() as u64);
     let filter = JobFilter {
         states: args.state.clone(),
         handler: args.of.handler.clone(),
         tenant: args.of.tenant.clone(),
         key: args.key.clone(),
-        accepted_from_ms: args.since.map(before),
-        accepted_before_ms: args.older_than.map(before),
+        accepted_from_ms: args.since.map(|past| past.unix_ms(now_ms)),
+        accepted_before_ms: args.older_than.map(|past| past.unix_ms(now_ms)),
     };
     let limit = if args.limit == 0 { usize::MAX } else { args.limit };
     let mut pages = Pages::new(store, filter);
-    let mut listed = Vec::new();
+    let (mut listed, mut is_first) = (Vec::new(), true);
     let mut left = limit;
     while left > 0
         && let Some(jobs) = pages.next(left.min(LIST_MAX)).await?
     {
         left -= jobs.len();
         let jobs = waits::explain(store, jobs).await?;
-        if !args.store.json {
+        let text = if args.store.json {
+            jobs.iter().map(|job| format!("{}\n", show::to_json(job))).collect()
+        } else {
             listed.extend(jobs);
-            continue;
-        }
-        let lines = jobs.iter().map(|job| format!("{}\n", show::to_json(job)));
-        if !print(lines.collect::<String>().as_bytes())? {
+            if listed.len() < LIST_MAX {
+                continue;
+            }
+            table_part(&std::mem::take(&mut listed), std::mem::take(&mut is_first), now_ms)
+        };
+        if !print(text.as_bytes())? {
             return Ok(ExitCode::SUCCESS);
         }
     }
-    if !args.store.json {
-        let text =
-            if listed.is_empty() { "no jobs\n".into() } else { show::table(&listed, now_ms) };
-        print(text.as_bytes())?;
+    if !listed.is_empty() {
+        print(table_part(&listed, is_first, now_ms).as_bytes())?;
+    } else if is_first && !args.store.json {
+        print(b"no jobs\n")?;
     }
     if left == 0 && pages.next(1).await?.is_some_and(|jobs| !jobs.is_empty()) {
         output::err(&format!("more jobs match than the {limit} shown; use --limit 0 to list all"));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Formats one part of a listing. Columns are aligned within the part, and only the first part has
+/// a header.
+fn table_part(jobs: &[JobSummary], is_first: bool, now_ms: u64) -> String {
+    let table = show::table(jobs, now_ms);
+    match table.split_once('\n') {
+        // The layout for narrow terminals has no header.
+        Some((header, rows)) if !is_first && header.trim_start().starts_with("job ") => rows.into(),
+        _ => table,
+    }
 }
 
 /// The jobs of a filter, page by page.

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use comfy_table::CellAlignment;
 use meshwork::{QueueName, QueueStatus};
 use meshwork_actors::runtime::clock::unix_ms;
-use meshwork_protocol::store::{ListQueues, SetPaused};
+use meshwork_protocol::store::{ListQueues, SetPaused, WasQueueUsed};
 use serde_json::json;
 
 use crate::cli::database;
@@ -51,6 +51,15 @@ fn set_paused(queue: &QueueName, is_paused: bool, args: &StoreArgs) -> ExitCode 
             let note = if has_changed { "" } else { " (no change)" };
             format!("{queue} is {}{note}", if is_paused { "paused" } else { "resumed" })
         });
+        // The change is committed, so a failure of this check is not a failure of the command.
+        if (is_paused || !has_changed)
+            && store.call(WasQueueUsed { queue: queue.clone() }).await == Ok(false)
+        {
+            output::err(&format!(
+                "warning: the database knows of no job in the queue `{queue}`; check the name with \
+                 `meshwork queues`"
+            ));
+        }
         Ok(ExitCode::SUCCESS)
     })
 }

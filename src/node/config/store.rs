@@ -207,6 +207,8 @@ impl Store {
 
 /// Parses a SQLite file path, a PostgreSQL URL or `key=value` string, or `memory`. Errors do not
 /// include the input, which may contain a password.
+///
+/// A path with an unexpanded variable, such as `${DATABASE_URL}`, is an error unless that file exists.
 #[cfg(feature = "settings")]
 impl std::str::FromStr for Store {
     type Err = String;
@@ -217,6 +219,13 @@ impl std::str::FromStr for Store {
         #[cfg(feature = "postgres")]
         if meshwork_actors::store::postgres::is_connection_string(text) {
             return Self::postgres(text).map_err(|error| error.to_string());
+        }
+        if has_placeholder(text) && !std::path::Path::new(text).exists() {
+            return Err(
+                "the value contains a variable that was not expanded, and meshwork does not \
+                        expand variables; write the value itself, or pass it in MESHWORK_STORE"
+                    .into(),
+            );
         }
         let scheme = text.split_once("://").map(|(scheme, _)| scheme);
         // A file would be called by the password, and each error of it would show that.
@@ -240,4 +249,24 @@ impl std::str::FromStr for Store {
             _ => Err(format!("the value is neither a file path nor a URL; {FORMS}")),
         }
     }
+}
+
+/// Returns `true` if `text` contains a placeholder of a shell or a template: `${NAME}`, `$(NAME)`,
+/// `{{NAME}}`, `%NAME%`, or `$NAME` in capitals or at the start of a path component.
+#[cfg(feature = "settings")]
+fn has_placeholder(text: &str) -> bool {
+    let is_name = |name: &str| {
+        name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+    };
+    let is_variable = |(at, _)| {
+        let (before, after): (&str, &str) = text.split_at(at);
+        let is_first = before.is_empty() || before.ends_with('/');
+        after[1..].starts_with(|c: char| {
+            matches!(c, '{' | '(' | 'A'..='Z') || is_first && (c.is_ascii_lowercase() || c == '_')
+        })
+    };
+    // Only the parts between two percent signs can be names.
+    let mut enclosed = text.rsplit_once('%').map_or("", |(rest, _)| rest).split('%').skip(1);
+    text.contains("{{") || text.match_indices('$').any(is_variable) || enclosed.any(is_name)
 }

@@ -55,7 +55,7 @@ use meshwork_protocol::store::{
     HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListQueues, Lookup, NextDue,
     NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap, Register, Release,
     Renew, Replay, Request, Retake, Retire, SetPaused, Shrink, Start, StoreResult, Transfer,
-    Unserved, Unstart,
+    Unserved, Unstart, WasQueueUsed,
 };
 use tokio::sync::oneshot;
 
@@ -190,7 +190,7 @@ tasks! {
     Leases, Lease: Renew;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, Foretell;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites;
-    Bulk, Write: CountJobs, Unserved, ListJobs, ListQueues, Replay, Prune;
+    Bulk, Write: CountJobs, Unserved, ListJobs, ListQueues, WasQueueUsed, Replay, Prune;
     Bulk, Write: ReadWaits, CheckReplay, CancelledDependants, Shrink;
 }
 

@@ -12,7 +12,7 @@ use meshwork_protocol::store::rules::{failure, outcome};
 use meshwork_protocol::store::{
     ClaimsOf, CountJobs, Counts, HandlersOf, Holdings, JobRow, ListQueues, Lookup, NextDue,
     PrerequisitePage, QueueStatus, ReadPrerequisites, Request, StoreResult, Unserved,
-    UnservedHandler, Upcoming,
+    UnservedHandler, Upcoming, WasQueueUsed,
 };
 use tokio_postgres::Row;
 
@@ -65,6 +65,13 @@ const QUEUES: &str = "
         UNION ALL SELECT queue, 0, since_ms FROM meshwork.paused
     ) queues
     GROUP BY queue HAVING sum(waiting) > 0 OR max(since_ms) IS NOT NULL ORDER BY queue";
+/// Reads the jobs only if there is a shared lane, whose queues have no row in `handlers`.
+const WAS_QUEUE_USED: &str = "
+    SELECT CASE
+        WHEN $1::text = 'default' OR EXISTS (SELECT FROM meshwork.handlers h WHERE h.queue = $1) THEN true
+        WHEN NOT EXISTS (SELECT FROM meshwork.handlers h WHERE h.queue = '') THEN false
+        ELSE EXISTS (SELECT FROM meshwork.job_states s WHERE s.queue = $1)
+    END";
 
 /// A request that is one query. It also works on a standby.
 pub(super) trait Read: Request {
@@ -100,6 +107,16 @@ impl Task for NextDue {
         };
         // The function checks the epoch, as writes do.
         session.run(&mut Tries::new(Access::Idempotent, deadline), upcoming).await
+    }
+}
+
+impl Read for WasQueueUsed {
+    fn query(&self) -> Step<'_> {
+        step!(WAS_QUEUE_USED, self.queue.as_str())
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<bool, RowError> {
+        Ok(rows.first().map(|row| row.try_get(0)).transpose()? == Some(true))
     }
 }
 

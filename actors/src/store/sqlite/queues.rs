@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use meshwork_protocol::id::{HandlerName, QueueName};
-use meshwork_protocol::store::{HandlerQueue, ListQueues, QueueStatus, SetPaused};
+use meshwork_protocol::store::{HandlerQueue, ListQueues, QueueStatus, SetPaused, WasQueueUsed};
 use rusqlite::OptionalExtension;
 
 use super::columns::{name, number, unsigned};
@@ -22,6 +22,7 @@ pub(super) const OF_SET: &str = "
 const JOIN_SETS: &str = "
     INSERT INTO handler_sets SELECT digest, ?1 FROM handler_sets WHERE handler = ?2";
 const CHANGED: &str = "UPDATE store SET queues = queues + 1";
+const WAS_USED: &str = "SELECT ?1 = 'default' OR EXISTS (SELECT 1 FROM handlers WHERE queue = ?1)";
 const LIST: &str = "
     SELECT queue, sum(waiting), max(since_ms) FROM (
         SELECT h.queue, (
@@ -119,6 +120,14 @@ impl Operation for SetPaused {
             tx.connection.prepare_cached(CHANGED)?.execute([])?;
         }
         Ok(Ok(changed > 0))
+    }
+}
+
+impl Operation for WasQueueUsed {
+    const LANE: Lane = Lane::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        tx.connection.query_row(WAS_USED, [self.queue.as_str()], |row| row.get(0)).map(Ok)
     }
 }
 

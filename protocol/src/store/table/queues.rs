@@ -7,7 +7,9 @@ use crate::handlers::HandlerSet;
 use crate::id::{JobId, QueueName};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
-use crate::store::queues::{HandlerQueue, ListQueues, QueueStatus, SetPaused, of_handler};
+use crate::store::queues::{
+    HandlerQueue, ListQueues, QueueStatus, SetPaused, WasQueueUsed, of_handler,
+};
 
 impl JobTable {
     /// Whether a queue is paused, as [`Terms::queue`](crate::job::Terms::queue) has it.
@@ -44,6 +46,13 @@ impl Apply<SetPaused> for JobTable {
             self.paused.remove(&m.queue);
         }
         Ok(true)
+    }
+}
+
+impl Apply<WasQueueUsed> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &WasQueueUsed) -> StoreResult<bool> {
+        let named = Some(&m.queue).filter(|queue| queue.as_str() != QueueName::DEFAULT);
+        Ok(named.is_none() || self.rows.values().any(|row| row.spec.terms.queue.as_ref() == named))
     }
 }
 

@@ -136,6 +136,7 @@ cases! {
     queues {
         no_job_of_a_paused_queue_is_claimed_or_started,
         jobs_that_became_due_elsewhere_hold_up_no_others,
+        a_queue_is_used_once_it_has_had_a_job,
         jobs_that_name_no_queue_are_in_the_default_one,
         what_is_of_a_handler_is_of_all_its_queues,
     }

@@ -76,6 +76,22 @@ pub(super) async fn jobs_that_became_due_elsewhere_hold_up_no_others(t: Subject)
     assert_eq!(brief(&claim_due(&t.store, &a, 1).await), [(id(2 * backlog), 1, 1)]);
 }
 
+pub(super) async fn a_queue_is_used_once_it_has_had_a_job(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let was_used = async |queue: &str| {
+        ask(&t.store, WasQueueUsed { queue: queue.parse().unwrap() }).await.unwrap()
+    };
+    set_paused(&t, "q0", true).await;
+    assert_eq!((was_used("default").await, was_used("q0").await), (true, false));
+    // PostgreSQL puts the last of these queues into a shared lane.
+    let jobs = (0..12).map(|n| unclaimed(in_queue(n, &format!("q{n}")), "a"));
+    insert(&t.store, &a, jobs.collect()).await;
+    cancel(&t, [0, 11]).await;
+    for n in 0..=12 {
+        assert_eq!(was_used(&format!("q{n}")).await, n < 12, "q{n}");
+    }
+}
+
 pub(super) async fn jobs_that_name_no_queue_are_in_the_default_one(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     set_paused(&t, "default", true).await;
