@@ -228,6 +228,9 @@ pub use meshwork_protocol::tags::{Tags, TagsError};
 pub use meshwork_protocol::trace::TraceContext;
 pub use meshwork_protocol::transport::keyring::{Encryption, Key, KeyError, Keyring, KeyringError};
 pub use meshwork_protocol::wire::datagram::Addressee;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use node::commands;
 #[doc(hidden)]
 pub use node::control;
 pub use node::{

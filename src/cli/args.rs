@@ -11,16 +11,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
+use meshwork::MeshBuilder;
 use meshwork_protocol::id::NodeId;
 
-use crate::cli::command::RunSpec;
 use crate::cli::database::Database;
 use crate::cli::http::HttpArgs;
 use crate::cli::jobs::args::{
     CancelArgs, DeadArgs, EnqueueArgs, JobsArgs, PauseArgs, PruneArgs, QueuesArgs, ResumeArgs,
     RetryArgs, StoreArgs,
 };
-use crate::cli::settings::SettingFlags;
+use crate::cli::run_settings::{RunSettings, RunSpec, parse_timeout};
+use crate::cli::settings::{self, SettingFlags};
 use crate::cli::sim::args::SimArgs;
 
 /// Jobs of a demo that was given no folder.
@@ -215,11 +216,6 @@ pub(crate) struct Kill {
     pub(crate) percent: u8,
 }
 
-fn parse_limit(text: &str) -> Result<Duration, String> {
-    let limit = meshwork::parse_duration(text)?;
-    if limit.as_millis() > 0 { Ok(limit) } else { Err("the timeout must be at least 1ms".into()) }
-}
-
 fn parse_kill(text: &str) -> Result<Kill, String> {
     let (node, percent) = match text.rsplit_once('@') {
         None => (text, 25),
@@ -264,12 +260,14 @@ pub(crate) struct NodeArgs {
     ///
     /// JOB_ID, JOB_KIND, JOB_TENANT, JOB_ATTEMPT and JOB_FENCING_TOKEN are set in the command's
     /// environment. The command runs in its own process group, which is killed when the attempt ends or the
-    /// node exits.
+    /// node exits. On cancellation and at the drain limit, it gets SIGTERM first.
+    ///
+    /// In the settings file, write run = ["KIND=COMMAND"]. This flag replaces that list.
     #[arg(long, value_name = "KIND=COMMAND")]
     pub(crate) run: Vec<RunSpec>,
 
     /// Timeout for each --run command, unless the job sets its own [default: 15m]
-    #[arg(long, value_name = "TIME", requires = "run", allow_hyphen_values = true, value_parser = parse_limit)]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = parse_timeout)]
     pub(crate) run_timeout: Option<Duration>,
 
     /// Read settings from this TOML file [default: the value of MESHWORK_CONFIG, if set]
@@ -294,6 +292,14 @@ pub(crate) struct NodeArgs {
 
     #[command(flatten)]
     pub(crate) settings: SettingFlags,
+}
+
+impl NodeArgs {
+    /// Combines the settings file, the environment and the flags. An error names its source.
+    pub(crate) fn configure(&self) -> Result<(MeshBuilder, RunSettings), String> {
+        let (builder, run) = settings::configure("", self.config.as_deref(), &self.settings)?;
+        Ok((builder, run.with_flags(&self.run, self.run_timeout)?))
+    }
 }
 
 #[derive(Args, Clone, Debug)]

@@ -10,55 +10,78 @@
 
 use std::io;
 use std::process::{ExitStatus, Stdio};
-use std::str::FromStr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use actix_rt::time::{sleep, timeout};
+use futures_util::FutureExt;
 use meshwork::prelude::*;
-use meshwork::{HandlerName, MeshBuilder};
+use meshwork::{MeshBuilder, ShutdownReport, commands};
 use meshwork_protocol::limits::RESULT_BYTES_MAX;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
+use tokio::sync::watch;
+
+use crate::cli::run_settings::RunSettings;
 
 /// `EX_DATAERR` of `sysexits.h`: no further attempt will help.
 const EXIT_PERMANENT: i32 = 65;
 /// The end of stderr that is kept: with the status it fits into the 4 KiB of an error.
 const STDERR_BYTES: usize = 3 << 10;
-/// How long output is read after the command has ended, where a process that has left its group keeps the pipes open.
+/// How long the children of a command that has exited may keep its output open. A filter such as `tee`
+/// needs this time to forward the rest, and a background process delays the job by this much.
+const FORWARD_LIMIT: Duration = Duration::from_secs(5);
+/// How long output is read after the group was killed. A process that left the group may keep it open.
 const LINGER: Duration = Duration::from_secs(1);
 /// After which a job is begun again for which there was no process.
 const SPAWN_PAUSE: Duration = Duration::from_secs(5);
 /// Leads the group, and kills it when its stdin ends: also when the node is killed, and can do nothing itself.
 const KEEPER: &str = "trap '' TERM INT HUP; echo; read _; kill -KILL 0";
 
-/// `KIND=COMMAND`.
-#[derive(Clone, Debug)]
-pub(crate) struct RunSpec {
-    kind: HandlerName,
-    command: Arc<str>,
+/// The running commands of a node.
+pub(crate) struct Commands {
+    drain: Arc<Drain>,
+    /// The time between SIGTERM and SIGKILL.
+    grace: Duration,
 }
 
-impl FromStr for RunSpec {
-    type Err = String;
+/// The state that a node's shutdown shares with the attempts.
+#[derive(Default)]
+struct Drain {
+    is_over: watch::Sender<bool>,
+    has_stopped_any: AtomicBool,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let parts = text.split_once('=').filter(|(_, command)| !command.trim().is_empty());
-        let (kind, command) = parts.ok_or("expected KIND=COMMAND, such as resize=./resize.py")?;
-        Ok(Self { kind: kind.parse().map_err(|e| format!("KIND: {e}"))?, command: command.into() })
+impl Commands {
+    /// Registers one handler for each command.
+    pub(crate) fn register(node: MeshBuilder, run: &RunSettings) -> (MeshBuilder, Self) {
+        let grace =
+            if run.commands.is_empty() { Duration::ZERO } else { commands::cancel_grace(&node) };
+        let (drain, limit) = (Arc::<Drain>::default(), run.timeout);
+        let node = run.commands.iter().fold(node, |node, run| {
+            let (command, drain) = (run.command.clone(), drain.clone());
+            let handler = move |job, cx| attempt(command.clone(), limit, drain.clone(), job, cx);
+            // The node would drop the attempt at its timeout, and stderr with it.
+            node.job_named(run.kind.as_str(), handler, commands::self_timed())
+        });
+        (node, Self { drain, grace })
     }
-}
 
-impl RunSpec {
-    pub(crate) fn register(&self, node: MeshBuilder, options: JobOptions) -> MeshBuilder {
-        let command = self.command.clone();
-        node.job_named(
-            self.kind.as_str(),
-            move |job, cx| attempt(command.clone(), job, cx),
-            options,
-        )
+    /// Shuts the node down. Commands that still run after `limit` get SIGTERM, and are killed when the
+    /// grace period ends.
+    pub(crate) async fn drain(&self, mesh: &Mesh, limit: Duration) -> ShutdownReport {
+        let mut shutdown = std::pin::pin!(mesh.shutdown(limit + self.grace));
+        if let Ok(report) = timeout(limit, &mut shutdown).await {
+            return report;
+        }
+        self.drain.is_over.send_replace(true);
+        let mut report = shutdown.await;
+        report.finished &= !self.drain.has_stopped_any.load(Ordering::Relaxed);
+        report
     }
 }
 
@@ -122,6 +145,8 @@ async fn spawn(command: &str, cx: &JobContext) -> io::Result<(Group, Child)> {
 
 async fn attempt(
     command: Arc<str>,
+    limit: Option<Duration>,
+    drain: Arc<Drain>,
     Json(arguments): Json,
     cx: JobContext,
 ) -> Result<Box<RawValue>, JobError> {
@@ -142,41 +167,84 @@ async fn attempt(
         // A command need not read its arguments.
         let _ =
             stdin.write_all((arguments.get().replace(['\n', '\r'], " ") + "\n").as_bytes()).await;
-        Ok(())
     };
-    let talk = async {
-        tokio::try_join!(write, read_result(stdout, &mut result), read_end(stderr, &mut complaint))
+    let read = async {
+        tokio::try_join!(read_result(stdout, &mut result), read_end(stderr, &mut complaint))
+            .map(drop)
     };
-    let status = supervise(&mut child, &group, talk, &cx).await?;
-    outcome(status, result, &complaint)
+    let limit = commands::timeout(&cx, limit);
+    match supervise(&mut child, &group, write, read, limit, &drain, &cx).await? {
+        End::Exited(status) => outcome(status, result, &complaint),
+        End::TimedOut => {
+            let error = format!("handler timed out after {limit:?}");
+            Err(JobError::retry(with_stderr(error, &complaint)))
+        }
+        // A script may answer SIGTERM with status 0 although its work is unfinished.
+        End::Drained => Err(JobError::snooze(
+            Duration::ZERO,
+            with_stderr("the command was stopped because its node shut down".into(), &complaint),
+        )),
+    }
 }
 
-async fn supervise<T>(
+/// How a command ended.
+enum End {
+    Exited(ExitStatus),
+    TimedOut,
+    /// The command was still running at the drain limit.
+    Drained,
+}
+
+/// Waits until the command has ended and its output has been read.
+async fn supervise(
     child: &mut Child,
     group: &Group,
-    talk: impl Future<Output = Result<T, JobError>>,
+    write: impl Future<Output = ()>,
+    read: impl Future<Output = Result<(), JobError>>,
+    limit: Duration,
+    drain: &Drain,
     cx: &JobContext,
-) -> Result<ExitStatus, JobError> {
-    let (mut talk, mut has_talked, mut is_cancelled) = (std::pin::pin!(talk), false, false);
+) -> Result<End, JobError> {
+    let (mut write, mut read) = (Box::pin(write.fuse()), std::pin::pin!(read));
+    let (mut expiry, mut is_over) = (std::pin::pin!(sleep(limit)), drain.is_over.subscribe());
+    let (mut has_read, mut is_cancelled, mut is_drained) = (false, false, false);
     let status = loop {
         tokio::select! {
-            status = child.wait() => break status?,
-            talked = &mut talk, if !has_talked => has_talked = talked.map(|_| true)?,
-            () = cx.cancelled(), if !is_cancelled => {
+            biased;
+            status = child.wait() => break Some(status?),
+            () = &mut expiry => break None,
+            () = cx.cancelled(), if !is_cancelled && !is_drained => {
                 is_cancelled = true;
                 group.signal(Signal::TERM);
             }
+            _ = is_over.wait_for(|is_over| *is_over), if !is_cancelled && !is_drained => {
+                is_drained = true;
+                drain.has_stopped_any.store(true, Ordering::Relaxed);
+                group.signal(Signal::TERM);
+            }
+            () = &mut write => {}
+            done = &mut read, if !has_read => has_read = done.map(|()| true)?,
         }
     };
-    if is_cancelled && !has_talked {
-        // The shell ends at once, and what it ran may still clean up: until it closes its output, or its grace is over.
-        return talk.await.map(|_| status);
+    drop(write);
+    if !has_read && status.is_some() {
+        // After SIGTERM the shell ends at once, while the programs that it ran may still clean up. The
+        // node drops this attempt when their grace period ends.
+        let is_stopping = is_cancelled || is_drained;
+        match timeout(if is_stopping { limit } else { FORWARD_LIMIT }, &mut read).await {
+            Ok(done) => has_read = done.map(|()| true)?,
+            Err(_) => tracing::warn!(
+                runbook = "docs/RUNBOOK.md#command-output",
+                "a job's command exited, but one of its child processes keeps its output open; \
+                 killing the process group and using the output so far",
+            ),
+        }
     }
     group.signal(Signal::KILL);
-    if !has_talked && let Ok(talked) = actix_rt::time::timeout(LINGER, talk).await {
-        talked?;
+    if !has_read && let Ok(done) = timeout(LINGER, read).await {
+        done?;
     }
-    Ok(status)
+    Ok(if is_drained { End::Drained } else { status.map_or(End::TimedOut, End::Exited) })
 }
 
 async fn read_result(
@@ -202,12 +270,16 @@ async fn read_end(mut pipe: impl AsyncRead + Unpin, end: &mut Vec<u8>) -> Result
     Ok(())
 }
 
+fn with_stderr(error: String, stderr: &[u8]) -> String {
+    match String::from_utf8_lossy(stderr).replace(['\0', '\u{fffd}'], "?").trim() {
+        "" => error,
+        text => format!("{error}: {text}"),
+    }
+}
+
 fn outcome(status: ExitStatus, stdout: Vec<u8>, stderr: &[u8]) -> Result<Box<RawValue>, JobError> {
     if !status.success() {
-        let error = match String::from_utf8_lossy(stderr).replace(['\0', '\u{fffd}'], "?").trim() {
-            "" => status.to_string(),
-            said => format!("{status}: {said}"),
-        };
+        let error = with_stderr(status.to_string(), stderr);
         let is_permanent = status.code() == Some(EXIT_PERMANENT);
         return Err(if is_permanent { JobError::permanent(error) } else { JobError::retry(error) });
     }

@@ -11,7 +11,7 @@ use crate::cli::{output, settings, text};
 
 pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     let builder = match settings::configure("doctor", args.config.as_deref(), &args.settings) {
-        Ok(builder) => builder,
+        Ok((builder, _)) => builder,
         Err(error) => {
             output::err(&format!("error: {error}"));
             return ExitCode::from(2);

@@ -10,21 +10,22 @@ use futures_util::StreamExt;
 use meshwork::control::service::{Reload, Service};
 use meshwork::control::socket;
 use meshwork::web::{self, Access, Dashboard, Listener, Serving, WebError};
-use meshwork::{Change, Delivery, JobOptions, Mesh, MeshBuilder, NodeId, StartError};
+use meshwork::{Change, Delivery, Mesh, MeshBuilder, NodeId, StartError};
 
 use crate::cli::args::NodeArgs;
+use crate::cli::command::Commands;
 use crate::cli::digest;
 use crate::cli::output;
 use crate::cli::reload::Reloader;
+use crate::cli::run_settings::RunSettings;
 use crate::cli::settings;
 use crate::cli::signals::{self, Signals};
 use crate::cli::text;
 
 /// Runs the node.
 pub(crate) fn run(args: &NodeArgs) -> ExitCode {
-    let configured = settings::configure("", args.config.as_deref(), &args.settings);
-    let builder = match configured {
-        Ok(builder) => builder,
+    let (builder, run) = match args.configure() {
+        Ok(configured) => configured,
         Err(error) => {
             output::err(&format!("error: {error}"));
             return ExitCode::from(2);
@@ -32,9 +33,10 @@ pub(crate) fn run(args: &NodeArgs) -> ExitCode {
     };
     let done = if args.print_config {
         let config = builder.to_toml().map_err(|e| not_started(e.into()));
+        let config = config.map(|config| run.to_toml() + &config);
         config.and_then(|config| text::print_exactly(config.as_bytes())).map(|_| ExitCode::SUCCESS)
     } else {
-        System::new().block_on(live(builder, args))
+        System::new().block_on(live(builder, &run, args))
     };
     match done {
         Ok(code) => code,
@@ -45,18 +47,24 @@ pub(crate) fn run(args: &NodeArgs) -> ExitCode {
     }
 }
 
-async fn live(builder: MeshBuilder, args: &NodeArgs) -> Result<ExitCode, String> {
+async fn live(
+    builder: MeshBuilder,
+    run: &RunSettings,
+    args: &NodeArgs,
+) -> Result<ExitCode, String> {
     // From here on a signal ends the node in order, also while it starts.
     let mut signals =
         Signals::new().map_err(|e| format!("failed to install signal handlers: {e}"))?;
-    let reloader = Rc::new(Reloader::new(args, &builder).map_err(|e| not_started(e.into()))?);
+    let reloader = Rc::new(Reloader::new(args, &builder, run).map_err(|e| not_started(e.into()))?);
     let hangup = reloader.has_file().then(|| signals.take_hangup()).transpose();
     let hangup = hangup.map_err(|e| format!("failed to install signal handlers: {e}"))?;
     let id = NodeId::new(builder.node_id()).map_err(|e| format!("id: {e}"))?;
     let path = args.socket.clone().unwrap_or_else(|| socket::default_path(&id));
     let socket = socket::bind(&path).await.map_err(|e| format!("--socket: {e}"))?;
     let http = args.http.http.is_some().then(|| args.http.bind()).transpose()?;
-    let mut start = std::pin::pin!(with_handlers(builder, args).status_socket(None).start());
+    let (builder, commands) = Commands::register(builder, run);
+    let builder = if run.commands.is_empty() { builder.job(digest::handle) } else { builder };
+    let mut start = std::pin::pin!(builder.status_socket(None).start());
     let mesh = tokio::select! {
         mesh = &mut start => mesh.map_err(not_started)?,
         _ = signals.next() => {
@@ -65,7 +73,7 @@ async fn live(builder: MeshBuilder, args: &NodeArgs) -> Result<ExitCode, String>
                 mesh = &mut start => mesh.map_err(not_started)?,
                 signal = signals.next() => return Ok(ExitCode::from(signals::exit_status(signal))),
             };
-            return Ok(leave(&mesh, &mut signals).await);
+            return Ok(leave(&mesh, &commands, &mut signals).await);
         }
     };
     output::out(&format!(
@@ -80,7 +88,7 @@ async fn live(builder: MeshBuilder, args: &NodeArgs) -> Result<ExitCode, String>
     let _page = match http.map(|http| serve_page(&mesh, args, http)).transpose() {
         Ok(page) => page.inspect(|page| output::out(&format!("page {}", page.url()))),
         Err(error) => {
-            leave(&mesh, &mut signals).await;
+            leave(&mesh, &commands, &mut signals).await;
             return Err(format!("--http: {error}"));
         }
     };
@@ -107,17 +115,9 @@ async fn live(builder: MeshBuilder, args: &NodeArgs) -> Result<ExitCode, String>
         () = serve => Err("the control socket stopped accepting connections".into()),
         ended = ended => match ended {
             Err(reason) => Err(format!("the node has stopped: {reason}")),
-            Ok(_) => Ok(leave(&mesh, &mut signals).await),
+            Ok(_) => Ok(leave(&mesh, &commands, &mut signals).await),
         },
     }
-}
-
-fn with_handlers(node: MeshBuilder, args: &NodeArgs) -> MeshBuilder {
-    if args.run.is_empty() {
-        return node.job(digest::handle);
-    }
-    let options = args.run_timeout.into_iter().fold(JobOptions::new(), JobOptions::timeout);
-    args.run.iter().fold(node, |node, run| run.register(node, options.clone()))
 }
 
 /// With the flag that is concerned.
@@ -172,14 +172,14 @@ async fn tell_members(mesh: Mesh) {
     }
 }
 
-async fn leave(mesh: &Mesh, signals: &mut Signals) -> ExitCode {
+async fn leave(mesh: &Mesh, commands: &Commands, signals: &mut Signals) -> ExitCode {
     let limit = mesh.drain_limit();
     output::out(&format!(
         "draining for up to {} s; send a second signal to stop immediately",
         limit.as_secs()
     ));
     tokio::select! {
-        report = mesh.shutdown(limit) => {
+        report = commands.drain(mesh, limit) => {
             let jobs = if report.finished { "all running jobs finished" } else { "unfinished jobs were aborted" };
             output::out(&format!("left the mesh: {jobs}, {} queued jobs were released", report.released));
             ExitCode::SUCCESS

@@ -9,6 +9,7 @@ use tokio::sync::Mutex;
 
 use crate::cli::args::{NodeArgs, ReloadArgs};
 use crate::cli::client::{self, Client};
+use crate::cli::run_settings::RunSettings;
 use crate::cli::{settings, text};
 
 /// The settings that a reload takes.
@@ -36,8 +37,12 @@ pub(crate) struct Reloader {
 
 impl Reloader {
     /// For the node that `builder`, made of `args`, is about to start.
-    pub(crate) fn new(args: &NodeArgs, builder: &MeshBuilder) -> Result<Self, ConfigError> {
-        let started_with = values(&builder.to_toml()?);
+    pub(crate) fn new(
+        args: &NodeArgs,
+        builder: &MeshBuilder,
+        run: &RunSettings,
+    ) -> Result<Self, ConfigError> {
+        let started_with = values(&(run.to_toml() + &builder.to_toml()?));
         Ok(Self { args: args.clone(), started_with, one_at_a_time: Mutex::default() })
     }
 
@@ -59,8 +64,8 @@ impl Reloader {
     }
 
     async fn take(&self, mesh: &Mesh) -> Result<Reloaded, Box<dyn std::error::Error>> {
-        let builder = settings::configure("", self.args.config.as_deref(), &self.args.settings)?;
-        let (before, now) = (&self.started_with, values(&builder.to_toml()?));
+        let (builder, run) = self.args.configure()?;
+        let (before, now) = (&self.started_with, values(&(run.to_toml() + &builder.to_toml()?)));
         let keyring = builder.keyring()?;
         // A file that is read while an editor writes it may have no keys.
         if keyring.encryption().is_none() && mesh.keyring().sends_with().is_some() {

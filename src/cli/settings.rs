@@ -5,9 +5,10 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches, value_parser};
-use meshwork::{Mesh, MeshBuilder, Setting, Store};
+use meshwork::{Mesh, MeshBuilder, Setting, Store, commands};
 
 use crate::cli::database::{Database, FILE_DEFAULT};
+use crate::cli::run_settings::RunSettings;
 
 /// Names the file where `--config` does not.
 const FILE_VARIABLE: &str = "MESHWORK_CONFIG";
@@ -142,15 +143,16 @@ pub(crate) fn defaults(id: &str) -> Result<MeshBuilder, String> {
 }
 
 /// Applies the settings file, then the environment, then the flags. An error names its source. The node is
-/// called `id` unless one of the sources names it.
+/// called `id` unless one of the sources names it. Also returns the commands from the settings file.
 pub(crate) fn configure(
     id: &str,
     config: Option<&Path>,
     flags: &SettingFlags,
-) -> Result<MeshBuilder, String> {
-    let mut builder = defaults(id)?;
+) -> Result<(MeshBuilder, RunSettings), String> {
+    let (mut builder, mut run) = (defaults(id)?, RunSettings::default());
     if let Some(path) = file(config) {
-        builder = builder.settings_file(path).map_err(|e| e.to_string())?;
+        let read = commands::settings_file(builder, &path, &mut |key, text| run.set(key, text));
+        builder = read.map_err(|e| e.to_string())?;
     }
     builder = builder.settings_env().map_err(|e| e.to_string())?;
     builder = flags.apply(builder)?;
@@ -159,5 +161,5 @@ pub(crate) fn configure(
             "the node has no name; set --id, MESHWORK_ID, or `id` in the settings file".into()
         );
     }
-    Ok(builder)
+    Ok((builder, run))
 }

@@ -38,6 +38,8 @@ pub struct JobOptions {
     retry: RetryPolicy,
     backoff_by: Option<BackoffBy>,
     limits: Limits,
+    /// The handler enforces all timeouts itself, so the node enforces none.
+    pub(crate) is_self_timed: bool,
 }
 
 /// The pause after an attempt, by its number.
@@ -51,7 +53,7 @@ impl fmt::Debug for BackoffBy {
 }
 
 /// Time that an attempt has without [`JobOptions::timeout`].
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(15 * 60);
+pub(crate) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(15 * 60);
 
 impl Default for JobOptions {
     fn default() -> Self {
@@ -61,6 +63,7 @@ impl Default for JobOptions {
             retry: RetryPolicy::default(),
             backoff_by: None,
             limits: Limits::default(),
+            is_self_timed: false,
         }
     }
 }
@@ -169,7 +172,7 @@ impl JobOptions {
 
     /// The time that an attempt of `job` has.
     pub(crate) fn limit(&self, job: &JobSpec) -> Option<Duration> {
-        job.overrides.timeout.or(self.timeout)
+        job.overrides.timeout.or(self.timeout).filter(|_| !self.is_self_timed)
     }
 
     pub(crate) fn retry_policy(&self) -> RetryPolicy {

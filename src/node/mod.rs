@@ -11,6 +11,8 @@
 //! - `builder`: [`MeshBuilder`], which collects the configuration and starts the node.
 
 mod builder;
+#[cfg(feature = "cli")]
+pub mod commands;
 mod config;
 pub mod control;
 mod diagnose;

@@ -26,6 +26,12 @@ const FILE_VARIABLE: &str = "MESHWORK_CONFIG";
 const TENANT: &str = "tenant";
 /// Where the options of all other tenants are.
 const TENANTS: &str = "tenants";
+/// The keys of the shell commands that `meshwork node` runs. An embedded node has no such settings.
+const RUN: &str = "run";
+const RUN_TIMEOUT: &str = "run_timeout";
+
+/// Receives the key and the value of each entry for [`RUN`] or [`RUN_TIMEOUT`].
+type TakeRun<'a> = &'a mut dyn FnMut(&str, &str) -> Result<(), String>;
 
 /// An unknown or invalid setting in a file, an environment variable or a call to
 /// [`MeshBuilder::setting`](crate::MeshBuilder::setting).
@@ -56,9 +62,20 @@ struct Entry {
 
 /// Applies the settings of a TOML file.
 pub(crate) fn apply_file(config: &mut Config, path: &Path) -> Result<(), SettingError> {
+    apply_file_with(config, path, &mut |key, _| {
+        Err(format!("`{key}` is a setting of `meshwork node`, and not of an embedded node"))
+    })
+}
+
+/// Applies the settings of a TOML file, and passes those for shell commands to `take_run`.
+pub(crate) fn apply_file_with(
+    config: &mut Config,
+    path: &Path,
+    take_run: TakeRun<'_>,
+) -> Result<(), SettingError> {
     let (text, metadata) = read_text(path)
         .map_err(|error| SettingError::new(shown(&path.to_string_lossy()), error.to_string()))?;
-    read_file(config, &text, &metadata).map_err(|(at, reason)| {
+    read_file(config, &text, &metadata, take_run).map_err(|(at, reason)| {
         let line = text.get(..at).unwrap_or(&text).matches('\n').count() + 1;
         SettingError::new(format_args!("{}:{line}", path.display()), reason)
     })?;
@@ -170,7 +187,7 @@ fn set(config: &mut Config, key: &str, text: &str) -> Result<(), String> {
 fn unknown(key: &str) -> String {
     let tables = Setting::all().iter().filter_map(|setting| setting.key().split_once('.'));
     let tables = tables.map(|(table, _)| table).chain([TENANT]);
-    let keys = Setting::all().iter().map(Setting::key).chain(tables);
+    let keys = Setting::all().iter().map(Setting::key).chain(tables).chain([RUN, RUN_TIMEOUT]);
     let of_tenant = key.strip_prefix("tenant.").and_then(|rest| rest.rsplit_once('.'));
     let meant = match of_tenant {
         Some((name, option)) => nearest(option, of_tenants().map(|(key, _)| key.to_owned()))
@@ -179,7 +196,7 @@ fn unknown(key: &str) -> String {
             .map(|setting| setting.key().to_owned())
             .or_else(|| nearest(key, keys.map(Into::into))),
     };
-    match meant {
+    match meant.filter(|meant| meant != key || !key.starts_with(RUN)) {
         Some(meant) => format!("`{key}` is not a setting; did you mean `{meant}`?"),
         None => format!("`{key}` is not a setting; see docs/SETTINGS.md"),
     }
@@ -206,7 +223,12 @@ fn nearest(given: &str, names: impl Iterator<Item = String>) -> Option<String> {
 }
 
 /// Takes what a file has, line by line; of an error says where it is.
-fn read_file(config: &mut Config, text: &str, file: &Metadata) -> Result<(), (usize, String)> {
+fn read_file(
+    config: &mut Config,
+    text: &str,
+    file: &Metadata,
+    take_run: TakeRun<'_>,
+) -> Result<(), (usize, String)> {
     let table = DeTable::parse(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
         // The whole error shows the line, which may have a password.
@@ -217,6 +239,15 @@ fn read_file(config: &mut Config, text: &str, file: &Metadata) -> Result<(), (us
     entries.sort_by_key(|entry| entry.at.start);
     for Entry { key, text, at } in entries {
         let taken = match text {
+            Some(text) if key == RUN || key == RUN_TIMEOUT => take_run(&key, &text),
+            Some(text) if let Some(kind) = key.strip_prefix("run.") => {
+                check_kind(kind).and_then(|()| take_run(RUN, &format!("{kind}={}", *text)))
+            }
+            None if key == RUN_TIMEOUT => Err(format!("{key} takes one value")),
+            None if key == RUN => Err(format!("{key} takes a list of KIND=COMMAND strings")),
+            None if let Some(kind) = key.strip_prefix("run.") => {
+                check_kind(kind).and(Err(format!("{key} takes one command, as a string")))
+            }
             Some(text) if is_secret(&key) && *text != NONE => {
                 check_private(file).and_then(|()| set(config, &key, &text))
             }
@@ -234,6 +265,20 @@ fn read_file(config: &mut Config, text: &str, file: &Metadata) -> Result<(), (us
     Ok(())
 }
 
+/// Rejects a setting that was written below `[run]`, where TOML makes it a key of that table.
+fn check_kind(kind: &str) -> Result<(), String> {
+    if kind == RUN_TIMEOUT || Setting::all().iter().any(|setting| setting.key() == kind) {
+        return Err(format!(
+            "`{kind}` is a setting, so move it above [run]; for a job kind with this name, write \
+             run = [\"{kind}=COMMAND\"]"
+        ));
+    }
+    if kind.contains('=') {
+        return Err(format!("the job kind `{kind}` must not contain `=`"));
+    }
+    Ok(())
+}
+
 fn is_secret(key: &str) -> bool {
     Setting::all().iter().any(|setting| setting.key() == key && setting.is_secret())
 }
@@ -241,7 +286,21 @@ fn is_secret(key: &str) -> bool {
 fn collect(table: &DeTable<'_>, of: &str, entries: &mut Vec<Entry>) {
     for (name, value) in table {
         let key = if of.is_empty() { name.get_ref().to_string() } else { format!("{of}.{name}") };
+        let is_run = key.split('.').next() == Some(RUN);
         let text = match value.get_ref() {
+            DeValue::Table(table) if is_run => {
+                collect(table, &key, entries);
+                continue;
+            }
+            // A command may contain commas, so each one is an entry of its own.
+            DeValue::Array(commands) if key == RUN => {
+                entries.extend(commands.iter().map(|command| Entry {
+                    key: key.clone(),
+                    text: scalar(command).map(Zeroizing::new),
+                    at: command.span(),
+                }));
+                continue;
+            }
             DeValue::Table(table) if of == TENANT || of.is_empty() && is_table(&key) => {
                 collect(table, &key, entries);
                 continue;

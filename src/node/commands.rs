@@ -1,0 +1,45 @@
+//! What `meshwork node` needs from the library to run shell commands as handlers. This module is not
+//! part of the stable API.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::handler::JobContext;
+use crate::handler::options::JobOptions;
+use crate::node::builder::MeshBuilder;
+use crate::node::config::sources::{self, SettingError};
+
+/// Applies a settings file that may contain the keys `run` and `run_timeout`.
+///
+/// `take` receives the key and the value of each such entry. A value of `run` has the form
+/// `KIND=COMMAND`.
+///
+/// # Errors
+///
+/// Returns [`SettingError`] if the file is unreadable or invalid, or if `take` rejects an entry.
+pub fn settings_file(
+    mut builder: MeshBuilder,
+    path: &Path,
+    take: &mut dyn FnMut(&str, &str) -> Result<(), String>,
+) -> Result<MeshBuilder, SettingError> {
+    sources::apply_file_with(&mut builder.config, path, take)?;
+    Ok(builder)
+}
+
+/// Returns the value of the setting `cancel_grace`.
+pub fn cancel_grace(builder: &MeshBuilder) -> Duration {
+    builder.config.cancel_grace
+}
+
+/// Returns options for a handler that enforces timeouts itself, including those of single jobs.
+pub fn self_timed() -> JobOptions {
+    let mut options = JobOptions::new();
+    options.is_self_timed = true;
+    options
+}
+
+/// Returns the timeout of an attempt: that of its job, or else `handlers`, or else the default.
+pub fn timeout(cx: &JobContext, handlers: Option<Duration>) -> Duration {
+    let default = crate::handler::options::TIMEOUT_DEFAULT;
+    cx.0.job.spec.overrides.timeout.or(handlers).unwrap_or(default)
+}
