@@ -82,7 +82,7 @@ fn run(command: Command) -> ExitCode {
         Command::Status(args) => cli::status::run(&args),
         Command::Keygen(args) => cli::keygen::run(&args),
         Command::Reload(args) => cli::reload::run(&args),
-        Command::Enqueue(args) => cli::jobs::enqueue::run(args),
+        Command::Enqueue(args) => cli::jobs::enqueue::run(&args),
         Command::Jobs(args) => cli::jobs::list::run(&args),
         Command::Dead(args) => cli::jobs::dead::run(&args),
         Command::Retry(args) => cli::jobs::retry::run(&args),

@@ -70,6 +70,81 @@ fn one_that_hangs_is_killed_with_its_children_at_its_time_limit() {
 }
 
 #[test]
+fn a_timeout_keeps_stderr() {
+    let script = Script::new("#!/bin/sh\necho waiting for the lock >&2\nsleep 100", "");
+    let job = script.run("--max-attempts 1 --timeout 3s");
+    assert_eq!(job["error"], "handler timed out after 3s: waiting for the lock");
+}
+
+#[test]
+fn output_that_a_child_forwards_after_the_exit_is_kept() {
+    let text = "#!/bin/bash\nexec > >(sleep 0.3; tee out) 2> >(sleep 0.3; cat >&2)\n\
+                read -r status\necho 42\necho why >&2\nexit $status";
+    let script = Script::new(text, "");
+    assert_eq!(script.run("0")["result"], 42);
+    assert_eq!(script.place.run(0, "cat out"), "42\n");
+    assert_eq!(script.run("65")["error"], "exit status: 65: why");
+}
+
+#[test]
+fn at_the_drain_limit_a_command_gets_sigterm_and_its_job_runs_again() {
+    let text = "#!/bin/sh\n[ -e clean ] && exec echo $JOB_ATTEMPT\n\
+                trap 'sleep 0.3; touch clean; exit 0' TERM\nsleep 100 & echo $! >pid\nwait";
+    let script = Script::new(text, "--drain 100ms --cancel-grace 1m");
+    let id = script.enqueue("--max-attempts 1");
+    script.place.until("test -s pid");
+    script.node.terminate();
+    script.place.until("grep 'left the mesh: unfinished jobs were aborted' log");
+    script.place.run(0, "test -e clean");
+    script.place.until("! test -e meshwork/a.sock");
+    let _node = script.place.node("--run it=./script");
+    assert_eq!(script.ended(&id)["result"], 1);
+}
+
+#[test]
+fn a_command_that_ignores_sigterm_does_not_prevent_a_shutdown() {
+    let script = Script::new(HANGS, "--drain 100ms --cancel-grace 100ms");
+    script.enqueue("");
+    script.place.until("test -s pid");
+    script.node.terminate();
+    script.place.until("grep 'left the mesh: unfinished jobs were aborted' log");
+    script.place.until(GONE);
+}
+
+#[test]
+fn commands_come_from_the_settings_file() {
+    let place = Place::new();
+    let write = |text: &str| std::fs::write(place.0.path().join("node.toml"), text).unwrap();
+    let print = "meshwork node --id a --config node.toml --print-config";
+    let printed = "run = [\"it=echo a,b\", \"mail.send=cat\"]\nrun_timeout = \"120s\"\n";
+    for text in [printed, "run_timeout = '2m'\n[run]\nit = 'echo a,b'\nmail.send = 'cat'"] {
+        write(text);
+        place.says(0, print, printed);
+    }
+    let flags = format!("{print} --run x=y --run-timeout 1.5s");
+    place.says(0, &flags, "run = [\"x=y\"]\nrun_timeout = \"1500ms\"\n");
+
+    let script = Script { node: place.node("--config node.toml"), place };
+    assert_eq!(script.run("")["result"], "a,b");
+    let place = &script.place;
+    let write = |text: &str| std::fs::write(place.0.path().join("node.toml"), text).unwrap();
+    write("run_timeout = '2m'\nrun = 'it=true'");
+    place.says(0, "meshwork reload a", "run");
+    for (text, error) in [
+        ("run = [\n'a=b',\n'c']", "node.toml:3: run: expected KIND=COMMAND"),
+        ("run = ['a=b', 'a=c']", "the job kind `a` has more than one command"),
+        ("[run]\na = 'b'\nslots = 8", "node.toml:3: `slots` is a setting, so move it above [run]"),
+        ("[run]\na = ['b', 'c']", "run.a takes one command"),
+        ("run_timeout = 5", "run_timeout: expected a length of time"),
+        ("run_timout = '5s'", "did you mean `run_timeout`?"),
+    ] {
+        write(text);
+        place.says(2, print, error);
+    }
+    place.says(2, "meshwork node --id a --run-timeout 1s", "--run-timeout requires --run");
+}
+
+#[test]
 fn none_outlives_a_node_that_is_killed() {
     let script = Script::new(HANGS, "");
     script.enqueue("");
@@ -109,5 +184,6 @@ fn one_that_forks_and_leaves_holds_nobody_up() {
     let script = Script::new(text, "");
     assert_eq!(script.run(&format!("'\"{}\"'", "x".repeat(100_000)))["result"], 7);
     script.place.until(GONE);
+    script.place.until("grep 'WARN.*#command-output' log");
     script.place.run(0, "kill $(cat left)");
 }

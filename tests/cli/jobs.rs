@@ -80,6 +80,88 @@ fn queues_are_paused_and_resumed_without_a_node() {
 }
 
 #[test]
+fn pausing_a_queue_that_never_had_a_job_warns() {
+    let temp = database();
+    let temp = temp.path();
+    let warning = "warning: the database knows of no job in the queue `mial`; check the name with \
+                   `meshwork queues`\n";
+    assert_eq!(run(temp, &["pause", "mial"]), ("mial is paused\n".into(), warning.into(), Some(0)));
+    assert_eq!(tell(temp, &["resume", "mial"]), "mial is resumed\n");
+    assert_eq!(run(temp, &["resume", "mial"]).1, warning);
+    tell(temp, &["enqueue", "welcome", "--queue", "mail", "--id", ID]);
+    tell(temp, &["cancel", ID]);
+    assert_eq!(tell(temp, &["pause", "mail"]), "mail is paused\n");
+    assert_eq!(tell(temp, &["pause", "default"]), "default is paused\n");
+}
+
+#[test]
+fn jobs_are_filtered_by_date() {
+    let temp = database();
+    let temp = temp.path();
+    tell(temp, &["enqueue", "a", "--id", ID]);
+    let db = rusqlite::Connection::open(temp.join("meshwork.db")).expect("it is there");
+    // 2024-03-01T06:00:00Z
+    db.execute("UPDATE jobs SET enqueued_ms = 1709272800000", []).expect("no node uses it");
+    for (time, is_since) in [
+        ("1960-01-01", true),
+        ("2024-03-01", true),
+        ("2024-03-02", false),
+        ("2024-03-01T06:00", true),
+        ("2024-03-01 06:00:01", false),
+        ("2024-03-01T06:00:00.001Z", false),
+        ("2024-03-01T08:00+02:00", true),
+        ("1h", false),
+    ] {
+        assert_eq!(ids(temp, &["--since", time]).len(), usize::from(is_since), "{time}");
+        assert_eq!(ids(temp, &["--older-than", time]).len(), usize::from(!is_since), "{time}");
+    }
+    for time in ["01/03/2024", "2024-02-30", "2024-03-01T06:00[Europe/Paris]"] {
+        assert_eq!(run(temp, &["jobs", "--since", time]).2, Some(2), "{time}");
+    }
+}
+
+#[test]
+fn a_long_listing_is_printed_while_it_is_read() {
+    let temp = database();
+    let temp = temp.path();
+    fs::write(temp.join("jobs"), "{}\n".repeat(3_500)).expect("a file");
+    tell(temp, &["enqueue", "early", "--from", "jobs"]);
+    let mut list = meshwork(temp, &["jobs", "--limit", "0"]);
+    let mut list = list.stdout(Stdio::piped()).spawn().expect("it runs");
+    let mut rows = BufReader::new(list.stdout.take().expect("stdout is piped")).lines();
+    assert!(rows.next().unwrap().unwrap().trim_start().starts_with("job "));
+    // The command is blocked on the full pipe, and has not read the oldest job yet.
+    let db = rusqlite::Connection::open(temp.join("meshwork.db")).expect("it is there");
+    db.execute("UPDATE jobs SET tenant = 'changed' WHERE seq = 1", []).expect("no node uses it");
+    let rows: Vec<String> = rows.map(Result::unwrap).collect();
+    assert!(list.wait().expect("it ends").success());
+    assert_eq!(rows.len(), 3_500);
+    assert!(rows[3_499].contains("changed"), "{}", rows[3_499]);
+}
+
+#[test]
+fn an_unexpanded_variable_does_not_become_a_database() {
+    let temp = tempfile::tempdir().expect("a folder");
+    let temp = temp.path();
+    let unexpanded =
+        ["${DB}", "$DB", "$db", "$(DB)", "%DB%", "{{ db }}", "jobs-$ENV.db", "${DB:-hunter2}"];
+    for store in unexpanded {
+        fs::write(temp.join("node.toml"), format!("store = '{store}'")).expect("a file");
+        let node = ["node", "--id", "a", "--config", "node.toml", "--print-config"];
+        for args in [&node[..], &["migrate", "--db", store]] {
+            let (_, stderr, status) = run(temp, args);
+            assert_eq!(status, Some(2), "{store}: {stderr}");
+            assert!(stderr.contains("a variable that was not expanded"), "{store}: {stderr}");
+        }
+        assert!(!temp.join(store).exists());
+    }
+    fs::write(temp.join("$OLD"), "").expect("a file");
+    for store in ["$OLD", "a$b.db", "100%.db", "a%20b%20c.db"] {
+        assert_eq!(run(temp, &["migrate", "--db", store]).2, Some(0), "{store}");
+    }
+}
+
+#[test]
 fn a_file_of_jobs_is_stored_once_and_its_bad_lines_are_named() {
     let temp = database();
     let temp = temp.path();
@@ -101,7 +183,7 @@ fn a_file_of_jobs_is_stored_once_and_its_bad_lines_are_named() {
     assert_eq!((all.len(), &*all[1]), (2_501, "019b2a5e-3c1f-7000-8000-000000002499"));
     assert_eq!(ids(temp, &["--handler", "other"]), [&*all[0]]);
 
-    fs::write(temp.join("letter"), "Dear database,\n".repeat(300)).expect("a file");
+    fs::write(temp.join("letter"), "{Dear database}\n".repeat(300)).expect("a file");
     let (stdout, stderr, status) = run(temp, &["enqueue", "--from", "letter"]);
     assert_eq!((stdout.starts_with("stored: 0, skipped: "), status), (true, Some(1)), "{stdout}");
     let last = "error: more than 100 lines are invalid; resume after line 101";

@@ -6,6 +6,7 @@ mod commands;
 mod demo;
 #[cfg(target_os = "linux")]
 mod doctor;
+mod import;
 mod jobs;
 mod node;
 mod passes;

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, value_parser};
+use clap::{Args, ValueEnum, value_parser};
+use encoding_rs::Encoding;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
@@ -29,12 +30,17 @@ pub(crate) struct StoreArgs {
     about = "Add jobs to the database",
     long_about = "Adds jobs directly to the database, without starting a node. A node with spare \
                   capacity picks them up at its next poll, by default within one second.\n\n\
-                  With --from, jobs are read as one JSON object per line: {\"handler\": NAME, \
-                  \"arguments\": JSON}. A line may also set any of the options from --id to \
-                  --after, with underscores in the key, such as \"max_attempts\": 1. The value of \
-                  \"after\" is a list of job ids, which may refer to earlier lines. HANDLER and \
-                  the options on the command line provide the defaults for every line.\n\n\
-                  Invalid lines are reported and skipped. A job with an id (a UUID) is stored only \
+                  With --from, jobs are read from JSON or CSV. In JSON, each job is an object: \
+                  {\"handler\": NAME, \"arguments\": JSON}. The objects can be one per line, \
+                  pretty-printed, or in an array. An object may also set any of the options from \
+                  --id to --after, with underscores in the key, such as \"max_attempts\": 1. HANDLER \
+                  and the options on the command line provide the defaults. The value of \"after\" \
+                  is a list of ids of jobs in the database or anywhere in the input. If one of them \
+                  is missing or was skipped, the job is skipped too.\n\n\
+                  CSV needs a header row, and commas, semicolons or tabs between the values. Each \
+                  row becomes a job for HANDLER, whose arguments are an object with one string per \
+                  column. A malformed array or CSV file stores nothing.\n\n\
+                  Invalid jobs are reported and skipped. A job with an id (a UUID) is stored only \
                   once, so it is safe to import such jobs again. If the database becomes \
                   unavailable during an import, the command retries until it is back.\n\n\
                   The exit status is 0 if every job was stored, 1 if a job was rejected, a line \
@@ -45,6 +51,7 @@ pub(crate) struct StoreArgs {
                   meshwork enqueue report --at 2030-01-01T06:00:00Z --tenant acme\n  \
                   meshwork enqueue report --unique hourly  skip if the last one is unfinished\n  \
                   meshwork enqueue --from jobs.ndjson\n  \
+                  meshwork enqueue welcome --from customers.csv\n  \
                   ls *.png | jq -cR '{arguments: {file: .}}' | meshwork enqueue resize --from -"
 )]
 pub(crate) struct EnqueueArgs {
@@ -56,15 +63,45 @@ pub(crate) struct EnqueueArgs {
     #[arg(conflicts_with = "from")]
     pub(crate) arguments: Option<String>,
 
-    /// Read jobs from this file, or from stdin (-), one JSON object per line
+    /// Read jobs from this file, or from stdin (-), as JSON objects, a JSON array or CSV
     #[arg(long, value_name = "FILE|-")]
     pub(crate) from: Option<PathBuf>,
+
+    /// Format of the --from input [default: detected]
+    #[arg(
+        long,
+        value_enum,
+        value_name = "FORMAT",
+        requires = "from",
+        conflicts_with = "arguments"
+    )]
+    pub(crate) format: Option<InputFormat>,
+
+    /// Encoding of the --from input if it has no byte order mark, such as windows-1252 [default: UTF-8 or
+    /// UTF-16, detected]
+    #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "arguments", value_parser = parse_encoding)]
+    pub(crate) encoding: Option<&'static Encoding>,
 
     #[command(flatten)]
     pub(crate) options: JobFlags,
 
     #[command(flatten)]
     pub(crate) store: StoreArgs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum InputFormat {
+    /// JSON objects, or an array of them.
+    Json,
+    /// A header row, then one row per job.
+    Csv,
+}
+
+fn parse_encoding(name: &str) -> Result<&'static Encoding, String> {
+    Encoding::for_label_no_replacement(name.as_bytes()).ok_or_else(|| {
+        "expected the name of an encoding, such as utf-8, utf-16le, windows-1252 or shift_jis"
+            .into()
+    })
 }
 
 /// What a job may have besides its handler and arguments.

@@ -107,7 +107,7 @@ async fn list(store: &StoreHandle, args: &JobsArgs) -> Result<ExitCode, String> 
 
 /// Formats one part of a listing. Columns are aligned within the part, and only the first part has
 /// a header.
-fn table_part(jobs: &[JobSummary], is_first: bool, now_ms: u64) -> String {
+fn table_part(jobs: &[waits::Listed], is_first: bool, now_ms: u64) -> String {
     let table = show::table(jobs, now_ms);
     match table.split_once('\n') {
         // The layout for narrow terminals has no header.

@@ -12,6 +12,7 @@ pub(crate) mod args;
 pub(crate) mod change;
 pub(crate) mod dead;
 pub(crate) mod enqueue;
+mod import;
 pub(crate) mod list;
 pub(crate) mod queues;
 pub(crate) mod retry;

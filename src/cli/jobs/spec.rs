@@ -8,7 +8,7 @@ use meshwork::{
 };
 use meshwork_actors::jobs::enqueue::MAX_ATTEMPTS_DEFAULT;
 use meshwork_actors::runtime::clock::unix_ms;
-use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::id::{Generation, HandlerName, Owner};
 use meshwork_protocol::job::{JobSpec, Overrides, Prerequisite, Terms};
 use meshwork_protocol::limits::KEY_BYTES_MAX;
 use meshwork_protocol::membership::hash_ring::HashRing;
@@ -112,7 +112,8 @@ impl Maker {
             serial: line.serial.or_else(|| self.flags.serial.clone()),
             after: line.after.unwrap_or_else(|| self.flags.after.clone()),
         };
-        self.make(line.handler, line.arguments, &flags)
+        let compacted = line.arguments.filter(|json| json.get().contains('\n')).map(compact);
+        self.make(line.handler, compacted.as_deref().or(line.arguments), &flags)
     }
 
     fn make(
@@ -130,6 +131,11 @@ impl Maker {
         {
             if let Some(bytes) = key.as_ref().map(String::len).filter(|n| *n > KEY_BYTES_MAX) {
                 return Err(EnqueueError::KeyTooLong { what, bytes }.to_string());
+            }
+            // SQLite could store it, but a file must give the same jobs in both databases.
+            if key.as_ref().is_some_and(|key| key.contains('\0')) {
+                let name = what.trim_start_matches('-');
+                return Err(format!("{name}: the key contains a NUL character; remove it"));
             }
         }
         if flags.max_attempts == Some(0) {
@@ -179,10 +185,27 @@ impl Maker {
         Ok(NewJob { spec: spec.into(), affinity, claim: false, start: false })
     }
 
-    /// Who accepts the jobs: nobody with a lease.
-    pub(super) fn origin(&self) -> NodeId {
-        self.origin.clone()
+    /// Returns the owner that inserts the jobs, which has no lease.
+    pub(super) fn owner(&self) -> Owner {
+        Owner { node: self.origin.clone(), generation: Generation::default() }
     }
+
+    /// Returns `true` if the command line names a handler.
+    pub(super) fn has_handler(&self) -> bool {
+        self.handler.is_some()
+    }
+}
+
+/// Removes the whitespace between the tokens of pretty-printed JSON. Numbers and the order of keys stay
+/// as they are.
+fn compact(json: &RawValue) -> Box<RawValue> {
+    let (mut text, mut is_in_string, mut is_escaped) = (json.get().to_owned(), false, false);
+    text.retain(|c| {
+        is_in_string ^= c == '"' && !is_escaped;
+        is_escaped = c == '\\' && !is_escaped;
+        is_in_string || !c.is_ascii_whitespace()
+    });
+    RawValue::from_string(text).expect("valid JSON needs no whitespace between its tokens")
 }
 
 /// As every store keeps it.
@@ -199,7 +222,8 @@ fn unplaced(e: &serde_json::Error) -> String {
     match e.line() {
         1 => format!("{kind}{what}, at column {}", e.column()),
         // The end of the line was read too.
-        _ => format!("{kind}{what}"),
+        _ if e.is_eof() || e.column() == 0 => format!("{kind}{what}"),
+        line => format!("{kind}{what}, in line {line} of the object"),
     }
 }
 
@@ -294,10 +318,7 @@ mod tests {
     #[test]
     fn a_key_leads_to_the_node_that_owns_it_and_others_are_spread() {
         let lease = |name: &str| {
-            let owner = meshwork_protocol::id::Owner {
-                node: NodeId::new(name).unwrap(),
-                generation: Default::default(),
-            };
+            let owner = Owner { node: NodeId::new(name).unwrap(), generation: Default::default() };
             LeaseRow { owner, renewals: 0, reaped: false, gossip: None, process: None }
         };
         let leases = vec![lease("a"), lease("b"), lease("c")];

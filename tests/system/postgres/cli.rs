@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use meshwork_test_support::cli::import::{self, import_dependencies};
 use meshwork_test_support::cli::jobs::manage_jobs;
 use meshwork_test_support::cli::place::Place;
 use meshwork_test_support::cli::secrets::{Running, SECRET, mode, run};
@@ -16,6 +17,36 @@ const DOCTOR: &str = "meshwork doctor --bind localhost:0";
 fn jobs_are_stored_listed_cancelled_retried_and_removed() {
     let server = Server::start(false);
     manage_jobs(&["--db", &server.url("postgres")]);
+}
+
+#[test]
+fn an_import_does_not_depend_on_the_order_of_its_lines() {
+    let server = Server::start(false);
+    import_dependencies(&["--db", &server.url("postgres")]);
+}
+
+#[test]
+fn an_import_skips_only_the_jobs_that_the_server_rejects() {
+    let (place, server) = (Place::new(), Server::start(false));
+    server.ask("postgres", "CREATE DATABASE latin ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0");
+    place.run(0, "meshwork migrate --print >install.sql");
+    server.load("latin", &place.0.path().join("install.sql"));
+    let mut jobs: Vec<_> = (1..=9).map(|n| import::job(n, &[])).collect();
+    jobs[0] = import::job(1, &[4]);
+    jobs[3]["arguments"] = "🦀".into();
+    jobs[4] = import::job(5, &[3, 4]);
+    jobs[7] = import::job(8, &[2]);
+    fs::write(place.0.path().join("jobs"), import::to_lines(&jobs)).unwrap();
+    let db = server.url("latin");
+    let said = place.run(1, &format!("meshwork enqueue a --from jobs --db '{db}'"));
+    assert!(said.starts_with("stored: 6, skipped: 3\n"), "{said}");
+    for line in ["line 4: PostgreSQL rejected a value", "line 1: after: ", "line 5: after: "] {
+        assert!(said.contains(line), "{said}");
+    }
+    assert_eq!(
+        server.ask("latin", "SELECT count(*) FROM meshwork.job WHERE state <> 'cancelled'"),
+        "6"
+    );
 }
 
 #[test]

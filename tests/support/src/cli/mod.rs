@@ -1,5 +1,6 @@
 //! Runs the `meshwork` binary as an operator would, on either database.
 
+pub mod import;
 pub mod jobs;
 pub mod place;
 pub mod secrets;

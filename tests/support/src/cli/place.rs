@@ -2,6 +2,8 @@
 
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::program::meshwork_path;
 use crate::wait::until;
 
@@ -9,6 +11,13 @@ pub struct Place(pub tempfile::TempDir);
 
 /// Killed when it is dropped.
 pub struct Node(Child);
+
+impl Node {
+    /// Requests a graceful shutdown.
+    pub fn terminate(&self) {
+        kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
+    }
+}
 
 impl Drop for Node {
     fn drop(&mut self) {

@@ -1,0 +1,104 @@
+//! Splits JSON arrays into records, one item at a time.
+
+use std::cell::Cell;
+use std::fmt;
+use std::io::{self, Read};
+
+use serde::Deserializer as _;
+use serde::de::{Error, SeqAccess, Visitor};
+use serde_json::Deserializer;
+use serde_json::value::RawValue;
+
+use super::record::{NOT_TEXT, Place, RECORD_BYTES_MAX};
+use super::spool::Spool;
+
+/// The most input that one item may take. An item that is merely too large for a job is skipped, but
+/// one without an end must not fill the memory.
+const ITEM_BYTES_MAX: usize = 8 * RECORD_BYTES_MAX;
+
+/// Writes the items of one or more consecutive arrays to `spool`.
+pub(super) fn split(input: impl Read, spool: &mut Spool) -> io::Result<()> {
+    let progress = Progress::default();
+    let mut json = Deserializer::from_reader(Counted { input, progress: &progress });
+    let mut items = Items { spool, progress: &progress, count: 0 };
+    loop {
+        json.deserialize_seq(&mut items).map_err(|e| match e.to_string() {
+            _ if e.is_io() => e.into(),
+            text if text.starts_with("invalid unicode") => {
+                io::Error::other(format!("line {}: {NOT_TEXT}", e.line()))
+            }
+            text => io::Error::other(format!("invalid JSON array: {text}")),
+        })?;
+        match json.end() {
+            Ok(()) => return Ok(()),
+            Err(e) if e.is_io() => return Err(e.into()),
+            // More text follows, which must be another array.
+            Err(_) => {}
+        }
+    }
+}
+
+/// How far the parser has read.
+#[derive(Default)]
+struct Progress {
+    line_ends: Cell<u64>,
+    /// The line of the last byte that is not whitespace.
+    line: Cell<u64>,
+    item_bytes: Cell<usize>,
+}
+
+struct Counted<'a, R> {
+    input: R,
+    progress: &'a Progress,
+}
+
+impl<R: Read> Read for Counted<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Progress { line_ends, line, item_bytes } = self.progress;
+        let length = self.input.read(buffer)?;
+        for byte in &buffer[..length] {
+            if *byte == b'\n' {
+                line_ends.set(line_ends.get() + 1);
+            } else if !byte.is_ascii_whitespace() {
+                line.set(line_ends.get() + 1);
+            }
+        }
+        item_bytes.set(item_bytes.get() + length);
+        if item_bytes.get() > ITEM_BYTES_MAX {
+            return Err(io::Error::other(format!(
+                "line {}: an item of the JSON array exceeds {ITEM_BYTES_MAX} bytes",
+                line.get()
+            )));
+        }
+        Ok(length)
+    }
+}
+
+struct Items<'a> {
+    spool: &'a mut Spool,
+    progress: &'a Progress,
+    count: u64,
+}
+
+impl<'de> Visitor<'de> for &mut Items<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array of jobs")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
+        while let Some(item) = array.next_element::<Box<RawValue>>()? {
+            let json = item.get();
+            if self.count == 0 && !json.starts_with('{') {
+                return Err(Error::custom(r#"expected objects such as {"arguments": 1} as items"#));
+            }
+            self.count += 1;
+            self.progress.item_bytes.set(0);
+            let line = self.progress.line.get() - json.matches('\n').count() as u64;
+            let place = Place { line, item: Some(self.count) };
+            self.spool.push(place, self.count, json.as_bytes()).map_err(Error::custom)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,127 @@
+//! Remembers the jobs whose prerequisites are not stored yet, and the ids that stand for other jobs.
+//!
+//! Both can grow with the input, so they are kept in a temporary SQLite database. SQLite holds it in a
+//! small cache, and creates a file only when that is full.
+
+use meshwork::JobId;
+use rusqlite::{Connection, OptionalExtension, Result, Row};
+
+use super::record::Place;
+
+const SCHEMA: &str = "
+    PRAGMA journal_mode = OFF;
+    CREATE TABLE holders (id BLOB PRIMARY KEY, holder BLOB NOT NULL) WITHOUT ROWID;
+    CREATE TABLE held (position INTEGER PRIMARY KEY, line INTEGER NOT NULL, item INTEGER, json BLOB NOT NULL);
+    CREATE TABLE missing (id BLOB, position INTEGER, PRIMARY KEY (id, position)) WITHOUT ROWID;
+    CREATE INDEX missing_of ON missing (position);
+    CREATE TABLE ready (position INTEGER PRIMARY KEY);
+    BEGIN";
+const MAKE_READY: &str = "
+    INSERT INTO ready SELECT position FROM missing m WHERE id = ?1
+    AND NOT EXISTS (SELECT 1 FROM missing other WHERE other.position = m.position AND other.id <> ?1)";
+const POP_READY: &str =
+    "DELETE FROM ready WHERE position = (SELECT min(position) FROM ready) RETURNING position";
+const STILL_HELD: &str = "
+    SELECT line, item, (SELECT min(id) FROM missing m WHERE m.position = held.position)
+    FROM held ORDER BY position LIMIT ?1";
+
+pub(super) struct Backlog {
+    db: Connection,
+    // Most imports leave both tables empty, and then run no queries.
+    held: u64,
+    has_holders: bool,
+}
+
+impl Backlog {
+    pub(super) fn new() -> Result<Self> {
+        let db = Connection::open("")?;
+        db.execute_batch(SCHEMA)?;
+        Ok(Self { db, held: 0, has_holders: false })
+    }
+
+    /// Records that the job `id` was not stored because `holder` has its unique key. With `None`, records
+    /// that `id` is in the store itself.
+    pub(super) fn set_holder(&mut self, id: JobId, holder: Option<JobId>) -> Result<()> {
+        if let Some(holder) = holder {
+            self.has_holders = true;
+            let mut set =
+                self.db.prepare_cached("INSERT OR REPLACE INTO holders VALUES (?1, ?2)")?;
+            set.execute((id.as_bytes(), holder.as_bytes()))?;
+        } else if self.has_holders {
+            self.db
+                .prepare_cached("DELETE FROM holders WHERE id = ?1")?
+                .execute([id.as_bytes()])?;
+        }
+        Ok(())
+    }
+
+    /// Returns the job that `id` stands for, which is normally `id` itself.
+    pub(super) fn resolve(&self, id: JobId) -> Result<JobId> {
+        if !self.has_holders {
+            return Ok(id);
+        }
+        let mut find = self.db.prepare_cached("SELECT holder FROM holders WHERE id = ?1")?;
+        let holder = find.query_row([id.as_bytes()], |row| row.get(0)).optional()?;
+        Ok(holder.map_or(id, JobId::from_bytes))
+    }
+
+    /// Keeps a record until [`supply`](Self::supply) has been called for all `missing` jobs.
+    pub(super) fn hold(&mut self, place: Place, json: &[u8], missing: &[JobId]) -> Result<()> {
+        let (position, line) = (place.position().cast_signed(), place.line.cast_signed());
+        let mut hold = self.db.prepare_cached("INSERT INTO held VALUES (?1, ?2, ?3, ?4)")?;
+        hold.execute((position, line, place.item.map(u64::cast_signed), json))?;
+        let mut note = self.db.prepare_cached("INSERT OR IGNORE INTO missing VALUES (?1, ?2)")?;
+        for id in missing {
+            note.execute((id.as_bytes(), position))?;
+        }
+        self.held += 1;
+        Ok(())
+    }
+
+    /// Records that the job `id` is no longer missing.
+    pub(super) fn supply(&self, id: JobId) -> Result<()> {
+        if self.held > 0 {
+            self.db.prepare_cached(MAKE_READY)?.execute([id.as_bytes()])?;
+            self.db
+                .prepare_cached("DELETE FROM missing WHERE id = ?1")?
+                .execute([id.as_bytes()])?;
+        }
+        Ok(())
+    }
+
+    /// Removes and returns the first record that misses no prerequisite.
+    pub(super) fn pop_ready(&mut self) -> Result<Option<(Place, Vec<u8>)>> {
+        if self.held == 0 {
+            return Ok(None);
+        }
+        let mut pop = self.db.prepare_cached(POP_READY)?;
+        let Some(position) = pop.query_row([], |row| row.get::<_, i64>(0)).optional()? else {
+            return Ok(None);
+        };
+        self.held -= 1;
+        self.db
+            .prepare_cached("DELETE FROM held WHERE position = ?1 RETURNING line, item, json")?
+            .query_row([position], |row| Ok(Some((place(row)?, row.get(2)?))))
+    }
+
+    /// Returns the number of records that are held.
+    pub(super) fn held(&self) -> u64 {
+        self.held
+    }
+
+    /// Returns the first `max` held records, each with a prerequisite that it misses. No record may be
+    /// ready.
+    pub(super) fn first_held(&self, max: u64) -> Result<Vec<(Place, JobId)>> {
+        self.db
+            .prepare_cached(STILL_HELD)?
+            .query_map([max.cast_signed()], |row| {
+                Ok((place(row)?, JobId::from_bytes(row.get(2)?)))
+            })?
+            .collect()
+    }
+}
+
+fn place(row: &Row<'_>) -> Result<Place> {
+    let (line, item): (i64, Option<i64>) = (row.get(0)?, row.get(1)?);
+    Ok(Place { line: line.cast_unsigned(), item: item.map(i64::cast_unsigned) })
+}

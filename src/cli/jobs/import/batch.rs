@@ -1,0 +1,52 @@
+//! The validated jobs that are stored together.
+
+use meshwork_protocol::store::NewJob;
+
+use super::record::Place;
+
+/// The number of jobs in a full batch. Commits then cost little, and nodes that share the database are
+/// not kept waiting.
+const BATCH_JOBS_MAX: usize = 1_000;
+/// The size of the JSON text at which a batch is full.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The number of invalid records after which an import stops, because the input is probably not a list
+/// of jobs.
+pub(super) const INVALID_MAX: u64 = 100;
+
+/// A job with the record that it was made from.
+pub(super) struct Entry {
+    pub(super) place: Place,
+    pub(super) json: Vec<u8>,
+    pub(super) job: NewJob,
+}
+
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) entries: Vec<Entry>,
+    /// The records that are not valid jobs, each with the reason.
+    pub(super) invalid: Vec<(Place, String)>,
+    /// The position up to which the input has been read.
+    pub(super) end: u64,
+    /// Positions count the items of an array, rather than lines.
+    pub(super) counts_items: bool,
+    bytes: usize,
+}
+
+impl Batch {
+    pub(super) fn push(&mut self, entry: Entry) {
+        self.bytes += entry.json.len();
+        self.entries.push(entry);
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.entries.len() >= BATCH_JOBS_MAX
+            || self.bytes >= BATCH_BYTES_MAX
+            || self.invalid.len() as u64 > INVALID_MAX
+    }
+
+    /// Returns the batch, and leaves an empty one at the same position.
+    pub(super) fn take(&mut self) -> Self {
+        let next = Self { end: self.end, counts_items: self.counts_items, ..Self::default() };
+        std::mem::replace(self, next)
+    }
+}

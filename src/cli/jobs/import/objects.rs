@@ -1,0 +1,106 @@
+//! Splits a stream of JSON objects into records. An object is on one line, or pretty-printed on several.
+//!
+//! Only brackets are counted here, so that a malformed object does not affect the objects after it.
+
+use super::record::{NOT_TEXT, Place, RECORD_BYTES_MAX, Record};
+
+/// Occurs within the input if files were concatenated.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// Collects lines into records.
+#[derive(Default)]
+pub(super) struct Objects {
+    line: u64,
+    open: Option<Open>,
+}
+
+/// A record whose brackets are not all closed yet.
+struct Open {
+    line: u64,
+    indent: usize,
+    /// The first line has only the opening brace.
+    is_pretty: bool,
+    depth: usize,
+    text: Vec<u8>,
+    is_too_long: bool,
+}
+
+impl Objects {
+    /// Takes the next line, and returns the records that it completes. A line that `is_cut` was longer
+    /// than [`RECORD_BYTES_MAX`].
+    pub(super) fn push(&mut self, line: &[u8], is_cut: bool) -> [Option<Record>; 2] {
+        let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
+        let (content, indent) = (line.trim_ascii(), line.len() - line.trim_ascii_start().len());
+        let is_object = content.starts_with(b"{");
+        let is_new = is_object && self.open.as_ref().is_some_and(|open| !open.can_nest(indent));
+        let unclosed = if is_new { self.finish() } else { None };
+        self.line += 1;
+        if content.is_empty() && !is_cut && self.open.is_none() {
+            return [None, None];
+        }
+        let is_within_object = is_object || self.open.is_some();
+        let open = self.open.get_or_insert_with(|| Open {
+            line: self.line,
+            indent,
+            is_pretty: content == b"{",
+            depth: 0,
+            text: Vec::new(),
+            is_too_long: false,
+        });
+        open.is_too_long |= is_cut || open.text.len() + line.len() > RECORD_BYTES_MAX;
+        if !open.is_too_long {
+            open.text.extend_from_slice(line);
+        }
+        open.depth = depth_after(content, open.depth);
+        let is_complete = open.depth == 0 || !is_within_object || is_cut && !open.is_pretty;
+        [unclosed, if is_complete { self.finish() } else { None }]
+    }
+
+    /// Ends the current record, if there is one.
+    pub(super) fn finish(&mut self) -> Option<Record> {
+        let Open { line, mut text, is_too_long, .. } = self.open.take()?;
+        // Objects that were copied out of an array keep their commas.
+        if text.trim_ascii_end().ends_with(b"},") {
+            text.truncate(text.trim_ascii_end().len() - 1);
+        }
+        let json = if is_too_long {
+            let what = if line == self.line { "line" } else { "object" };
+            Err(format!("the {what} exceeds the limit of {RECORD_BYTES_MAX} bytes"))
+        } else if str::from_utf8(&text).is_err() {
+            Err(NOT_TEXT.into())
+        } else {
+            Ok(text)
+        };
+        Some(Record { place: Place::line(line), end: self.line, json })
+    }
+
+    /// Returns the last line that is not part of an unfinished record.
+    pub(super) fn end(&self) -> u64 {
+        self.open.as_ref().map_or(self.line, |open| open.line - 1)
+    }
+}
+
+impl Open {
+    /// Returns `true` if an object that starts a line at `indent` is a value within this record.
+    /// Otherwise this record is truncated, and the object is the next job.
+    fn can_nest(&self, indent: usize) -> bool {
+        let expects_value = matches!(self.text.trim_ascii_end().last(), Some(b':' | b'[' | b','));
+        indent > self.indent || self.is_pretty && expects_value
+    }
+}
+
+/// Returns the number of open brackets after a line. A JSON string cannot span lines.
+fn depth_after(line: &[u8], mut depth: usize) -> usize {
+    let (mut is_in_string, mut is_escaped) = (false, false);
+    for byte in line {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = is_in_string,
+            b'"' => is_in_string = !is_in_string,
+            b'{' | b'[' if !is_in_string => depth += 1,
+            b'}' | b']' if !is_in_string => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    depth
+}

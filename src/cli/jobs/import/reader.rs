@@ -1,0 +1,120 @@
+//! Reads the input and sends its jobs in batches. This blocks, so it runs on a thread of its own.
+
+use std::io::{self, BufRead, Chain, Cursor, ErrorKind, Read};
+use std::sync::Arc;
+
+use encoding_rs::Encoding;
+use indicatif::ProgressBar;
+use tokio::sync::mpsc::Sender;
+
+use super::batch::{Batch, Entry};
+use super::format::{Format, detect};
+use super::objects::Objects;
+use super::record::{RECORD_BYTES_MAX, Record};
+use super::spool::Spool;
+use super::text::Text;
+use super::{array, table};
+use crate::cli::jobs::args::InputFormat;
+use crate::cli::jobs::spec::Maker;
+use crate::cli::output;
+
+/// The input, and what the command line says about it.
+pub(super) struct Source {
+    pub(super) bytes: Box<dyn Read + Send>,
+    pub(super) encoding: Option<&'static Encoding>,
+    pub(super) format: Option<InputFormat>,
+    pub(super) is_named_csv: bool,
+}
+
+pub(super) struct Reader {
+    pub(super) maker: Arc<Maker>,
+    pub(super) bar: ProgressBar,
+    pub(super) batches: Sender<io::Result<Batch>>,
+}
+
+impl Reader {
+    /// Reads until the input ends or fails, or until the import has stopped.
+    pub(super) fn run(&self, source: Source) {
+        if let Err(error) = self.read(source) {
+            // An import that has stopped does not need the error.
+            let _ = self.batches.blocking_send(Err(error));
+        }
+    }
+
+    fn read(&self, source: Source) -> io::Result<()> {
+        let mut text = Text::new(self.bar.wrap_read(source.bytes), source.encoding)?;
+        let (format, sample) = detect(&mut text, source.format, source.is_named_csv)?;
+        let input = Cursor::new(sample).chain(text);
+        let mut batch = Batch::default();
+        let spool = match format {
+            Format::Objects => return self.stream(input),
+            Format::Array => {
+                batch.counts_items = true;
+                let mut spool = Spool::new()?;
+                array::split(input, &mut spool)?;
+                spool
+            }
+            Format::Table(_) if !self.maker.has_handler() => {
+                return Err(io::Error::other(
+                    "the input is CSV, whose rows need a handler: meshwork enqueue HANDLER --from FILE",
+                ));
+            }
+            Format::Table(layout) => {
+                let mut spool = Spool::new()?;
+                table::split(input, &layout, &mut spool)?;
+                if let Some(note) = layout.note() {
+                    self.bar.suspend(|| output::err(&note));
+                }
+                spool
+            }
+        };
+        for record in spool.into_records(&self.bar)? {
+            self.add(record?, &mut batch);
+            if batch.is_full() {
+                self.send(&mut batch)?;
+            }
+        }
+        self.send(&mut batch)
+    }
+
+    /// Sends JSON objects as they arrive.
+    fn stream(&self, mut input: Chain<Cursor<Vec<u8>>, Text<impl Read>>) -> io::Result<()> {
+        let (mut objects, mut batch, mut line) = (Objects::default(), Batch::default(), Vec::new());
+        loop {
+            line.clear();
+            input.by_ref().take(RECORD_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
+            let is_cut = line.len() == RECORD_BYTES_MAX && !line.ends_with(b"\n");
+            if is_cut {
+                input.skip_until(b'\n')?;
+            }
+            let is_end = line.is_empty();
+            let records =
+                if is_end { [objects.finish(), None] } else { objects.push(&line, is_cut) };
+            for record in records.into_iter().flatten() {
+                self.add(record, &mut batch);
+            }
+            batch.end = objects.end();
+            // The batch is sent before any read that can block or fail.
+            let (sample, text) = input.get_ref();
+            let unread = &sample.get_ref()[sample.position() as usize..];
+            if batch.is_full() || !(unread.contains(&b'\n') || text.has_line()) {
+                self.send(&mut batch)?;
+            }
+            if is_end {
+                return Ok(());
+            }
+        }
+    }
+
+    fn add(&self, Record { place, end, json }: Record, batch: &mut Batch) {
+        batch.end = end;
+        match json.and_then(|json| Ok(Entry { job: self.maker.of_line(&json)?, place, json })) {
+            Ok(entry) => batch.push(entry),
+            Err(error) => batch.invalid.push((place, error)),
+        }
+    }
+
+    fn send(&self, batch: &mut Batch) -> io::Result<()> {
+        self.batches.blocking_send(Ok(batch.take())).map_err(|_| ErrorKind::BrokenPipe.into())
+    }
+}

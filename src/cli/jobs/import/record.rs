@@ -1,0 +1,48 @@
+//! The unit that every input format is split into: the JSON text of one job, and its place in the input.
+
+use std::fmt;
+
+/// The longest text of one job: the largest arguments, with room for the job's options.
+pub(super) const RECORD_BYTES_MAX: usize = 2 << 20;
+
+/// The error for text that cannot be decoded.
+pub(super) const NOT_TEXT: &str =
+    "the text is not valid Unicode; name its encoding, as in --encoding windows-1252";
+
+/// Where a record starts in the input. Numbers count from 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Place {
+    pub(super) line: u64,
+    /// The number of the item in a JSON array, whose items may share a line.
+    pub(super) item: Option<u64>,
+}
+
+impl Place {
+    pub(super) fn line(line: u64) -> Self {
+        Self { line, item: None }
+    }
+
+    /// Returns a number that grows with each record, and by which an import is resumed.
+    pub(super) fn position(self) -> u64 {
+        self.item.unwrap_or(self.line)
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.item {
+            Some(item) => write!(f, "item {item} (line {})", self.line),
+            None => write!(f, "line {}", self.line),
+        }
+    }
+}
+
+/// One job of the input, not yet validated.
+#[derive(Debug)]
+pub(super) struct Record {
+    pub(super) place: Place,
+    /// The position at which the record ends.
+    pub(super) end: u64,
+    /// The JSON text, or the reason why the record has none.
+    pub(super) json: Result<Vec<u8>, String>,
+}

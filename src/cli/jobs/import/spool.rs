@@ -1,0 +1,56 @@
+//! Buffers records in a temporary file, so that an input can be checked to its end before any of its
+//! jobs is stored.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
+
+use indicatif::ProgressBar;
+
+use super::record::{Place, Record};
+
+pub(super) struct Spool(BufWriter<File>);
+
+impl Spool {
+    pub(super) fn new() -> io::Result<Self> {
+        tempfile::tempfile().map(|file| Self(BufWriter::new(file))).map_err(|e| explained(&e))
+    }
+
+    pub(super) fn push(&mut self, place: Place, end: u64, json: &[u8]) -> io::Result<()> {
+        let numbers = [place.line, place.item.unwrap_or(0), end, json.len() as u64];
+        let written = self.0.write_all(numbers.map(u64::to_le_bytes).as_flattened());
+        written.and_then(|()| self.0.write_all(json)).map_err(|e| explained(&e))
+    }
+
+    /// Returns the records in order, and restarts `bar` to show how many have been read.
+    pub(super) fn into_records(
+        self,
+        bar: &ProgressBar,
+    ) -> io::Result<impl Iterator<Item = io::Result<Record>>> {
+        let mut file = self.0.into_inner().map_err(|e| explained(e.error()))?;
+        bar.set_length(file.stream_position()?);
+        bar.set_position(0);
+        file.rewind()?;
+        let mut file = BufReader::new(bar.wrap_read(file));
+        Ok(std::iter::from_fn(move || next(&mut file).transpose()))
+    }
+}
+
+fn next(file: &mut BufReader<impl Read>) -> io::Result<Option<Record>> {
+    if file.fill_buf()?.is_empty() {
+        return Ok(None);
+    }
+    let mut numbers = [[0; 8]; 4];
+    file.read_exact(numbers.as_flattened_mut())?;
+    let [line, item, end, length] = numbers.map(u64::from_le_bytes);
+    let mut json = vec![0; length as usize];
+    file.read_exact(&mut json)?;
+    let place = Place { line, item: (item > 0).then_some(item) };
+    Ok(Some(Record { place, end, json: Ok(json) }))
+}
+
+fn explained(error: &io::Error) -> io::Error {
+    io::Error::other(format!(
+        "cannot write a temporary file in {}: {error}; set TMPDIR to another directory",
+        std::env::temp_dir().display()
+    ))
+}

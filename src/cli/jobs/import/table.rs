@@ -1,0 +1,238 @@
+//! Converts the rows of a CSV file to records. A row's arguments are an object with one string per
+//! column.
+//!
+//! Values are never interpreted: `007`, `1,5` and `01/02/2030` have no single meaning as numbers or
+//! dates. Any malformed row rejects the whole file. Rows have no job ids, so a partly imported file could
+//! not be imported again without duplicates.
+
+use std::collections::HashSet;
+use std::io::{self, Read};
+
+use csv::{ByteRecord, Reader, ReaderBuilder, Terminator};
+use serde_json::Value;
+
+use super::record::{NOT_TEXT, Place, RECORD_BYTES_MAX};
+use super::spool::Spool;
+
+/// The delimiters that are detected. Of those that fit equally well, the last is chosen, because a
+/// comma is the most likely to occur within values.
+const DELIMITERS: [u8; 4] = [b'|', b',', b';', b'\t'];
+/// A row that is appended to the input. The parser accepts a quote that is never closed, and this row
+/// then ends up within a value.
+const LAST_ROW: &[u8] = b"\n\xfflast\n";
+/// The number of bytes that the parser reads ahead.
+const BUFFER_BYTES: usize = 8 << 10;
+
+/// The delimiter of a table, and the place of its header.
+pub(super) struct Layout {
+    delimiter: u8,
+    header_line: u64,
+    /// A title or comments precede the header.
+    has_title: bool,
+    /// The header is taken as such even if its names look like data.
+    trusts_header: bool,
+    /// The sample has several columns and a row that matches the header, so it is a table whatever the
+    /// file's name.
+    pub(super) is_evident: bool,
+}
+
+impl Layout {
+    /// Returns the layout that fits the first lines best, or `None` if they are not text.
+    pub(super) fn detect(sample: &[u8], trusts_header: bool) -> Option<Self> {
+        let first_line = sample.split(|byte| *byte == b'\n').next()?.trim_ascii_start();
+        if first_line.contains(&0) {
+            return None;
+        }
+        // Excel takes the delimiter from such a line.
+        let named = match first_line.strip_prefix(b"\"").unwrap_or(first_line) {
+            [b's' | b'S', b'e' | b'E', b'p' | b'P', b'=', delimiter, ..] => Some(*delimiter),
+            _ => None,
+        };
+        let candidates = named.map_or(DELIMITERS.to_vec(), |delimiter| vec![delimiter]);
+        let fits = candidates.into_iter().filter_map(|delimiter| {
+            let mut rows = Rows::new(sample, delimiter);
+            let rows = std::iter::from_fn(|| rows.next().ok().flatten());
+            let rows: Vec<Row> = rows.filter(|row| named.is_none() || row.line > 1).collect();
+            let at = header_index(&rows);
+            let header = rows.get(at)?;
+            let matching = rows[at..].iter().filter(|row| row.cells.len() == header.cells.len());
+            let (matching, columns) = (matching.count(), header.filled());
+            let layout = Self {
+                delimiter,
+                header_line: header.line,
+                has_title: at > 0,
+                trusts_header,
+                is_evident: named.is_some() || columns > 1 && matching > 1,
+            };
+            // A delimiter that does not occur gives one column. The comma is the default then.
+            let is_default = delimiter == b',';
+            let score = if columns > 1 { (matching, columns) } else { (0, is_default.into()) };
+            Some((score, layout))
+        });
+        fits.max_by_key(|(score, _)| *score).map(|(_, layout)| layout)
+    }
+
+    /// Returns a note for the user if text above the header is ignored.
+    pub(super) fn note(&self) -> Option<String> {
+        let line = self.header_line;
+        self.has_title
+            .then(|| format!("note: line {line} is the header; the lines above it are ignored"))
+    }
+}
+
+/// Finds the header below any title. A row with one value could also be the header of a single column,
+/// so it counts as a title only if it is a comment, is padded with delimiters, or precedes a blank line.
+fn header_index(rows: &[Row]) -> usize {
+    let at = rows.iter().position(|row| row.filled() > 1 || row.cells[0].is_empty()).unwrap_or(0);
+    let is_title = |row: &Row| row.cells.len() > 1 || row.cells[0].starts_with(b"#");
+    let is_set_apart = at > 0 && rows[at - 1].end + 1 < rows[at].line;
+    if is_set_apart || rows[..at].iter().all(is_title) { at } else { 0 }
+}
+
+/// Writes one record per row to `spool`.
+pub(super) fn split(input: impl Read, layout: &Layout, spool: &mut Spool) -> io::Result<()> {
+    let mut rows = Rows::new(input, layout.delimiter);
+    let header = loop {
+        match rows.next()? {
+            Some(row) if row.line < layout.header_line => {}
+            Some(row) => break row,
+            None => return Ok(()),
+        }
+    };
+    let names = header.texts()?;
+    check_names(&names, layout.trusts_header).map_err(|error| invalid(header.line, &error))?;
+    let keys: Vec<String> = names.iter().map(|name| Value::from(*name).to_string()).collect();
+    let columns = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
+    while let Some(row) = rows.next()? {
+        let values = row.texts()?;
+        // Files that were concatenated repeat their header.
+        if columns > 1 && values == names {
+            continue;
+        }
+        if values.len() < columns || values.iter().skip(names.len()).any(|it| !it.is_empty()) {
+            let error = format!(
+                "the number of values is {}, but the header on line {} names {columns}; a value \
+                 that contains {:?} needs double quotes",
+                values.len(),
+                header.line,
+                char::from(layout.delimiter),
+            );
+            return Err(invalid(row.line, &error));
+        }
+        let mut members = Vec::with_capacity(columns);
+        for (at, (name, value)) in names.iter().zip(values).enumerate() {
+            if !name.is_empty() {
+                members.push(format!("{}:{}", keys[at], Value::from(value)));
+            } else if !value.is_empty() {
+                let (column, line) = (at + 1, header.line);
+                let error = format!("column {column} has no name in the header on line {line}");
+                return Err(invalid(row.line, &error));
+            }
+        }
+        let json = format!(r#"{{"arguments":{{{}}}}}"#, members.join(","));
+        spool.push(Place::line(row.line), row.end, json.as_bytes())?;
+    }
+    Ok(())
+}
+
+fn check_names(names: &[&str], trusts_header: bool) -> Result<(), String> {
+    let mut seen = HashSet::new();
+    for name in names.iter().filter(|name| !name.is_empty()) {
+        let is_number = name.contains(char::is_numeric) && !name.contains(char::is_alphabetic);
+        let is_address = name.contains("://") || name.find('@').is_some_and(|at| at > 0);
+        if (is_number || is_address) && !trusts_header {
+            return Err(format!(
+                "{name:?} looks like a value, but CSV needs a header row; add one, or pass \
+                 --format csv if this is the header"
+            ));
+        }
+        if !seen.insert(name) {
+            return Err(format!("the header names the column {name:?} twice"));
+        }
+    }
+    Ok(())
+}
+
+fn invalid(line: u64, error: &str) -> io::Error {
+    io::Error::other(format!("line {line}: {error}"))
+}
+
+/// A row with at least one value.
+struct Row {
+    line: u64,
+    /// The last line, which is later if a value contains line breaks.
+    end: u64,
+    cells: Vec<Vec<u8>>,
+}
+
+impl Row {
+    fn filled(&self) -> usize {
+        self.cells.iter().filter(|cell| !cell.is_empty()).count()
+    }
+
+    fn texts(&self) -> io::Result<Vec<&str>> {
+        let texts = self.cells.iter().map(|cell| str::from_utf8(cell));
+        texts.collect::<Result<_, _>>().map_err(|_| invalid(self.line, NOT_TEXT))
+    }
+}
+
+/// Reads the rows that are not empty.
+struct Rows<R> {
+    reader: Reader<io::Take<io::Chain<R, &'static [u8]>>>,
+    record: ByteRecord,
+}
+
+impl<R: Read> Rows<R> {
+    fn new(input: R, delimiter: u8) -> Self {
+        let reader = ReaderBuilder::new()
+            .has_headers(false)
+            .flexible(true)
+            .delimiter(delimiter)
+            .terminator(Terminator::Any(b'\n'))
+            .buffer_capacity(BUFFER_BYTES)
+            .from_reader(input.chain(LAST_ROW).take(0));
+        Self { reader, record: ByteRecord::new() }
+    }
+
+    fn next(&mut self) -> io::Result<Option<Row>> {
+        loop {
+            let start = self.reader.position().line();
+            self.reader.get_mut().set_limit((RECORD_BYTES_MAX + BUFFER_BYTES) as u64);
+            let has_row = self.reader.read_byte_record(&mut self.record)?;
+            if self.reader.get_ref().limit() == 0 {
+                let error = format!(
+                    "the row exceeds the limit of {RECORD_BYTES_MAX} bytes; check for a double \
+                     quote that is not closed"
+                );
+                return Err(invalid(start, &error));
+            }
+            let bytes = self.record.as_slice();
+            if !has_row || bytes == LAST_ROW.trim_ascii() {
+                return Ok(None);
+            }
+            // The reader skips blank lines, so a row's first line is counted back from its end.
+            let next_line = self.reader.position().line();
+            let breaks = bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
+            if bytes.ends_with(LAST_ROW) {
+                return Err(invalid(next_line - breaks, "a double quote is not closed"));
+            }
+            let cells = self.record.iter().map(trimmed).collect();
+            let row = Row { line: next_line - 1 - breaks, end: next_line - 1, cells };
+            if row.filled() > 0 {
+                return Ok(Some(row));
+            }
+        }
+    }
+}
+
+/// Removes the whitespace around a value, and the byte order mark of a concatenated file.
+fn trimmed(cell: &[u8]) -> Vec<u8> {
+    let value = cell.strip_prefix("\u{feff}".as_bytes()).unwrap_or(cell).trim_ascii();
+    match value {
+        // The parser does not recognize a quote that follows a space, as in `a, "b"`.
+        [b'"', inner @ .., b'"'] if !cell.starts_with(b"\"") && !inner.contains(&b'"') => {
+            inner.trim_ascii().into()
+        }
+        _ => value.into(),
+    }
+}

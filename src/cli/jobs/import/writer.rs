@@ -1,0 +1,256 @@
+//! Stores the batches of an import.
+//!
+//! Invariant: a job is inserted only if each of its prerequisites is in the store or earlier in the same
+//! insert. The store would otherwise cancel the job, and a corrected input could not replace it. Such a job
+//! is held in the [`Backlog`] instead, and is rejected if the input ends without its prerequisites.
+
+use std::collections::HashSet;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_rt::time::{sleep, timeout};
+use indicatif::ProgressBar;
+use meshwork::JobId;
+use meshwork_actors::store::messages::{StoreHandle, StoreRequest};
+use meshwork_protocol::backoff::backoff;
+use meshwork_protocol::job::Prerequisite;
+use meshwork_protocol::store::limits::PREREQUISITES_PAGE_MAX;
+use meshwork_protocol::store::{Insert, Inserted, Lookup, StoreError, StoreResult};
+use tokio::sync::mpsc::Receiver;
+
+use super::backlog::Backlog;
+use super::batch::{Batch, Entry, INVALID_MAX};
+use super::record::Place;
+use super::report::{Report, Stopped};
+use crate::cli::jobs::spec::Maker;
+use crate::cli::output;
+use crate::cli::signals::Signals;
+
+/// The backoff after the first failure of an unavailable store. It doubles with each further failure.
+const BACKOFF: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// How long an interrupted import waits for the response to its last request.
+const RESPONSE_LIMIT: Duration = Duration::from_secs(2);
+/// Starts the text of the only [`StoreError::Unusable`] that is caused by a job and not by the database.
+const REJECTED_VALUE: &str = "PostgreSQL rejected a value";
+
+pub(super) struct Writer<'a> {
+    pub(super) store: &'a StoreHandle,
+    pub(super) maker: Arc<Maker>,
+    pub(super) bar: ProgressBar,
+    pub(super) signals: Signals,
+    /// A signal that arrived during a request, and stops the import before the next one.
+    pub(super) signal: Option<i32>,
+    pub(super) backlog: Backlog,
+    pub(super) report: Report,
+}
+
+impl Writer<'_> {
+    /// Stores batches until the input ends.
+    pub(super) async fn run(
+        &mut self,
+        mut batches: Receiver<io::Result<Batch>>,
+    ) -> Result<(), Stopped> {
+        loop {
+            let batch = tokio::select! {
+                biased;
+                signal = self.signals.next() => return Err(Stopped::Interrupted { signal }),
+                batch = batches.recv() => batch,
+            };
+            let Some(batch) = batch else { return self.reject_held() };
+            self.write(batch.map_err(Stopped::Unreadable)?).await?;
+            if let Some(signal) = self.signal {
+                return Err(Stopped::Interrupted { signal });
+            }
+            if self.report.skipped > INVALID_MAX {
+                let what = if self.report.counts_items { "items" } else { "lines" };
+                return Err(Stopped::Failed(format!("more than {INVALID_MAX} {what} are invalid")));
+            }
+        }
+    }
+
+    /// Stores a batch, and then the held jobs that were waiting for it.
+    async fn write(&mut self, batch: Batch) -> Result<(), Stopped> {
+        (self.report.begun, self.report.counts_items) = (batch.end, batch.counts_items);
+        let mut entries = batch.entries;
+        while !entries.is_empty() {
+            self.insert(entries).await?;
+            self.bar.set_message(format!("{} jobs", self.report.stored));
+            entries = self.release()?;
+        }
+        for (place, error) in batch.invalid {
+            self.skip(place, &error);
+        }
+        let first_held = self.backlog.first_held(1)?.pop();
+        self.report.done = first_held.map_or(batch.end, |(place, _)| place.position() - 1);
+        Ok(())
+    }
+
+    /// Inserts the jobs whose prerequisites exist, and holds the others.
+    async fn insert(&mut self, entries: Vec<Entry>) -> Result<(), Stopped> {
+        let mut parts = vec![entries];
+        while let Some(part) = parts.pop() {
+            let mut ready = self.hold_unready(part).await?;
+            if ready.is_empty() {
+                continue;
+            }
+            let jobs = ready.iter().map(|entry| entry.job.clone()).collect();
+            match self.call(Insert { owner: self.maker.owner(), jobs }).await? {
+                Ok(outcomes) => self.count(&ready, &outcomes)?,
+                // The error does not name the job, so the batch is halved until that job is alone.
+                Err(StoreError::Unusable(error)) if error.starts_with(REJECTED_VALUE) => {
+                    if let [entry] = &ready[..] {
+                        self.skip(entry.place, &error);
+                    } else {
+                        parts.push(ready.split_off(ready.len() / 2));
+                        parts.push(ready);
+                    }
+                }
+                Err(error) => return Err(Stopped::Failed(error.to_string())),
+            }
+        }
+        Ok(())
+    }
+
+    /// Holds the jobs that miss a prerequisite, and returns the others.
+    async fn hold_unready(&mut self, mut entries: Vec<Entry>) -> Result<Vec<Entry>, Stopped> {
+        let mut wanted = HashSet::new();
+        for Entry { job, .. } in &mut entries {
+            if job.spec.terms.prerequisites().is_empty() {
+                continue;
+            }
+            let after = job.spec.terms.prerequisites().iter();
+            let after =
+                after.map(|it| Ok(Prerequisite { job: self.backlog.resolve(it.job)?, ..*it }));
+            let after: Vec<_> = after.collect::<rusqlite::Result<_>>()?;
+            wanted.extend(after.iter().map(|it| it.job).chain([job.spec.id]));
+            Arc::make_mut(&mut job.spec).terms.after = Some(after.into());
+        }
+        if wanted.is_empty() {
+            return Ok(entries);
+        }
+        let mut known = self.stored_of(&Vec::from_iter(wanted)).await?;
+        let mut ready = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let spec = &entry.job.spec;
+            let after = spec.terms.prerequisites().iter().map(|it| it.job);
+            let missing: Vec<_> = after.filter(|id| !known.contains(id)).collect();
+            // A job that is stored already is a duplicate, even if its prerequisites have been pruned.
+            if missing.is_empty() || known.contains(&spec.id) {
+                known.insert(spec.id);
+                ready.push(entry);
+            } else {
+                self.backlog.hold(entry.place, &entry.json, &missing)?;
+            }
+        }
+        Ok(ready)
+    }
+
+    /// Returns those of `ids` that are in the store.
+    async fn stored_of(&mut self, ids: &[JobId]) -> Result<HashSet<JobId>, Stopped> {
+        let mut stored = HashSet::new();
+        // The response includes the jobs' results.
+        for jobs in ids.chunks(PREREQUISITES_PAGE_MAX) {
+            let rows = self.call(Lookup { jobs: jobs.to_vec() }).await?;
+            let rows = rows.map_err(|error| Stopped::Failed(error.to_string()))?;
+            stored.extend(rows.iter().map(|row| row.id));
+        }
+        Ok(stored)
+    }
+
+    fn count(&mut self, entries: &[Entry], outcomes: &[Inserted]) -> Result<(), Stopped> {
+        for (entry, outcome) in entries.iter().zip(outcomes) {
+            let holder = if let Inserted::Another(holder) = outcome { Some(*holder) } else { None };
+            if holder.is_some() || *outcome == Inserted::Duplicate {
+                self.report.duplicates += 1;
+            } else {
+                self.report.stored += 1;
+            }
+            self.backlog.set_holder(entry.job.spec.id, holder)?;
+            self.backlog.supply(entry.job.spec.id)?;
+        }
+        Ok(())
+    }
+
+    /// Takes up to one batch of held jobs whose prerequisites have arrived.
+    fn release(&mut self) -> Result<Vec<Entry>, Stopped> {
+        let mut batch = Batch::default();
+        while !batch.is_full()
+            && let Some((place, json)) = self.backlog.pop_ready()?
+        {
+            let job = self.maker.of_line(&json).map_err(Stopped::Failed)?;
+            // This lets a chain of jobs share one insert. If the job is rejected after all, its
+            // dependants are held again.
+            self.backlog.supply(job.spec.id)?;
+            batch.push(Entry { place, json, job });
+        }
+        Ok(batch.entries)
+    }
+
+    /// Reports the jobs that still miss a prerequisite at the end of the input.
+    fn reject_held(&mut self) -> Result<(), Stopped> {
+        for (place, id) in self.backlog.first_held(INVALID_MAX)? {
+            let error = format!(
+                "after: job {id} is not in the database, and the input has no such job that could \
+                 be stored first"
+            );
+            self.skip(place, &error);
+        }
+        let unnamed = self.backlog.held().saturating_sub(INVALID_MAX);
+        if unnamed > 0 {
+            self.report.skipped += unnamed;
+            let text = format!("further jobs skipped because of a missing prerequisite: {unnamed}");
+            self.bar.suspend(|| output::err(&text));
+        }
+        self.report.done = self.report.begun;
+        Ok(())
+    }
+
+    fn skip(&mut self, place: Place, error: &str) {
+        self.report.skipped += 1;
+        self.bar.suspend(|| output::err(&format!("{place}: {error}")));
+    }
+
+    /// Repeats a request for as long as the store is unavailable. Jobs have ids, so a repeated insert
+    /// stores each of them once.
+    async fn call<R>(&mut self, request: R) -> Result<StoreResult<R::Response>, Stopped>
+    where
+        R: StoreRequest + Clone,
+        R::Response: Send,
+    {
+        if let Some(signal) = self.signal {
+            return Err(Stopped::Interrupted { signal });
+        }
+        let mut failures = 0;
+        loop {
+            let mut call = pin!(self.store.call(request.clone()));
+            let response = tokio::select! {
+                biased;
+                response = &mut call => response,
+                signal = self.signals.next() => {
+                    // An available store responds soon, and then it is certain what was stored.
+                    self.signal = Some(signal);
+                    return match timeout(RESPONSE_LIMIT, call).await {
+                        Ok(Ok(response)) => Ok(Ok(response)),
+                        _ => Err(Stopped::Interrupted { signal }),
+                    };
+                }
+            };
+            match response {
+                Err(error) if error.is_retryable() && failures == 0 => {
+                    let text = format!("{error}; retrying until the store is available");
+                    self.bar.suspend(|| output::err(&text));
+                }
+                Err(error) if error.is_retryable() => {}
+                response => return Ok(response),
+            }
+            tokio::select! {
+                signal = self.signals.next() => return Err(Stopped::Interrupted { signal }),
+                () = sleep(backoff(BACKOFF, failures, BACKOFF_MAX)) => {}
+            }
+            failures += 1;
+        }
+    }
+}
