@@ -132,7 +132,8 @@ fn a_long_listing_is_printed_while_it_is_read() {
     assert!(rows.next().unwrap().unwrap().trim_start().starts_with("job "));
     // The command is blocked on the full pipe, and has not read the oldest job yet.
     let db = rusqlite::Connection::open(temp.join("meshwork.db")).expect("it is there");
-    db.execute("UPDATE jobs SET tenant = 'changed' WHERE seq = 1", []).expect("no node uses it");
+    db.execute("UPDATE job_states SET tenant = 'changed' WHERE seq = 1", [])
+        .expect("no node uses it");
     let rows: Vec<String> = rows.map(Result::unwrap).collect();
     assert!(list.wait().expect("it ends").success());
     assert_eq!(rows.len(), 3_500);

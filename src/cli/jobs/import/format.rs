@@ -33,6 +33,7 @@ pub(super) fn detect(
 ) -> io::Result<(Format, Vec<u8>)> {
     let (mut sample, mut lines, mut is_whole) = (Vec::new(), 0, false);
     let mut may_be_json = declared != Some(InputFormat::Csv);
+    let mut has_late_array = false;
     while lines < SAMPLE_LINES && sample.len() < SAMPLE_BYTES {
         let start = sample.len();
         if input.take((SAMPLE_BYTES - start) as u64).read_until(b'\n', &mut sample)? == 0 {
@@ -54,7 +55,7 @@ pub(super) fn detect(
             }
             (1, false) => may_be_json = !is_named_csv,
             // The objects that follow are the items of an array that other text precedes.
-            (_, true) => may_be_json = false,
+            (_, true) => (may_be_json, has_late_array) = (false, true),
             // An invalid first line does not invalidate the other lines.
             (_, false) if sample[start] == b'{' && starts_object(line) => {
                 return Ok((Format::Objects, sample));
@@ -65,6 +66,8 @@ pub(super) fn detect(
     let is_declared = declared == Some(InputFormat::Csv);
     let format = if lines == 0 && !is_declared {
         Format::Objects
+    } else if sample.trim_ascii_start().starts_with(b"```") {
+        return Err(io::Error::other("the input starts with a Markdown code fence; remove it"));
     } else if sample.trim_ascii_start().starts_with(b"[") && !is_declared && !is_named_csv {
         Format::Array
     } else {
@@ -75,6 +78,9 @@ pub(super) fn detect(
                 Format::Table(layout)
             }
             None if lines == 0 => Format::Objects,
+            _ if has_late_array => {
+                return Err(io::Error::other("other text precedes the JSON array; remove it"));
+            }
             _ => return Err(io::Error::other(UNKNOWN)),
         }
     };
