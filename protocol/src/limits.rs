@@ -702,11 +702,17 @@ pub const PASS_MAKING_WAIT: Duration = Duration::from_secs(30);
 /// row. A watchdog holds the lock for microseconds, unless it is stopped midway.
 pub const PASS_RECOVERY_WAIT: Duration = Duration::from_secs(5);
 
-/// The number of bytes of a pass file that are allocated in one system call. This covers sixteen
-/// buffers of the default 64 KiB, or one of the maximum size.
-pub const PASS_COMMIT_BYTES: usize = 1 << 20;
+/// How long a free slot must stay unused before the memory of its buffers is released. Allocating it
+/// again costs microseconds, so a short time is enough.
+pub const PASS_RELEASE_AFTER: Duration = Duration::from_secs(2);
 
-const _: () = assert!(PASS_COMMIT_BYTES >= PASS_PAYLOAD_BYTES_END, "a step covers any buffer");
+/// The longest gap between two deadline checks that still counts as running time. The checks are
+/// due every [`PASS_WATCH_EVERY`], so a longer gap means that the process could not run.
+pub const PASS_PAUSE_AFTER: Duration = Duration::from_millis(200);
+
+/// The number of client names for which a pass file remembers that their replies were dropped. The
+/// records fill half of the header's page.
+pub const PASS_LOSSES_MAX: usize = 256;
 
 /// The usual number of completions delivered to a client's sink at once, which is one word of the
 /// completion bitmap. The batch grows if there are more.

@@ -236,7 +236,7 @@ impl MeshBuilder {
     /// The worker program registers the handler with
     /// [`register_job`](crate::passes::RegisterJob::register_job), and the node needs
     /// [`passes`](Self::passes). If a worker dies, the attempt fails and is retried according to
-    /// `options`. If an attempt times out, its worker process is terminated.
+    /// `options`. If an attempt times out, its worker process is killed if it is disposable.
     ///
     /// If the node dies or loses its lease, the attempt keeps running in the worker until its
     /// timeout, possibly at the same time as the next attempt. Guard its writes with

@@ -2,11 +2,12 @@
 //! harm the node.
 //!
 //! The node sends each attempt to a worker as a pass that is started at most once. The job's own retry
-//! policy decides whether and when the job is retried.
+//! policy decides whether and when the job is retried. The exception is a worker process that dies while
+//! it runs several passes: the attempt is then sent again, to run alone, so that only the culprit fails.
 //!
-//! The job's timeout is the pass's deadline. A node that loses its lease drops its handlers at their
-//! next poll, but the run in the worker continues until it finishes or reaches that deadline. Two runs
-//! of the same job can therefore overlap.
+//! The job's timeout is the pass's deadline, so it counts only the time in which the handler could run.
+//! A node that loses its lease drops its handlers at their next poll, but the run in the worker continues
+//! until it finishes or reaches that deadline. Two runs of the same job can therefore overlap.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::jobs::runner::{Attempt, Runner};
-use meshwork_actors::passes::client::pass::{Pass, PassOutcome, SubmitError};
+use meshwork_actors::passes::client::pass::{Pass, PassError, PassOutcome, SubmitError};
 use meshwork_actors::passes::client::{CallError, PassClient};
 use meshwork_actors::passes::memory::progress::PassProgress;
 use meshwork_actors::passes::worker::registry::{PassCall, PassRegistry, RegisterError};
@@ -254,7 +255,6 @@ impl WorkerRunner {
 impl Runner for WorkerRunner {
     fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
         let (client, closure) = (self.client.clone(), self.closure);
-        // The attempt's time-out drops the future; the worker that still runs it is killed then.
         let limit = self.options.limit(&attempt.job.spec);
         Box::pin(async move {
             let arguments = Begun::of(&attempt).with(&attempt.job.spec.arguments);
@@ -267,8 +267,13 @@ impl Runner for WorkerRunner {
                     board.say(attempt.job.claim(), report.progress.clone());
                 }
             };
-            match client.call_with_progress(&pass, report).await {
-                Ok(end) => ended(end.outcome),
+            let mut end = client.call_with_progress(&pass, report).await;
+            let is_interrupted = matches!(&end, Ok(end) if end.outcome == PassOutcome::Interrupted);
+            if is_interrupted && !attempt.job.spec.terms.at_most_once {
+                end = client.call_alone(&pass, report).await;
+            }
+            match end {
+                Ok(end) => ended(end.outcome, limit),
                 Err(CallError::Submit(error @ SubmitError::TooLong { .. })) => {
                     AttemptEnd::Permanent(error.to_string())
                 }
@@ -277,8 +282,9 @@ impl Runner for WorkerRunner {
         })
     }
 
-    fn timeout(&self, job: &JobSpec) -> Option<Duration> {
-        self.options.limit(job)
+    /// The pass's deadline enforces the timeout.
+    fn timeout(&self, _: &JobSpec) -> Option<Duration> {
+        None
     }
 
     fn retry_policy(&self) -> RetryPolicy {
@@ -290,7 +296,7 @@ impl Runner for WorkerRunner {
     }
 }
 
-fn ended(outcome: PassOutcome<'_>) -> AttemptEnd {
+fn ended(outcome: PassOutcome<'_>, limit: Option<Duration>) -> AttemptEnd {
     match outcome {
         PassOutcome::Returned(bytes) => match serde_json::from_slice::<Ended>(&bytes) {
             Ok(ended) => ended.into(),
@@ -302,7 +308,14 @@ fn ended(outcome: PassOutcome<'_>) -> AttemptEnd {
         PassOutcome::TooLong(bytes) => AttemptEnd::Permanent(format!(
             "the job's result is {bytes} bytes, which exceeds the pass directory's payload limit (Geometry::payload_bytes)"
         )),
-        PassOutcome::Poisoned => retry("the worker process died while running the job"),
+        PassOutcome::Poisoned | PassOutcome::Interrupted => {
+            retry("the worker process died while running the job")
+        }
+        PassOutcome::TimedOut => {
+            AttemptEnd::TimedOut { limit: limit.unwrap_or_default(), after: None }
+        }
+        PassOutcome::NoSpace => retry(PassError::NoSpace),
+        PassOutcome::DirectoryRemoved => retry(PassError::DirectoryRemoved),
         PassOutcome::NoWorker => {
             retry("no worker process on this machine has a handler for this job")
         }

@@ -129,6 +129,8 @@ pub struct PassesBuilder {
     client: ClientOptions,
     reclaimer: ReclaimerOptions,
     placement: Placement,
+    is_disposable: bool,
+    stops_on_signals: bool,
 }
 
 impl PassesBuilder {
@@ -147,6 +149,8 @@ impl PassesBuilder {
             client: ClientOptions::default(),
             reclaimer: ReclaimerOptions::default(),
             placement: Placement::default(),
+            is_disposable: false,
+            stops_on_signals: false,
         }
     }
 
@@ -183,6 +187,16 @@ impl PassesBuilder {
         self
     }
 
+    /// Sets whether this process is killed, with its subprocesses, when a pass in one of its workers
+    /// exceeds its deadline. Defaults to `false`; [`worker_main`] sets it.
+    ///
+    /// In a process that is not disposable, an overdue pass finishes as [`PassOutcome::TimedOut`], and
+    /// its closure keeps its worker thread until it returns.
+    pub fn disposable(mut self, is_disposable: bool) -> Self {
+        self.is_disposable = is_disposable;
+        self
+    }
+
     /// Sets whether an idle worker busy-waits or sleeps. Defaults to [`Spin::Adaptive`].
     pub fn spin(mut self, spin: Spin) -> Self {
         self.worker.spin = spin;
@@ -197,8 +211,11 @@ impl PassesBuilder {
         self
     }
 
-    /// Sets how long uncollected replies are kept after their client dies. A new client that joins
+    /// Sets how long this client's uncollected replies are kept after it dies. A new client that joins
     /// with the same name during this time receives them. Defaults to 60 s.
+    ///
+    /// With 60 s or less, the replies can be dropped early to make room for a new client. A client that
+    /// returns too late learns of the loss from [`PassClient::dropped_replies`].
     pub fn orphans_after(mut self, limit: Duration) -> Self {
         self.reclaimer.orphans_after = limit;
         self
@@ -219,6 +236,15 @@ impl PassesBuilder {
     pub(crate) fn join(self, submits: bool) -> Result<(PassParts, Placement), PassesError> {
         let host = PassHost::open(&self.directory, self.geometry)?;
         let client = submits.then(|| PassClient::join(&host, self.client)).transpose()?;
+        if let Some(client) = &client {
+            client.keep_replies_for(self.reclaimer.orphans_after);
+        }
+        if self.is_disposable {
+            host.make_disposable();
+        }
+        if self.stops_on_signals {
+            host.stop_workers_on_signals()?;
+        }
         let threads = PassWorker::threads(&host, &self.registry, &self.worker, self.workers)?;
         let parts = PassParts {
             host,
@@ -403,6 +429,9 @@ impl PassWorkers {
 
     /// Waits until the workers have stopped, and returns the reason. Workers that are part of a node
     /// stop with that node.
+    ///
+    /// If the pass directory is removed or moved, the reason is [`StopReason::ActorDied`], with a text
+    /// that names the pass file.
     pub async fn stopped(&self) -> StopReason {
         let mut stopped = self.0.stopped.clone();
         let reason = stopped.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());

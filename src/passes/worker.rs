@@ -11,15 +11,24 @@ use std::time::Duration;
 
 use actix_rt::signal::unix::{SignalKind, signal};
 use lexopt::{Arg, ValueExt};
+use meshwork_protocol::passes::layout::Layout;
 
-use super::{ClosureId, PassRegistry, Passes, PassesBuilder, Registered};
+use super::{ClosureId, Geometry, PassRegistry, Passes, PassesBuilder, Registered};
 
 const USAGE: &str = "\
-usage: PROGRAM DIRECTORY [--workers N] [--name NAME]
+usage: PROGRAM DIRECTORY [--workers N] [--name NAME] [CAPACITY...]
 
 Runs the passes submitted to DIRECTORY on N worker threads (default 1). On SIGTERM or SIGINT, each
 worker finishes its current pass and the process exits. A second signal makes it exit immediately.
-NAME appears in `meshwork passes DIRECTORY`. It defaults to the program name and the process id.";
+NAME appears in `meshwork passes DIRECTORY`. It defaults to the program name and the process id.
+
+CAPACITY sets the geometry of a new DIRECTORY. If any of these options is given, an existing DIRECTORY
+must match all four values. Without them, it is used as it is.
+
+  --max-clients N       clients attached at the same time (default 16)
+  --max-workers N       worker threads of all processes, a multiple of 64 (default 64)
+  --slots-per-client N  passes in flight for each client, a power of two (default 512)
+  --payload-bytes N     size limit of arguments and results, a multiple of 4096 (default 65536)";
 
 const SECOND_SIGNAL: &str = "received a second signal; exiting without waiting for running passes";
 
@@ -29,6 +38,7 @@ struct Arguments {
     directory: PathBuf,
     workers: usize,
     name: String,
+    geometry: Option<Geometry>,
 }
 
 enum Command {
@@ -41,6 +51,12 @@ enum Command {
 /// The command line is `PROGRAM DIRECTORY [--workers N] [--name NAME]`, with one worker thread by
 /// default. Besides running passes, the process recovers the unfinished passes of other processes that
 /// die.
+///
+/// The options `--max-clients`, `--max-workers`, `--slots-per-client` and `--payload-bytes` set the
+/// directory's [`Geometry`].
+///
+/// The process is [disposable](PassesBuilder::disposable): if a pass exceeds its deadline, the process
+/// kills its subprocesses and itself. Run it under a supervisor that restarts it.
 ///
 /// On SIGTERM or SIGINT, each worker finishes its current pass and the function returns exit code 0. It
 /// returns 2 for an invalid command line, and 1 after any other error or a second signal. Errors are
@@ -70,9 +86,13 @@ pub fn worker_main(registry: PassRegistry) -> ExitCode {
     };
     say(std::io::stderr(), &greeting(&arguments, &registry));
     let builder = Passes::builder(arguments.directory)
+        .disposable(true)
         .name(arguments.name)
         .workers(arguments.workers)
         .registry(registry);
+    // Ctrl-C also ends the subprocesses of closures, so a worker can become free for its next pass
+    // long before the message to stop reaches it.
+    let builder = PassesBuilder { geometry: arguments.geometry, stops_on_signals: true, ..builder };
     match actix_rt::System::new().block_on(run(builder)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -110,7 +130,7 @@ fn say(mut to: impl Write, text: &str) {
 const NAMES_MAX: usize = 8;
 
 fn greeting(arguments: &Arguments, registry: &PassRegistry) -> String {
-    let Arguments { directory, workers, name } = arguments;
+    let Arguments { directory, workers, name, .. } = arguments;
     let name_of = |(id, closure): (ClosureId, Registered)| match &*closure.name {
         "" => id.to_string(),
         name => name.to_owned(),
@@ -131,6 +151,7 @@ fn greeting(arguments: &Arguments, registry: &PassRegistry) -> String {
 fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, lexopt::Error> {
     let mut parser = lexopt::Parser::from_args(arguments);
     let (mut directory, mut workers, mut name) = (None, 1, None);
+    let mut geometry: Option<Geometry> = None;
     while let Some(argument) = parser.next()? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(Command::Help),
@@ -142,6 +163,18 @@ fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, lexop
                 })?;
             }
             Arg::Long("name") => name = Some(parser.value()?.string()?),
+            Arg::Long("max-clients") => {
+                geometry.get_or_insert_default().clients = parser.value()?.parse()?
+            }
+            Arg::Long("max-workers") => {
+                geometry.get_or_insert_default().workers = parser.value()?.parse()?
+            }
+            Arg::Long("slots-per-client") => {
+                geometry.get_or_insert_default().slots_per_client = parser.value()?.parse()?
+            }
+            Arg::Long("payload-bytes") => {
+                geometry.get_or_insert_default().payload_bytes = parser.value()?.parse()?
+            }
             Arg::Value(value) if directory.is_none() => directory = Some(PathBuf::from(value)),
             Arg::Value(value) => {
                 return Err(format!(
@@ -155,7 +188,10 @@ fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, lexop
     }
     let directory = directory.ok_or("missing argument DIRECTORY")?;
     let name = name.unwrap_or_else(|| format!("{}-{}", program(), std::process::id()));
-    Ok(Command::Run(Arguments { directory, workers, name }))
+    if let Some(Err(error)) = geometry.map(Layout::new) {
+        return Err(format!("invalid capacity: {error}").into());
+    }
+    Ok(Command::Run(Arguments { directory, workers, name, geometry }))
 }
 
 /// What this program is called.
@@ -177,12 +213,19 @@ mod tests {
 
     #[test]
     fn a_command_line_is_read_in_any_order() {
-        let expected = Arguments { directory: "/d".into(), workers: 4, name: "a worker".into() };
+        let expected = Arguments {
+            directory: "/d".into(),
+            workers: 4,
+            name: "a worker".into(),
+            geometry: None,
+        };
         assert_eq!(told(&["/d", "--workers", "4", "--name", "a worker"]), Ok(expected));
         let of_process = format!("{}-{}", program(), std::process::id());
-        let expected = Arguments { directory: "/d".into(), workers: 1, name: of_process };
+        let expected =
+            Arguments { directory: "/d".into(), workers: 1, name: of_process, geometry: None };
         assert_eq!(told(&["/d"]), Ok(expected));
-        let expected = Arguments { directory: "-d".into(), workers: 2, name: "w".into() };
+        let expected =
+            Arguments { directory: "-d".into(), workers: 2, name: "w".into(), geometry: None };
         assert_eq!(told(&["--workers=2", "--name=w", "--", "-d"]), Ok(expected));
     }
 

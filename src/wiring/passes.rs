@@ -118,10 +118,10 @@ impl UnstartedPasses {
         };
         let client = parts.client.as_ref().map(PassClient::index);
         let (host, reclaimer) = (parts.host.clone(), parts.reclaimer);
-        running
-            .push(watchdog.start(&arbiters.control, deaths, move |_| {
-                Watchdog::new(&host, reclaimer, client)
-            }));
+        let (name, faults) = (watchdog.name(), deaths.clone());
+        running.push(watchdog.start(&arbiters.control, deaths, move |_| {
+            Watchdog::new(&host, reclaimer, client).on_removal(move |why| faults.report(name, why))
+        }));
         let beats = Heartbeat::new(&parts.host);
         running
             .push(heartbeat.start(&arbiters.control, deaths, move |_| HeartbeatWriter::new(beats)));

@@ -41,7 +41,8 @@ const NO_SETTINGS: [(&str, &str); 25] = [
 ];
 
 /// The same of the builder of passes, whose settings are those under `passes`.
-const NO_SETTINGS_OF_PASSES: [(&str, &str); 8] = [
+const NO_SETTINGS_OF_PASSES: [(&str, &str); 9] = [
+    ("disposable", "of the threads that run the program's closures"),
     ("geometry", "the directory's, which other processes share"),
     ("name", "of a process, whose results wait for the next of its name"),
     ("placement", "threads of the program"),

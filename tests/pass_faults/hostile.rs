@@ -150,6 +150,7 @@ fn park() -> ! {
 fn worker(words: &[&str]) {
     std::panic::set_hook(Box::new(|_| {}));
     let host = PassHost::open(Path::new(words[0]), None).unwrap();
+    host.make_disposable();
     let registry = PassRegistry::new();
     let worker = WorkerThread::spawn(&host, registry.clone(), &WorkerOptions::default()).unwrap();
     tell(&format!("worker {}", worker.index().0));
@@ -361,11 +362,11 @@ fn files(directory: &Path) -> Vec<String> {
 }
 
 /// A small filesystem of its own, gone when dropped.
-struct Mounted(tempfile::TempDir);
+pub(crate) struct Mounted(tempfile::TempDir);
 
 impl Mounted {
     /// `None` where this user may not mount.
-    fn of_bytes(bytes: u64) -> Option<Self> {
+    pub(crate) fn of_bytes(bytes: u64) -> Option<Self> {
         let directory = tempfile::tempdir().unwrap();
         let options = format!("size={bytes},mode=0700");
         let flags = MsFlags::empty();
@@ -378,7 +379,7 @@ impl Mounted {
         }
     }
 
-    fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.0.path()
     }
 }
@@ -506,7 +507,7 @@ fn not_a_pass_file() {
         (
             "version",
             version,
-            "the file has layout version 9, but this program requires version 2".into(),
+            "the file has layout version 9, but this program requires version 3".into(),
         ),
         (
             "build",
@@ -621,7 +622,7 @@ fn limited_file_size() {
     let directory = tempfile::tempdir().unwrap();
     let limited = Process::start("limited", &[directory.path().to_str().unwrap()]);
     let error = limited.next_line().unwrap();
-    let text = "the file size limit (ulimit -f) is 1048576 bytes, but 1076187136 are needed";
+    let text = "the file size limit (ulimit -f) is 1048576 bytes, but 1076252672 are needed";
     assert!(error.ends_with(text), "{error}");
     assert_eq!(files(directory.path()), ["passes.lock"]);
 }
@@ -752,9 +753,9 @@ fn hung_closure() {
     let mut first = start_worker(directory.path(), &["hang"]);
     let pass = Pass::named("hang", b"x".to_vec()).deadline(Duration::from_millis(20));
     client.submit(&pass).unwrap();
-    until("it hangs", || host.ring().worker(WorkerIndex(0)).current().load(SeqCst) != 0);
+    let report = reclaim_until(&host, "it is requeued", || row_is_free(&host, 0));
     let _second = start_worker(directory.path(), &["hang"]);
-    let (end, report) = collect_tended(&host, &client);
+    let end = collect(&client, 1).remove(0);
     assert_eq!((end.attempt, end.outcome), (1, returned(b"x")));
     let killed: BTreeSet<_> = report.killed.iter().map(|seen| seen.process.pid).collect();
     let pid = first.pid();

@@ -104,7 +104,7 @@ impl Expected {
         };
         let deadline = match closure {
             "hang" => Some(Duration::from_millis(3)),
-            // A worker may be stopped for that long, and is killed then.
+            // A worker may be stopped for that long, and kills itself then.
             "rotate" if rng.u8(..) < 16 => Some(Duration::from_millis(20)),
             _ => None,
         };
@@ -166,6 +166,7 @@ fn registry() -> PassRegistry {
 fn worker(words: &[&str]) {
     std::panic::set_hook(Box::new(|_| {}));
     let host = open(words[0]);
+    host.make_disposable();
     let spin = if words[1] == "spin" { Spin::Adaptive } else { Spin::Never };
     let options = WorkerOptions { name: "worker".into(), spin };
     let worker = WorkerThread::spawn(&host, registry(), &options).unwrap();

@@ -115,7 +115,7 @@ pub enum PassEvent {
     WorkerLost(WorkerSeen),
     /// A worker's process was killed because a pass exceeded its deadline.
     WorkerKilled(WorkerSeen),
-    /// A pass exceeded its deadline in a process that this watchdog cannot kill.
+    /// A pass exceeded its deadline in a process that is not disposable, and keeps running.
     WorkerHung(WorkerSeen),
     /// A pass was queued again because its worker died.
     PassReclaimed(PassId),

@@ -32,7 +32,7 @@ use super::messages::{
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::subscribers::{Publisher, Subscribers};
 
-/// The actor that detects dead workers and clients, reclaims their passes, and enforces deadlines.
+/// The actor that detects dead workers and clients, reclaims their passes, and reports overdue ones.
 ///
 /// Send it [`ScanNow`] or [`SubscribePasses`]. Get its address from `PassWorkers::watchdog`.
 pub struct Watchdog {
@@ -44,7 +44,7 @@ pub struct Watchdog {
     error: Option<io::Error>,
     awaited: HashMap<ProcessIdentity, SpawnHandle>,
     subscribers: Subscribers<PassEvent, WorkersPresent>,
-    file_is_removed: bool,
+    on_removal: Option<Box<dyn FnOnce(String) + Send>>,
     /// The client of this process, and what its running passes had reported at the last look.
     client: Option<ClientIndex>,
     progress: Vec<PassProgress>,
@@ -66,23 +66,24 @@ impl Watchdog {
             error: None,
             awaited: HashMap::new(),
             subscribers: Subscribers::default(),
-            file_is_removed: false,
+            on_removal: None,
             client,
             progress: Vec::new(),
         }
     }
 
-    /// Says once that the file was removed under those who use it.
+    /// Sets a callback that receives the explanation if the pass file is removed or moved.
+    #[must_use]
+    pub fn on_removal(mut self, callback: impl FnOnce(String) + Send + 'static) -> Self {
+        self.on_removal = Some(Box::new(callback));
+        self
+    }
+
     fn check_file(&mut self) {
-        let Some(file) = self.host.ring().file() else { return };
-        if !self.file_is_removed && file.is_removed().unwrap_or(false) {
-            self.file_is_removed = true;
-            tracing::error!(
-                file = %file.path().display(),
-                runbook = "docs/RUNBOOK.md#pass-files",
-                "the pass file was removed, so new processes cannot reach the running ones; \
-                 restart every process that uses the directory",
-            );
+        if let Some(reason) = self.host.check_removal()
+            && let Some(callback) = self.on_removal.take()
+        {
+            callback(reason.to_owned());
         }
     }
 

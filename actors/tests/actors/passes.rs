@@ -423,6 +423,7 @@ async fn adopted_replies_that_nobody_polls_do_not_take_room_indefinitely() {
     let is_counted = || orphaned.load(std::sync::atomic::Ordering::SeqCst) == 2;
     // The slot of the call is free a moment after its end was told.
     until("they are counted, and there is room", || is_counted() && client.room() == 64);
+    until("the client knows", || client.dropped_replies() == 2);
 }
 
 /// Between two polls it does something else for a while.
@@ -490,11 +491,14 @@ fn a_pass_past_its_deadline_is_told_of_once() {
     begun.recv().unwrap();
     let mut reclaimer = Reclaimer::new(&host, ReclaimerOptions::default());
     let mut report = ReclaimReport::default();
-    let over = Clock.now() + Duration::from_secs(1);
+    assert_eq!(next(&client).outcome, PassOutcome::TimedOut);
     for _ in 0..3 {
-        reclaimer.handle(over, Input::Look, &mut report).unwrap();
+        reclaimer.handle(Clock.now(), Input::Look, &mut report).unwrap();
     }
-    // Its process is this one, which is spared.
-    assert_eq!((report.hung.len(), report.killed.len()), (1, 0));
+    assert_eq!((report.hung.len(), report.killed.len(), client.room()), (1, 0, 63));
     go.send(()).unwrap();
+    until("the late reply is dropped", || {
+        client.poll(|end| panic!("{end:?}"));
+        client.room() == 64
+    });
 }

@@ -31,10 +31,11 @@
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 
 use super::atomic::AtomicWord;
-use super::frame::Call;
+use super::blame::{Death, Verdict, verdict};
+use super::frame::{Call, Status};
 use super::ids::{ClosureId, PassId, Priority, WorkerIndex};
 use super::layout::WORD_SLOTS;
-use super::ring::{Claim, Cursor, HintRing, Slots, Taken, claim_slot, hinted_generation};
+use super::ring::{Claim, Cursor, HintRing, Slots, Taken, Waiting, claim_slot, hinted_generation};
 use super::slot::{SlotState, SlotWord};
 
 /// At every such claim a worker looks at low priority first, so that it is late and not never.
@@ -210,12 +211,24 @@ impl<S: Memory> Board<'_, S> {
         worker: WorkerIndex,
         can_run: impl Fn(ClosureId) -> bool + Copy,
     ) -> Option<Claim> {
+        self.claim_if(walker, worker, move |pass| can_run(pass.closure))
+    }
+
+    /// Claims the next hinted pass that `accepts` returns `true` for. The walker does not return to
+    /// a pass that it skipped until it is [rewound](Walker::rewind).
+    #[inline(always)]
+    pub fn claim_if(
+        &self,
+        walker: &mut Walker,
+        worker: WorkerIndex,
+        accepts: impl Fn(Waiting) -> bool + Copy,
+    ) -> Option<Claim> {
         let is_low_turn = walker.turn == LOW_TURN - 1;
         for is_low in [is_low_turn, !is_low_turn] {
             let priority = if is_low { Priority::Low } else { Priority::High };
             let (ring, cursor) =
                 (self.memory.hints(priority), &mut walker.cursors[priority as usize]);
-            if let Some(claim) = ring.claim(cursor, self.memory, worker, can_run) {
+            if let Some(claim) = ring.claim(cursor, self.memory, worker, accepts) {
                 walker.turn = (walker.turn + 1) % LOW_TURN;
                 return Some(claim);
             }
@@ -231,20 +244,31 @@ impl<S: Memory> Board<'_, S> {
         slots: std::ops::Range<u32>,
         walker: &mut Walker,
         worker: WorkerIndex,
-        mut can_run: impl Fn(ClosureId) -> bool + Copy,
+        can_run: impl Fn(ClosureId) -> bool + Copy,
+    ) -> Option<Claim> {
+        self.scan_if(slots, walker, worker, move |pass| can_run(pass.closure))
+    }
+
+    /// Scans like [`Board::scan`], for a pass that `accepts` returns `true` for.
+    pub fn scan_if(
+        &self,
+        slots: std::ops::Range<u32>,
+        walker: &mut Walker,
+        worker: WorkerIndex,
+        mut accepts: impl Fn(Waiting) -> bool + Copy,
     ) -> Option<Claim> {
         for slot in slots.start..slots.end.min(self.memory.count()) {
             // Pair `ready`; in the total order with `sleepers`.
             let word = SlotWord::from_bits(self.memory.word(slot).load(SeqCst));
             let closure = || Call::from_bits(self.memory.call(slot).load(Relaxed)).closure;
-            if !word.is_ready() || !can_run(closure()) {
+            if !word.is_ready() || !accepts(Waiting { slot, word, closure: closure() }) {
                 continue;
             }
-            let hinted = self.claim(walker, worker, can_run);
+            let hinted = self.claim_if(walker, worker, accepts);
             if hinted.is_some() {
                 return hinted;
             }
-            if let Taken::Claimed(claim) = claim_slot(self.memory, slot, word, worker, &mut can_run)
+            if let Taken::Claimed(claim) = claim_slot(self.memory, slot, word, worker, &mut accepts)
             {
                 return Some(claim);
             }
@@ -313,6 +337,14 @@ impl<S: Memory> Board<'_, S> {
         Some(free)
     }
 
+    /// Iterates over the workers that have claimed a slot.
+    pub fn claimants(&self) -> impl Iterator<Item = WorkerIndex> {
+        (0..self.memory.count())
+            .map(|slot| SlotWord::from_bits(self.memory.word(slot).load(Acquire)))
+            .filter(|word| word.state() == Some(SlotState::Claimed))
+            .map(SlotWord::worker)
+    }
+
     /// Takes from a dead worker what it had claimed. Only for who holds the worker's lock.
     ///
     /// `poison` writes the reply of a pass whose attempts are over; `announce` tells the client of a
@@ -321,7 +353,8 @@ impl<S: Memory> Board<'_, S> {
     pub fn recover(
         &self,
         dead: WorkerIndex,
-        mut poison: impl FnMut(u32),
+        death: Death,
+        mut poison: impl FnMut(u32, Status),
         mut announce: impl FnMut(u32),
     ) -> Recovered {
         self.wake_up(dead);
@@ -335,18 +368,19 @@ impl<S: Memory> Board<'_, S> {
             match found.state() {
                 Some(SlotState::Claimed) => {
                     let call = Call::from_bits(self.memory.call(slot).load(Relaxed));
-                    if found.attempt() + 1 < call.attempts
-                        && let Some(ready) = found.requeued()
-                    {
-                        if self.replace(slot, found, ready) {
-                            self.hint(slot, ready, call.priority, 0);
-                            recovered.requeued.push(pass);
+                    match verdict(found, call.attempts, death) {
+                        Verdict::Retry(ready) => {
+                            if self.replace(slot, found, ready) {
+                                self.hint(slot, ready, call.priority, 0);
+                                recovered.requeued.push(pass);
+                            }
                         }
-                    } else if let Some(done) = found.done() {
-                        poison(slot);
-                        if self.replace(slot, found, done) {
-                            announce(slot);
-                            recovered.poisoned.push(pass);
+                        Verdict::GiveUp(status) => {
+                            poison(slot, status);
+                            if found.done().is_some_and(|done| self.replace(slot, found, done)) {
+                                announce(slot);
+                                recovered.poisoned.push(pass);
+                            }
                         }
                     }
                 }

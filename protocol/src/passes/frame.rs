@@ -14,8 +14,9 @@ pub const INLINE_BYTES: usize = 48;
 const LENGTH_BITS: u32 = 20;
 const _: () = assert!(PASS_PAYLOAD_BYTES_END < 1 << LENGTH_BITS);
 
-/// The bit of a call word that says that the pass is of a client whose range another has taken: its
-/// reply is for nobody. Set by the new owner; the next call in the slot clears it.
+/// The bit of a call word that says that the pass is of a client whose range another has taken, or
+/// that its client has stopped waiting at its deadline: its reply is for nobody. Set by the range's
+/// owner; the next call in the slot clears it.
 pub const DISOWNED: u64 = 1 << 60;
 
 /// In a call's word: its client polls for the reply. It decides only how its worker waits for the next.
@@ -88,6 +89,13 @@ pub enum Status {
     TooLong = 4,
     /// The call in the slot could not be believed. No bytes.
     Unreadable = 5,
+    /// The last attempt exceeded its deadline. No bytes.
+    TimedOut = 6,
+    /// The worker's process died while it also ran other passes, and the pass may start only once.
+    /// No bytes.
+    Interrupted = 7,
+    /// The filesystem had no space for the result. No bytes.
+    NoSpace = 8,
 }
 
 /// A reply's description: `status:8 | cut:1 | .. | bytes:32`.
@@ -122,6 +130,9 @@ impl Reply {
             3 => Status::Poisoned,
             4 => Status::TooLong,
             5 => Status::Unreadable,
+            6 => Status::TimedOut,
+            7 => Status::Interrupted,
+            8 => Status::NoSpace,
             other => return Err(FrameError::Status(other as u8)),
         };
         let bytes = bits as u32;

@@ -14,14 +14,14 @@ use super::ids::{ClosureId, Priority, WorkerIndex};
 use super::slot::{SlotWord, WORKER_BITS};
 use crate::limits::{
     PASS_CLIENT_SLOTS_MAX, PASS_CLIENT_SLOTS_MIN, PASS_CLIENTS_MAX, PASS_CLOSURES_MAX,
-    PASS_PAYLOAD_BYTES_END, PASS_SLOTS_MAX, PASS_WORKERS_MAX,
+    PASS_LOSSES_MAX, PASS_PAYLOAD_BYTES_END, PASS_SLOTS_MAX, PASS_WORKERS_MAX,
 };
 
 /// The first eight bytes of a finished file. They are written last.
 pub const MAGIC: u64 = u64::from_ne_bytes(*b"mwpasses");
 
 /// The layout's version.
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;
 
 /// Bytes of the header's page.
 pub const HEADER_BYTES: usize = 4_096;
@@ -107,6 +107,14 @@ pub const FIELDS: &[Field] = &[
     field("header", "poisoned", 144, 8, Writer::Anyone, "when a pass runs out of attempts"),
     field("header", "adopted", 152, 8, Writer::Anyone, "when a client inherits replies"),
     field("header", "orphaned", 160, 8, Writer::Anyone, "when an uncollected reply is dropped"),
+    field(
+        "header",
+        "losses",
+        168,
+        8 * PASS_LOSSES_MAX,
+        Writer::Anyone,
+        "when a named client's replies are dropped, and when it returns",
+    ),
     field("worker", "epoch", 0, 8, Writer::Worker, "on joining and leaving; odd while in use"),
     field("worker", "pid", 8, 4, Writer::Worker, "on joining"),
     field("worker", "pid_start", 16, 8, Writer::Worker, "on joining"),
@@ -128,9 +136,17 @@ pub const FIELDS: &[Field] = &[
         136,
         8,
         Writer::Worker,
-        "when a pass with a deadline starts or ends",
+        "when a pass with a deadline starts, is paused, becomes overdue or ends",
     ),
     field("worker", "finished", 144, 8, Writer::Worker, "when a pass finishes"),
+    field(
+        "worker",
+        "crowded",
+        152,
+        8,
+        Writer::Anyone,
+        "when the process has died with several passes; holds the row's epoch",
+    ),
     field("worker", "name_bytes", 192, 8, Writer::Worker, "on joining"),
     field("worker", "name", 200, 48, Writer::Worker, "on joining"),
     field(
@@ -163,6 +179,14 @@ pub const FIELDS: &[Field] = &[
     field("client", "sleeping", 72, 8, Writer::Anyone, "when the client sleeps or is woken"),
     field("client", "collected", 128, 8, Writer::Client, "when the client collects replies"),
     field("client", "left_us", 136, 8, Writer::Anyone, "when the client's death is first noticed"),
+    field(
+        "client",
+        "retention_us",
+        144,
+        8,
+        Writer::Client,
+        "after joining; 0 if the client sets none",
+    ),
     field("client", "name_bytes", 192, 8, Writer::Client, "on joining"),
     field("client", "name", 200, 48, Writer::Client, "on joining"),
     field(
@@ -188,7 +212,7 @@ pub const FIELDS: &[Field] = &[
         8,
         8,
         Writer::Owner,
-        "by the client while FREE; a client with another name that takes over the slot marks the call as disowned",
+        "by the client while FREE; a client with another name that takes over the slot marks the call as disowned, as does a client that stops waiting at the deadline",
     ),
     field("slot", "tag", 16, 8, Writer::Owner, "by the client while FREE"),
     field("slot", "arguments", 24, 48, Writer::Owner, "by the client while FREE"),
@@ -224,6 +248,14 @@ pub const FIELDS: &[Field] = &[
         112,
         Writer::Owner,
         "by the client while FREE, if the pass is traced",
+    ),
+    field(
+        "allocated",
+        "result_bytes",
+        0,
+        8,
+        Writer::Owner,
+        "when memory for the slot's result is allocated or released",
     ),
 ];
 
@@ -268,7 +300,7 @@ const _: () = {
             b"worker" => WORKER_ROW_BYTES,
             b"client" => CLIENT_ROW_BYTES,
             b"closure" => CLOSURE_ROW_BYTES,
-            b"beat" | b"sleepers" | b"cell" => 8,
+            b"beat" | b"sleepers" | b"cell" | b"allocated" => 8,
             b"completions" => LINE_BYTES,
             b"ring" => 2 * LINE_BYTES,
             b"slot" => SLOT_BYTES,
@@ -320,8 +352,8 @@ pub struct Geometry {
 impl Default for Geometry {
     /// Returns a geometry for 16 clients with 512 slots each, 64 workers and 64 KiB payloads.
     ///
-    /// The file initially uses 2.4 MiB. Buffers for payloads over 48 bytes are allocated when a
-    /// slot first needs them.
+    /// The file initially uses 2.4 MiB. Memory for arguments and results is allocated as passes
+    /// need it, and released when it is idle.
     fn default() -> Self {
         Self { clients: 16, slots_per_client: 512, workers: 64, payload_bytes: 64 << 10 }
     }
@@ -378,6 +410,8 @@ pub struct Layout {
     pub slots: usize,
     /// Their extras, in the same order.
     pub extras: usize,
+    /// For each slot, the number of bytes of its result buffer that have memory.
+    pub allocated: usize,
     /// The end of what the file always has; from here on it has holes.
     pub fixed_bytes: usize,
     /// The whole file.
@@ -428,6 +462,7 @@ impl Layout {
         let cells = place(2 * ring_cells(geometry) as usize * 8);
         let slots = place(all_slots as usize * SLOT_BYTES);
         let extras = place(all_slots as usize * EXTRAS_BYTES);
+        let allocated = place(all_slots as usize * 8);
         let fixed_bytes = end.next_multiple_of(PAGE_BYTES);
         let file_bytes = fixed_bytes + 2 * all_slots as usize * payload_bytes as usize;
         Ok(Self {
@@ -443,6 +478,7 @@ impl Layout {
             ring_cells: ring_cells(geometry),
             slots,
             extras,
+            allocated,
             fixed_bytes,
             file_bytes,
         })
@@ -454,7 +490,7 @@ impl Layout {
     }
 
     /// Where a slot's buffer for results begins. The results of one client lie together, and so do
-    /// its arguments: neighbouring slots are given memory in one step.
+    /// its arguments: neighbouring slots release their memory in one step.
     pub fn result_buffer(&self, slot: u32) -> usize {
         self.buffer(slot, 0)
     }
@@ -504,7 +540,7 @@ fn specimens() -> [u64; 5] {
         traced: true,
     };
     let reply = Reply { status: Status::Unreadable, bytes: 7, cut: true };
-    let word = SlotWord::UNUSED.ready().and_then(|ready| ready.claimed(WorkerIndex(3)));
+    let word = SlotWord::UNUSED.alone().ready().and_then(|ready| ready.claimed(WorkerIndex(3)));
     let word = word.and_then(SlotWord::requeued).map_or(0, SlotWord::bits);
     [call.to_bits(), DISOWNED, reply.to_bits(), word, super::ring::hint_bits(8, 9, 10)]
 }
@@ -644,7 +680,7 @@ mod tests {
         );
         let Layout { completions, rings, cells, slots, fixed_bytes, file_bytes, .. } = layout;
         assert_eq!((completions, rings, cells, slots), (66304, 82688, 83200, 345344));
-        assert_eq!((fixed_bytes, file_bytes), (2445312, 1076187136));
+        assert_eq!((fixed_bytes, file_bytes), (2510848, 1076252672));
         assert_eq!(layout.ring_cells, 16_384);
         assert_eq!(layout.result_buffer(0), fixed_bytes);
         assert_eq!(layout.argument_buffer(0), fixed_bytes + 512 * 65_536);
@@ -654,7 +690,7 @@ mod tests {
 
     #[test]
     fn the_struct_hash_is_of_this_layout() {
-        assert_eq!(struct_hash(), 0x5bd30a17bc3ba611);
+        assert_eq!(struct_hash(), 0x30f6a5606a186f71);
     }
 
     #[test]
@@ -678,7 +714,7 @@ mod tests {
         );
         assert_eq!(
             read(&|_| {}, size - 1),
-            "the file is truncated or damaged: expected 1076187136 bytes, found 1076187135"
+            "the file is truncated or damaged: expected 1076252672 bytes, found 1076252671"
         );
         assert_eq!(
             read(&|b| b[0] = 0, size),
@@ -686,7 +722,7 @@ mod tests {
         );
         assert_eq!(
             read(&|b| b[8..12].copy_from_slice(&7u32.to_ne_bytes()), size),
-            "the file has layout version 7, but this program requires version 2"
+            "the file has layout version 7, but this program requires version 3"
         );
         assert_eq!(
             read(&|b| b[16] ^= 1, size),
@@ -736,12 +772,13 @@ mod tests {
             let sections = [
                 HEADER_BYTES, layout.workers, layout.clients, layout.closures, layout.beats,
                 layout.sleepers, layout.completions, layout.rings, layout.cells, layout.slots, layout.extras,
-                layout.fixed_bytes,
+                layout.allocated, layout.fixed_bytes,
             ];
             prop_assert!(sections.is_sorted());
             prop_assert!(sections.iter().all(|at| at % LINE_BYTES == 0));
             prop_assert!(layout.slots + layout.slot_count() as usize * SLOT_BYTES <= layout.extras);
-            prop_assert!(layout.extras + layout.slot_count() as usize * EXTRAS_BYTES <= layout.fixed_bytes);
+            prop_assert!(layout.extras + layout.slot_count() as usize * EXTRAS_BYTES <= layout.allocated);
+            prop_assert!(layout.allocated + layout.slot_count() as usize * 8 <= layout.fixed_bytes);
             if pages > 0 {
                 let last = layout.slot_count() - 1;
                 prop_assert_eq!(

@@ -16,16 +16,21 @@
 
 pub mod atomic;
 pub mod beats;
+pub mod blame;
 pub mod board;
+pub mod buffers;
 pub mod completions;
+pub mod deadline;
 pub mod files;
 pub mod frame;
 pub mod ids;
 pub mod layout;
+pub mod losses;
 pub mod polling;
 pub mod recovery;
 pub mod ring;
 pub mod slot;
+pub mod solitude;
 pub mod succession;
 pub mod unserved;
 

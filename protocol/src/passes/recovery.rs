@@ -14,13 +14,14 @@
 //! 3. Recover dead clients, whose passes have hints by now.
 //! 4. Once those effects have been performed, report joins and losses according to the current
 //!    roster.
-//! 5. Report workers whose pass is past its deadline, once per run.
+//! 5. Report workers that keep running a pass past its deadline, once per run.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::atomic::AtomicWord;
 use super::beats::Beats;
+use super::deadline::Deadline;
 use super::ids::{ClientIndex, WorkerIndex};
 use crate::limits::{PASS_SCAN_EVERY, PASS_WATCH_EVERY};
 use crate::machine::Machine;
@@ -51,8 +52,10 @@ pub trait Rows {
     fn worker_process(&self, worker: WorkerIndex) -> Self::Process;
     /// The process of a client's row, also of one that was freed.
     fn client_process(&self, client: ClientIndex) -> Self::Process;
-    /// When the timed pass that a worker runs must have ended; `None` while it runs none.
-    fn deadline(&self, worker: WorkerIndex) -> Option<Instant>;
+    /// The deadline of the pass that a worker runs.
+    fn deadline(&self, worker: WorkerIndex) -> Deadline;
+    /// How long a client wants its replies kept after its death, if it has set that.
+    fn retention(&self, client: ClientIndex) -> Option<Duration>;
     /// What a worker's row says.
     fn worker(&self, worker: WorkerIndex) -> Self::Worker;
 }
@@ -91,13 +94,8 @@ pub enum Effect<W> {
     Joined(W),
     /// A worker that was there at the last look is gone: dead, or left by itself.
     Lost(W),
-    /// End the process of this worker, unless the run whose deadline this is has ended by now.
-    Kill {
-        /// Its row.
-        worker: WorkerIndex,
-        /// When its pass had to end.
-        deadline: Instant,
-    },
+    /// A worker keeps running a pass past its deadline, because its process is not disposable.
+    Hung(W),
 }
 
 /// One observer of a directory. A [`Machine`]; [`workers`](Self::workers) answers at once.
@@ -110,11 +108,11 @@ pub struct Recovery<R: Rows> {
     scan_at: Instant,
     roster: Option<u64>,
     known: Vec<Known<R::Worker>>,
-    /// For each worker, the deadline that was over when it was last to be killed.
-    overdue: Vec<Option<Instant>>,
+    /// For each worker, the deadline that was last reported as exceeded.
+    overdue: Vec<Deadline>,
     effects: VecDeque<Effect<R::Worker>>,
-    /// Since when the roster and the deadlines are to be read, once `effects` are carried.
-    unread: Option<Instant>,
+    /// Whether the roster and the deadlines are to be read, once `effects` are carried.
+    is_unread: bool,
 }
 
 /// A worker's row at the last look.
@@ -126,7 +124,8 @@ struct Known<W> {
 
 impl<R: Rows> Recovery<R> {
     /// An observer that has seen nothing yet. It suspects a row whose heartbeat stands still for
-    /// `grace`, and drops the replies of a client `orphans_after` its end was noticed.
+    /// `grace`, and drops the replies of a client `orphans_after` its end was noticed, unless the
+    /// client has set its own retention.
     pub fn new(rows: R, grace: Duration, orphans_after: Duration) -> Self {
         let workers = usize::from(rows.workers());
         Self {
@@ -137,9 +136,9 @@ impl<R: Rows> Recovery<R> {
             scan_at: Instant::ZERO,
             roster: None,
             known: vec![Known { epoch: 0, worker: None }; workers],
-            overdue: vec![None; workers],
+            overdue: vec![Deadline::NONE; workers],
             effects: VecDeque::new(),
-            unread: None,
+            is_unread: false,
         }
     }
 
@@ -195,12 +194,14 @@ impl<R: Rows> Recovery<R> {
     fn probe(&mut self, now: Instant, workers: Vec<WorkerIndex>, clients: Vec<ClientIndex>) {
         self.effects.extend(workers.into_iter().map(Effect::ProbeWorker));
         if !clients.is_empty() {
-            let left_by = now - self.orphans_after;
             self.effects.push_back(Effect::Rehint(clients.clone()));
-            let reclaim = |client| Effect::ReclaimClient { client, left_by };
+            let reclaim = |client| {
+                let retention = self.rows.retention(client).unwrap_or(self.orphans_after);
+                Effect::ReclaimClient { client, left_by: now - retention }
+            };
             self.effects.extend(clients.into_iter().map(reclaim));
         }
-        self.unread = Some(now);
+        self.is_unread = true;
     }
 
     /// Who joined and was lost since the last look.
@@ -224,13 +225,11 @@ impl<R: Rows> Recovery<R> {
         }
     }
 
-    fn kill_overdue(&mut self, now: Instant) {
-        for (worker, told) in (0..).map(WorkerIndex).zip(&mut self.overdue) {
-            if let Some(deadline) = self.rows.deadline(worker)
-                && now > deadline
-                && told.replace(deadline) != Some(deadline)
-            {
-                self.effects.push_back(Effect::Kill { worker, deadline });
+    fn report_hung(&mut self) {
+        for (worker, reported) in (0..).map(WorkerIndex).zip(&mut self.overdue) {
+            let deadline = self.rows.deadline(worker);
+            if deadline.is_abandoned() && std::mem::replace(reported, deadline) != deadline {
+                self.effects.push_back(Effect::Hung(self.rows.worker(worker)));
             }
         }
     }
@@ -258,11 +257,9 @@ impl<R: Rows> Machine for Recovery<R> {
     }
 
     fn poll_effect(&mut self) -> Option<Self::Effect> {
-        if self.effects.is_empty()
-            && let Some(now) = self.unread.take()
-        {
+        if self.effects.is_empty() && std::mem::take(&mut self.is_unread) {
             self.diff_roster();
-            self.kill_overdue(now);
+            self.report_hung();
         }
         self.effects.pop_front()
     }
@@ -280,6 +277,7 @@ mod tests {
     use std::sync::atomic::Ordering::Relaxed;
 
     use super::*;
+    use crate::passes::deadline::RunClock;
 
     const GRACE: Duration = Duration::from_millis(300);
     const ORPHANS_AFTER: Duration = Duration::from_secs(60);
@@ -293,7 +291,8 @@ mod tests {
         epochs: RefCell<[u64; 4]>,
         processes: RefCell<[u32; 4]>,
         names: RefCell<[&'static str; 2]>,
-        deadlines: RefCell<[Option<Instant>; 2]>,
+        deadlines: RefCell<[Deadline; 2]>,
+        retentions: RefCell<[Option<Duration>; 2]>,
     }
 
     impl Directory {
@@ -345,8 +344,11 @@ mod tests {
         fn client_process(&self, client: ClientIndex) -> u32 {
             self.processes.borrow()[2 + usize::from(client.0)]
         }
-        fn deadline(&self, worker: WorkerIndex) -> Option<Instant> {
+        fn deadline(&self, worker: WorkerIndex) -> Deadline {
             self.deadlines.borrow()[usize::from(worker.0)]
+        }
+        fn retention(&self, client: ClientIndex) -> Option<Duration> {
+            self.retentions.borrow()[usize::from(client.0)]
         }
         fn worker(&self, worker: WorkerIndex) -> &'static str {
             self.names.borrow()[usize::from(worker.0)]
@@ -462,17 +464,35 @@ mod tests {
     }
 
     #[test]
-    fn each_run_past_its_deadline_is_to_be_killed_once() {
+    fn each_abandoned_run_is_reported_once() {
         let (directory, mut recovery) = observer();
-        let kill = |ms| Effect::Kill { worker: WorkerIndex(1), deadline: at(ms) };
-        directory.deadlines.borrow_mut()[1] = Some(at(100));
-        assert_eq!(handle(&mut recovery, 100, Input::Look), NONE);
-        assert_eq!(handle(&mut recovery, 101, Input::Look), [kill(100)]);
-        assert_eq!(handle(&mut recovery, 150, Input::FullScan), [Effect::CheckFile]);
-        directory.deadlines.borrow_mut()[1] = None;
-        assert_eq!(handle(&mut recovery, 160, Input::Look), NONE);
-        directory.deadlines.borrow_mut()[1] = Some(at(170));
-        assert_eq!(handle(&mut recovery, 180, Input::Look), [kill(170)]);
+        directory.names.borrow_mut()[1] = "slow";
+        let expire = |ms, is_disposable| {
+            let mut clock = RunClock::new(at(ms));
+            clock.tick(at(ms + 1));
+            directory.deadlines.borrow_mut()[1] =
+                clock.check(WorkerIndex(1), Deadline::at(at(ms)), Duration::ZERO, is_disposable);
+        };
+        // Only the worker's own process decides that a deadline has expired.
+        directory.deadlines.borrow_mut()[1] = Deadline::at(at(100));
+        assert_eq!(handle(&mut recovery, 30_000, Input::Look), NONE);
+        expire(100, false);
+        assert_eq!(handle(&mut recovery, 30_001, Input::Look), [Effect::Hung("slow")]);
+        assert_eq!(handle(&mut recovery, 30_002, Input::Look), NONE);
+        expire(200, false);
+        assert_eq!(handle(&mut recovery, 30_003, Input::Look), [Effect::Hung("slow")]);
+        expire(300, true);
+        assert_eq!(handle(&mut recovery, 30_004, Input::Look), NONE);
+    }
+
+    #[test]
+    fn a_clients_own_retention_overrides_the_observers() {
+        let (directory, mut recovery) = observer();
+        directory.join(2, 11);
+        directory.join(3, 12);
+        *directory.retentions.borrow_mut() = [3_600, 1].map(|s| Some(Duration::from_secs(s)));
+        let effects = handle(&mut recovery, 4_000_000, Input::FullScan);
+        assert_eq!(effects[2..], [reclaim(0, 400_000), reclaim(1, 3_999_000)]);
     }
 
     #[test]

@@ -90,6 +90,17 @@ pub struct Claim {
     pub word: SlotWord,
 }
 
+/// A pass that waits for a worker, as a worker sees it before deciding to claim it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Waiting {
+    /// The pass's slot.
+    pub slot: u32,
+    /// The slot's READY word.
+    pub word: SlotWord,
+    /// The closure that the pass calls.
+    pub closure: ClosureId,
+}
+
 /// A ring of hints.
 #[derive(Debug)]
 pub struct HintRing<'m, W> {
@@ -246,7 +257,7 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         cursor: &mut Cursor,
         slots: &S,
         worker: WorkerIndex,
-        mut can_run: impl FnMut(ClosureId) -> bool,
+        mut can_run: impl FnMut(Waiting) -> bool,
     ) -> Option<Claim> {
         let head = self.head.load(Acquire);
         if cursor.at < head {
@@ -307,7 +318,7 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         hint: Cell,
         slots: &S,
         worker: WorkerIndex,
-        can_run: &mut impl FnMut(ClosureId) -> bool,
+        can_run: &mut impl FnMut(Waiting) -> bool,
     ) -> Taken {
         let slot = hint.slot();
         if slot >= slots.count() {
@@ -391,12 +402,12 @@ pub(super) fn claim_slot<S: Slots>(
     slot: u32,
     ready: SlotWord,
     worker: WorkerIndex,
-    can_run: &mut impl FnMut(ClosureId) -> bool,
+    can_run: &mut impl FnMut(Waiting) -> bool,
 ) -> Taken {
     // Read before the claim, and right if the claim succeeds: a generation that has not changed has
     // had one call only.
     let call = super::frame::Call::from_bits(slots.call(slot).load(Relaxed));
-    if !can_run(call.closure) {
+    if !can_run(Waiting { slot, word: ready, closure: call.closure }) {
         return Taken::Foreign;
     }
     let Some(claimed) = ready.claimed(worker) else { return Taken::Stale };

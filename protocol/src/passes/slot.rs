@@ -1,8 +1,8 @@
 //! The state word of a slot, which determines who may access the slot and which transitions are
 //! legal.
 //!
-//! The word is `state:4 | attempt:6 | worker:14 | generation:40`, with the state in the highest
-//! bits.
+//! The word is `state:4 | attempt:6 | alone:1 | spared:1 | worker:12 | generation:40`, with the
+//! state in the highest bits. [`blame`](super::blame) explains `alone` and `spared`.
 //!
 //! ```text
 //!            client: write, then store                worker w: compare-and-set
@@ -22,9 +22,15 @@
 use super::ids::{ATTEMPT_BITS, GENERATION_BITS, WorkerIndex};
 use crate::limits::{PASS_ATTEMPTS_MAX, PASS_WORKERS_MAX};
 
-pub(super) const WORKER_BITS: u32 = 14;
-const STATE_SHIFT: u32 = GENERATION_BITS + WORKER_BITS + ATTEMPT_BITS;
-const ATTEMPT_SHIFT: u32 = GENERATION_BITS + WORKER_BITS;
+pub(super) const WORKER_BITS: u32 = 12;
+const SPARED: u64 = 1 << (GENERATION_BITS + WORKER_BITS);
+const ALONE: u64 = SPARED << 1;
+const ATTEMPT_SHIFT: u32 = GENERATION_BITS + WORKER_BITS + 2;
+const STATE_SHIFT: u32 = ATTEMPT_SHIFT + ATTEMPT_BITS;
+const ATTEMPT: u64 = (ATTEMPT_MAX as u64) << ATTEMPT_SHIFT;
+
+/// The bits that describe the pass, whichever state it is in and whichever worker has it.
+const PASS: u64 = ATTEMPT | ALONE | SPARED | GENERATION_MASK;
 
 /// The generation's bits. A slot used a million times a second takes twelve days to go through them;
 /// then they begin again, and so do the fencing tokens of its passes.
@@ -112,14 +118,31 @@ impl SlotWord {
         self.0 & GENERATION_MASK
     }
 
+    /// Returns `true` if the pass must run alone in its process: it is a retry, or its client
+    /// requested that.
     #[inline(always)]
-    const fn with(state: SlotState, attempt: u8, worker: u16, generation: u64) -> Self {
-        Self(
-            (state as u64) << STATE_SHIFT
-                | (attempt as u64) << ATTEMPT_SHIFT
-                | (worker as u64) << GENERATION_BITS
-                | generation & GENERATION_MASK,
-        )
+    pub const fn runs_alone(self) -> bool {
+        self.0 & (ATTEMPT | ALONE) != 0
+    }
+
+    /// Marks a FREE word so that the slot's next pass runs alone from its first attempt.
+    pub const fn alone(self) -> Self {
+        Self(self.0 | ALONE)
+    }
+
+    /// Records that one attempt does not count against the pass's limit.
+    pub const fn spared(self) -> Self {
+        Self(self.0 | SPARED)
+    }
+
+    /// Returns the number of attempts that count against the pass's limit, including this one.
+    pub const fn charged(self) -> u8 {
+        self.attempt() + (self.0 & SPARED == 0) as u8
+    }
+
+    #[inline(always)]
+    const fn with(state: SlotState, worker: u16, pass: u64) -> Self {
+        Self((state as u64) << STATE_SHIFT | (worker as u64) << GENERATION_BITS | pass)
     }
 
     /// FREE to READY, in a new generation: the client has written a call.
@@ -127,7 +150,7 @@ impl SlotWord {
     pub const fn ready(self) -> Option<Self> {
         match self.state() {
             Some(SlotState::Free) => {
-                Some(Self::with(SlotState::Ready, 0, 0, self.generation().wrapping_add(1)))
+                Some(Self::with(SlotState::Ready, 0, (self.0 + 1) & (GENERATION_MASK | ALONE)))
             }
             _ => None,
         }
@@ -139,7 +162,7 @@ impl SlotWord {
         if !self.is_ready() || worker.0 >> WORKER_BITS != 0 {
             return None;
         }
-        Some(Self::with(SlotState::Claimed, self.attempt(), worker.0, self.generation()))
+        Some(Self::with(SlotState::Claimed, worker.0, self.0 & PASS))
     }
 
     /// CLAIMED to DONE: its worker has written a reply, or the process that recovers a dead worker's last
@@ -147,12 +170,9 @@ impl SlotWord {
     #[inline(always)]
     pub const fn done(self) -> Option<Self> {
         match self.state() {
-            Some(SlotState::Claimed) => Some(Self::with(
-                SlotState::Done,
-                self.attempt(),
-                self.worker().0,
-                self.generation(),
-            )),
+            Some(SlotState::Claimed) => {
+                Some(Self::with(SlotState::Done, self.worker().0, self.0 & PASS))
+            }
             _ => None,
         }
     }
@@ -162,7 +182,7 @@ impl SlotWord {
     pub const fn requeued(self) -> Option<Self> {
         match self.state() {
             Some(SlotState::Claimed) if self.attempt() < ATTEMPT_MAX => {
-                Some(Self::with(SlotState::Ready, self.attempt() + 1, 0, self.generation()))
+                Some(Self::with(SlotState::Ready, 0, (self.0 & PASS) + (1 << ATTEMPT_SHIFT)))
             }
             _ => None,
         }
@@ -173,7 +193,7 @@ impl SlotWord {
     pub const fn freed(self) -> Option<Self> {
         match self.state() {
             Some(SlotState::Done | SlotState::Ready) => {
-                Some(Self::with(SlotState::Free, 0, 0, self.generation()))
+                Some(Self::with(SlotState::Free, 0, self.generation()))
             }
             _ => None,
         }
@@ -246,15 +266,15 @@ mod tests {
     #[test]
     fn a_worker_beyond_the_bits_claims_nothing() {
         let ready = SlotWord::UNUSED.ready().unwrap();
-        assert_eq!(ready.claimed(WorkerIndex(1 << 14)), None);
-        assert!(ready.claimed(WorkerIndex((1 << 14) - 1)).is_some());
+        assert_eq!(ready.claimed(WorkerIndex(1 << WORKER_BITS)), None);
+        assert!(ready.claimed(WorkerIndex((1 << WORKER_BITS) - 1)).is_some());
     }
 
     proptest! {
         /// Every word has exactly the changes that its state allows, and each keeps the generation
         /// but the one that begins it.
         #[test]
-        fn only_legal_changes_exist(bits: u64, worker in 0u16..1 << 14) {
+        fn only_legal_changes_exist(bits: u64, worker in 0u16..1 << WORKER_BITS) {
             let word = SlotWord::from_bits(bits);
             let legal = [
                 word.ready().is_some(),

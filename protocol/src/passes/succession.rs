@@ -4,6 +4,39 @@
 //! name. A new client therefore prefers its predecessor's range, then an empty range. It takes the
 //! range of a dead client with another name only as a last resort, because the replies in it are
 //! then dropped. A client with an empty name has no successor.
+//!
+//! A client that requested more than the default retention keeps its range for all of that time.
+//! The other ranges are taken in the order in which they would expire, so that a series of crashes
+//! cannot lock new clients out.
+
+use std::time::Duration;
+
+use crate::limits::PASS_ORPHANS_AFTER;
+use crate::time::Instant;
+
+/// The client whose passes occupy a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Occupant {
+    /// Whether the client has a name.
+    pub is_named: bool,
+    /// When the client's death was noticed, if it was.
+    pub left: Option<Instant>,
+    /// How long the client's replies are kept, if it has set that.
+    pub retention: Option<Duration>,
+}
+
+impl Occupant {
+    /// Returns the rank of the range among those that a client with another name may take, lowest
+    /// first. Returns `None` if the range must not be taken.
+    pub fn eviction_rank(self, now: Instant) -> Option<Instant> {
+        if !self.is_named {
+            return Some(Instant::ZERO);
+        }
+        let retention = self.retention.unwrap_or(PASS_ORPHANS_AFTER);
+        let expires = self.left.unwrap_or(now) + retention;
+        (expires <= now || retention <= PASS_ORPHANS_AFTER).then_some(expires)
+    }
+}
 
 /// A choice of ranges, tried in the order of [`Choice::ALL`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,7 +45,7 @@ pub enum Choice {
     Namesake,
     /// One with nothing in it.
     Clean,
-    /// That of any dead client.
+    /// That of another dead client, by [`Occupant::eviction_rank`].
     Stranger,
 }
 
@@ -68,6 +101,21 @@ mod tests {
     fn who_has_no_name_has_no_successor() {
         assert_eq!(choose("", &[Some(""), None]), Some((Choice::Clean, 1)));
         assert_eq!(choose("", &[Some("")]), Some((Choice::Stranger, 0)));
+    }
+
+    #[test]
+    fn a_long_retention_protects_a_range_until_it_expires() {
+        let at = |seconds: u64| Instant::from_micros(seconds * 1_000_000);
+        let rank = |is_named, left: Option<u64>, retention: Option<u64>| {
+            let retention = retention.map(Duration::from_secs);
+            Occupant { is_named, left: left.map(at), retention }.eviction_rank(at(100))
+        };
+        assert_eq!(rank(true, Some(90), Some(61)), None);
+        assert_eq!(rank(true, None, Some(u64::MAX)), None);
+        assert_eq!(rank(true, Some(39), Some(61)), Some(at(100)));
+        assert_eq!(rank(true, Some(90), None), Some(at(150)));
+        assert_eq!(rank(true, None, Some(5)), Some(at(105)));
+        assert_eq!(rank(false, Some(90), Some(3_600)), Some(Instant::ZERO));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::pass_heap::{Heap, Ring};
+use meshwork_protocol::passes::blame::Death;
 use meshwork_protocol::passes::board::{LOW_TURN, Recovered, Walker};
 use meshwork_protocol::passes::frame::Call;
 use meshwork_protocol::passes::ring::Claim;
@@ -285,8 +286,12 @@ mod recovery {
     /// Recovers; the slots poisoned, the slots announced.
     fn recover(heap: &Words, dead: WorkerIndex) -> (Recovered, Vec<u32>, Vec<u32>) {
         let (mut poisoned, mut announced) = (Vec::new(), Vec::new());
-        let recovered =
-            heap.board().recover(dead, |slot| poisoned.push(slot), |slot| announced.push(slot));
+        let recovered = heap.board().recover(
+            dead,
+            Death::Alone,
+            |slot, _| poisoned.push(slot),
+            |slot| announced.push(slot),
+        );
         (recovered, poisoned, announced)
     }
 
@@ -517,8 +522,8 @@ proptest! {
             claimed += 1;
         }
         prop_assert!(claimed <= 3);
-        board.recover(WorkerIndex(0), |slot| assert!(slot < 3), |slot| assert!(slot < 3));
-        board.recover(FIRST, |slot| assert!(slot < 3), |slot| assert!(slot < 3));
+        board.recover(WorkerIndex(0), Death::Alone, |slot, _| assert!(slot < 3), |slot| assert!(slot < 3));
+        board.recover(FIRST, Death::InCompany, |slot, _| assert!(slot < 3), |slot| assert!(slot < 3));
         board.rehint(0..heap.words.len() as u32 + 9);
         for slot in 0..3 {
             let word = heap.state(slot);
@@ -754,7 +759,8 @@ impl World {
         let replies = &mut self.replies;
         self.heap.board().recover(
             WorkerIndex(worker as u16),
-            |slot| replies[slot as usize] = POISON,
+            Death::Alone,
+            |slot, _| replies[slot as usize] = POISON,
             |slot| tell(&self.heap, &self.completions, slot),
         );
         self.workers[worker] = Worker::default();

@@ -18,6 +18,7 @@ use loom::cell::Cell;
 use loom::sync::atomic::{AtomicU64, fence};
 use loom::thread::{self, JoinHandle};
 use meshwork_protocol::passes::atomic::AtomicWord;
+use meshwork_protocol::passes::blame::Death;
 use meshwork_protocol::passes::board::{Board, Recovered, Walker};
 use meshwork_protocol::passes::completions::{Completions, gather};
 use meshwork_protocol::passes::frame::Call;
@@ -252,7 +253,8 @@ impl Host {
     fn recover(&self, dead: WorkerIndex) -> Recovered {
         self.board().recover(
             dead,
-            |slot| self.replies[slot as usize].set(POISON),
+            Death::Alone,
+            |slot, _| self.replies[slot as usize].set(POISON),
             |slot| {
                 self.tell(slot);
             },

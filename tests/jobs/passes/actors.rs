@@ -118,7 +118,8 @@ async fn a_closure_and_workers_can_come_later() {
     let full = worker.send(AddWorkers(64)).await.unwrap().unwrap_err();
     assert_eq!(
         full.to_string(),
-        "the pass directory is full: it allows 64 workers, and that many are running"
+        "the pass directory is full: it allows 64 workers, and all are in use; stop its processes, \
+         remove it, and raise Geometry::workers (--max-workers for a worker program)"
     );
     passes.shutdown(Duration::from_secs(5)).await;
 }

@@ -4,18 +4,19 @@
 //! that the common case is inlined and keeps its values in registers.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::AcqRel;
+use std::sync::atomic::Ordering::{AcqRel, Acquire};
+use std::time::Duration;
 
 use meshwork_protocol::limits::{PASS_LOOK_EVERY, PASS_WATCH_EVERY};
 use meshwork_protocol::passes::frame::INLINE_BYTES;
-use meshwork_protocol::passes::{ClientIndex, PassId};
+use meshwork_protocol::passes::{ClientIndex, PassId, losses};
 use tokio::sync::oneshot;
 
 use super::options::{ClientOptions, Sink};
 use super::pass::{Completion, Pass, PassOutcome, SubmitError};
 use super::poller::InlinePoller;
 use super::shared::{Counted, Delivery, Shared, TakeBack};
-use crate::passes::directory::host::{JoinError, PassHost};
+use crate::passes::directory::host::{JoinError, PassHost, print_notice};
 use crate::passes::memory::bytes::WrittenSlot;
 use crate::passes::memory::progress::PassProgress;
 
@@ -50,7 +51,36 @@ impl PassClient {
         let range = host.join_client(&options.name)?;
         let adopted = range.done().count();
         host.ring().header().adopted.fetch_add(adopted as u64, AcqRel);
-        Ok(Self(Arc::new(Shared::new(host, range, options))))
+        let dropped = losses::take(&host.ring().header().losses, &options.name);
+        if dropped > 0 {
+            report_dropped(&options.name, dropped);
+        }
+        let shared = Shared::new(host, range, options);
+        shared.dropped.fetch_add(dropped, AcqRel);
+        Ok(Self(Arc::new(shared)))
+    }
+
+    /// Sets how long this client's replies are kept after it dies or is dropped, for a new client
+    /// with the same name. Every process of the directory honours this time.
+    ///
+    /// Replies that are kept for 60 seconds or less can be dropped early to make room for a new
+    /// client. `PassesBuilder::orphans_after` calls this method.
+    ///
+    /// # Panics
+    ///
+    /// Panics in a forked child.
+    pub fn keep_replies_for(&self, retention: Duration) {
+        self.0.host.ring().client(self.index()).set_retention(Some(retention));
+    }
+
+    /// Returns how many results of earlier clients with this name were dropped uncollected, and so
+    /// will never arrive.
+    ///
+    /// Check this after a restart. The number covers the results that expired or were evicted since
+    /// the last client of this name joined. It grows if this client does not collect the results
+    /// that it inherited within [`ClientOptions::adopted_for`].
+    pub fn dropped_replies(&self) -> u64 {
+        self.0.dropped.load(Acquire)
     }
 
     /// Returns the client's index in the directory's table of clients.
@@ -111,7 +141,7 @@ impl PassClient {
     /// Returns a [`CallError`] if the pass cannot be submitted or the client stops. A failure of
     /// the pass itself is reported in [`Completion::outcome`].
     pub async fn call(&self, pass: &Pass<'_>) -> Result<Completion<'static>, CallError> {
-        let (_awaits, guard, end) = self.begin_call(pass).await?;
+        let (_awaits, guard, end) = self.begin_call(pass, false).await?;
         let completion = end.await.map_err(|_| CallError::Stopped)?;
         guard.ended();
         Ok(completion)
@@ -133,7 +163,37 @@ impl PassClient {
         pass: &Pass<'_>,
         mut on_progress: impl FnMut(&PassProgress),
     ) -> Result<Completion<'static>, CallError> {
-        let (_awaits, guard, mut end) = self.begin_call(pass).await?;
+        self.call_watched(pass, false, &mut on_progress).await
+    }
+
+    /// Submits a pass like [`call_with_progress`](Self::call_with_progress), and runs it alone in
+    /// its worker process, as a retry would run.
+    ///
+    /// Use this for a pass with one attempt that must not be [interrupted](PassOutcome::Interrupted)
+    /// by another pass's crash. The process's other worker threads are idle meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`call`](Self::call).
+    ///
+    /// # Panics
+    ///
+    /// Panics if called outside a tokio runtime with timers enabled.
+    pub async fn call_alone(
+        &self,
+        pass: &Pass<'_>,
+        on_progress: impl FnMut(&PassProgress),
+    ) -> Result<Completion<'static>, CallError> {
+        self.call_watched(pass, true, on_progress).await
+    }
+
+    async fn call_watched(
+        &self,
+        pass: &Pass<'_>,
+        is_alone: bool,
+        mut on_progress: impl FnMut(&PassProgress),
+    ) -> Result<Completion<'static>, CallError> {
+        let (_awaits, guard, mut end) = self.begin_call(pass, is_alone).await?;
         let mut last = None;
         loop {
             if let Ok(end) = actix_rt::time::timeout(PASS_WATCH_EVERY, &mut end).await {
@@ -151,10 +211,13 @@ impl PassClient {
     async fn begin_call(
         &self,
         pass: &Pass<'_>,
+        is_alone: bool,
     ) -> Result<(Counted<'_>, TakeBack<'_>, oneshot::Receiver<Completion<'static>>), CallError>
     {
         self.0.start_collector().map_err(CallError::Collector)?;
-        let written = self.0.write(self.0.reserve_when_room(pass).await?, pass)?;
+        let slot = self.0.reserve_when_room(pass).await?;
+        let written =
+            if is_alone { self.0.write_alone(slot, pass) } else { self.0.write(slot, pass) }?;
         let (sender, receiver) = oneshot::channel();
         let awaits = self.0.expect_call(written.pass(), sender);
         let id = self.0.publish(written, Delivery::Caller);
@@ -236,8 +299,9 @@ impl PassClient {
     ///
     /// # Errors
     ///
-    /// Returns [`CallError::Collector`] if the collector thread cannot be started, or
-    /// [`SubmitError::Forked`] in a forked child.
+    /// Returns [`CallError::Collector`] if the collector thread cannot be started,
+    /// [`SubmitError::Forked`] in a forked child, or [`SubmitError::DirectoryRemoved`] if the
+    /// directory was removed and no pass is in flight.
     pub async fn recv(&self) -> Result<Completion<'static>, CallError> {
         if !self.0.host.ring().is_here() {
             return Err(SubmitError::Forked.into());
@@ -251,6 +315,9 @@ impl PassClient {
                 // Others may be left for others that wait.
                 self.0.news.notify_one();
                 return Ok(one);
+            }
+            if self.0.is_removed() && self.0.in_flight() == 0 {
+                return Err(SubmitError::DirectoryRemoved.into());
             }
             // Another thread may be collecting in this moment, and leave something.
             let _ = actix_rt::time::timeout(PASS_LOOK_EVERY, news).await;
@@ -269,6 +336,21 @@ impl PassClient {
     pub fn cancel_tagged(&self, tag: u64) -> usize {
         let tagged: Vec<PassId> = self.0.range.tagged(tag).collect();
         tagged.into_iter().filter(|pass| self.cancel(*pass)).count()
+    }
+}
+
+fn report_dropped(client: &str, replies: u64) {
+    tracing::warn!(
+        client,
+        replies,
+        runbook = "docs/RUNBOOK.md#pass-results-dropped",
+        "results of passes were dropped before this client returned to collect them",
+    );
+    if !tracing::enabled!(tracing::Level::WARN) {
+        print_notice(&format!(
+            "{replies} results of passes were dropped before the client {client:?} returned; raise \
+             orphans_after"
+        ));
     }
 }
 
@@ -330,8 +412,6 @@ pub enum CallError {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::passes::worker::registry::PassRegistry;
     use crate::passes::worker::thread::{WorkerOptions, WorkerThread};

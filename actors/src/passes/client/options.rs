@@ -25,7 +25,8 @@ pub struct ClientOptions {
     /// seconds.
     ///
     /// Replies not collected by then with [`poll`](super::PassClient::poll) or
-    /// [`recv`](super::PassClient::recv) are dropped and counted as orphaned.
+    /// [`recv`](super::PassClient::recv) are dropped, and counted as orphaned and in
+    /// [`dropped_replies`](super::PassClient::dropped_replies).
     pub adopted_for: Duration,
     /// Whether the collector thread spins or sleeps while idle. Defaults to [`Spin::Adaptive`].
     pub spin: Spin,

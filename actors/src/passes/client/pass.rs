@@ -35,13 +35,15 @@ pub struct Pass<'a> {
     /// How many times the pass may be started, from 1 to 63. Defaults to [`PASS_ATTEMPTS`] (3).
     ///
     /// A pass is restarted only if its worker dies. If that happens on every attempt, the outcome
-    /// is [`PassOutcome::Poisoned`].
+    /// is [`PassOutcome::Poisoned`]. A first attempt does not count if its process dies while it
+    /// runs other passes too, but a pass that is limited to one attempt never starts twice.
     pub attempts: u8,
     /// The time limit for one attempt. Defaults to no limit.
     ///
-    /// When the limit is exceeded, a watchdog (the actor that monitors workers) kills the worker's
-    /// whole *process*. The pass is then retried if it has attempts left. A watchdog never kills
-    /// the process that it runs in, so only a watchdog in another process can enforce the limit.
+    /// Time in the queue does not count, nor does time during which the worker's process was
+    /// suspended. When the limit is exceeded, a disposable worker process, such as one that runs
+    /// `worker_main`, kills itself, and the pass is retried if it has attempts left. In any other
+    /// process the closure keeps running, and the pass finishes as [`PassOutcome::TimedOut`].
     pub deadline: Option<Duration>,
     /// The distributed trace that the pass belongs to, if any.
     pub trace: Option<TraceContext>,
@@ -102,7 +104,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Sets the time limit for one attempt. When it is exceeded, the worker's whole process is
-    /// killed.
+    /// killed if it is disposable. See the field [`deadline`](Self#structfield.deadline).
     #[doc(alias = "timeout")]
     #[must_use]
     pub fn deadline(mut self, limit: Duration) -> Self {
@@ -135,6 +137,16 @@ pub enum PassOutcome<'a> {
     /// The pass's slot held invalid data, which suggests that another program wrote to the pass
     /// file.
     Unreadable,
+    /// The pass exceeded its deadline on its last attempt, or in a process that is not disposable.
+    /// In the second case, the closure may still be running.
+    TimedOut,
+    /// The pass was limited to one attempt, and its worker process died while it ran several
+    /// passes. Another of them may have been the cause.
+    Interrupted,
+    /// The closure succeeded, but the directory's filesystem had no space for its result.
+    NoSpace,
+    /// The pass directory was removed or moved while the pass was waiting for a worker.
+    DirectoryRemoved,
 }
 
 impl PassOutcome<'_> {
@@ -153,6 +165,10 @@ impl PassOutcome<'_> {
             Self::NoWorker => Err(PassError::NoWorker),
             Self::Cancelled => Err(PassError::Cancelled),
             Self::Unreadable => Err(PassError::Unreadable),
+            Self::TimedOut => Err(PassError::TimedOut),
+            Self::Interrupted => Err(PassError::Interrupted),
+            Self::NoSpace => Err(PassError::NoSpace),
+            Self::DirectoryRemoved => Err(PassError::DirectoryRemoved),
         }
     }
 
@@ -167,6 +183,10 @@ impl PassOutcome<'_> {
             Self::NoWorker => PassOutcome::NoWorker,
             Self::Cancelled => PassOutcome::Cancelled,
             Self::Unreadable => PassOutcome::Unreadable,
+            Self::TimedOut => PassOutcome::TimedOut,
+            Self::Interrupted => PassOutcome::Interrupted,
+            Self::NoSpace => PassOutcome::NoSpace,
+            Self::DirectoryRemoved => PassOutcome::DirectoryRemoved,
         }
     }
 }
@@ -211,12 +231,34 @@ pub enum PassError {
     /// The client has stopped.
     #[error("the pass client has stopped")]
     Stopped,
+    /// The pass exceeded its deadline.
+    #[error("the pass exceeded its deadline")]
+    TimedOut,
+    /// The pass was limited to one attempt, and its worker process died while it ran several
+    /// passes.
+    #[error(
+        "the worker process died while it ran this pass and others; the pass was not retried \
+         because it allows only one attempt"
+    )]
+    Interrupted,
+    /// The directory's filesystem had no space for the result.
+    #[error(
+        "the filesystem of the pass directory has no space for the result; provide more \
+         (--shm-size in a container)"
+    )]
+    NoSpace,
+    /// The pass directory was removed or moved while the pass was waiting for a worker.
+    #[error("the pass directory was removed or moved while in use; restart this process")]
+    DirectoryRemoved,
 }
 
 impl PassError {
     /// Returns `true` if submitting the pass again may succeed.
     pub fn is_retryable(&self) -> bool {
-        matches!(self, Self::Poisoned | Self::NoWorker)
+        matches!(
+            self,
+            Self::Poisoned | Self::NoWorker | Self::TimedOut | Self::Interrupted | Self::NoSpace
+        )
     }
 }
 
@@ -266,6 +308,9 @@ fn not_returned(status: Result<Status, FrameError>, bytes: &[u8]) -> PassOutcome
         Ok(Status::Failed) => PassOutcome::Failed(String::from_utf8_lossy(bytes)),
         Ok(Status::Panicked) => PassOutcome::Panicked(String::from_utf8_lossy(bytes)),
         Ok(Status::Poisoned) => PassOutcome::Poisoned,
+        Ok(Status::TimedOut) => PassOutcome::TimedOut,
+        Ok(Status::Interrupted) => PassOutcome::Interrupted,
+        Ok(Status::NoSpace) => PassOutcome::NoSpace,
         Ok(Status::TooLong) => bytes.first_chunk().map_or(PassOutcome::Unreadable, |bytes| {
             PassOutcome::TooLong(u64::from_le_bytes(*bytes))
         }),
@@ -313,6 +358,9 @@ pub enum SubmitError {
     /// The `PassSubmitter` actor has stopped.
     #[error("the pass submitter has stopped")]
     Stopped,
+    /// The pass directory was removed or moved, so no new worker can find this client.
+    #[error("the pass directory was removed or moved while in use; restart this process")]
+    DirectoryRemoved,
 }
 
 impl SubmitError {

@@ -36,8 +36,11 @@ pub(super) struct Shared {
     pub(super) host: Arc<PassHost>,
     pub(super) range: SlotRange,
     pub(super) options: ClientOptions,
-    /// Most bytes of arguments.
-    limit: usize,
+    /// Arguments must be shorter than this. It becomes 0 when the directory is removed, so that one
+    /// comparison checks both.
+    too_long: AtomicUsize,
+    /// Replies to clients of this name that were dropped uncollected.
+    pub(super) dropped: AtomicU64,
     /// The rows of closures that were looked up, at once by every thread that submits.
     rows: DashMap<ClosureId, u16>,
     /// For each slot, a [`Delivery`]. Written by the submitter, before the slot is ready; read by the
@@ -112,7 +115,8 @@ impl Shared {
         Self {
             host: Arc::clone(host),
             range,
-            limit: (geometry.payload_bytes as usize).max(INLINE_BYTES),
+            too_long: AtomicUsize::new(argument_bytes_max(host) + 1),
+            dropped: AtomicU64::new(0),
             rows: DashMap::new(),
             deliveries: (0..slots).map(|_| AtomicU8::new(Delivery::Adopted as u8)).collect(),
             callers: (0..slots).map(|_| Mutex::new(None)).collect(),
@@ -159,13 +163,26 @@ impl Shared {
 
     #[inline(always)]
     fn check(&self, pass: &Pass<'_>) -> Result<(), SubmitError> {
-        if pass.args.len() > self.limit {
-            return Err(SubmitError::TooLong { bytes: pass.args.len(), limit: self.limit });
+        if pass.args.len() >= self.too_long.load(Relaxed) {
+            return Err(self.refusal(pass.args.len()));
         }
         if !self.range.ring().is_here() {
             return Err(SubmitError::Forked);
         }
         Ok(())
+    }
+
+    #[cold]
+    fn refusal(&self, bytes: usize) -> SubmitError {
+        if self.is_removed() {
+            return SubmitError::DirectoryRemoved;
+        }
+        SubmitError::TooLong { bytes, limit: argument_bytes_max(&self.host) }
+    }
+
+    /// Returns `true` once a sweep has found that the directory was removed.
+    pub(super) fn is_removed(&self) -> bool {
+        self.too_long.load(Relaxed) == 0
     }
 
     #[inline(always)]
@@ -205,6 +222,16 @@ impl Shared {
         pass: &Pass<'_>,
     ) -> Result<WrittenSlot<'s>, SubmitError> {
         self.range.write(slot, &new_call(pass)).map_err(SubmitError::NoSpace)
+    }
+
+    /// Writes a pass that must run alone in its process.
+    pub(super) fn write_alone<'s>(
+        &self,
+        slot: FreeSlot<'s>,
+        pass: &Pass<'_>,
+    ) -> Result<WrittenSlot<'s>, SubmitError> {
+        let new = NewCall { is_alone: true, ..new_call(pass) };
+        self.range.write(slot, &new).map_err(SubmitError::NoSpace)
     }
 
     /// Submits a pass for the next poll.
@@ -394,6 +421,18 @@ impl Shared {
         } else {
             drop(slot);
         }
+        self.deliver(end, delivery, caller);
+        self.tell_of_room();
+        true
+    }
+
+    /// Delivers a completion that does not come from a worker's reply.
+    fn deliver(
+        &self,
+        end: Completion<'static>,
+        delivery: Delivery,
+        caller: Option<oneshot::Sender<Completion<'static>>>,
+    ) {
         match (delivery, caller, self.sink.get()) {
             // The caller may have given up.
             (Delivery::Caller, caller, _) => drop(caller.map(|caller| caller.send(end))),
@@ -404,8 +443,6 @@ impl Shared {
                 self.news.notify_one();
             }
         }
-        self.tell_of_room();
-        true
     }
 
     /// Tells ends to their futures and to the sink; those for `poll` stay.
@@ -461,9 +498,36 @@ impl Shared {
         let waiting = self.range.waiting().map(|(pass, closure, _)| (pass, closure));
         let is_served = |closure| self.is_served(closure);
         let overdue = unserved.look(now, waiting, is_served);
+        self.range.release_idle(now);
         drop(unserved);
+        if self.host.check_removal().is_some() {
+            self.too_long.store(0, Relaxed);
+            for (pass, ..) in self.range.waiting() {
+                self.take_back(pass, PassOutcome::DirectoryRemoved);
+            }
+        }
         for pass in overdue {
             self.take_back(pass, PassOutcome::NoWorker);
+        }
+        if self.range.overdue().next().is_some() {
+            self.abandon_overdue();
+        }
+    }
+
+    /// Finishes the passes that keep running past their deadline.
+    fn abandon_overdue(&self) {
+        // While this is held, no other thread can collect the replies of those passes.
+        let Some(drain) = self.range.drain() else { return };
+        let mut ends = Vec::new();
+        for (slot, word) in self.range.overdue() {
+            let (pass, tag) = (PassId { slot, generation: word.generation() }, drain.abandon(slot));
+            let end =
+                Completion { pass, tag, attempt: word.attempt(), outcome: PassOutcome::TimedOut };
+            ends.push((end, self.delivery(slot), self.take_caller(slot)));
+        }
+        drop(drain);
+        for (end, delivery, caller) in ends {
+            self.deliver(end, delivery, caller);
         }
     }
 
@@ -475,18 +539,25 @@ impl Shared {
         drop(drain);
         if dropped > 0 {
             self.host.ring().header().orphaned.fetch_add(dropped as u64, AcqRel);
+            self.dropped.fetch_add(dropped as u64, AcqRel);
             self.tell_of_room();
         }
     }
 
-    /// Whether a worker that is there has the closure.
+    /// Whether a worker that is there has the closure, and is not stuck in an abandoned pass.
     fn is_served(&self, closure: ClosureId) -> bool {
         let ring = self.host.ring();
         self.row_of(closure).is_some_and(|row| {
             let workers = ring.layout().geometry.workers as u16;
-            (0..workers).any(|worker| runs(ring, WorkerIndex(worker), row))
+            (0..workers).map(WorkerIndex).any(|worker| {
+                runs(ring, worker, row) && !ring.worker(worker).deadline().is_abandoned()
+            })
         })
     }
+}
+
+fn argument_bytes_max(host: &PassHost) -> usize {
+    (host.ring().layout().geometry.payload_bytes as usize).max(INLINE_BYTES)
 }
 
 #[inline(always)]
@@ -501,7 +572,15 @@ fn new_call<'a>(pass: &'a Pass<'_>) -> NewCall<'a> {
     };
     let trace = pass.trace.as_ref().map_or("", |trace| trace.cut(PASS_TRACE_BYTES_MAX));
     let deadline_us = pass.deadline.map_or(0, meshwork_protocol::time::micros);
-    NewCall { call, arguments: &pass.args, tag: pass.tag, deadline_us, trace, is_polled: false }
+    NewCall {
+        call,
+        arguments: &pass.args,
+        tag: pass.tag,
+        deadline_us,
+        trace,
+        is_polled: false,
+        is_alone: false,
+    }
 }
 
 /// Ends that were taken out of their slots: the sink is told of them, also where one who polls panics.
@@ -533,6 +612,7 @@ impl Drop for Shared {
             return;
         }
         let client = self.range.client();
+        self.range.release_free();
         // What is left runs on, and stays for the next client of the name.
         if self.range.is_all_free() {
             self.host.clear_client(client);

@@ -5,19 +5,21 @@
 //! the previous holder may have died.
 
 use std::cell::Cell;
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use meshwork_protocol::limits::{PASS_NAME_BYTES_MAX, PASS_RECOVERY_WAIT};
+use meshwork_protocol::passes::blame::Death;
 use meshwork_protocol::passes::board::Recovered;
 use meshwork_protocol::passes::files::LOCK_NAME;
 use meshwork_protocol::passes::layout::{Geometry, Layout};
-use meshwork_protocol::passes::succession::Choice;
-use meshwork_protocol::passes::{ClientIndex, WorkerIndex};
+use meshwork_protocol::passes::succession::{Choice, Occupant};
+use meshwork_protocol::passes::{ClientIndex, WorkerIndex, losses};
 
+use super::crew::Crew;
 use super::process::ProcessIdentity;
 use super::snapshot::PassSnapshot;
 use crate::passes::memory::error::OpenError;
@@ -36,8 +38,12 @@ const FIRST_BEAT: u64 = 1;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinError {
-    /// The directory already has its maximum number of live workers or clients.
-    #[error("the pass directory is full: it allows {rows} {role}, and that many are running")]
+    /// The directory already has its maximum number of workers or clients. A dead client counts
+    /// while it is within a retention of more than 60 seconds.
+    #[error(
+        "the pass directory is full: it allows {rows} {role}, and all are in use; stop its \
+         processes, remove it, and raise Geometry::{role} (--max-{role} for a worker program)"
+    )]
     Full {
         /// Which limit was reached: `workers` or `clients`.
         role: &'static str,
@@ -65,6 +71,9 @@ pub enum JoinError {
         "pass handles cannot be used after a fork; open the pass directory again in this process"
     )]
     Forked,
+    /// The handler for SIGINT and SIGTERM could not be installed.
+    #[error("cannot install a signal handler: {0}")]
+    Signal(io::Error),
     /// A worker or collector thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
@@ -97,6 +106,9 @@ pub struct PassHost {
     ring: Arc<PassRing>,
     locks: Arc<LockFile>,
     process: ProcessIdentity,
+    crew: Crew,
+    /// The explanation, once the pass file was found to be removed.
+    removal: OnceLock<String>,
 }
 
 impl PassHost {
@@ -123,7 +135,13 @@ impl PassHost {
     }
 
     fn over(ring: PassRing, locks: Arc<LockFile>) -> Arc<Self> {
-        Arc::new(Self { ring: Arc::new(ring), locks, process: ProcessIdentity::this() })
+        Arc::new(Self {
+            ring: Arc::new(ring),
+            locks,
+            process: ProcessIdentity::this(),
+            crew: Crew::default(),
+            removal: OnceLock::new(),
+        })
     }
 
     /// Takes a snapshot of a pass directory without joining it.
@@ -168,6 +186,57 @@ impl PassHost {
     /// Returns the identity of this process.
     pub fn process(&self) -> ProcessIdentity {
         self.process
+    }
+
+    /// Allows this process to be killed, with its subprocesses, when a pass in one of this host's
+    /// worker threads exceeds its deadline.
+    ///
+    /// Without this call, the process is never killed. An overdue pass finishes as `TimedOut`, and
+    /// its closure keeps its worker thread until it returns.
+    pub fn make_disposable(&self) {
+        self.crew.is_disposable.store(true, Release);
+    }
+
+    /// Makes this host's worker threads stop claiming passes as soon as SIGINT or SIGTERM is
+    /// delivered. The caller must handle those signals too, and exit.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`JoinError::Signal`] if the signal handler cannot be installed.
+    #[doc(hidden)]
+    pub fn stop_workers_on_signals(&self) -> Result<(), JoinError> {
+        self.crew.stop.raise_on_signals().map_err(JoinError::Signal)
+    }
+
+    #[inline(always)]
+    pub(in crate::passes) fn crew(&self) -> &Crew {
+        &self.crew
+    }
+
+    /// Checks whether the pass file was removed or moved, and returns the explanation if so.
+    ///
+    /// The first time that it was, this stops the host's workers and reports the reason.
+    pub(in crate::passes) fn check_removal(&self) -> Option<&str> {
+        let file = self.ring.file()?;
+        if self.removal.get().is_none() && file.is_removed().unwrap_or(false) {
+            let path = file.path().display();
+            let reason = format!(
+                "the pass file {path} was removed or moved while in use; restart this process"
+            );
+            if self.removal.set(reason.clone()).is_ok() {
+                self.crew.stop.raise();
+                tracing::error!(
+                    file = %path,
+                    runbook = "docs/RUNBOOK.md#pass-files",
+                    "the pass file was removed, so new processes cannot reach the running ones; \
+                     restart every process that uses the directory",
+                );
+                if !tracing::enabled!(tracing::Level::ERROR) {
+                    print_notice(&reason);
+                }
+            }
+        }
+        self.removal.get().map(String::as_str)
     }
 
     /// Tries to lock a row of the worker table. Returns `None` if a live worker holds the lock,
@@ -231,7 +300,8 @@ impl PassHost {
     /// `lock` must be the lock of that row, from [`lock_worker`](Self::lock_worker).
     pub fn reclaim_worker(&self, worker: WorkerIndex, lock: &ByteLock) -> Recovered {
         let row = self.ring.worker(worker);
-        let recovered = self.ring.recover_worker(worker, lock);
+        let death = Death::of(row.deadline(), self.had_company(worker));
+        let recovered = self.ring.recover_worker(worker, death, lock);
         let header = self.ring.header();
         header.requeued.fetch_add(recovered.requeued.len() as u64, AcqRel);
         header.poisoned.fetch_add(recovered.poisoned.len() as u64, AcqRel);
@@ -249,6 +319,33 @@ impl PassHost {
         while self.ring.wake_worker(is_next) {}
         self.clear_worker(worker, row);
         recovered
+    }
+
+    /// Returns `true` if a dead worker's process was running several passes.
+    ///
+    /// The rows of a process are recovered one at a time, possibly by different processes, so the
+    /// last row would appear to have been alone. The first recovery therefore marks all of them.
+    fn had_company(&self, dead: WorkerIndex) -> bool {
+        let row = self.ring.worker(dead);
+        let (epoch, process) = (row.holder.epoch.load(Acquire), ProcessIdentity::of(&row.holder));
+        if epoch.is_multiple_of(2) {
+            return false;
+        }
+        let mut busy: Vec<WorkerIndex> = self.ring.board().claimants().collect();
+        busy.sort_unstable();
+        busy.dedup();
+        let siblings: Vec<(&WorkerRow, u64)> = busy
+            .into_iter()
+            .filter_map(|worker| self.ring.workers().get(usize::from(worker.0)))
+            .map(|row| (row, row.holder.epoch.load(Acquire)))
+            .filter(|(row, _)| ProcessIdentity::of(&row.holder) == process)
+            .collect();
+        if siblings.len() > 1 {
+            for (sibling, epoch) in siblings {
+                sibling.crowded().fetch_max(epoch, AcqRel);
+            }
+        }
+        row.crowded().load(Acquire) == epoch
     }
 
     fn clear_worker(&self, worker: WorkerIndex, row: &WorkerRow) {
@@ -280,7 +377,8 @@ impl PassHost {
     /// slots.
     ///
     /// If a dead client had the same name, the new client takes over its row. Otherwise it takes an
-    /// unused row or, if there is none, the row of any dead client.
+    /// unused row or, if there is none, the row of the dead client whose replies would expire
+    /// first. It never takes the row of a client that is within a retention of more than 60 seconds.
     ///
     /// # Errors
     ///
@@ -296,12 +394,17 @@ impl PassHost {
         }
         let rows = self.ring.layout().geometry.clients;
         for choice in Choice::ALL {
-            for index in 0..rows as u16 {
-                let index = ClientIndex(index);
+            let mut candidates: Vec<ClientIndex> = (0..rows as u16).map(ClientIndex).collect();
+            let now = Clock.now();
+            if choice.disowns() {
+                candidates.sort_by_cached_key(|index| self.occupant(*index).eviction_rank(now));
+            }
+            for index in candidates {
                 let row = self.ring.client(index);
                 let is_wanted = || {
                     let has_leftovers = row.holder.epoch.load(Acquire) % 2 == 1;
                     choice.takes(name, has_leftovers, || row.name.read())
+                        && (!choice.disowns() || self.occupant(index).eviction_rank(now).is_some())
                 };
                 if !is_wanted() {
                     continue;
@@ -317,7 +420,11 @@ impl PassHost {
                 self.ring.board().rehint(self.ring.range(index));
                 if choice.disowns() {
                     // Before the row has the name: a later client of it must not adopt them.
+                    self.record_loss(&row.name.read(), self.ring.owed(index));
                     self.ring.disown(index);
+                }
+                if choice != Choice::Namesake {
+                    row.set_retention(None);
                 }
                 row.name.write(name);
                 row.left_us().store(0, Relaxed);
@@ -329,6 +436,21 @@ impl PassHost {
             }
         }
         Err(JoinError::Full { role, rows })
+    }
+
+    fn occupant(&self, client: ClientIndex) -> Occupant {
+        let row = self.ring.client(client);
+        let left_us = Some(row.left_us().load(Relaxed)).filter(|micros| *micros != 0);
+        Occupant {
+            is_named: !row.name.read().is_empty(),
+            left: left_us.map(meshwork_protocol::time::Instant::from_micros),
+            retention: row.retention(),
+        }
+    }
+
+    /// Records that replies to the client called `name` are about to be dropped.
+    pub(in crate::passes) fn record_loss(&self, name: &str, replies: usize) {
+        losses::record(&self.ring.header().losses, name, replies as u64);
     }
 
     /// The lock of a client's row, also where a watchdog has it in this moment: a client that passed by
@@ -382,6 +504,12 @@ impl PassHost {
             self.ring.header().roster.fetch_add(1, AcqRel);
         }
     }
+}
+
+/// Prints a message that the operator must see even if the program has no log subscriber.
+pub(in crate::passes) fn print_notice(text: &str) {
+    // There is nowhere left to report a failure.
+    let _ = writeln!(io::stderr(), "meshwork: {text}");
 }
 
 fn free_row(holder: &Holder) {

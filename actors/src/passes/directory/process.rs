@@ -1,5 +1,7 @@
 //! Identifies the process that holds a worker or client row, so that it can be watched or killed.
 
+use std::collections::HashMap;
+use std::fs;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -70,6 +72,67 @@ impl ProcessIdentity {
         self.pid != here.pid
             && self.open(here).is_some_and(|fd| pidfd_send_signal(&fd, Signal::KILL).is_ok())
     }
+}
+
+/// Bounds the search for descendants, in case one of them cannot be stopped and keeps forking.
+const SEARCHES_MAX: usize = 16;
+
+/// Kills every descendant of this process that it may signal.
+///
+/// The descendants are stopped first. A running one could fork, and a dead one would pass its
+/// children to another parent, where they cannot be found.
+pub(in crate::passes) fn kill_descendants() {
+    let here = ProcessIdentity::this();
+    if !proc_shows_own_namespace() {
+        return;
+    }
+    let mut stopped: Vec<ProcessIdentity> = Vec::new();
+    for _ in 0..SEARCHES_MAX {
+        let new: Vec<_> = descendants(&here).filter(|found| !stopped.contains(found)).collect();
+        if new.is_empty() {
+            break;
+        }
+        for pidfd in new.iter().filter_map(|process| process.open(&here)) {
+            // The process may have exited, or belong to another user.
+            let _ = pidfd_send_signal(&pidfd, Signal::STOP);
+        }
+        stopped.extend(new);
+    }
+    for process in stopped {
+        process.kill(&here);
+    }
+}
+
+/// Returns `false` if `/proc` belongs to an outer PID namespace, whose ids mean other processes.
+fn proc_shows_own_namespace() -> bool {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ids = status.lines().find_map(|line| line.strip_prefix("NSpid:"));
+    ids.is_some_and(|ids| ids.split_whitespace().count() == 1)
+}
+
+fn descendants(here: &ProcessIdentity) -> impl Iterator<Item = ProcessIdentity> + use<> {
+    let mut children: HashMap<u32, Vec<ProcessIdentity>> = HashMap::new();
+    for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
+        let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
+        if let Some((pid, (parent, start))) = pid.zip(pid.and_then(parent_and_start)) {
+            children.entry(parent).or_default().push(ProcessIdentity { pid, start, ..*here });
+        }
+    }
+    let mut unvisited = children.remove(&here.pid).unwrap_or_default();
+    std::iter::from_fn(move || {
+        let next = unvisited.pop()?;
+        unvisited.extend(children.remove(&next.pid).unwrap_or_default());
+        Some(next)
+    })
+}
+
+/// Reads both values at once, so that they are of the same process even if its id is reused.
+fn parent_and_start(pid: u32) -> Option<(u32, u64)> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    // The program's name is the second field and may contain anything. The parent is the fourth
+    // field, and the start time the 22nd.
+    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
+    Some((fields.nth(1)?.parse().ok()?, fields.nth(17)?.parse().ok()?))
 }
 
 #[cfg(test)]

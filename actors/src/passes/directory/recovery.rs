@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use meshwork_protocol::limits::{PASS_GRACE, PASS_ORPHANS_AFTER};
 use meshwork_protocol::machine::Machine;
+use meshwork_protocol::passes::deadline::Deadline;
 use meshwork_protocol::passes::recovery::{Effect, Input, Recovery, Rows};
 use meshwork_protocol::passes::{ClientIndex, PassId, WorkerIndex};
 use meshwork_protocol::time::Instant;
@@ -26,8 +27,8 @@ pub struct ReclaimerOptions {
     /// How long a worker or client may go without a heartbeat before the watchdog checks whether it
     /// has died. The check tests whether it still holds its file lock. Defaults to 300 ms.
     pub grace: Duration,
-    /// How long the replies of a dead client are kept for a new client with the same name. Defaults
-    /// to 60 seconds.
+    /// How long the replies of a dead client are kept for a new client with the same name, if the
+    /// dead client had not set its own retention. Defaults to 60 seconds.
     pub orphans_after: Duration,
 }
 
@@ -72,7 +73,8 @@ pub struct ReclaimReport {
     pub orphaned: u32,
     /// The workers whose process was killed because a pass exceeded its deadline.
     pub killed: Vec<WorkerSeen>,
-    /// The workers that exceeded a pass's deadline, but whose process this watchdog cannot kill.
+    /// The workers that exceeded a pass's deadline, and keep running because their process is not
+    /// disposable.
     pub hung: Vec<WorkerSeen>,
 }
 
@@ -117,11 +119,12 @@ impl Rows for HostRows {
         ProcessIdentity::of(&self.0.ring().client(client).holder)
     }
 
-    fn deadline(&self, worker: WorkerIndex) -> Option<Instant> {
-        match self.0.ring().worker(worker).deadline_us().load(Acquire) {
-            0 => None,
-            deadline_us => Some(Instant::from_micros(deadline_us)),
-        }
+    fn deadline(&self, worker: WorkerIndex) -> Deadline {
+        self.0.ring().worker(worker).deadline()
+    }
+
+    fn retention(&self, client: ClientIndex) -> Option<Duration> {
+        self.0.ring().client(client).retention()
     }
 
     fn worker(&self, worker: WorkerIndex) -> WorkerSeen {
@@ -192,7 +195,7 @@ impl Reclaimer {
             }
             Effect::Joined(worker) => report.joined.push(worker),
             Effect::Lost(worker) => report.lost.push(worker),
-            Effect::Kill { worker, deadline } => self.kill(worker, deadline, report),
+            Effect::Hung(worker) => report.hung.push(worker),
         }
         Ok(())
     }
@@ -205,6 +208,10 @@ impl Reclaimer {
     pub fn probe_worker(&self, worker: WorkerIndex, report: &mut ReclaimReport) -> io::Result<()> {
         report.probed += 1;
         let Some(lock) = self.host.lock_worker(worker)? else { return Ok(()) };
+        let rows = self.driver.machine().rows();
+        if rows.deadline(worker).is_fatal() {
+            report.killed.push(rows.worker(worker));
+        }
         let recovered = self.host.reclaim_worker(worker, &lock);
         report.requeued.extend(recovered.requeued);
         report.poisoned.extend(recovered.poisoned);
@@ -227,28 +234,18 @@ impl Reclaimer {
         if left <= left_by
             && let Some(mut drain) = range.drain()
         {
-            let orphaned = drain.collect(Look::All, |_| true);
+            let name = ring.client(client).name.read();
+            let orphaned = drain.collect(Look::All, |_| {
+                self.host.record_loss(&name, 1);
+                true
+            });
             ring.header().orphaned.fetch_add(orphaned as u64, AcqRel);
             report.orphaned += orphaned as u32;
         }
+        range.release_free();
         if range.is_all_free() {
             self.host.clear_client(client);
         }
         Ok(())
-    }
-
-    /// Its work is reclaimed when its lock is free, as after any death.
-    fn kill(&self, worker: WorkerIndex, deadline: Instant, report: &mut ReclaimReport) {
-        let rows = self.driver.machine().rows();
-        let seen = rows.worker(worker);
-        // The pass may have ended while the process was looked up.
-        if rows.deadline(worker) != Some(deadline) {
-            return;
-        }
-        if seen.process.kill(&self.host.process()) {
-            report.killed.push(seen);
-        } else {
-            report.hung.push(seen);
-        }
     }
 }

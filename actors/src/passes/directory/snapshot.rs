@@ -11,6 +11,7 @@ use meshwork_protocol::passes::layout::Geometry;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, WorkerIndex};
 use meshwork_protocol::progress::Progress;
+use meshwork_protocol::time::Instant;
 use serde::Serialize;
 
 use crate::passes::memory::locks::LockFile;
@@ -331,7 +332,7 @@ fn holder_of(holder: &Holder) -> Option<u64> {
 fn running(ring: &PassRing, slot: u32, word: SlotWord, taken_us: u64) -> RunningPass {
     let call = ring.call(slot);
     let row = ring.worker(word.worker());
-    let deadline_us = row.deadline_us().load(Acquire);
+    let deadline_us = row.deadline().time().map_or(0, Instant::as_micros);
     let is_timed = deadline_us != 0 && row.current().load(Relaxed) == u64::from(slot) + 1;
     let pass = PassId { slot, generation: word.generation() };
     RunningPass {

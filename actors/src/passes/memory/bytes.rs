@@ -21,7 +21,7 @@ use meshwork_protocol::passes::board::Walker;
 use meshwork_protocol::passes::completions::{lowest, ones};
 use meshwork_protocol::passes::frame::{Call, INLINE_BYTES, POLLED, Reply};
 use meshwork_protocol::passes::layout::{Layout, WORD_SLOTS};
-use meshwork_protocol::passes::ring::{Claim, Slots as _};
+use meshwork_protocol::passes::ring::{Claim, Slots as _, Waiting};
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, Priority, WorkerIndex};
 
@@ -29,6 +29,9 @@ use super::contents::{Arrived, NewCall};
 use super::locks::ByteLock;
 use super::map::copy;
 use super::ring::PassRing;
+
+/// Added to the length of a result that found no memory, so that no later write fits either.
+const NO_SPACE: u64 = 1 << 62;
 
 /// The slots of a client whose lock is held, and which of them are free.
 #[derive(Debug)]
@@ -174,6 +177,12 @@ impl OwnedSlots {
         (0..self.words()).find_map(take)
     }
 
+    /// The token of this slot, if it is free.
+    pub(super) fn take(&self, slot: u32) -> Option<FreeSlot<'_>> {
+        let (index, bit) = self.place(slot);
+        (self.free[index].fetch_and(!bit, AcqRel) & bit != 0).then(|| self.token(slot))
+    }
+
     /// `count` free slots; `None` while there are fewer.
     pub(super) fn reserve_all(&self, count: usize) -> Option<Vec<FreeSlot<'_>>> {
         self.ring.assert_here();
@@ -273,11 +282,12 @@ impl<'s> FreeSlot<'s> {
     /// The arguments are longer than a payload.
     #[inline(always)]
     pub(super) fn write(self, new: &NewCall<'_>) -> WrittenSlot<'s> {
-        let NewCall { call, arguments, tag, deadline_us, trace, is_polled } = *new;
+        let NewCall { call, arguments, tag, deadline_us, trace, is_polled, is_alone } = *new;
         let ring = &*self.slots.ring;
         assert!(arguments.len() <= ring.bytes_max());
         let slot = ring.table().slot(self.slot);
         let free = SlotWord::from_bits(slot.word.load(Acquire));
+        let free = if is_alone { free.alone() } else { free };
         slot.call.store(call.to_bits() | if is_polled { POLLED } else { 0 }, Relaxed);
         slot.tag.store(tag, Relaxed);
         if call.timed {
@@ -463,9 +473,9 @@ impl OwnedWorker {
     pub(super) fn claim(
         &self,
         walker: &mut Walker,
-        can_run: impl Fn(ClosureId) -> bool + Copy,
+        accepts: impl Fn(Waiting) -> bool + Copy,
     ) -> Option<ClaimedCall<'_>> {
-        let claim = self.ring.board().claim(walker, self.index, can_run)?;
+        let claim = self.ring.board().claim_if(walker, self.index, accepts)?;
         Some(ClaimedCall::new(&self.ring, claim))
     }
 
@@ -474,10 +484,10 @@ impl OwnedWorker {
         &self,
         client: ClientIndex,
         walker: &mut Walker,
-        can_run: impl Fn(ClosureId) -> bool + Copy,
+        accepts: impl Fn(Waiting) -> bool + Copy,
     ) -> Option<ClaimedCall<'_>> {
         let slots = self.ring.range(client);
-        let claim = self.ring.board().scan(slots, walker, self.index, can_run)?;
+        let claim = self.ring.board().scan_if(slots, walker, self.index, accepts)?;
         Some(ClaimedCall::new(&self.ring, claim))
     }
 }
@@ -559,7 +569,7 @@ impl ReplyWriter<'_> {
         }
         let at = self.offered;
         self.offered += bytes.len() as u64;
-        if self.offered > self.ring.bytes_max() as u64 {
+        if self.offered > INLINE_BYTES as u64 && !self.make_room() {
             return;
         }
         let (at, end) = (at as usize, self.offered as usize);
@@ -573,8 +583,28 @@ impl ReplyWriter<'_> {
         }
         // SAFETY: the slot is CLAIMED by the worker whose call made this writer, and the writer
         // borrows the call, so nobody else touches the bytes of its result; `end` is within the
-        // payload, whose memory was committed before the call was submitted.
+        // payload, and `make_room` has allocated its memory.
         unsafe { copy(bytes, target.add(at)) };
+    }
+
+    /// Returns `true` if the offered bytes fit into the result buffer, and have memory there.
+    #[inline]
+    fn make_room(&mut self) -> bool {
+        if self.offered > self.ring.bytes_max() as u64 {
+            return false;
+        }
+        let end = self.offered as usize;
+        let has_memory = end <= self.ring.allocated(self.slot)
+            || self.ring.allocate_result(self.slot, end).is_ok();
+        if !has_memory {
+            self.offered |= NO_SPACE;
+        }
+        has_memory
+    }
+
+    /// Returns `true` if a write failed because the filesystem is full.
+    pub fn found_no_space(&self) -> bool {
+        self.offered >= NO_SPACE
     }
 
     /// Forgets what was written.

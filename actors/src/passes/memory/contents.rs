@@ -18,6 +18,8 @@ pub struct NewCall<'a> {
     pub trace: &'a str,
     /// Whether its client polls for the reply.
     pub is_polled: bool,
+    /// Whether it must run alone in its process.
+    pub is_alone: bool,
 }
 
 /// A reply, where it lies.

@@ -4,8 +4,8 @@
 //! sees a partial file. It is validated before it is mapped, and never truncated while it may be
 //! mapped.
 //!
-//! Space is allocated for the fixed part before mapping, and for each buffer before its first write
-//! ([`MappedFile::commit`]). A full filesystem therefore causes an error instead of a SIGBUS. A
+//! Space is allocated for the fixed part before mapping, and for each page of a buffer before its
+//! first write ([`MappedFile::commit`]). A full filesystem therefore causes an error instead of a SIGBUS. A
 //! filesystem without `fallocate` is rejected, because allocating by writing zeros could overwrite
 //! concurrent writes from other processes.
 
@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meshwork_protocol::limits::{PASS_COMMIT_BYTES, PASS_MAKING_WAIT};
+use meshwork_protocol::limits::PASS_MAKING_WAIT;
 use meshwork_protocol::passes::files::{FILE_NAME, LOCK_NAME, MAKING_BYTE, NEW_NAME};
 use meshwork_protocol::passes::layout::{Geometry, Header, Layout, MAGIC};
 use rustix::fs::FallocateFlags;
@@ -96,6 +96,8 @@ impl MappedFile {
 
     fn map(path: PathBuf, file: File, header: Header, layout: Layout) -> Result<Self, OpenError> {
         let map = Mapping::of_file(&file, layout.file_bytes).map_err(io_error("map", &path))?;
+        // The process may change its working directory.
+        let path = std::path::absolute(&path).map_err(io_error("resolve", &path))?;
         Ok(Self { map: Arc::new(map), file, path, header, layout })
     }
 
@@ -119,26 +121,37 @@ impl MappedFile {
         &self.path
     }
 
-    /// Whether it was removed from its directory: a process that opens that now gets another file.
+    /// Whether its path leads to no file or to another one, because the file or a directory above it
+    /// was removed or moved. A process that opens the directory then gets another file.
     ///
     /// # Errors
     ///
     /// The kernel's.
     pub fn is_removed(&self) -> io::Result<bool> {
-        Ok(self.file.metadata()?.nlink() == 0)
+        let own = self.file.metadata()?;
+        match fs::metadata(&self.path) {
+            Ok(found) => Ok((found.dev(), found.ino()) != (own.dev(), own.ino())),
+            Err(error) => match error.kind() {
+                io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Ok(true),
+                _ => Err(error),
+            },
+        }
     }
 
-    /// Puts memory behind bytes of the file that may be a hole, and behind some after them, up to
-    /// `end`. Where the committed part ends now.
+    /// Allocates memory for bytes of the file that may be a hole.
     ///
     /// # Errors
     ///
     /// The filesystem is full, or refuses.
-    pub fn commit(&self, offset: usize, bytes: usize, end: usize) -> io::Result<usize> {
-        let to = (offset + bytes.max(PASS_COMMIT_BYTES)).min(end);
-        let (at, length) = (offset as u64, (to - offset) as u64);
-        allocate(&self.file, at, length)?;
-        Ok(to)
+    pub fn commit(&self, offset: usize, bytes: usize) -> io::Result<()> {
+        if bytes == 0 { Ok(()) } else { allocate(&self.file, offset as u64, bytes as u64) }
+    }
+
+    /// Turns bytes of the file into a hole. Nobody may be using them.
+    pub(super) fn release(&self, offset: usize, bytes: usize) {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        // A filesystem that cannot punch holes keeps the memory, which is harmless.
+        let _ = rustix::fs::fallocate(&self.file, flags, offset as u64, bytes as u64);
     }
 }
 

@@ -1,5 +1,5 @@
-//! Shared memory mappings, OFD locks, and their handling across `fork`. This is one of the two
-//! modules with unsafe code.
+//! Shared memory mappings, OFD locks, their handling across `fork`, and the other system calls that
+//! have no safe wrapper. This is one of the two modules with unsafe code.
 //!
 //! A mapping is accessed as [`Section`]s of records. Records consist of atomics, so any process may
 //! write them at any time. Non-atomic bytes, in records and in the buffers after them, are exposed
@@ -18,7 +18,7 @@ use std::ops::Deref;
 use std::os::fd::{AsRawFd, IntoRawFd};
 use std::path::Path;
 use std::ptr::NonNull;
-use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Once};
 
 use memmap2::{Advice, MmapOptions, MmapRaw};
@@ -84,6 +84,39 @@ fn watch_forks() -> Result<(), OpenError> {
         libc::pthread_atfork(None, None, Some(forked));
     });
     Ok(())
+}
+
+/// A request that a signal handler can make: a flag, and a counter that announces changes.
+#[derive(Debug, Default)]
+pub(in crate::passes) struct Alarm {
+    pub(in crate::passes) is_raised: AtomicBool,
+    pub(in crate::passes) changes: AtomicU64,
+}
+
+impl Alarm {
+    pub(in crate::passes) fn raise(&self) {
+        self.is_raised.store(true, Ordering::SeqCst);
+        self.changes.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Raises the alarm on SIGINT and SIGTERM, for the rest of the process's life. Other handlers
+    /// of those signals keep working, but the signals do not terminate the process.
+    pub(in crate::passes) fn raise_on_signals(self: &Arc<Self>) -> io::Result<()> {
+        for signal in [libc::SIGINT, libc::SIGTERM] {
+            let alarm = Arc::clone(self);
+            // SAFETY: the handler only writes two atomics, which is async-signal-safe.
+            unsafe { signal_hook_registry::register(signal, move || alarm.raise()) }?;
+        }
+        Ok(())
+    }
+}
+
+/// Terminates this process at once, without running any of its code.
+pub(in crate::passes) fn kill_this_process() -> ! {
+    let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
+    // The first process of a PID namespace ignores a SIGKILL from within that namespace.
+    // SAFETY: `_exit` has no preconditions.
+    unsafe { libc::_exit(128 + libc::SIGKILL) }
 }
 
 /// An open file that a forked child gives up. Its locks are this process's alone.
@@ -204,6 +237,9 @@ impl Mapping {
     pub(super) fn of_file(file: &File, bytes: usize) -> io::Result<Self> {
         let map = MmapOptions::new().len(bytes).map_raw(file)?;
         map.advise(Advice::DontFork)?;
+        // On a disk filesystem, readahead makes large folios, and writing one byte of such a folio
+        // allocates all of its blocks.
+        map.advise(Advice::Random)?;
         // A mapping does not begin at null, unless it was asked to.
         let base = NonNull::new(map.as_mut_ptr()).ok_or(io::ErrorKind::OutOfMemory)?;
         let backing = Backing::File(ManuallyDrop::new(map));

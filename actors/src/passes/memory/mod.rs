@@ -1,6 +1,6 @@
 //! Access to the pass file and its lock file.
 //!
-//! Two modules contain unsafe code: `map` (mappings, locks and `fork` handling) and `bytes` (the
+//! Two modules contain unsafe code: `map` (mappings, locks, signals and `fork`) and `bytes` (the
 //! contents of slots). The others are safe code on top of them: `file` and `locks` open the files,
 //! `rows` and `ring` expose the records, `range` is a client's view, and [`seat`] is a worker's
 //! view.
@@ -23,3 +23,5 @@ pub mod ring;
 pub mod rows;
 pub mod seat;
 mod trust;
+
+pub(super) use map::{Alarm, kill_this_process};

@@ -2,17 +2,19 @@
 //! uncollected reply.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, SeqCst};
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use meshwork_protocol::limits::PASS_CLIENT_SLOTS_MAX;
+use meshwork_protocol::passes::buffers::{IdleSlots, Reservation};
 use meshwork_protocol::passes::completions::{Completions, gather, ones};
-use meshwork_protocol::passes::frame::{Call, INLINE_BYTES};
-use meshwork_protocol::passes::layout::{Layout, WORD_SLOTS};
+use meshwork_protocol::passes::frame::{Call, DISOWNED};
+use meshwork_protocol::passes::layout::WORD_SLOTS;
 use meshwork_protocol::passes::ring::Slots as _;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId};
+use meshwork_protocol::time::Instant;
 
 use super::bytes::{self, Collected, Found, FreeSlot, OwnedSlots, WrittenSlot};
 use super::contents::{Arrived, NewCall};
@@ -27,11 +29,14 @@ const ORDER_STEP: u64 = PASS_CLIENT_SLOTS_MAX as u64;
 #[derive(Debug)]
 pub struct SlotRange {
     slots: OwnedSlots,
-    /// How many slots, from the first, have memory behind their buffers of each kind.
-    committed: [AtomicU32; 2],
+    /// For each slot, the [`Reservation`] that this client has allocated. Accessed with the slot's token.
+    reserved: Box<[AtomicU8]>,
+    /// Locked while idle slots are taken out of use to release their memory.
+    idle: Mutex<IdleSlots>,
+    is_releasing: AtomicBool,
     /// A bit for each reply that was found and left.
     left: Box<[AtomicU64]>,
-    /// A bit for each slot that holds a pass of another client, which is dead.
+    /// A bit for each slot that holds a pass of another client, which is dead, or an abandoned pass.
     inherited: Box<[AtomicU64]>,
     /// A bit for each reply that a look at the slots has announced in its worker's place, until the worker's own bit is gone.
     guessed: Box<[AtomicU64]>,
@@ -39,22 +44,6 @@ pub struct SlotRange {
     /// threads that submit at once apart, so their passes have no order.
     order: Box<[AtomicU64]>,
     last_order: AtomicU64,
-}
-
-/// The two buffers of a slot.
-#[derive(Clone, Copy)]
-enum Buffers {
-    Results,
-    Arguments,
-}
-
-impl Buffers {
-    fn of(self, layout: &Layout, slot: u32) -> usize {
-        match self {
-            Self::Results => layout.result_buffer(slot),
-            Self::Arguments => layout.argument_buffer(slot),
-        }
-    }
 }
 
 /// The one who collects from a range at a time.
@@ -71,10 +60,21 @@ impl SlotRange {
     pub(in crate::passes) fn new(ring: Arc<PassRing>, client: ClientIndex, lock: ByteLock) -> Self {
         let slots = OwnedSlots::new(ring, client, lock);
         let bits = || (0..slots.words()).map(|_| AtomicU64::new(0)).collect();
-        let committed = [AtomicU32::new(0), AtomicU32::new(0)];
+        let reserved = slots.ring().range(client).map(|_| AtomicU8::default()).collect();
+        let (idle, is_releasing) = Default::default();
         let order = (0..slots.words() as u64 * u64::from(WORD_SLOTS)).map(AtomicU64::new).collect();
         let (left, inherited, guessed, last_order) = (bits(), bits(), bits(), AtomicU64::new(0));
-        let range = Self { slots, committed, left, inherited, guessed, order, last_order };
+        let range = Self {
+            slots,
+            reserved,
+            idle,
+            is_releasing,
+            left,
+            inherited,
+            guessed,
+            order,
+            last_order,
+        };
         for slot in range.all() {
             if range.word(slot).state() != Some(SlotState::Free) && range.ring().is_disowned(slot) {
                 let (index, bit) = range.slots.place(slot);
@@ -107,7 +107,8 @@ impl SlotRange {
         SlotWord::from_bits(self.ring().table().word(slot).load(Acquire))
     }
 
-    /// Returns `true` if the slot holds a pass left by a different client that has died.
+    /// Returns `true` if the slot holds a pass left by a different client that has died, or a pass
+    /// that this client stopped waiting for at its deadline.
     #[inline]
     pub fn is_inherited(&self, slot: u32) -> bool {
         let (index, bit) = self.slots.place(slot);
@@ -124,12 +125,21 @@ impl SlotRange {
     /// Reserves a free slot, or returns `None` if all slots are in use.
     #[inline(always)]
     pub fn reserve(&self) -> Option<FreeSlot<'_>> {
-        self.slots.reserve()
+        self.slots.reserve().or_else(|| self.after_release().reserve())
     }
 
     /// Reserves `count` free slots, or returns `None` if fewer are free.
     pub fn reserve_all(&self, count: usize) -> Option<Vec<FreeSlot<'_>>> {
-        self.slots.reserve_all(count)
+        self.slots.reserve_all(count).or_else(|| self.after_release().reserve_all(count))
+    }
+
+    /// Waits for the slots whose memory is being released, so that they do not appear to be in use.
+    #[cold]
+    fn after_release(&self) -> &OwnedSlots {
+        if self.is_releasing.load(SeqCst) {
+            drop(self.idle.lock());
+        }
+        &self.slots
     }
 
     /// Returns the number of slots that can be reserved right now.
@@ -189,47 +199,69 @@ impl SlotRange {
         is_done
     }
 
-    /// Puts memory behind what a call with `arguments` bytes needs: also behind the result's
-    /// place, for a worker must not find that there is no room for what it has made.
     #[inline(always)]
-    fn make_room(&self, slot: u32, arguments: usize) -> io::Result<()> {
-        self.commit(Buffers::Results, slot)?;
-        if arguments > INLINE_BYTES {
-            self.commit(Buffers::Arguments, slot)?;
-        }
-        Ok(())
+    fn reserved(&self, slot: u32) -> &AtomicU8 {
+        &self.reserved[(slot - self.slots.first()) as usize]
     }
 
-    /// Puts memory behind a buffer of a slot.
+    /// Allocates the memory for a call with `arguments` bytes, unless the slot has it.
     #[inline(always)]
-    fn commit(&self, kind: Buffers, slot: u32) -> io::Result<()> {
-        if slot - self.slots.first() < self.committed[kind as usize].load(Acquire) {
+    fn make_room(&self, slot: u32, arguments: usize) -> io::Result<()> {
+        let needed = Reservation::for_arguments(arguments);
+        if needed <= Reservation(self.reserved(slot).load(Relaxed)) {
             return Ok(());
         }
-        self.commit_slowly(kind, slot)
+        self.allocate(slot, needed)
     }
 
     #[cold]
-    fn commit_slowly(&self, kind: Buffers, slot: u32) -> io::Result<()> {
-        let (layout, first) = (self.ring().layout(), self.slots.first());
-        let each = layout.geometry.payload_bytes as usize;
-        let count = self.all().len() as u32;
-        let mut committed = count;
-        if let Some(file) = self.ring().file()
-            && each > 0
-        {
-            let begin = kind.of(layout, first);
-            let from = kind.of(layout, first + self.committed[kind as usize].load(Acquire));
-            let to = kind.of(layout, slot) + each;
-            if to <= from {
-                // Another thread has done it meanwhile.
-                return Ok(());
-            }
-            let end = file.commit(from, to - from, begin + count as usize * each)?;
-            committed = ((end - begin) / each) as u32;
+    fn allocate(&self, slot: u32, needed: Reservation) -> io::Result<()> {
+        let ring = self.ring();
+        // The result comes first, because that records that the slot has memory to release.
+        ring.allocate_result(slot, needed.result_bytes())?;
+        if let Some(file) = ring.file() {
+            file.commit(ring.layout().argument_buffer(slot), needed.argument_bytes())?;
         }
-        self.committed[kind as usize].fetch_max(committed, AcqRel);
+        self.reserved(slot).store(needed.0, Relaxed);
         Ok(())
+    }
+
+    /// Releases the memory of the slots that have been idle for a while. Call this regularly.
+    pub(in crate::passes) fn release_idle(&self, now: Instant) {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let positions = idle.look(now, self.all().map(|slot| self.word(slot)));
+        self.is_releasing.store(true, SeqCst);
+        self.release_memory(positions.into_iter().map(|position| self.slots.first() + position));
+        self.is_releasing.store(false, SeqCst);
+    }
+
+    /// Releases the memory of all free slots, when the client is gone.
+    pub(in crate::passes) fn release_free(&self) {
+        self.release_memory(self.all());
+    }
+
+    fn release_memory(&self, slots: impl Iterator<Item = u32>) {
+        let with_memory = slots.filter(|slot| self.ring().allocated(*slot) > 0);
+        let free: Vec<FreeSlot<'_>> =
+            with_memory.filter_map(|slot| self.slots.take(slot)).collect();
+        for run in free.chunk_by(|a, b| a.slot() + 1 == b.slot()) {
+            run.iter().for_each(|it| self.reserved(it.slot()).store(Reservation::NONE.0, Relaxed));
+            self.ring().release_buffers(run[0].slot(), run.len());
+        }
+    }
+
+    /// Iterates over this client's passes that keep running past their deadline, each with its
+    /// CLAIMED word.
+    pub(in crate::passes) fn overdue(&self) -> impl Iterator<Item = (u32, SlotWord)> + '_ {
+        (0..).zip(self.ring().workers()).filter_map(|(worker, row)| {
+            let deadline = Some(row.deadline()).filter(|deadline| deadline.is_abandoned())?;
+            let slot = u32::try_from(row.current().load(Relaxed).checked_sub(1)?).ok()?;
+            let word = self.all().contains(&slot).then(|| self.word(slot))?;
+            let is_running = word.state() == Some(SlotState::Claimed) && word.worker().0 == worker;
+            // The worker may have moved on to the slot's next pass.
+            let is_same = row.deadline() == deadline;
+            (is_running && is_same && !self.is_inherited(slot)).then_some((slot, word))
+        })
     }
 
     /// Cancels a call that no worker has claimed, and returns its tag and the freed slot. Returns
@@ -327,6 +359,16 @@ pub enum Look {
 }
 
 impl Drain<'_> {
+    /// Stops waiting for the pass in a slot, and returns its tag. The slot stays in use until the
+    /// worker finishes, and the reply is then dropped.
+    pub(in crate::passes) fn abandon(&self, slot: u32) -> u64 {
+        let (index, bit) = self.range.slots.place(slot);
+        self.range.inherited[index].fetch_or(bit, AcqRel);
+        let slot = self.range.ring().table().slot(slot);
+        slot.call.fetch_or(DISOWNED, AcqRel);
+        slot.tag.load(Relaxed)
+    }
+
     /// Hands replies to `each`, in the order of their submission; it says whether it has taken one. One that is left
     /// stays, and is handed out again to who looks at all. How many were taken.
     #[inline(always)]

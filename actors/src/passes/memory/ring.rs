@@ -5,15 +5,16 @@
 //! through the tokens in [`bytes`](super::bytes).
 
 use std::cell::UnsafeCell;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
+use std::{fmt, io};
 
 use meshwork_protocol::limits::PASS_CLOSURES_MAX;
+use meshwork_protocol::passes::blame::Death;
 use meshwork_protocol::passes::board::{Board, Memory, Recovered};
-use meshwork_protocol::passes::frame::{Call, DISOWNED, INLINE_BYTES, Reply, Status};
-use meshwork_protocol::passes::layout::{Layout, WORD_SLOTS};
+use meshwork_protocol::passes::frame::{Call, DISOWNED, INLINE_BYTES, Reply};
+use meshwork_protocol::passes::layout::{Layout, PAGE_BYTES, WORD_SLOTS};
 use meshwork_protocol::passes::ring::{HintRing, Slots};
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, Priority, WorkerIndex};
@@ -102,6 +103,8 @@ impl Memory for SlotTable {
 pub struct PassRing {
     table: SlotTable,
     extras: Section<Extras>,
+    /// For each slot, how many bytes of its result buffer have memory. Written by the slot's owner.
+    allocated: Section<AtomicU64>,
     header: Section<HeaderWords>,
     workers: Section<WorkerRow>,
     clients: Section<ClientRow>,
@@ -141,6 +144,7 @@ impl PassRing {
                 sleepers: map.section(layout.sleepers, workers as usize / 64),
             },
             extras: map.section(layout.extras, slots),
+            allocated: map.section(layout.allocated, slots),
             header: map.section(0, 1),
             workers: map.section(layout.workers, workers as usize),
             clients: map.section(layout.clients, clients as usize),
@@ -259,6 +263,40 @@ impl PassRing {
         &self.extras[slot as usize]
     }
 
+    /// Returns how long one attempt of the timed call in a slot may run, in microseconds. Returns 0
+    /// if there is no such slot.
+    pub(in crate::passes) fn limit_us(&self, slot: u64) -> u64 {
+        self.extras.get(slot as usize).map_or(0, |extras| extras.deadline_us.load(Relaxed))
+    }
+
+    /// Returns how many bytes of a slot's result buffer are known to have memory.
+    #[inline]
+    pub(super) fn allocated(&self, slot: u32) -> usize {
+        self.allocated[slot as usize].load(Relaxed) as usize
+    }
+
+    /// Allocates memory for the first `bytes` of a slot's result buffer. Only for the slot's owner.
+    #[cold]
+    pub(super) fn allocate_result(&self, slot: u32, bytes: usize) -> io::Result<()> {
+        let payload_bytes = self.layout.geometry.payload_bytes as usize;
+        let bytes = bytes.next_multiple_of(PAGE_BYTES).min(payload_bytes);
+        if let Some(file) = &self.file {
+            file.commit(self.layout.result_buffer(slot), bytes)?;
+        }
+        self.allocated[slot as usize].store(bytes as u64, Relaxed);
+        Ok(())
+    }
+
+    /// Releases the memory of the buffers of consecutive slots of one client. Only for their owner.
+    pub(super) fn release_buffers(&self, first: u32, count: usize) {
+        if let Some(file) = &self.file {
+            let bytes = count * self.layout.geometry.payload_bytes as usize;
+            file.release(self.layout.argument_buffer(first), bytes);
+            file.release(self.layout.result_buffer(first), bytes);
+        }
+        self.allocated[first as usize..][..count].iter().for_each(|bytes| bytes.store(0, Relaxed));
+    }
+
     /// The trace context of the call in a slot, if it has one.
     pub(in crate::passes) fn trace(&self, slot: u32) -> Option<TraceContext> {
         self.call(slot).traced.then(|| TraceContext::parse(&self.extras(slot).trace.read()))?
@@ -359,6 +397,12 @@ impl PassRing {
         (found == wanted).then_some(index)
     }
 
+    /// Counts the passes in a client's slots whose replies are meant for that client.
+    pub(in crate::passes) fn owed(&self, client: ClientIndex) -> usize {
+        let is_used = |slot: &u32| self.word(*slot).state() != Some(SlotState::Free);
+        self.range(client).filter(is_used).filter(|slot| !self.is_disowned(*slot)).count()
+    }
+
     /// Marks all that is in a client's slots as disowned: its range is taken by a client of another
     /// name. Only with its lock.
     pub(in crate::passes) fn disown(&self, client: ClientIndex) {
@@ -379,14 +423,15 @@ impl PassRing {
     pub(in crate::passes) fn recover_worker(
         &self,
         dead: WorkerIndex,
+        death: Death,
         lock: &ByteLock,
     ) -> Recovered {
         assert!(lock.is_of(dead.lock_byte()), "the lock of another row");
-        let poison = |slot: u32| {
-            let reply = Reply { status: Status::Poisoned, bytes: 0, cut: false };
+        let poison = |slot: u32, status| {
+            let reply = Reply { status, bytes: 0, cut: false };
             self.table.slot(slot).reply.store(reply.to_bits(), Relaxed);
         };
-        self.board().recover(dead, poison, |slot| self.tell_client(slot))
+        self.board().recover(dead, death, poison, |slot| self.tell_client(slot))
     }
 
     /// Where `bytes` bytes of a slot's call, or of its reply, lie: in the slot, or in a buffer of its

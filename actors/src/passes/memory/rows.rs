@@ -8,11 +8,14 @@ use std::cell::UnsafeCell;
 use std::mem::offset_of;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::time::Duration;
 
 use meshwork_protocol::limits::{
-    PASS_CLOSURES_MAX, PASS_NAME_BYTES_MAX, PASS_TRACE_BYTES_MAX, PROGRESS_NOTE_BYTES_MAX,
+    PASS_CLOSURES_MAX, PASS_LOSSES_MAX, PASS_NAME_BYTES_MAX, PASS_TRACE_BYTES_MAX,
+    PROGRESS_NOTE_BYTES_MAX,
 };
 use meshwork_protocol::passes::ClosureId;
+use meshwork_protocol::passes::deadline::Deadline;
 use meshwork_protocol::passes::frame::INLINE_BYTES;
 use meshwork_protocol::passes::layout::{
     CLIENT_ROW_BYTES, CLOSURE_ROW_BYTES, EXTRAS_BYTES, LINE_BYTES, SLOT_BYTES, WORKER_ROW_BYTES,
@@ -88,6 +91,8 @@ pub struct HeaderWords {
     pub adopted: AtomicU64,
     /// Replies that nobody came for.
     pub orphaned: AtomicU64,
+    /// The number of those replies for each client name.
+    pub(in crate::passes) losses: [AtomicU64; PASS_LOSSES_MAX],
 }
 
 /// Who holds a row.
@@ -148,7 +153,8 @@ struct WorkerHot {
     current: AtomicU64,
     deadline_us: AtomicU64,
     finished: AtomicU64,
-    spare: [AtomicU64; 5],
+    crowded: AtomicU64,
+    spare: [AtomicU64; 4],
 }
 
 impl WorkerRow {
@@ -157,9 +163,19 @@ impl WorkerRow {
         &self.hot.current
     }
 
-    /// When that pass must have ended, in microseconds since the boot; 0 while none runs.
+    /// The [`Deadline`] word of that pass; 0 while none runs.
     pub fn deadline_us(&self) -> &AtomicU64 {
         &self.hot.deadline_us
+    }
+
+    /// Loads the deadline of the running pass.
+    pub fn deadline(&self) -> Deadline {
+        Deadline(self.hot.deadline_us.load(Acquire))
+    }
+
+    /// The row's epoch, if its process died while it ran several passes.
+    pub(in crate::passes) fn crowded(&self) -> &AtomicU64 {
+        &self.hot.crowded
     }
 
     /// Passes it has finished.
@@ -191,7 +207,8 @@ pub struct ClientRow {
 struct ClientHot {
     collected: AtomicU64,
     left_us: AtomicU64,
-    spare: [AtomicU64; 6],
+    retention_us: AtomicU64,
+    spare: [AtomicU64; 5],
 }
 
 impl ClientRow {
@@ -203,6 +220,17 @@ impl ClientRow {
     /// When its end was noticed, in microseconds since the boot; 0 while it is there.
     pub fn left_us(&self) -> &AtomicU64 {
         &self.hot.left_us
+    }
+
+    /// Returns how long the client's replies are kept after its death, if it has set that.
+    pub fn retention(&self) -> Option<Duration> {
+        let micros = self.hot.retention_us.load(Relaxed);
+        (micros != 0).then(|| Duration::from_micros(micros))
+    }
+
+    pub(in crate::passes) fn set_retention(&self, retention: Option<Duration>) {
+        let micros = retention.map_or(0, |time| meshwork_protocol::time::micros(time).max(1));
+        self.hot.retention_us.store(micros, Relaxed);
     }
 
     /// Nonzero while it waits.
@@ -277,6 +305,7 @@ const _: () = {
     holds!(HeaderWords, "header", poisoned = "poisoned");
     holds!(HeaderWords, "header", adopted = "adopted");
     holds!(HeaderWords, "header", orphaned = "orphaned");
+    holds!(HeaderWords, "header", losses = "losses");
     holds!(WorkerRow, "worker", holder.epoch = "epoch");
     holds!(WorkerRow, "worker", holder.pid = "pid");
     holds!(WorkerRow, "worker", holder.pid_start = "pid_start");
@@ -287,6 +316,7 @@ const _: () = {
     holds!(WorkerRow, "worker", hot.current = "current");
     holds!(WorkerRow, "worker", hot.deadline_us = "deadline_us");
     holds!(WorkerRow, "worker", hot.finished = "finished");
+    holds!(WorkerRow, "worker", hot.crowded = "crowded");
     holds!(WorkerRow, "worker", name.bytes = "name_bytes");
     holds!(WorkerRow, "worker", name.text = "name");
     holds!(WorkerRow, "worker", progress.version = "progress_version");
@@ -301,6 +331,7 @@ const _: () = {
     holds!(ClientRow, "client", sleeping = "sleeping");
     holds!(ClientRow, "client", hot.collected = "collected");
     holds!(ClientRow, "client", hot.left_us = "left_us");
+    holds!(ClientRow, "client", hot.retention_us = "retention_us");
     holds!(ClientRow, "client", name.bytes = "name_bytes");
     holds!(ClientRow, "client", name.text = "name");
     holds!(ClosureRow, "closure", id = "id");

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 
 use meshwork_protocol::passes::board::Walker;
+use meshwork_protocol::passes::ring::Waiting;
 use meshwork_protocol::passes::{ClientIndex, ClosureId, WorkerIndex};
 
 use super::bytes::{ClaimedCall, OwnedWorker};
@@ -50,17 +51,31 @@ impl WorkerSeat {
     /// Claims the next queued call whose closure `can_run` accepts.
     #[inline(always)]
     pub fn claim(&mut self, can_run: impl Fn(ClosureId) -> bool + Copy) -> Option<ClaimedCall<'_>> {
-        self.worker.claim(&mut self.walker, can_run)
+        self.claim_if(move |pass| can_run(pass.closure))
+    }
+
+    /// Claims the next queued call that `accepts` returns `true` for.
+    #[inline(always)]
+    pub fn claim_if(
+        &mut self,
+        accepts: impl Fn(Waiting) -> bool + Copy,
+    ) -> Option<ClaimedCall<'_>> {
+        self.worker.claim(&mut self.walker, accepts)
     }
 
     /// Scans all slots and claims a call whose closure `can_run` accepts, even if the call is
     /// missing from the queue.
     pub fn scan(&mut self, can_run: impl Fn(ClosureId) -> bool + Copy) -> Option<ClaimedCall<'_>> {
+        self.scan_if(move |pass| can_run(pass.closure))
+    }
+
+    /// Scans like [`scan`](Self::scan), for a call that `accepts` returns `true` for.
+    pub fn scan_if(&mut self, accepts: impl Fn(Waiting) -> bool + Copy) -> Option<ClaimedCall<'_>> {
         let Self { worker, walker } = self;
         let clients = (0..).map(ClientIndex).zip(worker.ring().clients());
         // A range that nobody ever had is empty.
         clients
             .filter(|(_, row)| row.holder.epoch.load(Acquire) != 0)
-            .find_map(|(client, _)| worker.scan(client, walker, can_run))
+            .find_map(|(client, _)| worker.scan(client, walker, accepts))
     }
 }

@@ -2,3 +2,4 @@
 
 pub mod registry;
 pub mod thread;
+mod timekeeper;

@@ -2,23 +2,32 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use meshwork_protocol::limits::{PASS_CLOSURES_MAX, PASS_LOOK_EVERY};
+use meshwork_protocol::passes::deadline::Deadline;
 use meshwork_protocol::passes::frame::{Call, Reply, Status};
+use meshwork_protocol::passes::layout::PAGE_BYTES;
 use meshwork_protocol::passes::polling::{AdaptiveSpin, Next, Spin};
-use meshwork_protocol::passes::{ClosureId, PassId, WorkerIndex};
+use meshwork_protocol::passes::ring::Waiting;
+use meshwork_protocol::passes::solitude::Standing;
+use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, WorkerIndex};
 use meshwork_protocol::trace::TraceContext;
 use tracing::Level;
 use tracing::span::EnteredSpan;
 
 use super::registry::{Closure, PassCall, PassPlace, PassRegistry, PassReply};
+use super::timekeeper;
+use crate::passes::directory::crew::Crew;
 use crate::passes::directory::host::{JoinError, PassHost};
+use crate::passes::directory::process::ProcessIdentity;
+use crate::passes::memory::Alarm;
 use crate::passes::memory::bytes::{ClaimedCall, ReplyWriter};
 use crate::passes::memory::parking::{pause, wait, wake};
 use crate::passes::memory::ring::PassRing;
-use crate::passes::memory::rows::NameField;
+use crate::passes::memory::rows::{NameField, WorkerRow};
 use crate::passes::memory::seat::WorkerSeat;
 use crate::runtime::clock::Clock;
 use crate::runtime::guard::guarded;
@@ -43,14 +52,27 @@ pub struct WorkerThread {
 #[derive(Debug)]
 struct Stop {
     asked: AtomicBool,
-    ring: Arc<PassRing>,
+    host: Arc<PassHost>,
     worker: WorkerIndex,
 }
 
 impl Stop {
     fn wake(&self) {
-        if self.ring.is_here() {
-            wake(self.ring.worker(self.worker).wake_word());
+        if self.host.ring().is_here() {
+            self.host.crew().alert();
+            wake(self.host.ring().worker(self.worker).wake_word());
+        }
+    }
+}
+
+/// A worker's place in its crew, which it gives up even if its thread panics or never starts.
+struct Membership(Arc<Stop>);
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        let Stop { host, worker, .. } = &*self.0;
+        if host.ring().is_here() {
+            host.crew().leave(host.ring(), *worker);
         }
     }
 }
@@ -59,7 +81,8 @@ impl WorkerThread {
     /// Joins the pass directory as a worker, and starts a thread that runs the closures in
     /// `registry`.
     ///
-    /// The thread runs until it is stopped, the handle is dropped, or the process exits.
+    /// The thread runs until it is stopped, the handle is dropped, the pass directory is removed,
+    /// or the process exits. See [`PassHost::make_disposable`] for how deadlines are enforced.
     ///
     /// # Errors
     ///
@@ -72,12 +95,10 @@ impl WorkerThread {
     ) -> Result<Self, JoinError> {
         let worker = Worker::join(host, registry, &options.name)?;
         let index = worker.seat.index();
-        let stop = Arc::new(Stop {
-            asked: AtomicBool::new(false),
-            ring: Arc::clone(host.ring()),
-            worker: index,
-        });
-        let (spin, stop_seen) = (options.spin, Arc::clone(&stop));
+        let stop =
+            Arc::new(Stop { asked: AtomicBool::new(false), host: Arc::clone(host), worker: index });
+        host.crew().join(index, || timekeeper::start(host)).map_err(JoinError::Thread)?;
+        let (spin, membership) = (options.spin, Membership(Arc::clone(&stop)));
         let waker = Arc::downgrade(&stop);
         worker.registry.watch(move || {
             waker.upgrade().is_some_and(|stop| {
@@ -87,7 +108,7 @@ impl WorkerThread {
         });
         let thread = std::thread::Builder::new()
             .name(format!("pass-worker-{}", index.0))
-            .spawn(move || worker.work(spin, &stop_seen.asked))
+            .spawn(move || worker.work(spin, membership))
             .map_err(JoinError::Thread)?;
         Ok(Self { index, stop, thread: Some(thread) })
     }
@@ -195,6 +216,8 @@ fn advertise(ring: &PassRing, worker: WorkerIndex, registry: &PassRegistry) {
 }
 
 /// A worker without its thread. One that is dropped without [`leave`](Self::leave) is recovered as a dead one is.
+///
+/// Only a [`WorkerThread`] enforces deadlines, and runs the passes that must run alone.
 pub struct Worker {
     host: Arc<PassHost>,
     seat: WorkerSeat,
@@ -228,18 +251,23 @@ impl Worker {
     /// Runs the next hinted pass, after `on_claim`; returns whether there was one.
     #[inline(always)]
     pub fn run_next(&mut self, on_claim: impl FnOnce()) -> bool {
+        self.refresh();
         let Self { host, seat, registry, repertoire, is_polled } = self;
         let worker = seat.index();
-        if registry.version() != repertoire.version {
-            repertoire.refresh(registry);
-            advertise(host.ring(), worker, registry);
-            seat.rewind();
-        }
-        let Some(call) = seat.claim(|id| repertoire.find(id).is_some()) else { return false };
+        let Some(call) = seat.claim_if(ordinary(repertoire, host.crew())) else { return false };
         *is_polled = call.is_polled();
         on_claim();
-        run(host.ring(), worker, call, repertoire, registry);
+        run(host, worker, call, repertoire, registry);
         true
+    }
+
+    #[inline(always)]
+    fn refresh(&mut self) {
+        if self.registry.version() != self.repertoire.version {
+            self.repertoire.refresh(&self.registry);
+            advertise(self.host.ring(), self.seat.index(), &self.registry);
+            self.seat.rewind();
+        }
     }
 
     /// Gives its row up.
@@ -247,34 +275,85 @@ impl Worker {
         self.host.leave_worker(self.seat);
     }
 
-    fn work(mut self, spin: Spin, stop: &AtomicBool) {
+    fn work(mut self, spin: Spin, membership: Membership) {
         let mut spinning = AdaptiveSpin::new(spin);
-        // A child that a closure has forked is not the worker, and must touch nothing.
-        while self.seat.ring().is_here() && !stop.load(Acquire) {
-            if self.run_next(|| spinning.found(|| Clock.now())) {
-                continue;
-            }
-            spinning.set_polled(self.is_polled);
-            match spinning.nothing(|| Clock.now()) {
-                Next::Look { pauses } => pause(pauses),
-                Next::Sleep => self.sleep(&mut spinning, stop),
+        let alarm: Arc<Alarm> = Arc::clone(&self.host.crew().stop);
+        while let Some(seen) = self.await_freedom(&membership.0.asked) {
+            while alarm.changes.load(Acquire) == seen {
+                if self.run_next(|| spinning.found(|| Clock.now())) {
+                    continue;
+                }
+                spinning.set_polled(self.is_polled);
+                match spinning.nothing(|| Clock.now()) {
+                    Next::Look { pauses } => pause(pauses),
+                    Next::Sleep => self.sleep(&mut spinning, seen),
+                }
             }
         }
+        drop(membership);
         self.leave();
+    }
+
+    /// Takes turns with the process's other workers while any pass must run alone.
+    ///
+    /// Returns the crew's count of changes once this worker may claim ordinary passes, or `None` if
+    /// it must stop.
+    #[cold]
+    fn await_freedom(&mut self, stop: &AtomicBool) -> Option<u64> {
+        // A child that a closure has forked is not the worker, and must touch nothing.
+        while self.seat.ring().is_here() {
+            let woken = self.seat.row().wake_word().load(Acquire);
+            let seen = self.host.crew().changes();
+            if stop.load(Acquire) || self.host.crew().stop.is_raised.load(Acquire) {
+                break;
+            }
+            self.refresh();
+            self.seat.rewind();
+            let Self { host, seat, registry, repertoire, .. } = self;
+            let (ring, worker) = (host.ring(), seat.index());
+            let has = |closure| repertoire.find(closure).is_some();
+            let is_suspect = |pass: Waiting| pass.word.runs_alone() && has(pass.closure);
+            let call = match host.crew().decide(ring, worker, waiting(ring).any(is_suspect)) {
+                Standing::Free => return Some(seen),
+                Standing::Alone => seat.scan_if(is_suspect),
+                Standing::Held | Standing::Waiting => {
+                    let own = own_clients(host);
+                    // Other clients must not spend their wake-up call on this worker.
+                    if !own.is_empty() {
+                        ring.fall_asleep(worker);
+                    }
+                    let is_exempt = |pass: Waiting| {
+                        let is_own = own.contains(&ring.client_of(pass.slot));
+                        is_own && !pass.word.runs_alone() && has(pass.closure)
+                    };
+                    let call = seat.scan_if(is_exempt);
+                    match call {
+                        Some(_) => host.crew().stand_aside(worker),
+                        None => wait(ring.worker(worker).wake_word(), woken, PASS_LOOK_EVERY),
+                    }
+                    ring.wake_up(worker);
+                    call
+                }
+            };
+            if let Some(call) = call {
+                run(host, worker, call, repertoire, registry);
+            }
+        }
+        None
     }
 
     /// Sleeps until it is woken, unless a last look finds a pass: then it runs that.
     #[cold]
-    fn sleep(&mut self, spinning: &mut AdaptiveSpin, stop: &AtomicBool) {
+    fn sleep(&mut self, spinning: &mut AdaptiveSpin, changes: u64) {
         let Self { host, seat, registry, repertoire, .. } = self;
         let (ring, worker) = (host.ring(), seat.index());
-        let has = |id: ClosureId| repertoire.find(id).is_some();
+        let accepts = ordinary(repertoire, host.crew());
         let row = ring.worker(worker);
         let seen = row.wake_word().load(Acquire);
         ring.board().fall_asleep(worker);
-        let call = match seat.claim(has) {
+        let call = match seat.claim_if(accepts) {
             Some(call) => Some(call),
-            None => seat.scan(has),
+            None => seat.scan_if(accepts),
         };
         if let Some(call) = call {
             // Somebody woke this worker for another pass, which must not wait for the end of this.
@@ -282,9 +361,9 @@ impl Worker {
                 ring.wake_worker(|other| other != worker);
             }
             spinning.found(|| Clock.now());
-            run(ring, worker, call, repertoire, registry);
+            run(host, worker, call, repertoire, registry);
         } else {
-            if !stop.load(Acquire) && registry.version() == repertoire.version {
+            if host.crew().changes() == changes && registry.version() == repertoire.version {
                 wait(row.wake_word(), seen, PASS_LOOK_EVERY);
             }
             ring.board().wake_up(worker);
@@ -292,15 +371,61 @@ impl Worker {
     }
 }
 
+/// Accepts the passes that a worker can run beside others. Alerts the crew to those that it can
+/// run only alone.
+#[inline(always)]
+fn ordinary<'w>(
+    repertoire: &'w Repertoire,
+    crew: &'w Crew,
+) -> impl Fn(Waiting) -> bool + Copy + 'w {
+    move |pass| {
+        let has_closure = repertoire.find(pass.closure).is_some();
+        if has_closure && pass.word.runs_alone() {
+            crew.alert();
+            return false;
+        }
+        has_closure
+    }
+}
+
+/// Iterates over the waiting passes that [`WorkerSeat::scan_if`] can find.
+fn waiting(ring: &PassRing) -> impl Iterator<Item = Waiting> {
+    let clients = (0..).map(ClientIndex).zip(ring.clients());
+    let used = clients.filter(|(_, row)| row.holder.epoch.load(Acquire) != 0);
+    used.flat_map(|(client, _)| ring.range(client)).filter_map(|slot| {
+        let word = ring.word(slot);
+        word.is_ready().then(|| Waiting { slot, word, closure: ring.call(slot).closure })
+    })
+}
+
+/// Returns the clients that this process has in the directory.
+fn own_clients(host: &PassHost) -> Vec<ClientIndex> {
+    let clients = (0..).map(ClientIndex).zip(host.ring().clients());
+    let own = clients.filter(|(_, row)| {
+        row.holder.epoch.load(Acquire) % 2 == 1
+            && ProcessIdentity::of(&row.holder) == host.process()
+    });
+    own.map(|(client, _)| client).collect()
+}
+
+/// Leaves the worker's pass claimed while the timekeeper kills the process.
+#[cold]
+fn await_death() -> ! {
+    loop {
+        std::thread::park();
+    }
+}
+
 /// Runs a call and completes it, but not in a child that the closure has forked.
 #[inline(always)]
 fn run(
-    ring: &PassRing,
+    host: &PassHost,
     worker: WorkerIndex,
     mut claimed: ClaimedCall<'_>,
     repertoire: &Repertoire,
     registry: &PassRegistry,
 ) {
+    let ring = &**host.ring();
     let nothing = |status| Reply { status, bytes: 0, cut: false };
     let Some(call) = claimed.call() else {
         claimed.complete(nothing(Status::Unreadable));
@@ -312,9 +437,9 @@ fn run(
     };
     let row = ring.worker(worker);
     if call.timed {
-        let limit = claimed.deadline_us();
+        let limit = Duration::from_micros(claimed.deadline_us());
         row.current().store(u64::from(claimed.pass().slot) + 1, Relaxed);
-        row.deadline_us().store(Clock.now().as_micros().saturating_add(limit).max(1), Release);
+        row.deadline_us().store(Deadline::at(Clock.now() + limit).0, Release);
     }
     let (pass, attempt) = (claimed.pass(), claimed.attempt());
     let span = trace_pass(ring, call, pass, attempt);
@@ -335,18 +460,36 @@ fn run(
     if !ring.is_here() {
         // Its subscriber may have locks that threads held which are not here.
         std::mem::forget(span);
+        host.crew().alert();
         return;
+    }
+    if host.crew().is_dying.load(Acquire) {
+        await_death();
     }
     let reply = match &failure {
         None => returned(&mut writer),
         Some((status, why)) => text(*status, why, &mut writer),
     };
-    if call.timed {
-        row.deadline_us().store(0, Release);
-        row.current().store(0, Relaxed);
-    }
     row.finished().store(row.finished().load(Relaxed) + 1, Relaxed);
-    claimed.complete(reply);
+    if call.timed {
+        complete_timed(row, claimed, reply);
+    } else {
+        claimed.complete(reply);
+    }
+}
+
+fn complete_timed(row: &WorkerRow, claimed: ClaimedCall<'_>, reply: Reply) {
+    let unless_overdue = |word| (!Deadline(word).is_overdue()).then_some(Deadline::NONE.0);
+    match row.deadline_us().fetch_update(AcqRel, Acquire, unless_overdue) {
+        Ok(_) => claimed.complete(reply),
+        Err(word) if Deadline(word).is_fatal() => await_death(),
+        Err(_) => {
+            // The flag outlasts the claim, so that an abandoned pass is never requeued.
+            claimed.complete(reply);
+            row.deadline_us().store(Deadline::NONE.0, Release);
+        }
+    }
+    row.current().store(0, Relaxed);
 }
 
 /// The span of one run: at level `INFO` where the pass has a trace context, else at `TRACE`. Where nobody wants it, it
@@ -381,6 +524,9 @@ fn returned(writer: &mut ReplyWriter<'_>) -> Reply {
     if offered <= writer.limit() as u64 {
         return Reply { status: Status::Returned, bytes: offered as u32, cut: false };
     }
+    if writer.found_no_space() {
+        return Reply { status: Status::NoSpace, bytes: 0, cut: false };
+    }
     writer.clear();
     writer.write(&offered.to_le_bytes());
     Reply { status: Status::TooLong, bytes: 8, cut: false }
@@ -388,9 +534,16 @@ fn returned(writer: &mut ReplyWriter<'_>) -> Reply {
 
 #[cold]
 fn text(status: Status, text: &str, writer: &mut ReplyWriter<'_>) -> Reply {
-    let end = text.floor_char_boundary(writer.limit());
-    writer.clear();
-    writer.write(&text.as_bytes()[..end]);
+    let mut end = 0;
+    // The first page always has memory.
+    for limit in [writer.limit(), PAGE_BYTES] {
+        end = text.floor_char_boundary(limit);
+        writer.clear();
+        writer.write(&text.as_bytes()[..end]);
+        if !writer.found_no_space() {
+            break;
+        }
+    }
     Reply { status, bytes: end as u32, cut: end < text.len() }
 }
 

@@ -129,7 +129,7 @@ fn damage(directory: &Path, records: &[u8]) {
     }
 }
 
-/// What a watchdog does, but for `Effect::Kill`: the process id in a damaged row may be that of any process.
+/// What a watchdog does.
 fn reclaim(host: &Arc<PassHost>) {
     let reclaimer = Reclaimer::new(host, ReclaimerOptions::default());
     let (client, left_by) = (ClientIndex(0), Instant::from_micros(u64::MAX));

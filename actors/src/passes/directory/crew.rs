@@ -1,0 +1,113 @@
+//! The state that the worker threads of one process share.
+//!
+//! A busy worker reads only [`Crew::changes`] between two passes. Everything that needs its
+//! attention increments that counter: a request to stop, a queued pass that must run alone, or a
+//! change in another worker's standing.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, SeqCst};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use meshwork_protocol::passes::WorkerIndex;
+use meshwork_protocol::passes::solitude::{Standing, next_standing};
+
+use crate::passes::memory::Alarm;
+use crate::passes::memory::parking::wake;
+use crate::passes::memory::ring::PassRing;
+
+/// The worker threads that one process has in a pass directory.
+#[derive(Debug, Default)]
+pub(in crate::passes) struct Crew {
+    /// Raised when all workers must stop after their current pass.
+    pub(in crate::passes) stop: Arc<Alarm>,
+    /// Whether the process may be killed to enforce a deadline.
+    pub(in crate::passes) is_disposable: AtomicBool,
+    /// Whether the process is killing itself.
+    pub(in crate::passes) is_dying: AtomicBool,
+    members: Mutex<Members>,
+}
+
+#[derive(Debug, Default)]
+struct Members {
+    standings: BTreeMap<WorkerIndex, Standing>,
+    has_timekeeper: bool,
+}
+
+impl Crew {
+    fn members(&self) -> MutexGuard<'_, Members> {
+        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns a counter that changes whenever the workers must look at the shared state again.
+    pub(in crate::passes) fn changes(&self) -> u64 {
+        self.stop.changes.load(Acquire)
+    }
+
+    /// Makes every worker look at the shared state before its next pass.
+    #[cold]
+    pub(in crate::passes) fn alert(&self) {
+        self.stop.changes.fetch_add(1, SeqCst);
+    }
+
+    /// Adds a worker. Calls `start_timekeeper` if no timekeeper thread is running.
+    ///
+    /// The worker must call [`decide`](Self::decide) before it claims a pass.
+    pub(in crate::passes) fn join(
+        &self,
+        worker: WorkerIndex,
+        start_timekeeper: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut members = self.members();
+        if !members.has_timekeeper {
+            start_timekeeper()?;
+            members.has_timekeeper = true;
+        }
+        members.standings.insert(worker, Standing::Free);
+        Ok(())
+    }
+
+    /// Removes a worker. Call this before the worker gives up its row.
+    pub(in crate::passes) fn leave(&self, ring: &PassRing, worker: WorkerIndex) {
+        let mut members = self.members();
+        members.standings.remove(&worker);
+        let held = members.standings.iter().filter(|(_, standing)| **standing != Standing::Free);
+        held.for_each(|(other, _)| wake(ring.worker(*other).wake_word()));
+    }
+
+    /// Decides and records the standing of a worker that is between two passes.
+    pub(in crate::passes) fn decide(
+        &self,
+        ring: &PassRing,
+        worker: WorkerIndex,
+        has_suspect: bool,
+    ) -> Standing {
+        let mut members = self.members();
+        // A pass that was abandoned at its deadline may never finish, so nobody waits for it.
+        let counts = |other| other != worker && !ring.worker(other).deadline().is_abandoned();
+        let others = members.standings.iter().filter(|(other, _)| counts(**other));
+        let others: Vec<Standing> = others.map(|(_, standing)| *standing).collect();
+        let standing = next_standing(has_suspect, &others);
+        if members.standings.insert(worker, standing) != Some(standing) {
+            self.alert();
+            members.standings.keys().for_each(|other| wake(ring.worker(*other).wake_word()));
+        }
+        standing
+    }
+
+    /// Records that a worker which was not [`Standing::Free`] has claimed an exempt pass, and so
+    /// does not wait for its turn.
+    pub(in crate::passes) fn stand_aside(&self, worker: WorkerIndex) {
+        self.members().standings.insert(worker, Standing::Held);
+    }
+
+    /// Calls `check` for each worker, none of which can leave meanwhile. Returns `false` if there
+    /// is no worker, in which case the calling timekeeper must exit.
+    pub(in crate::passes) fn keep_time(&self, check: impl FnMut(WorkerIndex)) -> bool {
+        let mut members = self.members();
+        members.standings.keys().copied().for_each(check);
+        members.has_timekeeper = !members.standings.is_empty();
+        members.has_timekeeper
+    }
+}

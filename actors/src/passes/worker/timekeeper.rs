@@ -1,0 +1,76 @@
+//! The thread that enforces the deadlines of this process's workers, and stops them if the pass
+//! file is removed.
+//!
+//! It is a thread of its own because it must work in a process without actors, and while the
+//! application blocks its arbiters. It exits with the last worker.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, SeqCst};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use meshwork_protocol::limits::{PASS_LOOK_EVERY, PASS_SCAN_EVERY, PASS_WATCH_EVERY};
+use meshwork_protocol::passes::WorkerIndex;
+use meshwork_protocol::passes::deadline::RunClock;
+
+use crate::passes::directory::host::{PassHost, print_notice};
+use crate::passes::directory::process::kill_descendants;
+use crate::passes::memory::kill_this_process;
+use crate::runtime::clock::Clock;
+
+pub(super) fn start(host: &Arc<PassHost>) -> io::Result<()> {
+    let (host, clock) = (Arc::clone(host), RunClock::new(Clock.now()));
+    let thread = std::thread::Builder::new().name("pass-timekeeper".into());
+    thread.spawn(move || keep_time(&host, clock)).map(drop)
+}
+
+fn keep_time(host: &PassHost, mut clock: RunClock) {
+    let mut check_file_at = Clock.now() + PASS_SCAN_EVERY;
+    loop {
+        std::thread::sleep(PASS_WATCH_EVERY);
+        let now = Clock.now();
+        clock.tick(now);
+        if !host.crew().keep_time(|worker| check(host, &mut clock, worker)) {
+            return;
+        }
+        if now >= check_file_at {
+            check_file_at = now + PASS_SCAN_EVERY;
+            host.check_removal();
+        }
+    }
+}
+
+fn check(host: &PassHost, clock: &mut RunClock, worker: WorkerIndex) {
+    let row = host.ring().worker(worker);
+    let found = row.deadline();
+    if found.time().is_none() {
+        return;
+    }
+    let slot = row.current().load(Relaxed).wrapping_sub(1);
+    let limit = Duration::from_micros(host.ring().limit_us(slot));
+    let next = clock.check(worker, found, limit, host.crew().is_disposable.load(Acquire));
+    // The exchange fails if the pass has finished meanwhile.
+    let is_changed = next != found
+        && row.deadline_us().compare_exchange(found.0, next.0, AcqRel, Relaxed).is_ok();
+    if is_changed && next.is_fatal() {
+        die(host, limit);
+    }
+}
+
+fn die(host: &PassHost, limit: Duration) -> ! {
+    // The other closures are about to see their subprocesses fail, which must not become their result.
+    host.crew().is_dying.store(true, SeqCst);
+    host.crew().stop.raise();
+    // The overdue closure may hold the lock on stderr, so another thread prints.
+    let (printed, has_printed) = mpsc::channel::<()>();
+    let _ = std::thread::Builder::new().spawn(move || {
+        print_notice(&format!(
+            "a pass exceeded its deadline of {limit:?}; killing this worker process"
+        ));
+        drop(printed);
+    });
+    kill_descendants();
+    let _ = has_printed.recv_timeout(PASS_LOOK_EVERY);
+    kill_this_process()
+}

@@ -1,0 +1,116 @@
+//! Decides whether a worker's death counts against the pass that it was running.
+//!
+//! When a process dies with several passes in it, any of them may be the cause. Each is therefore
+//! *spared*: the attempt does not count. Every retry runs alone in its process (see
+//! [`solitude`](super::solitude)), so a further death identifies the culprit and counts. Only a
+//! first attempt can be spared, so a pass starts at most once more than its limit.
+//!
+//! A pass that is limited to one attempt may have effects that must not be repeated. It never
+//! starts again, and its outcome says whether it was the only suspect.
+
+use super::deadline::Deadline;
+use super::frame::Status;
+use super::slot::SlotWord;
+
+/// The circumstances of a worker's death.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Death {
+    /// No other worker of the process was running a pass.
+    Alone,
+    /// Another worker of the process was running a pass too.
+    InCompany,
+    /// The process was killed because this worker's pass exceeded its deadline.
+    Killed,
+    /// The pass had exceeded its deadline earlier, in a process that is not disposable. Its client
+    /// may already have reported that outcome.
+    Abandoned,
+}
+
+impl Death {
+    /// Classifies a death by the deadline in the worker's row, and by whether the worker's process
+    /// was running other passes.
+    pub fn of(deadline: Deadline, had_company: bool) -> Self {
+        if deadline.is_fatal() {
+            Self::Killed
+        } else if deadline.is_abandoned() {
+            Self::Abandoned
+        } else if had_company {
+            Self::InCompany
+        } else {
+            Self::Alone
+        }
+    }
+}
+
+/// The next step for a pass whose worker died.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The pass is requeued with this READY word.
+    Retry(SlotWord),
+    /// The pass finishes with this status.
+    GiveUp(Status),
+}
+
+/// Decides the next step for the pass with the word `claimed`, which is limited to `attempts`.
+pub fn verdict(claimed: SlotWord, attempts: u8, death: Death) -> Verdict {
+    let (word, status) = match death {
+        Death::Abandoned => return Verdict::GiveUp(Status::TimedOut),
+        Death::Killed => (claimed, Status::TimedOut),
+        Death::InCompany if !claimed.runs_alone() => (claimed.spared(), Status::Interrupted),
+        Death::InCompany | Death::Alone => (claimed, Status::Poisoned),
+    };
+    match word.requeued() {
+        Some(ready) if attempts > 1 && word.charged() < attempts => Verdict::Retry(ready),
+        _ => Verdict::GiveUp(status),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::PASS_ATTEMPTS_MAX;
+    use crate::passes::WorkerIndex;
+
+    /// Returns how often a pass starts if every attempt ends in `death`, and its final status.
+    fn starts(free: SlotWord, attempts: u8, death: Death) -> (u8, Status) {
+        let mut ready = free.ready().unwrap();
+        loop {
+            match verdict(ready.claimed(WorkerIndex(5)).unwrap(), attempts, death) {
+                Verdict::Retry(next) => {
+                    assert!(next.runs_alone());
+                    assert_eq!(next.attempt(), ready.attempt() + 1);
+                    ready = next;
+                }
+                Verdict::GiveUp(status) => return (ready.attempt() + 1, status),
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_first_death_in_company_is_free() {
+        let (free, alone) = (SlotWord::UNUSED, SlotWord::UNUSED.alone());
+        for attempts in 2..=PASS_ATTEMPTS_MAX {
+            assert_eq!(starts(free, attempts, Death::Alone), (attempts, Status::Poisoned));
+            assert_eq!(starts(free, attempts, Death::InCompany), (attempts + 1, Status::Poisoned));
+            assert_eq!(starts(alone, attempts, Death::InCompany), (attempts, Status::Poisoned));
+            assert_eq!(starts(free, attempts, Death::Killed), (attempts, Status::TimedOut));
+            assert_eq!(starts(free, attempts, Death::Abandoned), (1, Status::TimedOut));
+        }
+    }
+
+    #[test]
+    fn a_pass_with_one_attempt_never_starts_twice() {
+        let free = SlotWord::UNUSED;
+        assert_eq!(starts(free, 1, Death::Alone), (1, Status::Poisoned));
+        assert_eq!(starts(free, 1, Death::InCompany), (1, Status::Interrupted));
+        assert_eq!(starts(free.alone(), 1, Death::InCompany), (1, Status::Poisoned));
+        assert_eq!(starts(free, 1, Death::Killed), (1, Status::TimedOut));
+    }
+
+    #[test]
+    fn the_next_pass_of_a_slot_inherits_no_suspicion() {
+        let suspect = SlotWord::UNUSED.alone().ready().unwrap().spared();
+        let next = suspect.freed().unwrap().ready().unwrap();
+        assert_eq!((next.runs_alone(), next.charged()), (false, 1));
+    }
+}

@@ -1,0 +1,85 @@
+//! Decides how much memory a slot's buffers get, and when it is released.
+//!
+//! The buffers are holes in a sparse file. Before it submits a pass, the client allocates whole
+//! pages for the arguments and as many for the result, at least one. A worker allocates the rest of
+//! a longer result. The memory stays with the slot for its next passes, until the slot is idle.
+
+use super::frame::INLINE_BYTES;
+use super::layout::PAGE_BYTES;
+use super::slot::{SlotState, SlotWord};
+use crate::limits::{PASS_PAYLOAD_BYTES_END, PASS_RELEASE_AFTER};
+use crate::time::Instant;
+
+const _: () = assert!(PASS_PAYLOAD_BYTES_END / PAGE_BYTES < u8::MAX as usize);
+
+/// The memory that a client allocates for a slot. A greater reservation covers a smaller one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Reservation(pub u8);
+
+impl Reservation {
+    /// The reservation of a slot that has no memory.
+    pub const NONE: Self = Self(0);
+
+    /// Returns the reservation for a pass whose arguments have `bytes` bytes.
+    #[inline(always)]
+    pub fn for_arguments(bytes: usize) -> Self {
+        Self(if bytes <= INLINE_BYTES { 1 } else { 1 + bytes.div_ceil(PAGE_BYTES) as u8 })
+    }
+
+    /// Returns the number of bytes to allocate for the arguments.
+    pub fn argument_bytes(self) -> usize {
+        usize::from(self.0.saturating_sub(1)) * PAGE_BYTES
+    }
+
+    /// Returns the number of bytes to allocate for the result.
+    pub fn result_bytes(self) -> usize {
+        self.argument_bytes().max(PAGE_BYTES)
+    }
+}
+
+/// Finds the slots of one client that have been free and unused for [`PASS_RELEASE_AFTER`].
+#[derive(Debug, Default)]
+pub struct IdleSlots {
+    next_look: Instant,
+    words: Vec<SlotWord>,
+}
+
+impl IdleSlots {
+    /// Returns the positions in `words` of the idle slots. Reads `words` only if a look is due.
+    pub fn look(&mut self, now: Instant, words: impl Iterator<Item = SlotWord>) -> Vec<u32> {
+        if now < self.next_look {
+            return Vec::new();
+        }
+        self.next_look = now + PASS_RELEASE_AFTER;
+        let before = std::mem::replace(&mut self.words, words.collect());
+        (0..)
+            .zip(before.iter().zip(&self.words))
+            .filter(|(_, (before, word))| before == word && word.state() == Some(SlotState::Free))
+            .map(|(position, _)| position)
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_grows_with_the_arguments() {
+        let pages = |bytes| {
+            let reservation = Reservation::for_arguments(bytes);
+            (reservation.argument_bytes() / PAGE_BYTES, reservation.result_bytes() / PAGE_BYTES)
+        };
+        let expected = [(0, 1), (0, 1), (1, 1), (1, 1), (2, 2), (127, 127)];
+        assert_eq!([0, 48, 49, 4_096, 4_097, 127 * 4_096].map(pages), expected);
+    }
+
+    #[test]
+    fn only_a_slot_that_stayed_free_between_two_looks_is_idle() {
+        let (free, ready) = (SlotWord::UNUSED, SlotWord::UNUSED.ready().unwrap());
+        let (mut idle, later) = (IdleSlots::default(), [ready, ready.freed().unwrap(), free]);
+        assert!(idle.look(Instant::ZERO, [ready, free, free].into_iter()).is_empty());
+        assert!(idle.look(Instant::from_micros(1), later.into_iter()).is_empty());
+        assert_eq!(idle.look(Instant::ZERO + PASS_RELEASE_AFTER, later.into_iter()), [2]);
+    }
+}

@@ -1,0 +1,186 @@
+//! The deadline of a running pass, and the clock that excludes pauses from it.
+//!
+//! Each process enforces the deadlines of its own workers, because only that process can tell when
+//! it was unable to run. This also works across PID namespaces, and no process ever signals another
+//! worker. The process checks its workers at a fixed interval, and treats a long gap between two
+//! checks as a pause: it was stopped or frozen, or the machine was suspended.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::ids::WorkerIndex;
+use crate::limits::{PASS_PAUSE_AFTER, PASS_WATCH_EVERY};
+use crate::time::Instant;
+
+const FATAL: u64 = 1 << 63;
+const ABANDONED: u64 = 1 << 62;
+const TIME: u64 = ABANDONED - 1;
+
+/// The deadline word in a worker's row: `fatal:1 | abandoned:1 | microseconds since boot:62`.
+///
+/// It is zero unless the worker runs a pass with a deadline. One of the two flags is set when the
+/// pass becomes overdue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Deadline(pub u64);
+
+impl Deadline {
+    /// The word of a worker that runs no pass with a deadline.
+    pub const NONE: Self = Self(0);
+
+    /// Returns the deadline that expires at `time`.
+    #[inline]
+    pub fn at(time: Instant) -> Self {
+        Self(time.as_micros().clamp(1, TIME))
+    }
+
+    /// Returns the time at which the deadline expires, if there is one.
+    pub fn time(self) -> Option<Instant> {
+        (self != Self::NONE).then(|| Instant::from_micros(self.0 & TIME))
+    }
+
+    /// Returns `true` if the pass was found to have exceeded the deadline.
+    #[inline]
+    pub fn is_overdue(self) -> bool {
+        self.0 & !TIME != 0
+    }
+
+    /// Returns `true` if the pass is overdue and its process is killing itself.
+    pub fn is_fatal(self) -> bool {
+        self.0 & FATAL != 0
+    }
+
+    /// Returns `true` if the pass is overdue and keeps running, because its process is not
+    /// disposable. The client stops waiting for such a pass.
+    pub fn is_abandoned(self) -> bool {
+        self.0 & !TIME == ABANDONED
+    }
+}
+
+/// Measures how long the passes of one process have been able to run.
+#[derive(Debug)]
+pub struct RunClock {
+    previous: Instant,
+    now: Instant,
+    /// The part of the time between `previous` and `now` that does not count.
+    paused: Duration,
+    /// The deadline of each worker after its last check.
+    checked: BTreeMap<WorkerIndex, Deadline>,
+}
+
+impl RunClock {
+    /// Creates a clock for a process whose workers start after `now`.
+    pub fn new(now: Instant) -> Self {
+        Self { previous: now, now, paused: Duration::ZERO, checked: BTreeMap::new() }
+    }
+
+    /// Starts a round of checks. Call this every [`PASS_WATCH_EVERY`].
+    pub fn tick(&mut self, now: Instant) {
+        let gap = now.saturating_since(self.now);
+        self.paused = if gap <= PASS_PAUSE_AFTER {
+            Duration::ZERO
+        } else if self.paused.is_zero() {
+            gap
+        } else {
+            // On an overloaded machine every round can be late, and deadlines must still expire.
+            gap - PASS_WATCH_EVERY
+        };
+        (self.previous, self.now) = (self.now, now);
+    }
+
+    /// Returns the word that replaces `found`, the deadline of a worker whose pass may run for
+    /// `limit`. The deadline is postponed after a pause, and flagged once it has expired.
+    pub fn check(
+        &mut self,
+        worker: WorkerIndex,
+        found: Deadline,
+        limit: Duration,
+        is_disposable: bool,
+    ) -> Deadline {
+        let Some(mut time) = found.time().filter(|_| !found.is_overdue()) else { return found };
+        if self.checked.get(&worker) != Some(&found) {
+            // The pass started after the previous round, but its worker may have read the clock
+            // before a pause.
+            time = time.max(self.previous + limit);
+        }
+        if !self.paused.is_zero() {
+            // A pass that started after the pause gains nothing from it.
+            time = (time + self.paused).min(self.now + limit).max(time);
+        }
+        let flag = match (self.now > time, is_disposable) {
+            (false, _) => 0,
+            (true, true) => FATAL,
+            (true, false) => ABANDONED,
+        };
+        let next = Deadline(Deadline::at(time).0 | flag);
+        self.checked.insert(worker, next);
+        next
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WORKER: WorkerIndex = WorkerIndex(3);
+    const LIMIT: Duration = Duration::from_millis(120);
+
+    fn at(ms: u64) -> Instant {
+        Instant::from_micros(ms * 1_000)
+    }
+
+    /// Returns the first of `rounds` in which a pass is overdue. Its worker read the clock at
+    /// `read_ms`, and published the deadline at `published_ms`.
+    fn overdue_at(read_ms: u64, published_ms: u64, rounds: &[u64]) -> Option<u64> {
+        let (mut clock, mut deadline) = (RunClock::new(at(0)), Deadline::at(at(read_ms) + LIMIT));
+        rounds.iter().copied().find(|ms| {
+            clock.tick(at(*ms));
+            if *ms >= published_ms {
+                deadline = clock.check(WORKER, deadline, LIMIT, false);
+            }
+            deadline.is_overdue()
+        })
+    }
+
+    #[test]
+    fn a_pass_is_overdue_in_the_first_round_after_its_limit() {
+        assert_eq!(overdue_at(10, 10, &[50, 100, 130, 150, 200]), Some(150));
+    }
+
+    #[test]
+    fn a_pause_does_not_count_wherever_it_falls() {
+        let rounds = [50, 30_000, 30_050, 30_100, 30_150, 30_200];
+        assert_eq!(overdue_at(10, 10, &rounds), Some(30_100));
+        assert_eq!(overdue_at(60, 60, &rounds), Some(30_150));
+        assert_eq!(overdue_at(29_999, 29_999, &rounds), Some(30_150));
+        assert_eq!(overdue_at(60, 30_001, &rounds), Some(30_150));
+    }
+
+    #[test]
+    fn a_deadline_expires_even_if_every_round_is_late() {
+        assert_eq!(overdue_at(0, 0, &[1_000, 2_000, 3_000, 4_000, 5_000]), Some(4_000));
+    }
+
+    #[test]
+    fn only_a_disposable_process_is_killed() {
+        for is_disposable in [false, true] {
+            let mut clock = RunClock::new(at(0));
+            clock.tick(at(150));
+            let overdue = clock.check(WORKER, Deadline::at(at(120)), LIMIT, is_disposable);
+            assert_eq!(
+                (overdue.is_fatal(), overdue.is_abandoned()),
+                (is_disposable, !is_disposable)
+            );
+            assert_eq!(overdue.time(), Some(at(120)));
+            assert_eq!(clock.check(WORKER, overdue, LIMIT, is_disposable), overdue);
+            assert_eq!(clock.check(WORKER, Deadline::NONE, LIMIT, is_disposable), Deadline::NONE);
+        }
+    }
+
+    #[test]
+    fn the_longest_limit_sets_no_flag() {
+        let (mut clock, endless) = (RunClock::new(at(0)), Deadline::at(at(1) + Duration::MAX));
+        clock.tick(at(30_000));
+        assert!(!endless.is_overdue());
+        assert_eq!(clock.check(WORKER, endless, Duration::MAX, true), endless);
+    }
+}

@@ -1,0 +1,72 @@
+//! Remembers how many replies were dropped for each client name, so that a returning client can
+//! learn of the loss even after its row was reused.
+//!
+//! Each record is one word, `hash of the name:44 | count:20`, so a process that is killed cannot
+//! leave half a record. If the table is full, a new name replaces an arbitrary record.
+
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::atomic::AtomicWord;
+
+const COUNT: u64 = (1 << 20) - 1;
+
+/// Adds `count` dropped replies to the record of `name`. A client without a name has no successor,
+/// so nothing is recorded for it.
+pub fn record<W: AtomicWord>(table: &[W], name: &str, count: u64) {
+    if name.is_empty() || count == 0 {
+        return;
+    }
+    let hash = xxh3_64(name.as_bytes());
+    let key = hash & !COUNT;
+    // Losing a race only moves the count to another word, and `take` adds up all of them.
+    let add_to = |wanted: u64| {
+        table.iter().any(|word| {
+            let found = word.load(Acquire);
+            let sum = (found & COUNT).saturating_add(count).min(COUNT);
+            found & !COUNT == wanted
+                && word.compare_exchange(found, key | sum, AcqRel, Acquire).is_ok()
+        })
+    };
+    if !add_to(key) && !add_to(0) {
+        table[hash as usize % table.len()].store(key | count.min(COUNT), Release);
+    }
+}
+
+/// Removes the record of `name`, and returns its count.
+pub fn take<W: AtomicWord>(table: &[W], name: &str) -> u64 {
+    let key = xxh3_64(name.as_bytes()) & !COUNT;
+    let take_from = |word: &W| {
+        let found = word.load(Acquire);
+        let is_taken =
+            found & !COUNT == key && word.compare_exchange(found, 0, AcqRel, Acquire).is_ok();
+        if is_taken { found & COUNT } else { 0 }
+    };
+    table.iter().map(take_from).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicU64;
+
+    use super::*;
+
+    #[test]
+    fn each_name_learns_its_own_total_once() {
+        let table: [AtomicU64; 2] = Default::default();
+        for (name, count) in [("a", 1), ("", 5), ("b", u64::MAX), ("a", 2), ("c", 0)] {
+            record(&table, name, count);
+        }
+        assert_eq!(["a", "a", "b", "c", ""].map(|name| take(&table, name)), [3, 0, COUNT, 0, 0]);
+    }
+
+    #[test]
+    fn a_full_table_keeps_the_newest_name() {
+        let table: [AtomicU64; 2] = Default::default();
+        for name in ["a", "b", "c"] {
+            record(&table, name, 1);
+        }
+        assert_eq!((take(&table, "c"), take(&table, "a") + take(&table, "b")), (1, 1));
+    }
+}

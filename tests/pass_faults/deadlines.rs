@@ -1,0 +1,134 @@
+//! Deadlines in processes that are paused, isolated or not disposable, and how workers exit.
+
+use std::fs;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::Command;
+use std::time::Duration;
+
+use meshwork::passes::{ClientOptions, Pass, PassClient, PassOutcome, Passes};
+use meshwork_test_support::harness::{self, Named};
+use meshwork_test_support::passes::collect;
+use meshwork_test_support::skip;
+use meshwork_test_support::wait::{LIMIT, until};
+use nix::sys::signal::{Signal, killpg};
+
+use crate::pool::{Pool, Program, returned, worker};
+
+pub(crate) const TESTS: &[Named<fn()>] = &[
+    ("deadlines::a_pause_does_not_count", paused),
+    ("deadlines::a_worker_in_another_pid_namespace_is_killed", other_namespace),
+    ("deadlines::an_application_is_not_killed_and_the_caller_gets_an_outcome", not_disposable),
+    ("deadlines::subprocesses_die_with_their_worker_and_fail_no_other_pass", subprocesses),
+    ("deadlines::no_pass_starts_after_ctrl_c", ctrl_c),
+];
+
+fn hang() -> Pass<'static> {
+    Pass::named("hang", vec![]).deadline(Duration::from_millis(50))
+}
+
+fn script(text: &str) -> Pass<'static> {
+    Pass::named("shell", text.as_bytes().to_vec())
+}
+
+fn paused() {
+    const DEADLINE: Duration = Duration::from_secs(3);
+    let pool = Pool::new();
+    let (worker, go) = (pool.worker(1), pool.scratch.path().join("go"));
+    let waits = script(&format!("until [ -e {} ]; do sleep 0.02; done", go.display()));
+    pool.submit(&waits.deadline(DEADLINE).attempts(1));
+    let left_us = || pool.host.snapshot().unwrap().workers.into_iter().next()?.running?.left_us;
+    until("the pass runs", || left_us().is_some());
+    worker.signal(Signal::SIGSTOP);
+    // Another process's watchdog keeps running, and sees the deadline go by.
+    let _watchdog = pool.worker(1);
+    std::thread::sleep(DEADLINE + Duration::from_millis(200));
+    worker.signal(Signal::SIGCONT);
+    until("the deadline is postponed", || left_us().is_some_and(|left| left > 0));
+    fs::write(go, "").unwrap();
+    assert_eq!(pool.next().outcome, returned(b""));
+}
+
+fn other_namespace() {
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--pid", "--fork", "--kill-child", "--mount-proc"]);
+        command
+    };
+    if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
+        return skip("creating a PID namespace needs root and unshare");
+    }
+    let pool = Pool::new();
+    let (inner, mut command) = (worker(&pool.directory, &[]), unshare());
+    command.arg(inner.get_program()).args(inner.get_args());
+    command.envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let mut isolated = Program::spawn(&mut command);
+    actix_rt::System::new().block_on(async {
+        let passes = Passes::builder(&pool.directory).no_worker_after(LIMIT).start().await.unwrap();
+        assert_eq!(passes.call(hang().attempts(1)).await.unwrap().outcome, PassOutcome::TimedOut);
+        passes.shutdown(LIMIT).await;
+    });
+    assert_eq!(isolated.exit().0.code(), Some(137));
+}
+
+fn not_disposable() {
+    let pool = Pool::new();
+    let words = [pool.directory.to_str().unwrap()];
+    let mut application = Program::spawn(&mut harness::command("application", &words));
+    actix_rt::System::new().block_on(async {
+        let passes = Passes::builder(&pool.directory).no_worker_after(LIMIT).start().await.unwrap();
+        let end = passes.call(hang()).await.unwrap();
+        assert_eq!((end.attempt, end.outcome), (0, PassOutcome::TimedOut));
+        // The only worker is stuck, so later passes must not wait for it forever.
+        let options = ClientOptions { no_worker_after: Duration::ZERO, ..ClientOptions::default() };
+        let later = PassClient::join(&pool.host, options).unwrap();
+        later.submit(&Pass::named("echo", vec![])).unwrap();
+        assert_eq!(collect(&later, 1)[0].outcome, PassOutcome::NoWorker);
+        assert!(!application.has_exited());
+        drop(application);
+        passes.client().submit(&Pass::named("echo", vec![]).tag(1)).unwrap();
+        let _worker = pool.worker(1);
+        assert_eq!(passes.client().recv().await.unwrap().tag, 1);
+        until("the abandoned slot is free", || passes.client().room() == 512);
+        assert_eq!(pool.host.snapshot().unwrap().counters.requeued, 0);
+        passes.shutdown(LIMIT).await;
+    });
+}
+
+fn subprocesses() {
+    let pool = Pool::new();
+    let (mut worker, file) = (pool.worker(2), pool.scratch.path().join("pids"));
+    // The grandchild has left the worker's process group and session.
+    let starts =
+        format!("setsid sleep 100 & echo $$ $! > {0}.new; mv {0}.new {0}; wait", file.display());
+    pool.submit(&script(&starts).attempts(1));
+    until("the subprocesses run", || file.exists());
+    pool.submit(&hang().attempts(1).tag(1));
+    until("the worker exits", || worker.has_exited());
+    for pid in fs::read_to_string(file).unwrap().split_whitespace() {
+        let start = || meshwork_actors::runtime::process::start_of(pid.parse().unwrap());
+        until("the subprocess is gone", || start() == 0);
+    }
+    let (status, stderr) = worker.exit();
+    assert_eq!(status.signal(), Some(Signal::SIGKILL as i32), "{stderr}");
+    let ends = pool.supervise(worker, 2);
+    assert_eq!(ends, [(0, PassOutcome::Interrupted), (0, PassOutcome::TimedOut)]);
+}
+
+fn ctrl_c() {
+    let pool = Pool::new();
+    let started = pool.scratch.path().join("started");
+    // The pass ends once the signal is delivered, as if the signal had ended a subprocess.
+    let pending = "grep -q '^ShdPnd:.*2$' /proc/$PPID/status";
+    let waits = format!(
+        "trap 'while {pending}; do :; done; exit' INT; : > {}; while :; do sleep 0.05; done",
+        started.display(),
+    );
+    pool.submit(&script(&waits));
+    (0..100).for_each(|_| pool.submit(&Pass::named("echo", vec![])));
+    let mut worker = Program::spawn(worker(&pool.directory, &[]).process_group(0));
+    until("the first pass runs", || started.exists());
+    killpg(worker.pid(), Signal::SIGINT).unwrap();
+    assert!(worker.exit().0.success());
+    let left = pool.host.snapshot().unwrap().in_flight;
+    assert_eq!((left.done, left.ready), (1, 100));
+}

@@ -1,0 +1,193 @@
+//! A pass directory with a client, and a worker program that runs `worker_main`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU8;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use meshwork::passes::{
+    ClientOptions, Completion, Pass, PassCall, PassClient, PassHost, PassOutcome, PassRegistry,
+    RegisterJob, worker_main,
+};
+use meshwork_test_support::harness::{self, Named, Role};
+use meshwork_test_support::passes::collect;
+use meshwork_test_support::wait::{LIMIT, until};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
+
+pub(crate) const ROLES: &[Named<Role>] = &[("program", program), ("application", application)];
+
+/// A job that does what the closure with the name `closure` does.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Work {
+    pub(crate) closure: String,
+    pub(crate) marker: PathBuf,
+}
+
+impl meshwork::Job for Work {
+    const NAME: &'static str = "work";
+    /// The job's attempt.
+    type Output = u32;
+}
+
+fn park() -> ! {
+    loop {
+        std::thread::park();
+    }
+}
+
+/// Runs until its process dies the first time. Afterwards, returns how many passes ran at once.
+fn good(is_first: bool) -> u8 {
+    static RUNNING: AtomicU8 = AtomicU8::new(0);
+    let at_start = RUNNING.fetch_add(1, SeqCst) + 1;
+    if is_first {
+        park();
+    }
+    std::thread::sleep(Duration::from_millis(100));
+    at_start.max(RUNNING.fetch_sub(1, SeqCst))
+}
+
+/// Runs the shell script in the arguments.
+fn shell(call: &PassCall<'_>) -> Result<Vec<u8>, String> {
+    let script = str::from_utf8(call.args).unwrap();
+    let status = Command::new("sh").args(["-c", script]).status().unwrap();
+    if status.success() { Ok(Vec::new()) } else { Err(status.to_string()) }
+}
+
+fn registry() -> PassRegistry {
+    let registry = PassRegistry::new();
+    registry.register("echo", |call| Ok::<_, String>(call.args.to_vec())).unwrap();
+    registry.register("good", |call| Ok::<_, String>([good(call.attempt == 0)])).unwrap();
+    registry.register("abort", |_| -> Result<[u8; 0], String> { std::process::abort() }).unwrap();
+    registry.register("hang", |_| -> Result<[u8; 0], String> { park() }).unwrap();
+    registry.register("shell", shell).unwrap();
+    let fill = |call: &PassCall<'_>| {
+        Ok::<_, String>(vec![7; usize::from_le_bytes(call.args.try_into().unwrap())])
+    };
+    registry.register("fill", fill).unwrap();
+    let work = registry.register_job::<Work>(|work, call| {
+        match work.closure.as_str() {
+            "abort" => std::process::abort(),
+            "hang" => park(),
+            _ => good(fs::File::create_new(work.marker).is_ok()),
+        };
+        Ok(call.attempt)
+    });
+    work.unwrap();
+    registry
+}
+
+fn program(_: &[&str]) {
+    let code = worker_main(registry());
+    std::process::exit((0..=2).find(|number| ExitCode::from(*number) == code).unwrap().into());
+}
+
+/// A process with one worker thread that has not declared itself disposable.
+fn application(words: &[&str]) {
+    actix_rt::System::new().block_on(async {
+        let builder = meshwork::Passes::builder(words[0]).registry(registry()).workers(1);
+        builder.start().await.unwrap().stopped().await;
+    });
+}
+
+/// A child process, which is killed on drop.
+pub(crate) struct Program(pub(crate) Child);
+
+impl Program {
+    pub(crate) fn spawn(command: &mut Command) -> Self {
+        Self(command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap())
+    }
+
+    pub(crate) fn pid(&self) -> Pid {
+        Pid::from_raw(self.0.id() as i32)
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) {
+        kill(self.pid(), signal).unwrap();
+    }
+
+    pub(crate) fn has_exited(&mut self) -> bool {
+        self.0.try_wait().unwrap().is_some()
+    }
+
+    /// Waits for the exit, and returns the status and what the process wrote to stderr.
+    pub(crate) fn exit(&mut self) -> (ExitStatus, String) {
+        until("the process exits", || self.has_exited());
+        (self.0.wait().unwrap(), std::io::read_to_string(self.0.stderr.take().unwrap()).unwrap())
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Returns the command line of a worker program.
+pub(crate) fn worker(directory: &Path, options: &[&str]) -> Command {
+    let mut command = harness::command("program", &[]);
+    command.arg(directory).args(options);
+    command
+}
+
+pub(crate) fn returned(bytes: &[u8]) -> PassOutcome<'static> {
+    PassOutcome::Returned(bytes.to_vec().into())
+}
+
+/// A pass directory with the default geometry, and a client in it.
+pub(crate) struct Pool {
+    pub(crate) client: PassClient,
+    pub(crate) host: Arc<PassHost>,
+    pub(crate) directory: PathBuf,
+    pub(crate) scratch: tempfile::TempDir,
+}
+
+impl Pool {
+    pub(crate) fn new() -> Self {
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = scratch.path().join("passes");
+        let host = PassHost::open(&directory, None).unwrap();
+        let options = ClientOptions { no_worker_after: LIMIT, ..ClientOptions::default() };
+        Self { client: PassClient::join(&host, options).unwrap(), host, directory, scratch }
+    }
+
+    pub(crate) fn worker(&self, threads: u8) -> Program {
+        Program::spawn(&mut worker(&self.directory, &["--workers", &threads.to_string()]))
+    }
+
+    pub(crate) fn submit(&self, pass: &Pass<'_>) {
+        self.client.submit(pass).unwrap();
+    }
+
+    pub(crate) fn next(&self) -> Completion<'static> {
+        collect(&self.client, 1).remove(0)
+    }
+
+    pub(crate) fn await_running(&self, passes: u32) {
+        until("the passes run", || self.host.snapshot().unwrap().in_flight.claimed == passes);
+    }
+
+    /// Restarts `worker` whenever it exits, until `count` passes have finished. Returns their
+    /// attempts and outcomes in the order of their tags.
+    pub(crate) fn supervise(
+        &self,
+        mut worker: Program,
+        count: usize,
+    ) -> Vec<(u8, PassOutcome<'static>)> {
+        let mut ends = Vec::new();
+        until("the passes finish", || {
+            if worker.has_exited() {
+                worker = self.worker(4);
+            }
+            self.client.poll(|end| ends.push(end.into_owned()));
+            ends.len() == count
+        });
+        ends.sort_by_key(|end| end.tag);
+        ends.into_iter().map(|end| (end.attempt, end.outcome)).collect()
+    }
+}

@@ -1,0 +1,88 @@
+//! How long the results of a dead client are kept, and how its successor learns of a loss.
+
+use std::time::Duration;
+
+use meshwork::passes::{
+    ClientOptions, JoinError, Pass, PassClient, Passes, ReclaimReport, ReclaimerOptions,
+};
+use meshwork_actors::passes::directory::recovery::Reclaimer;
+use meshwork_actors::runtime::clock::Clock;
+use meshwork_protocol::passes::recovery::Input;
+use meshwork_test_support::harness::{Named, Process, Role, tell, told};
+use meshwork_test_support::passes::{collect, join};
+use meshwork_test_support::wait::until;
+
+use crate::pool::Pool;
+
+pub(crate) const TESTS: &[Named<fn()>] = &[
+    ("retention::a_long_one_outlasts_other_processes_defaults_and_crashes", kept),
+    ("retention::a_client_learns_that_its_results_expired", expired),
+    ("retention::a_directory_full_of_long_ones_refuses_a_stranger", full),
+];
+
+pub(crate) const ROLES: &[Named<Role>] = &[("submitter", submitter)];
+
+/// Submits 100 passes under a name and with a retention in seconds, and collects none.
+fn submitter(words: &[&str]) {
+    actix_rt::System::new().block_on(async {
+        let retention = Duration::from_secs(words[2].parse().unwrap());
+        let builder = Passes::builder(words[0]).name(words[1]).orphans_after(retention);
+        let passes = builder.start().await.unwrap();
+        for _ in 0..100 {
+            passes.client().submit(&Pass::named("echo", vec![])).unwrap();
+        }
+        tell("submitted");
+        told();
+    });
+}
+
+fn crash(pool: &Pool, name: &str, seconds: &str) {
+    let mut client =
+        Process::start("submitter", &[pool.directory.to_str().unwrap(), name, seconds]);
+    client.expect("submitted");
+    until("all have run", || {
+        let left = pool.host.snapshot().unwrap().in_flight;
+        left.ready + left.claimed == 0
+    });
+    client.kill();
+}
+
+fn kept() {
+    let pool = Pool::new();
+    let _worker = pool.worker(1);
+    crash(&pool, "patient", "3600");
+    (0..16).for_each(|number| crash(&pool, &format!("other {number}"), "60"));
+    // The directory has 14 rows for those 16 clients.
+    let evicted = join(&pool.host, "other 0");
+    assert_eq!((evicted.dropped_replies(), evicted.poll(|_| {})), (100, 0));
+    let mut reclaimer = Reclaimer::new(&pool.host, ReclaimerOptions::default());
+    until("the others have expired", || {
+        let later = Clock.now() + Duration::from_secs(3_000);
+        reclaimer.handle(later, Input::FullScan, &mut ReclaimReport::default()).unwrap();
+        pool.host.snapshot().unwrap().in_flight.done <= 100
+    });
+    let patient = join(&pool.host, "patient");
+    assert_eq!((collect(&patient, 100).len(), patient.dropped_replies()), (100, 0));
+}
+
+fn expired() {
+    let pool = Pool::new();
+    let _worker = pool.worker(1);
+    crash(&pool, "hasty", "0");
+    until("its row is free", || pool.host.snapshot().unwrap().clients.len() == 1);
+    assert_eq!(join(&pool.host, "stranger").dropped_replies(), 0);
+    assert_eq!(join(&pool.host, "hasty").dropped_replies(), 100);
+    assert_eq!(join(&pool.host, "hasty").dropped_replies(), 0);
+}
+
+fn full() {
+    let pool = Pool::new();
+    for number in 0..15 {
+        let client = join(&pool.host, &number.to_string());
+        client.keep_replies_for(Duration::MAX);
+        client.submit(&Pass::named("echo", vec![])).unwrap();
+    }
+    let error = PassClient::join(&pool.host, ClientOptions::default()).unwrap_err();
+    assert!(matches!(error, JoinError::Full { .. }) && error.to_string().contains("--max-clients"));
+    assert_eq!(join(&pool.host, "7").room(), 511);
+}
