@@ -353,8 +353,8 @@ const EVICT: Operation = Operation {
     name: "join as client, in the row of one of another name",
     prepare: |scene| {
         // None that waits: one that looks for its hint hashes with a random key, and goes another way
-        // each time.
-        scene.leave("other", 3, 0);
+        // each time. The client is unnamed, or every round would print a notice of its dropped results.
+        scene.leave("", 3, 0);
         scene.submit(4);
     },
     victim: JOIN_CLIENT.victim,
