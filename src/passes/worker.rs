@@ -164,16 +164,16 @@ fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, lexop
             }
             Arg::Long("name") => name = Some(parser.value()?.string()?),
             Arg::Long("max-clients") => {
-                geometry.get_or_insert_default().clients = parser.value()?.parse()?
+                geometry.get_or_insert_default().clients = parser.value()?.parse()?;
             }
             Arg::Long("max-workers") => {
-                geometry.get_or_insert_default().workers = parser.value()?.parse()?
+                geometry.get_or_insert_default().workers = parser.value()?.parse()?;
             }
             Arg::Long("slots-per-client") => {
-                geometry.get_or_insert_default().slots_per_client = parser.value()?.parse()?
+                geometry.get_or_insert_default().slots_per_client = parser.value()?.parse()?;
             }
             Arg::Long("payload-bytes") => {
-                geometry.get_or_insert_default().payload_bytes = parser.value()?.parse()?
+                geometry.get_or_insert_default().payload_bytes = parser.value()?.parse()?;
             }
             Arg::Value(value) if directory.is_none() => directory = Some(PathBuf::from(value)),
             Arg::Value(value) => {

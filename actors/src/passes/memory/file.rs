@@ -64,7 +64,7 @@ impl MappedFile {
         {
             return Err(OpenError::Geometry { path, found: header.geometry, asked });
         }
-        let mapped = Self::map(path, file, header, layout)?;
+        let mapped = Self::map(&path, file, header, layout)?;
         mapped.map.populate(layout.fixed_bytes);
         Ok(mapped)
     }
@@ -91,13 +91,13 @@ impl MappedFile {
                  opens the directory",
             ));
         }
-        Self::map(path, file, header, layout)
+        Self::map(&path, file, header, layout)
     }
 
-    fn map(path: PathBuf, file: File, header: Header, layout: Layout) -> Result<Self, OpenError> {
-        let map = Mapping::of_file(&file, layout.file_bytes).map_err(io_error("map", &path))?;
+    fn map(path: &Path, file: File, header: Header, layout: Layout) -> Result<Self, OpenError> {
+        let map = Mapping::of_file(&file, layout.file_bytes).map_err(io_error("map", path))?;
         // The process may change its working directory.
-        let path = std::path::absolute(&path).map_err(io_error("resolve", &path))?;
+        let path = std::path::absolute(path).map_err(io_error("resolve", path))?;
         Ok(Self { map: Arc::new(map), file, path, header, layout })
     }
 
