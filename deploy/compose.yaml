@@ -13,8 +13,8 @@ x-node: &node
   <<: *confined
   image: meshwork:local
   restart: unless-stopped
-  # Allows for drain_limit, plus 15 s in case the database is unavailable.
-  stop_grace_period: 45s
+  # Allows for drain_limit, plus cancel_grace and time for a database that is unavailable.
+  stop_grace_period: 60s
   # Holds the node's control socket.
   tmpfs: ["/tmp:mode=1777,size=1m"]
   # Mount the directory instead of the key file, so that a reload sees a replaced file.
