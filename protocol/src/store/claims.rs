@@ -1,11 +1,15 @@
 //! Selects the due jobs that a claim takes. The selection is the same for every backend, whatever
 //! its indexes.
 //!
-//! The highest priority comes first. Within a priority, jobs with affinity to the claiming node
-//! come before the rest. Within each of these groups, tenants are served round robin, each with its
-//! oldest job first, so a tenant with a million jobs cannot crowd out a tenant with one. If there
-//! are more tenants than the claim has room for, the next claim continues after the last tenant
-//! served.
+//! The highest priority comes first. Within a priority, tenants take turns in the order of their
+//! names, so a tenant with a million jobs cannot crowd out a tenant with one. In its turn, a tenant
+//! gets its jobs with affinity to the claiming node first, and otherwise its oldest. Affinity
+//! therefore never decides between tenants.
+//!
+//! A *round* is one turn of every tenant. If a claim is full before the round is over, the next
+//! claim resumes the round after the last tenant served. It skips the *late* tenants, whose oldest
+//! job became due after the round began. Without this rule, a stream of new tenants with rising
+//! names would keep the round from ending.
 //!
 //! To prevent starvation, every eighth claim takes one job from the opposite end of this order.
 //! Tenants that the claiming node reports to be at a limit are skipped here, and the store skips
@@ -17,6 +21,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::fair::{AtLimit, HeldUp};
 use crate::id::{NodeId, Tenant};
+use crate::store::limits::LATE_TENANTS_MAX;
 use crate::store::queues::HandlerQueue;
 
 /// Whose jobs are looked at.
@@ -60,17 +65,17 @@ pub trait DueJobs {
     fn lowest(&mut self, of: Self::Handler, above: Option<i16>)
     -> Result<Option<i16>, Self::Error>;
 
-    /// The first tenant after `after`, by name, with a due job of a handler at a priority.
+    /// Returns the oldest due job of the first tenant after `after`, by name, that has one of a
+    /// handler at a priority.
     ///
     /// # Errors
     /// The store's.
-    fn tenant(
+    fn head(
         &mut self,
-        affinity: Affinity,
         of: Self::Handler,
         level: i16,
         after: Option<&Tenant>,
-    ) -> Result<Option<Tenant>, Self::Error>;
+    ) -> Result<Option<DueJob>, Self::Error>;
 
     /// The oldest `max` due jobs of a tenant and a handler at a priority.
     ///
@@ -93,8 +98,17 @@ const AROUND_EVERY: u64 = 8;
 #[derive(Clone, Debug, Default)]
 pub struct ClaimTurns {
     claims: u64,
-    /// The tenant that was served last, of each priority whose round was cut short.
-    last: BTreeMap<(Affinity, i16), Tenant>,
+    /// The unfinished round of each priority.
+    rounds: BTreeMap<i16, Round>,
+}
+
+/// A round that a claim has cut short.
+#[derive(Clone, Debug)]
+struct Round {
+    /// The tenant that was served last.
+    last: Tenant,
+    /// When the round began, by the store's monotonic clock.
+    began_ms: u64,
 }
 
 /// How many priorities may have a round that was cut short; beyond it all begin again.
@@ -103,7 +117,7 @@ const ROUNDS_MAX: usize = 256;
 impl ClaimTurns {
     /// The numbers of the up to `max` jobs that a claim takes, in their order. `handlers` are those that the
     /// node runs now and that have due jobs, each with its highest priority; `tenants` says who has none, and
-    /// how many jobs each of the others has in a round.
+    /// how many jobs each of the others has in a round. `now_ms` is the store's monotonic time.
     ///
     /// # Errors
     /// Those of `due`.
@@ -113,180 +127,205 @@ impl ClaimTurns {
         mut handlers: Vec<(D::Handler, i16)>,
         tenants: &AtLimit,
         max: usize,
+        now_ms: u64,
     ) -> Result<Vec<u64>, D::Error> {
         self.claims += 1;
-        let mut taken = Vec::new();
-        let mut known = HashSet::new();
+        let mut claim =
+            Selection { due, tenants, now_ms, taken: Vec::new(), known: BTreeMap::new() };
         if max > 0 && self.claims.is_multiple_of(AROUND_EVERY) {
-            let first = self.last_in_order(due, &handlers, tenants)?;
-            taken.extend(first);
-            known.extend(first);
+            self.take_last_in_order(&mut claim, &handlers)?;
         }
-        while taken.len() < max
-            && let Some(level) = handlers.iter().map(|(_, level)| *level).max()
+        while claim.taken.len() < max
+            && let Some(priority) = handlers.iter().map(|(_, level)| *level).max()
         {
-            let here = handlers.iter().filter(|(_, highest)| *highest == level);
-            let here: Vec<D::Handler> = here.map(|(handler, _)| *handler).collect();
-            for affinity in [Affinity::Own, Affinity::Any] {
-                let room = max - taken.len();
-                if room == 0 {
-                    break;
-                }
-                let (handlers, known_jobs) = (&here, &known);
-                let level =
-                    Level { due, affinity, handlers, level, of: tenants, known: known_jobs };
-                let jobs = self.share(level, room)?;
-                known.extend(jobs.iter().map(|job| job.seq));
-                taken.extend(jobs.into_iter().map(|job| job.seq));
-            }
-            if taken.len() < max {
+            let here = handlers.iter().filter(|(_, highest)| *highest == priority);
+            let here = here.map(|(handler, _)| *handler).collect();
+            let affinities = &[Affinity::Own, Affinity::Any];
+            self.take_level(&mut claim, &Level { priority, handlers: here, affinities }, max)?;
+            if claim.taken.len() < max {
                 let mut lower = Vec::with_capacity(handlers.len());
                 for (handler, highest) in handlers {
-                    let next =
-                        if highest == level { due.level(handler, level)? } else { Some(highest) };
+                    let next = match highest == priority {
+                        true => claim.due.level(handler, priority)?,
+                        false => Some(highest),
+                    };
                     lower.extend(next.map(|next| (handler, next)));
                 }
                 handlers = lower;
             }
         }
-        Ok(taken)
+        Ok(claim.taken)
     }
 
-    /// The jobs whose turn it is at a priority.
-    fn share<D: DueJobs>(
+    /// Takes jobs of one priority until the claim has `max`.
+    fn take_level<D: DueJobs>(
         &mut self,
-        mut level: Level<'_, D>,
-        room: usize,
-    ) -> Result<Vec<DueJob>, D::Error> {
-        let round = (level.affinity, level.level);
-        let jobs = level.share(room, self.last.get(&round))?;
-        match jobs.last() {
-            Some(last) if jobs.len() == room => {
-                if self.last.len() >= ROUNDS_MAX && !self.last.contains_key(&round) {
-                    self.last.clear();
+        claim: &mut Selection<'_, D>,
+        level: &Level<D::Handler>,
+        max: usize,
+    ) -> Result<(), D::Error> {
+        let mut resumed = self.rounds.remove(&level.priority);
+        while claim.taken.len() < max {
+            let room = max - claim.taken.len();
+            let tenants = claim.tenants(level, resumed.as_ref(), room)?;
+            // New rounds are taken whole, as many as fill the claim if every tenant has enough jobs.
+            let weights: usize = tenants.keys().map(|tenant| claim.tenants.weight(tenant)).sum();
+            let rounds = if resumed.is_some() { 1 } else { room.div_ceil(weights.max(1)) };
+            let (last, has_more) = claim.take_rounds(level, &tenants, rounds, room)?;
+            let is_full = claim.taken.len() == max;
+            resumed = match (resumed, last) {
+                (Some(round), last) => last.map(|last| Round { last, ..round }),
+                (None, Some(last)) if is_full => {
+                    let is_over = tenants.len() < room && tenants.keys().next_back() == Some(&last);
+                    (!is_over).then_some(Round { last, began_ms: claim.now_ms })
                 }
-                self.last.insert(round, last.tenant.clone());
-            }
-            // Every tenant has been served, so the next round may begin with the first.
-            Some(_) => drop(self.last.remove(&round)),
-            None => {}
+                (None, Some(_)) if has_more => None,
+                (None, _) => return Ok(()),
+            };
         }
-        Ok(jobs)
+        if let Some(round) = resumed {
+            if self.rounds.len() >= ROUNDS_MAX {
+                self.rounds.clear();
+            }
+            self.rounds.insert(level.priority, round);
+        }
+        Ok(())
     }
 
-    /// The oldest job of the lowest priority, whatever its affinity: so none waits for as long as there are
-    /// others before it, be it urgent ones, or a node's own beside those of one that has left.
-    fn last_in_order<D: DueJobs>(
+    /// Takes the oldest job of the lowest priority, whatever its affinity. No job then starves behind
+    /// urgent jobs, or behind a node's own jobs if it was placed on a node that has left.
+    fn take_last_in_order<D: DueJobs>(
         &mut self,
-        due: &mut D,
+        claim: &mut Selection<'_, D>,
         handlers: &[(D::Handler, i16)],
-        of: &AtLimit,
-    ) -> Result<Option<u64>, D::Error> {
-        let (affinity, known, mut above) = (Affinity::Any, &HashSet::new(), None);
-        loop {
+    ) -> Result<(), D::Error> {
+        let mut above = None;
+        while claim.taken.is_empty() {
             let mut lowest = Vec::with_capacity(handlers.len());
             for (handler, _) in handlers {
-                lowest.extend(due.lowest(*handler, above)?.map(|level| (level, *handler)));
+                lowest.extend(claim.due.lowest(*handler, above)?.map(|level| (level, *handler)));
             }
-            let Some(level) = lowest.iter().map(|(level, _)| *level).min() else { return Ok(None) };
-            let here = lowest.iter().filter(|(lowest, _)| *lowest == level);
-            let here: Vec<D::Handler> = here.map(|(_, handler)| *handler).collect();
-            let of_level = Level { due, affinity, handlers: &here, level, of, known };
-            if let Some(job) = self.share(of_level, 1)?.first() {
-                return Ok(Some(job.seq));
-            }
-            above = Some(level);
+            let Some(priority) = lowest.iter().map(|(level, _)| *level).min() else { break };
+            let here = lowest.iter().filter(|(lowest, _)| *lowest == priority);
+            let handlers = here.map(|(_, handler)| *handler).collect();
+            self.take_level(claim, &Level { priority, handlers, affinities: &[Affinity::Any] }, 1)?;
+            above = Some(priority);
         }
+        Ok(())
     }
 }
 
 /// The due jobs of one priority.
-struct Level<'a, D: DueJobs> {
-    due: &'a mut D,
-    affinity: Affinity,
-    handlers: &'a [D::Handler],
-    level: i16,
-    /// Tenants that are passed by, and the weights of the others.
-    of: &'a AtLimit,
-    /// Jobs that are taken already.
-    known: &'a HashSet<u64>,
+struct Level<H> {
+    priority: i16,
+    handlers: Vec<H>,
+    /// The order in which a tenant's jobs are searched.
+    affinities: &'static [Affinity],
 }
 
-impl<D: DueJobs> Level<'_, D> {
-    /// Up to `room` jobs, in turns of the tenants after `last`, as many in each as a tenant's weight.
-    fn share(&mut self, room: usize, last: Option<&Tenant>) -> Result<Vec<DueJob>, D::Error> {
-        // Some may have nothing left but what is taken.
-        let tenants = self.tenants(room + self.known.len(), last)?;
-        let weights: Vec<usize> = tenants.iter().map(|tenant| self.of.weight(tenant)).collect();
-        // As many rounds as fill the room if all have enough; more, where some have less.
-        let mut rounds = room.div_ceil(weights.iter().sum::<usize>().max(1));
-        let jobs = loop {
-            let mut jobs = Vec::with_capacity(tenants.len());
-            let mut is_all = true;
-            for (tenant, weight) in tenants.iter().zip(&weights) {
-                let most = (rounds * weight).min(room);
-                jobs.push(self.of_tenant(tenant, most)?);
-                is_all &= jobs.last().is_some_and(|jobs| jobs.len() < most);
-            }
-            let found: usize = jobs.iter().map(Vec::len).sum();
-            if found >= room || rounds >= room || is_all {
-                break jobs;
-            }
-            rounds = (2 * rounds).min(room);
-        };
-        let mut jobs: Vec<_> = jobs.into_iter().map(Vec::into_iter).collect();
-        let mut shared = Vec::new();
-        while shared.len() < room {
-            let before = shared.len();
-            for (jobs, weight) in jobs.iter_mut().zip(&weights) {
-                shared.extend(jobs.by_ref().take(*weight));
-            }
-            if shared.len() == before {
-                break;
+/// Tenants, each with the handlers of its due jobs.
+type Waiting<H> = BTreeMap<Tenant, Vec<H>>;
+
+/// A claim in progress.
+struct Selection<'a, D> {
+    due: &'a mut D,
+    /// The tenants that are skipped, and the weights of the others.
+    tenants: &'a AtLimit,
+    now_ms: u64,
+    taken: Vec<u64>,
+    /// The taken jobs by tenant. The store still lists them as due.
+    known: BTreeMap<Tenant, HashSet<u64>>,
+}
+
+impl<D: DueJobs> Selection<'_, D> {
+    /// Finds up to `max` tenants of each handler, from the start or in the rest of a round.
+    fn tenants(
+        &mut self,
+        level: &Level<D::Handler>,
+        resumed: Option<&Round>,
+        max: usize,
+    ) -> Result<Waiting<D::Handler>, D::Error> {
+        let mut waiting = Waiting::new();
+        for &handler in &level.handlers {
+            let mut after = resumed.map(|round| round.last.clone());
+            let (mut found, mut late) = (0, 0);
+            while found < max
+                && let Some(head) = self.due.head(handler, level.priority, after.as_ref())?
+            {
+                let tenant = after.insert(head.tenant);
+                if self.tenants.tenants.contains(tenant)
+                    || (self.known.contains_key(tenant)
+                        && self.jobs(Affinity::Any, &[handler], level, tenant, 1)?.is_empty())
+                {
+                    continue;
+                }
+                let is_late = resumed.is_some_and(|round| head.due_ms > round.began_ms);
+                if is_late && late < LATE_TENANTS_MAX {
+                    late += 1;
+                } else {
+                    found += 1;
+                    waiting.entry(tenant.clone()).or_default().push(handler);
+                }
             }
         }
-        shared.truncate(room);
-        Ok(shared)
+        Ok(waiting)
     }
 
-    /// Up to `max` tenants: those after `last` by name, then around.
-    fn tenants(&mut self, max: usize, last: Option<&Tenant>) -> Result<Vec<Tenant>, D::Error> {
-        let mut found = BTreeSet::new();
-        for &handler in self.handlers {
-            let mut after = last.cloned();
-            let mut is_around = last.is_none();
-            let mut left = max;
-            while left > 0 {
-                let next = self.due.tenant(self.affinity, handler, self.level, after.as_ref())?;
-                let next = match next {
-                    None if !is_around => {
-                        is_around = true;
-                        self.due.tenant(self.affinity, handler, self.level, None)?
-                    }
-                    next => next,
-                };
-                let Some(next) = next else { break };
-                if is_around && last.is_some_and(|last| next > *last) {
-                    break;
+    /// Takes up to `room` jobs in `rounds` rounds. Returns the tenant of the last job, and whether
+    /// any tenant may have more jobs.
+    fn take_rounds(
+        &mut self,
+        level: &Level<D::Handler>,
+        tenants: &Waiting<D::Handler>,
+        rounds: usize,
+        room: usize,
+    ) -> Result<(Option<Tenant>, bool), D::Error> {
+        let (mut turns, mut has_more) = (Vec::new(), false);
+        for (tenant, handlers) in tenants.iter().take(room) {
+            let weight = self.tenants.weight(tenant);
+            let quota = (rounds * weight).min(room);
+            let mut seqs = Vec::new();
+            for &affinity in level.affinities {
+                if seqs.len() < quota {
+                    let own: HashSet<u64> = seqs.iter().copied().collect();
+                    let jobs = self.jobs(affinity, handlers, level, tenant, quota)?;
+                    seqs.extend(jobs.iter().map(|job| job.seq).filter(|seq| !own.contains(seq)));
                 }
-                if !self.of.tenants.contains(&next) {
-                    found.insert((is_around, next.clone()));
-                    left -= 1;
-                }
-                after = Some(next);
+            }
+            seqs.truncate(quota);
+            has_more |= seqs.len() == quota;
+            turns
+                .extend(seqs.into_iter().enumerate().map(|(nth, seq)| (nth / weight, tenant, seq)));
+        }
+        turns.sort_by_key(|(round, ..)| *round);
+        turns.truncate(room);
+        let is_full = turns.len() == room;
+        for &(_, tenant, seq) in &turns {
+            self.taken.push(seq);
+            // Only the job from the opposite end is followed by another search once the room is full.
+            if !is_full || room == 1 {
+                self.known.entry(tenant.clone()).or_default().insert(seq);
             }
         }
-        Ok(found.into_iter().map(|(_, tenant)| tenant).take(max).collect())
+        Ok((turns.last().map(|&(_, tenant, _)| tenant.clone()), has_more))
     }
 
-    /// The oldest jobs of a tenant that are not taken yet.
-    fn of_tenant(&mut self, tenant: &Tenant, max: usize) -> Result<Vec<DueJob>, D::Error> {
+    /// Returns up to `max` of a tenant's oldest jobs that are not taken yet.
+    fn jobs(
+        &mut self,
+        affinity: Affinity,
+        handlers: &[D::Handler],
+        level: &Level<D::Handler>,
+        tenant: &Tenant,
+        max: usize,
+    ) -> Result<Vec<DueJob>, D::Error> {
+        let known = self.known.get(tenant);
+        let asked = max + known.map_or(0, HashSet::len);
         let mut jobs = Vec::new();
-        for &handler in self.handlers {
-            let asked = max + self.known.len();
-            jobs.extend(self.due.jobs(self.affinity, handler, self.level, tenant, asked)?);
+        for &handler in handlers {
+            jobs.extend(self.due.jobs(affinity, handler, level.priority, tenant, asked)?);
         }
-        jobs.retain(|job| !self.known.contains(&job.seq));
+        jobs.retain(|job| known.is_none_or(|known| !known.contains(&job.seq)));
         jobs.sort_unstable();
         jobs.truncate(max);
         Ok(jobs)
@@ -334,19 +373,15 @@ impl<'a> DueJobs for InMemory<'a> {
         Ok(self.of(Affinity::Any, of).and_then(|due| due.lowest(above)))
     }
 
-    fn tenant(
+    fn head(
         &mut self,
-        affinity: Affinity,
         of: &'a HandlerQueue,
         level: i16,
         after: Option<&Tenant>,
-    ) -> Result<Option<Tenant>, Infallible> {
-        let Some(due) = self.of(affinity, of) else { return Ok(None) };
-        let mut next = due.tenant(level, after);
-        while next.as_ref().is_some_and(|tenant| self.leaves_out(tenant, of)) {
-            next = due.tenant(level, next.as_ref());
-        }
-        Ok(next)
+    ) -> Result<Option<DueJob>, Infallible> {
+        let Some(due) = self.of(Affinity::Any, of) else { return Ok(None) };
+        let mut heads = due.heads(level, after);
+        Ok(heads.find(|head| !self.leaves_out(&head.tenant, of)))
     }
 
     fn jobs(
@@ -415,11 +450,14 @@ impl DueSet {
         self.levels.range((from, Unbounded)).next().map(|(level, _)| *level)
     }
 
-    /// As [`DueJobs::tenant`].
-    pub fn tenant(&self, level: i16, after: Option<&Tenant>) -> Option<Tenant> {
-        let tenants = self.levels.get(&level)?;
+    /// Iterates over the oldest job of each tenant after `after`, by name.
+    pub fn heads(&self, level: i16, after: Option<&Tenant>) -> impl Iterator<Item = DueJob> {
         let from = after.map_or(Unbounded, Excluded);
-        tenants.range::<Tenant, _>((from, Unbounded)).next().map(|(tenant, _)| tenant.clone())
+        let tenants = self.levels.get(&level).map(|all| all.range::<Tenant, _>((from, Unbounded)));
+        tenants.into_iter().flatten().filter_map(|(tenant, jobs)| {
+            let &(due_ms, seq) = jobs.first()?;
+            Some(DueJob { due_ms, seq, tenant: tenant.clone() })
+        })
     }
 
     /// As [`DueJobs::jobs`], without the jobs whose numbers are `skipped`.
@@ -458,13 +496,15 @@ mod tests {
         any: BTreeMap<HandlerQueue, DueSet>,
         node: NodeId,
         handler: HandlerQueue,
+        now_ms: u64,
     }
 
     impl Due {
         fn new(jobs: &[(u64, &str, i16, bool)]) -> Self {
             let node = NodeId::new("a").unwrap();
             let handler = HandlerQueue { handler: HandlerName::new("h").unwrap(), queue: None };
-            let mut due = Self { own: BTreeMap::new(), any: BTreeMap::new(), node, handler };
+            let (own, any) = (BTreeMap::new(), BTreeMap::new());
+            let mut due = Self { own, any, node, handler, now_ms: u64::MAX };
             for &(seq, name, priority, is_own) in jobs {
                 let job = DueJob { due_ms: seq, seq, tenant: tenant(name) };
                 due.any.entry(due.handler.clone()).or_default().insert(priority, job.clone());
@@ -488,18 +528,19 @@ mod tests {
             let mut due = InMemory { own, any, node, except: &none, skipped: &BTreeSet::new() };
             let highest = self.any.get(&self.handler).and_then(DueSet::highest);
             let handlers = highest.map(|highest| (&self.handler, highest));
-            let Ok(taken) = turns.take(&mut due, handlers.into_iter().collect(), &except, max);
+            let handlers = handlers.into_iter().collect();
+            let Ok(taken) = turns.take(&mut due, handlers, &except, max, self.now_ms);
             taken
         }
     }
 
     #[test]
-    fn a_claim_takes_urgent_jobs_first_then_own_ones_and_a_job_of_each_tenant_in_turn() {
+    fn a_claim_takes_urgent_jobs_first_then_a_job_of_each_tenant_in_turn_and_own_ones_first() {
         let jobs = [
             (1, "loud", 0, true),
             (2, "loud", 0, true),
             (3, "loud", 0, true),
-            (4, "quiet", 0, true),
+            (4, "quiet", 0, false),
             (5, "loud", 0, false),
             (6, "loud", 9, false),
         ];
@@ -564,9 +605,76 @@ mod tests {
         }
     }
 
+    /// Queues a job for each name, one per millisecond, and claims `max` jobs after every `max`
+    /// arrivals once `backlog` jobs wait. Checks how many jobs are claimed while each tenant waits
+    /// for its turn.
+    fn check_waits(names: &[String], backlog: usize, max: usize) {
+        let (mut due, mut turns) = (Due::new(&[]), ClaimTurns::default());
+        let mut queued = BTreeMap::<u64, DueJob>::new();
+        // For each waiting tenant, the turns that other tenants have had since its last one.
+        let mut passed = BTreeMap::<Tenant, Vec<Tenant>>::new();
+        for (name, seq) in names.iter().zip(1u64..) {
+            let job = DueJob { due_ms: seq, seq, tenant: tenant(name) };
+            due.any.entry(due.handler.clone()).or_default().insert(0, job.clone());
+            passed.entry(job.tenant.clone()).or_default();
+            queued.insert(seq, job);
+            due.now_ms = seq;
+            if queued.len() < backlog + max {
+                continue;
+            }
+            for seq in due.take(&mut turns, max) {
+                let job = queued.remove(&seq).unwrap();
+                due.any.get_mut(&due.handler).unwrap().remove(0, &job);
+                passed.remove(&job.tenant);
+                for (waiting, others) in &mut passed {
+                    others.push(job.tenant.clone());
+                    // The rest of the current round, and the part of the next one before its name.
+                    let turns = others.iter().filter(|other| **other == job.tenant).count();
+                    assert!(turns <= 2, "{waiting} waits behind {others:?}");
+                    assert!(others.len() <= 2 * (backlog + max), "{waiting}: {others:?}");
+                }
+                if queued.values().any(|other| other.tenant == job.tenant) {
+                    passed.insert(job.tenant, Vec::new());
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_round_ends_although_more_tenants_are_late_than_a_claim_skips() {
+        let names: Vec<_> = (0..3 * LATE_TENANTS_MAX).map(|n| format!("m{n:04}")).collect();
+        let late = names.iter().zip(10..).map(|(name, seq)| (seq, name.as_str(), 0, false));
+        let due = Due::new(&late.chain([(1, "a", 0, false)]).collect::<Vec<_>>());
+        let round = Round { last: tenant("b"), began_ms: 5 };
+        let mut turns = ClaimTurns { claims: 0, rounds: [(0, round)].into() };
+        let taken: Vec<_> = (0..3).flat_map(|_| due.take(&mut turns, 1)).collect();
+        let skipped = LATE_TENANTS_MAX as u64;
+        assert_eq!(taken, [10 + skipped, 11 + 2 * skipped, 1]);
+    }
+
     proptest! {
+        /// Each job belongs to a regular tenant, or to a new one from a stream of rising or falling
+        /// names. The prefixes put the streams anywhere among the regular tenants.
+        #[test]
+        fn no_choice_of_names_delays_a_tenant_by_more_than_one_round(
+            sources in prop::collection::vec(("[a-e]", 0u8..3), 1..6),
+            arrivals in prop::collection::vec(any::<prop::sample::Index>(), 50..200),
+            first in "[a-f]",
+            backlog in 1usize..16,
+            max in 1usize..8,
+        ) {
+            let names = arrivals.iter().enumerate().map(|(n, from)| match from.get(&sources) {
+                (prefix, 0) => prefix.clone(),
+                (prefix, 1) => format!("{prefix}-{n:03}"),
+                (prefix, _) => format!("{prefix}-{:03}", 999 - n),
+            });
+            let mut names: Vec<String> = names.collect();
+            names[25] = first;
+            check_waits(&names, backlog, max);
+        }
+
         /// Whatever the jobs, a claim takes as many as there are, none twice, and no tenant has two more than
-        /// another that has some left, of those of one priority and affinity.
+        /// another that has some left, of those of one priority.
         #[test]
         fn a_claim_is_full_and_shared(
             jobs in prop::collection::vec((0usize..5, -1i16..2, any::<bool>()), 0..60),
@@ -581,19 +689,18 @@ mod tests {
                 .into_iter()
                 .map(|((of, priority, own), seq)| (seq, names[of], priority, own))
                 .collect();
-            let rounds = (-1..2).flat_map(|level| [(Affinity::Own, level), (Affinity::Any, level)]);
-            let last = rounds.map(|round| (round, tenant("c"))).collect();
-            let mut turns = ClaimTurns { claims, last };
+            let rounds = (-1..2).map(|level| (level, Round { last: tenant("c"), began_ms: 60 }));
+            let mut turns = ClaimTurns { claims, rounds: rounds.collect() };
             let taken = Due::new(&jobs).take_except(&mut turns, &except, max);
             let jobs: Vec<_> = jobs.into_iter().filter(|(_, of, ..)| !except.contains(of)).collect();
             prop_assert_eq!(taken.len(), max.min(jobs.len()));
             let known: BTreeSet<u64> = taken.iter().copied().collect();
             prop_assert_eq!(known.len(), taken.len());
             let around = u64::from((claims + 1).is_multiple_of(AROUND_EVERY));
-            for (priority, own) in [(1, true), (0, true), (-1, true)] {
+            for priority in -1..2 {
                 let of = |name: &str, is_taken: bool| {
-                    let of = jobs.iter().filter(|(seq, of, level, is_own)| {
-                        (*of, *level, *is_own) == (name, priority, own)
+                    let of = jobs.iter().filter(|(seq, of, level, _)| {
+                        (*of, *level) == (name, priority)
                             && known.contains(seq) == is_taken
                     });
                     of.count() as u64

@@ -17,6 +17,10 @@ pub const LAPSE_BUDGET: u32 = 100;
 /// times the default capacity of the deque.
 pub const CLAIM_MAX: usize = 1_024;
 
+/// The maximum number of late tenants that one search of a handler's jobs skips, at one index
+/// lookup each. It serves those that follow, so a million new tenants cannot stall a claim.
+pub const LATE_TENANTS_MAX: usize = 256;
+
 /// The maximum number of scheduled and failed jobs that one claim moves to the queued state,
 /// earliest due time first. It is at least [`CLAIM_MAX`], so that a claim never misses a due job.
 pub const PROMOTE_MAX: usize = CLAIM_MAX;

@@ -71,8 +71,8 @@ pub enum Inserted {
 
 /// Ends the jobs that [expire](crate::job::Terms::expires) by now, whosever they are and also where they
 /// are claimed, as [`Renew`] does. Then claims due jobs of the handlers that the owner registered: the
-/// highest priority of all first; of one priority those with its affinity, then any; of these by the time
-/// they became due. Such jobs that were scheduled or failed and whose time has come are queued by this.
+/// highest priority of all first; of one priority each tenant in turn; of a tenant those with the owner's
+/// affinity, then any, by the time they became due. Such jobs that were scheduled or failed and whose time has come are queued by this.
 /// Others, and those of [paused](super::SetPaused) queues, cost it nothing, however many there are; a tenant that is left out costs a look-up for each
 /// priority and handler that it has.
 ///

@@ -57,7 +57,8 @@ impl Operation for ClaimDue {
         let handlers = due.handlers(set, &self.except.handlers)?;
         let max = self.max.min(CLAIM_MAX);
         // A transaction that fails has had its turn all the same.
-        let seqs = tx.turns.borrow_mut().take(&mut due, handlers, &self.except, max)?;
+        let seqs =
+            tx.turns.borrow_mut().take(&mut due, handlers, &self.except, max, tx.now.steady_ms)?;
         claim(tx, seqs, owner, self).map(Ok)
     }
 }

@@ -44,7 +44,7 @@ pub(super) const LEVEL: ByAffinity =
     due!("priority", "priority < ?3 ORDER BY priority DESC LIMIT 1");
 pub(super) const LOWEST: ByAffinity = due!("priority", "priority > ?3 ORDER BY priority LIMIT 1");
 pub(super) const TENANT: ByAffinity =
-    due!("tenant, seq", "priority = ?3 AND tenant > ?4 ORDER BY tenant LIMIT 1");
+    due!("tenant, seq, due_ms", "priority = ?3 AND tenant > ?4 ORDER BY tenant, due_ms LIMIT 1");
 pub(super) const OF_TENANT: ByAffinity =
     due!("due_ms, seq", "priority = ?3 AND tenant = ?4 ORDER BY due_ms, seq LIMIT ?5");
 /// Unlike [`OF_TENANT`], this has to read each row besides the index.
@@ -133,23 +133,27 @@ impl DueJobs for DueRows<'_> {
         self.number(LOWEST, (of.seq, self.owner, above))
     }
 
-    fn tenant(
+    fn head(
         &mut self,
-        affinity: Affinity,
         of: InQueue,
         level: i16,
         after: Option<&Tenant>,
-    ) -> rusqlite::Result<Option<Tenant>> {
+    ) -> rusqlite::Result<Option<DueJob>> {
         // No name is empty.
         let mut after = after.map_or_else(String::new, ToString::to_string);
-        let mut tenant = self.tx.connection.prepare_cached(by(affinity, TENANT))?;
-        let read = |row: &rusqlite::Row<'_>| Ok((name(row, 0, Tenant::new), row.get(1)?));
+        let mut head = self.tx.connection.prepare_cached(TENANT.1)?;
+        let job = |row: &rusqlite::Row<'_>| {
+            let (seq, due_ms) = (unsigned(row, 1)?, unsigned(row, 2)?);
+            Ok(DueJob { due_ms, seq, tenant: name(row, 0, Tenant::new)? })
+        };
+        let read = |row: &rusqlite::Row<'_>| Ok((job(row), row.get(1)?));
         loop {
-            let found = tenant.query_row((of.seq, self.owner, level, &after), read).optional()?;
-            match found {
+            match head.query_row((of.seq, self.owner, level, &after), read).optional()? {
                 None => return Ok(None),
-                Some((Ok(tenant), _)) if self.leaves_out(&tenant, of) => after = tenant.to_string(),
-                Some((Ok(tenant), _)) => return Ok(Some(tenant)),
+                Some((Ok(job), _)) if self.leaves_out(&job.tenant, of) => {
+                    after = job.tenant.to_string();
+                }
+                Some((Ok(job), _)) => return Ok(Some(job)),
                 Some((Err(e), seq)) if is_of_the_row(&e) => set_aside(self.tx, seq, &e)?,
                 Some((Err(e), _)) => return Err(e),
             }

@@ -39,8 +39,6 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
     let set = "SEARCH h USING PRIMARY KEY (digest=?)";
     let by_seq = "SEARCH job_states USING INTEGER PRIMARY KEY (rowid=?)";
     let due = "SEARCH s USING COVERING INDEX due (handler=?)";
-    let tenant_of = "SEARCH job_states USING COVERING INDEX due_of \
-                     (handler=? AND affinity=? AND priority=? AND tenant>?)";
     let of_tenant = "SEARCH job_states USING COVERING INDEX due_of \
                      (handler=? AND affinity=? AND priority=? AND tenant=?)";
     let held = "SEARCH s USING INDEX held (owner=?)";
@@ -57,7 +55,6 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
         (NEXT_HANDLER, vec!["SEARCH job_states USING COVERING INDEX due (handler>?)"]),
         (LEVEL.1, vec!["SEARCH job_states USING COVERING INDEX due (handler=? AND priority<?)"]),
         (LOWEST.1, vec!["SEARCH job_states USING COVERING INDEX due (handler=? AND priority>?)"]),
-        (TENANT.0, vec![tenant_of]),
         (
             TENANT.1,
             vec![

@@ -26,7 +26,7 @@ impl Apply<ClaimDue> for JobTable {
         let mut due = InMemory { own: &self.due_of, any: &self.due, node, except, skipped };
         let mut levels = self.levels(&handlers);
         levels.retain(|(of, _)| !m.except.handlers.contains(&of.handler));
-        let Ok(seqs) = turns.take(&mut due, levels, &m.except, max);
+        let Ok(seqs) = turns.take(&mut due, levels, &m.except, max, now.steady_ms);
         self.turns = turns;
         Ok(self.claim_rows(now, &m.owner, seqs, m.start))
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meshwork_protocol::fair::{AtLimit, TenantOptions, Tenants};
 use meshwork_protocol::handlers::HandlersDigest;
-use meshwork_protocol::id::{FencingToken, Generation, Owner};
+use meshwork_protocol::id::{FencingToken, Generation, JobId, Owner};
 use meshwork_protocol::job::{
     ClaimedJob, Disposition, Due, JobSpec, JobState, Overrides, Recorded, RetryPolicy, Terms,
 };
@@ -309,6 +309,38 @@ pub(super) async fn a_claim_takes_jobs_of_tenants_by_their_weights(t: Subject) {
         heavy += jobs.iter().filter(|job| job.spec.tenant.as_str() == "heavy").count();
     }
     assert!((16..=19).contains(&heavy), "{heavy} of 24");
+}
+
+fn of_tenant(n: u64, tenant: &str, affinity: &str) -> NewJob {
+    unclaimed(JobSpec { tenant: tenant.parse().unwrap(), ..spec(n) }, affinity)
+}
+
+fn ids(jobs: &[ClaimedJob]) -> Vec<JobId> {
+    jobs.iter().map(|job| job.spec.id).collect()
+}
+
+pub(super) async fn a_tenant_has_its_turn_whatever_the_affinity_of_its_jobs(t: Subject) {
+    let [a, _] = register(&t.store, ["a", "b"]).await;
+    let flood = (1..=20).map(|n| of_tenant(n, "big", if n == 1 { "b" } else { "a" }));
+    let small = [(21, "peer", "b"), (22, "small", "nobody"), (23, "small", "a")];
+    let small = small.map(|(n, tenant, affinity)| of_tenant(n, tenant, affinity));
+    insert(&t.store, &a, flood.chain(small).collect()).await;
+    assert_eq!(ids(&claim_due(&t.store, &a, 6).await), [2, 21, 23, 3, 22, 4].map(id));
+}
+
+pub(super) async fn new_tenants_with_rising_names_do_not_prolong_a_round(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let order = |n| of_tenant(n, &format!("order-{n:03}"), "a");
+    insert(&t.store, &a, (1..=6).map(order).collect()).await;
+    assert_eq!(ids(&claim_due(&t.store, &a, 2).await), [1, 2].map(id));
+    insert(&t.store, &a, vec![of_tenant(99, "b", "a")]).await;
+    let mut claimed = Vec::new();
+    for n in [7, 9, 11] {
+        t.clock.advance(Duration::from_millis(5));
+        insert(&t.store, &a, vec![order(n), order(n + 1)]).await;
+        claimed.extend(ids(&claim_due(&t.store, &a, 2).await));
+    }
+    assert_eq!(claimed, [3, 4, 5, 6, 99, 7].map(id));
 }
 
 pub(super) async fn a_claim_tells_how_long_its_jobs_were_due(t: Subject) {

@@ -65,6 +65,8 @@ cases! {
         progress_is_noted_of_jobs_that_run_by_the_claim,
         a_claim_leaves_out_who_is_at_a_limit,
         a_claim_takes_jobs_of_tenants_by_their_weights,
+        a_tenant_has_its_turn_whatever_the_affinity_of_its_jobs,
+        new_tenants_with_rising_names_do_not_prolong_a_round,
         a_claim_tells_how_long_its_jobs_were_due,
         what_waits_is_told_by_priority,
         a_claim_takes_only_what_its_node_runs,

@@ -39,34 +39,41 @@ BEGIN
 END $$;
 
 CREATE TYPE meshwork.candidate AS (
-    id uuid, place tid, due_ms bigint, seq bigint, lap integer, tenant text COLLATE "C", weight integer
+    id uuid, place tid, due_ms bigint, seq bigint, is_own boolean, tenant text COLLATE "C", weight integer
 );
 
--- Locks the oldest jobs of a range. A job that SQL enqueued for another node after `fresh_ms` is left to that node.
+-- Locks the oldest jobs of a range. If `own_from` is a position, as [due_ms, seq], the jobs from there on that have the
+-- caller's affinity come first. A job that SQL enqueued for another node after `fresh_ms` is left to that node.
 CREATE FUNCTION meshwork.lock_oldest(
-    me meshwork.caller, r meshwork.range, level smallint, is_own boolean, weight integer, most integer, fresh_ms bigint,
+    me meshwork.caller, r meshwork.range, level smallint, own_from bigint[], weight integer, most integer, fresh_ms bigint,
     skips_suspects boolean
 ) RETURNS meshwork.candidate[] LANGUAGE plpgsql AS $$
+DECLARE
+    own meshwork.candidate[] := '{}';
 BEGIN
-    IF is_own THEN
-        RETURN ARRAY(
-            SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, r.lap, r.tenant, weight)::meshwork.candidate
+    IF own_from IS NOT NULL THEN
+        own := ARRAY(
+            SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, true, r.tenant, weight)::meshwork.candidate
             FROM meshwork.job_states s
             WHERE s.state = 1 AND s.handler = r.lane AND s.affinity = me.node AND s.priority = level
-                AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq) AND NOT (s.suspect AND skips_suspects)
+                AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (own_from[1], own_from[2]) AND NOT (s.suspect AND skips_suspects)
                 AND coalesce(s.queue, 'default') <> ALL (me.paused)
             ORDER BY s.due_ms, s.seq LIMIT most FOR NO KEY UPDATE SKIP LOCKED
         );
+        IF cardinality(own) = most THEN
+            RETURN own;
+        END IF;
     END IF;
-    RETURN ARRAY(
-        SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, r.lap, r.tenant, weight)::meshwork.candidate
+    RETURN own || ARRAY(
+        SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, false, r.tenant, weight)::meshwork.candidate
         FROM meshwork.job_states s
         WHERE s.state = 1 AND s.handler + 0 = r.lane AND s.priority = level
             AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq) AND NOT (s.suspect AND skips_suspects)
             AND coalesce(s.queue, 'default') <> ALL (me.paused)
+            AND (s.affinity = me.node AND s.id IN (SELECT o.id FROM unnest(own) o)) IS NOT TRUE
             -- Node 1 is 'sql', which stands for any node.
             AND (s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN (1, me.node)) IS NOT TRUE
-        ORDER BY s.due_ms, s.seq LIMIT most FOR NO KEY UPDATE SKIP LOCKED
+        ORDER BY s.due_ms, s.seq LIMIT most - cardinality(own) FOR NO KEY UPDATE SKIP LOCKED
     );
 END $$;
 
@@ -99,7 +106,7 @@ $$;
 -- The progress of a claim.
 CREATE TYPE meshwork.claim AS (
     search meshwork.search,
-    -- Maps 'PRIORITY IS_OWN' to the tenant that was served last, for each round that a claim cut short.
+    -- Maps a priority to [last tenant served, began_ms], for each round that a claim cut short.
     cursors jsonb,
     jobs bytea[],
     -- The nodes that have fresh jobs waiting, as 'NODE PRIORITY'.
@@ -108,18 +115,22 @@ CREATE TYPE meshwork.claim AS (
 
 -- Claims jobs of one priority until the claim has `most`. Tenants take turns, each with as many jobs as its weight.
 CREATE FUNCTION meshwork.claim_level(
-    me meshwork.caller, request jsonb, first_stamp bigint, nths integer[], level smallint, is_own boolean, most integer,
-    INOUT claim meshwork.claim
+    me meshwork.caller, request jsonb, first_stamp bigint, nths integer[], level smallint, is_own_first boolean,
+    most integer, INOUT claim meshwork.claim
 ) LANGUAGE plpgsql AS $$
 DECLARE
-    round_key text := level || ' ' || is_own;
-    last text := coalesce(claim.cursors ->> round_key, '');
+    resumed jsonb := claim.cursors -> level::text;
     fresh_ms bigint := me.steady_ms - (request ->> 'patience_ms')::bigint;
     search meshwork.search := claim.search;
     room integer := most - cardinality(claim.jobs);
     found_now record;
     r meshwork.range;
+    area text;
+    own_floor jsonb;
+    own_from bigint[];
     weights jsonb;
+    tenants integer;
+    last text;
     total integer;
     rounds integer;
     quota integer;
@@ -128,32 +139,52 @@ DECLARE
     is_drained boolean;
     taken bytea[];
 BEGIN
-    -- Each pass takes whole rounds, as many as fill the claim if every tenant has enough jobs.
     WHILE room > 0 LOOP
-        found_now := meshwork.find_ranges(me, search, nths, level, is_own, last, room);
+        found_now := meshwork.find_ranges(me, search, nths, level, resumed, room);
         search.floors := found_now.floors;
-        EXIT WHEN cardinality(found_now.ranges) = 0;
+        IF cardinality(found_now.ranges) = 0 THEN
+            EXIT WHEN resumed IS NULL;
+            resumed := NULL;
+            CONTINUE;
+        END IF;
         weights := '{}';
         total := 0;
+        tenants := 0;
+        last := '';
         FOREACH r IN ARRAY found_now.ranges LOOP
             CONTINUE WHEN weights ? r.tenant;
             weights := weights || jsonb_build_object(r.tenant, coalesce(request -> 'weights' -> r.tenant, request -> 'weight'));
             total := total + (weights ->> r.tenant)::integer;
+            tenants := tenants + 1;
+            last := greatest(last COLLATE "C", r.tenant);
         END LOOP;
-        rounds := (room + total - 1) / total;
+        -- New rounds are taken whole, as many as fill the claim if every tenant has enough jobs.
+        rounds := CASE WHEN resumed IS NULL THEN (room + total - 1) / total ELSE 1 END;
         chosen := '{}';
-        is_drained := cardinality(found_now.ranges) < room;
+        is_drained := resumed IS NULL AND cardinality(found_now.ranges) < room;
         FOREACH r IN ARRAY found_now.ranges LOOP
             quota := least(rounds * (weights ->> r.tenant)::integer, room);
+            area := r.lane || ' ' || level || ' own';
+            own_floor := search.floors -> area -> r.tenant;
+            own_from := CASE WHEN is_own_first THEN greatest(ARRAY[r.from_ms, r.from_seq], CASE
+                WHEN (own_floor ->> 2)::bigint = search.period THEN ARRAY[(own_floor ->> 0)::bigint, (own_floor ->> 1)::bigint]
+            END) END;
             locked := meshwork.lock_oldest(
-                me, r, level, is_own, (weights ->> r.tenant)::integer, quota, fresh_ms, request ? 'skips_suspects'
+                me, r, level, own_from, (weights ->> r.tenant)::integer, quota, fresh_ms, request ? 'skips_suspects'
             );
+            IF is_own_first AND search.floors -> (r.lane || ' ' || level) ? r.tenant THEN
+                own_floor := jsonb_build_object(r.tenant, least(
+                    CASE WHEN (locked[1]).is_own THEN ARRAY[(locked[1]).due_ms, (locked[1]).seq, search.period] END,
+                    ARRAY[me.steady_ms - 250, 0, search.period]
+                ));
+                search.floors := search.floors || jsonb_build_object(area, coalesce(search.floors -> area, '{}') || own_floor);
+            END IF;
             chosen := chosen || locked;
             is_drained := is_drained AND cardinality(locked) < quota;
             IF cardinality(locked) = 0 THEN
                 search.skipped := search.skipped || to_jsonb(' ' || r.lane || ' ' || r.tenant);
             END IF;
-            IF cardinality(locked) < quota AND fresh_ms IS NOT NULL AND NOT is_own THEN
+            IF cardinality(locked) < quota AND fresh_ms IS NOT NULL THEN
                 claim.others := claim.others || ARRAY(
                     SELECT (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.affinity) || ' ' || level
                     FROM meshwork.job_states s
@@ -165,10 +196,10 @@ BEGIN
         total := cardinality(chosen);
         IF cardinality(found_now.ranges) > 1 THEN
             chosen := ARRAY(
-                SELECT ROW(c.id, c.place, c.due_ms, c.seq, c.lap, c.tenant, c.weight)::meshwork.candidate FROM (
-                    SELECT *, (row_number() OVER (PARTITION BY tenant ORDER BY due_ms, seq) - 1) / weight AS round
+                SELECT ROW(c.id, c.place, c.due_ms, c.seq, c.is_own, c.tenant, c.weight)::meshwork.candidate FROM (
+                    SELECT *, (row_number() OVER (PARTITION BY tenant ORDER BY is_own DESC, due_ms, seq) - 1) / weight AS round
                     FROM unnest(chosen)
-                ) c WHERE c.round < rounds ORDER BY c.round, c.lap, c.tenant, c.due_ms, c.seq LIMIT room
+                ) c WHERE c.round < rounds ORDER BY c.round, c.tenant, c.is_own DESC, c.due_ms, c.seq LIMIT room
             );
         END IF;
         IF total > 0 THEN
@@ -177,13 +208,18 @@ BEGIN
             );
             EXIT WHEN cardinality(taken) = 0;
             claim.jobs := claim.jobs || taken;
+            IF resumed IS NOT NULL THEN
+                resumed := jsonb_build_array((chosen[cardinality(chosen)]).tenant, resumed -> 1);
+            ELSIF cardinality(taken) = room AND (tenants >= room OR (chosen[cardinality(chosen)]).tenant <> last) THEN
+                resumed := jsonb_build_array((chosen[cardinality(chosen)]).tenant, me.steady_ms);
+            END IF;
             room := room - cardinality(taken);
-            claim.cursors := CASE WHEN room > 0 THEN claim.cursors - round_key
-                WHEN pg_column_size(claim.cursors) > 8192 THEN '{}'
-                ELSE claim.cursors || jsonb_build_object(round_key, (chosen[cardinality(chosen)]).tenant) END;
         END IF;
         EXIT WHEN is_drained AND cardinality(chosen) = total;
     END LOOP;
+    claim.cursors := CASE WHEN resumed IS NULL THEN claim.cursors - level::text
+        WHEN pg_column_size(claim.cursors) > 8192 THEN jsonb_build_object(level, resumed)
+        ELSE claim.cursors || jsonb_build_object(level, resumed) END;
     search.skipped := (claim.search).skipped;
     claim.search := search;
 END $$;
@@ -250,7 +286,6 @@ BEGIN
     END IF;
     WHILE is_locked AND highest.level IS NOT NULL AND cardinality(claim.jobs) < most LOOP
         claim := meshwork.claim_level(me, request, first_stamp, highest.nths, highest.level::smallint, true, most, claim);
-        claim := meshwork.claim_level(me, request, first_stamp, highest.nths, highest.level::smallint, false, most, claim);
         EXIT WHEN cardinality(claim.jobs) = most;
         highest := meshwork.next_level(claim.search, highest.level, true);
     END LOOP;

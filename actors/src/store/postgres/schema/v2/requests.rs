@@ -157,7 +157,7 @@ DECLARE
 BEGIN
     due_in_ms := search.due_in_ms;
     WHILE next.level IS NOT NULL
-        AND cardinality((meshwork.find_ranges(me, search, next.nths, next.level::smallint, false, '', 1)).ranges) = 0
+        AND cardinality((meshwork.find_ranges(me, search, next.nths, next.level::smallint, NULL, 1)).ranges) = 0
     LOOP
         next := meshwork.next_level(search, next.level, true);
     END LOOP;

@@ -24,15 +24,15 @@ CREATE TYPE meshwork.search AS (
     handlers text[],
     -- Tenants, and pairs of a handler or a lane and a tenant, whose jobs are skipped.
     skipped jsonb,
-    -- Maps 'LANE PRIORITY IS_OWN' and a tenant to [due_ms, seq, period]. A floor counts only in its own period.
+    -- Maps 'LANE PRIORITY' and a tenant to [due_ms, seq, period]. A floor counts only in its own period. The floors
+    -- of the jobs with the caller's affinity are under 'LANE PRIORITY own'.
     floors jsonb,
     period bigint,
     -- Milliseconds until the next scheduled or failed job is due.
     due_in_ms bigint
 );
 
--- `lap` is 1 for the tenants that are served after the round has wrapped around.
-CREATE TYPE meshwork.range AS (lap integer, tenant text COLLATE "C", lane integer, from_ms bigint, from_seq bigint);
+CREATE TYPE meshwork.range AS (tenant text COLLATE "C", lane integer, from_ms bigint, from_seq bigint);
 
 -- Returns a floor that is a single number: 'due_ms' for due and expiry times, or 'unsettled'.
 CREATE FUNCTION meshwork.floor(memory jsonb, name text) RETURNS bigint LANGUAGE sql AS $$
@@ -112,23 +112,14 @@ END $$;
 
 -- Finds the first queued job from tenant `low` up to but excluding tenant `high`, if that is given.
 CREATE FUNCTION meshwork.first_queued(
-    me meshwork.caller, lane integer, level smallint, is_own boolean, low text, high text, floor jsonb,
+    me meshwork.caller, lane integer, level smallint, low text, high text, floor jsonb,
     OUT tenant text, OUT due_ms bigint, OUT seq bigint
 ) LANGUAGE plpgsql AS $$
 DECLARE
     from_ms bigint := coalesce((floor ->> 0)::bigint, 0);
     from_seq bigint := coalesce((floor ->> 1)::bigint, 0);
 BEGIN
-    IF is_own AND high IS NULL THEN
-        SELECT s.tenant, s.due_ms, s.seq INTO tenant, due_ms, seq FROM meshwork.job_states s
-        WHERE s.state = 1 AND s.handler = lane AND s.affinity = me.node AND s.priority = level AND s.tenant >= low
-            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1;
-    ELSIF is_own THEN
-        SELECT s.tenant, s.due_ms, s.seq INTO tenant, due_ms, seq FROM meshwork.job_states s
-        WHERE s.state = 1 AND s.handler = lane AND s.affinity = me.node AND s.priority = level AND s.tenant >= low
-            AND s.tenant < high AND (s.due_ms, s.seq) >= (from_ms, from_seq)
-            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1;
-    ELSIF high IS NULL THEN
+    IF high IS NULL THEN
         SELECT s.tenant, s.due_ms, s.seq INTO tenant, due_ms, seq FROM meshwork.job_states s
         WHERE s.state = 1 AND s.handler + 0 = lane AND s.priority = level AND s.tenant >= low
             AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1;
@@ -140,10 +131,11 @@ BEGIN
     END IF;
 END $$;
 
--- Finds up to `most` ranges with jobs in each of the lanes `nths`: the tenants after `last` by name, and then the
--- others. Returns the floors too, with those of the ranges that it visited.
+-- Finds up to `most` ranges with jobs in each of the lanes `nths`, by tenant. If `resumed` is a round, as
+-- [last tenant, began_ms], it begins after that tenant and skips late tenants. Returns the floors too, with those of
+-- the ranges that it visited.
 CREATE FUNCTION meshwork.find_ranges(
-    me meshwork.caller, search meshwork.search, nths integer[], level smallint, is_own boolean, last text, most integer,
+    me meshwork.caller, search meshwork.search, nths integer[], level smallint, resumed jsonb, most integer,
     OUT ranges meshwork.range[], OUT floors jsonb
 ) LANGUAGE plpgsql AS $$
 DECLARE
@@ -156,7 +148,7 @@ DECLARE
     noted jsonb;
     next_known text COLLATE "C";
     after text COLLATE "C";
-    lap integer;
+    late integer;
     found_here integer;
     head record;
 BEGIN
@@ -164,11 +156,11 @@ BEGIN
     floors := search.floors;
     FOREACH nth IN ARRAY nths LOOP
         lane := search.lanes[nth];
-        area := lane || ' ' || level || ' ' || is_own;
+        area := lane || ' ' || level;
         known := floors -> area;
         noted := coalesce(known, '{}');
-        after := last;
-        lap := 0;
+        after := coalesce(resumed ->> 0, '');
+        late := 0;
         found_here := 0;
         WHILE found_here < most LOOP
             next_known := NULL;
@@ -176,21 +168,16 @@ BEGIN
                 next_known := (SELECT min(k COLLATE "C") FROM jsonb_object_keys(known) k WHERE k COLLATE "C" > after);
             END IF;
             -- Names have no control characters, so no name lies between `after` and `after || chr(1)`.
-            head := meshwork.first_queued(me, lane, level, is_own, after || chr(1), next_known, NULL);
+            head := meshwork.first_queued(me, lane, level, after || chr(1), next_known, NULL);
             IF head.tenant IS NULL AND next_known IS NOT NULL THEN
                 head := meshwork.first_queued(
-                    me, lane, level, is_own, next_known, next_known || chr(1),
+                    me, lane, level, next_known, next_known || chr(1),
                     CASE WHEN (known -> next_known ->> 2)::bigint = search.period THEN known -> next_known END
                 );
                 head.tenant := next_known;
             END IF;
-            IF head.tenant IS NULL AND lap = 0 AND last <> '' THEN
-                lap := 1;
-                after := '';
-                CONTINUE;
-            END IF;
             after := head.tenant;
-            EXIT WHEN after IS NULL OR lap = 1 AND after > last COLLATE "C";
+            EXIT WHEN after IS NULL;
             IF noted ? after OR pg_column_size(noted) + pg_column_size(floors) < 16384 THEN
                 noted := noted || jsonb_build_object(
                     after, least(ARRAY[head.due_ms, head.seq, search.period], ARRAY[recent_ms, 0, search.period])
@@ -199,10 +186,13 @@ BEGIN
             IF head.due_ms IS NOT NULL
                 AND NOT search.skipped ?| ARRAY[after, search.handlers[nth] || ' ' || after, ' ' || lane || ' ' || after]
             THEN
-                ranges := ranges || ROW(lap, after, lane, head.due_ms, head.seq)::meshwork.range;
-                found_here := found_here + 1;
+                IF head.due_ms > (resumed ->> 1)::bigint AND late < 256 THEN
+                    late := late + 1;
+                ELSE
+                    ranges := ranges || ROW(after, lane, head.due_ms, head.seq)::meshwork.range;
+                    found_here := found_here + 1;
+                END IF;
             END IF;
-            EXIT WHEN lap = 1 AND after = last;
         END LOOP;
         IF noted <> '{}' THEN
             floors := floors || jsonb_build_object(area, noted);
