@@ -44,6 +44,10 @@ pub const WARN_EVERY: Duration = Duration::from_secs(1);
 /// Most are remembered for only one round.
 pub const TENANTS_IDLE_MAX: usize = 4_096;
 
+/// The longest time that a deque holds back its jobs for a claim of other tenants' jobs. The claim
+/// normally ends the hold much sooner, so this matters only if it fails or is never sent.
+pub const TENANT_HOLD_MAX: Duration = Duration::from_millis(250);
+
 /// The maximum number of tenants whose usage is reported individually, so that the table stays
 /// readable.
 pub const TENANTS_TOLD_MAX: usize = 64;

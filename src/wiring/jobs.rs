@@ -129,6 +129,7 @@ impl Recipients {
                 acquire: w.recipient("Prefetcher", &jobs.deque),
                 release: w.recipient("Prefetcher", &jobs.deque),
                 drained: w.recipient("Prefetcher", &jobs.deque),
+                waiting: w.recipient("Prefetcher", &jobs.deque),
                 find_work: steals.then(|| w.recipient("Prefetcher", &jobs.stealer)),
                 failed: w.recipient("Prefetcher", &jobs.lease_keeper),
                 hints: hints(w, "Prefetcher"),

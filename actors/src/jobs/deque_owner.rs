@@ -6,8 +6,8 @@
 //! It receives:
 //!
 //! - enqueue requests from the application and from handlers (see `callers.rs`);
-//! - [`PushSorted`], [`ReleasePermits`], [`AcquireToClaim`], [`AcquirePermits`], [`SpillDrained`]
-//!   and [`LowWater`] from the prefetcher and the stealer;
+//! - [`PushSorted`], [`ReleasePermits`], [`AcquireToClaim`], [`AcquirePermits`], [`SpillDrained`],
+//!   [`TenantsWaiting`] and [`LowWater`] from the prefetcher and the stealer;
 //! - [`Credit`], [`Isolating`] and [`AttemptsEnded`] from the executor;
 //! - [`Surveyed`] from the gossip socket;
 //! - [`Surrender`] and [`Settle`] from the steal listener;
@@ -58,7 +58,7 @@ use crate::jobs::messages::{
     AcquirePermits, AcquireToClaim, AttemptsEnded, AuditClaims, ClearDeque, CloseDeque, Credit,
     Defer, Idle, Isolating, JobEvent, LeaveOut, LowWater, NextJob, PeersChanged, PushSorted,
     ReadDepths, ReadQuarantined, ReadUnserved, ReleasePermits, RequestFailed, Room, Run, Settle,
-    SpillDrained, Surrender,
+    SpillDrained, TenantsWaiting, Surrender,
 };
 use crate::jobs::records;
 use crate::membership::hints::Hints;
@@ -445,6 +445,15 @@ impl Handler<SpillDrained> for DequeOwner {
 
     fn handle(&mut self, SpillDrained { asked_at }: SpillDrained, ctx: &mut Self::Context) {
         self.input(Input::SpillDrained(asked_at), ctx);
+    }
+}
+
+impl Handler<TenantsWaiting> for DequeOwner {
+    type Result = ();
+
+    fn handle(&mut self, waiting: TenantsWaiting, ctx: &mut Self::Context) {
+        let TenantsWaiting { priority, tenants } = waiting;
+        self.input(Input::Waiting { priority, tenants }, ctx);
     }
 }
 

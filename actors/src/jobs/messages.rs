@@ -80,6 +80,16 @@ pub struct SpillDrained {
     pub asked_at: meshwork_protocol::time::Instant,
 }
 
+/// Reports to `DequeOwner` which tenants a poll has found in the store.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct TenantsWaiting {
+    /// The highest priority in the store.
+    pub priority: i16,
+    /// The first tenants that have jobs of that priority.
+    pub tenants: Vec<Tenant>,
+}
+
 /// The number of queued jobs at or below which `DequeOwner` looks for more.
 #[derive(Message)]
 #[rtype(result = "()")]

@@ -8,9 +8,9 @@
 //! [`MembershipChanged`], and its own timer.
 //!
 //! It sends `ClaimDue`, `NextDue` and `Release` to the store, and [`PushSorted`],
-//! [`AcquireToClaim`], [`ReleasePermits`] and [`SpillDrained`] to the deque owner. Permits that a
-//! claim did not use go to the stealer in [`FindWork`]. It also sends nudges to peers, and
-//! [`RequestFailed`] to the lease keeper.
+//! [`AcquireToClaim`], [`ReleasePermits`], [`TenantsWaiting`] and [`SpillDrained`] to the deque
+//! owner. Permits that a claim did not use go to the stealer in [`FindWork`]. It also sends nudges
+//! to peers, and [`RequestFailed`] to the lease keeper.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use meshwork_protocol::store::{ClaimDue, NextDue, Release, StoreResult, Upcoming
 
 use crate::jobs::messages::{
     AcquireToClaim, Defer, FindWork, Idle, LeaveOut, PushSorted, ReleasePermits, RequestFailed,
-    Room, SpillDrained,
+    Room, SpillDrained, TenantsWaiting,
 };
 use crate::membership::hints::Hints;
 use crate::membership::messages::{MembershipChanged, Nudged};
@@ -60,6 +60,8 @@ pub struct Recipients {
     pub release: Recipient<ReleasePermits>,
     /// `DequeOwner`.
     pub drained: Recipient<SpillDrained>,
+    /// `DequeOwner`.
+    pub waiting: Recipient<TenantsWaiting>,
     /// `Stealer`, on a node that steals.
     pub find_work: Option<Recipient<FindWork>>,
     /// `LeaseKeeper`.
@@ -157,6 +159,9 @@ impl Carrier for Prefetcher {
                 Some(find_work) => find_work.do_send(FindWork { permits }),
                 None => release.do_send(ReleasePermits(permits)),
             },
+            Effect::Waiting { priority, tenants } => {
+                self.recipients.waiting.do_send(TenantsWaiting { priority, tenants });
+            }
             Effect::Drained => {
                 drained.do_send(SpillDrained { asked_at: self.driver.machine().asked_at() });
             }

@@ -6,6 +6,8 @@
 //!
 //! Only tenants and handlers with limits have a gate, and a gate is dropped once it is back in its
 //! initial state. Memory use therefore depends only on the recently active tenants.
+//!
+//! The deque can also *defer* a tenant in favour of others, which has the effect of a closed gate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,6 +53,10 @@ pub struct Gates {
     options: Arc<Tenants>,
     tenants: GatesOf<Tenant>,
     handlers: GatesOf<HandlerName>,
+    /// The deferred tenants, each with the highest priority that may wait in the store.
+    deferred: BTreeMap<Tenant, Option<i16>>,
+    /// The highest such priority of the tenants whose deferral has ended.
+    resumed: Option<i16>,
 }
 
 impl Gates {
@@ -62,7 +68,7 @@ impl Gates {
         let options = if has_changed { sharing.tenants.clone() } else { Tenants::default() };
         let options = Arc::new(options);
         let tenants = GatesOf { has_changed, ..GatesOf::default() };
-        Self { sharing, options, tenants, handlers: GatesOf::default() }
+        Self { sharing, options, tenants, ..Self::default() }
     }
 
     /// A tenant's share beside that of others.
@@ -87,9 +93,23 @@ impl Gates {
         self.sharing.tenants.of(tenant).limits().any()
     }
 
-    /// Whether the tenant is below its limits.
+    /// Whether the tenant is below its limits, and not deferred.
     pub fn is_open_to(&self, tenant: &Tenant) -> bool {
-        !self.tenants.closed.contains(tenant)
+        !self.tenants.closed.contains(tenant) && !self.deferred.contains_key(tenant)
+    }
+
+    /// Defers a tenant, or ends its deferral.
+    pub fn set_deferred(&mut self, tenant: &Tenant, is_deferred: bool) {
+        if is_deferred == self.deferred.contains_key(tenant) {
+            return;
+        }
+        if is_deferred {
+            self.deferred.insert(tenant.clone(), None);
+        } else {
+            self.resumed = self.resumed.max(self.deferred.remove(tenant).flatten());
+        }
+        self.tenants.has_changed = true;
+        self.tenants.moved.push(tenant.clone());
     }
 
     /// Whether the handler is below its limits.
@@ -100,6 +120,7 @@ impl Gates {
     /// Whether jobs of the tenant may wait in the store until its gate opens.
     pub fn is_awaited(&self, tenant: &Tenant) -> bool {
         self.tenants.gates.get(tenant).is_some_and(|gate| gate.awaited.is_some())
+            || self.deferred.get(tenant).is_some_and(Option::is_some)
     }
 
     /// Whether a job of both may begin.
@@ -126,19 +147,26 @@ impl Gates {
     pub fn await_opening(&mut self, tenant: &Tenant, handler: &HandlerName, priority: i16) -> bool {
         // Each that is closed: whichever opens last tells of it.
         let by_tenant = self.tenants.await_opening(tenant, priority);
-        self.handlers.await_opening(handler, priority) || by_tenant
+        let deferred = self.deferred.get_mut(tenant);
+        let is_deferred = deferred.is_some();
+        if let Some(awaited) = deferred {
+            *awaited = Some(priority).max(*awaited);
+        }
+        self.handlers.await_opening(handler, priority) || by_tenant || is_deferred
     }
 
     /// Who is at a limit, if that has changed since this was asked last. Claims leave them out from now on,
     /// so something may wait for each of them.
     pub fn take_at_limit(&mut self) -> Option<AtLimit> {
         let has_changed = self.tenants.has_changed || self.handlers.has_changed;
-        has_changed.then(|| AtLimit {
-            tenants: self.tenants.leave_out(),
-            handlers: self.handlers.leave_out(),
-            kinds: HeldUp::new(),
-            suspects: false,
-            options: self.options.clone(),
+        has_changed.then(|| {
+            let mut tenants = self.tenants.leave_out();
+            for (tenant, awaited) in &mut self.deferred {
+                awaited.get_or_insert(i16::MIN);
+                tenants.insert(tenant.clone());
+            }
+            let (handlers, options) = (self.handlers.leave_out(), self.options.clone());
+            AtLimit { tenants, handlers, kinds: HeldUp::new(), suspects: false, options }
         })
     }
 
@@ -149,7 +177,7 @@ impl Gates {
         let by_tenants = tenants.take_awaited(now, |tenant| sharing.tenants.of(tenant).limits());
         let of_handler = |name: &HandlerName| sharing.handlers.get(name).copied();
         let by_handlers = handlers.take_awaited(now, |name| of_handler(name).unwrap_or_default());
-        by_tenants.max(by_handlers)
+        by_tenants.max(by_handlers).max(self.resumed.take())
     }
 
     /// Tenants whose gates have opened or closed since this was asked last. Some may be named twice, or be as

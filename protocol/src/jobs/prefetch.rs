@@ -16,7 +16,8 @@
 //!   make room. It continues while claims return jobs of that priority.
 //! - The poll timer fires, which covers lost nudges. If the deque wants work, the prefetcher
 //!   requests permits. Otherwise it only checks what the store holds ([`Effect::Look`]), so that a
-//!   high-priority job does not wait behind a full deque.
+//!   high-priority job does not wait behind a full deque. It also reports the waiting tenants
+//!   ([`Effect::Waiting`]), so that the deque can make way for those that it has no jobs of.
 //!
 //! The members with the same handlers form a group (`group.rs`) and share the polling. Only the
 //! group's poller polls at the configured interval. A node wakes its group (`wakes.rs`) when the
@@ -163,6 +164,8 @@ pub struct Prefetcher {
     quiet_until: Instant,
     /// No delayed job has been reported since the last look was sent.
     is_look_fresh: bool,
+    /// Whether the last look was a poll, and not the sequel to a short claim.
+    is_look_poll: bool,
     /// When the store was found empty, unless it may have jobs again.
     drained_at: Option<Instant>,
     /// When the next job becomes due in the empty store, as far as is known.
@@ -211,6 +214,7 @@ impl Prefetcher {
             look_at: Instant::FAR_FUTURE,
             quiet_until: Instant::ZERO,
             is_look_fresh: false,
+            is_look_poll: false,
             drained_at: None,
             due_at: Instant::FAR_FUTURE,
             blocked_until: Instant::ZERO,
@@ -316,7 +320,14 @@ impl Prefetcher {
         }
     }
 
-    fn upcoming(&mut self, now: Instant, Upcoming { due_in, highest }: Upcoming) {
+    fn upcoming(&mut self, now: Instant, Upcoming { due_in, highest, tenants }: Upcoming) {
+        if std::mem::take(&mut self.is_look_poll)
+            && let Some(priority) = highest.filter(|_| !tenants.is_empty())
+        {
+            // The deque may want a claim now, whatever the last one found.
+            self.drained_at = None;
+            self.effects.push_back(Effect::Waiting { priority, tenants });
+        }
         // The job may be a retry that failed here, so the peer that it was moved to claims first.
         let is_moved = |due_in| now + due_in < self.deference.retries_until + RETRY_HEAD_START;
         let due_in = due_in.map(|it| if is_moved(it) { it + RETRY_HEAD_START } else { it });
@@ -558,7 +569,8 @@ impl Prefetcher {
     fn next_look(&self) -> Option<Instant> {
         let looks = !self.wants_work && self.asked.is_none();
         let polls_at = match self.window {
-            Some(_) => Instant::FAR_FUTURE,
+            // A steady stream of announcements keeps the window open indefinitely.
+            Some(_) => self.checked_at? + self.interval.max(FAST_POLL_WINDOW),
             None => self.checked_at? + self.period(),
         };
         looks.then(|| polls_at.min(self.look_at))
@@ -615,6 +627,7 @@ impl Machine for Prefetcher {
         let has_window_ended = self.window.take_if(|end| *end <= now).is_some();
         if has_window_ended || self.next_look().is_some_and(|at| at <= now) {
             self.look(now);
+            self.is_look_poll = true;
         }
         self.wake_if_due(now);
     }

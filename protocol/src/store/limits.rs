@@ -17,6 +17,10 @@ pub const LAPSE_BUDGET: u32 = 100;
 /// times the default capacity of the deque.
 pub const CLAIM_MAX: usize = 1_024;
 
+/// The maximum number of waiting tenants that a poll lists, at one index lookup each. A node
+/// assumes that a full list omits a tenant without jobs in its deque.
+pub const LISTED_TENANTS_MAX: usize = 8;
+
 /// The maximum number of late tenants that one search of a handler's jobs skips, at one index
 /// lookup each. It serves those that follow, so a million new tenants cannot stall a claim.
 pub const LATE_TENANTS_MAX: usize = 256;

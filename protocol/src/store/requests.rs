@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::fair::AtLimit;
 use crate::handlers::{HandlerSet, HandlersDigest};
-use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, StoreId};
+use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, StoreId, Tenant};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Recorded};
 use crate::progress::Progress;
 use crate::store::rules::{LeaseEnd, Orphaned};
@@ -564,12 +564,15 @@ impl Request for NextDue {
 }
 
 /// What waits in the store for a node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Upcoming {
     /// How long it is until the next scheduled or failed job becomes due; `None` when there is none.
     pub due_in: Option<Duration>,
     /// The highest priority of those that are queued.
     pub highest: Option<i16>,
+    /// The tenants with queued jobs of that priority: the first
+    /// [`LISTED_TENANTS_MAX`](super::limits::LISTED_TENANTS_MAX) by name.
+    pub tenants: Vec<Tenant>,
 }
 
 /// Reads the set of handlers that a node registered, by its digest.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use actix_rt::time::Instant;
 use meshwork_protocol::handlers::HandlerSet;
-use meshwork_protocol::id::{FencingToken, HandlerName, QueueName};
+use meshwork_protocol::id::{FencingToken, HandlerName, QueueName, Tenant};
 use meshwork_protocol::job::{Cause, Claim, JobState};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::limits::PREREQUISITES_PAGE_MAX;
@@ -103,7 +103,9 @@ impl Task for NextDue {
             let row = link.call(step!(sql, epoch, self.node.as_str(), memory)).await?;
             let due_in_ms: Option<i64> = row.try_get(0)?;
             let due_in = due_in_ms.map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
-            Ok(Upcoming { due_in, highest: row.try_get(1)? })
+            let names: Vec<&str> = row.try_get(2)?;
+            let tenants = names.into_iter().filter_map(|name| Tenant::new(name).ok()).collect();
+            Ok(Upcoming { due_in, highest: row.try_get(1)?, tenants })
         };
         // The function checks the epoch, as writes do.
         session.run(&mut Tries::new(Access::Idempotent, deadline), upcoming).await

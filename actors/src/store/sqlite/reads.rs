@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use meshwork_protocol::handlers::HandlerSet;
-use meshwork_protocol::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner};
+use meshwork_protocol::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use meshwork_protocol::job::{Cause, Claim, JobState};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
+use meshwork_protocol::store::limits::LISTED_TENANTS_MAX;
 use meshwork_protocol::store::rules::{failure, outcome};
 use meshwork_protocol::store::{
     ClaimsOf, CountJobs, Counts, HandlersOf, Holdings, JobRow, LeaseOf, LeaseRow, Leases, Lookup,
@@ -38,6 +39,15 @@ pub(super) const NEXT_DUE: &str = "
     )), max((
         SELECT s.priority FROM job_states s INDEXED BY due
         WHERE s.state = 1 AND s.handler = h.handler ORDER BY s.priority DESC LIMIT 1
+    ))
+    FROM nodes n CROSS JOIN handler_sets h ON h.digest = n.handlers
+    CROSS JOIN handlers k ON k.seq = h.handler
+    WHERE n.id = ?1 AND NOT EXISTS (SELECT 1 FROM paused p WHERE p.queue = k.queue)";
+const NEXT_TENANT: &str = "
+    SELECT min((
+        SELECT s.tenant FROM job_states s INDEXED BY due
+        WHERE s.state = 1 AND s.handler = h.handler AND s.priority = ?2 AND s.tenant > ?3
+        ORDER BY s.tenant LIMIT 1
     ))
     FROM nodes n CROSS JOIN handler_sets h ON h.digest = n.handlers
     CROSS JOIN handlers k ON k.seq = h.handler
@@ -177,7 +187,7 @@ impl Operation for NextDue {
     const LANE: Lane = Lane::Read;
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let (at, after, highest): (Option<i64>, Option<i64>, _) = tx
+        let (at, after, highest): (Option<i64>, Option<i64>, Option<i16>) = tx
             .connection
             .prepare_cached(NEXT_DUE)?
             .query_row([self.node.as_str()], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;
@@ -187,7 +197,16 @@ impl Operation for NextDue {
             Some(tx.now.until(DueTime { clock, ms }))
         });
         let due_in = waits.min().map(Duration::from_millis);
-        Ok(Ok(Upcoming { due_in, highest }))
+        let mut tenants = Vec::new();
+        while highest.is_some() && tenants.len() < LISTED_TENANTS_MAX {
+            let of = (self.node.as_str(), highest, tenants.last().map_or("", Tenant::as_str));
+            // The list ends at NULL, or at an unreadable name, whose job the next claim sets aside.
+            let read = |row: &Row<'_>| Ok(name(row, 0, Tenant::new).ok());
+            let next = tx.connection.prepare_cached(NEXT_TENANT)?.query_row(of, read)?;
+            let Some(next) = next else { break };
+            tenants.push(next);
+        }
+        Ok(Ok(Upcoming { due_in, highest, tenants }))
     }
 }
 

@@ -536,6 +536,7 @@ impl Dispatcher {
             self.armed |= !jobs.is_empty();
         }
         if let Source::Claimed { starts } = source {
+            self.deque.claimed(now, &jobs);
             self.credits += starts;
             self.reserved_starts = self.reserved_starts.saturating_sub(starts);
             if self.reserved_starts == 0 {
@@ -1011,8 +1012,18 @@ impl Machine for Dispatcher {
                 self.capacity.release(permits);
                 self.ask_when_low();
             }
-            // The claim has left out who is at a limit.
-            Input::SpillDrained(at) => self.spilled.keep(at, |of| !self.deque.is_open_to(of)),
+            Input::SpillDrained(at) => {
+                self.spilled.keep(at, |of| self.deque.was_skipped(of, at));
+                let was_holding = self.deque.is_holding();
+                self.deque.drained(now);
+                if was_holding {
+                    self.advance(now);
+                }
+            }
+            Input::Waiting { priority, tenants } => {
+                self.deque.make_way(now, priority, &tenants);
+                self.advance(now);
+            }
             Input::LowWater(jobs) => {
                 self.low_water = jobs;
                 self.ask_when_low();

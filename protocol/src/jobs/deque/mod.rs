@@ -11,6 +11,7 @@ mod capacity;
 mod dispatcher;
 #[cfg(test)]
 pub(crate) mod fixtures;
+mod hold;
 mod insert_batch;
 mod insert_time;
 mod isolation;

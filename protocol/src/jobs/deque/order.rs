@@ -16,7 +16,8 @@
 //!    per-key caches warm.
 //!
 //! Except under rule 1, a job never runs before a job of higher priority. Jobs whose tenant or
-//! handler is at a limit ([`Gates`]) are skipped until the limit clears.
+//! handler is at a limit ([`Gates`]) are skipped until the limit clears. So are the jobs of tenants
+//! that are deferred during a [`Hold`].
 //!
 //! [`Deque::steal_where`] takes non-owned jobs before owned ones. Within each group it takes the
 //! job that the mesh should run next: highest priority first, then one job per tenant in turn,
@@ -30,10 +31,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
+use super::hold::Hold;
 use super::tenants::{CLASSES, Limited, OWNED, PINNED, Place, Position, Tenants};
 use crate::fair::{AtLimit, Gates, Sharing};
 use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
+use crate::store::limits::LISTED_TENANTS_MAX;
 use crate::time::Instant;
 
 /// A job in the deque.
@@ -66,6 +69,7 @@ pub struct Deque {
     popped: HashSet<JobId>,
     tenants: Tenants,
     gates: Gates,
+    hold: Hold,
     /// Pops in a row that overtook the oldest job.
     overtaking: u32,
 }
@@ -84,6 +88,7 @@ impl Deque {
             popped: HashSet::new(),
             tenants: Tenants::default(),
             gates: Gates::new(sharing),
+            hold: Hold::default(),
             overtaking: 0,
         }
     }
@@ -208,11 +213,6 @@ impl Deque {
         self.gates.has_limits(&job.handler) || self.gates.has_limits_for(&job.tenant)
     }
 
-    /// Whether the tenant is below its limits.
-    pub fn is_open_to(&self, tenant: &Tenant) -> bool {
-        self.gates.is_open_to(tenant)
-    }
-
     /// Whether jobs of the tenant wait here, or may wait in the store until it is below its limits.
     pub fn is_awaited_by(&self, tenant: &Tenant) -> bool {
         self.tenants.has(tenant) || self.gates.is_awaited(tenant)
@@ -236,12 +236,66 @@ impl Deque {
 
     /// When jobs that are here, or in the store, may begin again, if none leaves before.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.gates.next_deadline()
+        self.gates.next_deadline().into_iter().chain(self.hold.deadline()).min()
     }
 
     /// Lets those begin again whose time has come.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.gates.handle_timeout(now);
+        if self.hold.deadline().is_some_and(|at| at <= now) {
+            self.end_hold(now);
+        }
+        self.follow_gates();
+    }
+
+    /// Begins a hold if a poll has found a tenant that has no job here. `tenants` are the first of
+    /// those that have jobs of `priority` in the store.
+    pub fn make_way(&mut self, now: Instant, priority: i16, tenants: &[Tenant]) {
+        let is_absent = |tenant| !self.tenants.has(tenant) && self.gates.is_open_to(tenant);
+        if tenants.len() >= LISTED_TENANTS_MAX || tenants.iter().any(is_absent) {
+            self.begin_hold(now, priority);
+        }
+    }
+
+    /// Whether jobs are held back until a claim is answered.
+    pub fn is_holding(&self) -> bool {
+        self.hold.deadline().is_some()
+    }
+
+    /// Notes the jobs of a claim, before they are added.
+    pub fn claimed(&mut self, now: Instant, jobs: &[ClaimedJob]) {
+        if !jobs.is_empty() {
+            self.end_hold(now);
+        }
+    }
+
+    /// Notes that a claim came back short.
+    pub fn drained(&mut self, now: Instant) {
+        self.end_hold(now);
+    }
+
+    /// Whether a claim that was sent at `asked_at` may have skipped the tenant.
+    pub fn was_skipped(&self, tenant: &Tenant, asked_at: Instant) -> bool {
+        !self.gates.is_open_to(tenant) || self.hold.covered(tenant, asked_at)
+    }
+
+    fn begin_hold(&mut self, now: Instant, priority: i16) {
+        let tenants = self.tenants.up_to(priority, &self.gates);
+        if !self.is_holding() && !tenants.is_empty() {
+            self.hold = Hold::new(now, tenants.clone());
+            self.follow_deferrals(&tenants);
+        }
+    }
+
+    fn end_hold(&mut self, now: Instant) {
+        let tenants = self.hold.end(now);
+        self.follow_deferrals(&tenants);
+    }
+
+    fn follow_deferrals<'a>(&mut self, tenants: impl IntoIterator<Item = &'a Tenant>) {
+        for tenant in tenants {
+            self.gates.set_deferred(tenant, self.hold.defers(tenant));
+        }
         self.follow_gates();
     }
 

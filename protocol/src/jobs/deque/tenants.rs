@@ -178,6 +178,13 @@ impl Tenants {
         self.lanes.iter().map(|(tenant, lane)| (tenant, lane.len))
     }
 
+    /// The tenants that could begin a job, but none of a priority above `priority`.
+    pub(super) fn up_to(&self, priority: i16, gates: &Gates) -> BTreeSet<Tenant> {
+        let is_below = |lane: &Lane| lane.level(gates).is_some_and(|level| level.0 <= priority);
+        let lanes = self.lanes.iter().filter(|(_, lane)| lane.is_open && is_below(lane));
+        lanes.map(|(tenant, _)| tenant.clone()).collect()
+    }
+
     /// Whether a tenant has jobs.
     pub(super) fn has(&self, tenant: &Tenant) -> bool {
         self.lanes.contains_key(tenant)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::fair::AtLimit;
-use crate::id::{Generation, NodeId};
+use crate::id::{Generation, NodeId, Tenant};
 use crate::job::{Claim, ClaimedJob};
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::pace::Pace;
@@ -101,6 +101,13 @@ pub enum Effect {
     },
     /// See what waits in the store; [`Input::NextDue`] is the answer.
     Look,
+    /// Report to the deque which tenants a poll has found.
+    Waiting {
+        /// The highest priority in the store.
+        priority: i16,
+        /// The first tenants that have jobs of that priority.
+        tenants: Vec<Tenant>,
+    },
     /// The store has nothing for these permits: they are the thief's now.
     FindWork {
         /// Their number, at least 1.

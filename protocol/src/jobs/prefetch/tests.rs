@@ -80,7 +80,7 @@ fn know_peers(prefetcher: &mut Prefetcher, n: usize) {
 }
 
 fn due_in(due_in: Option<Duration>) -> Upcoming {
-    Upcoming { due_in, highest: None }
+    Upcoming { due_in, ..Upcoming::default() }
 }
 
 /// One that has found the store empty at 0 ms and gave 4 permits to the thief.
@@ -490,8 +490,9 @@ fn a_content_deque_is_asked_to_give_way_to_what_the_store_has() {
     assert_eq!(prefetcher.poll_timeout(), Some(at(1_041)));
     prefetcher.handle_timeout(at(1_041));
     assert_eq!(effects(&mut prefetcher), [Effect::Look]);
-    let upcoming =
-        |due_in: Option<u64>, highest| Input::NextDue(Upcoming { due_in: due_in.map(ms), highest });
+    let upcoming = |due_in: Option<u64>, highest| {
+        Input::NextDue(Upcoming { due_in: due_in.map(ms), highest, tenants: vec![] })
+    };
     prefetcher.handle(at(1_042), upcoming(Some(5_000), Some(2)));
     assert_eq!(effects(&mut prefetcher), [Effect::Acquire { above: Some(2) }]);
     prefetcher.idle(at(1_043), 0, 0);
@@ -606,7 +607,7 @@ proptest! {
                         left += permits;
                     }
                     Effect::Acquire { .. } => prop_assert!(in_flight.is_none()),
-                    Effect::Drained | Effect::Look | Effect::Push { .. } => {}
+                    Effect::Drained | Effect::Look | Effect::Push { .. } | Effect::Waiting { .. } => {}
                     Effect::Release { .. } | Effect::ReleaseClaims { .. } => {
                         prop_assert!(false, "the generation has not changed");
                     }

@@ -59,6 +59,10 @@ impl Jobs {
                     let node = self.me.clone();
                     self.ask(Call::NextDue(NextDue { node }));
                 }
+                Effect::Waiting { priority, tenants } => {
+                    let waiting = ToDeque::Input(ToDispatcher::Waiting { priority, tenants });
+                    self.post(Part::Prefetcher, Message::Deque(waiting));
+                }
                 Effect::Drained => {
                     let drained =
                         ToDeque::Input(ToDispatcher::SpillDrained(self.prefetcher.asked_at()));

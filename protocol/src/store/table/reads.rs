@@ -1,6 +1,6 @@
 //! Implements the read-only requests for the in-memory table.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Apply, JobTable, Row};
@@ -9,6 +9,7 @@ use crate::id::HandlerName;
 use crate::job::{Claim, JobState};
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
+use crate::store::limits::LISTED_TENANTS_MAX;
 use crate::store::queues::of_handler;
 use crate::store::requests::{
     ClaimsOf, CountJobs, Counts, HandlersOf, Holdings, JobRow, Lookup, NextDue, Unserved,
@@ -56,8 +57,13 @@ impl Apply<NextDue> for JobTable {
         });
         let due_in = firsts.map(|(due, _)| now.until(*due)).min().map(Duration::from_millis);
         let levels = self.handlers.get(&m.node).map(|handlers| self.levels(handlers));
-        let highest = levels.into_iter().flatten().map(|(_, level)| level).max();
-        Ok(Upcoming { due_in, highest })
+        let levels = levels.unwrap_or_default();
+        let highest = levels.iter().map(|(_, level)| *level).max();
+        let due = levels.iter().filter_map(|(of, _)| self.due.get(*of).zip(highest));
+        let heads = due.flat_map(|(due, level)| due.heads(level, None).take(LISTED_TENANTS_MAX));
+        let tenants: BTreeSet<_> = heads.map(|head| head.tenant).collect();
+        let tenants = tenants.into_iter().take(LISTED_TENANTS_MAX).collect();
+        Ok(Upcoming { due_in, highest, tenants })
     }
 }
 

@@ -14,3 +14,4 @@ mod load;
 mod membership;
 mod scenarios;
 mod steals;
+mod tenants;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::fair::{AtLimit, HeldUp};
 use crate::handlers::{HandlerSet, HandlersDigest};
-use crate::id::{Generation, HandlerName, JobId, NodeId, Owner};
+use crate::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use crate::job::{Claim, ClaimedJob, JobSpec, Recorded};
 use crate::jobs::deque::offers::offer_frame;
 use crate::jobs::deque::order::Entry;
@@ -136,6 +136,13 @@ pub enum Input {
     ///
     /// With the time at which it was asked for: it says nothing of an insert that was answered later.
     SpillDrained(Instant),
+    /// A poll has found jobs in the store.
+    Waiting {
+        /// Their highest priority.
+        priority: i16,
+        /// The first tenants that have jobs of that priority.
+        tenants: Vec<Tenant>,
+    },
     /// The number of queued jobs at or below which to look for more, so that the deque does not run
     /// dry during a round trip. Never over half of the capacity, nor below the steal threshold.
     LowWater(usize),

@@ -75,7 +75,7 @@ impl Node {
                 Effect::Look => {
                     self.seen.looks.push(self.now_ms);
                     let upcoming =
-                        Upcoming { due_in: None, highest: (self.stored > 0).then_some(0) };
+                        Upcoming { highest: (self.stored > 0).then_some(0), ..Upcoming::default() };
                     self.prefetcher.handle(now, Input::NextDue(upcoming));
                 }
                 Effect::Nudge { node, nudge } => {

@@ -368,7 +368,12 @@ pub(super) async fn what_waits_is_told_by_priority(t: Subject) {
     let foreign = JobSpec { handler: handler("nobody"), priority: 99, ..spec(4) };
     let jobs = vec![with(1, 3), with(2, 7), with(3, -1), unclaimed(foreign, "a")];
     insert(&t.store, &a, jobs).await;
-    assert_eq!(upcoming().await, Upcoming { due_in: None, highest: Some(7) });
+    let tenants = vec![spec(2).tenant];
+    assert_eq!(upcoming().await, Upcoming { due_in: None, highest: Some(7), tenants });
+    let tenant = |n: u64| format!("t{n}").parse().unwrap();
+    let urgent = |n| unclaimed(JobSpec { priority: 8, tenant: tenant(n / 2), ..spec(n) }, "b");
+    insert(&t.store, &a, (20..40).rev().map(urgent).collect()).await;
+    assert_eq!(upcoming().await.tenants, (10..18).map(tenant).collect::<Vec<_>>());
 }
 
 pub(super) async fn a_claim_takes_only_what_its_node_runs(t: Subject) {

@@ -145,9 +145,11 @@ BEGIN
     is_live := me.is_live;
 END $$;
 
--- Reports the highest queued priority for a node, and the time until its next scheduled or failed job is due.
-CREATE FUNCTION meshwork.upcoming(epoch bigint, name text, memory text, OUT due_in_ms bigint, OUT highest smallint)
-LANGUAGE plpgsql
+-- Reports the highest queued priority for a node, the first tenants that have it, and the time until the node's next
+-- scheduled or failed job is due.
+CREATE FUNCTION meshwork.upcoming(
+    epoch bigint, name text, memory text, OUT due_in_ms bigint, OUT highest smallint, OUT tenants text[]
+) LANGUAGE plpgsql
 SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
@@ -156,9 +158,14 @@ DECLARE
     next record := meshwork.next_level(search, 32768, true);
 BEGIN
     due_in_ms := search.due_in_ms;
-    WHILE next.level IS NOT NULL
-        AND cardinality((meshwork.find_ranges(me, search, next.nths, next.level::smallint, NULL, 1)).ranges) = 0
-    LOOP
+    tenants := '{}';
+    WHILE next.level IS NOT NULL LOOP
+        tenants := ARRAY(
+            SELECT DISTINCT r.tenant
+            FROM unnest((meshwork.find_ranges(me, search, next.nths, next.level::smallint, NULL, 8)).ranges) r
+            ORDER BY r.tenant LIMIT 8
+        );
+        EXIT WHEN cardinality(tenants) > 0;
         next := meshwork.next_level(search, next.level, true);
     END LOOP;
     highest := next.level;

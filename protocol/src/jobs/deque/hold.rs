@@ -1,0 +1,49 @@
+//! Holds back the deque's jobs for one claim, so that other tenants get their turns.
+//!
+//! A deque with enough jobs does not claim, and so would run all of them before any job in the
+//! store. During a *hold*, the tenants in the deque are deferred. The deque is then low, and the
+//! claim that follows skips them. The hold ends with that claim's reply.
+
+use std::collections::BTreeSet;
+
+use crate::id::Tenant;
+use crate::limits::TENANT_HOLD_MAX;
+use crate::time::Instant;
+
+/// The current hold, or else the last one.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Hold {
+    tenants: BTreeSet<Tenant>,
+    /// When the hold ends at the latest, or when it has ended.
+    until: Instant,
+    is_active: bool,
+}
+
+impl Hold {
+    pub(super) fn new(now: Instant, tenants: BTreeSet<Tenant>) -> Self {
+        Self { tenants, until: now + TENANT_HOLD_MAX, is_active: true }
+    }
+
+    /// Returns when the hold ends at the latest, or `None` if it has ended.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.is_active.then_some(self.until)
+    }
+
+    pub(super) fn defers(&self, tenant: &Tenant) -> bool {
+        self.is_active && self.tenants.contains(tenant)
+    }
+
+    /// Whether a claim that was sent at `asked_at` may have skipped the tenant.
+    pub(super) fn covered(&self, tenant: &Tenant, asked_at: Instant) -> bool {
+        asked_at <= self.until && self.tenants.contains(tenant)
+    }
+
+    /// Ends the hold, and returns the tenants that it deferred.
+    pub(super) fn end(&mut self, now: Instant) -> BTreeSet<Tenant> {
+        if !std::mem::take(&mut self.is_active) {
+            return BTreeSet::new();
+        }
+        self.until = now;
+        self.tenants.clone()
+    }
+}
