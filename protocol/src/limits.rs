@@ -44,6 +44,14 @@ pub const WARN_EVERY: Duration = Duration::from_secs(1);
 /// Most are remembered for only one round.
 pub const TENANTS_IDLE_MAX: usize = 4_096;
 
+/// The most slot time that a tenant is charged in advance for one job. The rest is charged while
+/// the job runs, so that one long job does not delay the tenant's next one for long.
+pub const TENANT_ADVANCE_MAX: Duration = Duration::from_secs(1);
+
+/// How long a tenant counts as active on a node after its last job there. Long jobs leave a slot
+/// free for that long, so a longer time would waste more after a tenant has left.
+pub const TENANT_ACTIVE_FOR: Duration = Duration::from_secs(30);
+
 /// The longest time that a deque holds back its jobs for a claim of other tenants' jobs. The claim
 /// normally ends the hold much sooner, so this matters only if it fails or is never sent.
 pub const TENANT_HOLD_MAX: Duration = Duration::from_millis(250);

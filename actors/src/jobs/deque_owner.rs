@@ -469,8 +469,8 @@ impl Handler<Credit> for DequeOwner {
     type Result = ();
 
     fn handle(&mut self, credit: Credit, ctx: &mut Self::Context) {
-        let Credit { more, left, held_up, pace } = credit;
-        let before = [held_up.map(Input::HeldUp), Some(Input::Pace(pace))];
+        let Credit { more, left, ran, held_up, pace } = credit;
+        let before = [held_up.map(Input::HeldUp), Some(Input::Pace(pace)), Some(Input::Ran(ran))];
         self.inputs(before.into_iter().flatten().chain([Input::Credit { more, left }]), ctx);
     }
 }

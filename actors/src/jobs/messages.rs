@@ -103,6 +103,8 @@ pub struct Credit {
     pub more: usize,
     /// The jobs that have left it since it said so last.
     pub left: Vec<Arc<JobSpec>>,
+    /// The slot time of those that ran.
+    pub ran: Vec<(JobId, Duration)>,
     /// The kinds of job that it cannot begin now, if these have changed.
     pub held_up: Option<HeldUp>,
     /// The executor's current pace.

@@ -167,8 +167,8 @@ impl TenantExecutor {
 
     fn send_credit(&mut self, more: usize, held_up: Option<HeldUp>) {
         let executor = self.driver.machine_mut();
-        let (left, pace) = (executor.take_left(), executor.pace());
-        self.recipients.credit.do_send(Credit { more, left, held_up, pace });
+        let (left, ran, pace) = (executor.take_left(), executor.take_ran(), executor.pace());
+        self.recipients.credit.do_send(Credit { more, left, ran, held_up, pace });
     }
 
     fn begin(

@@ -5,9 +5,11 @@ mod ledger;
 mod options;
 mod overload;
 mod round_robin;
+mod shares;
 
 pub use gates::{AtLimit, Gates, HeldUp};
 pub use ledger::{Ledger, Usage};
 pub use options::{Limits, OptionsError, Rate, Sharing, TenantOptions, Tenants};
 pub use overload::Overload;
 pub use round_robin::RoundRobin;
+pub use shares::Shares;

@@ -112,6 +112,7 @@ impl CreditLine {
             _ => self.jobs_within(CLAIM_AHEAD).max(self.slots.saturating_mul(2)),
         };
         Pace {
+            slots: self.slots,
             // One batch of starts, and room for the claim that replaces it.
             capacity: 2 * self.work_ahead(),
             low_water: if self.is_batching { self.batch() } else { self.work_ahead() / 4 },

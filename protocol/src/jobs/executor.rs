@@ -45,7 +45,7 @@ use super::credit::CreditLine;
 use super::pace::Pace;
 use super::peers::Peers;
 use crate::fair::HeldUp;
-use crate::id::{Generation, HandlerName, NodeId};
+use crate::id::{Generation, HandlerName, JobId, NodeId};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, JobSpec, Recorded, RetryPolicy};
 use crate::limits::{LAPSE_PAUSE, RECORD_AGAIN, REJECTION_CHARS_MAX};
 use crate::machine::Machine;
@@ -136,6 +136,7 @@ pub struct Executor {
     in_hand: usize,
     credits: CreditLine,
     left: Vec<Arc<JobSpec>>,
+    ran: Vec<(JobId, Duration)>,
     /// Starts and ends to be asked for again, and when, the earliest first. Each has the same pause.
     record_again: VecDeque<(Instant, Serial)>,
     /// Nothing is begun any more, and nobody was told yet that no job is left.
@@ -165,6 +166,7 @@ impl Executor {
             running: 0,
             in_hand: 0,
             left: Vec::new(),
+            ran: Vec::new(),
             record_again: VecDeque::new(),
             closed: false,
             idle_awaited: false,
@@ -210,6 +212,11 @@ impl Executor {
     /// never begun.
     pub fn take_left(&mut self) -> Vec<Arc<JobSpec>> {
         std::mem::take(&mut self.left)
+    }
+
+    /// Returns the slot time of each handler that has returned since the last call.
+    pub fn take_ran(&mut self) -> Vec<(JobId, Duration)> {
+        std::mem::take(&mut self.ran)
     }
 
     /// Removes the claims that this executor holds from an audit, and adds those of running handlers
@@ -439,6 +446,7 @@ impl Executor {
         self.running -= usize::from(has_slot);
         self.in_hand -= 1;
         self.credits.observe_service(ran);
+        self.ran.push((held.job.spec.id, ran));
         if is_recorded {
             self.ended(serial);
             self.tell_idle();

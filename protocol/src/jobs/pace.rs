@@ -3,6 +3,8 @@
 /// How many jobs a node needs in advance to keep its slots busy. All values are numbers of jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pace {
+    /// The jobs that run at once.
+    pub slots: usize,
     /// The minimum capacity of the deque. It exceeds the configured one only if jobs are short.
     pub capacity: usize,
     /// The deque requests more jobs at or below this length.

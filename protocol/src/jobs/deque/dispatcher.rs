@@ -459,7 +459,11 @@ impl Dispatcher {
     /// insert and its start. One with limits or terms is started when it is known to be in the store.
     fn may_start(&self, spec: &JobSpec) -> bool {
         let has_its_turn = self.credits_to_start() > 0 && self.begins_at_once();
-        has_its_turn && spec.terms.may_start_at_once() && !self.deque.has_limits(spec)
+        // Jobs are charged only once their insert is answered.
+        let shares = self.deque.shares();
+        let has_room = !shares.may_crowd(&spec.tenant)
+            || (self.starting.is_empty() && !shares.must_leave_room(&spec.tenant));
+        has_its_turn && has_room && spec.terms.may_start_at_once() && !self.deque.has_limits(spec)
     }
 
     fn inserted(&mut self, now: Instant, plans: Vec<Plan>, outcomes: Option<Vec<Inserted>>) {
@@ -589,6 +593,7 @@ impl Dispatcher {
             let Some(entry) = self.deque.pop(now) else { break };
             self.run(now, entry);
         }
+        self.deque.handle_timeout(now);
         if let Some(priority) = self.deque.take_awaited(now) {
             self.nudge_self(Nudge::now(priority));
         }
@@ -599,6 +604,9 @@ impl Dispatcher {
     fn run(&mut self, now: Instant, entry: Entry) {
         self.credits = self.credits.saturating_sub(1);
         self.counters.local_pops += 1;
+        if entry.job.started_in.is_some() {
+            self.deque.bypass(now, &entry.job.spec);
+        }
         let waited = now.saturating_since(entry.queued_at);
         // How long a stolen one had waited elsewhere is not known.
         if !entry.stolen {
@@ -648,6 +656,10 @@ impl Dispatcher {
 
     /// Acquires permits. Where none is free, jobs that a limit holds up make room.
     fn acquire_some(&mut self) -> usize {
+        if self.deque.is_holding() && self.taken() > self.capacity.max() * 3 / 4 {
+            // Small claims would keep the slots waiting for the store.
+            self.evict_held_up(1);
+        }
         let permits = match self.pace.spare_credits {
             0 => self.capacity.acquire(self.taken()),
             _ => self.capacity.acquire_most(self.taken()),
@@ -655,7 +667,13 @@ impl Dispatcher {
         if permits > 0 || self.capacity.max() == 0 {
             return permits;
         }
-        let held_up = self.deque.pop_held_up(self.capacity.lacking(self.taken()));
+        self.evict_held_up(self.capacity.lacking(self.taken()));
+        self.capacity.acquire(self.taken())
+    }
+
+    /// Releases half of the jobs that cannot begin, but `least` of them or none.
+    fn evict_held_up(&mut self, least: usize) {
+        let held_up = self.deque.pop_held_up(least);
         for entry in &held_up {
             self.spilled.add(&entry.job.spec.tenant, entry.job.spec.priority);
             self.deque.await_opening(&entry.job.spec);
@@ -664,7 +682,6 @@ impl Dispatcher {
             let claims = held_up.iter().map(|entry| entry.job.claim()).collect();
             self.effects.push_back(Effect::Release { claims });
         }
-        self.capacity.acquire(self.taken())
     }
 
     /// Of the jobs that are claimed for these permits, this number would begin as soon as they are here: one commit
@@ -673,6 +690,7 @@ impl Dispatcher {
     fn reserve_starts(&mut self, permits: usize) -> usize {
         // What a claim will find is not known: it may be what a limit holds up.
         let may_begin = self.begins_at_once() && !self.deque.has_any_limits();
+        let may_begin = may_begin && !self.deque.shares().may_any_crowd();
         // One claim at a time has them: the next one would take half of what the first has left.
         let starts = match may_begin && !self.closed && self.reserved_starts == 0 {
             true => self.credits_to_start().div_ceil(2).min(permits),
@@ -702,6 +720,7 @@ impl Dispatcher {
     /// room: as many as will have run soon anyway.
     fn set_pace(&mut self, pace: Pace) {
         self.pace = pace;
+        self.deque.set_slots(pace.slots);
         if self.config.capacity > 0 {
             self.capacity.set_max(self.config.capacity.max(pace.capacity));
         }
@@ -1015,7 +1034,7 @@ impl Machine for Dispatcher {
             Input::SpillDrained(at) => {
                 self.spilled.keep(at, |of| self.deque.was_skipped(of, at));
                 let was_holding = self.deque.is_holding();
-                self.deque.drained(now);
+                self.deque.drained(now, at);
                 if was_holding {
                     self.advance(now);
                 }
@@ -1037,6 +1056,7 @@ impl Machine for Dispatcher {
                 self.quarantine.receive(now, from, survey, &self.peers);
                 self.drive_quarantine(now);
             }
+            Input::Ran(jobs) => self.deque.ran(now, &jobs),
             Input::Pace(pace) => self.set_pace(pace),
             Input::Credit { more, left } => {
                 for job in left {

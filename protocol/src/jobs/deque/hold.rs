@@ -1,7 +1,7 @@
 //! Holds back the deque's jobs for one claim, so that other tenants get their turns.
 //!
 //! A deque with enough jobs does not claim, and so would run all of them before any job in the
-//! store. During a *hold*, the tenants in the deque are deferred. The deque is then low, and the
+//! store, even if it is another tenant's turn. During a *hold*, the tenants in the deque are deferred. The deque is then low, and the
 //! claim that follows skips them. The hold ends with that claim's reply.
 
 use std::collections::BTreeSet;
@@ -31,6 +31,11 @@ impl Hold {
 
     pub(super) fn defers(&self, tenant: &Tenant) -> bool {
         self.is_active && self.tenants.contains(tenant)
+    }
+
+    /// Whether the hold has deferred the tenant, even if it has ended since.
+    pub(super) fn includes(&self, tenant: &Tenant) -> bool {
+        self.tenants.contains(tenant)
     }
 
     /// Whether a claim that was sent at `asked_at` may have skipped the tenant.

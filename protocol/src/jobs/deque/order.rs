@@ -17,7 +17,7 @@
 //!
 //! Except under rule 1, a job never runs before a job of higher priority. Jobs whose tenant or
 //! handler is at a limit ([`Gates`]) are skipped until the limit clears. So are the jobs of tenants
-//! that are deferred during a [`Hold`].
+//! that are deferred, during a [`Hold`] or to leave room for others ([`Shares`]).
 //!
 //! [`Deque::steal_where`] takes non-owned jobs before owned ones. Within each group it takes the
 //! job that the mesh should run next: highest priority first, then one job per tenant in turn,
@@ -28,12 +28,12 @@
 //! thief cannot run.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use super::hold::Hold;
-use super::tenants::{CLASSES, Limited, OWNED, PINNED, Place, Position, Tenants};
-use crate::fair::{AtLimit, Gates, Sharing};
+use super::tenants::{CLASSES, Lane, Limited, OWNED, PINNED, Place, Position, Tenants};
+use crate::fair::{AtLimit, Gates, Shares, Sharing};
 use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
 use crate::store::limits::LISTED_TENANTS_MAX;
@@ -69,7 +69,10 @@ pub struct Deque {
     popped: HashSet<JobId>,
     tenants: Tenants,
     gates: Gates,
+    shares: Shares,
     hold: Hold,
+    /// The tenants that are deferred to leave room for others.
+    crowding: BTreeSet<Tenant>,
     /// Pops in a row that overtook the oldest job.
     overtaking: u32,
 }
@@ -88,7 +91,9 @@ impl Deque {
             popped: HashSet::new(),
             tenants: Tenants::default(),
             gates: Gates::new(sharing),
+            shares: Shares::default(),
             hold: Hold::default(),
+            crowding: BTreeSet::new(),
             overtaking: 0,
         }
     }
@@ -159,7 +164,11 @@ impl Deque {
             }
         }
         let (tenant, limited) = (&entry.job.spec.tenant, self.limited(&entry.job.spec.handler));
-        self.tenants.insert(tenant, &limited, slot, &self.gates);
+        let join = || {
+            self.shares.advance(entry.queued_at);
+            self.shares.join(tenant, self.gates.weight(tenant))
+        };
+        self.tenants.insert(tenant, &limited, slot, &self.gates, join);
         self.classes[slot.class].insert(place, entry);
     }
 
@@ -172,7 +181,7 @@ impl Deque {
     pub fn pop(&mut self, now: Instant) -> Option<Entry> {
         self.handle_timeout(now);
         let first = self.tenants.oldest(&self.gates)?;
-        let lane = self.tenants.next(&self.gates)?;
+        let (_, lane) = self.tenants.next(&self.gates)?;
         let overtakes = lane.level(&self.gates)? < first.place.0;
         self.overtaking = if overtakes { self.overtaking.saturating_add(1) } else { 0 };
         let next = if overtakes && self.front_every != 0 && self.overtaking >= self.front_every {
@@ -183,17 +192,46 @@ impl Deque {
             let waited = now.saturating_since(oldest.place.1.0);
             if waited >= self.front_age_max { oldest } else { lane.hottest(&self.gates)? }
         };
-        let spec = self.classes[next.class].get(&next.place)?.job.spec.clone();
-        self.tenants.serve(&spec.tenant);
+        let entry = self.remove(next);
+        let spec = &entry.job.spec;
+        self.shares.start(spec.id, &spec.tenant, true);
         self.gates.enter(now, &spec.tenant, &spec.handler);
+        self.leave_room(&spec.tenant);
         self.follow_gates();
         self.popped.insert(spec.id);
-        Some(self.remove(next))
+        Some(entry)
+    }
+
+    /// Charges for a job that its insert or claim has started, and that never enters the deque.
+    pub fn bypass(&mut self, now: Instant, job: &JobSpec) {
+        self.shares.advance(now);
+        self.shares.admit(&job.tenant, self.gates.weight(&job.tenant));
+        self.shares.start(job.id, &job.tenant, self.is_empty());
+        self.leave_room(&job.tenant);
+    }
+
+    /// Records how long jobs held their slots. This precedes their [`leave`](Self::leave).
+    pub fn ran(&mut self, now: Instant, jobs: &[(JobId, Duration)]) {
+        self.shares.advance(now);
+        for (job, ran) in jobs {
+            self.shares.finish(job, Some(*ran));
+        }
+    }
+
+    /// Sets the number of the node's slots.
+    pub fn set_slots(&mut self, slots: usize) {
+        self.shares.set_slots(slots);
+    }
+
+    /// Returns the tenants' accounts.
+    pub fn shares(&self) -> &Shares {
+        &self.shares
     }
 
     /// A job that was popped has ended, or was given back.
     pub fn leave(&mut self, now: Instant, job: &JobSpec) {
         self.popped.remove(&job.id);
+        self.shares.finish(&job.id, None);
         self.gates.leave(now, &job.tenant, &job.handler);
         self.follow_gates();
     }
@@ -236,16 +274,59 @@ impl Deque {
 
     /// When jobs that are here, or in the store, may begin again, if none leaves before.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.gates.next_deadline().into_iter().chain(self.hold.deadline()).min()
+        let expiry = self.shares.next_expiry().filter(|_| !self.crowding.is_empty());
+        [self.gates.next_deadline(), self.hold.deadline(), expiry].into_iter().flatten().min()
     }
 
-    /// Lets those begin again whose time has come.
+    /// Brings limits, positions and deferrals up to date.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.gates.handle_timeout(now);
         if self.hold.deadline().is_some_and(|at| at <= now) {
+            self.shares.claimed(&[], |tenant| self.hold.includes(tenant));
             self.end_hold(now);
         }
         self.follow_gates();
+        self.shares.advance(now);
+        for tenant in self.shares.take_moved() {
+            self.tenants.set_position(&tenant, self.shares.position(&tenant));
+        }
+        let has_room = |tenant: &Tenant| !self.shares.must_leave_room(tenant);
+        let resumed: Vec<Tenant> = self.crowding.extract_if(.., has_room).collect();
+        self.follow_deferrals(&resumed);
+        while let Some((tenant, _)) = self.tenants.next(&self.gates)
+            && self.shares.must_leave_room(tenant)
+        {
+            self.leave_room(&tenant.clone());
+        }
+        self.keep_turn(now);
+    }
+
+    /// Defers the tenant if its next job would take a slot that is kept for others.
+    fn leave_room(&mut self, tenant: &Tenant) {
+        if self.shares.must_leave_room(tenant) {
+            self.crowding.insert(tenant.clone());
+            self.follow_deferrals([tenant]);
+        }
+    }
+
+    /// Begins a hold if it is the turn of a tenant whose next job is still in the store.
+    fn keep_turn(&mut self, now: Instant) {
+        while !self.is_holding()
+            && let Some((tenant, position, priority)) = self.shares.awaited()
+        {
+            if !self.gates.is_open_to(tenant) {
+                self.shares.set_stored(&tenant.clone(), None);
+                continue;
+            }
+            let is_ahead = |(next, lane): (&Tenant, &Lane)| {
+                self.shares.position(next) > position
+                    && lane.level(&self.gates).is_some_and(|level| level.0 <= priority)
+            };
+            if self.tenants.next(&self.gates).is_some_and(is_ahead) {
+                self.begin_hold(now, priority);
+            }
+            return;
+        }
     }
 
     /// Begins a hold if a poll has found a tenant that has no job here. `tenants` are the first of
@@ -264,13 +345,31 @@ impl Deque {
 
     /// Notes the jobs of a claim, before they are added.
     pub fn claimed(&mut self, now: Instant, jobs: &[ClaimedJob]) {
-        if !jobs.is_empty() {
-            self.end_hold(now);
+        if jobs.is_empty() {
+            return;
         }
+        let mut counts = BTreeMap::<&Tenant, (u32, i16)>::new();
+        for spec in jobs.iter().map(|job| &job.spec) {
+            let (count, priority) = counts.entry(&spec.tenant).or_default();
+            (*count, *priority) = (*count + 1, spec.priority);
+        }
+        let turns = |tenant, count: u32| count.div_ceil(self.gates.weight(tenant).max(1));
+        let most = counts.iter().map(|(tenant, (count, _))| turns(tenant, *count)).max();
+        // A tenant that has missed a whole round of the claim has no jobs left in the store.
+        let tenants = counts.iter().map(|(&tenant, &(count, priority))| {
+            let has_more = Some(turns(tenant, count) + 1) >= most;
+            (tenant, self.gates.weight(tenant), has_more.then_some(priority))
+        });
+        let tenants: Vec<_> = tenants.collect();
+        self.shares.advance(now);
+        self.shares.claimed(&tenants, |tenant| self.hold.includes(tenant));
+        self.end_hold(now);
     }
 
-    /// Notes that a claim came back short.
-    pub fn drained(&mut self, now: Instant) {
+    /// Notes that the claim that was sent at `asked_at` came back short.
+    pub fn drained(&mut self, now: Instant, asked_at: Instant) {
+        let (gates, hold) = (&self.gates, &self.hold);
+        self.shares.drained(|tenant| !gates.is_open_to(tenant) || hold.covered(tenant, asked_at));
         self.end_hold(now);
     }
 
@@ -294,7 +393,8 @@ impl Deque {
 
     fn follow_deferrals<'a>(&mut self, tenants: impl IntoIterator<Item = &'a Tenant>) {
         for tenant in tenants {
-            self.gates.set_deferred(tenant, self.hold.defers(tenant));
+            let is_deferred = self.hold.defers(tenant) || self.crowding.contains(tenant);
+            self.gates.set_deferred(tenant, is_deferred);
         }
         self.follow_gates();
     }
@@ -379,6 +479,9 @@ impl Deque {
         self.by_id.remove(&entry.job.spec.id);
         let limited = self.limited(&entry.job.spec.handler);
         self.tenants.remove(&entry.job.spec.tenant, &limited, slot);
+        if !self.tenants.has(&entry.job.spec.tenant) {
+            self.shares.emptied(&entry.job.spec.tenant);
+        }
         let handler = &entry.job.spec.handler;
         if slot.class & PINNED == 0
             && let Some(count) = self.stealable.get_mut(handler)
@@ -647,37 +750,9 @@ mod tests {
         jobs: Vec<Entry>,
         popped: Vec<Entry>,
         overtaking: u32,
-        /// How far each tenant has come, and the number of its last turn, or of its coming.
-        turns: BTreeMap<Tenant, (u64, u64)>,
-        reached: u64,
-        count: u64,
     }
 
     impl Naive {
-        fn next_turn(&mut self, of: &Tenant) -> (u64, u64) {
-            self.count += 1;
-            let weight = if *of == tenant(1) { 3 } else { 1 };
-            (self.reached + 1_000_000 / weight, self.count)
-        }
-
-        fn push(&mut self, entry: Entry) {
-            let tenant = entry.job.spec.tenant.clone();
-            self.jobs.push(entry);
-            if !self.turns.contains_key(&tenant) {
-                let turn = self.next_turn(&tenant);
-                self.turns.insert(tenant, turn);
-            }
-        }
-
-        fn remove(&mut self, at: usize) -> Entry {
-            let entry = self.jobs.remove(at);
-            let tenant = &entry.job.spec.tenant;
-            if self.jobs.iter().all(|other| other.job.spec.tenant != *tenant) {
-                self.turns.remove(tenant);
-            }
-            entry
-        }
-
         /// The places of the jobs that no limit holds up.
         fn may_begin(&self) -> impl Iterator<Item = usize> {
             let begun = |is: &dyn Fn(&Entry) -> bool| self.popped.iter().filter(|e| is(e)).count();
@@ -690,14 +765,20 @@ mod tests {
             })
         }
 
-        fn pop(&mut self, now: Instant, k: u32, age_max: Duration) -> Option<Entry> {
+        /// `turn` orders the tenants.
+        fn pop(
+            &mut self,
+            now: Instant,
+            k: u32,
+            age_max: Duration,
+            turn: impl Fn(&Tenant) -> (u128, u64),
+        ) -> Option<Entry> {
             let open: Vec<usize> = self.may_begin().collect();
             let spec = |i: usize| &self.jobs[i].job.spec;
             let age = |i: usize| (self.jobs[i].queued_at, spec(i).id);
             let level = open.iter().map(|&i| spec(i).priority).max()?;
             let at_level = open.iter().copied().filter(|&i| spec(i).priority == level);
-            let tenant =
-                at_level.clone().map(|i| &spec(i).tenant).min_by_key(|t| self.turns[*t])?;
+            let tenant = at_level.clone().map(|i| &spec(i).tenant).min_by_key(|t| turn(t))?;
             let next: Vec<usize> = at_level.filter(|&i| spec(i).tenant == *tenant).collect();
             let mut choice = next.iter().copied().min_by_key(|&i| age(i))?;
             let first = open.iter().copied().min_by_key(|&i| age(i))?;
@@ -709,11 +790,7 @@ mod tests {
             } else if now.saturating_since(self.jobs[choice].queued_at) < age_max {
                 choice = next.into_iter().max_by_key(|&i| (self.jobs[i].owned, age(i)))?;
             }
-            let tenant = spec(choice).tenant.clone();
-            self.reached = self.reached.max(self.turns[&tenant].0);
-            let turn = self.next_turn(&tenant);
-            self.turns.insert(tenant, turn);
-            let entry = self.remove(choice);
+            let entry = self.jobs.remove(choice);
             self.popped.push(entry.clone());
             Some(entry)
         }
@@ -734,7 +811,7 @@ mod tests {
             let ids: Vec<JobId> = ids.collect();
             let mut take = |id| {
                 let at = self.jobs.iter().position(|e| e.job.spec.id == id);
-                self.remove(at.unwrap())
+                self.jobs.remove(at.unwrap())
             };
             ids.into_iter().map(&mut take).collect()
         }
@@ -761,10 +838,15 @@ mod tests {
                             Entry { job: claimed(spec, 1), owned, queued_at: now, stolen: false }
                         };
                         let entries: Vec<Entry> = jobs.into_iter().map(job).collect();
-                        entries.iter().cloned().for_each(|entry| naive.push(entry));
+                        naive.jobs.extend(entries.iter().cloned());
                         deque.push_sorted(entries);
                     }
-                    Op::Pop => prop_assert_eq!(deque.pop(now), naive.pop(now, k, age_max)),
+                    Op::Pop => {
+                        deque.handle_timeout(now);
+                        let turn = |of: &Tenant| (deque.shares.position(of), deque.tenants.tie(of));
+                        let expected = naive.pop(now, k, age_max, turn);
+                        prop_assert_eq!(deque.pop(now), expected);
+                    }
                     Op::Leave(nth) if !naive.popped.is_empty() => {
                         let left = naive.popped.remove(nth % naive.popped.len());
                         deque.leave(now, &left.job.spec);

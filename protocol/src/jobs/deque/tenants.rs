@@ -1,15 +1,10 @@
-//! Stride scheduling between the tenants that have jobs in the deque.
+//! Orders the tenants that have jobs in the deque.
 //!
-//! Within the highest priority, the tenant with the lowest virtual position goes next. Each turn
-//! advances its position by a stride that is inversely proportional to its weight. A new or
-//! returning tenant starts one stride after the tenant that was served last. A tenant with a
-//! thousand jobs therefore gets turns as often as a tenant with one job, a tenant of weight 3 gets
-//! three times as many, and no tenant gains by being idle or by leaving and returning.
+//! Within the highest priority, the tenant with the lowest position goes next. Positions measure
+//! weighted slot time, and come from [`Shares`](crate::fair::Shares).
 //!
 //! A tenant that is at a limit is taken out of the rotation. Each handler with limits has its own
 //! rotation, so that it can also be skipped as a whole.
-//!
-//! Source: Waldspurger, Weihl, *Stride scheduling* (MIT, 1995).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -17,7 +12,6 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::fair::Gates;
 use crate::id::{HandlerName, JobId, Tenant};
-use crate::limits::TENANT_WEIGHT_MAX;
 use crate::time::Instant;
 
 /// When a job arrived here, then its id, which sorts by when it was made. A job that comes back
@@ -33,8 +27,8 @@ pub(super) const CLASSES: usize = 4;
 pub(super) const OWNED: usize = 1;
 pub(super) const PINNED: usize = 2;
 
-/// The stride of weight 1: that of the greatest weight is exact to a thousandth.
-const STRIDE: u64 = 1_000 * TENANT_WEIGHT_MAX as u64;
+/// A tenant's position, then a number that puts the earlier of two equal positions first.
+type Turn = (u128, u64);
 
 /// Where a job is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,9 +80,7 @@ impl Queue {
 pub(super) struct Lane {
     queues: BTreeMap<Limited, Queue>,
     len: usize,
-    /// How far it has come, then the number of its last turn, or of its coming.
-    turn: (u64, u64),
-    stride: u64,
+    turn: Turn,
     /// Whether the tenant is below its limits.
     is_open: bool,
 }
@@ -139,7 +131,7 @@ impl Lane {
 #[derive(Clone, Debug, Default)]
 struct Round {
     /// The next one first: by its highest priority, then by its turn.
-    turns: BTreeSet<(Reverse<i16>, (u64, u64), Tenant)>,
+    turns: BTreeSet<(Reverse<i16>, Turn, Tenant)>,
     /// By their oldest jobs.
     oldest: BTreeSet<(Age, Tenant)>,
     jobs: usize,
@@ -150,9 +142,7 @@ struct Round {
 pub(super) struct Tenants {
     lanes: BTreeMap<Tenant, Lane>,
     rounds: BTreeMap<Limited, Round>,
-    /// How far the one had come that was served last.
-    reached: u64,
-    /// Numbers turns and comings.
+    /// Numbers the turns.
     count: u64,
 }
 
@@ -161,10 +151,10 @@ impl Tenants {
         self.rounds.iter().filter(|(of, _)| may_begin(gates, of)).map(|(_, round)| round)
     }
 
-    /// The lane whose turn it is.
-    pub(super) fn next(&self, gates: &Gates) -> Option<&Lane> {
+    /// The tenant whose turn it is, and its lane.
+    pub(super) fn next(&self, gates: &Gates) -> Option<(&Tenant, &Lane)> {
         let (.., tenant) = self.open(gates).filter_map(|round| round.turns.first()).min()?;
-        self.lanes.get(tenant)
+        self.lanes.get_key_value(tenant)
     }
 
     /// The oldest job that may begin.
@@ -195,12 +185,18 @@ impl Tenants {
         self.open(gates).map(|round| round.jobs).sum()
     }
 
-    pub(super) fn insert(&mut self, tenant: &Tenant, of: &Limited, job: Position, gates: &Gates) {
+    /// Adds a job. `join` returns the position of a tenant that had none here.
+    pub(super) fn insert(
+        &mut self,
+        tenant: &Tenant,
+        of: &Limited,
+        job: Position,
+        gates: &Gates,
+        join: impl FnOnce() -> u128,
+    ) {
         let mut lane = self.lanes.remove(tenant).unwrap_or_else(|| {
-            let stride = STRIDE / u64::from(gates.weight(tenant).max(1));
-            let is_open = gates.is_open_to(tenant);
-            let (queues, turn) = (BTreeMap::new(), self.next_turn(self.reached, stride));
-            Lane { queues, len: 0, turn, stride, is_open }
+            let (turn, is_open) = (self.turn_at(join()), gates.is_open_to(tenant));
+            Lane { queues: BTreeMap::new(), len: 0, turn, is_open }
         });
         self.leave_round(tenant, &lane, of);
         let queue = lane.queues.entry(of.clone()).or_default();
@@ -226,12 +222,17 @@ impl Tenants {
         }
     }
 
-    /// The tenant has its turn.
-    pub(super) fn serve(&mut self, tenant: &Tenant) {
-        self.change(tenant, |this, lane| {
-            this.reached = this.reached.max(lane.turn.0);
-            lane.turn = this.next_turn(this.reached, lane.stride);
-        });
+    /// Returns the number that orders a tenant among those of the same position.
+    #[cfg(test)]
+    pub(super) fn tie(&self, tenant: &Tenant) -> u64 {
+        self.lanes[tenant].turn.1
+    }
+
+    /// Moves a tenant to a position.
+    pub(super) fn set_position(&mut self, tenant: &Tenant, position: u128) {
+        if self.lanes.get(tenant).is_some_and(|lane| lane.turn.0 != position) {
+            self.change(tenant, |this, lane| lane.turn = this.turn_at(position));
+        }
     }
 
     /// The tenant is below its limits, or not.
@@ -239,9 +240,9 @@ impl Tenants {
         self.change(tenant, |_, lane| lane.is_open = is_open);
     }
 
-    fn next_turn(&mut self, from: u64, stride: u64) -> (u64, u64) {
+    fn turn_at(&mut self, position: u128) -> Turn {
         self.count += 1;
-        (from + stride, self.count)
+        (position, self.count)
     }
 
     /// Changes a lane, and its places in the rounds: as many as it has queues.

@@ -77,6 +77,8 @@ impl Jobs {
                 Effect::Credit(more) => {
                     let pace = deque::Input::Pace(self.executor.pace());
                     self.post(Part::Executor, Message::Deque(ToDeque::Input(pace)));
+                    let ran = deque::Input::Ran(self.executor.take_ran());
+                    self.post(Part::Executor, Message::Deque(ToDeque::Input(ran)));
                     let credit = deque::Input::Credit { more, left: self.executor.take_left() };
                     self.post(Part::Executor, Message::Deque(ToDeque::Input(credit)));
                 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::fair::Sharing;
+use meshwork_protocol::fair::{Sharing, TenantOptions, Tenants};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::jobs::deque::DequeConfig;
-use meshwork_protocol::sim::jobs::{Act, JobsConfig, Kind, Play};
+use meshwork_protocol::sim::jobs::{Act, Call, JobsConfig, Kind, Play};
 use meshwork_protocol::sim::{Faults, HostIx, Order, World};
 use meshwork_protocol::time::Instant;
 
@@ -84,5 +84,148 @@ fn a_small_tenant_starts_within_a_poll_interval_of_a_free_slot() {
             assert!(waited <= ms(if length_ms == 3_000 { 1_800 } else { 1_600 }), "{case}");
             assert!(runs(&world, "big").len() < jobs as usize, "the flood has ended: {case}");
         }
+    }
+}
+
+#[test]
+fn a_single_tenant_causes_no_claim_while_the_deque_has_enough_jobs() {
+    let mut world = mesh(1, Sharing::default());
+    flood(&mut world, OUTSIDE, "big", 10_000, 100);
+    world.run_for(ms(1_000));
+    world.take_requests();
+    world.run_for(ms(8_000));
+    let requests = world.take_requests();
+    assert!(!requests.iter().any(|(.., call)| matches!(call, Call::Claim(_))), "{requests:?}");
+}
+
+/// The share of one node's slot time that the tenant used between two times.
+fn used(world: &World, tenant: &str, from: Instant, to: Instant) -> f64 {
+    let inside = |(at, length): (Instant, _)| (at + length).min(to).saturating_since(at.max(from));
+    let time: Duration = runs(world, tenant).into_iter().map(inside).sum();
+    time.as_secs_f64() / to.saturating_since(from).as_secs_f64() / SLOTS as f64
+}
+
+fn with_options(named: impl IntoIterator<Item = (&'static str, TenantOptions)>) -> Sharing {
+    let named = named.into_iter().map(|(name, it)| (name.parse().expect("a valid name"), it));
+    let tenants = Tenants { named: named.collect(), ..Tenants::default() };
+    Sharing { tenants, ..Sharing::default() }
+}
+
+/// Gives each tenant, as (name, weight, job length in ms), a backlog that outlasts `window_ms`.
+fn assert_shared(host: HostIx, window_ms: u64, tenants: &[(&'static str, u32, u64)]) {
+    let options = tenants.iter().map(|&(name, it, _)| (name, TenantOptions::new().weight(it)));
+    let mut world = mesh(1, with_options(options));
+    let total: u32 = tenants.iter().map(|(_, weight, _)| weight).sum();
+    let due = |weight: u32| f64::from(weight) / f64::from(total);
+    let warm_up_ms = window_ms / 3;
+    for &(name, weight, length_ms) in tenants {
+        let work_ms = ((warm_up_ms + window_ms) * SLOTS as u64) as f64 * due(weight);
+        flood(&mut world, host, name, length_ms, (1.2 * work_ms) as u64 / length_ms + 30);
+    }
+    world.run_for(ms(warm_up_ms));
+    let from = world.now();
+    world.run_for(ms(window_ms));
+    let got: Vec<f64> = tenants.iter().map(|it| used(&world, it.0, from, world.now())).collect();
+    let case = format!("{tenants:?} at host {host}: {got:.3?}");
+    println!("{case}");
+    let is_fair = |(got, it): (&f64, &(_, u32, _))| (got / due(it.1) - 1.0).abs() <= 0.1;
+    assert!(got.iter().zip(tenants).all(is_fair) && got.iter().sum::<f64>() >= 0.95, "{case}");
+}
+
+#[test]
+fn slot_time_is_shared_equally_whatever_the_length_of_jobs() {
+    for host in [NODE, OUTSIDE] {
+        assert_shared(host, 4_000, &[("long", 1, 200), ("short", 1, 20)]);
+    }
+    assert_shared(NODE, 30_000, &[("long", 1, 5_000), ("short", 1, 200)]);
+}
+
+#[test]
+fn slot_time_is_shared_by_weight() {
+    assert_shared(NODE, 4_000, &[("long", 1, 200), ("short", 3, 20)]);
+    assert_shared(OUTSIDE, 4_000, &[("long", 3, 200), ("short", 1, 20)]);
+    assert_shared(NODE, 12_000, &[("a", 1, 900), ("b", 2, 200), ("c", 1, 40), ("d", 4, 100)]);
+}
+
+/// Submits a job of 10 ms half a second after each previous one has begun, and returns their waits.
+fn waits_of_small_jobs(world: &mut World, host: HostIx, jobs: usize) -> Vec<Duration> {
+    let wait = |_| {
+        world.run_for(ms(500));
+        let job = submit(world, host, "small", 10);
+        wait_for(world, job)
+    };
+    (0..jobs).map(wait).collect()
+}
+
+#[test]
+fn long_jobs_leave_room_for_a_recent_tenant_and_take_every_slot_when_alone() {
+    for host in [NODE, OUTSIDE] {
+        let mut world = mesh(1, Sharing::default());
+        flood(&mut world, host, "long", 10_000, 100);
+        world.run_for(ms(100));
+        assert_eq!(runs(&world, "long").len(), SLOTS);
+        let mut waits = waits_of_small_jobs(&mut world, host, 42);
+        let first = waits.remove(0);
+        waits.sort_unstable();
+        println!("host {host}: first {first:?}, median {:?}, longest {:?}", waits[20], waits[40]);
+        assert!(first <= ms(9_500) && waits[40] < ms(50), "{first:?}, {waits:?}");
+        world.run_for(ms(30_100));
+        let from = world.now();
+        world.run_for(ms(10_000));
+        assert!(used(&world, "long", from, world.now()) > 0.99);
+    }
+}
+
+#[test]
+fn a_new_flood_of_long_jobs_leaves_room_too() {
+    for host in [NODE, OUTSIDE] {
+        let mut world = mesh(1, Sharing::default());
+        waits_of_small_jobs(&mut world, host, 3);
+        flood(&mut world, host, "long", 10_000, 100);
+        let waits = waits_of_small_jobs(&mut world, host, 25);
+        assert!(waits.iter().all(|wait| *wait < ms(50)), "{waits:?}");
+    }
+}
+
+#[test]
+fn a_concurrency_limit_leaves_room_for_a_first_job() {
+    let mut world = mesh(1, with_options([("long", TenantOptions::new().concurrency(7))]));
+    flood(&mut world, NODE, "long", 10_000, 100);
+    assert!(waits_of_small_jobs(&mut world, NODE, 1)[0] < ms(50));
+}
+
+#[test]
+fn a_stream_of_new_tenants_delays_another_by_at_most_one_more_round() {
+    // 130 jobs of 80 ms are a backlog of 1.3 s, which one new job every 10 ms keeps up.
+    for name in ["b", "order-000000200x", "z"] {
+        let mut world = mesh(1, Sharing::default());
+        let mut submitted = world.now();
+        for n in 0..700 {
+            submit(&mut world, OUTSIDE, &format!("order-{n:09}"), 80);
+            if n == 300 {
+                submitted = world.now();
+                submit(&mut world, OUTSIDE, name, 80);
+            }
+            world.run_for(ms(if n < 130 { 0 } else { 10 }));
+        }
+        let waited = runs(&world, name).first().map(|(at, _)| at.saturating_since(submitted));
+        println!("{name} waited {waited:?}");
+        assert!(waited.is_some_and(|waited| waited <= ms(2_600)), "{name}: {waited:?}");
+    }
+}
+
+#[test]
+fn explore() {
+    let Ok(spec) = std::env::var("MIX") else { return };
+    for case in spec.split(';') {
+        let mut n = case.split(',').map(|n| n.parse::<u64>().unwrap());
+        let (host, window) = (n.next().unwrap() as usize, n.next().unwrap());
+        let rest: Vec<u64> = n.collect();
+        let t: Vec<_> = rest
+            .chunks(2)
+            .enumerate()
+            .map(|(i, c)| (&*format!("t{i}").leak(), c[0] as u32, c[1]))
+            .collect();
+        let _ = std::panic::catch_unwind(|| assert_shared(host, window, &t));
     }
 }

@@ -154,6 +154,8 @@ pub enum Input {
     Ended(Vec<EndedAttempt>),
     /// A member has sent a datagram about failure rates.
     Survey(NodeId, Survey),
+    /// How long jobs held their slots. It precedes the [`Input::Credit`] that lists them as left.
+    Ran(Vec<(JobId, Duration)>),
     /// An executor has room.
     Credit {
         /// The number of jobs that it can take beyond those before.

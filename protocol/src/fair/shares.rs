@@ -1,0 +1,437 @@
+//! Accounts for the slot time of each tenant, which decides whose job starts next.
+//!
+//! Each tenant has a *position*: the slot time that it has used, divided by its weight. The tenant
+//! with the lowest position goes next. A job is charged its tenant's typical duration when it
+//! starts, further time while it runs long, and the difference when it ends. A new or returning
+//! tenant starts just under one job after the tenant that was served last. It therefore goes before
+//! a flood, but gains nothing by being idle, and a stream of new tenants starves nobody.
+//!
+//! A running job cannot be preempted, so tenants with long jobs must also *leave room*: one slot
+//! for each recently active tenant that has no backlog and no long job, up to an eighth of the
+//! slots. A tenant's jobs count as long until one of them has ended.
+//!
+//! Source: Goyal, Vin, Cheng, *Start-time fair queueing* (SIGCOMM 1996).
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
+
+use crate::ewma::ewma;
+use crate::id::{JobId, Tenant};
+use crate::limits::{
+    BATCH_SERVICE_MAX, TENANT_ACTIVE_FOR, TENANT_ADVANCE_MAX, TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX,
+};
+use crate::time::Instant;
+
+/// The assumed duration of a job until any has ended.
+const UNMEASURED: Duration = Duration::from_millis(1);
+
+/// How often running jobs are charged at most.
+const CHARGE_EVERY: Duration = Duration::from_millis(100);
+
+/// At most one in this many slots is kept free, rounded up.
+const KEPT_ONE_IN: usize = 8;
+
+/// The accounts of the tenants that are active on a node.
+#[derive(Clone, Debug, Default)]
+pub struct Shares {
+    accounts: BTreeMap<Tenant, Account>,
+    index: Index,
+    runs: HashMap<JobId, Run>,
+    /// The position of the tenant that was served last.
+    reached: u128,
+    /// Seven eighths of the typical advance for a job, over all tenants.
+    entry_cost: Option<Duration>,
+    slots: usize,
+    now: Instant,
+    charged_at: Instant,
+    /// The tenants whose positions have changed.
+    moved: Vec<Tenant>,
+}
+
+/// A job that the executor has.
+#[derive(Clone, Debug)]
+struct Run {
+    tenant: Tenant,
+    since: Instant,
+    charged: Duration,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Account {
+    weight: u32,
+    position: u128,
+    /// Refunds that would have moved the position below [`Shares::reached`].
+    credit: u128,
+    /// The smoothed duration of the tenant's jobs.
+    duration: Option<Duration>,
+    running: usize,
+    is_queued: bool,
+    /// Whether further jobs were queued when its last job started, and some still are.
+    has_backlog: bool,
+    /// The priority of further jobs that the store is likely to hold.
+    stored: Option<i16>,
+    active_at: Instant,
+}
+
+impl Account {
+    fn scaled(&self, time: Duration) -> u128 {
+        time.as_micros() * u128::from(TENANT_WEIGHT_MAX) / u128::from(self.weight.max(1))
+    }
+
+    fn charge(&mut self, time: Duration) {
+        let cost = self.scaled(time);
+        self.position += cost.saturating_sub(self.credit);
+        self.credit = self.credit.saturating_sub(cost);
+    }
+
+    fn refund(&mut self, time: Duration, reached: u128) {
+        let refund = self.scaled(time);
+        let back = refund.min(self.position.saturating_sub(reached));
+        self.position -= back;
+        self.credit += refund - back;
+    }
+
+    /// Whether its jobs are known to free their slots soon. Slots are not kept from such jobs,
+    /// because the executor starts them in batches.
+    fn is_short(&self) -> bool {
+        self.duration.is_some_and(|duration| duration <= BATCH_SERVICE_MAX)
+    }
+
+    /// Its running jobs, unless they are short.
+    fn lasting(&self) -> usize {
+        if self.is_short() { 0 } else { self.running }
+    }
+
+    /// Its running jobs, if they are known to be long.
+    fn long(&self) -> usize {
+        self.duration.map_or(0, |_| self.lasting())
+    }
+
+    fn needs_room(&self) -> bool {
+        !self.has_backlog && self.lasting() == 0
+    }
+
+    fn awaited_at(&self) -> Option<u128> {
+        (self.stored.is_some() && !self.is_queued).then_some(self.position)
+    }
+
+    fn idle_since(&self) -> Option<Instant> {
+        (!self.is_queued && self.running == 0).then_some(self.active_at)
+    }
+}
+
+/// Sums and orderings of the accounts, so that no start has to visit them all.
+#[derive(Clone, Debug, Default)]
+struct Index {
+    stored: BTreeSet<Tenant>,
+    awaited: BTreeSet<(u128, Tenant)>,
+    idle: BTreeSet<(Instant, Tenant)>,
+    long_jobs: usize,
+    needing_room: usize,
+    not_short: usize,
+}
+
+impl Index {
+    fn replace(&mut self, tenant: &Tenant, old: Option<&Account>, new: Option<&Account>) {
+        fn rekey<K: Ord>(set: &mut BTreeSet<(K, Tenant)>, of: &Tenant, [old, new]: [Option<K>; 2]) {
+            if old != new {
+                if let Some(key) = old {
+                    set.remove(&(key, of.clone()));
+                }
+                set.extend(new.map(|key| (key, of.clone())));
+            }
+        }
+        let both = [old, new];
+        rekey(&mut self.awaited, tenant, both.map(|it| it.and_then(Account::awaited_at)));
+        rekey(&mut self.idle, tenant, both.map(|it| it.and_then(Account::idle_since)));
+        match both.map(|it| it.is_some_and(|it| it.stored.is_some())) {
+            [false, true] => drop(self.stored.insert(tenant.clone())),
+            [true, false] => drop(self.stored.remove(tenant)),
+            _ => {}
+        }
+        let recount = |sum: &mut usize, count: fn(&Account) -> usize| {
+            *sum = *sum + new.map_or(0, count) - old.map_or(0, count);
+        };
+        recount(&mut self.long_jobs, Account::long);
+        recount(&mut self.needing_room, |it| usize::from(it.needs_room()));
+        recount(&mut self.not_short, |it| usize::from(!it.is_short()));
+    }
+}
+
+impl Shares {
+    /// Sets the number of the node's slots. No room is kept until it is known.
+    pub fn set_slots(&mut self, slots: usize) {
+        self.slots = slots;
+    }
+
+    /// Returns a tenant's position.
+    pub fn position(&self, tenant: &Tenant) -> u128 {
+        self.accounts.get(tenant).map_or(self.reached, |account| account.position)
+    }
+
+    /// Returns the tenants whose positions have changed since the last call.
+    pub fn take_moved(&mut self) -> Vec<Tenant> {
+        std::mem::take(&mut self.moved)
+    }
+
+    /// Notes that a tenant's first job has entered the deque, and returns its position.
+    pub fn join(&mut self, tenant: &Tenant, weight: u32) -> u128 {
+        self.admit(tenant, weight);
+        self.update(tenant, |account| account.is_queued = true);
+        self.position(tenant)
+    }
+
+    /// Notes that a tenant's last job has left the deque.
+    pub fn emptied(&mut self, tenant: &Tenant) {
+        self.update(tenant, |account| (account.is_queued, account.has_backlog) = (false, false));
+    }
+
+    /// Positions a tenant that is arriving. One whose jobs only waited in the store keeps its place.
+    pub fn admit(&mut self, tenant: &Tenant, weight: u32) {
+        if !self.accounts.contains_key(tenant) {
+            let account = Account { weight, active_at: self.now, ..Account::default() };
+            self.index.replace(tenant, None, Some(&account));
+            self.accounts.insert(tenant.clone(), account);
+        }
+        let (reached, entry_cost) = (self.reached, self.entry_cost.unwrap_or(UNMEASURED));
+        self.update(tenant, |account| {
+            if !account.is_queued && account.stored.is_none() {
+                let cost = account.duration.map_or(entry_cost, |own| own.min(entry_cost));
+                account.position = account.position.max(reached + account.scaled(cost));
+                account.credit = 0;
+            }
+        });
+    }
+
+    /// Charges an admitted tenant in advance for a job that goes to the executor. `is_turn` is false
+    /// if the job has bypassed queued jobs, whose tenants then keep their places.
+    pub fn start(&mut self, job: JobId, tenant: &Tenant, is_turn: bool) {
+        self.finish(&job, None);
+        let Some(account) = self.accounts.get(tenant) else { return };
+        let typical = account.duration.or(self.entry_cost).unwrap_or(UNMEASURED);
+        let charged = typical.clamp(Duration::from_micros(1), TENANT_ADVANCE_MAX);
+        let position = account.position.max(self.reached);
+        if is_turn {
+            self.reached = position;
+        }
+        self.update(tenant, |account| {
+            account.position = position;
+            account.charge(charged);
+            account.running += 1;
+            account.has_backlog = account.is_queued;
+        });
+        self.runs.insert(job, Run { tenant: tenant.clone(), since: self.now, charged });
+    }
+
+    /// Settles the charge for a job that held its slot for `ran`, or that never ran. Does nothing if
+    /// the job is settled already.
+    pub fn finish(&mut self, job: &JobId, ran: Option<Duration>) {
+        let Some(Run { tenant, charged, .. }) = self.runs.remove(job) else { return };
+        let smoothed = |known: Option<Duration>, new| known.map_or(new, |known| ewma(known, new));
+        let (reached, used) = (self.reached, ran.unwrap_or_default());
+        self.update(&tenant, |account| {
+            account.running -= 1;
+            account.charge(used.saturating_sub(charged));
+            account.refund(charged.saturating_sub(used), reached);
+            account.duration = ran.map(|ran| smoothed(account.duration, ran)).or(account.duration);
+        });
+        if let Some(advance) = ran.map(|ran| ran.min(TENANT_ADVANCE_MAX)) {
+            self.entry_cost = Some(smoothed(self.entry_cost, advance - advance / 8));
+        }
+    }
+
+    /// Notes which tenants a claim has brought jobs of, each with its weight, and with the priority
+    /// of further jobs if the store is likely to hold any. Other tenants are awaited further only if
+    /// the claim has skipped them.
+    pub fn claimed(
+        &mut self,
+        tenants: &[(&Tenant, u32, Option<i16>)],
+        was_skipped: impl Fn(&Tenant) -> bool,
+    ) {
+        for &(tenant, weight, _) in tenants {
+            self.admit(tenant, weight);
+        }
+        let awaited = self.index.awaited.iter().map(|(_, tenant)| tenant);
+        for tenant in awaited.filter(|tenant| !was_skipped(tenant)).cloned().collect::<Vec<_>>() {
+            self.set_stored(&tenant, None);
+        }
+        for &(tenant, _, stored) in tenants {
+            self.set_stored(tenant, stored);
+        }
+    }
+
+    /// Notes that the store has no jobs, except for tenants that the claim has skipped.
+    pub fn drained(&mut self, was_skipped: impl Fn(&Tenant) -> bool) {
+        let drained = self.index.stored.iter().filter(|tenant| !was_skipped(tenant));
+        for tenant in drained.cloned().collect::<Vec<_>>() {
+            self.set_stored(&tenant, None);
+        }
+    }
+
+    /// Sets the priority of the tenant's further jobs in the store, if any.
+    pub fn set_stored(&mut self, tenant: &Tenant, priority: Option<i16>) {
+        self.update(tenant, |account| account.stored = priority);
+    }
+
+    /// Returns the tenant that is furthest behind of those whose next job is in the store, with its
+    /// position and that job's priority.
+    pub fn awaited(&self) -> Option<(&Tenant, u128, i16)> {
+        let (position, tenant) = self.index.awaited.first()?;
+        Some((tenant, *position, self.accounts.get(tenant)?.stored?))
+    }
+
+    /// Whether another job of the tenant would take a slot that is kept for others.
+    pub fn must_leave_room(&self, tenant: &Tenant) -> bool {
+        let kept = self.index.needing_room.min(self.slots.div_ceil(KEPT_ONE_IN));
+        let fills = |account: &Account| {
+            let taken = self.index.long_jobs - account.long() + account.lasting();
+            account.lasting() > 0 && taken + kept >= self.slots
+        };
+        kept > 0 && self.slots > 1 && self.accounts.get(tenant).is_some_and(fills)
+    }
+
+    /// Whether jobs of the tenant could come to take a slot that is kept for others.
+    pub fn may_crowd(&self, tenant: &Tenant) -> bool {
+        let own = self.accounts.get(tenant);
+        self.accounts.len() > usize::from(own.is_some()) && !own.is_some_and(Account::is_short)
+    }
+
+    /// Whether [`may_crowd`](Self::may_crowd) holds for any active tenant.
+    pub fn may_any_crowd(&self) -> bool {
+        self.accounts.len() > 1 && self.index.not_short > 0
+    }
+
+    /// Returns when the next idle tenant stops counting as active.
+    pub fn next_expiry(&self) -> Option<Instant> {
+        self.index.idle.first().map(|(since, _)| *since + TENANT_ACTIVE_FOR)
+    }
+
+    /// Advances the time, forgets inactive tenants, and charges for jobs that run long.
+    pub fn advance(&mut self, now: Instant) {
+        self.now = self.now.max(now);
+        while (self.index.idle.len() > TENANTS_IDLE_MAX
+            || self.next_expiry().is_some_and(|at| at <= now))
+            && let Some((_, tenant)) = self.index.idle.pop_first()
+        {
+            self.index.replace(&tenant, self.accounts.remove(&tenant).as_ref(), None);
+        }
+        if now >= self.charged_at + CHARGE_EVERY {
+            self.charged_at = now;
+            self.charge_running();
+        }
+    }
+
+    fn charge_running(&mut self) {
+        let mut due = BTreeMap::<Tenant, Duration>::new();
+        for run in self.runs.values_mut() {
+            let elapsed = self.now.saturating_since(run.since);
+            if elapsed > TENANT_ADVANCE_MAX {
+                *due.entry(run.tenant.clone()).or_default() += elapsed.saturating_sub(run.charged);
+                run.charged = elapsed;
+            }
+        }
+        if due.is_empty() {
+            return;
+        }
+        for (tenant, time) in due {
+            self.update(&tenant, |account| account.charge(time));
+        }
+        // No job may start for a long time. A tenant that arrives has no claim to the time before.
+        let busy = self.accounts.values().filter(|it| it.idle_since().is_none());
+        let awaited = self.index.awaited.first().map(|(position, _)| *position);
+        let lowest = busy.map(|account| account.position).chain(awaited).min().unwrap_or(0);
+        let lead = Account::default().scaled(TENANT_ADVANCE_MAX);
+        self.reached = self.reached.max(lowest.saturating_sub(lead));
+    }
+
+    fn update(&mut self, tenant: &Tenant, change: impl FnOnce(&mut Account)) {
+        let Some(account) = self.accounts.get_mut(tenant) else { return };
+        let old = *account;
+        change(account);
+        if old.idle_since().is_none() {
+            account.active_at = self.now;
+        }
+        self.index.replace(tenant, Some(&old), Some(account));
+        if account.position != old.position && self.moved.last() != Some(tenant) {
+            self.moved.push(tenant.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(n: u64) -> Duration {
+        Duration::from_millis(n)
+    }
+
+    fn tenant(name: &str) -> Tenant {
+        Tenant::new(name).unwrap()
+    }
+
+    fn job(n: u64) -> JobId {
+        JobId::from_parts(n, [0; 10])
+    }
+
+    fn start(shares: &mut Shares, of: &Tenant, jobs: impl IntoIterator<Item = u64>) {
+        shares.admit(of, 1);
+        jobs.into_iter().for_each(|n| shares.start(job(n), of, true));
+    }
+
+    #[test]
+    fn a_tenant_pays_for_the_time_that_its_jobs_ran_whatever_was_expected() {
+        let (mut shares, a) = (Shares::default(), tenant("a"));
+        let before = shares.join(&a, 2);
+        for (n, ran) in [(1, Some(900)), (2, None), (3, Some(10)), (4, Some(5_000))] {
+            shares.start(job(n), &a, true);
+            shares.advance(shares.now + ms(ran.unwrap_or(0)));
+            shares.finish(&job(n), ran.map(ms));
+        }
+        assert_eq!(shares.position(&a) - before, 5_910_000 * 1_000 / 2);
+    }
+
+    #[test]
+    fn time_used_alone_is_not_owed_to_a_later_tenant() {
+        let (mut shares, a, b) = (Shares::default(), tenant("a"), tenant("b"));
+        start(&mut shares, &a, 0..8);
+        shares.advance(Instant::ZERO + ms(3_600_000));
+        let lead = shares.position(&a) - shares.join(&b, 1);
+        assert_eq!(lead, Account::default().scaled(TENANT_ADVANCE_MAX - UNMEASURED));
+    }
+
+    #[test]
+    fn room_is_kept_from_long_and_unmeasured_jobs_while_another_tenant_is_active() {
+        for (slots, ran, allowed) in
+            [(8, None, 7), (8, Some(401), 7), (8, Some(400), 99), (2, None, 1), (1, None, 99)]
+        {
+            let (mut shares, big, small) = (Shares::default(), tenant("big"), tenant("small"));
+            shares.set_slots(slots);
+            for (of, ran) in [(&small, Some(10)), (&big, ran)] {
+                start(&mut shares, of, [0]);
+                shares.finish(&job(0), ran.map(ms));
+            }
+            let mut running = 0;
+            while running < 99 && !shares.must_leave_room(&big) {
+                start(&mut shares, &big, [running]);
+                running += 1;
+            }
+            assert_eq!(running, allowed, "{slots} slots, jobs of {ran:?} ms");
+            shares.advance(Instant::ZERO + TENANT_ACTIVE_FOR);
+            assert!(!shares.must_leave_room(&big));
+        }
+    }
+
+    #[test]
+    fn idle_tenants_are_bounded_and_then_forgotten() {
+        let mut shares = Shares::default();
+        for n in 0..2 * TENANTS_IDLE_MAX as u64 {
+            start(&mut shares, &tenant(&format!("t{n}")), [n]);
+            shares.finish(&job(n), Some(ms(1)));
+            shares.advance(Instant::ZERO);
+        }
+        assert_eq!(shares.accounts.len(), TENANTS_IDLE_MAX);
+        shares.advance(Instant::ZERO + TENANT_ACTIVE_FOR);
+        assert_eq!((shares.accounts.len(), shares.index.needing_room), (0, 0));
+    }
+}
