@@ -503,7 +503,7 @@ impl Dispatcher {
                     if is_free && plan.affinity == self.me && plan.due_in.is_zero() {
                         self.spilled.add(&plan.spec.tenant, priority);
                         self.spilled.stored_at = now;
-                        if self.deque.await_opening(&plan.spec) || self.is_held_up(&plan.spec) {
+                        if self.is_held_up(&plan.spec) || self.deque.await_opening(&plan.spec) {
                             continue;
                         }
                     }

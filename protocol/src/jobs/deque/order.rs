@@ -259,6 +259,9 @@ impl Deque {
     /// A job is in the store, to be claimed. Returns whether a limit holds it up; then
     /// [`Self::take_awaited`] tells when that is over.
     pub fn await_opening(&mut self, job: &JobSpec) -> bool {
+        if self.gates.is_open_for(&job.handler) {
+            self.shares.set_stored(&job.tenant, Some(job.priority));
+        }
         self.gates.await_opening(&job.tenant, &job.handler, job.priority)
     }
 
@@ -642,7 +645,7 @@ mod tests {
         deque.push_sorted(vec![of_tenant(7, 1), of_tenant(8, 1), of_tenant(9, 2)]);
         assert_eq!(popped(&mut deque, at_ms(9)), [6, 8, 9, 5, 7, 4, 3, 2, 1]);
         // One that comes with a job whenever it has had a turn gains nothing by it.
-        deque.push_sorted((1..=4).flat_map(|n| [of_tenant(n, 0), of_tenant(10 + n, 1)]).collect());
+        deque.push_sorted((11..=14).flat_map(|n| [of_tenant(n, 0), of_tenant(4 + n, 1)]).collect());
         let mut order = Vec::new();
         for n in 20..26 {
             deque.push_sorted(vec![of_tenant(n, 2)]);
