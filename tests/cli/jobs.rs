@@ -400,3 +400,8 @@ fn what_cannot_be_done_is_told_with_what_to_do() {
     }
     assert!(tell(temp, &["retry", "--help"]).contains("The exit status is 1 when a job"));
 }
+
+#[test]
+fn enqueued_job_does_not_wait_for_a_poll() {
+    meshwork_test_support::cli::jobs::enqueue_wakes_a_node(&["--db", "jobs.db"]);
+}

@@ -58,7 +58,7 @@ use crate::jobs::messages::{
     AcquirePermits, AcquireToClaim, AttemptsEnded, AuditClaims, ClearDeque, CloseDeque, Credit,
     Defer, Idle, Isolating, JobEvent, LeaveOut, LowWater, NextJob, PeersChanged, PushSorted,
     ReadDepths, ReadQuarantined, ReadUnserved, ReleasePermits, RequestFailed, Room, Run, Settle,
-    SpillDrained, TenantsWaiting, Surrender,
+    SpillDrained, Surrender, TenantsWaiting,
 };
 use crate::jobs::records;
 use crate::membership::hints::Hints;

@@ -254,7 +254,7 @@ impl<D: DueJobs> Selection<'_, D> {
             {
                 let tenant = after.insert(head.tenant);
                 if self.tenants.tenants.contains(tenant)
-                    || (self.known.contains_key(tenant)
+                    || ((self.known.contains_key(tenant) || self.tenants.suspects)
                         && self.jobs(Affinity::Any, &[handler], level, tenant, 1)?.is_empty())
                 {
                     continue;

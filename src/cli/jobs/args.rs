@@ -29,7 +29,7 @@ pub(crate) struct StoreArgs {
 #[command(
     about = "Add jobs to the database",
     long_about = "Adds jobs directly to the database, without starting a node. A node with spare \
-                  capacity picks them up at its next poll, by default within one second.\n\n\
+                  capacity picks them up within about 100 ms.\n\n\
                   With --from, jobs are read from JSON or CSV. In JSON, each job is an object: \
                   {\"handler\": NAME, \"arguments\": JSON}. The objects can be one per line, \
                   pretty-printed, or in an array. An object may also set any of the options from \

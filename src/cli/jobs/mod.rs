@@ -4,8 +4,8 @@
 //! transaction. They do not join a mesh, never assign the database to a mesh (`Identify`), and leave schema
 //! migrations to the nodes.
 //!
-//! A job enqueued here has no origin node to notify, and no node is woken for it: an idle node finds it at
-//! its next poll, by default within one second. Its preferred node is the owner of its key, or of its id if
+//! A job enqueued here has no origin node to notify. The store announces it to the running
+//! nodes. Its preferred node is the owner of its key, or of its id if
 //! it has no key, on the hash ring of the nodes that hold a lease.
 
 pub(crate) mod args;

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use meshwork_test_support::cli::import::{self, import_dependencies};
-use meshwork_test_support::cli::jobs::manage_jobs;
+use meshwork_test_support::cli::jobs::{enqueue_wakes_a_node, manage_jobs};
 use meshwork_test_support::cli::place::Place;
 use meshwork_test_support::cli::secrets::{Running, SECRET, mode, run};
 use meshwork_test_support::postgres::Server;
@@ -47,6 +47,12 @@ fn an_import_skips_only_the_jobs_that_the_server_rejects() {
         server.ask("latin", "SELECT count(*) FROM meshwork.job WHERE state <> 'cancelled'"),
         "6"
     );
+}
+
+#[test]
+fn enqueued_job_does_not_wait_for_a_poll() {
+    let server = Server::start(false);
+    enqueue_wakes_a_node(&["--db", &server.url("postgres")]);
 }
 
 #[test]

@@ -201,3 +201,18 @@ fn retry_a_chain(temp: &Path, db: &[&str]) {
     assert_eq!(lines(&run(&["retry", &first, "--json"]).0)[0]["dependants"], 2);
     assert_eq!(tell(&["retry", "--dependants"]), "queued: 2\n");
 }
+
+/// Checks that an idle node runs enqueued jobs without polling for them.
+pub fn enqueue_wakes_a_node(db: &[&str]) {
+    let temp = tempfile::tempdir().expect("a temporary directory");
+    let temp = temp.path();
+    let _node =
+        Node::start_on(temp, &[db, &["--poll-interval", "1h", "--run", "work=true"]].concat());
+    for jobs in 1..=3 {
+        // The node polls quickly for a moment after each announcement.
+        std::thread::sleep(std::time::Duration::from_millis(300));
+        tell(temp, &[&["enqueue", "work"], db].concat());
+        let succeeded = || ids(temp, &[db, &["--state", "succeeded"]].concat()).len();
+        crate::wait::until("the job has run", || succeeded() == jobs);
+    }
+}

@@ -231,7 +231,7 @@ fn a_lease_that_stands_still_is_reaped_unless_the_store_says_that_it_has_ended()
     let nudge =
         |due_in| Effect::Nudge(holder.owner().node.clone(), Nudge { due_in, ..Nudge::WAKE });
     let reaped = Effect::Reaped { from: other.clone(), reaped };
-    let expected = [nudge(std::time::Duration::ZERO), nudge(LAPSE_PAUSE), reaped];
+    let expected = [nudge(Duration::ZERO), nudge(LAPSE_PAUSE), reaped];
     assert_eq!(own(&mut holder), expected);
 }
 

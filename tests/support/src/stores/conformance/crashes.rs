@@ -197,7 +197,11 @@ pub(super) async fn what_is_given_up_counts_no_attempt(t: Subject) {
 
 pub(super) async fn a_claim_can_leave_out_suspects(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
-    insert(&t.store, &a, (1..=4).map(|n| claimed(n, &a)).collect()).await;
+    let of_own_tenant = |n| {
+        let spec = JobSpec { tenant: format!("t{n}").parse().unwrap(), ..spec(n) };
+        NewJob { spec: spec.into(), ..claimed(n, &a) }
+    };
+    insert(&t.store, &a, (1..=4).map(of_own_tenant).collect()).await;
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
     ask(&t.store, Reap { owner: a, renewals: 0, ended: true }).await.unwrap();
     let except = std::sync::Arc::new(AtLimit { suspects: true, ..AtLimit::default() });
