@@ -93,6 +93,11 @@ impl Gates {
         self.sharing.tenants.of(tenant).limits().any()
     }
 
+    /// Whether the tenant has a concurrency limit.
+    pub fn has_concurrency_limit(&self, tenant: &Tenant) -> bool {
+        self.sharing.tenants.of(tenant).limits().concurrency.is_some()
+    }
+
     /// Whether the tenant is below its limits, and not deferred.
     pub fn is_open_to(&self, tenant: &Tenant) -> bool {
         !self.tenants.closed.contains(tenant) && !self.deferred.contains_key(tenant)

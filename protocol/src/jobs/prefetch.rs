@@ -248,6 +248,11 @@ impl Prefetcher {
             }
             self.claiming = None;
             self.is_content(now);
+            // The poller may be leaving jobs to its peers, so that only they can make way for a tenant.
+            let is_stale = self.checked_at.is_some_and(|at| at + self.interval <= now);
+            if is_stale && !self.group.is_poller() && self.window.is_none() {
+                self.look_at = now;
+            }
             return;
         }
         self.may_steal |= !is_extra_poll;

@@ -21,7 +21,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::fair::{AtLimit, HeldUp};
 use crate::id::{NodeId, Tenant};
-use crate::store::limits::LATE_TENANTS_MAX;
+use crate::store::limits::{LATE_PER_JOB, LATE_TENANTS_MAX};
 use crate::store::queues::HandlerQueue;
 
 /// Whose jobs are looked at.
@@ -260,7 +260,7 @@ impl<D: DueJobs> Selection<'_, D> {
                     continue;
                 }
                 let is_late = resumed.is_some_and(|round| head.due_ms > round.began_ms);
-                if is_late && late < LATE_TENANTS_MAX {
+                if is_late && late < LATE_TENANTS_MAX.max(LATE_PER_JOB * max) {
                     late += 1;
                 } else {
                     found += 1;

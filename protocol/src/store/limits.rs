@@ -25,6 +25,10 @@ pub const LISTED_TENANTS_MAX: usize = 8;
 /// lookup each. It serves those that follow, so a million new tenants cannot stall a claim.
 pub const LATE_TENANTS_MAX: usize = 256;
 
+/// A large claim skips this many late tenants per job instead. New tenants can then keep a round open
+/// only if they arrive that many times faster than they are served.
+pub const LATE_PER_JOB: usize = 16;
+
 /// The maximum number of scheduled and failed jobs that one claim moves to the queued state,
 /// earliest due time first. It is at least [`CLAIM_MAX`], so that a claim never misses a due job.
 pub const PROMOTE_MAX: usize = CLAIM_MAX;

@@ -20,6 +20,7 @@
 //! async fn main() -> std::io::Result<()> {
 //!     FairServer::new(|| {
 //!         App::new()
+//!             // A trusted proxy sets this header. Clients must not choose their tenant.
 //!             .wrap(Tenants::new(|request| request.headers().get("x-tenant").cloned()))
 //!             .route("/", web::get().to(async || "good day"))
 //!     })

@@ -7,7 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use futures_util::future::LocalBoxFuture;
@@ -90,6 +90,8 @@ pub(super) struct Task {
     /// The number of moves so far. Only the carrier with this number may poll the future.
     moves: Cell<u64>,
     poll_started: Cell<Instant>,
+    /// Wakes the current carrier, so that it ends even if the task moves between polls.
+    waker: Cell<Option<Waker>>,
 }
 
 impl Task {
@@ -106,6 +108,7 @@ impl Task {
             lane: RefCell::new(lane),
             moves: Cell::new(0),
             poll_started: Cell::new(Instant::now()),
+            waker: Cell::new(None),
         });
         spawn(Carrier { task, number: 0 })
     }
@@ -121,6 +124,9 @@ impl Task {
         (lane.0)(Carrier { task: self.clone(), number })?;
         self.moves.set(number);
         self.lane.replace(lane);
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
         Ok(())
     }
 
@@ -165,11 +171,16 @@ impl Carrier {
         }
         let Some(mut future) = self.task.future.take() else { return Poll::Ready(()) };
         let _entered = Entered::new(&self.task);
+        self.task.waker.take();
         if future.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
         }
         self.task.future.set(Some(future));
-        if has_moved() { Poll::Ready(()) } else { Poll::Pending }
+        if has_moved() {
+            return Poll::Ready(());
+        }
+        self.task.waker.set(Some(cx.waker().clone()));
+        Poll::Pending
     }
 }
 

@@ -1040,7 +1040,7 @@ impl Machine for Dispatcher {
                 }
             }
             Input::Waiting { priority, tenants } => {
-                self.deque.make_way(now, priority, &tenants);
+                self.deque.make_way(now, priority, &tenants, self.capacity.max());
                 self.advance(now);
             }
             Input::LowWater(jobs) => {

@@ -1,8 +1,9 @@
 //! Holds back the deque's jobs for one claim, so that other tenants get their turns.
 //!
 //! A deque with enough jobs does not claim, and so would run all of them before any job in the
-//! store, even if it is another tenant's turn. During a *hold*, the tenants in the deque are deferred. The deque is then low, and the
-//! claim that follows skips them. The hold ends with that claim's reply.
+//! store, even if it is another tenant's turn. During a *hold*, the tenants in the deque are deferred.
+//! The deque is then low, and the claim that follows skips them. The hold ends when a claim returns
+//! jobs or finds the store empty, and after [`TENANT_HOLD_MAX`] at the latest.
 
 use std::collections::BTreeSet;
 

@@ -297,16 +297,22 @@ impl Deque {
         let resumed: Vec<Tenant> = self.crowding.extract_if(.., has_room).collect();
         self.follow_deferrals(&resumed);
         while let Some((tenant, _)) = self.tenants.next(&self.gates)
-            && self.shares.must_leave_room(tenant)
+            && self.must_leave_room(tenant)
         {
             self.leave_room(&tenant.clone());
         }
         self.keep_turn(now);
     }
 
+    /// Whether another job of the tenant would take a slot that is kept for others. A tenant with a
+    /// concurrency limit may use all of it.
+    fn must_leave_room(&self, tenant: &Tenant) -> bool {
+        self.shares.must_leave_room(tenant) && !self.gates.has_concurrency_limit(tenant)
+    }
+
     /// Defers the tenant if its next job would take a slot that is kept for others.
     fn leave_room(&mut self, tenant: &Tenant) {
-        if self.shares.must_leave_room(tenant) {
+        if self.must_leave_room(tenant) {
             self.crowding.insert(tenant.clone());
             self.follow_deferrals([tenant]);
         }
@@ -334,9 +340,11 @@ impl Deque {
 
     /// Begins a hold if a poll has found a tenant that has no job here. `tenants` are the first of
     /// those that have jobs of `priority` in the store.
-    pub fn make_way(&mut self, now: Instant, priority: i16, tenants: &[Tenant]) {
+    pub fn make_way(&mut self, now: Instant, priority: i16, tenants: &[Tenant], capacity: usize) {
         let is_absent = |tenant| !self.tenants.has(tenant) && self.gates.is_open_to(tenant);
-        if tenants.len() >= LISTED_TENANTS_MAX || tenants.iter().any(is_absent) {
+        // A hold can only make room by releasing a tenant's further jobs.
+        let can_make_room = self.tenants.depths().count() <= capacity / 2;
+        if can_make_room && (tenants.len() >= LISTED_TENANTS_MAX || tenants.iter().any(is_absent)) {
             self.begin_hold(now, priority);
         }
     }
@@ -433,6 +441,16 @@ impl Deque {
         });
         let mut jobs: Vec<Position> = jobs.collect();
         jobs.sort_unstable_by_key(|job| Reverse(job.place.1));
+        if self.is_holding() {
+            // The store's round has passed these tenants, so each keeps its oldest job.
+            let mut kept = BTreeSet::new();
+            jobs.reverse();
+            jobs.retain(|job| {
+                let tenant = &self.classes[job.class][&job.place].job.spec.tenant;
+                !(self.hold.defers(tenant) && kept.insert(tenant))
+            });
+            jobs.reverse();
+        }
         jobs.truncate(held_up.div_ceil(2).max(least));
         jobs.into_iter().map(|slot| self.remove(slot)).collect()
     }

@@ -196,6 +196,28 @@ fn a_concurrency_limit_leaves_room_for_a_first_job() {
 }
 
 #[test]
+fn a_tenant_with_a_concurrency_limit_may_use_all_of_it() {
+    let mut world = mesh(1, with_options([("long", TenantOptions::new().concurrency(8))]));
+    waits_of_small_jobs(&mut world, NODE, 1);
+    flood(&mut world, NODE, "long", 10_000, 20);
+    world.run_for(ms(1_000));
+    assert_eq!(runs(&world, "long").len(), SLOTS);
+}
+
+#[test]
+fn among_many_tenants_with_long_jobs_a_new_one_starts_within_two_rounds() {
+    let mut world = mesh(1, Sharing::default());
+    for n in 0..100 {
+        flood(&mut world, OUTSIDE, &format!("t{n:03}"), 2_000, 4);
+    }
+    world.run_for(ms(3_000));
+    submit(&mut world, OUTSIDE, "b", 10);
+    // A round of 100 jobs takes 25 s, and the deque may hold 16 s of work.
+    world.run_for(ms(2 * 25_000 + 16_000));
+    assert_eq!(runs(&world, "b").len(), 1);
+}
+
+#[test]
 fn a_stream_of_new_tenants_delays_another_by_at_most_one_more_round() {
     // 130 jobs of 80 ms are a backlog of 1.3 s, which one new job every 10 ms keeps up.
     for name in ["b", "order-000000200x", "z"] {

@@ -73,8 +73,8 @@ mod tests {
         ANNOUNCE_EVERY, ARGUMENT_BYTES_MAX, KEY_BYTES_MAX, NAME_BYTES_MAX,
     };
     use meshwork_protocol::store::limits::{
-        ATTEMPT_ERRORS_MAX, EXPIRE_MAX, LATE_TENANTS_MAX, LISTED_TENANTS_MAX, PROMOTE_MAX,
-        SETTLE_MAX,
+        ATTEMPT_ERRORS_MAX, EXPIRE_MAX, LATE_PER_JOB, LATE_TENANTS_MAX, LISTED_TENANTS_MAX,
+        PROMOTE_MAX, SETTLE_MAX,
     };
 
     use super::v2::search::SEARCH;
@@ -89,7 +89,7 @@ mod tests {
             (ENQUEUE, format!("announced_ms)) >= {}", ANNOUNCE_EVERY.as_millis())),
             (CHANGES, format!("LIMIT 1 OFFSET {ATTEMPT_ERRORS_MAX}")),
             (CLAIMS, format!("{PROMOTE_MAX} / count(*)")),
-            (SEARCH, format!("late < {LATE_TENANTS_MAX}")),
+            (SEARCH, format!("late < greatest({LATE_TENANTS_MAX}, {LATE_PER_JOB} * most)")),
             (REQUESTS, format!("r.tenant LIMIT {LISTED_TENANTS_MAX}")),
             (REQUESTS, format!("s.expires_ms LIMIT {EXPIRE_MAX}")),
             (REQUESTS, format!("settle(unsettled, {SETTLE_MAX})")),

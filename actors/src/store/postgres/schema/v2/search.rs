@@ -186,7 +186,7 @@ BEGIN
             IF head.due_ms IS NOT NULL
                 AND NOT search.skipped ?| ARRAY[after, search.handlers[nth] || ' ' || after, ' ' || lane || ' ' || after]
             THEN
-                IF head.due_ms > (resumed ->> 1)::bigint AND late < 256 THEN
+                IF head.due_ms > (resumed ->> 1)::bigint AND late < greatest(256, 16 * most) THEN
                     late := late + 1;
                 ELSE
                     ranges := ranges || ROW(after, lane, head.due_ms, head.seq)::meshwork.range;
