@@ -7,6 +7,7 @@ use std::process::{Child, ChildStderr, Stdio};
 use std::time::Duration;
 
 use meshwork_test_support::cli::jobs::*;
+use meshwork_test_support::cli::retry::retry_without_prerequisites;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -160,6 +161,15 @@ fn an_unexpanded_variable_does_not_become_a_database() {
     for store in ["$OLD", "a$b.db", "100%.db", "a%20b%20c.db"] {
         assert_eq!(run(temp, &["migrate", "--db", store]).2, Some(0), "{store}");
     }
+}
+
+#[test]
+fn a_pruned_prerequisite_permits_a_retry_only_if_it_succeeded() {
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join("jobs.db");
+    retry_without_prerequisites(path.to_str().unwrap(), "", |sql| {
+        rusqlite::Connection::open(&path).unwrap().execute_batch(sql).unwrap();
+    });
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use meshwork_test_support::cli::import::{self, import_dependencies};
 use meshwork_test_support::cli::jobs::{enqueue_wakes_a_node, manage_jobs};
 use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::retry::retry_without_prerequisites;
 use meshwork_test_support::cli::secrets::{Running, SECRET, mode, run};
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::workspace;
@@ -17,6 +18,14 @@ const DOCTOR: &str = "meshwork doctor --bind localhost:0";
 fn jobs_are_stored_listed_cancelled_retried_and_removed() {
     let server = Server::start(false);
     manage_jobs(&["--db", &server.url("postgres")]);
+}
+
+#[test]
+fn a_pruned_prerequisite_permits_a_retry_only_if_it_succeeded() {
+    let server = Server::start(false);
+    retry_without_prerequisites(&server.url("postgres"), "meshwork.", |sql| {
+        server.ask("postgres", sql);
+    });
 }
 
 #[test]

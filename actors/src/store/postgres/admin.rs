@@ -39,6 +39,7 @@ const NOTE_PROGRESS: &str = "
 /// Deletes up to `$3` jobs that finished in state `$1` at least `$2` ago, except those with unfinished dependants.
 /// If the next job of a serial key has not been released yet, that job is left unsettled in its predecessor's place.
 /// A link to a job that had to succeed and did not is kept without its target, so that a replay is refused.
+/// If that job succeeded after it had cancelled its dependant, the link gets an unused id, which permits a replay.
 const PRUNE: &str = "
     WITH old AS MATERIALIZED (
         SELECT s.id FROM meshwork.job_states s
@@ -61,12 +62,14 @@ const PRUNE: &str = "
     ),
     waits AS (DELETE FROM meshwork.prerequisites WHERE job = ANY (ARRAY(SELECT id FROM old))),
     awaited AS (
-        DELETE FROM meshwork.prerequisites
-        WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended AND ($1 = 4 OR NOT must_succeed)
+        DELETE FROM meshwork.prerequisites p
+        WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended AND (NOT must_succeed OR $1 = 4
+            AND NOT EXISTS (SELECT FROM meshwork.job_states w WHERE w.id = p.job AND w.cause = 3 OFFSET 0))
     ),
     missing AS (
-        UPDATE meshwork.prerequisites SET other = NULL
-        WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended AND $1 <> 4 AND must_succeed
+        UPDATE meshwork.prerequisites p SET other = CASE WHEN $1 = 4 THEN gen_random_uuid() END
+        WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended AND must_succeed AND ($1 <> 4
+            OR EXISTS (SELECT FROM meshwork.job_states w WHERE w.id = p.job AND w.cause = 3 OFFSET 0))
             AND job <> ALL (ARRAY(SELECT id FROM old))
     ),
     errors AS (DELETE FROM meshwork.attempt_errors WHERE job = ANY (ARRAY(SELECT id FROM old))),

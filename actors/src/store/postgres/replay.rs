@@ -23,7 +23,9 @@ use super::upkeep::{followed, settle_rest};
 
 const LOCK: &str = "
     SELECT s.id FROM meshwork.job_states s WHERE s.id = ANY ($1) AND s.state + 0 IN (6, 7) FOR NO KEY UPDATE";
-/// A link without a job counts as missing, unless that job had succeeded when it was named.
+/// A link without a job counts as missing, unless that job had succeeded when it was named or deleted.
+/// Older versions keep no link to a missing prerequisite. So one is also missing if a job was
+/// cancelled by a prerequisite (cause 3), but has no link that could have cancelled it.
 const CANDIDATES: &str = "
     SELECT s.id, s.seq, s.unique_of || ' ' || s.tenant || ' ' || s.unique_key, (
         SELECT o.id FROM meshwork.job_states o
@@ -39,7 +41,8 @@ const CANDIDATES: &str = "
     FROM unnest($1) WITH ORDINALITY u(id, nth)
     CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = u.id AND state + 0 IN (6, 7) OFFSET 0) s
     CROSS JOIN LATERAL (
-        SELECT bool_or(p.must_succeed AND o.id IS NULL AND (p.other IS NULL OR NOT p.has_ended)) IS TRUE,
+        SELECT bool_or(p.must_succeed AND o.id IS NULL AND (p.other IS NULL OR NOT p.has_ended)) IS TRUE
+                OR s.cause = 3 AND bool_or(p.must_succeed) IS NOT TRUE,
             array_agg(p.nth ORDER BY p.nth) FILTER (WHERE o.id IS NOT NULL),
             array_agg(o.id ORDER BY p.nth) FILTER (WHERE o.id IS NOT NULL),
             array_agg(o.state ORDER BY p.nth) FILTER (WHERE o.id IS NOT NULL),

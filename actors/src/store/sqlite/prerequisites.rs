@@ -53,6 +53,11 @@ pub(super) const PREREQUISITES: &str = "
     WHERE w.id = ?1 AND p.nth >= ?2 ORDER BY p.nth LIMIT ?3";
 const LOSE: &str =
     "UPDATE prerequisites SET awaited = 0, has_ended = 1 WHERE awaited = ?1 AND must_succeed";
+/// A job that a prerequisite cancelled keeps its link when that prerequisite is deleted after a
+/// successful retry. Without any link, a replay would be refused. No job has the seq -1.
+const KEEP: &str = "
+    UPDATE prerequisites SET awaited = -1, has_ended = 1 WHERE awaited = ?1 AND must_succeed
+        AND EXISTS (SELECT 1 FROM job_states s WHERE s.seq = prerequisites.job AND s.cause = 3)";
 const FORGET: [&str; 2] =
     ["DELETE FROM prerequisites WHERE job = ?1", "DELETE FROM prerequisites WHERE awaited = ?1"];
 
@@ -131,7 +136,8 @@ pub(super) fn forget_prerequisites(
     state: JobState,
 ) -> rusqlite::Result<()> {
     if tx.connection.prepare_cached("SELECT 1 FROM prerequisites LIMIT 1")?.exists([])? {
-        for sql in (state != JobState::Succeeded).then_some(LOSE).into_iter().chain(FORGET) {
+        let mark = if state == JobState::Succeeded { KEEP } else { LOSE };
+        for sql in [mark].into_iter().chain(FORGET) {
             let mut forget = tx.connection.prepare_cached(sql)?;
             jobs.iter().try_for_each(|seq| forget.execute([seq]).map(drop))?;
         }

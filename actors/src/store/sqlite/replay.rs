@@ -14,6 +14,8 @@ use super::operation::{Lane, Operation, Reply};
 use super::prerequisites::AFTER;
 use super::reads::state;
 
+/// Older versions keep no link to a missing prerequisite. So one is also missing if a job was
+/// cancelled by a prerequisite (cause 3), but has no link that could have cancelled it.
 pub(super) const CANDIDATE: &str = "
     SELECT s.seq, s.unique_of || ' ' || s.tenant || ' ' || s.unique_key, (
         SELECT h.id FROM job_states o INDEXED BY unique_keys CROSS JOIN jobs h ON h.seq = o.seq
@@ -25,6 +27,7 @@ pub(super) const CANDIDATE: &str = "
             AND o.due_by & 2 = 2 AND o.seq > s.seq
     ), EXISTS (SELECT 1 FROM untold u WHERE u.seq = s.seq),
     EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.awaited + 0 = 0)
+        OR s.cause = 3 AND NOT EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.must_succeed)
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (6, 7)";
 pub(super) const LINKS: &str = "
     SELECT p.nth, j.id, s.state, p.must_succeed FROM prerequisites p

@@ -3,4 +3,5 @@
 pub mod import;
 pub mod jobs;
 pub mod place;
+pub mod retry;
 pub mod secrets;
