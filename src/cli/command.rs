@@ -158,7 +158,7 @@ async fn attempt(
             runbook = "docs/RUNBOOK.md#system-limits",
             "failed to start a job's command; retrying later, unless the job is at-most-once",
         );
-        JobError::snooze(SPAWN_PAUSE, format!("failed to start the command: {error}"))
+        commands::node_error(SPAWN_PAUSE, format!("failed to start the command: {error}"))
     })?;
     let pipes = child.stdin.take().zip(child.stdout.take()).zip(child.stderr.take());
     let ((mut stdin, stdout), stderr) = pipes.expect("they are piped");
@@ -180,7 +180,7 @@ async fn attempt(
             Err(JobError::retry(with_stderr(error, &complaint)))
         }
         // A script may answer SIGTERM with status 0 although its work is unfinished.
-        End::Drained => Err(JobError::snooze(
+        End::Drained => Err(commands::node_error(
             Duration::ZERO,
             with_stderr("the command was stopped because its node shut down".into(), &complaint),
         )),

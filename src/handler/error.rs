@@ -47,6 +47,8 @@ enum Again {
     After(Duration),
     At(SystemTime),
     Snooze(Duration),
+    /// Like a snooze, but the error is recorded.
+    NotStarted(Duration),
     Never,
 }
 
@@ -83,6 +85,11 @@ impl JobError {
         Self { error: reason.to_string(), again: Again::Snooze(delay) }
     }
 
+    /// Creates an error that is the node's fault. It is recorded, but does not use up an attempt.
+    pub(crate) fn not_started(delay: Duration, error: String) -> Self {
+        Self { error, again: Again::NotStarted(delay) }
+    }
+
     /// Creates an error that fails the job permanently, even if it has attempts left.
     pub fn permanent(error: impl fmt::Display) -> Self {
         Self { error: error.to_string(), again: Again::Never }
@@ -96,7 +103,7 @@ impl JobError {
     /// Returns `true` if this error uses up an attempt and requests a retry, that is, if it is neither
     /// permanent nor a snooze.
     pub fn is_retry(&self) -> bool {
-        !self.is_permanent() && !self.is_snooze()
+        matches!(self.again, Again::Backoff | Again::After(_) | Again::At(_))
     }
 
     /// Returns `true` if this error was created by [`permanent`](Self::permanent).
@@ -114,7 +121,7 @@ impl JobError {
     /// Returns `None` if the job's normal backoff applies, or if the error is permanent.
     pub fn delay(&self) -> Option<Duration> {
         match self.again {
-            Again::After(delay) | Again::Snooze(delay) => Some(delay),
+            Again::After(delay) | Again::Snooze(delay) | Again::NotStarted(delay) => Some(delay),
             Again::At(time) => Some(time.duration_since(SystemTime::now()).unwrap_or_default()),
             Again::Backoff | Again::Never => None,
         }
@@ -123,6 +130,7 @@ impl JobError {
     pub(crate) fn into_end(self) -> AttemptEnd {
         match self.again {
             Again::Snooze(delay) => AttemptEnd::Snoozed { reason: self.error, delay },
+            Again::NotStarted(delay) => AttemptEnd::NotStarted { error: self.error, delay },
             Again::Never => AttemptEnd::Permanent(self.error),
             _ => AttemptEnd::Retry { after: self.delay(), error: self.error },
         }

@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::handler::JobContext;
 use crate::handler::options::JobOptions;
+use crate::handler::{JobContext, JobError};
 use crate::node::builder::MeshBuilder;
 use crate::node::config::sources::{self, SettingError};
 
@@ -36,6 +36,12 @@ pub fn self_timed() -> JobOptions {
     let mut options = JobOptions::new();
     options.is_self_timed = true;
     options
+}
+
+/// Returns an error for an attempt that the node could not start or had to stop. The error is
+/// recorded, and the job runs again after `delay` without losing an attempt.
+pub fn node_error(delay: Duration, error: String) -> JobError {
+    JobError::not_started(delay, error)
 }
 
 /// Returns the timeout of an attempt: that of its job, or else `handlers`, or else the default.

@@ -37,6 +37,7 @@ enum Ended {
     Succeeded(String),
     Retry { error: String, after_ms: Option<u64> },
     Snoozed { reason: String, delay_ms: u64 },
+    NotStarted { error: String, delay_ms: u64 },
     Permanent(String),
     BadArguments(String),
 }
@@ -49,9 +50,11 @@ impl From<AttemptEnd> for Ended {
             AttemptEnd::Retry { error, after } => {
                 Self::Retry { error, after_ms: after.map(millis) }
             }
-            AttemptEnd::Snoozed { reason, delay }
-            | AttemptEnd::NotStarted { error: reason, delay } => {
+            AttemptEnd::Snoozed { reason, delay } => {
                 Self::Snoozed { reason, delay_ms: millis(delay) }
+            }
+            AttemptEnd::NotStarted { error, delay } => {
+                Self::NotStarted { error, delay_ms: millis(delay) }
             }
             AttemptEnd::BadArguments(error) => Self::BadArguments(error),
             AttemptEnd::Permanent(error) => Self::Permanent(error),
@@ -70,6 +73,9 @@ impl From<Ended> for AttemptEnd {
             }
             Ended::Snoozed { reason, delay_ms } => {
                 Self::Snoozed { reason, delay: Duration::from_millis(delay_ms) }
+            }
+            Ended::NotStarted { error, delay_ms } => {
+                Self::NotStarted { error, delay: Duration::from_millis(delay_ms) }
             }
             Ended::Permanent(error) => Self::Permanent(error),
             Ended::BadArguments(error) => Self::BadArguments(error),
@@ -333,6 +339,12 @@ fn retry(error: impl fmt::Display) -> AttemptEnd {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_error_does_not_become_a_snooze() {
+        let end = AttemptEnd::NotStarted { error: "no thread".into(), delay: Duration::ZERO };
+        assert_eq!(AttemptEnd::from(Ended::from(end.clone())), end);
+    }
 
     #[test]
     fn a_worker_reads_which_attempt_it_runs() {

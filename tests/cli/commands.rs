@@ -98,7 +98,9 @@ fn at_the_drain_limit_a_command_gets_sigterm_and_its_job_runs_again() {
     script.place.run(0, "test -e clean");
     script.place.until("! test -e meshwork/a.sock");
     let _node = script.place.node("--run it=./script");
-    assert_eq!(script.ended(&id)["result"], 1);
+    let job = script.ended(&id);
+    assert_eq!(job["result"], 1);
+    assert!(job["errors"].to_string().contains("stopped because its node shut down"), "{job}");
 }
 
 #[test]
