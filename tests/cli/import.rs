@@ -1,7 +1,7 @@
 //! Tests the formats and the dependency rules of `meshwork enqueue --from`.
 
 use std::fs;
-use std::io::Write;
+use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
 
 use meshwork_test_support::cli::import::{id, import_dependencies, job, to_lines};
@@ -112,6 +112,10 @@ fn every_form_of_csv_gives_the_same_jobs() {
         format!("Customers,,\n,,\n{},,\n \n", table(",")),
         format!("Customers\n\n{}", table(";")),
         format!("# exported today\n{}", table("\t")),
+        format!("# exported Monday, by Bob, Sales\n#\n# a;b\n{}", table(",")),
+        format!("Customers\n\n# Monday, March, 2030\n{}", table(",")),
+        format!("Customers, March\n\n{}", table(";")),
+        table(",").replace("zip\n", "zip\n\n").replace("007\n", "007\n\n"),
         table(",").replace("zip\n", " \"zip\" ,\n").replace("007\n", " 007 ,\n"),
         table(",").replace("Al", "\u{feff}name,note,zip\nAl"),
     ] {
@@ -124,8 +128,45 @@ fn every_form_of_csv_gives_the_same_jobs() {
         &[r#"{"tags":"a;b"}"#, r#"{"tags":"c;d"}"#],
     );
     importer.assert_stores("in.csv", "a,b\n", &[]);
+    importer.assert_stores("in.csv", "# Monday, Bob\nname\nAl\n", &[r#"{"name":"Al"}"#]);
+    importer.assert_stores("in", "#,name\n1,Al\n", &[r##"{"#":"1","name":"Al"}"##]);
     let flags = ["a", "--format", "csv", "--encoding", "windows-1252"];
     assert_eq!(importer.import("in", b"2030\n\x80 5\n", &flags).arguments, [r#"{"2030":"€ 5"}"#]);
+}
+
+#[test]
+fn json_within_a_csv_cell_is_text() {
+    let importer = Importer::new();
+    for body in ["see\n{}\nend", "\n{\n\"a\": 1\n}", "\"x\"\n\n{}\n[\n"] {
+        let text = format!("name,body\n5\" disk,\"{}\"\nb,c\n", body.replace('"', "\"\""));
+        let first = format!(r#"{{"name":"5\" disk","body":{}}}"#, json!(body.trim()));
+        importer.assert_stores("in", text, &[&first, r#"{"name":"b","body":"c"}"#]);
+    }
+}
+
+#[test]
+fn a_csv_file_with_an_ambiguous_header_is_refused() {
+    let importer = Importer::new();
+    for (text, lower) in [
+        ("Orders, March\n\nfile,width\na.png,100\n", 3),
+        ("Orders, March\n,\nfile,width\n", 3),
+        ("Orders\n\nfile\na.png\n", 3),
+        ("Orders\nMarch\n\nfile;width\na.png;100\n", 4),
+        ("name\nAlice\nBob\n\nSmith; John\nDoe; Jane\n", 5),
+    ] {
+        let it = importer.import("in.csv", text, &["a"]);
+        assert_eq!((it.arguments.len(), it.status), (0, Some(1)), "{text:?}: {it:?}");
+        assert!(it.stderr.contains(&format!("could be line 1 or line {lower};")), "{it:?}");
+    }
+    let it = importer.import("in.csv", "name\nAlice\nBob\nSmith; John\nDoe; Jane\n", &["a"]);
+    assert_eq!((it.arguments.len(), it.status), (4, Some(0)), "{it:?}");
+}
+
+#[test]
+fn a_long_object_after_invalid_ones_is_stored() {
+    let text = format!("{{'a'}}\n{{'b'}}\n{:#}", json!({ "arguments": vec![0; 200] }));
+    let it = Importer::new().import("in", text, &["a"]);
+    assert_eq!((it.arguments.len(), it.stderr.lines().count()), (1, 2), "{it:?}");
 }
 
 #[test]
@@ -134,11 +175,15 @@ fn other_input_is_named_once_and_stores_nothing() {
     let (letter, rows) = ("Dear database,\n".repeat(300), "1,2\n".repeat(1_500));
     let (late, endless) =
         (format!("a,b\n{rows}3\n"), format!("a,b\n1,\"{}", "x\n".repeat(2 << 20)));
+    let (python, script) = ("{'arguments': 1}\n".repeat(300), "{\n  arguments: 1\n}\n".repeat(300));
     let unknown = "the input is not JSON objects, a JSON array, or CSV";
     for (content, error) in [
         (letter.as_bytes(), unknown),
         (b"- handler: a\n  arguments: 1\n", unknown),
         (b"a.png\nb.png\n", unknown),
+        (python.as_bytes(), "the input is not JSON: the object on line 1"),
+        (script.as_bytes(), "the input is not JSON: the object on line 1"),
+        (b"\n{\"arguments\": True}\n{\"arguments\": None}", "not JSON: the object on line 2"),
         (b"// jobs\n[\n{},\n{}\n]\n", "other text precedes the JSON array"),
         (b"```csv\na,b\n1,2\n```\n", "Markdown code fence"),
         (b"\x1f\x8b\x08\0", "compressed with gzip"),
@@ -168,7 +213,11 @@ fn other_input_is_named_once_and_stores_nothing() {
 #[test]
 fn an_invalid_job_is_skipped_alone_wherever_it_is() {
     let importer = Importer::new();
-    let invalid: [&[u8]; 8] = [
+    let invalid: [&[u8]; 12] = [
+        b"a,\"cut",
+        b"{'arguments': 1}",
+        b"{\n  \"arguments\": 1,",
+        b"{\n  \"arguments\": {\n    \"a\": [1],",
         b"a, b",
         b"[INFO] done",
         b"{\"arguments\":",
@@ -220,7 +269,7 @@ fn a_stored_job_is_a_duplicate_even_if_its_prerequisite_is_missing() {
 }
 
 #[test]
-fn an_interrupted_import_resumes_before_the_first_held_job() {
+fn an_interrupted_import_names_its_held_jobs_and_resumes_after_the_stored_ones() {
     let temp = database();
     let mut import = meshwork(temp.path(), &["enqueue", "a", "--from", "-"]);
     import.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -232,7 +281,31 @@ fn an_interrupted_import_resumes_before_the_first_held_job() {
     while ids(temp.path(), &[]).len() < 2 {}
     kill_process(Pid::from_child(&import), Signal::INT).unwrap();
     let (stdout, stderr, status) = said(&import.wait_with_output().unwrap());
-    assert_eq!((&*stdout, status), ("stored: 2\n", Some(130)));
-    let resume = "resume after line 1; lines 2 to 4 may already be stored";
-    assert_eq!(stderr, format!("error: interrupted; {resume}\n"));
+    assert_eq!((&*stdout, status), ("stored: 2, skipped: 1\n", Some(130)));
+    let held = "line 2: after: the import stopped while this job was held back";
+    assert_eq!(stderr, format!("{held}\nerror: interrupted; resume after line 4\n"));
+}
+
+#[test]
+fn an_import_that_stops_while_storing_a_held_job_names_it() {
+    let temp = database();
+    let db = rusqlite::Connection::open(temp.path().join("meshwork.db")).unwrap();
+    let full = "CREATE TRIGGER full BEFORE INSERT ON jobs WHEN new.arguments = '\"held\"'
+                BEGIN SELECT RAISE(ABORT, 'no disk'); END";
+    db.execute_batch(full).unwrap();
+    let mut import = meshwork(temp.path(), &["enqueue", "a", "--from", "-"]);
+    import.env("RUST_LOG", "off").stdin(Stdio::piped()).stdout(Stdio::null());
+    let mut import = import.stderr(Stdio::piped()).spawn().unwrap();
+    let (mut stdin, mut held) = (import.stdin.take().unwrap(), job(1, &[2]));
+    held["arguments"] = "held".into();
+    stdin.write_all(to_lines(&[held, job(3, &[])]).as_bytes()).unwrap();
+    while ids(temp.path(), &[]).is_empty() {}
+    stdin.write_all(to_lines(&[job(2, &[])]).as_bytes()).unwrap();
+    let (mut stderr, mut text) = (BufReader::new(import.stderr.take().unwrap()), String::new());
+    stderr.read_line(&mut text).unwrap();
+    kill_process(Pid::from_child(&import), Signal::INT).unwrap();
+    stderr.read_to_string(&mut text).unwrap();
+    assert_eq!(import.wait().unwrap().code(), Some(130));
+    assert!(text.contains("\nline 1: the import stopped while storing this job"), "{text}");
+    assert!(text.contains("resume after line 2; lines 3 to 3 may"), "{text}");
 }

@@ -194,7 +194,7 @@ fn a_file_of_jobs_is_stored_once_and_its_bad_lines_are_named() {
     assert_eq!((all.len(), &*all[1]), (2_501, "019b2a5e-3c1f-7000-8000-000000002499"));
     assert_eq!(ids(temp, &["--handler", "other"]), [&*all[0]]);
 
-    fs::write(temp.join("letter"), "{Dear database}\n".repeat(300)).expect("a file");
+    fs::write(temp.join("letter"), "{}\n".repeat(300)).expect("a file");
     let (stdout, stderr, status) = run(temp, &["enqueue", "--from", "letter"]);
     assert_eq!((stdout.starts_with("stored: 0, skipped: "), status), (true, Some(1)), "{stdout}");
     let last = "error: more than 100 lines are invalid; resume after line 101";
@@ -413,5 +413,5 @@ fn what_cannot_be_done_is_told_with_what_to_do() {
 
 #[test]
 fn enqueued_job_does_not_wait_for_a_poll() {
-    meshwork_test_support::cli::jobs::enqueue_wakes_a_node(&["--db", "jobs.db"]);
+    enqueue_wakes_a_node(&["--db", "jobs.db"]);
 }

@@ -109,6 +109,14 @@ impl Backlog {
         self.held
     }
 
+    /// Calls `visit` for each held record up to the position `last`, in order.
+    pub(super) fn each_held(&self, last: u64, mut visit: impl FnMut(Place)) -> Result<()> {
+        self.db
+            .prepare("SELECT line, item FROM held WHERE position <= ?1 ORDER BY position")?
+            .query_map([last.cast_signed()], place)?
+            .try_for_each(|place| place.map(&mut visit))
+    }
+
     /// Returns the first `max` held records, each with a prerequisite that it misses. No record may be
     /// ready.
     pub(super) fn first_held(&self, max: u64) -> Result<Vec<(Place, JobId)>> {

@@ -4,8 +4,9 @@ use std::io::{self, BufRead, Read};
 
 use serde::de::IgnoredAny;
 
-use super::record::RECORD_BYTES_MAX;
-use super::table::Layout;
+use super::objects::Objects;
+use super::record::{RECORD_BYTES_MAX, Record};
+use super::table::{DELIMITERS, Layout};
 use crate::cli::jobs::args::InputFormat;
 
 /// The number of non-blank lines that are examined. An import stops after as many invalid lines.
@@ -25,7 +26,7 @@ pub(super) enum Format {
 
 /// Returns the format, and the text that was consumed to detect it.
 ///
-/// This reads no further than the first JSON object's first line, so a slow pipe is not delayed.
+/// This reads no further than the end of the first JSON object, so a slow pipe is not delayed.
 pub(super) fn detect(
     input: &mut impl BufRead,
     declared: Option<InputFormat>,
@@ -33,7 +34,7 @@ pub(super) fn detect(
 ) -> io::Result<(Format, Vec<u8>)> {
     let (mut sample, mut lines, mut is_whole) = (Vec::new(), 0, false);
     let mut may_be_json = declared != Some(InputFormat::Csv);
-    let mut has_late_array = false;
+    let (mut has_late_array, mut is_in_cell) = (false, false);
     while lines < SAMPLE_LINES && sample.len() < SAMPLE_BYTES {
         let start = sample.len();
         if input.take((SAMPLE_BYTES - start) as u64).read_until(b'\n', &mut sample)? == 0 {
@@ -48,9 +49,16 @@ pub(super) fn detect(
         if !may_be_json {
             continue;
         }
+        // A quoted CSV cell can contain a line such as `{}`. It cannot contain an object with a key,
+        // because the quotes would be doubled.
+        let is_cell_text = is_in_cell && !line.contains(&b'"');
+        is_in_cell = ends_in_cell(&sample[start..], is_in_cell);
         match (lines, starts_array(line)) {
+            _ if is_cell_text => {}
             (1, true) => return Ok((Format::Array, sample)),
-            (1, false) if line.starts_with(b"{") || declared.is_some() => {
+            (1, false) if declared.is_some() => return Ok((Format::Objects, sample)),
+            (1, false) if line.starts_with(b"{") => {
+                confirm_objects(input, &mut sample)?;
                 return Ok((Format::Objects, sample));
             }
             (1, false) => may_be_json = !is_named_csv,
@@ -85,6 +93,58 @@ pub(super) fn detect(
         }
     };
     Ok((format, sample))
+}
+
+/// Extends `sample` to the end of the first object that is valid JSON. Fails if the sample has several
+/// records but no such object, as with Python dictionaries.
+fn confirm_objects(input: &mut impl BufRead, sample: &mut Vec<u8>) -> io::Result<()> {
+    let (mut objects, mut errors) = (Objects::default(), Vec::new());
+    let mut start = 0;
+    loop {
+        let is_full = errors.len() >= SAMPLE_LINES || start >= SAMPLE_BYTES;
+        if start == sample.len() && !is_full {
+            input.take((SAMPLE_BYTES - start) as u64).read_until(b'\n', sample)?;
+        }
+        let line = sample[start..].split_inclusive(|byte| *byte == b'\n').next();
+        let records = match line {
+            Some(line) => objects.push(line, false),
+            None => [objects.finish(), None],
+        };
+        for Record { place, json, .. } in records.into_iter().flatten() {
+            // The import reports a record that is too long or is not text.
+            let Ok(json) = json else { return Ok(()) };
+            match serde_json::from_slice::<IgnoredAny>(&json) {
+                Ok(_) if json.trim_ascii_start().starts_with(b"{") => return Ok(()),
+                Ok(_) => {}
+                // The sample ends within this object.
+                Err(error) if error.is_eof() && start >= SAMPLE_BYTES => return Ok(()),
+                Err(_) => errors.push(place),
+            }
+        }
+        let Some(line) = line else { break };
+        start += line.len();
+    }
+    match errors[..] {
+        [first, _, ..] => Err(io::Error::other(format!(
+            "the input is not JSON: the object on {first} and those after it have syntax errors, \
+             which --format json lists"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Returns `true` if `line`, read as CSV, ends within a quoted cell.
+fn ends_in_cell(line: &[u8], mut is_in_cell: bool) -> bool {
+    let mut can_open = true;
+    for byte in line {
+        if *byte == b'"' && (is_in_cell || can_open) {
+            // A doubled quote closes the cell and opens it again.
+            (is_in_cell, can_open) = (!is_in_cell, true);
+        } else {
+            can_open = DELIMITERS.contains(byte);
+        }
+    }
+    is_in_cell
 }
 
 fn starts_array(line: &[u8]) -> bool {

@@ -17,6 +17,7 @@ mod table;
 mod text;
 mod writer;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
@@ -61,10 +62,13 @@ pub(super) async fn run(
     let reader = Reader { maker: maker.clone(), bar: bar.clone(), batches: sender };
     // The thread is detached, so that the program can exit while a read from stdin blocks.
     std::thread::spawn(move || reader.run(source));
-    let report = Report::default();
-    let mut writer = Writer { store, maker, bar, signals, signal: None, backlog, report };
+    let (released, report) = (BTreeMap::new(), Report::default());
+    let mut writer = Writer { store, maker, bar, signals, signal: None, backlog, released, report };
     let stopped = writer.run(batches).await.err();
     writer.bar.finish_and_clear();
+    if stopped.is_some() {
+        writer.abandon_held();
+    }
     Ok(writer.report.print(stopped, args.store.json))
 }
 

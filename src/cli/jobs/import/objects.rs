@@ -21,6 +21,8 @@ struct Open {
     /// The first line has only the opening brace.
     is_pretty: bool,
     depth: usize,
+    /// One bit per open bracket, set for `[`. The lowest bit is the innermost bracket.
+    arrays: u128,
     text: Vec<u8>,
     is_too_long: bool,
 }
@@ -44,6 +46,7 @@ impl Objects {
             indent,
             is_pretty: content == b"{",
             depth: 0,
+            arrays: 0,
             text: Vec::new(),
             is_too_long: false,
         });
@@ -51,7 +54,7 @@ impl Objects {
         if !open.is_too_long {
             open.text.extend_from_slice(line);
         }
-        open.depth = depth_after(content, open.depth);
+        open.count_brackets(content);
         let is_complete = open.depth == 0 || !is_within_object || is_cut && !open.is_pretty;
         [unclosed, if is_complete { self.finish() } else { None }]
     }
@@ -84,23 +87,32 @@ impl Open {
     /// Returns `true` if an object that starts a line at `indent` is a value within this record.
     /// Otherwise this record is truncated, and the object is the next job.
     fn can_nest(&self, indent: usize) -> bool {
-        let expects_value = matches!(self.text.trim_ascii_end().last(), Some(b':' | b'[' | b','));
+        let expects_value = match self.text.trim_ascii_end().last() {
+            Some(b':' | b'[') => true,
+            Some(b',') => self.arrays & 1 == 1,
+            _ => false,
+        };
         indent > self.indent || self.is_pretty && expects_value
     }
-}
 
-/// Returns the number of open brackets after a line. A JSON string cannot span lines.
-fn depth_after(line: &[u8], mut depth: usize) -> usize {
-    let (mut is_in_string, mut is_escaped) = (false, false);
-    for byte in line {
-        match byte {
-            _ if is_escaped => is_escaped = false,
-            b'\\' => is_escaped = is_in_string,
-            b'"' => is_in_string = !is_in_string,
-            b'{' | b'[' if !is_in_string => depth += 1,
-            b'}' | b']' if !is_in_string => depth = depth.saturating_sub(1),
-            _ => {}
+    /// Tracks the brackets of the next line. A JSON string cannot span lines.
+    fn count_brackets(&mut self, line: &[u8]) {
+        let (mut is_in_string, mut is_escaped) = (false, false);
+        for byte in line {
+            match byte {
+                _ if is_escaped => is_escaped = false,
+                b'\\' => is_escaped = is_in_string,
+                b'"' => is_in_string = !is_in_string,
+                b'{' | b'[' if !is_in_string => {
+                    self.depth += 1;
+                    self.arrays = (self.arrays << 1) | u128::from(*byte == b'[');
+                }
+                b'}' | b']' if !is_in_string => {
+                    self.depth = self.depth.saturating_sub(1);
+                    self.arrays >>= 1;
+                }
+                _ => {}
+            }
         }
     }
-    depth
 }

@@ -16,7 +16,7 @@ use super::spool::Spool;
 
 /// The delimiters that are detected. Of those that fit equally well, the last is chosen, because a
 /// comma is the most likely to occur within values.
-const DELIMITERS: [u8; 4] = [b'|', b',', b';', b'\t'];
+pub(super) const DELIMITERS: [u8; 4] = [b'|', b',', b';', b'\t'];
 /// A row that is appended to the input. The parser accepts a quote that is never closed, and this row
 /// then ends up within a value.
 const LAST_ROW: &[u8] = b"\n\xfflast\n";
@@ -27,6 +27,8 @@ const BUFFER_BYTES: usize = 8 << 10;
 pub(super) struct Layout {
     delimiter: u8,
     header_line: u64,
+    /// Another line that could be the header. The file is refused then.
+    rival_line: Option<u64>,
     /// A title or comments precede the header.
     has_title: bool,
     /// The header is taken as such even if its names look like data.
@@ -53,13 +55,14 @@ impl Layout {
             let mut rows = Rows::new(sample, delimiter);
             let rows = std::iter::from_fn(|| rows.next().ok().flatten());
             let rows: Vec<Row> = rows.filter(|row| named.is_none() || row.line > 1).collect();
-            let at = header_index(&rows);
+            let (at, rival) = find_header(&rows);
             let header = rows.get(at)?;
             let matching = rows[at..].iter().filter(|row| row.cells.len() == header.cells.len());
             let (matching, columns) = (matching.count(), header.filled());
             let layout = Self {
                 delimiter,
                 header_line: header.line,
+                rival_line: rival.map(|rival| rows[rival].line),
                 has_title: at > 0,
                 trusts_header,
                 is_evident: named.is_some() || columns > 1 && matching > 1,
@@ -80,17 +83,38 @@ impl Layout {
     }
 }
 
-/// Finds the header below any title. A row with one value could also be the header of a single column,
-/// so it counts as a title only if it is a comment, is padded with delimiters, or precedes a blank line.
-fn header_index(rows: &[Row]) -> usize {
-    let at = rows.iter().position(|row| row.filled() > 1 || row.cells[0].is_empty()).unwrap_or(0);
-    let is_title = |row: &Row| row.cells.len() > 1 || row.cells[0].starts_with(b"#");
-    let is_set_apart = at > 0 && rows[at - 1].end + 1 < rows[at].line;
-    if is_set_apart || rows[..at].iter().all(is_title) { at } else { 0 }
+/// Returns the index of the header, and that of another row that could just as well be the header.
+///
+/// A row with one value could also belong to a single column. It counts as a title if it starts with `#`
+/// or is padded with delimiters. One other such row is a title if a blank line follows.
+fn find_header(rows: &[Row]) -> (usize, Option<usize>) {
+    let follows_blank = |at: usize| rows[at - 1].end + 1 < rows[at].line;
+    let first = rows.iter().take_while(|row| row.is_comment()).count();
+    let is_wide = |row: &Row| !row.is_comment() && (row.filled() > 1 || row.cells[0].is_empty());
+    let wide = rows.iter().position(is_wide).unwrap_or(first);
+    let is_marked = |row: &Row| row.cells.len() > 1 || row.cells[0].starts_with(b"#");
+    let unmarked: Vec<usize> = (0..wide).filter(|at| !is_marked(&rows[*at])).collect();
+    let at = match unmarked[..] {
+        [.., last] if !(last + 1..=wide).any(follows_blank) => first,
+        [] | [_] => wide,
+        [top, ..] => return (wide, Some(top)),
+    };
+    // A row above a blank line may be a title, unless there is a blank line after every row.
+    let mut below = at + 1..rows.len();
+    let is_set_apart = !below.is_empty() && follows_blank(at + 1);
+    let is_double_spaced = below.len() > 1 && below.all(follows_blank);
+    (at, (is_set_apart && !is_double_spaced).then_some(at + 1))
 }
 
 /// Writes one record per row to `spool`.
 pub(super) fn split(input: impl Read, layout: &Layout, spool: &mut Spool) -> io::Result<()> {
+    if let Some(rival) = layout.rival_line {
+        let (upper, lower) = (rival.min(layout.header_line), rival.max(layout.header_line));
+        return Err(io::Error::other(format!(
+            "the header could be line {upper} or line {lower}; start each line above the header \
+             with \"# \", and remove blank lines below it"
+        )));
+    }
     let mut rows = Rows::new(input, layout.delimiter);
     let header = loop {
         match rows.next()? {
@@ -168,6 +192,11 @@ struct Row {
 impl Row {
     fn filled(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.is_empty()).count()
+    }
+
+    /// A `#` without a space can be the name of a column, as in `#,name` or `#id,name`.
+    fn is_comment(&self) -> bool {
+        self.cells[0].starts_with(b"# ") || self.cells[0] == b"#" && self.filled() == 1
     }
 
     fn texts(&self) -> io::Result<Vec<&str>> {

@@ -4,7 +4,7 @@
 //! insert. The store would otherwise cancel the job, and a corrected input could not replace it. Such a job
 //! is held in the [`Backlog`] instead, and is rejected if the input ends without its prerequisites.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -44,6 +44,8 @@ pub(super) struct Writer<'a> {
     /// A signal that arrived during a request, and stops the import before the next one.
     pub(super) signal: Option<i32>,
     pub(super) backlog: Backlog,
+    /// The records that have left the backlog but are not stored yet, by position.
+    pub(super) released: BTreeMap<u64, Place>,
     pub(super) report: Report,
 }
 
@@ -83,8 +85,7 @@ impl Writer<'_> {
         for (place, error) in batch.invalid {
             self.skip(place, &error);
         }
-        let first_held = self.backlog.first_held(1)?.pop();
-        self.report.done = first_held.map_or(batch.end, |(place, _)| place.position() - 1);
+        self.report.done = batch.end;
         Ok(())
     }
 
@@ -143,6 +144,7 @@ impl Writer<'_> {
                 ready.push(entry);
             } else {
                 self.backlog.hold(entry.place, &entry.json, &missing)?;
+                self.released.remove(&entry.place.position());
             }
         }
         Ok(ready)
@@ -162,6 +164,7 @@ impl Writer<'_> {
 
     fn count(&mut self, entries: &[Entry], outcomes: &[Inserted]) -> Result<(), Stopped> {
         for (entry, outcome) in entries.iter().zip(outcomes) {
+            self.released.remove(&entry.place.position());
             let holder = if let Inserted::Another(holder) = outcome { Some(*holder) } else { None };
             if holder.is_some() || *outcome == Inserted::Duplicate {
                 self.report.duplicates += 1;
@@ -180,6 +183,7 @@ impl Writer<'_> {
         while !batch.is_full()
             && let Some((place, json)) = self.backlog.pop_ready()?
         {
+            self.released.insert(place.position(), place);
             let job = self.maker.of_line(&json).map_err(Stopped::Failed)?;
             // This lets a chain of jobs share one insert. If the job is rejected after all, its
             // dependants are held again.
@@ -204,11 +208,31 @@ impl Writer<'_> {
             let text = format!("further jobs skipped because of a missing prerequisite: {unnamed}");
             self.bar.suspend(|| output::err(&text));
         }
-        self.report.done = self.report.begun;
         Ok(())
     }
 
+    /// Reports the jobs that an early stop leaves unstored. All of them are named, because they precede
+    /// the position at which the import is resumed.
+    pub(super) fn abandon_held(&mut self) {
+        let done = self.report.done;
+        for place in std::mem::take(&mut self.released).into_values() {
+            if place.position() <= done {
+                self.skip(place, "the import stopped while storing this job; it may not be stored");
+            }
+        }
+        let listed = self.backlog.each_held(done, |place| {
+            self.report.skipped += 1;
+            output::err(&format!(
+                "{place}: after: the import stopped while this job was held back"
+            ));
+        });
+        if let Err(error) = listed {
+            output::err(&format!("cannot list the skipped jobs that have prerequisites: {error}"));
+        }
+    }
+
     fn skip(&mut self, place: Place, error: &str) {
+        self.released.remove(&place.position());
         self.report.skipped += 1;
         self.bar.suspend(|| output::err(&format!("{place}: {error}")));
     }
