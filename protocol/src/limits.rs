@@ -349,8 +349,9 @@ pub const SOLITUDE_MAX: Duration = Duration::from_secs(5);
 /// jobs that take a second each, 60 have run alone by then.
 pub const SOLITUDE_TOTAL_MAX: Duration = Duration::from_secs(15);
 
-/// How long a node leaves suspects to another member: long enough for that member to rerun them all.
-pub const SUSPECTS_DEFERRED: Duration = SOLITUDE_TOTAL_MAX.saturating_add(SOLITUDE_MAX);
+/// How long a node leaves suspects to another member: long enough for that member to claim them, or to
+/// be declared dead if it is the one that crashed.
+pub const SUSPECTS_DEFERRED: Duration = Duration::from_secs(5);
 
 /// How long a node then accepts suspects itself.
 pub const SUSPECTS_ACCEPTED: Duration = Duration::from_secs(5);

@@ -58,12 +58,18 @@ const CLOSE_LINKS: &str =
 const OPEN_LINKS: &str = "
     UPDATE meshwork.prerequisites p SET has_ended = false, is_noted = false
     FROM unnest($1, $2) u(job, nth) WHERE p.job = ANY (ARRAY[u.job]) AND p.nth = ANY (ARRAY[u.nth])";
-/// A job with a serial key goes behind the others until it is settled.
+/// A job with a serial key goes behind the others until it is settled. A job that was cancelled because of
+/// its prerequisite keeps a start time that is still ahead.
 const REVIVE: &str = "
     UPDATE meshwork.job_states s SET
-        state = CASE WHEN s.serial_key IS NULL AND u.open = 0 THEN 1 ELSE 0 END,
-        due_by = CASE WHEN s.serial_key IS NULL THEN 1 ELSE 3 END + CASE WHEN u.open = 0 THEN 0 ELSE 4 END,
-        waits_for = u.open, due_ms = c.steady_ms, owner = NULL, started = NULL, token = s.token + 1, attempts = 0,
+        (state, due_by, due_ms) = (
+            SELECT (s.serial_key IS NULL AND u.open = 0 AND NOT e.is_early)::integer,
+                CASE WHEN e.is_early THEN s.due_by & 1 ELSE 1 END
+                    + 2 * (s.serial_key IS NOT NULL)::integer + 4 * (u.open > 0)::integer,
+                CASE WHEN e.is_early THEN s.due_ms ELSE c.steady_ms END
+            FROM (SELECT s.cause = 3 AND s.due_ms > CASE s.due_by & 1 WHEN 0 THEN c.unix_ms ELSE c.steady_ms END) e(is_early)
+        ),
+        waits_for = u.open, owner = NULL, started = NULL, token = s.token + 1, attempts = 0,
         crashes = 0, lapses = 0, error = NULL, finished_ms = NULL, cause = 0, cancelled = false, suspect = false,
         expires_by = NULL, expires_ms = NULL, progress = NULL
     FROM unnest($1, $2) u(id, open), meshwork.clock() c WHERE s.id = ANY (ARRAY[u.id])

@@ -35,11 +35,16 @@ pub(super) const LINKS: &str = "
     WHERE p.job = ?1 ORDER BY p.nth";
 const CLOSE_LINKS: &str = "UPDATE prerequisites SET has_ended = 1 WHERE job = ?1 AND has_ended = 0";
 const OPEN_LINK: &str = "UPDATE prerequisites SET has_ended = 0 WHERE job = ?1 AND nth = ?2";
-/// `?3` is added to `due_by` for a serial key, and `?4` for unfinished prerequisites.
+/// `?3` is added to `due_by` for a serial key, and `?4` for unfinished prerequisites. A job that was
+/// cancelled because of its prerequisite keeps a start time that is still ahead.
 const REVIVE: &str = "
     UPDATE job_states SET
-        state = serial_key IS NULL AND ?4 = 0, due_by = 1 + iif(serial_key IS NULL, 0, ?3) + ?4,
-        due_ms = ?2, owner = NULL, token = token + 1, attempts = 0, crashes = 0, lapses = 0,
+        (state, due_by, due_ms) = (
+            SELECT serial_key IS NULL AND ?4 = 0 AND NOT is_early,
+                iif(is_early, due_by & 1, 1) + iif(serial_key IS NULL, 0, ?3) + ?4, iif(is_early, due_ms, ?2)
+            FROM (SELECT cause = 3 AND due_ms > iif(due_by & 1, ?2, ?5) AS is_early)
+        ),
+        owner = NULL, token = token + 1, attempts = 0, crashes = 0, lapses = 0,
         error = NULL, finished_ms = NULL, cause = 0, cancelled = 0, started = 0, suspect = 0,
         expires_ms = NULL, progress = NULL
     WHERE seq = ?1";
@@ -94,7 +99,8 @@ impl Operation for Replay {
             let seq = number(*seq);
             close_links.execute([seq])?;
             open.iter().try_for_each(|nth| open_link.execute((seq, nth)).map(drop))?;
-            revive.execute((seq, due_ms, BEHIND, if open.is_empty() { 0 } else { AFTER }))?;
+            let after = if open.is_empty() { 0 } else { AFTER };
+            revive.execute((seq, due_ms, BEHIND, after, number(tx.now.unix_ms)))?;
         }
         // This releases the first job of each serial key.
         may_have_ended(tx, plan.revived.iter().map(|job| &job.id))?;

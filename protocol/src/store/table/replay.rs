@@ -49,12 +49,15 @@ impl JobTable {
         let serial = self.change(*seq, |row| {
             row.is_after = !open.is_empty();
             row.is_behind = row.spec.terms.serial.is_some();
-            let waits = row.is_after || row.is_behind;
+            // A job that was cancelled only because of its prerequisite has not reached its start time.
+            let is_early =
+                row.cause == Some(Cause::DependencyFailed) && row.due.ms > now.by(row.due.clock);
+            let waits = row.is_after || row.is_behind || is_early;
             row.state = if waits { JobState::Scheduled } else { JobState::Queued };
             row.is_cancelled = false;
             row.cause = None;
             row.expires = None;
-            row.due = now.after(0);
+            row.due = if is_early { row.due } else { now.after(0) };
             row.owner = None;
             row.token = row.token.next();
             row.attempts = 0;

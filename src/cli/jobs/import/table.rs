@@ -134,12 +134,17 @@ pub(super) fn split(input: impl Read, layout: &Layout, spool: &mut Spool) -> io:
             continue;
         }
         if values.len() < columns || values.iter().skip(names.len()).any(|it| !it.is_empty()) {
+            let delimiter = char::from(layout.delimiter);
+            let remedy = match values.len() < columns {
+                true => format!("an empty value still needs its {delimiter:?}"),
+                false => format!(
+                    "a value that contains {delimiter:?} needs double quotes, with no space before them"
+                ),
+            };
             let error = format!(
-                "the number of values is {}, but the header on line {} names {columns}; a value \
-                 that contains {:?} needs double quotes",
+                "the number of values is {}, but the header on line {} names {columns}; {remedy}",
                 values.len(),
                 header.line,
-                char::from(layout.delimiter),
             );
             return Err(invalid(row.line, &error));
         }

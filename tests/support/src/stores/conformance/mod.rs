@@ -128,6 +128,7 @@ cases! {
         a_replayed_job_waits_again_for_unfinished_prerequisites,
         a_replayed_job_is_cancelled_again_if_its_prerequisite_fails_again,
         a_missing_prerequisite_refuses_a_replay_unless_it_had_succeeded,
+        a_replayed_dependant_keeps_a_start_time_that_is_still_ahead,
         a_replay_cannot_form_a_cycle_through_serial_keys,
         cancelled_dependants_are_found_and_replayed_however_many,
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshwork_actors::store::dependants::cancelled_because_of;
 use meshwork_protocol::id::{JobId, Owner};
-use meshwork_protocol::job::{ClaimedJob, Disposition, JobSpec, JobState, Recorded, Terms};
+use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, JobState, Recorded, Terms};
 use meshwork_protocol::store::limits::{CLAIM_MAX, SETTLE_MAX};
 use meshwork_protocol::store::replay::Refusal;
 use meshwork_protocol::store::*;
@@ -152,4 +152,25 @@ pub(super) async fn cancelled_dependants_are_found_and_replayed_however_many(t: 
     }
     ran.sort_unstable();
     assert_eq!(ran, (3..=last).map(id).collect::<Vec<_>>());
+}
+
+pub(super) async fn a_replayed_dependant_keeps_a_start_time_that_is_still_ahead(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, vec![claimed(1, &a)]).await;
+    let dependant = |n, due| unclaimed(JobSpec { due, ..after(n, &[(1, true)]) }, "a");
+    let jobs = [(2, at(9_000)), (3, Due::After { ms: 9_000 }), (4, Due::After { ms: 500 })];
+    insert(&t.store, &a, jobs.map(|(n, due)| dependant(n, due)).into()).await;
+    start(&t.store, &a, vec![claim(1, 1)]).await;
+    finish(&t.store, vec![ended(1, Disposition::Dead("no".into()))]).await;
+    t.clock.advance(Duration::from_secs(1));
+    let jobs: Vec<_> = (1..=4).map(id).collect();
+    assert_eq!(ask(&t.store, Replay { jobs: jobs.clone() }).await.unwrap(), jobs);
+    let first = claim_due(&t.store, &a, 9).await[0].claim();
+    start(&t.store, &a, vec![first]).await;
+    finish(&t.store, vec![succeeded(1, first.token.0)]).await;
+    let due =
+        async || claim_due(&t.store, &a, 9).await.iter().map(|job| job.spec.id).collect::<Vec<_>>();
+    assert_eq!(due().await, [id(4)]);
+    t.clock.advance(Duration::from_secs(8));
+    assert_eq!(due().await, [id(2), id(3)]);
 }
