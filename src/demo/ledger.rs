@@ -195,12 +195,17 @@ impl Ledger {
     /// `node` said this. Jobs of others, in a database that is kept, are passed over.
     pub(crate) fn hear(&mut self, node: usize, news: &JobNews) {
         match news {
-            JobNews::Started { at_us, job, stolen, .. } => {
+            JobNews::Started { at_us, job, attempt, stolen } => {
                 let Some(seq) = self.by_id.get(job) else { return };
                 let job = &mut self.jobs[*seq];
+                job.ran = Some((node, *stolen));
+                // A node withdraws a start if the handler's thread is stalled before it begins. Unless
+                // jobs were requeued, that is the only way for an attempt's number to repeat.
+                if *attempt <= job.starts && self.requeued == 0 {
+                    return;
+                }
                 job.starts += 1;
                 self.starts += 1;
-                job.ran = Some((node, *stolen));
                 if job.starts == 1 {
                     let waited_us = at_us.saturating_sub(job.sent_us);
                     job.start_after_us = Some(waited_us);

@@ -150,7 +150,8 @@ fn a_watcher_sees_passes_go_by_and_the_directory_go() {
         assert!(rates.iter().any(|said| said[rate].as_f64() > Some(0.0)), "{rates:?}");
     }
     drop(live);
-    fs::remove_dir_all(&directory).unwrap();
+    // In one step, so that the watcher cannot find the directory empty.
+    fs::rename(&directory, format!("{directory}.removed")).unwrap();
     while next().is_some() {}
     let output = watch.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(1));

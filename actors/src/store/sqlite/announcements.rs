@@ -4,20 +4,15 @@
 //! `renewals` is otherwise unused, and each node reads the sum once per
 //! [`ANNOUNCE_EVERY`](meshwork_protocol::limits::ANNOUNCE_EVERY). Unlike a claim, that takes no write lock.
 
-use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use rusqlite::Connection;
 
 use super::columns::unsigned;
-use super::database::Tx;
 
-/// Announces an insert by `owner`, unless it is a node, which notifies its peers itself.
-pub(super) fn announce(tx: &Tx<'_>, owner: &Owner) -> rusqlite::Result<()> {
-    if owner.generation == Generation::default() {
-        let count = "UPDATE nodes SET renewals = renewals + 1 WHERE seq = ?1 AND generation = 0";
-        tx.connection.prepare_cached(count)?.execute([tx.node(&owner.node)?])?;
-    }
-    Ok(())
+/// Announces an insert by the process whose row in `nodes` is `process`.
+pub(super) fn announce(connection: &Connection, process: i64) -> rusqlite::Result<()> {
+    let count = "UPDATE nodes SET renewals = renewals + 1 WHERE seq = ?1 AND generation = 0";
+    connection.prepare_cached(count)?.execute([process]).map(drop)
 }
 
 /// Returns a notice if the number of announcements differs from `seen`, which it updates.

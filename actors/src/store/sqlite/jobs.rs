@@ -179,7 +179,10 @@ impl Operation for Insert {
                 rows_may_have_ended(tx, [failed])?;
             }
         }
-        announce(tx, &self.owner)?;
+        // A node notifies its peers itself.
+        if self.owner.generation.0 == 0 {
+            announce(tx.connection, tx.node(&self.owner.node)?)?;
+        }
         Ok(Ok(inserted))
     }
 }
