@@ -745,6 +745,18 @@ pub const PASS_ATTEMPTS: u8 = 3;
 /// takes less time than this.
 pub const PASS_NO_WORKER_AFTER: Duration = Duration::from_secs(5);
 
+/// How many times longer a pass that must run alone waits for a worker. Such a pass usually follows
+/// a crash, and a supervisor may back off before it restarts the worker.
+pub const PASS_RESTART_FACTOR: u32 = 12;
+
+/// How long a process first holds back other passes for one that must run alone. A running closure
+/// that depends on a held pass stalls for this time. A shorter hold isolates fewer retries.
+pub const PASS_HOLD: Duration = Duration::from_secs(5);
+
+/// How many starts beyond its limit a pass gets if its process keeps dying while it runs other
+/// passes too. This bounds the crashes caused by a culprit that is never alone.
+pub const PASS_EXTRA_STARTS: u8 = 3;
+
 /// The default time that a dead client's replies wait for a new client with the same name. The new
 /// client then has the same time again to collect them before they are dropped. Until then they
 /// occupy its slots.

@@ -17,17 +17,19 @@ use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::jobs::runner::{Attempt, Runner};
 use meshwork_actors::passes::client::pass::{Pass, PassError, PassOutcome, SubmitError};
-use meshwork_actors::passes::client::{CallError, PassClient};
+use meshwork_actors::passes::client::{CallError, PassClient, is_registered};
 use meshwork_actors::passes::memory::progress::PassProgress;
 use meshwork_actors::passes::worker::registry::{PassCall, PassRegistry, RegisterError};
 use meshwork_actors::runtime::traces;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
+use meshwork_protocol::limits::PASS_EXTRA_STARTS;
 use meshwork_protocol::passes::ClosureId;
 use meshwork_protocol::trace::TraceContext;
 use serde::{Deserialize, Serialize};
 
 use crate::handler::JobError;
+use crate::handler::not_begun::not_begun;
 use crate::handler::options::JobOptions;
 use crate::handler::progress::ProgressBoard;
 
@@ -274,12 +276,28 @@ impl Runner for WorkerRunner {
                 }
             };
             let mut end = client.call_with_progress(&pass, report).await;
-            let is_interrupted = matches!(&end, Ok(end) if end.outcome == PassOutcome::Interrupted);
-            if is_interrupted && !attempt.job.spec.terms.at_most_once {
+            let at_most_once = attempt.job.spec.terms.at_most_once;
+            let mut reruns = 0;
+            while !at_most_once
+                && reruns < PASS_EXTRA_STARTS
+                && matches!(&end, Ok(end) if end.outcome == PassOutcome::Interrupted)
+            {
+                reruns += 1;
                 end = client.call_alone(&pass, report).await;
             }
-            match end {
-                Ok(end) => ended(end.outcome, limit),
+            let uncharged = |error: &str| not_begun(at_most_once, error.to_owned());
+            match end.map(|end| end.outcome) {
+                Ok(PassOutcome::NoWorker) if is_registered(&client, closure) => uncharged(
+                    "every worker for this job is stuck in a pass that exceeded its deadline",
+                ),
+                Ok(PassOutcome::NoWorker) if reruns > 0 => uncharged(
+                    "the worker process died while running several jobs, and did not restart",
+                ),
+                Ok(PassOutcome::DirectoryRemoved)
+                | Err(CallError::Submit(SubmitError::DirectoryRemoved)) => {
+                    uncharged(&PassError::DirectoryRemoved.to_string())
+                }
+                Ok(outcome) => ended(outcome, limit),
                 Err(CallError::Submit(error @ SubmitError::TooLong { .. })) => {
                     AttemptEnd::Permanent(error.to_string())
                 }
@@ -321,7 +339,6 @@ fn ended(outcome: PassOutcome<'_>, limit: Option<Duration>) -> AttemptEnd {
             AttemptEnd::TimedOut { limit: limit.unwrap_or_default(), after: None }
         }
         PassOutcome::NoSpace => retry(PassError::NoSpace),
-        PassOutcome::DirectoryRemoved => retry(PassError::DirectoryRemoved),
         PassOutcome::NoWorker => {
             retry("no worker process on this machine has a handler for this job")
         }

@@ -205,14 +205,16 @@ impl PassesBuilder {
 
     /// Sets how long a pass waits for a live worker that can run its closure. Defaults to 5 s.
     ///
-    /// After this time, the pass finishes with [`PassOutcome::NoWorker`].
+    /// After this time, the pass finishes with [`PassOutcome::NoWorker`]. A retry waits 12 times as
+    /// long, so that a supervisor can restart the worker that died.
     pub fn no_worker_after(mut self, limit: Duration) -> Self {
         self.client.no_worker_after = limit;
         self
     }
 
     /// Sets how long this client's uncollected replies are kept after it dies. A new client that joins
-    /// with the same name during this time receives them. Defaults to 60 s.
+    /// with the same name during this time receives them, and has at least as long again to
+    /// collect each. Defaults to 60 s.
     ///
     /// With 60 s or less, the replies can be dropped early to make room for a new client. A client that
     /// returns too late learns of the loss from [`PassClient::dropped_replies`].

@@ -7,9 +7,9 @@ use meshwork::passes::{Pass, PassOutcome, PassRegistry, Passes, WorkerOptions, W
 use meshwork::prelude::*;
 use meshwork_test_support::harness::Named;
 use meshwork_test_support::passes::{collect, join};
-use meshwork_test_support::wait::{LIMIT, eventually};
+use meshwork_test_support::wait::{LIMIT, eventually, until};
 
-use crate::pool::{Pool, Work, returned};
+use crate::pool::{Pool, Work, outwait, returned, script};
 
 pub(crate) const TESTS: &[Named<fn()>] = &[
     ("blame::only_the_pass_that_aborts_is_poisoned", || {
@@ -26,7 +26,18 @@ pub(crate) const TESTS: &[Named<fn()>] = &[
     }),
     ("blame::only_the_job_that_aborts_fails", || jobs("abort", "the worker process died")),
     ("blame::only_the_job_that_overruns_fails", || jobs("hang", "50ms")),
-    ("blame::a_retry_can_wait_for_a_pass_of_its_own_process", nested),
+    ("blame::a_retry_can_wait_for_a_pass_of_its_own_process", || nested(false)),
+    ("blame::a_retry_can_call_alone_into_its_own_process", || nested(true)),
+    ("blame::a_retry_can_wait_for_a_pass_of_another_process", || {
+        let ends = beside_a_retry(|directory| script(&format!(": > {directory}/go")));
+        assert_eq!(ends, [(1, returned(b"")), (0, returned(b""))]);
+    }),
+    ("blame::a_retry_in_company_survives_a_crash_on_its_last_attempt", || {
+        let ends = beside_a_retry(|_| Pass::named("abort", vec![]).attempts(1));
+        assert_eq!(ends, [(2, returned(b"")), (0, PassOutcome::Interrupted)]);
+    }),
+    ("blame::an_empty_process_takes_a_retry_before_a_later_pass", retry_first),
+    ("blame::passes_and_jobs_outlast_a_slow_restart", slow_restart),
 ];
 
 const SHORT: Duration = Duration::from_millis(50);
@@ -48,19 +59,17 @@ fn jobs(bad: &str, expected: &str) {
     let pool = Pool::new();
     let mut worker = pool.worker(4);
     let marker = |name: &str| pool.scratch.path().join(name);
-    let request = |closure: &str, name: &str| {
-        Enqueue::new(&Work { closure: closure.into(), marker: marker(name) }).max_attempts(1)
-    };
     actix_rt::System::new().block_on(async {
         let node =
             Mesh::builder("a").passes(Passes::builder(&pool.directory).no_worker_after(LIMIT));
         let mesh = node.job_in_workers::<Work>(JobOptions::new()).slots(4).start().await.unwrap();
         let mut tickets = Vec::new();
         for name in ["a", "b", "c"] {
-            tickets.push(mesh.enqueue(request("good", name)).await.unwrap());
+            tickets.push(mesh.enqueue(pool.job("good", name)).await.unwrap());
             eventually("the job runs", async || marker(name).exists()).await;
         }
-        let bad = mesh.enqueue(request(bad, "").timeout(if bad == "hang" { SHORT } else { LIMIT }));
+        let bad =
+            mesh.enqueue(pool.job(bad, "").timeout(if bad == "hang" { SHORT } else { LIMIT }));
         let bad = bad.await.unwrap();
         let supervisor = eventually("the jobs finish", async || {
             if worker.has_exited() {
@@ -84,7 +93,63 @@ fn jobs(bad: &str, expected: &str) {
     });
 }
 
-fn nested() {
+/// Submits `other` while the last attempt of a pass waits for the file `go`.
+fn beside_a_retry(other: fn(&str) -> Pass<'static>) -> Vec<(u8, PassOutcome<'static>)> {
+    let pool = Pool::new();
+    let directory = pool.scratch.path().to_str().unwrap();
+    let dies_then_waits = script(&format!(
+        "cd {directory}; if mkdir first; then kill -9 $PPID; elif mkdir second; then \
+         until [ -e go ] || ! kill -0 $PPID; do sleep 0.05; done; fi"
+    ));
+    pool.submit(&dies_then_waits.attempts(2));
+    pool.worker(2).exit();
+    let worker = pool.worker(2);
+    until("the retry runs", || pool.scratch.path().join("second").exists());
+    pool.submit(&other(directory).tag(1));
+    let ends = pool.supervise(worker, 2);
+    assert_eq!(pool.host.snapshot().unwrap().counters.poisoned, 0);
+    ends
+}
+
+fn retry_first() {
+    let pool = Pool::new();
+    let (worker, go) = (pool.worker(1), pool.scratch.path().join("go"));
+    pool.submit(&script(&format!("until [ -e {} ]; do sleep 0.02; done", go.display())));
+    pool.await_running(1);
+    pool.submit(&Pass::named("echo", vec![]).tag(1));
+    let mut dead = pool.host.join_worker("dead").unwrap();
+    assert!(dead.claim(|_| true).is_some());
+    drop(dead);
+    until("the pass is requeued", || pool.host.snapshot().unwrap().counters.requeued == 1);
+    pool.submit(&Pass::named("hang", vec![]));
+    std::fs::write(go, "").unwrap();
+    assert_eq!(pool.supervise(worker, 2), [(0, returned(b"")), (1, returned(b""))]);
+}
+
+fn slow_restart() {
+    let pool = Pool::new();
+    let worker = pool.worker(2);
+    pool.await_worker();
+    actix_rt::System::new().block_on(async {
+        let builder = Passes::builder(&pool.directory).no_worker_after(Duration::from_secs(1));
+        let passes = builder.clone().start().await.unwrap();
+        let node = Mesh::builder("a").passes(builder).job_in_workers::<Work>(JobOptions::new());
+        let mesh = node.start().await.unwrap();
+        passes.client().submit(&Pass::named("good", vec![])).unwrap();
+        let ticket = mesh.enqueue(pool.job("good", "a")).await.unwrap();
+        eventually("the job runs", async || pool.scratch.path().join("a").exists()).await;
+        pool.await_running(2);
+        drop(worker);
+        outwait(passes.client()).await;
+        let _worker = pool.worker(2);
+        assert_eq!(passes.client().recv().await.unwrap().outcome, returned(&[1]));
+        assert_eq!(mesh.outcome(&ticket).await.unwrap(), Outcome::Succeeded(1));
+        mesh.shutdown(LIMIT).await;
+        passes.shutdown(LIMIT).await;
+    });
+}
+
+fn nested(is_alone: bool) {
     let pool = Pool::new();
     pool.submit(&Pass::named("outer", vec![]));
     // A worker that is dropped with a claim is recovered as if it had died.
@@ -96,7 +161,12 @@ fn nested() {
     registry.register("inner", |_| Ok::<_, String>("nested")).unwrap();
     let outer = registry.register("outer", move |_| {
         started.send(()).unwrap();
-        inner.submit(&Pass::named("inner", vec![])).unwrap();
+        let pass = Pass::named("inner", vec![]);
+        if is_alone {
+            let end = actix_rt::System::new().block_on(inner.call_alone(&pass, |_| {}));
+            return end.unwrap().outcome.into_result();
+        }
+        inner.submit(&pass).unwrap();
         collect(&inner, 1).remove(0).outcome.into_result()
     });
     outer.unwrap();

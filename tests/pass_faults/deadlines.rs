@@ -5,20 +5,25 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::Command;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use meshwork::JobEvent;
 use meshwork::passes::{ClientOptions, Pass, PassClient, PassOutcome, Passes};
+use meshwork::prelude::{Delivery, JobOptions, Mesh, Outcome};
 use meshwork_test_support::harness::{self, Named};
 use meshwork_test_support::passes::collect;
 use meshwork_test_support::skip;
 use meshwork_test_support::wait::{LIMIT, until};
 use nix::sys::signal::{Signal, killpg};
 
-use crate::pool::{Pool, Program, returned, worker};
+use crate::pool::{Pool, Program, Work, returned, script, worker};
 
 pub(crate) const TESTS: &[Named<fn()>] = &[
     ("deadlines::a_pause_does_not_count", paused),
     ("deadlines::a_worker_in_another_pid_namespace_is_killed", other_namespace),
     ("deadlines::an_application_is_not_killed_and_the_caller_gets_an_outcome", not_disposable),
     ("deadlines::subprocesses_die_with_their_worker_and_fail_no_other_pass", subprocesses),
+    ("deadlines::a_client_without_a_watchdog_gets_every_outcome", no_watchdog),
+    ("deadlines::a_job_behind_a_stuck_worker_is_not_charged", stuck_worker),
     ("deadlines::no_pass_starts_after_ctrl_c", ctrl_c),
 ];
 
@@ -26,8 +31,44 @@ fn hang() -> Pass<'static> {
     Pass::named("hang", vec![]).deadline(Duration::from_millis(50))
 }
 
-fn script(text: &str) -> Pass<'static> {
-    Pass::named("shell", text.as_bytes().to_vec())
+fn no_watchdog() {
+    let pool = Pool::new();
+    let _worker = pool.worker(2);
+    pool.submit(&Pass::named("good", vec![]).attempts(1));
+    pool.await_running(1);
+    pool.submit(&hang().attempts(1).tag(1));
+    let mut ends = collect(&pool.client, 2);
+    ends.sort_by_key(|end| end.tag);
+    let outcomes: Vec<_> = ends.into_iter().map(|end| end.outcome).collect();
+    assert_eq!(outcomes, [PassOutcome::Interrupted, PassOutcome::TimedOut]);
+    assert_eq!(pool.host.snapshot().unwrap().counters.poisoned, 1);
+}
+
+fn stuck_worker() {
+    let pool = Pool::new();
+    let words = [pool.directory.to_str().unwrap()];
+    let _application = Program::spawn(&mut harness::command("application", &words));
+    pool.submit(&hang());
+    assert_eq!(pool.next().outcome, PassOutcome::TimedOut);
+    // With its marker in place, the job returns at once.
+    fs::write(pool.scratch.path().join("a"), "").unwrap();
+    actix_rt::System::new().block_on(async {
+        let builder = Passes::builder(&pool.directory).no_worker_after(Duration::ZERO);
+        let node = Mesh::builder("a").passes(builder).job_in_workers::<Work>(JobOptions::new());
+        let mesh = node.start().await.unwrap();
+        let mut events = mesh.job_events(1_024);
+        let ticket = mesh.enqueue(pool.job("good", "a")).await.unwrap();
+        let error = loop {
+            if let Delivery::Event(JobEvent::Ended { error, .. }) = events.next().await.unwrap() {
+                break error.unwrap();
+            }
+        };
+        assert!(error.contains("stuck in a pass"), "{error}");
+        let _worker = pool.worker(1);
+        let outcome = mesh.outcome(&ticket).await.unwrap();
+        assert!(matches!(outcome, Outcome::Succeeded(_)), "{outcome:?}");
+        mesh.shutdown(LIMIT).await;
+    });
 }
 
 fn paused() {

@@ -38,7 +38,9 @@ fn disappears(remove: fn(&Path)) {
         pool.submit(&Pass::named("unserved", vec![]));
         remove(&pool.directory);
         for reason in [passes.stopped().await, mesh.stopped().await] {
-            let StopReason::ActorDied { reason, .. } = reason else { panic!("{reason}") };
+            let StopReason::ActorDied { actor, reason } = reason else { panic!("{reason}") };
+            // The node's drain charges no job for this actor.
+            assert_eq!(actor, "Watchdog");
             assert!(reason.contains(&expected), "{reason}");
         }
         let idle = passes.client().recv().await;

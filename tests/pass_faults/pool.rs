@@ -12,6 +12,7 @@ use meshwork::passes::{
     ClientOptions, Completion, Pass, PassCall, PassClient, PassHost, PassOutcome, PassRegistry,
     RegisterJob, worker_main,
 };
+use meshwork::prelude::Enqueue;
 use meshwork_test_support::harness::{self, Named, Role};
 use meshwork_test_support::passes::collect;
 use meshwork_test_support::wait::{LIMIT, until};
@@ -135,6 +136,18 @@ pub(crate) fn worker(directory: &Path, options: &[&str]) -> Command {
     command
 }
 
+pub(crate) fn script(text: &str) -> Pass<'static> {
+    Pass::named("shell", text.as_bytes().to_vec())
+}
+
+/// Returns once a pass without a worker has waited out the client's limit twice.
+pub(crate) async fn outwait(client: &PassClient) {
+    for _ in 0..2 {
+        let end = client.call(&Pass::named("unserved", vec![])).await.unwrap();
+        assert_eq!(end.outcome, PassOutcome::NoWorker);
+    }
+}
+
 pub(crate) fn returned(bytes: &[u8]) -> PassOutcome<'static> {
     PassOutcome::Returned(bytes.to_vec().into())
 }
@@ -166,6 +179,17 @@ impl Pool {
 
     pub(crate) fn next(&self) -> Completion<'static> {
         collect(&self.client, 1).remove(0)
+    }
+
+    pub(crate) fn await_worker(&self) {
+        self.submit(&Pass::named("echo", vec![]));
+        assert_eq!(self.next().outcome, returned(b""));
+    }
+
+    /// Returns a request for a [`Work`] job with one attempt.
+    pub(crate) fn job(&self, closure: &str, marker: &str) -> Enqueue<Work> {
+        let marker = self.scratch.path().join(marker);
+        Enqueue::new(&Work { closure: closure.into(), marker }).max_attempts(1)
     }
 
     pub(crate) fn await_running(&self, passes: u32) {

@@ -12,10 +12,14 @@ use meshwork_test_support::harness::{Named, Process, Role, tell, told};
 use meshwork_test_support::passes::{collect, join};
 use meshwork_test_support::wait::until;
 
-use crate::pool::Pool;
+use crate::pool::{Pool, outwait};
 
 pub(crate) const TESTS: &[Named<fn()>] = &[
     ("retention::a_long_one_outlasts_other_processes_defaults_and_crashes", kept),
+    ("retention::a_returning_client_has_as_long_to_collect", || returns("3600", Duration::ZERO)),
+    ("retention::the_time_to_collect_starts_when_a_reply_is_seen", || {
+        returns("0", Duration::from_secs(4));
+    }),
     ("retention::a_client_learns_that_its_results_expired", expired),
     ("retention::a_directory_full_of_long_ones_refuses_a_stranger", full),
 ];
@@ -63,6 +67,21 @@ fn kept() {
     });
     let patient = join(&pool.host, "patient");
     assert_eq!((collect(&patient, 100).len(), patient.dropped_replies()), (100, 0));
+}
+
+/// A client returns with a retention of `seconds`, and is idle for `adopted_for` before it collects.
+fn returns(seconds: &str, adopted_for: Duration) {
+    let pool = Pool::new();
+    let _worker = pool.worker(1);
+    crash(&pool, "late", "3600");
+    let (name, no_worker_after) = ("late".into(), Duration::ZERO);
+    let options = ClientOptions { name, no_worker_after, adopted_for, ..ClientOptions::default() };
+    let client = PassClient::join(&pool.host, options).unwrap();
+    client.keep_replies_for(Duration::from_secs(seconds.parse().unwrap()));
+    std::thread::sleep(adopted_for);
+    actix_rt::System::new().block_on(outwait(&client));
+    assert_eq!(client.dropped_replies(), 0);
+    assert_eq!(collect(&client, 100).len(), 100);
 }
 
 fn expired() {

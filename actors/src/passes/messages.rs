@@ -119,7 +119,8 @@ pub enum PassEvent {
     WorkerHung(WorkerSeen),
     /// A pass was queued again because its worker died.
     PassReclaimed(PassId),
-    /// A pass failed permanently because its worker died on every allowed attempt.
+    /// A pass failed permanently because its worker died on every allowed attempt. A pass that
+    /// finishes as `Interrupted` is not reported.
     PassPoisoned(PassId),
     /// A pass submitted by this process has reported progress. The latest report is sent every 50
     /// ms, if it has changed.

@@ -2,8 +2,11 @@
 //!
 //! When a process dies with several passes in it, any of them may be the cause. Each is therefore
 //! *spared*: the attempt does not count. Every retry runs alone in its process (see
-//! [`solitude`](super::solitude)), so a further death identifies the culprit and counts. Only a
-//! first attempt can be spared, so a pass starts at most once more than its limit.
+//! [`solitude`](super::solitude)), so a further death identifies the culprit and counts. A retry can
+//! still have company, because a closure may depend on other passes. Such a death never poisons a
+//! pass: the pass is retried until it has started [`PASS_EXTRA_STARTS`] times more than its limit,
+//! and is then interrupted. The slot word records only one spared attempt, so the others are
+//! charged if the pass later dies alone.
 //!
 //! A pass that is limited to one attempt may have effects that must not be repeated. It never
 //! starts again, and its outcome says whether it was the only suspect.
@@ -11,6 +14,7 @@
 use super::deadline::Deadline;
 use super::frame::Status;
 use super::slot::SlotWord;
+use crate::limits::PASS_EXTRA_STARTS;
 
 /// The circumstances of a worker's death.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,11 +60,15 @@ pub fn verdict(claimed: SlotWord, attempts: u8, death: Death) -> Verdict {
     let (word, status) = match death {
         Death::Abandoned => return Verdict::GiveUp(Status::TimedOut),
         Death::Killed => (claimed, Status::TimedOut),
-        Death::InCompany if !claimed.runs_alone() => (claimed.spared(), Status::Interrupted),
-        Death::InCompany | Death::Alone => (claimed, Status::Poisoned),
+        Death::InCompany => (claimed.spared(), Status::Interrupted),
+        Death::Alone => (claimed, Status::Poisoned),
+    };
+    let may_retry = match death {
+        Death::InCompany => word.attempt() + 1 < attempts.saturating_add(PASS_EXTRA_STARTS),
+        _ => word.charged() < attempts,
     };
     match word.requeued() {
-        Some(ready) if attempts > 1 && word.charged() < attempts => Verdict::Retry(ready),
+        Some(ready) if attempts > 1 && may_retry => Verdict::Retry(ready),
         _ => Verdict::GiveUp(status),
     }
 }
@@ -87,12 +95,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_first_death_in_company_is_free() {
+    fn a_death_in_company_never_poisons() {
         let (free, alone) = (SlotWord::UNUSED, SlotWord::UNUSED.alone());
         for attempts in 2..=PASS_ATTEMPTS_MAX {
             assert_eq!(starts(free, attempts, Death::Alone), (attempts, Status::Poisoned));
-            assert_eq!(starts(free, attempts, Death::InCompany), (attempts + 1, Status::Poisoned));
-            assert_eq!(starts(alone, attempts, Death::InCompany), (attempts, Status::Poisoned));
+            let most = (attempts + PASS_EXTRA_STARTS).min(PASS_ATTEMPTS_MAX + 1);
+            assert_eq!(starts(free, attempts, Death::InCompany), (most, Status::Interrupted));
+            assert_eq!(starts(alone, attempts, Death::InCompany), (most, Status::Interrupted));
             assert_eq!(starts(free, attempts, Death::Killed), (attempts, Status::TimedOut));
             assert_eq!(starts(free, attempts, Death::Abandoned), (1, Status::TimedOut));
         }
@@ -103,7 +112,7 @@ mod tests {
         let free = SlotWord::UNUSED;
         assert_eq!(starts(free, 1, Death::Alone), (1, Status::Poisoned));
         assert_eq!(starts(free, 1, Death::InCompany), (1, Status::Interrupted));
-        assert_eq!(starts(free.alone(), 1, Death::InCompany), (1, Status::Poisoned));
+        assert_eq!(starts(free.alone(), 1, Death::InCompany), (1, Status::Interrupted));
         assert_eq!(starts(free, 1, Death::Killed), (1, Status::TimedOut));
     }
 

@@ -83,7 +83,7 @@ impl Walker {
 pub struct Recovered {
     /// Passes that will be run again.
     pub requeued: Vec<PassId>,
-    /// Passes whose attempts are over.
+    /// Passes that have no attempt left, excluding those that finished as interrupted.
     pub poisoned: Vec<PassId>,
     /// Replies whose client was perhaps not told.
     pub announced: u32,
@@ -379,7 +379,9 @@ impl<S: Memory> Board<'_, S> {
                             poison(slot, status);
                             if found.done().is_some_and(|done| self.replace(slot, found, done)) {
                                 announce(slot);
-                                recovered.poisoned.push(pass);
+                                if status != Status::Interrupted {
+                                    recovered.poisoned.push(pass);
+                                }
                             }
                         }
                     }

@@ -33,5 +33,6 @@ pub mod slot;
 pub mod solitude;
 pub mod succession;
 pub mod unserved;
+pub mod waits;
 
 pub use ids::{ClientIndex, ClosureId, PassId, Priority, WorkerIndex};

@@ -5,6 +5,42 @@
 //!
 //! Passes that the process itself submitted are exempt, unless they too must run alone. A running
 //! closure may be waiting for one of them, so holding them back could deadlock the process.
+//!
+//! A closure can also depend on a held pass through another process, which nobody can detect. A
+//! [`Hold`] is therefore lifted at intervals.
+
+use super::slot::SlotWord;
+use crate::limits::{PASS_EXTRA_STARTS, PASS_HOLD};
+use crate::time::Instant;
+
+/// A period in which a process holds back other passes for one that must run alone.
+#[derive(Clone, Copy, Debug)]
+pub struct Hold {
+    /// The time at which the process began to empty itself, or to run the pass.
+    pub since: Instant,
+    /// The attempt of the pass that runs alone, or 0 while the process empties itself.
+    pub attempt: u8,
+}
+
+impl Hold {
+    /// Returns `true` if the held workers may claim other passes at `now`.
+    ///
+    /// The hold is lifted after [`PASS_HOLD`], and then alternates each time its age doubles. The
+    /// lifted periods resolve deadlocks. The others grow until they outlast the running passes, so
+    /// a busy process still becomes empty. Each retry after the first doubles all periods, so that
+    /// a culprit that crashes late is alone for longer.
+    pub fn is_lifted(self, now: Instant) -> bool {
+        let first = PASS_HOLD.as_micros() << self.attempt.saturating_sub(1).min(PASS_EXTRA_STARTS);
+        let periods = now.saturating_since(self.since).as_micros() / first;
+        periods.checked_ilog2().is_some_and(|doublings| doublings.is_multiple_of(2))
+    }
+}
+
+/// Returns `true` if a held worker may claim the pass with this READY word. `is_own` says whether
+/// the worker's process submitted the pass.
+pub fn is_exempt(word: SlotWord, is_own: bool, is_lifted: bool) -> bool {
+    if word.runs_alone() { is_own && is_lifted && word.attempt() == 0 } else { is_own || is_lifted }
+}
 
 /// What one worker of a process is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +84,18 @@ mod tests {
 
     fn count(workers: &[Standing], standing: Standing) -> usize {
         workers.iter().filter(|it| **it == standing).count()
+    }
+
+    #[test]
+    fn a_hold_alternates_each_time_its_age_doubles() {
+        let since = Instant::from_micros(7);
+        let lifted = |attempt| -> Vec<u32> {
+            let hold = Hold { since, attempt };
+            (0..17).filter(|periods| hold.is_lifted(since + PASS_HOLD * *periods)).collect()
+        };
+        assert_eq!(lifted(0), [1, 4, 5, 6, 7, 16]);
+        assert_eq!(lifted(1), lifted(0));
+        assert_eq!(lifted(3), [4, 5, 6, 7, 16]);
     }
 
     proptest! {

@@ -3,45 +3,39 @@
 //! The client checks its waiting passes periodically. A pass's timer starts at the first check at
 //! which no live worker has its closure, and is reset by any check at which one does.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use super::ids::{ClosureId, PassId};
+use super::waits::Waits;
+use crate::limits::PASS_RESTART_FACTOR;
 use crate::time::Instant;
 
 /// The passes of a client that wait without a worker, and since when.
 #[derive(Debug)]
 pub struct Unserved {
     after: Duration,
-    since: HashMap<PassId, Instant>,
+    waits: Waits,
 }
 
 impl Unserved {
     /// Passes come back after this time.
     pub fn new(after: Duration) -> Self {
-        Self { after, since: HashMap::new() }
+        Self { after, waits: Waits::default() }
     }
 
-    /// A look at everything that waits, and which closure it waits for: what comes back now.
+    /// Checks the waiting passes, and returns those that have been without a worker for too long.
+    /// A pass that must run alone waits [`PASS_RESTART_FACTOR`] times as long as the others.
     pub fn look(
         &mut self,
         now: Instant,
         waiting: impl IntoIterator<Item = (PassId, ClosureId)>,
         mut is_served: impl FnMut(ClosureId) -> bool,
+        runs_alone: impl Fn(PassId) -> bool,
     ) -> Vec<PassId> {
-        let before = std::mem::take(&mut self.since);
-        self.since = waiting
-            .into_iter()
-            .filter(|(_, closure)| !is_served(*closure))
-            .map(|(pass, _)| (pass, before.get(&pass).copied().unwrap_or(now)))
-            .collect();
-        let mut overdue: Vec<PassId> = self
-            .since
-            .extract_if(|_, since| now.saturating_since(*since) >= self.after)
-            .map(|(pass, _)| pass)
-            .collect();
-        overdue.sort_unstable();
-        overdue
+        let longer = self.after.saturating_mul(PASS_RESTART_FACTOR);
+        let unserved = waiting.into_iter().filter(|(_, closure)| !is_served(*closure));
+        let limit = |pass| if runs_alone(pass) { longer } else { self.after };
+        self.waits.expired(now, unserved.map(|(pass, _)| (pass, limit(pass))))
     }
 }
 
@@ -66,7 +60,7 @@ mod tests {
         let mut unserved = Unserved::new(AFTER);
         let waiting = [(pass(0, 1), RESIZE), (pass(1, 1), ENCODE)];
         let look = |unserved: &mut Unserved, us| {
-            unserved.look(at(us), waiting, |closure| closure == ENCODE)
+            unserved.look(at(us), waiting, |closure| closure == ENCODE, |_| false)
         };
         assert_eq!(look(&mut unserved, 10), []);
         assert_eq!(look(&mut unserved, 109), []);
@@ -77,18 +71,21 @@ mod tests {
     fn a_worker_that_was_there_for_one_look_starts_the_time_again() {
         let mut unserved = Unserved::new(AFTER);
         let waiting = [(pass(0, 1), RESIZE)];
-        assert_eq!(unserved.look(at(0), waiting, |_| false), []);
-        assert_eq!(unserved.look(at(99), waiting, |_| true), []);
-        assert_eq!(unserved.look(at(150), waiting, |_| false), []);
-        assert_eq!(unserved.look(at(249), waiting, |_| false), []);
-        assert_eq!(unserved.look(at(250), waiting, |_| false), [pass(0, 1)]);
+        assert_eq!(unserved.look(at(0), waiting, |_| false, |_| false), []);
+        assert_eq!(unserved.look(at(99), waiting, |_| true, |_| false), []);
+        assert_eq!(unserved.look(at(150), waiting, |_| false, |_| false), []);
+        assert_eq!(unserved.look(at(249), waiting, |_| false, |_| false), []);
+        assert_eq!(unserved.look(at(250), waiting, |_| false, |_| false), [pass(0, 1)]);
     }
 
     #[test]
     fn the_next_pass_of_a_slot_has_its_own_time() {
         let mut unserved = Unserved::new(AFTER);
-        assert_eq!(unserved.look(at(0), [(pass(0, 1), RESIZE)], |_| false), []);
-        assert_eq!(unserved.look(at(100), [(pass(0, 2), RESIZE)], |_| false), []);
-        assert_eq!(unserved.look(at(200), [(pass(0, 2), RESIZE)], |_| false), [pass(0, 2)]);
+        assert_eq!(unserved.look(at(0), [(pass(0, 1), RESIZE)], |_| false, |_| false), []);
+        assert_eq!(unserved.look(at(100), [(pass(0, 2), RESIZE)], |_| false, |_| false), []);
+        assert_eq!(
+            unserved.look(at(200), [(pass(0, 2), RESIZE)], |_| false, |_| false),
+            [pass(0, 2)]
+        );
     }
 }

@@ -101,7 +101,12 @@ impl End {
             // No handler is polled any more, whatever else takes its time.
             self.recipients.identity.end_lease();
         }
-        if matches!(reason, StopReason::ActorDied { .. } | StopReason::ArbiterBlocked { .. }) {
+        let is_crash = match &reason {
+            // The watchdog reports a removed pass directory, which is no fault of a running job.
+            StopReason::ActorDied { actor, .. } => actor != "Watchdog",
+            other => matches!(other, StopReason::ArbiterBlocked { .. }),
+        };
+        if is_crash {
             // Any handler may be what has done it: elsewhere it would do so again, and again.
             let _ = actix_rt::time::timeout(STOP_STEP_LIMIT, self.foretell(LeaseEnd::Crash)).await;
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use meshwork_protocol::limits::{PASS_LOOK_EVERY, PASS_WATCH_EVERY};
 use meshwork_protocol::passes::frame::INLINE_BYTES;
-use meshwork_protocol::passes::{ClientIndex, PassId, losses};
+use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, losses};
 use tokio::sync::oneshot;
 
 use super::options::{ClientOptions, Sink};
@@ -78,7 +78,7 @@ impl PassClient {
     ///
     /// Check this after a restart. The number covers the results that expired or were evicted since
     /// the last client of this name joined. It grows if this client does not collect the results
-    /// that it inherited within [`ClientOptions::adopted_for`].
+    /// that it inherited in time; see [`ClientOptions::adopted_for`].
     pub fn dropped_replies(&self) -> u64 {
         self.0.dropped.load(Acquire)
     }
@@ -170,7 +170,11 @@ impl PassClient {
     /// its worker process, as a retry would run.
     ///
     /// Use this for a pass with one attempt that must not be [interrupted](PassOutcome::Interrupted)
-    /// by another pass's crash. The process's other worker threads are idle meanwhile.
+    /// by another pass's crash.
+    ///
+    /// The process's other worker threads still run the passes that their own process submits. If
+    /// the pass runs for more than 5 seconds, they also run other passes at intervals, because it
+    /// may depend on one of them. A crash can then interrupt it.
     ///
     /// # Errors
     ///
@@ -337,6 +341,11 @@ impl PassClient {
         let tagged: Vec<PassId> = self.0.range.tagged(tag).collect();
         tagged.into_iter().filter(|pass| self.cancel(*pass)).count()
     }
+}
+
+/// Returns `true` if any worker has the closure, even one that is stuck in an overdue pass.
+pub fn is_registered(client: &PassClient, closure: ClosureId) -> bool {
+    client.0.has_worker(closure, |_| true)
 }
 
 fn report_dropped(client: &str, replies: u64) {

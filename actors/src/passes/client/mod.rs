@@ -27,6 +27,6 @@ pub mod pass;
 mod poller;
 mod shared;
 
-pub use handle::{CallError, PassClient, Prepared, PreparedBatch};
+pub use handle::{CallError, PassClient, Prepared, PreparedBatch, is_registered};
 pub use options::{ClientOptions, Sink};
 pub use poller::InlinePoller;

@@ -128,6 +128,7 @@ pub enum PassOutcome<'a> {
     /// The result exceeded the directory's payload size. Contains the result's size in bytes.
     TooLong(u64),
     /// No worker that can run the closure appeared within the client's `no_worker_after` limit.
+    /// A worker that is stuck in a pass beyond its deadline does not count.
     ///
     /// A worker that has died still counts as available until a watchdog detects its death, which
     /// takes milliseconds.
@@ -140,8 +141,8 @@ pub enum PassOutcome<'a> {
     /// The pass exceeded its deadline on its last attempt, or in a process that is not disposable.
     /// In the second case, the closure may still be running.
     TimedOut,
-    /// The pass was limited to one attempt, and its worker process died while it ran several
-    /// passes. Another of them may have been the cause.
+    /// The worker process died while it ran several passes, so another of them may have been the
+    /// cause. The pass was limited to one attempt, or has started three times more than its limit.
     Interrupted,
     /// The closure succeeded, but the directory's filesystem had no space for its result.
     NoSpace,
@@ -213,10 +214,10 @@ pub enum PassError {
          payload_bytes"
     )]
     TooLong(u64),
-    /// No live worker has registered the closure.
+    /// No live worker has registered the closure, or all that have are stuck in overdue passes.
     #[error(
-        "no running worker process has the closure that this pass calls; start a worker that \
-         registers it"
+        "no running worker process has the closure that this pass calls, or all that have it are \
+         stuck in overdue passes; start a worker that registers it"
     )]
     NoWorker,
     /// The pass was cancelled before a worker claimed it.
@@ -234,11 +235,10 @@ pub enum PassError {
     /// The pass exceeded its deadline.
     #[error("the pass exceeded its deadline")]
     TimedOut,
-    /// The pass was limited to one attempt, and its worker process died while it ran several
-    /// passes.
+    /// The worker process died while it ran several passes, and this pass may not start again.
     #[error(
         "the worker process died while it ran this pass and others; the pass was not retried \
-         because it allows only one attempt"
+         because it has no attempts left"
     )]
     Interrupted,
     /// The directory's filesystem had no space for the result.

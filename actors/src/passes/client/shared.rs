@@ -15,6 +15,7 @@ use meshwork_protocol::limits::{
 use meshwork_protocol::passes::frame::{Call, INLINE_BYTES};
 use meshwork_protocol::passes::polling::{InlinePollBudget, LastPoll, Poll};
 use meshwork_protocol::passes::unserved::Unserved;
+use meshwork_protocol::passes::waits::Waits;
 use meshwork_protocol::passes::{ClosureId, PassId, WorkerIndex};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{Notify, oneshot};
@@ -58,7 +59,8 @@ pub(super) struct Shared {
     polls: AtomicU32,
     /// A [`LastPoll`]. Of two who poll at once, one counts.
     last_poll: AtomicU64,
-    joined: Instant,
+    /// The uncollected replies to a predecessor, and when each was first seen.
+    adopted: Mutex<Waits>,
     /// When the slots themselves are looked at next, in microseconds.
     next_sweep: AtomicU64,
     unserved: Mutex<Unserved>,
@@ -126,7 +128,7 @@ impl Shared {
             has_returned: AtomicBool::new(false),
             polls: AtomicU32::new(0),
             last_poll: AtomicU64::new(0),
-            joined: Clock.coarse(),
+            adopted: Mutex::default(),
             next_sweep: AtomicU64::new(0),
             unserved: Mutex::new(Unserved::new(options.no_worker_after)),
             polled_inline: AtomicBool::new(false),
@@ -490,14 +492,14 @@ impl Shared {
         let Ok(mut unserved) = self.unserved.try_lock() else { return };
         let now = Clock.coarse();
         self.next_sweep.store((now + PASS_LOOK_EVERY).as_micros(), Relaxed);
-        if now.saturating_since(self.joined) >= self.options.adopted_for {
-            self.drop_adopted();
-        }
+        self.host.reclaim_killed();
+        self.drop_adopted(now);
         // After that: it has looked at the replies of others too, and nobody else would.
         self.range.find_unannounced();
         let waiting = self.range.waiting().map(|(pass, closure, _)| (pass, closure));
         let is_served = |closure| self.is_served(closure);
-        let overdue = unserved.look(now, waiting, is_served);
+        let runs_alone = |pass: PassId| self.range.word(pass.slot).runs_alone();
+        let overdue = unserved.look(now, waiting, is_served, runs_alone);
         self.range.release_idle(now);
         drop(unserved);
         if self.host.check_removal().is_some() {
@@ -531,11 +533,20 @@ impl Shared {
         }
     }
 
-    /// Nobody has come for what the predecessor left.
-    fn drop_adopted(&self) {
+    /// Drops the replies to a predecessor that have been available for too long.
+    fn drop_adopted(&self, now: Instant) {
+        let retention = self.host.ring().client(self.range.client()).retention();
+        let limit = self.options.adopted_for.max(retention.unwrap_or_default());
+        let replies = self.range.done().filter(|slot| self.delivery(*slot) == Delivery::Adopted);
+        let pass = |slot| PassId { slot, generation: self.range.word(slot).generation() };
+        let expired = lock(&self.adopted).expired(now, replies.map(|slot| (pass(slot), limit)));
+        if expired.is_empty() {
+            return;
+        }
         let Some(mut drain) = self.range.drain() else { return };
-        let dropped = drain
-            .collect(Look::All, |arrived| self.delivery(arrived.pass.slot) == Delivery::Adopted);
+        let dropped = drain.collect(Look::All, |arrived| {
+            self.delivery(arrived.pass.slot) == Delivery::Adopted && expired.contains(&arrived.pass)
+        });
         drop(drain);
         if dropped > 0 {
             self.host.ring().header().orphaned.fetch_add(dropped as u64, AcqRel);
@@ -546,12 +557,21 @@ impl Shared {
 
     /// Whether a worker that is there has the closure, and is not stuck in an abandoned pass.
     fn is_served(&self, closure: ClosureId) -> bool {
+        self.has_worker(closure, |worker| {
+            !self.host.ring().worker(worker).deadline().is_abandoned()
+        })
+    }
+
+    /// Returns `true` if a worker has the closure and meets the condition.
+    pub(super) fn has_worker(
+        &self,
+        closure: ClosureId,
+        meets: impl Fn(WorkerIndex) -> bool,
+    ) -> bool {
         let ring = self.host.ring();
         self.row_of(closure).is_some_and(|row| {
             let workers = ring.layout().geometry.workers as u16;
-            (0..workers).map(WorkerIndex).any(|worker| {
-                runs(ring, worker, row) && !ring.worker(worker).deadline().is_abandoned()
-            })
+            (0..workers).map(WorkerIndex).any(|worker| runs(ring, worker, row) && meets(worker))
         })
     }
 }

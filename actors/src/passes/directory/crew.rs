@@ -11,11 +11,12 @@ use std::sync::atomic::Ordering::{Acquire, SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meshwork_protocol::passes::WorkerIndex;
-use meshwork_protocol::passes::solitude::{Standing, next_standing};
+use meshwork_protocol::passes::solitude::{Hold, Standing, next_standing};
 
 use crate::passes::memory::Alarm;
 use crate::passes::memory::parking::wake;
 use crate::passes::memory::ring::PassRing;
+use crate::runtime::clock::Clock;
 
 /// The worker threads that one process has in a pass directory.
 #[derive(Debug, Default)]
@@ -32,6 +33,7 @@ pub(in crate::passes) struct Crew {
 #[derive(Debug, Default)]
 struct Members {
     standings: BTreeMap<WorkerIndex, Standing>,
+    hold: Option<Hold>,
     has_timekeeper: bool,
 }
 
@@ -89,7 +91,13 @@ impl Crew {
         let others = members.standings.iter().filter(|(other, _)| counts(**other));
         let others: Vec<Standing> = others.map(|(_, standing)| *standing).collect();
         let standing = next_standing(has_suspect, &others);
-        if members.standings.insert(worker, standing) != Some(standing) {
+        let previous = members.standings.insert(worker, standing);
+        if standing == Standing::Free {
+            members.hold = None;
+        } else if members.hold.is_none() || previous == Some(Standing::Alone) {
+            members.hold = Some(Hold { since: Clock.now(), attempt: 0 });
+        }
+        if previous != Some(standing) {
             self.alert();
             members.standings.keys().for_each(|other| wake(ring.worker(*other).wake_word()));
         }
@@ -97,9 +105,20 @@ impl Crew {
     }
 
     /// Records that a worker which was not [`Standing::Free`] has claimed an exempt pass, and so
-    /// does not wait for its turn.
-    pub(in crate::passes) fn stand_aside(&self, worker: WorkerIndex) {
-        self.members().standings.insert(worker, Standing::Held);
+    /// does not wait for its turn. If the hold was lifted, the next turn waits for that pass.
+    pub(in crate::passes) fn stand_aside(&self, worker: WorkerIndex, is_lifted: bool) {
+        let standing = if is_lifted { Standing::Free } else { Standing::Held };
+        self.members().standings.insert(worker, standing);
+    }
+
+    /// Restarts the hold for a pass that starts to run alone.
+    pub(in crate::passes) fn hold_for(&self, attempt: u8) {
+        self.members().hold = Some(Hold { since: Clock.now(), attempt });
+    }
+
+    /// Returns `true` if the held workers may claim other passes at the moment.
+    pub(in crate::passes) fn is_hold_lifted(&self) -> bool {
+        self.members().hold.is_some_and(|hold| hold.is_lifted(Clock.now()))
     }
 
     /// Calls `check` for each worker, none of which can leave meanwhile. Returns `false` if there

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use meshwork_protocol::limits::{PASS_NAME_BYTES_MAX, PASS_RECOVERY_WAIT};
+use meshwork_protocol::limits::{PASS_NAME_BYTES_MAX, PASS_RECOVERY_WAIT, PASS_SCAN_EVERY};
 use meshwork_protocol::passes::blame::Death;
 use meshwork_protocol::passes::board::Recovered;
 use meshwork_protocol::passes::files::LOCK_NAME;
@@ -295,7 +295,7 @@ impl PassHost {
     }
 
     /// Recovers the passes that a dead worker had claimed, and frees its row in the worker table.
-    /// Each pass is requeued, or completes as `Poisoned` if it has no attempts left.
+    /// Each pass is requeued, or completes as `Poisoned`, `TimedOut` or `Interrupted`.
     ///
     /// `lock` must be the lock of that row, from [`lock_worker`](Self::lock_worker).
     pub fn reclaim_worker(&self, worker: WorkerIndex, lock: &ByteLock) -> Recovered {
@@ -319,6 +319,33 @@ impl PassHost {
         while self.ring.wake_worker(is_next) {}
         self.clear_worker(worker, row);
         recovered
+    }
+
+    /// Recovers the workers of each process that has killed itself at a deadline, because that
+    /// process may have had the directory's only watchdog.
+    ///
+    /// This waits for [`PASS_SCAN_EVERY`] after the deadline, so that a watchdog, which also
+    /// publishes events, comes first. A lock that cannot be taken is tried again by the next call.
+    pub(in crate::passes) fn reclaim_killed(&self) {
+        let rows = || (0..).map(WorkerIndex).zip(self.ring.workers());
+        let is_due = |row: &WorkerRow| {
+            let deadline = row.deadline();
+            deadline.is_fatal()
+                && deadline.time().is_some_and(|time| time + PASS_SCAN_EVERY <= Clock.now())
+        };
+        for (killed, row) in rows().filter(|(_, row)| is_due(row)) {
+            let Ok(Some(lock)) = self.lock_worker(killed) else { continue };
+            let process = ProcessIdentity::of(&row.holder);
+            // The flagged row comes last, so that an interrupted recovery is repeated.
+            for (sibling, _) in rows().filter(|(other, row)| {
+                *other != killed && ProcessIdentity::of(&row.holder) == process
+            }) {
+                if let Ok(Some(lock)) = self.lock_worker(sibling) {
+                    self.reclaim_worker(sibling, &lock);
+                }
+            }
+            self.reclaim_worker(killed, &lock);
+        }
     }
 
     /// Returns `true` if a dead worker's process was running several passes.

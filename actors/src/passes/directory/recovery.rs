@@ -61,7 +61,8 @@ pub struct ReclaimReport {
     pub probed: u32,
     /// The passes that were requeued because their worker died.
     pub requeued: Vec<PassId>,
-    /// The passes that failed permanently because their worker died during their last attempt.
+    /// The passes that failed permanently because their worker died during their last attempt,
+    /// excluding those that finished as `Interrupted`.
     pub poisoned: Vec<PassId>,
     /// The number of submitted passes that were missing from the queue in which workers look for
     /// work, and that the watchdog put back in that queue.

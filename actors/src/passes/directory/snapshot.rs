@@ -161,7 +161,8 @@ impl InFlight {
 pub struct PassCounters {
     /// The number of passes that were queued again after their worker died.
     pub requeued: u64,
-    /// The number of passes whose worker died on every allowed attempt.
+    /// The number of passes whose worker died on every allowed attempt, excluding those that
+    /// finished as `Interrupted`.
     pub poisoned: u64,
     /// The number of replies that a client left uncollected and that a later client with the same
     /// name took over.

@@ -1,5 +1,6 @@
 //! A worker thread, which claims passes, runs their closures and writes the replies.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
@@ -12,7 +13,7 @@ use meshwork_protocol::passes::frame::{Call, Reply, Status};
 use meshwork_protocol::passes::layout::PAGE_BYTES;
 use meshwork_protocol::passes::polling::{AdaptiveSpin, Next, Spin};
 use meshwork_protocol::passes::ring::Waiting;
-use meshwork_protocol::passes::solitude::Standing;
+use meshwork_protocol::passes::solitude::{Standing, is_exempt};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, WorkerIndex};
 use meshwork_protocol::trace::TraceContext;
 use tracing::Level;
@@ -251,10 +252,18 @@ impl Worker {
     /// Runs the next hinted pass, after `on_claim`; returns whether there was one.
     #[inline(always)]
     pub fn run_next(&mut self, on_claim: impl FnOnce()) -> bool {
+        self.run_ordinary::<false>(on_claim)
+    }
+
+    /// Runs the next hinted pass that can run beside others. A worker that `TAKES_TURNS` claims
+    /// nothing behind a pass that it must run alone.
+    #[inline(always)]
+    fn run_ordinary<const TAKES_TURNS: bool>(&mut self, on_claim: impl FnOnce()) -> bool {
         self.refresh();
         let Self { host, seat, registry, repertoire, is_polled } = self;
-        let worker = seat.index();
-        let Some(call) = seat.claim_if(ordinary(repertoire, host.crew())) else { return false };
+        let (worker, is_alerted) = (seat.index(), Cell::new(false));
+        let accepts = ordinary::<TAKES_TURNS>(repertoire, host.crew(), &is_alerted);
+        let Some(call) = seat.claim_if(accepts) else { return false };
         *is_polled = call.is_polled();
         on_claim();
         run(host, worker, call, repertoire, registry);
@@ -280,7 +289,7 @@ impl Worker {
         let alarm: Arc<Alarm> = Arc::clone(&self.host.crew().stop);
         while let Some(seen) = self.await_freedom(&membership.0.asked) {
             while alarm.changes.load(Acquire) == seen {
-                if self.run_next(|| spinning.found(|| Clock.now())) {
+                if self.run_ordinary::<true>(|| spinning.found(|| Clock.now())) {
                     continue;
                 }
                 spinning.set_polled(self.is_polled);
@@ -315,20 +324,22 @@ impl Worker {
             let is_suspect = |pass: Waiting| pass.word.runs_alone() && has(pass.closure);
             let call = match host.crew().decide(ring, worker, waiting(ring).any(is_suspect)) {
                 Standing::Free => return Some(seen),
-                Standing::Alone => seat.scan_if(is_suspect),
+                Standing::Alone => {
+                    seat.scan_if(is_suspect).inspect(|call| host.crew().hold_for(call.attempt()))
+                }
                 Standing::Held | Standing::Waiting => {
-                    let own = own_clients(host);
+                    let (own, is_lifted) = (own_clients(host), host.crew().is_hold_lifted());
                     // Other clients must not spend their wake-up call on this worker.
-                    if !own.is_empty() {
+                    if is_lifted || !own.is_empty() {
                         ring.fall_asleep(worker);
                     }
-                    let is_exempt = |pass: Waiting| {
+                    let accepts = |pass: Waiting| {
                         let is_own = own.contains(&ring.client_of(pass.slot));
-                        is_own && !pass.word.runs_alone() && has(pass.closure)
+                        is_exempt(pass.word, is_own, is_lifted) && has(pass.closure)
                     };
-                    let call = seat.scan_if(is_exempt);
+                    let call = seat.scan_if(accepts);
                     match call {
-                        Some(_) => host.crew().stand_aside(worker),
+                        Some(_) => host.crew().stand_aside(worker, is_lifted),
                         None => wait(ring.worker(worker).wake_word(), woken, PASS_LOOK_EVERY),
                     }
                     ring.wake_up(worker);
@@ -347,7 +358,8 @@ impl Worker {
     fn sleep(&mut self, spinning: &mut AdaptiveSpin, changes: u64) {
         let Self { host, seat, registry, repertoire, .. } = self;
         let (ring, worker) = (host.ring(), seat.index());
-        let accepts = ordinary(repertoire, host.crew());
+        let is_alerted = Cell::new(host.crew().changes() != changes);
+        let accepts = ordinary::<true>(repertoire, host.crew(), &is_alerted);
         let row = ring.worker(worker);
         let seen = row.wake_word().load(Acquire);
         ring.board().fall_asleep(worker);
@@ -372,19 +384,21 @@ impl Worker {
 }
 
 /// Accepts the passes that a worker can run beside others. Alerts the crew to those that it can
-/// run only alone.
+/// run only alone, and from then on accepts nothing if the worker `TAKES_TURNS`.
 #[inline(always)]
-fn ordinary<'w>(
+fn ordinary<'w, const TAKES_TURNS: bool>(
     repertoire: &'w Repertoire,
     crew: &'w Crew,
+    is_alerted: &'w Cell<bool>,
 ) -> impl Fn(Waiting) -> bool + Copy + 'w {
     move |pass| {
         let has_closure = repertoire.find(pass.closure).is_some();
         if has_closure && pass.word.runs_alone() {
             crew.alert();
+            is_alerted.set(TAKES_TURNS);
             return false;
         }
-        has_closure
+        has_closure && !is_alerted.get()
     }
 }
 
