@@ -201,7 +201,7 @@ impl Ledger {
                 job.ran = Some((node, *stolen));
                 // A node withdraws a start if the handler's thread is stalled before it begins. Unless
                 // jobs were requeued, that is the only way for an attempt's number to repeat.
-                if *attempt <= job.starts && self.requeued == 0 {
+                if *attempt <= job.starts && job.outcomes == 0 && self.requeued == 0 {
                     return;
                 }
                 job.starts += 1;
