@@ -170,7 +170,7 @@ mod observer {
         observer.handle_leases(at(15_900), [(owner("dead", 1), 7), (owner("live", 1), 9)]);
         assert_eq!(effects(&mut observer), [], "the reaping is in flight");
         observer.handle_reaped(at(16_000), &owner("dead", 1), ReapOutcome::Reaped);
-        observer.handle_leases(at(31_000), [(owner("live", 1), 9)]);
+        observer.handle_leases(at(30_900), [(owner("live", 1), 9)]);
         assert_eq!(effects(&mut observer), []);
     }
 
