@@ -86,6 +86,7 @@ impl JobError {
     }
 
     /// Creates an error that is the node's fault. It is recorded, but does not use up an attempt.
+    #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only command handlers need it"))]
     pub(crate) fn not_started(delay: Duration, error: String) -> Self {
         Self { error, again: Again::NotStarted(delay) }
     }
