@@ -295,7 +295,7 @@ impl Carrier for DequeOwner {
             Effect::Defer(deference) => self.recipients.defer.do_send(Defer(deference)),
             Effect::Survey(node, survey) => hints.send(&node, Body::Survey(survey)),
             Effect::Quarantine(change) => {
-                events.do_send(records::quarantine(&self.setup.metrics, change))
+                events.do_send(records::quarantine(&self.setup.metrics, change));
             }
             Effect::Retake { offer, claims } => {
                 let owner = self.setup.identity.owner();

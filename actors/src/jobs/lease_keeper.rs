@@ -315,7 +315,7 @@ impl Carrier for LeaseKeeper {
             }
             Effect::ReleaseUnstarted(owner) => self.release_unstarted(owner, ctx),
             Effect::Nudge(node, nudge) if node == identity.node => {
-                self.recipients.nudged.do_send(Nudged(nudge))
+                self.recipients.nudged.do_send(Nudged(nudge));
             }
             Effect::Nudge(node, nudge) => self.recipients.hints.send(&node, nudge.to_peer()),
             Effect::Reaped { from, reaped } => self.tell_reaped(from, reaped),

@@ -298,7 +298,7 @@ impl Quarantine {
         }
         match &mut trial.hold {
             Some(hold) if has_failed => {
-                hold.failed_probes = hold.probes.min(hold.failed_probes + 1)
+                hold.failed_probes = hold.probes.min(hold.failed_probes + 1);
             }
             Some(hold) => (hold.closed_until, hold.probes, hold.failed_probes) = (Some(now), 0, 0),
             None => {}

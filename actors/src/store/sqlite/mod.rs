@@ -172,7 +172,7 @@ impl Actor for SqliteStore {
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_MAX);
         ctx.run_interval(ANNOUNCE_EVERY, |it, _| {
-            it.database.iter_mut().for_each(Database::forward_announcements)
+            it.database.iter_mut().for_each(Database::forward_announcements);
         });
     }
 }

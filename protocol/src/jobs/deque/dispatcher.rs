@@ -890,10 +890,10 @@ impl Dispatcher {
         while let Some(effect) = self.quarantine.poll_effect() {
             match effect {
                 quarantine::Effect::Send(to, survey) => {
-                    self.effects.push_back(Effect::Survey(to, survey))
+                    self.effects.push_back(Effect::Survey(to, survey));
                 }
                 quarantine::Effect::Changed(change) => {
-                    self.effects.push_back(Effect::Quarantine(change))
+                    self.effects.push_back(Effect::Quarantine(change));
                 }
                 quarantine::Effect::Open => self.nudge_self(Nudge::WAKE),
                 quarantine::Effect::Hold => {

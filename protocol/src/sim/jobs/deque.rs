@@ -113,7 +113,7 @@ impl Jobs {
                     self.post(Part::Deque, Message::Prefetcher(defer));
                 }
                 Effect::Survey(node, survey) => {
-                    self.outputs.push_back(Output::Hint(node, Body::Survey(survey)))
+                    self.outputs.push_back(Output::Hint(node, Body::Survey(survey)));
                 }
                 Effect::Quarantine(change) => self.quarantine_changes.push(change),
                 Effect::Retake { offer, claims } => {

@@ -61,14 +61,14 @@ impl Jobs {
                 }
                 Effect::CheckProcess(owner) => self.outputs.push_back(Output::CheckProcess(owner)),
                 Effect::ReleaseUnstarted(owner) => {
-                    self.ask(Call::ListClaimsOfDead(ClaimsOf { owner }))
+                    self.ask(Call::ListClaimsOfDead(ClaimsOf { owner }));
                 }
                 Effect::Nudge(node, nudge) if node == self.me => {
                     let nudged = ToPrefetcher::Input(prefetch::Input::Nudged(nudge));
                     self.post(Part::Leases, Message::Prefetcher(nudged));
                 }
                 Effect::Nudge(node, nudge) => {
-                    self.outputs.push_back(Output::Hint(node, nudge.to_peer()))
+                    self.outputs.push_back(Output::Hint(node, nudge.to_peer()));
                 }
                 Effect::ListClaims { generation, sent_at } => {
                     let owner = me(generation);
