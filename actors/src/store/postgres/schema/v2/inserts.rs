@@ -148,14 +148,19 @@ LANGUAGE plpgsql AS $$
 DECLARE
     claimed integer[];
 BEGIN
-    WITH admitted AS (
+    -- As in the other stores, a job stays scheduled if it was inserted behind one that has been cancelled since.
+    WITH u AS MATERIALIZED (
+        SELECT u.*, row_number() OVER (PARTITION BY u.tenant, u.serial_key ORDER BY u.position) AS nth_of_key
+        FROM jsonb_to_recordset(related) u(position integer, id uuid, claim boolean, tenant text, serial_key text)
+        WHERE EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = u.id AND s.stamp = first_stamp + u.position OFFSET 0)
+    ),
+    admitted AS (
         UPDATE meshwork.job_states s SET (state, owner, token) = (
             SELECT CASE WHEN is_claimed THEN 2 ELSE 1 END, CASE WHEN is_claimed THEN me.node END,
                 CASE WHEN is_claimed THEN me.token_floor ELSE 0 END
             FROM (SELECT u.claim AND coalesce(s.queue, 'default') <> ALL (me.paused) AS is_claimed) mine
         )
-        FROM jsonb_to_recordset(related) u(position integer, id uuid, claim boolean)
-        WHERE s.id = ANY (ARRAY[u.id]) AND s.stamp = first_stamp + u.position
+        FROM u WHERE s.id = ANY (ARRAY[u.id]) AND (u.serial_key IS NULL OR u.nth_of_key = 1)
             AND s.state + 0 = 0 AND s.due_by = 1 AND s.due_ms <= me.steady_ms
         RETURNING u.position, s.state
     )
