@@ -208,19 +208,18 @@ pub use meshwork_protocol::activity::{
 };
 pub use meshwork_protocol::fair::TenantOptions;
 pub use meshwork_protocol::id::{Generation, HandlerName, JobId, KeyId, NodeId, QueueName, Tenant};
-pub use meshwork_protocol::job::{
-    Due, JobSpec, JobState, Overrides, Prerequisite, Recorded, RetryPolicy, Terms,
-};
+pub use meshwork_protocol::job::{Due, JobState, Overrides, Prerequisite, Recorded, RetryPolicy};
 pub use meshwork_protocol::load::Load;
 pub use meshwork_protocol::member::{Accusers, Member, MemberState};
 pub use meshwork_protocol::membership::config::SwimConfig;
 pub use meshwork_protocol::membership::hash_ring::HashRing;
 pub use meshwork_protocol::membership::{Change, LocalHealth, MembershipEvent, MembershipSnapshot};
 pub use meshwork_protocol::progress::Progress;
+pub use meshwork_protocol::released::{JobRecord, JobSpec, Terms};
 pub use meshwork_protocol::store::retention::Retention;
 pub use meshwork_protocol::store::rules::Charges;
 pub use meshwork_protocol::store::{
-    AttemptError, Counts, CrashRule, JobFilter, JobPage, JobRecord, JobRow, JobSummary, ListPlace,
+    AttemptError, Counts, CrashRule, JobFilter, JobPage, JobRow, JobSummary, ListPlace,
     QueueStatus, StoreError, UnservedHandler,
 };
 pub use meshwork_protocol::survey::JobScope;

@@ -92,6 +92,8 @@ pub struct Terms {
     /// The ordering key. Jobs with the same tenant and serial key run one at a time, in insertion
     /// order.
     pub serial: Option<Arc<str>>,
+    /// The limit key. The job counts against the mesh-wide limit whose pattern matches this key.
+    pub limit: Option<Arc<str>>,
     /// The queue that the job belongs to. The [default queue](QueueName::default_queue) is always
     /// represented as `None`, never by its name.
     pub queue: Option<QueueName>,
@@ -121,7 +123,7 @@ impl Terms {
     /// requires that the job has no unique key, serial key, expiry or prerequisites, and is not an
     /// at-most-once job.
     pub fn may_start_at_once(&self) -> bool {
-        let Self { at_most_once, unique, expires, serial, after, trace: _, queue: _ } = self;
+        let Self { at_most_once, unique, expires, serial, after, .. } = self;
         !at_most_once
             && unique.is_none()
             && expires.is_none()

@@ -36,6 +36,7 @@ pub mod member;
 pub mod membership;
 pub mod passes;
 pub mod progress;
+pub mod released;
 #[cfg(feature = "sim")]
 pub mod sim;
 pub mod store;

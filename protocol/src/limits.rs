@@ -64,7 +64,14 @@ pub const TENANTS_TOLD_MAX: usize = 64;
 /// tenant has about 30 series and a handler about 25, so a node has fewer than 4,000.
 pub const LABELS_MAX: usize = 64;
 
-/// The maximum period of a rate limit.
+/// The largest concurrency, rate and burst of a mesh-wide limit. The store counts in microseconds,
+/// so it cannot pace more starts per second than this.
+pub const LIMIT_COUNT_MAX: u32 = 1_000_000;
+
+/// The maximum period of a mesh-wide rate limit. Third-party quotas are often stated per day.
+pub const LIMIT_PERIOD_MAX: Duration = Duration::from_secs(86_400);
+
+/// The maximum period of a per-node rate limit.
 pub const RATE_PERIOD_MAX: Duration = Duration::from_secs(3_600);
 
 /// The maximum number of tenants whose rate-limit state is tracked, which takes about 1 MB. Beyond

@@ -57,7 +57,7 @@ impl Enqueuer {
         let ring = self.ring.load();
         let owner = request.key.as_deref().and_then(|key| ring.owner_of(key));
         let affinity = owner.unwrap_or(me);
-        let spec = request.into_spec(me, unix_ms(), &self.max_attempts);
+        let spec = request.into_job(me, unix_ms(), &self.max_attempts);
         // Where another has its unique key, that is the one.
         let id =
             meshwork_actors::store::postgres::insert(client, &self.schema, affinity, &spec).await?;

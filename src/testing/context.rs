@@ -61,11 +61,8 @@ pub struct ContextBuilder {
 
 impl ContextBuilder {
     pub(super) fn new(node: &NodeId, extensions: Extensions) -> Self {
-        let spec = UntypedEnqueue::new("test", &()).expect("a job").into_spec(
-            node,
-            0,
-            &Default::default(),
-        );
+        let spec =
+            UntypedEnqueue::new("test", &()).expect("a job").into_job(node, 0, &Default::default());
         Self { spec, attempt: 1, extensions, is_cancelled: false }
     }
 

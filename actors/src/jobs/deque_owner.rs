@@ -204,7 +204,7 @@ impl DequeOwner {
         let Setup { identity, max_attempts, .. } = &self.setup;
         let spans = records::enqueuing(&identity.node, &mut requests);
         let specs =
-            requests.into_iter().map(|it| it.into_spec(&identity.node, now_ms, max_attempts));
+            requests.into_iter().map(|it| it.into_job(&identity.node, now_ms, max_attempts));
         let dispatcher = self.driver.machine_mut();
         let plans = match of_handler {
             true => dispatcher.enqueue_of_handler(now, now_ms, specs),

@@ -9,9 +9,11 @@ use std::time::{Duration, SystemTime};
 
 use actix::prelude::*;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
-use meshwork_protocol::job::{Due, JobSpec, Overrides, Prerequisite, RetryPolicy, Terms};
+use meshwork_protocol::job::{self, Due, Overrides, Prerequisite, RetryPolicy};
 use meshwork_protocol::limits::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
+use meshwork_protocol::released::{JobSpec, Terms};
 use meshwork_protocol::store::Inserted;
+use meshwork_protocol::store::mesh_limits::{excerpt, is_limit_key};
 use meshwork_protocol::trace::TraceContext;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -153,6 +155,8 @@ pub struct UntypedEnqueue {
     pub pinned: bool,
     /// The job's other options, such as its queue, unique key, expiry and prerequisites.
     pub terms: Terms,
+    /// The limit key, 1 to 256 bytes. See [`Enqueue::limit`].
+    pub limit: Option<Arc<str>>,
 }
 
 /// The maximum number of attempts if neither the job nor its handler's options set one.
@@ -282,6 +286,24 @@ impl<J: Job> Enqueue<J> {
         let key = key.as_ref();
         self.change(|request| {
             request.terms.serial = Some(checked("serial", key)?);
+            Ok(())
+        })
+    }
+
+    /// Sets the job's limit key, 1 to 256 bytes without control characters.
+    ///
+    /// All jobs with this key share one limit across nodes, tenants and job types. The limit is
+    /// the one whose pattern matches the key: see `MeshBuilder::limit` and `Mesh::set_limit`. If no
+    /// pattern matches, the job is not limited.
+    ///
+    /// While the limit is reached, the job waits in the store. It uses no slot and no attempt, and
+    /// delays no job with another key.
+    #[doc(alias = "throttle", alias = "concurrency_key")]
+    #[must_use]
+    pub fn limit(self, key: impl AsRef<str>) -> Self {
+        let key = key.as_ref();
+        self.change(|request| {
+            request.limit = Some(checked_limit_key(key)?);
             Ok(())
         })
     }
@@ -453,6 +475,15 @@ fn checked(what: &'static str, key: &str) -> Result<Arc<str>, EnqueueError> {
     }
 }
 
+/// Validates a limit key.
+///
+/// # Errors
+///
+/// Returns [`EnqueueError::BadLimitKey`] if the key is empty, too long or has a control character.
+pub fn checked_limit_key(key: &str) -> Result<Arc<str>, EnqueueError> {
+    if is_limit_key(key) { Ok(key.into()) } else { Err(EnqueueError::BadLimitKey(excerpt(key))) }
+}
+
 fn at(time: SystemTime) -> Due {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     Due::At { unix_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX) }
@@ -517,6 +548,7 @@ impl UntypedEnqueue {
             overrides: Overrides::default(),
             pinned: false,
             terms: Terms { trace: traces::current(), ..Terms::default() },
+            limit: None,
         })
     }
 
@@ -524,14 +556,15 @@ impl UntypedEnqueue {
     /// `now_ms`. If the request sets no attempt limit, its handler's entry in `attempts` is used,
     /// or else the default.
     #[doc(hidden)]
-    pub fn into_spec(
+    pub fn into_job(
         self,
         origin: &NodeId,
         now_ms: u64,
         attempts: &BTreeMap<HandlerName, u32>,
-    ) -> JobSpec {
+    ) -> job::JobSpec {
+        let terms = job::Terms { limit: self.limit, ..self.terms.into() };
         let attempts = self.max_attempts.or(attempts.get(&self.handler).copied());
-        JobSpec {
+        job::JobSpec {
             id: self.id,
             handler: self.handler,
             arguments: self.arguments,
@@ -541,11 +574,22 @@ impl UntypedEnqueue {
             due: self.due,
             pinned: self.pinned,
             overrides: self.overrides,
-            max_attempts: self.terms.attempts(attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT)),
+            max_attempts: terms.attempts(attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT)),
             origin: origin.clone(),
             enqueued_ms: now_ms,
-            terms: self.terms,
+            terms,
         }
+    }
+
+    /// Like [`into_job`](Self::into_job), but without the options that [`JobSpec`] has no field for.
+    #[doc(hidden)]
+    pub fn into_spec(
+        self,
+        origin: &NodeId,
+        now_ms: u64,
+        attempts: &BTreeMap<HandlerName, u32>,
+    ) -> JobSpec {
+        self.into_job(origin, now_ms, attempts).into()
     }
 
     fn check_attempts(&self) -> Result<(), EnqueueError> {

@@ -18,6 +18,7 @@ pub mod clock;
 mod error;
 mod json;
 pub mod limits;
+pub mod mesh_limits;
 pub mod operator;
 pub mod prerequisites;
 pub mod queues;
@@ -30,6 +31,7 @@ pub mod waits;
 
 pub use clock::StoreTime;
 pub use error::{StoreError, StoreResult};
+pub use mesh_limits::{ListLimits, SetLimit};
 pub use operator::*;
 pub use prerequisites::{PrerequisitePage, ReadPrerequisites};
 pub use queues::*;

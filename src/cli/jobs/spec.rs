@@ -158,7 +158,7 @@ impl Maker {
             serial: flags.serial.as_deref().map(Arc::from),
             queue: flags.queue.clone().filter(|queue| queue.as_str() != QueueName::DEFAULT),
             after,
-            ..accepted.terms
+            ..accepted.terms.into()
         };
         let timeout = flags.timeout.map(|limit| Duration::from_millis(whole_ms(limit)));
         let spec = JobSpec {

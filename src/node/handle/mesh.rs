@@ -36,9 +36,10 @@ use meshwork_protocol::id::{Generation, JobId, NodeId, QueueName};
 use meshwork_protocol::load::Load;
 use meshwork_protocol::membership::LocalHealth;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::released::JobRecord;
 use meshwork_protocol::store::{
-    CountJobs, Counts, JobFilter, JobPage, JobRecord, JobRow, ListJobs, ListPlace, ListQueues,
-    Lookup, QueueStatus, ReadJob, Replay, SetPaused, StoreError, UnservedHandler,
+    CountJobs, Counts, JobFilter, JobPage, JobRow, ListJobs, ListPlace, ListQueues, Lookup,
+    QueueStatus, ReadJob, Replay, SetPaused, StoreError, UnservedHandler,
 };
 use meshwork_protocol::survey::JobScope;
 use meshwork_protocol::tags::Tags;
@@ -466,7 +467,7 @@ impl Mesh {
     ///
     /// Returns [`StoreError`] if the store request fails.
     pub async fn job(&self, job: JobId) -> Result<Option<JobRecord>, StoreError> {
-        self.store().call(ReadJob { job }).await
+        Ok(self.store().call(ReadJob { job }).await?.map(JobRecord::from))
     }
 
     /// Lists one page of the jobs that match `filter`, newest first.

@@ -375,7 +375,7 @@ fn migrate(path: &Path, connection: &mut Connection, upgrade: bool) -> Result<()
     if version == 0 {
         tracing::info!(path = %path.display(), "creating a new SQLite database");
     }
-    for migration in &MIGRATIONS[version..] {
+    for migration in MIGRATIONS[version..].iter().copied().flatten() {
         transaction.execute_batch(migration)?;
     }
     transaction.pragma_update(None, "application_id", APPLICATION_ID)?;

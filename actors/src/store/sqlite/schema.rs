@@ -12,8 +12,11 @@ pub(super) const APPLICATION_ID: i32 = 0x4d45_5348;
 
 /// The migrations, in order. The first makes version 1 of an empty database; `PRAGMA user_version`
 /// is how many have run.
-pub(super) const MIGRATIONS: [&str; 6] =
-    [VERSION_1, VERSION_2, VERSION_3, VERSION_4, VERSION_5, VERSION_6];
+pub(super) const MIGRATIONS: [&[&str]; 7] =
+    [&[VERSION_1], &[VERSION_2], &[VERSION_3], &[VERSION_4], &[VERSION_5], &[VERSION_6], VERSION_7];
+
+/// The scripts of version 7, one for each subject.
+const VERSION_7: &[&str] = &[];
 
 const VERSION_1: &str = "
 -- A node, by name, with the lease of its newest generation. A node that was only named, as an affinity,

@@ -83,6 +83,7 @@ fn terms(row: &Row<'_>) -> rusqlite::Result<Terms> {
         unique: row.get(19)?,
         expires: due(row, 20)?,
         serial: row.get(22)?,
+        limit: None,
         trace: row.get_ref(25)?.as_str_or_null()?.and_then(TraceContext::parse),
         after: None,
         queue: row

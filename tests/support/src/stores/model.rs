@@ -111,6 +111,7 @@ fn some_job() -> impl Strategy<Value = NewJob> {
                 unique,
                 expires,
                 serial,
+                limit: None,
                 after,
                 queue,
                 trace: None,

@@ -70,6 +70,7 @@ pub(super) async fn a_claim_returns_what_was_inserted(t: Subject) {
             unique: Some("user/ü".into()),
             expires: Some(Due::At { unix_ms: START_MS + 4 }),
             serial: Some("".into()),
+            limit: None,
             trace: TraceContext::new(PARENT, "vendor=a b"),
             after: None,
             queue: Some("ü".parse().unwrap()),
