@@ -75,15 +75,15 @@ const PRUNE: &str = "
     errors AS (DELETE FROM meshwork.attempt_errors WHERE job = ANY (ARRAY(SELECT id FROM old))),
     bodies AS (DELETE FROM meshwork.jobs WHERE id = ANY (ARRAY(SELECT id FROM old)))
     DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM old)) RETURNING 1";
-/// Waits for the exchanges that may have missed the pause. Later ones see it.
-const LOCK_LEASES: &str = "
+/// Waits for the exchanges that may have missed a pause or a limit. Later ones see it.
+pub(super) const LOCK_LEASES: &str = "
     SELECT meshwork.lock_lease(id, true) FROM (SELECT id FROM meshwork.nodes WHERE NOT reaped ORDER BY seq) n";
 const PAUSE: &str = "
     INSERT INTO meshwork.paused (queue, since_ms) SELECT $1, unix_ms FROM meshwork.clock()
     ON CONFLICT DO NOTHING RETURNING 1";
 const RESUME: &str = "DELETE FROM meshwork.paused WHERE queue = $1 RETURNING 1";
 /// Nudges all nodes with the lowest priority, so that none releases a job before it knows what is waiting.
-const NUDGE: &str = "SELECT 1 FROM pg_notify('meshwork', 'sql -32768 0')";
+pub(super) const NUDGE: &str = "SELECT 1 FROM pg_notify('meshwork', 'sql -32768 0')";
 
 /// Runs a statement that finishes `jobs`, settles them, and commits.
 async fn change(link: &Link, sql: &'static str, jobs: &[JobId]) -> Result<Vec<Row>, Trouble> {
@@ -97,7 +97,11 @@ async fn change(link: &Link, sql: &'static str, jobs: &[JobId]) -> Result<Vec<Ro
 }
 
 /// Commits `steps` in one round trip, and returns the number of rows of the last one.
-async fn count(session: &mut Session, deadline: Instant, steps: &[Step<'_>]) -> StoreResult<usize> {
+pub(super) async fn count(
+    session: &mut Session,
+    deadline: Instant,
+    steps: &[Step<'_>],
+) -> StoreResult<usize> {
     let commit = async |link: &Link| Ok(link.commit(steps).await?.last().map_or(0, Vec::len));
     session.transact(Access::Idempotent, deadline, commit).await
 }

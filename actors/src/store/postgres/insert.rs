@@ -20,7 +20,8 @@ const INSERT: &str = "
         pinned => $11, backoff_ms => $12, backoff_max_ms => $13, timeout_ms => $14, origin => $15,
         at_most_once => $16, expires_at => to_timestamp($17::bigint / 1000.0::double precision),
         expires_in => $18::bigint * interval '1 millisecond', unique_key => $19, serial_key => $20,
-        traceparent => $21, tracestate => $22, after => $23, after_end => $24, queue => $25
+        traceparent => $21, tracestate => $22, after => $23, after_end => $24, queue => $25,
+        limit_key => $26
     )";
 
 /// The latest time, and the longest delay, that PostgreSQL can hold as such: some thousand years.
@@ -67,7 +68,8 @@ pub async fn insert(
         terms.trace.as_ref().map(TraceContext::tracestate),
         after(terms, true),
         after(terms, false),
-        terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str)
+        terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str),
+        terms.limit.as_deref()
     );
     let inserted = client.query_typed_one(&in_schema(INSERT, schema), &enqueue.parameters()).await;
     let id = inserted.and_then(|row| row.try_get(0));

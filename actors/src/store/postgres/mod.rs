@@ -24,6 +24,7 @@ mod lane;
 mod leases;
 mod link;
 mod listings;
+mod mesh_limits;
 mod migrate;
 mod notices;
 mod options;
@@ -50,6 +51,7 @@ use futures_util::future::join_all;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::batch::Lane as Turn;
 use meshwork_protocol::store::limits::CLAIM_MAX;
+use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
     HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListQueues, Lookup, NextDue,
@@ -186,12 +188,12 @@ macro_rules! tasks {
 
 tasks! {
     // These follow the changes that the node sent before them.
-    Jobs, Write: Cancel, NoteProgress, SetPaused, Retire;
+    Jobs, Write: Cancel, NoteProgress, SetPaused, SetLimit, Retire;
     Leases, Lease: Renew;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, Foretell;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites;
     Bulk, Write: CountJobs, Unserved, ListJobs, ListQueues, WasQueueUsed, Replay, Prune;
-    Bulk, Write: ReadWaits, CheckReplay, CancelledDependants, Shrink;
+    Bulk, Write: ReadWaits, CheckReplay, CancelledDependants, Shrink, ListLimits;
 }
 
 impl<O: Operation> Handler<Call<O>> for PostgresStore {

@@ -149,10 +149,10 @@ impl<'a> Whole<'a> {
                 unique: fields.text()?.map(Into::into),
                 expires: fields.due()?,
                 serial: fields.text()?.map(Into::into),
-                limit: None,
                 trace: fields.text()?.and_then(TraceContext::parse),
                 after: None,
                 queue: fields.text()?.map(QueueName::new).transpose()?,
+                limit: fields.text()?.map(Into::into),
             },
         };
         Ok(ClaimedJob {

@@ -52,6 +52,8 @@ pub(super) struct JobRow<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     serial_key: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    limit_key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     waits_for: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     run_at_ms: Option<i64>,
@@ -92,6 +94,7 @@ impl<'a> JobRow<'a> {
             trace: terms.trace.as_ref().map(TraceContext::as_str),
             unique_key: terms.unique.as_deref(),
             serial_key: terms.serial.as_deref(),
+            limit_key: terms.limit.as_deref(),
             waits_for: None,
             run_at_ms: at_ms(spec.due),
             delay_ms: after_ms(spec.due),

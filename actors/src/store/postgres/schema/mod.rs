@@ -24,6 +24,7 @@ mod v2 {
     pub(super) mod claims;
     pub(super) mod enqueue;
     pub(super) mod inserts;
+    pub(super) mod limits;
     pub(super) mod requests;
     pub(super) mod search;
     pub(super) mod tables;
@@ -52,6 +53,7 @@ pub const MIGRATIONS: &[Migration] = &[
     Migration::Scripts(&[v1::tables::TABLES, v1::functions::SETTLE, v1::functions::ENQUEUE]),
     Migration::Scripts(&[
         v2::tables::TABLES,
+        v2::limits::LIMITS,
         v2::tables::CALLER,
         v2::inserts::INSERTS,
         v2::changes::CHANGES,

@@ -2,12 +2,14 @@
 
 /// Replaces the function of migration 1, and adds overloads for JSON types.
 pub(in super::super) const ENQUEUE: &str = r#"
+ALTER FUNCTION meshwork.enqueue RENAME TO enqueue_v1;
+
 -- Enqueues a job in the caller's transaction, and returns its id, or the id of the job that has its unique key. Any
 -- role that may use the schema can call it. The job runs after the jobs in `after` have succeeded and those in
 -- `after_end` have finished.
 --
 -- It only adds rows. However long the transaction stays open, it blocks only callers with the same id or unique key.
-CREATE OR REPLACE FUNCTION meshwork.enqueue(
+CREATE FUNCTION meshwork.enqueue(
     handler text,
     arguments text,
     key text DEFAULT NULL,
@@ -32,7 +34,8 @@ CREATE OR REPLACE FUNCTION meshwork.enqueue(
     tracestate text DEFAULT NULL,
     after uuid[] DEFAULT '{}',
     after_end uuid[] DEFAULT '{}',
-    queue text DEFAULT 'default'
+    queue text DEFAULT 'default',
+    limit_key text DEFAULT NULL
 ) RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET plan_cache_mode = force_generic_plan AS $$
 #variable_conflict use_column
@@ -71,6 +74,12 @@ BEGIN
         RAISE invalid_parameter_value USING
             MESSAGE = 'arguments must be JSON of at most 1 MiB, and each key at most 256 bytes';
     END IF;
+    IF octet_length(enqueue.limit_key) NOT BETWEEN 1 AND 256 OR enqueue.limit_key ~ '[\u0001-\u001f\u007f-\u009f]' THEN
+        RAISE invalid_parameter_value USING MESSAGE = format(
+            '%s (%s bytes) is not a valid limit key; use 1 to 256 bytes without control characters',
+            to_json(left(enqueue.limit_key, 40)), octet_length(enqueue.limit_key)
+        );
+    END IF;
     IF enqueue.max_attempts IS NULL OR enqueue.max_attempts NOT BETWEEN 1 AND 4294967295 THEN
         RAISE invalid_parameter_value USING MESSAGE = 'max_attempts must be between 1 and 4294967295';
     END IF;
@@ -108,7 +117,7 @@ BEGIN
     FOR tries IN 1..9 LOOP
         INSERT INTO meshwork.job_states AS s (
             id, due_ms, token, affinity, handler, priority, state, due_by, waits_for, tenant, unique_of, unique_key,
-            serial_key, expires_by, expires_ms, queue
+            serial_key, expires_by, expires_ms, queue, limit_key
         ) VALUES (
             job,
             CASE WHEN at_ms > unix_ms THEN at_ms ELSE meshwork.after(steady_ms, coalesce(delay_ms, 0)) END,
@@ -129,7 +138,7 @@ BEGIN
             enqueue.unique_key, enqueue.serial_key,
             CASE WHEN expires_at_ms IS NOT NULL THEN 0 WHEN expires_in_ms IS NOT NULL THEN 1 END,
             coalesce(expires_at_ms, meshwork.after(steady_ms, expires_in_ms)),
-            nullif(enqueue.queue, 'default')
+            nullif(enqueue.queue, 'default'), enqueue.limit_key
         ) ON CONFLICT DO NOTHING RETURNING s.handler INTO lane;
         EXIT WHEN FOUND;
         IF EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = job) THEN
@@ -171,10 +180,39 @@ BEGIN
     RETURN job;
 END $$;
 
+-- A function cannot gain parameters, so the new one takes over the privileges of the old one.
+DO $$
+DECLARE
+    item record;
+BEGIN
+    FOR item IN
+        SELECT DISTINCT a.grantee FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) a
+        WHERE p.oid = 'meshwork.enqueue'::regproc AND a.grantee <> p.proowner
+    LOOP
+        EXECUTE format(
+            'REVOKE ALL ON FUNCTION meshwork.enqueue FROM %s', coalesce(nullif(item.grantee, 0)::regrole::text, 'PUBLIC')
+        );
+    END LOOP;
+    FOR item IN
+        SELECT a.* FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) a
+        WHERE p.oid = 'meshwork.enqueue_v1'::regproc
+    LOOP
+        EXECUTE format(
+            'GRANT EXECUTE ON FUNCTION meshwork.enqueue TO %s %s',
+            coalesce(nullif(item.grantee, 0)::regrole::text, 'PUBLIC'),
+            CASE WHEN item.is_grantable THEN 'WITH GRANT OPTION' END
+        );
+    END LOOP;
+END $$;
+DROP FUNCTION meshwork.enqueue_v1;
+
 DO $$
 DECLARE
     parameters text := pg_get_function_arguments('meshwork.enqueue'::regproc);
-    rest text := (SELECT string_agg('$' || n, ', ') FROM generate_series(3, 25) n);
+    rest text := (
+        SELECT string_agg('$' || n, ', ') FROM pg_proc p, generate_series(3, p.pronargs) n
+        WHERE p.oid = 'meshwork.enqueue'::regproc
+    );
     type text;
 BEGIN
     FOREACH type IN ARRAY ARRAY['json', 'jsonb'] LOOP

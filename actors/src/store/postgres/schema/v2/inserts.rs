@@ -18,14 +18,14 @@ BEGIN
             max_attempts bigint, pinned boolean, origin text, enqueued_ms bigint, backoff_ms bigint,
             backoff_max_ms bigint, timeout_ms bigint, at_most_once boolean, expires_at_ms bigint,
             expires_after_ms bigint, trace text, queue text, unique_key text, serial_key text, waits_for integer,
-            awaited boolean, affinity text, needs_lease boolean, claim boolean, start boolean
+            awaited boolean, affinity text, needs_lease boolean, claim boolean, start boolean, limit_key text
         ), unnest(all_arguments)) WITH ORDINALITY u
         WHERE me.is_live OR u.needs_lease IS NULL
     ),
     states AS (
         INSERT INTO meshwork.job_states AS s (
             id, stamp, handler, queue, affinity, priority, tenant, state, due_by, due_ms, token, owner, started,
-            attempts, expires_by, expires_ms, unique_of, unique_key, serial_key, waits_for, awaited
+            attempts, expires_by, expires_ms, unique_of, unique_key, serial_key, waits_for, awaited, limit_key
         )
         SELECT u.id, first_stamp + u.ordinality,
             coalesce(
@@ -46,7 +46,7 @@ BEGIN
             CASE WHEN u.expires_at_ms IS NOT NULL THEN 0 WHEN u.expires_after_ms IS NOT NULL THEN 1 END,
             coalesce(u.expires_at_ms, meshwork.after(me.steady_ms, u.expires_after_ms)),
             CASE WHEN u.unique_key IS NOT NULL THEN u.handler END, u.unique_key, u.serial_key, u.waits_for,
-            u.awaited IS NOT NULL
+            u.awaited IS NOT NULL, u.limit_key
         FROM u,
             LATERAL (SELECT (
                 u.run_at_ms > me.unix_ms OR u.delay_ms > 0 OR u.serial_key IS NOT NULL OR u.waits_for > 0
