@@ -226,6 +226,22 @@ pub struct ClaimedJob {
     /// whose doing it is. It does not travel either.
     #[serde(skip)]
     pub is_suspect: bool,
+    /// What the claim takes from mesh-wide limits. It is not sent to a thief, which reads such a job
+    /// from the store.
+    #[serde(skip)]
+    pub permit: Permit,
+}
+
+/// What a claimed job takes from the [mesh-wide limits](crate::store::mesh_limits) that apply to it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Permit {
+    /// No limit applies to the job.
+    #[default]
+    None,
+    /// A limit applies, but no other job was waiting for it when this one was claimed.
+    Spare,
+    /// A limit is reached, so any delay of this job also delays the jobs that wait for the limit.
+    Scarce,
 }
 
 impl ClaimedJob {
@@ -264,7 +280,7 @@ impl ClaimedJob {
 
     /// Whether an offer to a thief can hold all of it.
     pub fn travels(&self) -> bool {
-        !self.is_suspect && self.spec.travels()
+        !self.is_suspect && self.permit == Permit::None && self.spec.travels()
     }
 }
 

@@ -128,6 +128,7 @@ impl ContextBuilder {
             due_for: Duration::ZERO,
             started_in: None,
             is_suspect: false,
+            permit: Default::default(),
         };
         JobContext(attempt(job, node, self.extensions, self.is_cancelled))
     }

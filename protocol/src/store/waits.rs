@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
+use super::mesh_limits::LimitScope;
 use super::requests::Request;
 use crate::id::{HandlerName, JobId, QueueName};
 
@@ -48,6 +49,13 @@ pub enum Wait {
         /// The reason that the handler gave.
         reason: String,
     },
+    /// A mesh-wide limit is reached.
+    Limit {
+        /// The property of the job that the limit applies to.
+        scope: LimitScope,
+        /// The job's limit key, tenant, queue or handler.
+        name: String,
+    },
 }
 
 /// Completes the phrase "waits for".
@@ -59,6 +67,7 @@ impl fmt::Display for Wait {
             Self::PausedQueue { queue } => write!(f, "paused queue {queue}"),
             Self::Handler { handler } => write!(f, "a node with handler {handler}"),
             Self::Snooze { reason } => write!(f, "the end of its snooze: {reason}"),
+            Self::Limit { scope, name } => write!(f, "the limit of {} {name}", scope.name()),
         }
     }
 }
@@ -72,6 +81,7 @@ pub struct Waits {
     pub paused_queue: Option<QueueName>,
     pub handler: Option<HandlerName>,
     pub snooze: Option<String>,
+    pub limit: Option<(LimitScope, String)>,
 }
 
 impl Waits {
@@ -83,6 +93,7 @@ impl Waits {
             self.paused_queue.map(|queue| Wait::PausedQueue { queue }),
             self.handler.map(|handler| Wait::Handler { handler }),
             self.snooze.map(|reason| Wait::Snooze { reason }),
+            self.limit.map(|(scope, name)| Wait::Limit { scope, name }),
         ];
         let waits: Vec<Wait> = waits.into_iter().flatten().collect();
         (!waits.is_empty()).then_some((job, waits))

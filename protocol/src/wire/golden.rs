@@ -115,6 +115,7 @@ fn job(key: Option<&str>) -> ClaimedJob {
         due_for: Default::default(),
         started_in: None,
         is_suspect: false,
+        permit: Default::default(),
     }
 }
 

@@ -194,6 +194,7 @@ fn claimed_job() -> impl Strategy<Value = ClaimedJob> {
                 due_for: Default::default(),
                 started_in: None,
                 is_suspect: false,
+                permit: Default::default(),
             }
         },
     )
@@ -690,6 +691,7 @@ fn the_largest_offers_fit_a_frame() {
         due_for: Default::default(),
         started_in: None,
         is_suspect: false,
+        permit: Default::default(),
     };
     let whole = offer(vec![OfferedJob::Whole(job); 16]);
     let bytes = encode_frame(&whole).unwrap();

@@ -163,6 +163,7 @@ impl<'a> Whole<'a> {
             due_for,
             started_in: claimed_in.filter(|_| is_started),
             is_suspect,
+            permit: Default::default(),
         })
     }
 }

@@ -46,6 +46,7 @@ impl Read for ReadWaits {
                 paused_queue: text(3)?.map(QueueName::new).transpose()?,
                 handler: text(4)?.map(HandlerName::new).transpose()?,
                 snooze: row.try_get(5)?,
+                limit: None,
             };
             Ok(waits.entry(job_id(row.try_get(0)?)))
         };

@@ -32,6 +32,7 @@ fn waits(row: &Row<'_>) -> rusqlite::Result<Waits> {
         prerequisite: job(0)?,
         serial_key: job(1)?,
         snooze: row.get(2)?,
+        limit: None,
         paused_queue: row.get::<_, bool>(4)?.then(|| name(row, 3, QueueName::new)).transpose()?,
         handler: row.get::<_, bool>(6)?.then(|| name(row, 5, HandlerName::new)).transpose()?,
     })

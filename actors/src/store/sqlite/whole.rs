@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::{FencingToken, HandlerName, JobId, NodeId, QueueName, Tenant};
-use meshwork_protocol::job::{ClaimedJob, Due, JobSpec, Overrides, RetryPolicy, Terms};
+use meshwork_protocol::job::{ClaimedJob, Due, JobSpec, Overrides, Permit, RetryPolicy, Terms};
 use meshwork_protocol::store::limits::NUMBER_MAX;
 use meshwork_protocol::trace::TraceContext;
 use rusqlite::Row;
@@ -56,6 +56,7 @@ pub(super) fn claimed_job(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<Claime
         due_for: Duration::from_millis(tx.now.steady_ms.saturating_sub(due_ms)),
         started_in: None,
         is_suspect: row.get(23)?,
+        permit: Permit::None,
     })
 }
 

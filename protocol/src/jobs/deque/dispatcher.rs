@@ -1130,6 +1130,7 @@ fn inserted_here(
         due_for: Duration::ZERO,
         started_in,
         is_suspect: false,
+        permit: Default::default(),
     };
     Entry { job, owned: true, queued_at: now, stolen: false }
 }

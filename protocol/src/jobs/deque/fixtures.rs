@@ -57,6 +57,7 @@ pub(crate) fn claimed(spec: JobSpec, token: u64) -> ClaimedJob {
         due_for,
         started_in: None,
         is_suspect: false,
+        permit: Default::default(),
     }
 }
 

@@ -238,6 +238,7 @@ mod tests {
                 due_for: Duration::ZERO,
                 started_in: None,
                 is_suspect: false,
+                permit: Default::default(),
             };
             let whole = codec_len(&OfferedJob::Whole(job.clone()));
             assert!(whole <= arguments + JOB_BYTES, "a whole job has {whole} bytes");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::id::{FencingToken, HandlerName, NodeId, Tenant};
-use crate::job::{Cause, ClaimedJob, JobSpec, JobState};
+use crate::job::{Cause, ClaimedJob, JobSpec, JobState, Permit};
 use crate::progress::Progress;
 use crate::store::claims::DueJob;
 use crate::store::clock::{DueTime, StoreTime};
@@ -91,7 +91,15 @@ impl Row {
         let due_for = Duration::from_millis(now.steady_ms.saturating_sub(self.due.ms));
         let attempt = self.attempts + 1;
         let (spec, token, is_suspect) = (self.spec.clone(), self.token, self.is_suspect);
-        ClaimedJob { spec, token, attempt, due_for, started_in: None, is_suspect }
+        ClaimedJob {
+            spec,
+            token,
+            attempt,
+            due_for,
+            started_in: None,
+            is_suspect,
+            permit: Permit::None,
+        }
     }
 
     /// When it expires, if it may now.

@@ -27,6 +27,7 @@ impl JobTable {
                 .then(|| queue.cloned().unwrap_or_else(QueueName::default_queue)),
             handler: (!self.is_served(handler)).then(|| handler.clone()),
             snooze: row.error.clone().filter(|_| row.state == JobState::Scheduled),
+            limit: None,
         })
     }
 
