@@ -216,6 +216,7 @@ pub use meshwork_protocol::membership::hash_ring::HashRing;
 pub use meshwork_protocol::membership::{Change, LocalHealth, MembershipEvent, MembershipSnapshot};
 pub use meshwork_protocol::progress::Progress;
 pub use meshwork_protocol::released::{JobRecord, JobSpec, Terms};
+pub use meshwork_protocol::store::debounce::DebounceError;
 pub use meshwork_protocol::store::retention::Retention;
 pub use meshwork_protocol::store::rules::Charges;
 pub use meshwork_protocol::store::{

@@ -94,6 +94,9 @@ pub struct Terms {
     pub serial: Option<Arc<str>>,
     /// The limit key. The job counts against the mesh-wide limit whose pattern matches this key.
     pub limit: Option<Arc<str>>,
+    /// The [debounce](crate::store::debounce) options. They exclude a unique key, a serial key, an
+    /// expiry and prerequisites.
+    pub debounce: Option<Debounce>,
     /// The queue that the job belongs to. The [default queue](QueueName::default_queue) is always
     /// represented as `None`, never by its name.
     pub queue: Option<QueueName>,
@@ -105,6 +108,17 @@ pub struct Terms {
     /// This field is set only on a job that is about to be inserted. After that, the store tracks
     /// the prerequisites separately.
     pub after: Option<Arc<[Prerequisite]>>,
+}
+
+/// How a job is debounced. The job's [`due`](JobSpec::due) must be [`Self::due`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Debounce {
+    /// The debounce key, which is scoped to the job's tenant and handler.
+    pub key: Arc<str>,
+    /// How long the job waits for a newer one, in milliseconds.
+    pub quiet_ms: u64,
+    /// The longest time for which newer jobs can postpone the run, in milliseconds.
+    pub max_ms: Option<u64>,
 }
 
 /// A job that must finish before another job can start.

@@ -103,7 +103,10 @@ impl Batch {
     /// Adds a job whose type is known only at run time.
     pub fn push_untyped(&mut self, job: UntypedEnqueue) {
         if let Ok(jobs) = &mut self.jobs {
-            jobs.push(job);
+            match job.checked_debounce() {
+                Ok(_) => jobs.push(job),
+                Err(error) => self.jobs = Err(error),
+            }
         }
     }
 

@@ -9,10 +9,11 @@ use std::time::{Duration, SystemTime};
 
 use actix::prelude::*;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
-use meshwork_protocol::job::{self, Due, Overrides, Prerequisite, RetryPolicy};
+use meshwork_protocol::job::{self, Debounce, Due, Overrides, Prerequisite, RetryPolicy};
 use meshwork_protocol::limits::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use meshwork_protocol::released::{JobSpec, Terms};
 use meshwork_protocol::store::Inserted;
+use meshwork_protocol::store::debounce::DebounceError;
 use meshwork_protocol::store::mesh_limits::{excerpt, is_limit_key};
 use meshwork_protocol::trace::TraceContext;
 use serde::Serialize;
@@ -105,6 +106,7 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
 /// | `priority` | any `i16` | 0 | |
 /// | `max_attempts` | 1 or more | set by the handler's `JobOptions` on the node that accepts the job, or else 5 | `NoAttempts` |
 /// | `timeout` | 1 ms or more | set by the handler's `JobOptions`, or else 15 minutes | `NoTime` |
+/// | `debounce` | a key of 1 to 256 bytes, and 1 ms to 365 days | none | `Debounce` |
 /// | jobs per batch | up to 65,536 | | `BatchTooLarge` |
 /// | `after`, in total per batch | up to 131,072 jobs | none | `TooManyPrerequisites` |
 ///
@@ -157,6 +159,12 @@ pub struct UntypedEnqueue {
     pub terms: Terms,
     /// The limit key, 1 to 256 bytes. See [`Enqueue::limit`].
     pub limit: Option<Arc<str>>,
+    /// The debounce key, 1 to 256 bytes. See [`Enqueue::debounce`].
+    pub debounce: Option<Arc<str>>,
+    /// The quiet period, 1 ms to 365 days. It is required with a debounce key.
+    pub debounce_for: Option<Duration>,
+    /// The longest delay of a debounced job. See [`Enqueue::debounce_max`].
+    pub debounce_max: Option<Duration>,
 }
 
 /// The maximum number of attempts if neither the job nor its handler's options set one.
@@ -304,6 +312,58 @@ impl<J: Job> Enqueue<J> {
         let key = key.as_ref();
         self.change(|request| {
             request.limit = Some(checked_limit_key(key)?);
+            Ok(())
+        })
+    }
+
+    /// Debounces the job: it runs once no newer job with the same key has been enqueued for `quiet`.
+    ///
+    /// The key has 1 to 256 bytes without control characters, and is scoped to the job's tenant and
+    /// handler. `quiet` is 1 ms to 365 days.
+    ///
+    /// - If a job with this key is waiting, even for a retry, the new job replaces it. The new job's
+    ///   arguments and options apply.
+    /// - If a job with this key is running, exactly one more run follows it, with the arguments of
+    ///   the last enqueue. Runs of one key never overlap.
+    /// - Each enqueue has its own ticket. A replaced job does not run, and finishes with the outcome
+    ///   of the job that ran in its place.
+    ///
+    /// A steady stream of enqueues postpones the run indefinitely, unless you set
+    /// [`debounce_max`](Self::debounce_max). A debounced job cannot also have a unique key, a serial
+    /// key, a start time, an expiry or prerequisites. Other jobs can depend on it.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use meshwork_actors::jobs::enqueue::{Enqueue, Job};
+    /// # #[derive(serde::Serialize, serde::Deserialize)]
+    /// # struct Reindex { document: u64 }
+    /// # impl Job for Reindex { const NAME: &'static str = "reindex"; type Output = (); }
+    /// // Reindex 2 s after the last edit, and at most 30 s after the first.
+    /// let request = Enqueue::new(&Reindex { document: 42 })
+    ///     .debounce("document/42", Duration::from_secs(2))
+    ///     .debounce_max(Duration::from_secs(30));
+    /// ```
+    #[doc(alias = "coalesce")]
+    #[must_use]
+    pub fn debounce(self, key: impl AsRef<str>, quiet: Duration) -> Self {
+        self.change(|request| {
+            request.debounce = Some(key.as_ref().into());
+            request.debounce_for = Some(quiet);
+            Ok(())
+        })
+    }
+
+    /// Limits how long newer jobs can postpone a [debounced](Self::debounce) job.
+    ///
+    /// The run that covers this enqueue is due at most `max` from now, although it still waits for
+    /// an earlier run of its key to finish. `max` is at least the quiet period and at most 365 days.
+    /// There is no limit by default.
+    #[must_use]
+    pub fn debounce_max(self, max: Duration) -> Self {
+        self.change(|request| {
+            request.debounce_max = Some(max);
             Ok(())
         })
     }
@@ -463,7 +523,9 @@ impl<J: Job> Enqueue<J> {
     ///
     /// Returns the first [`EnqueueError`] caused by the job's arguments or by a builder method.
     pub fn into_untyped(self) -> Result<UntypedEnqueue, EnqueueError> {
-        self.request
+        let request = self.request?;
+        request.checked_debounce()?;
+        Ok(request)
     }
 }
 
@@ -549,6 +611,9 @@ impl UntypedEnqueue {
             pinned: false,
             terms: Terms { trace: traces::current(), ..Terms::default() },
             limit: None,
+            debounce: None,
+            debounce_for: None,
+            debounce_max: None,
         })
     }
 
@@ -562,7 +627,10 @@ impl UntypedEnqueue {
         now_ms: u64,
         attempts: &BTreeMap<HandlerName, u32>,
     ) -> job::JobSpec {
-        let terms = job::Terms { limit: self.limit, ..self.terms.into() };
+        // Invalid options were rejected when the request was sent.
+        let debounce = self.checked_debounce().unwrap_or_default();
+        let due = debounce.as_ref().map_or(self.due, Debounce::due);
+        let terms = job::Terms { limit: self.limit, debounce, ..self.terms.into() };
         let attempts = self.max_attempts.or(attempts.get(&self.handler).copied());
         job::JobSpec {
             id: self.id,
@@ -571,7 +639,7 @@ impl UntypedEnqueue {
             key: self.key,
             tenant: self.tenant,
             priority: self.priority,
-            due: self.due,
+            due,
             pinned: self.pinned,
             overrides: self.overrides,
             max_attempts: terms.attempts(attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT)),
@@ -590,6 +658,32 @@ impl UntypedEnqueue {
         attempts: &BTreeMap<HandlerName, u32>,
     ) -> JobSpec {
         self.into_job(origin, now_ms, attempts).into()
+    }
+
+    /// Validates the debounce options, alone and against the request's other options.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`EnqueueError::Debounce`] if they are invalid.
+    #[doc(hidden)]
+    pub fn checked_debounce(&self) -> Result<Option<Debounce>, EnqueueError> {
+        let debounce =
+            Debounce::new(self.debounce.as_deref(), self.debounce_for, self.debounce_max)?;
+        let terms = &self.terms;
+        let (option, reason) = match debounce {
+            None => return Ok(None),
+            _ if terms.unique.is_some() => ("a unique key", "that would drop the newer arguments"),
+            _ if terms.serial.is_some() => ("a serial key", "that runs every job of its key"),
+            _ if self.due != Due::AtOnce => {
+                ("a delay or a start time", "the quiet period decides when the job runs")
+            }
+            _ if terms.expires.is_some() => ("an expiry", "that could drop the last arguments"),
+            _ if !terms.prerequisites().is_empty() => {
+                ("prerequisites", "a newer job would not wait for them")
+            }
+            _ => return Ok(debounce),
+        };
+        Err(DebounceError::Conflict { option, reason }.into())
     }
 
     fn check_attempts(&self) -> Result<(), EnqueueError> {

@@ -10,6 +10,7 @@ use meshwork_protocol::limits::{
     ARGUMENT_BYTES_MAX, INSERTS_MAX, KEY_BYTES_MAX, PREREQUISITES_MAX,
 };
 use meshwork_protocol::store::StoreError;
+use meshwork_protocol::store::debounce::DebounceError;
 use meshwork_protocol::store::mesh_limits::LIMIT_KEY_RULE;
 
 /// The error returned when a job or a batch is not accepted.
@@ -49,6 +50,9 @@ pub enum EnqueueError {
     /// The limit key is empty, longer than 256 bytes, or has a control character.
     #[error("the limit key {0:?} is not valid; use {LIMIT_KEY_RULE}")]
     BadLimitKey(String),
+    /// The debounce options are invalid, or contradict another option.
+    #[error(transparent)]
+    Debounce(#[from] DebounceError),
     /// The arguments exceed 1 MiB as JSON. Contains their size in bytes.
     #[error(
         "the arguments have {0} bytes as JSON, at most {ARGUMENT_BYTES_MAX} are allowed; store \

@@ -15,6 +15,7 @@
 pub mod batch;
 pub mod claims;
 pub mod clock;
+pub mod debounce;
 mod error;
 mod json;
 pub mod limits;

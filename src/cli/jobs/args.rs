@@ -160,6 +160,19 @@ pub(crate) struct JobFlags {
     #[arg(long, value_name = "TEXT")]
     pub(crate) serial: Option<String>,
 
+    /// Debounce key: the job replaces a waiting job with the same tenant, handler and key, or runs once after a
+    /// running one
+    #[arg(long, value_name = "KEY")]
+    pub(crate) debounce: Option<String>,
+
+    /// Quiet period: run a debounced job once no newer one has been enqueued for this long
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) debounce_for: Option<Duration>,
+
+    /// Longest time for which newer jobs can postpone a debounced job [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) debounce_max: Option<Duration>,
+
     /// Run the job only after all of these jobs have succeeded; if one of them does not succeed, the job is
     /// cancelled
     #[arg(long, value_name = "UUID", value_delimiter = ',')]

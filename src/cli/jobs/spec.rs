@@ -9,7 +9,7 @@ use meshwork::{
 use meshwork_actors::jobs::enqueue::MAX_ATTEMPTS_DEFAULT;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::id::{Generation, HandlerName, Owner};
-use meshwork_protocol::job::{JobSpec, Overrides, Prerequisite, Terms};
+use meshwork_protocol::job::{Debounce, JobSpec, Overrides, Prerequisite, Terms};
 use meshwork_protocol::limits::KEY_BYTES_MAX;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::{LeaseRow, NewJob};
@@ -45,6 +45,9 @@ struct JobLine<'a> {
     at_most_once: Option<bool>,
     unique: Option<String>,
     serial: Option<String>,
+    debounce: Option<String>,
+    debounce_for: Option<String>,
+    debounce_max: Option<String>,
     after: Option<Vec<JobId>>,
 }
 
@@ -110,6 +113,9 @@ impl Maker {
             // One job at most would be stored of a key that all lines have.
             unique: line.unique,
             serial: line.serial.or_else(|| self.flags.serial.clone()),
+            debounce: line.debounce.or_else(|| self.flags.debounce.clone()),
+            debounce_for: time("debounce_for", line.debounce_for)?.or(self.flags.debounce_for),
+            debounce_max: time("debounce_max", line.debounce_max)?.or(self.flags.debounce_max),
             after: line.after.unwrap_or_else(|| self.flags.after.clone()),
         };
         let compacted = line.arguments.filter(|json| json.get().contains('\n')).map(compact);
@@ -125,7 +131,7 @@ impl Maker {
         let handler = handler.or_else(|| self.handler.clone());
         let handler = handler.ok_or("no handler: set `handler` in the line, or pass HANDLER")?;
         let accepted = UntypedEnqueue::new(handler.as_str(), arguments.unwrap_or(RawValue::NULL));
-        let accepted = accepted.map_err(|e| e.to_string())?;
+        let mut accepted = accepted.map_err(|e| e.to_string())?;
         for (what, key) in
             [("--key", &flags.key), ("--unique", &flags.unique), ("--serial", &flags.serial)]
         {
@@ -151,7 +157,7 @@ impl Maker {
         };
         let after = flags.after.iter().map(|&job| Prerequisite { job, must_succeed: true });
         let after = (!flags.after.is_empty()).then(|| after.collect());
-        let terms = Terms {
+        let mut terms = Terms {
             at_most_once: flags.at_most_once,
             unique: flags.unique.as_deref().map(Arc::from),
             expires: flags.expires_in.map(|delay| Due::After { ms: whole_ms(delay) }),
@@ -160,6 +166,11 @@ impl Maker {
             after,
             ..accepted.terms.into()
         };
+        (accepted.terms, accepted.due) = (terms.clone().into(), due);
+        accepted.debounce = flags.debounce.as_deref().map(Arc::from);
+        (accepted.debounce_for, accepted.debounce_max) = (flags.debounce_for, flags.debounce_max);
+        terms.debounce = accepted.checked_debounce().map_err(|e| e.to_string())?;
+        let due = terms.debounce.as_ref().map_or(due, Debounce::due);
         let timeout = flags.timeout.map(|limit| Duration::from_millis(whole_ms(limit)));
         let spec = JobSpec {
             id: flags.id.unwrap_or(accepted.id),

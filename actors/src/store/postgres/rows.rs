@@ -150,6 +150,7 @@ impl<'a> Whole<'a> {
                 expires: fields.due()?,
                 serial: fields.text()?.map(Into::into),
                 trace: fields.text()?.and_then(TraceContext::parse),
+                debounce: None,
                 after: None,
                 queue: fields.text()?.map(QueueName::new).transpose()?,
                 limit: fields.text()?.map(Into::into),

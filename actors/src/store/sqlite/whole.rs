@@ -86,6 +86,7 @@ fn terms(row: &Row<'_>) -> rusqlite::Result<Terms> {
         serial: row.get(22)?,
         limit: None,
         trace: row.get_ref(25)?.as_str_or_null()?.and_then(TraceContext::parse),
+        debounce: None,
         after: None,
         queue: row
             .get_ref(24)?

@@ -115,6 +115,7 @@ fn some_job() -> impl Strategy<Value = NewJob> {
                 after,
                 queue,
                 trace: None,
+                debounce: None,
             };
             let max_attempts = 1 + (n % 3) as u32;
             let handler = handler(name);

@@ -66,6 +66,7 @@ pub(super) async fn a_claim_returns_what_was_inserted(t: Subject) {
             timeout: Some(Duration::from_millis(1)),
         },
         terms: Terms {
+            debounce: None,
             at_most_once: true,
             unique: Some("user/ü".into()),
             expires: Some(Due::At { unix_ms: START_MS + 4 }),
