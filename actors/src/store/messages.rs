@@ -7,10 +7,10 @@ use futures_util::FutureExt;
 use futures_util::future::Map;
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
-    HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListQueues, Lookup, NextDue,
-    NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap, Register, Release,
-    Renew, Replay, Request, Retake, Retire, SetPaused, Shrink, Start, StoreError, StoreResult,
-    Transfer, Unserved, Unstart, WasQueueUsed,
+    HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListLimits, ListQueues, Lookup,
+    NextDue, NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap, Register,
+    Release, Renew, Replay, Request, Retake, Retire, SetLimit, SetPaused, Shrink, Start,
+    StoreError, StoreResult, Transfer, Unserved, Unstart, WasQueueUsed,
 };
 
 /// A request to a store, as a message.
@@ -140,6 +140,8 @@ store_handle! {
     set_paused: SetPaused,
     was_queue_used: WasQueueUsed,
     list_queues: ListQueues,
+    set_limit: SetLimit,
+    list_limits: ListLimits,
 }
 
 impl StoreHandle {

@@ -157,6 +157,15 @@ impl ClaimTurns {
         Ok(claim.taken)
     }
 
+    /// Makes the next claim continue the round of `priority` after `tenant`.
+    pub fn resume_after(&mut self, priority: i16, tenant: &Tenant, now_ms: u64) {
+        let began_ms = self.rounds.get(&priority).map_or(now_ms, |round| round.began_ms);
+        if self.rounds.len() >= ROUNDS_MAX {
+            self.rounds.clear();
+        }
+        self.rounds.insert(priority, Round { last: tenant.clone(), began_ms });
+    }
+
     /// Takes jobs of one priority until the claim has `max`.
     fn take_level<D: DueJobs>(
         &mut self,

@@ -42,6 +42,28 @@ pub const EXPIRE_MAX: usize = CLAIM_MAX;
 /// milliseconds. Later claims and lease renewals process the rest.
 pub const SETTLE_MAX: usize = 512;
 
+/// The maximum number of jobs that one claim passes over because of mesh-wide limits, which takes
+/// some tens of milliseconds. The next claim continues.
+pub const PARK_MAX: usize = 4 * CLAIM_MAX;
+
+/// The maximum number of parked jobs that one claim queues again. No claim could take more.
+pub const UNPARK_MAX: usize = CLAIM_MAX;
+
+/// The number of limit keys that a claim unparks jobs of, in addition to one per requested job.
+pub const WAKES_EXTRA: usize = 16;
+
+/// The time after which a limit key is checked again if its unparked jobs have not been claimed, for
+/// example because they were cancelled.
+pub const WAKE_FALLBACK_MS: u64 = 1_000;
+
+/// A fast rate wakes nodes only for this many microseconds' worth of tokens, so that they do not
+/// claim once per token.
+pub const TOKEN_BATCH_US: u64 = 25_000;
+
+/// The maximum number of full token buckets that one claim deletes. Each claimed job creates at most
+/// four.
+pub const BUCKETS_FORGOTTEN_MAX: usize = 4 * CLAIM_MAX;
+
 /// The maximum number of jobs in one page of a listing. With the longest errors, such a page is 4
 /// MiB.
 pub const LIST_MAX: usize = 1_000;

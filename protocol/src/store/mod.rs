@@ -17,6 +17,7 @@ pub mod claims;
 pub mod clock;
 pub mod debounce;
 mod error;
+pub mod gates;
 mod json;
 pub mod limits;
 pub mod mesh_limits;

@@ -26,7 +26,7 @@ pub struct NewJob {
     /// The node that should run it, by key or by acceptance.
     pub affinity: NodeId,
     /// Insert it already claimed by the inserting owner (token 1, attempt 1). Ignored for a job that
-    /// is not due, behind another, or after others.
+    /// is not due, behind another, after others, or under a [mesh-wide limit](super::mesh_limits).
     pub claim: bool,
     /// Start it too where it is claimed: its handler begins as soon as that is committed. Ignored for a job
     /// whose [terms](crate::job::Terms::may_start_at_once) do not allow it.
@@ -74,7 +74,7 @@ pub enum Inserted {
 /// highest priority of all first; of one priority each tenant in turn; of a tenant those with the owner's
 /// affinity, then any, by the time they became due. Such jobs that were scheduled or failed and whose time has come are queued by this.
 /// Others, and those of [paused](super::SetPaused) queues, cost it nothing, however many there are; a tenant that is left out costs a look-up for each
-/// priority and handler that it has.
+/// priority and handler that it has. Jobs that a [mesh-wide limit](super::gates) holds back are skipped.
 ///
 /// [`LeaseLost`](super::StoreError::LeaseLost) when the owner's lease is gone.
 #[derive(Clone, Debug)]
@@ -566,7 +566,8 @@ impl Request for NextDue {
 /// What waits in the store for a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Upcoming {
-    /// How long it is until the next scheduled or failed job becomes due; `None` when there is none.
+    /// How long it is until the next scheduled or failed job becomes due, or a mesh-wide rate limit
+    /// admits more jobs; `None` when there is none.
     pub due_in: Option<Duration>,
     /// The highest priority of those that are queued.
     pub highest: Option<i16>,

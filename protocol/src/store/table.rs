@@ -6,6 +6,7 @@
 mod claims;
 mod due;
 mod edges;
+mod gates;
 mod leases;
 mod operator;
 mod prerequisites;
@@ -15,11 +16,13 @@ mod reads;
 mod replay;
 mod row;
 mod waits;
+mod wakes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use self::edges::Edges;
+use self::gates::Gates;
 use self::row::{Row, SerialKey, UniqueKey};
 use super::claims::{ClaimTurns, DueJob, DueSet};
 use super::clock::{DueTime, StoreTime};
@@ -88,10 +91,12 @@ pub struct JobTable {
     /// Those with a serial key that are not final: the one that is behind nobody, then the others in their
     /// order.
     serial: BTreeMap<SerialKey, BTreeSet<(bool, u64)>>,
-    /// Those that are behind, by handler and queue.
+    /// Those that are behind or parked, by handler and queue.
     behind: BTreeMap<HandlerQueue, BTreeSet<u64>>,
     /// Who waits for whom.
     edges: Edges,
+    /// The mesh-wide limits, and the jobs that they have parked.
+    gates: Gates,
     /// The lowest token that a claim gets. It rises at a [failover](Self::fail_over).
     token_floor: u64,
     /// The nodes that have registered since commits were last found lost, if they ever were. The
@@ -153,9 +158,12 @@ impl JobTable {
         let is_behind = serial.is_some_and(|key| self.serial.contains_key(&key));
         let first = if is_behind { JobState::Scheduled } else { first };
         let is_free = job.spec.terms.prerequisites().is_empty();
+        let is_parked = first == JobState::Queued && is_free && self.gates.parks(&job.spec);
+        let first = if is_parked { JobState::Scheduled } else { first };
         let claim = job.claim
             && first == JobState::Queued
             && is_free
+            && !self.gates.rules.restricts(&job.spec)
             && !self.is_paused(job.spec.terms.queue.as_ref());
         let start = claim && job.start && job.spec.terms.may_start_at_once();
         self.starts += u64::from(start);
@@ -175,6 +183,7 @@ impl JobTable {
             expires: job.spec.terms.expires.map(|expires| now.expiry(expires)),
             is_behind,
             is_after: false,
+            is_parked,
             charges: Charges::default(),
             is_suspect: false,
             error: None,
@@ -261,10 +270,10 @@ impl JobTable {
         claims: &[Claim],
     ) -> StoreResult<Vec<ClaimedJob>> {
         self.check_live(owner)?;
-        let floor = self.token_floor;
+        let (floor, rules) = (self.token_floor, self.gates.rules.clone());
         let renew = |row: &mut Row| {
             row.issue_token(floor);
-            row.claimed(now)
+            ClaimedJob { permit: rules.kept_permit(&row.spec), ..row.claimed(now) }
         };
         Ok(claims.iter().filter_map(|c| self.change_unstarted(owner, c, renew)).collect())
     }
@@ -349,6 +358,10 @@ impl JobTable {
             remove_from(&mut self.serial, &key, &(row.is_behind, seq));
         }
         match row.state {
+            _ if row.is_parked => {
+                self.gates.remove_parked(seq, &row);
+                remove_from(&mut self.behind, &HandlerQueue::of(&row.spec), &seq);
+            }
             JobState::Scheduled if row.waits_for_others() => {
                 remove_from(&mut self.behind, &HandlerQueue::of(&row.spec), &seq);
             }
@@ -375,7 +388,8 @@ impl JobTable {
     }
 
     /// Puts a row into the table and the orders of its state.
-    fn put(&mut self, seq: u64, row: Row) {
+    fn put(&mut self, seq: u64, mut row: Row) {
+        row.is_parked &= matches!(row.state, JobState::Scheduled | JobState::Failed);
         self.counts.set(row.state, self.counts.of(row.state) + 1);
         if let Some(key) = row.unique_key() {
             self.unique.insert(key, seq);
@@ -387,6 +401,10 @@ impl JobTable {
             self.serial.entry(key).or_default().insert((row.is_behind, seq));
         }
         match row.state {
+            _ if row.is_parked => {
+                self.gates.add_parked(seq, &row);
+                self.behind.entry(HandlerQueue::of(&row.spec)).or_default().insert(seq);
+            }
             JobState::Scheduled if row.waits_for_others() => {
                 self.behind.entry(HandlerQueue::of(&row.spec)).or_default().insert(seq);
             }
@@ -478,7 +496,10 @@ impl Apply<Start> for JobTable {
             };
             self.change_unstarted(&m.owner, claim, start).unwrap_or(false)
         });
-        Ok(started.collect())
+        let started: Vec<bool> = started.collect();
+        let claims = m.claims.iter().zip(&started).filter(|(_, is_started)| **is_started);
+        self.debit(now, claims.map(|(claim, _)| claim.job));
+        Ok(started)
     }
 }
 
@@ -520,11 +541,12 @@ impl Apply<Transfer> for JobTable {
         self.check_live(&m.to)?;
         let (to, floor) = (Some(m.to.node.clone()), self.token_floor);
         let moved = m.claims.iter().filter_map(|claim| {
-            let job = self.change_unstarted(&m.from, claim, |row| {
+            let mut job = self.change_unstarted(&m.from, claim, |row| {
                 row.owner.clone_from(&to);
                 row.issue_token(floor);
                 row.claimed(now)
             })?;
+            job.permit = self.gates.rules.kept_permit(&job.spec);
             let claim = job.claim();
             Some(Transferred { claim, job: m.fetch.contains(&claim.job).then_some(job) })
         });

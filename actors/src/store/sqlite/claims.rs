@@ -1,5 +1,7 @@
 //! Claims due jobs for a node, in the order decided by `ClaimTurns`.
 
+use std::collections::BTreeSet;
+
 use meshwork_protocol::job::ClaimedJob;
 use meshwork_protocol::store::ClaimDue;
 use meshwork_protocol::store::clock::ClockKind;
@@ -8,8 +10,9 @@ use rusqlite::Params;
 
 use super::columns::number;
 use super::database::Tx;
-use super::due::{DueRows, is_of_the_row, set_aside};
+use super::due::{is_of_the_row, select, set_aside};
 use super::ends::expire;
+use super::gates::claim_gated;
 use super::jobs::lost;
 use super::operation::{Lane, Operation, Reply};
 use super::whole::{BY_SEQ, claimed_job};
@@ -52,13 +55,10 @@ impl Operation for ClaimDue {
         };
         expire(tx)?;
         promote(tx, set)?;
-        let mut due = DueRows::new(tx, owner, &self.except.kinds)?;
-        due.skips_suspects = self.except.suspects;
-        let handlers = due.handlers(set, &self.except.handlers)?;
-        let max = self.max.min(CLAIM_MAX);
-        // A transaction that fails has had its turn all the same.
-        let seqs =
-            tx.turns.borrow_mut().take(&mut due, handlers, &self.except, max, tx.now.steady_ms)?;
+        if let Some(rules) = tx.limits() {
+            return claim_gated(tx, &rules, self, (owner, set)).map(Ok);
+        }
+        let seqs = select(tx, self, (owner, set), &BTreeSet::new())?;
         claim(tx, seqs, owner, self).map(Ok)
     }
 }

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use meshwork_protocol::fair::HeldUp;
 use meshwork_protocol::id::{HandlerName, Tenant};
+use meshwork_protocol::store::ClaimDue;
 use meshwork_protocol::store::claims::{Affinity, DueJob, DueJobs};
+use meshwork_protocol::store::limits::CLAIM_MAX;
 use rusqlite::{OptionalExtension, Params};
 
 use super::columns::{name, number, unsigned};
@@ -52,6 +54,23 @@ const UNSUSPECTED: ByAffinity = due!(
     "due_ms, seq",
     "priority = ?3 AND tenant = ?4 AND NOT suspect ORDER BY due_ms, seq LIMIT ?5"
 );
+
+/// Selects the jobs that a claim takes for the node `owner`, which runs the handlers of `set`. Skips the
+/// `closed` rows of `handlers`.
+pub(super) fn select(
+    tx: &Tx<'_>,
+    request: &ClaimDue,
+    (owner, set): (i64, i64),
+    closed: &BTreeSet<i64>,
+) -> rusqlite::Result<Vec<u64>> {
+    let mut due = DueRows::new(tx, owner, &request.except.kinds)?;
+    due.skips_suspects = request.except.suspects;
+    let mut handlers = due.handlers(set, &request.except.handlers)?;
+    handlers.retain(|(of, _)| !closed.contains(&of.seq));
+    let max = request.max.min(CLAIM_MAX);
+    // A transaction that fails has had its turn all the same.
+    tx.turns.borrow_mut().take(&mut due, handlers, &request.except, max, tx.now.steady_ms)
+}
 
 /// The due jobs, as a node looks at them.
 pub(super) struct DueRows<'a> {

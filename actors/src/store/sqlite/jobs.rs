@@ -23,6 +23,7 @@ use super::announcements::announce;
 use super::columns::{name, number};
 use super::database::Tx;
 use super::ends::{BEHIND, is_behind, may_have_ended, rows_may_have_ended};
+use super::gates::{PARKED, debit, parks};
 use super::operation::{Lane, Operation, Reply};
 use super::prerequisites::wait_for;
 use super::whole::{BY_ID, claimed_job, due_columns, millis};
@@ -51,8 +52,8 @@ const INSERT_JOB: &str = "
 const INSERT_STATE: &str = "
     INSERT INTO job_states (
         seq, state, affinity, priority, due_ms, owner, token, handler, due_by, tenant, unique_key,
-        expires_ms, expires_by, serial_key, attempts, started, unique_of
-    ) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17)";
+        expires_ms, expires_by, serial_key, attempts, started, unique_of, limit_key
+    ) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18)";
 pub(super) const HOLDER: &str = "
     SELECT j.id FROM job_states s INDEXED BY unique_keys CROSS JOIN jobs j ON j.seq = s.seq
     WHERE s.unique_of = ?1 AND s.tenant = ?2 AND s.unique_key = ?3 AND s.state IN (0, 1, 2, 3, 5)";
@@ -232,9 +233,14 @@ fn insert(tx: &Tx<'_>, owner: Option<i64>, job: &NewJob) -> rusqlite::Result<Ins
         Some(queue) => tx.row_in(&spec.handler, queue)?,
         None => handler,
     };
+    let is_due = first == JobState::Queued && spec.terms.prerequisites().is_empty();
+    let is_parked = is_due && parks(tx, spec, in_queue)?;
+    let first = if is_parked { JobState::Scheduled } else { first };
+    let due_by = due.clock as u8 + if is_behind { BEHIND } else { 0 };
     let is_free = |_: &_| {
-        first == JobState::Queued
-            && spec.terms.prerequisites().is_empty()
+        is_due
+            && !is_parked
+            && tx.limits().is_none_or(|rules| !rules.restricts(spec))
             && !tx.is_paused(spec.terms.queue.as_ref())
     };
     let owner = owner.filter(|_| job.claim).filter(is_free);
@@ -254,7 +260,7 @@ fn insert(tx: &Tx<'_>, owner: Option<i64>, job: &NewJob) -> rusqlite::Result<Ins
         owner,
         number(token),
         in_queue,
-        due.clock as u8 + if is_behind { BEHIND } else { 0 },
+        if is_parked { PARKED } else { due_by.cast_signed() },
         spec.tenant.as_str(),
         spec.terms.unique,
         expires.map(|expires| number(expires.ms)),
@@ -263,6 +269,7 @@ fn insert(tx: &Tx<'_>, owner: Option<i64>, job: &NewJob) -> rusqlite::Result<Ins
         u32::from(is_started),
         if is_started { tx.next_start() } else { 0 },
         spec.terms.unique.is_some().then_some(handler),
+        spec.terms.limit,
     ])?;
     Ok(match owner {
         Some(_) if is_started => Inserted::Started(FencingToken(token)),
@@ -309,7 +316,10 @@ impl Operation for Start {
             let nth = tx.next_start();
             Ok(start.execute((job, token, owner, nth, unix_ms, steady_ms))? == 1)
         });
-        started.collect::<Result<_, _>>().map(Ok)
+        let started: Vec<bool> = started.collect::<rusqlite::Result<_>>()?;
+        let claims = self.claims.iter().zip(&started).filter(|(_, is_started)| **is_started);
+        debit(tx, claims.map(|(claim, _)| claim.job))?;
+        Ok(Ok(started))
     }
 }
 
@@ -482,7 +492,10 @@ fn hand_on(tx: &Tx<'_>, claim: Claim, from: i64, to: i64) -> rusqlite::Result<Op
 
 /// The whole of a job that is there.
 pub(super) fn whole(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<ClaimedJob> {
-    tx.connection.prepare_cached(BY_ID)?.query_row([job.as_bytes()], |row| claimed_job(tx, row))
+    let mut read = tx.connection.prepare_cached(BY_ID)?;
+    let job = read.query_row([job.as_bytes()], |row| claimed_job(tx, row))?;
+    let permit = tx.limits().map(|rules| rules.kept_permit(&job.spec)).unwrap_or_default();
+    Ok(ClaimedJob { permit, ..job })
 }
 
 impl Operation for Release {

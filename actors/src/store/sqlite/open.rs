@@ -18,7 +18,7 @@ use crate::store::StoreClock;
 use crate::store::limits::{BUSY_PAUSE, BUSY_WAIT, LOG_PAGES_MAX, REWRITE_BYTES_MAX};
 
 /// Statements kept prepared: more than there are.
-const STATEMENTS_MAX: usize = 128;
+const STATEMENTS_MAX: usize = 256;
 
 /// No URIs: a path is a path, whatever characters it has. No mutex: one thread has the connection.
 const FLAGS: OpenFlags = OpenFlags::SQLITE_OPEN_READ_WRITE.union(OpenFlags::SQLITE_OPEN_NO_MUTEX);

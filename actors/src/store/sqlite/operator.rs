@@ -125,8 +125,8 @@ impl Operation for ListJobs {
 fn summary(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<JobSummary> {
     let state = state(row, 4)?;
     let due_in = if matches!(state, JobState::Scheduled | JobState::Failed) {
-        // Also of one that is behind another.
-        let steady = row.get::<_, u8>(8)? % BEHIND == ClockKind::Steady as u8;
+        // Also of one that is behind another, or parked.
+        let steady = row.get::<_, i8>(8)?.cast_unsigned() % BEHIND == ClockKind::Steady as u8;
         let clock = if steady { ClockKind::Steady } else { ClockKind::TimeOfDay };
         let due = DueTime { clock, ms: unsigned(row, 9)? };
         Some(Duration::from_millis(tx.now.until(due)))

@@ -6,6 +6,7 @@ use rusqlite::Connection;
 use super::claims::{CLAIM, CLAIM_STARTED, HANDLERS_LATER, PROMOTE};
 use super::due::{LEVEL, LOWEST, NEXT_HANDLER, OF_TENANT, TENANT};
 use super::ends::{ANY_BEHIND, EXPIRED, FOLLOW, FOLLOW_JOB, IS_BEHIND};
+use super::gates::{FORGET_BUCKETS, HELD_NAMES, NAMES, PARKED_JOBS, WAKES};
 use super::jobs::{
     DEAD_LETTER, GIVE_UP, HAND_ON, HOLD_BACK, HOLDER, RELEASE, RETRY, RUNNING, SNOOZE, START,
     SUCCEED, UNSTART,
@@ -164,6 +165,10 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
                 body,
             ],
         ),
+        (
+            HELD_NAMES,
+            vec!["SCAN s USING INDEX held", "SEARCH h USING INTEGER PRIMARY KEY (rowid=?)"],
+        ),
         (HAND_ON, by_id.to_vec()),
         (RELEASE, by_id.to_vec()),
         (HELD, vec![held, body]),
@@ -182,7 +187,7 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
                 "SEARCH n USING INDEX sqlite_autoindex_nodes_1 (id=?)",
                 set,
                 "SEARCH k USING INTEGER PRIMARY KEY (rowid=?)",
-                "CORRELATED SCALAR SUBQUERY 4",
+                "CORRELATED SCALAR SUBQUERY 5",
                 paused,
                 "CORRELATED SCALAR SUBQUERY 1",
                 "SEARCH s USING INDEX later (handler=? AND due_by=?)",
@@ -190,6 +195,8 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
                 "SEARCH s USING INDEX later (handler=? AND due_by=?)",
                 "CORRELATED SCALAR SUBQUERY 3",
                 due,
+                "CORRELATED SCALAR SUBQUERY 4",
+                "SEARCH w USING COVERING INDEX waking (handler=?)",
             ],
         ),
         (
@@ -215,6 +222,10 @@ fn explanations_and_polls_scan_only_the_tables_of_nodes_and_handlers() {
     for (sql, scanned) in [
         (CANDIDATE, vec![]),
         (LINKS, vec![]),
+        (NAMES, vec![]),
+        (WAKES, vec![]),
+        (PARKED_JOBS, vec![]),
+        (FORGET_BUCKETS, vec![]),
         (DEPENDANTS, vec![]),
         (WAITS, vec!["n"]),
         (UNSERVED, vec!["h", "json_each", "json_each"]),

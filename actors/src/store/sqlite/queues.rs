@@ -21,7 +21,7 @@ pub(super) const OF_SET: &str = "
     ORDER BY s.handler";
 const JOIN_SETS: &str = "
     INSERT INTO handler_sets SELECT digest, ?1 FROM handler_sets WHERE handler = ?2";
-const CHANGED: &str = "UPDATE store SET queues = queues + 1";
+pub(super) const CHANGED: &str = "UPDATE store SET queues = queues + 1";
 const WAS_USED: &str = "SELECT ?1 = 'default' OR EXISTS (SELECT 1 FROM handlers WHERE queue = ?1)";
 const LIST: &str = "
     SELECT queue, sum(waiting), max(since_ms) FROM (
@@ -43,6 +43,7 @@ impl Tx<'_> {
             let mut paused = self.connection.prepare_cached("SELECT queue FROM paused")?;
             queues.paused = paused.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
             queues.sets.clear();
+            queues.limits = self.read_limits()?;
             queues.as_of = Some(changes);
         }
         Ok(())

@@ -7,6 +7,7 @@ use meshwork_protocol::id::{FencingToken, Generation, HandlerName, JobId, NodeId
 use meshwork_protocol::job::{Cause, Claim, JobState};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
+use meshwork_protocol::store::gates::ON_PERMIT;
 use meshwork_protocol::store::limits::LISTED_TENANTS_MAX;
 use meshwork_protocol::store::rules::{failure, outcome};
 use meshwork_protocol::store::{
@@ -39,6 +40,9 @@ pub(super) const NEXT_DUE: &str = "
     )), max((
         SELECT s.priority FROM job_states s INDEXED BY due
         WHERE s.state = 1 AND s.handler = h.handler ORDER BY s.priority DESC LIMIT 1
+    )), min((
+        SELECT w.at_ms FROM limit_wakes w INDEXED BY waking WHERE w.handler = h.handler
+        ORDER BY w.at_ms LIMIT 1
     ))
     FROM nodes n CROSS JOIN handler_sets h ON h.digest = n.handlers
     CROSS JOIN handlers k ON k.seq = h.handler
@@ -187,11 +191,12 @@ impl Operation for NextDue {
     const LANE: Lane = Lane::Read;
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let (at, after, highest): (Option<i64>, Option<i64>, Option<i16>) = tx
+        let (at, after, highest, wake): (Option<i64>, Option<i64>, Option<i16>, Option<i64>) = tx
             .connection
             .prepare_cached(NEXT_DUE)?
-            .query_row([self.node.as_str()], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;
-        let due = ClockKind::ALL.into_iter().zip([at, after]);
+            .query_row([self.node.as_str()], |row| row.try_into())?;
+        let wake = (ClockKind::Steady, wake.filter(|ms| *ms != number(ON_PERMIT)));
+        let due = ClockKind::ALL.into_iter().zip([at, after]).chain([wake]);
         let waits = due.filter_map(|(clock, ms)| {
             let ms = u64::try_from(ms?).unwrap_or(0);
             Some(tx.now.until(DueTime { clock, ms }))

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use meshwork_protocol::store::HandlerQueue;
+use meshwork_protocol::store::gates::Rules;
 
 /// The row of a handler for one of its queues, and the one that it has for the default queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub(super) struct Queues {
     /// Of each set, the rows that may be claimed of, ascending.
     pub(super) sets: HashMap<i64, Arc<[InQueue]>>,
     pub(super) paused: HashSet<String>,
-    /// The changes that the store had counted when the last two were read.
+    /// The rules of mesh-wide limits, if claims have anything to do for them.
+    pub(super) limits: Option<Arc<Rules>>,
+    /// The changes that the store had counted when the last three were read.
     pub(super) as_of: Option<i64>,
 }

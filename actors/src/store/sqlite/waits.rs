@@ -2,11 +2,14 @@
 
 use meshwork_protocol::id::{HandlerName, JobId, QueueName};
 use meshwork_protocol::store::ReadWaits;
+use meshwork_protocol::store::gates::closed_gate;
+use meshwork_protocol::store::mesh_limits::LimitScope;
 use meshwork_protocol::store::waits::Waits;
 use rusqlite::{OptionalExtension, Row};
 
 use super::columns::name;
 use super::database::Tx;
+use super::gates::{NAMES, names};
 use super::operation::{Lane, Operation, Reply};
 
 pub(super) const WAITS: &str = "
@@ -47,10 +50,19 @@ impl Operation for ReadWaits {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let mut read = tx.connection.prepare_cached(WAITS)?;
+        let mut read_names = tx.connection.prepare_cached(NAMES)?;
+        let rules = tx.read_limits()?.unwrap_or_default();
+        let mut closed_gate = closed_gate(&rules, tx, tx.now.steady_ms);
+        let mut limit = |row: &Row<'_>| match (row.get(4)?, row.get(5)?) {
+            (_, true) => Ok(Some((LimitScope::Key, row.get(0)?))),
+            (true, _) => closed_gate(names(row)),
+            _ => Ok(None),
+        };
         let mut found = Vec::new();
         for job in &self.jobs {
-            let waits = read.query_row([job.as_bytes()], waits).optional()?;
-            found.extend(waits.and_then(|waits| waits.entry(*job)));
+            let Some(waits) = read.query_row([job.as_bytes()], waits).optional()? else { continue };
+            let limit = read_names.query_row([job.as_bytes()], &mut limit)?;
+            found.extend(Waits { limit, ..waits }.entry(*job));
         }
         Ok(Ok(found))
     }

@@ -19,7 +19,7 @@ macro_rules! claimed_job {
                 j.run_at_ms, j.delay_ms, j.max_attempts, j.pinned, j.origin, j.enqueued_ms,
                 j.backoff_ms, j.backoff_max_ms, j.timeout_ms, s.due_ms,
                 j.at_most_once, s.unique_key, j.expires_at_ms, j.expires_after_ms, s.serial_key,
-                s.suspect, j.queue, j.trace ",
+                s.suspect, j.queue, j.trace, s.limit_key ",
             $from
         )
     };
@@ -84,7 +84,7 @@ fn terms(row: &Row<'_>) -> rusqlite::Result<Terms> {
         unique: row.get(19)?,
         expires: due(row, 20)?,
         serial: row.get(22)?,
-        limit: None,
+        limit: row.get(26)?,
         trace: row.get_ref(25)?.as_str_or_null()?.and_then(TraceContext::parse),
         debounce: None,
         after: None,

@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::{Apply, JobTable};
+use crate::handlers::HandlerSet;
 use crate::id::Owner;
 use crate::job::{ClaimedJob, JobState};
 use crate::store::claims::InMemory;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::limits::CLAIM_MAX;
+use crate::store::queues::HandlerQueue;
 use crate::store::requests::ClaimDue;
 
 impl Apply<ClaimDue> for JobTable {
@@ -18,23 +20,39 @@ impl Apply<ClaimDue> for JobTable {
         let node = &m.owner.node;
         let handlers = self.handlers.get(node).cloned().unwrap_or_default();
         self.promote(now, &handlers);
+        if self.gates.are_in_use() {
+            return Ok(self.claim_gated(now, m, &handlers));
+        }
+        let seqs = self.select(now, m, &handlers, &BTreeSet::new());
+        Ok(self.claim_rows(now, &m.owner, seqs, m.start))
+    }
+}
+
+impl JobTable {
+    /// Selects the jobs that a claim takes, but none of the `closed` lanes.
+    pub(super) fn select(
+        &mut self,
+        now: StoreTime,
+        m: &ClaimDue,
+        handlers: &HandlerSet,
+        closed: &BTreeSet<HandlerQueue>,
+    ) -> Vec<u64> {
+        let node = &m.owner.node;
         let max = m.max.min(CLAIM_MAX);
         let except = &m.except.kinds;
         let mut turns = std::mem::take(&mut self.turns);
         let none = BTreeSet::new();
         let skipped = if m.except.suspects { &self.suspects } else { &none };
         let mut due = InMemory { own: &self.due_of, any: &self.due, node, except, skipped };
-        let mut levels = self.levels(&handlers);
-        levels.retain(|(of, _)| !m.except.handlers.contains(&of.handler));
+        let mut levels = self.levels(handlers);
+        levels.retain(|(of, _)| !m.except.handlers.contains(&of.handler) && !closed.contains(of));
         let Ok(seqs) = turns.take(&mut due, levels, &m.except, max, now.steady_ms);
         self.turns = turns;
-        Ok(self.claim_rows(now, &m.owner, seqs, m.start))
+        seqs
     }
-}
 
-impl JobTable {
     /// The first `start` are started as well, where they may be.
-    fn claim_rows(
+    pub(super) fn claim_rows(
         &mut self,
         now: StoreTime,
         owner: &Owner,

@@ -55,7 +55,9 @@ impl Apply<NextDue> for JobTable {
                 later.range(from..).next().filter(|(due, _)| due.clock == clock)
             })
         });
-        let due_in = firsts.map(|(due, _)| now.until(*due)).min().map(Duration::from_millis);
+        let wake = self.handlers.get(&m.node).and_then(|handlers| self.next_wake(now, handlers));
+        let due_in =
+            firsts.map(|(due, _)| now.until(*due)).chain(wake).min().map(Duration::from_millis);
         let levels = self.handlers.get(&m.node).map(|handlers| self.levels(handlers));
         let levels = levels.unwrap_or_default();
         let highest = levels.iter().map(|(_, level)| *level).max();

@@ -39,6 +39,8 @@ pub(super) struct Row {
     pub(super) is_behind: bool,
     /// The same because jobs that it names have not ended.
     pub(super) is_after: bool,
+    /// It is due, but hidden from claims until its limit key has room. It is scheduled or failed.
+    pub(super) is_parked: bool,
     pub(super) charges: Charges,
     /// It may have taken its node down, and has not returned since.
     pub(super) is_suspect: bool,

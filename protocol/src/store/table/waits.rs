@@ -5,10 +5,16 @@ use crate::id::{HandlerName, JobId, QueueName};
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
+use crate::store::gates::{Names, closed_gate};
+use crate::store::mesh_limits::LimitScope;
 use crate::store::waits::{ReadWaits, Wait, Waits};
 
 impl JobTable {
-    fn waits(&self, job: &JobId) -> Option<Waits> {
+    fn waits(
+        &self,
+        job: &JobId,
+        closed_gate: impl FnOnce(Names<'_>) -> Option<(LimitScope, String)>,
+    ) -> Option<Waits> {
         let seq = self.seqs.get(job)?;
         let row = self.rows.get(seq)?;
         if !matches!(row.state, JobState::Scheduled | JobState::Queued | JobState::Failed) {
@@ -27,7 +33,11 @@ impl JobTable {
                 .then(|| queue.cloned().unwrap_or_else(QueueName::default_queue)),
             handler: (!self.is_served(handler)).then(|| handler.clone()),
             snooze: row.error.clone().filter(|_| row.state == JobState::Scheduled),
-            limit: None,
+            limit: match &row.spec.terms.limit {
+                Some(key) if row.is_parked => Some((LimitScope::Key, key.to_string())),
+                _ if row.state == JobState::Queued => closed_gate(Names::of(&row.spec)),
+                _ => None,
+            },
         })
     }
 
@@ -38,7 +48,9 @@ impl JobTable {
 }
 
 impl Apply<ReadWaits> for JobTable {
-    fn apply(&mut self, _: StoreTime, m: &ReadWaits) -> StoreResult<Vec<(JobId, Vec<Wait>)>> {
-        Ok(m.jobs.iter().filter_map(|job| self.waits(job)?.entry(*job)).collect())
+    fn apply(&mut self, now: StoreTime, m: &ReadWaits) -> StoreResult<Vec<(JobId, Vec<Wait>)>> {
+        let mut closed = closed_gate(&self.gates.rules, self, now.steady_ms);
+        let entry = |job: &JobId| self.waits(job, |names| closed(names).ok()?)?.entry(*job);
+        Ok(m.jobs.iter().filter_map(entry).collect())
     }
 }

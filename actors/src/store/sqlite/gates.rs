@@ -1,0 +1,264 @@
+//! Provides the rows that the rules in `protocol` need to enforce mesh-wide limits.
+
+use std::collections::BTreeSet;
+
+use meshwork_protocol::fair::AtLimit;
+use meshwork_protocol::id::{HandlerName, JobId, QueueName};
+use meshwork_protocol::job::{ClaimedJob, JobSpec};
+use meshwork_protocol::store::gates::{
+    self, Bucket, Gate, GateRows, GatedJobs, Names, ON_PERMIT, Rules, Starts, Wake,
+};
+use meshwork_protocol::store::limits::BUCKETS_FORGOTTEN_MAX;
+use meshwork_protocol::store::{ClaimDue, HandlerQueue};
+use rusqlite::{OptionalExtension, Params, Row};
+
+use super::columns::{name, number, unsigned};
+use super::database::Tx;
+use super::due::{DueRows, is_of_the_row, select, set_aside};
+use super::whole::{BY_SEQ, claimed_job};
+
+/// The `due_by` of a parked job. The statements spell it out.
+pub(super) const PARKED: i8 = -7;
+
+pub(super) const HELD_NAMES: &str = "
+    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = 3
+    FROM job_states s INDEXED BY held CROSS JOIN handlers h ON h.seq = s.handler
+    WHERE s.state IN (2, 3)";
+pub(super) const NAMES: &str = "
+    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = 1, s.due_by = -7 AND s.state IN (0, 5)
+    FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq CROSS JOIN handlers h ON h.seq = s.handler
+    WHERE j.id = ?1";
+const BUCKET: &str =
+    "SELECT full_at_us, interval_us FROM limit_buckets WHERE scope = ?1 AND name = ?2";
+const SET_BUCKET: &str = "INSERT OR REPLACE INTO limit_buckets VALUES (?1, ?2, ?3, ?4)";
+const ANY_FULL_BUCKET: &str = "SELECT 1 FROM limit_buckets WHERE full_at_us <= ?1";
+pub(super) const FORGET_BUCKETS: &str = "
+    DELETE FROM limit_buckets WHERE (scope, name) IN (
+        SELECT scope, name FROM limit_buckets INDEXED BY filling WHERE full_at_us <= ?1 LIMIT ?2
+    )";
+const HAS_WAKE: &str = "SELECT 1 FROM limit_wakes WHERE limit_key = ?1 AND handler = ?2";
+const NEXT_WAKING: &str =
+    "SELECT handler FROM limit_wakes WHERE handler > ?1 ORDER BY handler LIMIT 1";
+pub(super) const WAKES: &str = "
+    SELECT limit_key, at_ms FROM limit_wakes INDEXED BY waking
+    WHERE handler = ?1 AND at_ms BETWEEN ?2 AND ?3 ORDER BY at_ms, limit_key LIMIT ?4";
+const SET_WAKE: &str = "
+    INSERT INTO limit_wakes VALUES (?1, ?2, ?3)
+    ON CONFLICT DO UPDATE SET at_ms = ?3 WHERE at_ms <> ?3";
+const REMOVE_WAKE: &str = "DELETE FROM limit_wakes WHERE limit_key = ?1 AND handler = ?2";
+const IS_AWAITED: &str = "SELECT 1 FROM limit_wakes WHERE limit_key = ?1";
+const MOVE_WAKES: &str = "UPDATE limit_wakes SET at_ms = ?2 WHERE limit_key = ?1 AND at_ms <> ?2";
+/// A job with an error is parked as failed, because the text of a scheduled job is the reason of a snooze.
+const PARK: &str =
+    "UPDATE job_states SET state = iif(error IS NULL, 0, 5), due_by = -7 WHERE seq = ?1";
+pub(super) const PARKED_JOBS: &str = "
+    SELECT seq FROM job_states INDEXED BY parked
+    WHERE due_by = -7 AND state IN (0, 5) AND handler = ?1 AND limit_key = ?2
+    ORDER BY priority DESC, due_ms, seq LIMIT ?3";
+const UNPARK: &str = "UPDATE job_states SET state = 1, due_by = 1, affinity = ?2 WHERE seq = ?1";
+const TAKE: &str = "UPDATE job_states SET state = 2, owner = ?2, token = token + 1 WHERE seq = ?1";
+const START: &str =
+    "UPDATE job_states SET state = 3, attempts = attempts + 1, started = ?2 WHERE seq = ?1";
+const LANE: &str = "SELECT name, queue FROM handlers WHERE seq = ?1";
+
+/// Reads the first four columns of [`HELD_NAMES`] or [`NAMES`].
+pub(super) fn names<'a>(row: &'a Row<'_>) -> Names<'a> {
+    Names([0, 1, 2, 3].map(|at| row.get_ref(at).ok()?.as_str().ok()))
+}
+
+/// Whether a new job in the lane `handler` would join other parked jobs.
+pub(super) fn parks(tx: &Tx<'_>, job: &JobSpec, handler: i64) -> rusqlite::Result<bool> {
+    let Some(key) = &job.terms.limit else { return Ok(false) };
+    tx.connection.prepare_cached(HAS_WAKE)?.exists((key, handler))
+}
+
+/// Takes a token from each rate that applies to the jobs, which have just started.
+pub(super) fn debit(tx: &Tx<'_>, started: impl Iterator<Item = JobId>) -> rusqlite::Result<()> {
+    let Some(rules) = tx.limits().filter(|rules| rules.has_rates()) else { return Ok(()) };
+    let (mut starts, mut read) = (Starts::default(), tx.connection.prepare_cached(NAMES)?);
+    for job in started {
+        read.query_row([job.as_bytes()], |row| {
+            starts.add(&rules, names(row));
+            Ok(())
+        })?;
+    }
+    let mut set = tx.connection.prepare_cached(SET_BUCKET)?;
+    for ((scope, name), bucket) in starts.debit(tx, tx.now.steady_ms)? {
+        set.execute((scope as u8, name, number(bucket.full_at_us), number(bucket.interval_us)))?;
+    }
+    Ok(())
+}
+
+/// Claims the jobs that `rules` admit for the node `owner`, which runs the handlers of `set`.
+pub(super) fn claim_gated(
+    tx: &Tx<'_>,
+    rules: &Rules,
+    request: &ClaimDue,
+    (owner, set): (i64, i64),
+) -> rusqlite::Result<Vec<ClaimedJob>> {
+    let now_us = number(tx.now.steady_ms.saturating_mul(1_000));
+    if tx.connection.prepare_cached(ANY_FULL_BUCKET)?.exists([now_us])? {
+        let mut forget = tx.connection.prepare_cached(FORGET_BUCKETS)?;
+        forget.execute((now_us, BUCKETS_FORGOTTEN_MAX as i64))?;
+    }
+    let mut claiming = Claiming { tx, request, owner, set };
+    let jobs = gates::claim(&mut claiming, rules, request, tx.now.steady_ms)?;
+    debit(tx, jobs.iter().filter(|job| job.started_in.is_some()).map(|job| job.spec.id))?;
+    if rules.is_empty() {
+        // This may have been the last work that removed rules have left.
+        let limits = tx.read_limits()?;
+        tx.queues.borrow_mut().limits = limits;
+    }
+    Ok(jobs)
+}
+
+impl GateRows for Tx<'_> {
+    type Error = rusqlite::Error;
+
+    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> rusqlite::Result<()> {
+        let mut held = self.connection.prepare_cached(HELD_NAMES)?;
+        let mut rows = held.query([])?;
+        while let Some(row) = rows.next()? {
+            each(names(row), row.get(4)?);
+        }
+        Ok(())
+    }
+
+    fn bucket(&self, (scope, name): &Gate) -> rusqlite::Result<Option<Bucket>> {
+        let bucket = |row: &Row<'_>| {
+            Ok(Bucket { full_at_us: unsigned(row, 0)?, interval_us: unsigned(row, 1)? })
+        };
+        self.connection.prepare_cached(BUCKET)?.query_row((*scope as u8, name), bucket).optional()
+    }
+}
+
+/// A transaction during one claim.
+struct Claiming<'a> {
+    tx: &'a Tx<'a>,
+    request: &'a ClaimDue,
+    owner: i64,
+    set: i64,
+}
+
+impl Claiming<'_> {
+    fn write(&self, sql: &str, of: impl Params) -> rusqlite::Result<()> {
+        self.tx.connection.prepare_cached(sql)?.execute(of).map(drop)
+    }
+
+    fn lane(&self, seq: i64) -> rusqlite::Result<HandlerQueue> {
+        self.tx.connection.prepare_cached(LANE)?.query_row([seq], |row| {
+            let queue = Some(name(row, 1, QueueName::new)?);
+            let queue = queue.filter(|queue| queue.as_str() != QueueName::DEFAULT);
+            Ok(HandlerQueue { handler: name(row, 0, HandlerName::new)?, queue })
+        })
+    }
+
+    fn seq(&self, HandlerQueue { handler, queue }: &HandlerQueue) -> rusqlite::Result<i64> {
+        match queue {
+            Some(queue) => self.tx.row_in(handler, queue),
+            None => self.tx.handler(handler),
+        }
+    }
+}
+
+impl GateRows for Claiming<'_> {
+    type Error = rusqlite::Error;
+
+    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> rusqlite::Result<()> {
+        self.tx.held(each)
+    }
+
+    fn bucket(&self, gate: &Gate) -> rusqlite::Result<Option<Bucket>> {
+        self.tx.bucket(gate)
+    }
+}
+
+impl GatedJobs for Claiming<'_> {
+    fn wakes(&self, max: usize) -> rusqlite::Result<Vec<Wake>> {
+        let mut next = self.tx.connection.prepare_cached(NEXT_WAKING)?;
+        let mut read = self.tx.connection.prepare_cached(WAKES)?;
+        let (set, mut wakes, mut after) = (self.tx.set(self.set)?, Vec::new(), 0);
+        let on_permit = (number(ON_PERMIT), number(ON_PERMIT), i64::MAX);
+        while let Some(seq) = next.query_row([after], |row| row.get(0)).optional()? {
+            after = seq;
+            if set.binary_search_by_key(&seq, |of| of.seq).is_err() {
+                continue;
+            }
+            let lane = self.lane(seq)?;
+            for (from, to, max) in [on_permit, (0, number(self.tx.now.steady_ms), max as i64)] {
+                let mut rows = read.query((seq, from, to, max))?;
+                while let Some(row) = rows.next()? {
+                    let (key, at_ms) = (row.get(0)?, unsigned(row, 1)?);
+                    wakes.push(Wake { lane: lane.clone(), key, at_ms });
+                }
+            }
+        }
+        Ok(wakes)
+    }
+
+    fn set_wake(&mut self, Wake { lane, key, at_ms }: &Wake) -> rusqlite::Result<()> {
+        self.write(SET_WAKE, (key, self.seq(lane)?, number(*at_ms)))
+    }
+
+    fn remove_wake(&mut self, Wake { lane, key, .. }: &Wake) -> rusqlite::Result<()> {
+        self.write(REMOVE_WAKE, (key, self.seq(lane)?))
+    }
+
+    fn move_wakes(&mut self, key: &str, at_ms: u64) -> rusqlite::Result<bool> {
+        let is_awaited = self.tx.connection.prepare_cached(IS_AWAITED)?.exists([key])?;
+        if is_awaited {
+            self.write(MOVE_WAKES, (key, number(at_ms)))?;
+        }
+        Ok(is_awaited)
+    }
+
+    fn park(&mut self, seq: u64) -> rusqlite::Result<()> {
+        self.write(PARK, [number(seq)])
+    }
+
+    fn unpark(&mut self, wake: &Wake, max: usize) -> rusqlite::Result<(usize, bool)> {
+        let mut parked = self.tx.connection.prepare_cached(PARKED_JOBS)?;
+        let of = (self.seq(&wake.lane)?, &wake.key, max as i64 + 1);
+        let seqs: Vec<i64> = parked.query_map(of, |row| row.get(0))?.collect::<Result<_, _>>()?;
+        seqs.iter().take(max).try_for_each(|seq| self.write(UNPARK, (seq, self.owner)))?;
+        Ok((seqs.len().min(max), seqs.len() > max))
+    }
+
+    fn lanes(&self) -> rusqlite::Result<Vec<HandlerQueue>> {
+        let due = DueRows::new(self.tx, self.owner, &self.request.except.kinds)?;
+        let lanes = due.handlers(self.set, &BTreeSet::new())?;
+        lanes.iter().map(|(of, _)| self.lane(of.seq)).collect()
+    }
+
+    fn select(
+        &mut self,
+        except: &AtLimit,
+        closed: &BTreeSet<HandlerQueue>,
+        max: usize,
+    ) -> rusqlite::Result<Vec<u64>> {
+        let closed = closed.iter().map(|lane| self.seq(lane)).collect::<Result<_, _>>()?;
+        let request = ClaimDue { max, except: except.clone().into(), ..self.request.clone() };
+        select(self.tx, &request, (self.owner, self.set), &closed)
+    }
+
+    fn resume_after(&mut self, job: &JobSpec) {
+        self.tx.turns.borrow_mut().resume_after(job.priority, &job.tenant, self.tx.now.steady_ms);
+    }
+
+    fn read(&mut self, seq: u64) -> rusqlite::Result<Option<ClaimedJob>> {
+        let mut whole = self.tx.connection.prepare_cached(BY_SEQ)?;
+        match whole.query_row([number(seq)], |row| claimed_job(self.tx, row)) {
+            Err(e) if is_of_the_row(&e) => set_aside(self.tx, number(seq), &e).map(|()| None),
+            job => job.map(Some),
+        }
+    }
+
+    fn take(&mut self, seq: u64, job: &mut ClaimedJob) -> rusqlite::Result<()> {
+        job.token = job.token.next();
+        self.write(TAKE, (number(seq), self.owner))
+    }
+
+    fn start(&mut self, seq: u64) -> rusqlite::Result<()> {
+        self.write(START, (number(seq), self.tx.next_start()))
+    }
+}

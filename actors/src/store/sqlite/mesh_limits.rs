@@ -1,0 +1,149 @@
+//! Stores, changes and lists the rules of mesh-wide limits. `gates.rs` enforces them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_protocol::store::gates::Rules;
+use meshwork_protocol::store::mesh_limits::{Limit, LimitScope, LimitTarget};
+use meshwork_protocol::store::{ListLimits, SetLimit};
+use rusqlite::Row;
+
+use super::columns::unsigned;
+use super::database::Tx;
+use super::operation::{Lane, Operation, Reply};
+use super::queues::CHANGED;
+use super::whole::millis;
+
+/// Part of version 7. A change of the rules counts as a change in `store.queues`.
+pub(super) const SCHEMA: &str = "
+CREATE TABLE limits (
+    scope INTEGER NOT NULL,
+    pattern TEXT NOT NULL,
+    concurrency INTEGER,
+    rate INTEGER,
+    per_ms INTEGER,
+    burst INTEGER,
+    is_default INTEGER NOT NULL,
+    PRIMARY KEY (scope, pattern)
+) STRICT, WITHOUT ROWID;
+-- The token buckets that are not full, by the monotonic clock.
+CREATE TABLE limit_buckets (
+    scope INTEGER NOT NULL,
+    name TEXT NOT NULL,
+    full_at_us INTEGER NOT NULL,
+    interval_us INTEGER NOT NULL,
+    PRIMARY KEY (scope, name)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX filling ON limit_buckets (full_at_us);
+-- A job that waits for its limit key is parked: it is scheduled or failed, and `due_by` is -7. That is the
+-- monotonic clock less 8, which has the same three low bits and matches no search for due or waiting jobs.
+ALTER TABLE job_states ADD COLUMN limit_key TEXT;
+CREATE INDEX parked ON job_states (handler, limit_key, priority DESC, due_ms)
+    WHERE due_by = -7 AND state IN (0, 5);
+-- When claims have to look at the parked jobs of a key.
+CREATE TABLE limit_wakes (
+    limit_key TEXT NOT NULL,
+    handler INTEGER NOT NULL,
+    at_ms INTEGER NOT NULL,
+    PRIMARY KEY (limit_key, handler)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX waking ON limit_wakes (handler, at_ms);
+";
+
+const RULES: &str =
+    "SELECT scope, pattern, concurrency, rate, per_ms, burst, is_default FROM limits";
+const HAS_LEFTOVERS: &str =
+    "SELECT EXISTS (SELECT 1 FROM limit_wakes) OR EXISTS (SELECT 1 FROM limit_buckets)";
+const SET: &str = "INSERT OR REPLACE INTO limits VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
+const REMOVE: &str = "DELETE FROM limits WHERE scope = ?1 AND pattern = ?2";
+const WAKE_KEY: &str = "UPDATE limit_wakes SET at_ms = 0 WHERE limit_key = ?1";
+const WAKE_PREFIX: &str =
+    "UPDATE limit_wakes SET at_ms = 0 WHERE substr(limit_key, 1, length(?1)) = ?1";
+/// Counts the held and the waiting jobs of each name in a scope.
+const USES: &str = "
+    SELECT CASE ?1 WHEN 0 THEN s.limit_key WHEN 1 THEN s.tenant WHEN 2 THEN h.queue ELSE h.name END AS named,
+        sum(s.is_held), sum(NOT s.is_held)
+    FROM (
+        SELECT handler, limit_key, tenant, 1 AS is_held FROM job_states INDEXED BY held WHERE state IN (2, 3)
+        UNION ALL SELECT handler, limit_key, tenant, 0 FROM job_states INDEXED BY due WHERE state = 1
+        UNION ALL SELECT handler, limit_key, tenant, 0 FROM job_states INDEXED BY parked
+        WHERE due_by = -7 AND state IN (0, 5)
+    ) s CROSS JOIN handlers h ON h.seq = s.handler
+    WHERE named IS NOT NULL GROUP BY named";
+
+fn rule(row: &Row<'_>) -> rusqlite::Result<SetLimit> {
+    let number: u8 = row.get(0)?;
+    let scope = LimitScope::ALL.get(usize::from(number));
+    let scope = *scope.ok_or(rusqlite::Error::IntegralValueOutOfRange(0, number.into()))?;
+    let per = row.get::<_, Option<u32>>(4)?.map(|ms| Duration::from_millis(ms.into()));
+    let mut limit = Limit::new();
+    limit.concurrency = row.get(2)?;
+    limit.rate = row.get::<_, Option<u32>>(3)?.zip(per);
+    limit.burst = row.get(5)?;
+    let target = LimitTarget::new(scope, row.get_ref(1)?.as_str()?);
+    Ok(SetLimit { target, limit: Some(limit), is_default: row.get(6)? })
+}
+
+impl Tx<'_> {
+    /// Reads the rules. Returns `None` if claims have nothing to do for limits, not even for those
+    /// that were removed.
+    pub(super) fn read_limits(&self) -> rusqlite::Result<Option<Arc<Rules>>> {
+        let mut rules = Rules::default();
+        for rule in self.connection.prepare_cached(RULES)?.query_map([], rule)? {
+            rules.set(&rule?);
+        }
+        let is_in_use = !rules.is_empty()
+            || self.connection.prepare_cached(HAS_LEFTOVERS)?.query_row([], |row| row.get(0))?;
+        Ok(is_in_use.then(|| rules.into()))
+    }
+
+    /// Returns the cached result of [`Self::read_limits`], in a transaction that has checked a lease.
+    pub(super) fn limits(&self) -> Option<Arc<Rules>> {
+        self.queues.borrow().limits.clone()
+    }
+}
+
+impl Operation for SetLimit {
+    const LANE: Lane = Lane::Write;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        if !Arc::unwrap_or_clone(tx.read_limits()?.unwrap_or_default()).set(self) {
+            return Ok(Ok(false));
+        }
+        let (scope, pattern) = (self.target.scope as u8, &*self.target.pattern);
+        match self.limit {
+            Some(Limit { concurrency, rate, burst, .. }) => {
+                let (rate, per_ms) = rate.map(|(starts, per)| (starts, millis(per))).unzip();
+                let rule = (scope, pattern, concurrency, rate, per_ms, burst, self.is_default);
+                tx.connection.execute(SET, rule)?
+            }
+            None => tx.connection.execute(REMOVE, (scope, pattern))?,
+        };
+        let (wake, name) = match (self.target.scope, self.target.prefix()) {
+            (LimitScope::Key, Some(prefix)) => (WAKE_PREFIX, prefix),
+            (LimitScope::Key, None) => (WAKE_KEY, pattern),
+            _ => (WAKE_KEY, ""),
+        };
+        tx.connection.execute(wake, [name])?;
+        tx.connection.prepare_cached(CHANGED)?.execute([])?;
+        Ok(Ok(true))
+    }
+}
+
+impl Operation for ListLimits {
+    const LANE: Lane = Lane::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let rules = tx.read_limits()?.unwrap_or_default();
+        let mut statuses = rules.statuses();
+        let mut uses = tx.connection.prepare(USES)?;
+        for scope in LimitScope::ALL.into_iter().filter(|scope| rules.has_scope(*scope)) {
+            let mut rows = uses.query([scope as u8])?;
+            while let Some(row) = rows.next()? {
+                let gate = (scope, row.get_ref(0)?.as_str()?);
+                rules.tally(&mut statuses, gate, unsigned(row, 1)?, unsigned(row, 2)?);
+            }
+        }
+        Ok(Ok(statuses))
+    }
+}

@@ -1,0 +1,304 @@
+//! A claim under mesh-wide limits.
+//!
+//! It selects jobs in the usual order, and admits each job whose gates all have room. A closed
+//! tenant, queue or handler is excluded from the next selection. A limit key is in no index of due
+//! jobs, so a job whose key is closed is *parked* instead, where selections do not see it. Each key
+//! with parked jobs has a [`Wake`] per lane (a handler in a queue), which tells later claims when to
+//! unpark some of them.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::meter::{GateRows, Meter, Reading};
+use super::rules::{Names, Rules};
+use crate::fair::AtLimit;
+use crate::id::QueueName;
+use crate::job::{ClaimedJob, JobSpec, Permit};
+use crate::store::limits::{
+    CLAIM_MAX, NUMBER_MAX, PARK_MAX, UNPARK_MAX, WAKE_FALLBACK_MS, WAKES_EXTRA,
+};
+use crate::store::mesh_limits::LimitScope;
+use crate::store::queues::HandlerQueue;
+use crate::store::requests::ClaimDue;
+
+/// The time of a wake whose key is at its concurrency limit. Every claim checks such keys, so no
+/// other request has to report that it freed a permit. There are no more of them than held jobs.
+pub const ON_PERMIT: u64 = NUMBER_MAX;
+
+/// The time at which a claim has to look at the jobs of a limit key in one lane.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wake {
+    /// The handler and queue of the jobs.
+    pub lane: HandlerQueue,
+    /// The limit key. The empty key has no jobs: its wake only sets the timers of nodes, for the rate
+    /// of a tenant, queue or handler.
+    pub key: Arc<str>,
+    /// The time by the store's monotonic clock, or [`ON_PERMIT`].
+    pub at_ms: u64,
+}
+
+/// The operations of a store that [`claim`] needs. Lanes are those that the claiming node runs, in
+/// queues that are not paused.
+#[allow(clippy::missing_errors_doc, reason = "every error is the store's")]
+pub trait GatedJobs: GateRows {
+    /// Lists the wakes that are [`ON_PERMIT`], and up to `max` per lane whose time has come.
+    fn wakes(&self, max: usize) -> Result<Vec<Wake>, Self::Error>;
+
+    /// Creates or moves a wake.
+    fn set_wake(&mut self, wake: &Wake) -> Result<(), Self::Error>;
+
+    /// Deletes a wake.
+    fn remove_wake(&mut self, wake: &Wake) -> Result<(), Self::Error>;
+
+    /// Moves the wakes of a key in all lanes of the store. Returns whether there are any.
+    fn move_wakes(&mut self, key: &str, at_ms: u64) -> Result<bool, Self::Error>;
+
+    /// Parks a queued job.
+    fn park(&mut self, seq: u64) -> Result<(), Self::Error>;
+
+    /// Queues up to `max` parked jobs of a wake, by priority and then by age. They get the claiming
+    /// node's affinity, or they would wait behind all of its own jobs. Returns their number, and
+    /// whether any are left.
+    fn unpark(&mut self, wake: &Wake, max: usize) -> Result<(usize, bool), Self::Error>;
+
+    /// Lists the lanes that have queued jobs.
+    fn lanes(&self) -> Result<Vec<HandlerQueue>, Self::Error>;
+
+    /// Selects up to `max` queued jobs as a claim without limits would, but none of `closed` lanes.
+    fn select(
+        &mut self,
+        except: &AtLimit,
+        closed: &BTreeSet<HandlerQueue>,
+        max: usize,
+    ) -> Result<Vec<u64>, Self::Error>;
+
+    /// Makes the next selection continue with the tenant after that of `job`.
+    fn resume_after(&mut self, job: &JobSpec);
+
+    /// Reads a queued job. Returns `None` if it is unreadable and was set aside.
+    fn read(&mut self, seq: u64) -> Result<Option<ClaimedJob>, Self::Error>;
+
+    /// Claims a job that was read, and updates its token.
+    fn take(&mut self, seq: u64, job: &mut ClaimedJob) -> Result<(), Self::Error>;
+
+    /// Starts a job that was taken.
+    fn start(&mut self, seq: u64) -> Result<(), Self::Error>;
+}
+
+/// Claims the jobs that `request` asks for and `rules` admit. The caller debits those that are started.
+///
+/// # Errors
+/// The store's.
+pub fn claim<S: GatedJobs>(
+    store: &mut S,
+    rules: &Rules,
+    request: &ClaimDue,
+    now_ms: u64,
+) -> Result<Vec<ClaimedJob>, S::Error> {
+    let mut claim = Claiming {
+        store,
+        meter: Meter::new(rules, now_ms),
+        now_ms,
+        max: request.max.min(CLAIM_MAX),
+        except: AtLimit::clone(&request.except),
+        closed: BTreeSet::new(),
+        wakes: BTreeMap::new(),
+        taken: Vec::new(),
+    };
+    claim.unpark()?;
+    if rules.has_scope(LimitScope::Queue) || rules.has_scope(LimitScope::Handler) {
+        claim.close_lanes()?;
+    }
+    claim.fill()?;
+    claim.finish(request)
+}
+
+/// A claim in progress.
+struct Claiming<'a, S> {
+    store: &'a mut S,
+    meter: Meter<'a>,
+    now_ms: u64,
+    max: usize,
+    except: AtLimit,
+    closed: BTreeSet<HandlerQueue>,
+    /// The wakes to write, by lane and key.
+    wakes: BTreeMap<(HandlerQueue, Arc<str>), u64>,
+    taken: Vec<Taken>,
+}
+
+struct Taken {
+    seq: u64,
+    job: ClaimedJob,
+    /// The positions of its gates in the meter.
+    gates: Vec<usize>,
+}
+
+impl<S: GatedJobs> Claiming<'_, S> {
+    /// Queues as many parked jobs as their keys have room for.
+    fn unpark(&mut self) -> Result<(), S::Error> {
+        let mut budget = UNPARK_MAX;
+        for wake in self.store.wakes(self.max + WAKES_EXTRA)? {
+            let key = Some(&*wake.key).filter(|key| !key.is_empty());
+            let gate = self.meter.read(self.store, Names([key, None, None, None]))?;
+            let reading = gate.first().map(|at| &self.meter.readings[*at]);
+            let room = reading.map_or(u64::MAX, Reading::room);
+            let mut unparked = 0;
+            if room > 0 {
+                let max = usize::try_from(room).unwrap_or(usize::MAX).min(budget);
+                let has_more;
+                (unparked, has_more) = self.store.unpark(&wake, max)?;
+                budget -= unparked;
+                if !has_more {
+                    self.store.remove_wake(&wake)?;
+                    continue;
+                }
+            }
+            let at_ms = match reading {
+                Some(reading) if room == unparked as u64 => {
+                    opens_at(reading, unparked as u64, self.now_ms)
+                }
+                _ => self.now_ms,
+            };
+            if at_ms != wake.at_ms {
+                self.store.set_wake(&Wake { at_ms, ..wake })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Excludes the lanes of closed queues and handlers before any selection moves the tenants' turns.
+    fn close_lanes(&mut self) -> Result<(), S::Error> {
+        for lane in self.store.lanes()? {
+            let queue = lane.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str);
+            let names = Names([None, None, Some(queue), Some(lane.handler.as_str())]);
+            let gates = self.meter.read(self.store, names)?;
+            if let Some(gate) = self.last_closed(&gates) {
+                self.note_wake(lane.clone(), gate);
+                self.closed.insert(lane);
+            }
+        }
+        Ok(())
+    }
+
+    /// Selects and admits jobs until the claim is full or no job is left.
+    fn fill(&mut self) -> Result<(), S::Error> {
+        let (mut refused, mut last_lane) = (0, None);
+        while self.taken.len() < self.max {
+            if let Some(lane) = last_lane.take_if(|_| refused >= PARK_MAX) {
+                self.wakes.insert((lane, "".into()), self.now_ms);
+                break;
+            }
+            // Looking further ahead after many refusals keeps the number of selections small.
+            let wanted = (self.max - self.taken.len()).max(refused / 4);
+            let seqs = self.store.select(&self.except, &self.closed, wanted)?;
+            let (is_last, refused_before) = (seqs.len() < wanted, refused);
+            for seq in seqs {
+                let Some(mut job) = self.store.read(seq)? else { continue };
+                let gates = self.meter.read(self.store, Names::of(&job.spec))?;
+                if let Some(gate) = self.last_closed(&gates) {
+                    self.refuse(seq, &job.spec, gate)?;
+                    (refused, last_lane) = (refused + 1, Some(HandlerQueue::of(&job.spec)));
+                } else if self.taken.len() < self.max {
+                    self.store.take(seq, &mut job)?;
+                    gates.iter().for_each(|at| self.meter.readings[*at].add(false));
+                    self.taken.push(Taken { seq, job, gates });
+                }
+            }
+            if is_last || refused == refused_before {
+                break;
+            }
+        }
+        // The selections have also given turns to the tenants that were refused.
+        let closes_lane = |taken: &&Taken| {
+            let gate = self.last_closed(&taken.gates).map(|at| &self.meter.readings[at].gate);
+            gate.is_some_and(|(scope, _)| *scope >= LimitScope::Queue)
+        };
+        let last = self.taken.iter().rfind(closes_lane).or(self.taken.last());
+        if let Some(last) = last.filter(|_| refused > 0) {
+            self.store.resume_after(&last.job.spec);
+        }
+        Ok(())
+    }
+
+    /// Returns a closed gate. The key comes last, because only parking has to write the job's row.
+    fn last_closed(&self, gates: &[usize]) -> Option<usize> {
+        gates.iter().copied().rfind(|at| self.meter.readings[*at].room() == 0)
+    }
+
+    /// Keeps a job whose `gate` is closed out of the following selections.
+    fn refuse(&mut self, seq: u64, job: &JobSpec, gate: usize) -> Result<(), S::Error> {
+        let lane = HandlerQueue::of(job);
+        self.note_wake(lane.clone(), gate);
+        match self.meter.readings[gate].gate.0 {
+            LimitScope::Key => self.store.park(seq)?,
+            LimitScope::Tenant => _ = self.except.tenants.insert(job.tenant.clone()),
+            LimitScope::Queue | LimitScope::Handler => _ = self.closed.insert(lane),
+        }
+        Ok(())
+    }
+
+    /// Notes when a closed gate admits the lane's jobs again.
+    fn note_wake(&mut self, lane: HandlerQueue, gate: usize) {
+        let reading = &self.meter.readings[gate];
+        let at_ms = opens_at(reading, 0, self.now_ms);
+        let key = match &reading.gate {
+            (LimitScope::Key, key) => key.clone(),
+            _ if at_ms == ON_PERMIT => return,
+            _ => "".into(),
+        };
+        let known = self.wakes.entry((lane, key)).or_insert(at_ms);
+        *known = at_ms.min(*known);
+    }
+
+    /// Writes the wakes, sets the jobs' permits and starts the first jobs.
+    fn finish(self, request: &ClaimDue) -> Result<Vec<ClaimedJob>, S::Error> {
+        let Self { store, meter, now_ms, wakes, mut taken, .. } = self;
+        for ((lane, key), at_ms) in wakes {
+            store.set_wake(&Wake { lane, key, at_ms })?;
+        }
+        let used: BTreeSet<usize> = taken.iter().flat_map(|it| &it.gates).copied().collect();
+        let mut scarce = BTreeSet::new();
+        for at in used {
+            let reading = &meter.readings[at];
+            let is_closed = reading.room() == 0;
+            let is_awaited = match &reading.gate {
+                (LimitScope::Key, key) if is_closed => {
+                    store.move_wakes(key, opens_at(reading, 0, now_ms))?
+                }
+                (LimitScope::Key, key) => store.move_wakes(key, now_ms)?,
+                _ => true,
+            };
+            scarce.extend((is_closed && is_awaited).then_some(at));
+        }
+        for Taken { job, gates, .. } in taken.iter_mut().filter(|it| !it.gates.is_empty()) {
+            let is_scarce = gates.iter().any(|at| scarce.contains(at));
+            job.permit = if is_scarce { Permit::Scarce } else { Permit::Spare };
+        }
+        if !scarce.is_empty() {
+            taken
+                .sort_by_key(|it| (Reverse(it.job.spec.priority), it.job.permit != Permit::Scarce));
+        }
+        for Taken { seq, job, .. } in taken.iter_mut().take(request.start) {
+            if job.may_start_at_once() {
+                store.start(*seq)?;
+                job.started_in = Some(request.owner.generation);
+            }
+        }
+        Ok(taken.into_iter().map(|it| it.job).collect())
+    }
+}
+
+/// Returns when to look at a gate again whose room is used up by `unparked` jobs, or that has none.
+fn opens_at(reading: &Reading, unparked: u64, now_ms: u64) -> u64 {
+    let reserved = reading.unstarted + unparked;
+    // Jobs that have not started may never do so.
+    let fallback = if reserved > 0 { now_ms + WAKE_FALLBACK_MS } else { ON_PERMIT - 1 };
+    match reading.tokens {
+        _ if reading.free_permits() == 0 => ON_PERMIT,
+        Some(tokens) if tokens.available() <= reserved => {
+            tokens.refilled_at_ms(reserved).clamp(now_ms + 1, fallback)
+        }
+        _ => fallback,
+    }
+}

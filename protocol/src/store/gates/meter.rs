@@ -1,0 +1,154 @@
+//! Measures the room at gates, and debits starts from their token buckets.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use super::bucket::{Bucket, Tokens};
+use super::rules::{Gate, Names, Rules};
+use crate::store::mesh_limits::{Limit, LimitScope};
+
+/// The stored facts that the room at a gate follows from.
+#[allow(clippy::missing_errors_doc, reason = "every error is the store's")]
+pub trait GateRows {
+    /// The error of the store.
+    type Error;
+
+    /// Calls `each` with the names of every claimed or running job, and whether it has started.
+    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), Self::Error>;
+
+    /// Reads the token bucket of a gate.
+    fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, Self::Error>;
+}
+
+/// The use of one gate.
+#[derive(Clone, Debug)]
+pub(super) struct Reading {
+    pub(super) gate: Gate,
+    limit: Limit,
+    /// The claimed and running jobs.
+    held: u64,
+    /// The claimed jobs, each of which has a token set aside.
+    pub(super) unstarted: u64,
+    /// `None` without a rate, and until the bucket was read.
+    pub(super) tokens: Option<Tokens>,
+}
+
+impl Reading {
+    /// The number of further jobs that the concurrency limit admits.
+    pub(super) fn free_permits(&self) -> u64 {
+        self.limit.concurrency.map_or(u64::MAX, |most| u64::from(most).saturating_sub(self.held))
+    }
+
+    /// The number of further jobs that may be claimed.
+    pub(super) fn room(&self) -> u64 {
+        let tokens = self.tokens.map(|tokens| tokens.available().saturating_sub(self.unstarted));
+        self.free_permits().min(tokens.unwrap_or(u64::MAX))
+    }
+
+    pub(super) fn add(&mut self, is_started: bool) {
+        self.held += 1;
+        self.unstarted += u64::from(!is_started);
+    }
+}
+
+/// The use of all gates during one request. The held jobs are counted once, when the first gate is
+/// read.
+#[derive(Debug)]
+pub(super) struct Meter<'a> {
+    rules: &'a Rules,
+    now_ms: u64,
+    is_counted: bool,
+    /// The position of each name's reading, by scope.
+    positions: [HashMap<Arc<str>, usize>; 4],
+    pub(super) readings: Vec<Reading>,
+}
+
+impl<'a> Meter<'a> {
+    pub(super) fn new(rules: &'a Rules, now_ms: u64) -> Self {
+        let (positions, readings) = Default::default();
+        Self { rules, now_ms, is_counted: false, positions, readings }
+    }
+
+    /// Reads the gates of a job. Returns their positions in `readings`, in the order of their scopes.
+    pub(super) fn read<R: GateRows>(
+        &mut self,
+        rows: &R,
+        names: Names<'_>,
+    ) -> Result<Vec<usize>, R::Error> {
+        let (rules, mut positions) = (self.rules, Vec::new());
+        for (scope, name, limit) in rules.gates(names) {
+            if !std::mem::replace(&mut self.is_counted, true) {
+                rows.held(&mut |names, is_started| {
+                    for (scope, name, limit) in rules.gates(names) {
+                        let at = self.position(scope, name, limit);
+                        self.readings[at].add(is_started);
+                    }
+                })?;
+            }
+            let at = self.position(scope, name, limit);
+            let reading = &mut self.readings[at];
+            if limit.rate.is_some() && reading.tokens.is_none() {
+                reading.tokens = Tokens::new(limit, rows.bucket(&reading.gate)?, self.now_ms);
+            }
+            positions.push(at);
+        }
+        Ok(positions)
+    }
+
+    fn position(&mut self, scope: LimitScope, name: &str, limit: Limit) -> usize {
+        let positions = &mut self.positions[scope as usize];
+        positions.get(name).copied().unwrap_or_else(|| {
+            let (name, at) = (Arc::<str>::from(name), self.readings.len());
+            positions.insert(name.clone(), at);
+            let gate = (scope, name);
+            self.readings.push(Reading { gate, limit, held: 0, unstarted: 0, tokens: None });
+            at
+        })
+    }
+}
+
+/// Returns a function that finds a job's first gate without room. The function counts the held jobs
+/// once, however often it is called.
+#[allow(clippy::type_complexity, reason = "an alias cannot name a closure")]
+pub fn closed_gate<'a, R: GateRows>(
+    rules: &'a Rules,
+    rows: &'a R,
+    now_ms: u64,
+) -> impl FnMut(Names<'_>) -> Result<Option<(LimitScope, String)>, R::Error> {
+    let mut meter = Meter::new(rules, now_ms);
+    move |names| {
+        let positions = meter.read(rows, names)?;
+        let closed = positions.iter().map(|at| &meter.readings[*at]).find(|it| it.room() == 0);
+        Ok(closed.map(|Reading { gate: (scope, name), .. }| (*scope, name.to_string())))
+    }
+}
+
+/// The starts of one request, by the gates whose rates they count against.
+#[derive(Debug, Default)]
+pub struct Starts(BTreeMap<Gate, (Limit, u64)>);
+
+impl Starts {
+    /// Counts the start of a job.
+    pub fn add(&mut self, rules: &Rules, names: Names<'_>) {
+        for (scope, name, limit) in rules.gates(names).filter(|(.., limit)| limit.rate.is_some()) {
+            self.0.entry((scope, name.into())).or_insert((limit, 0)).1 += 1;
+        }
+    }
+
+    /// Returns the buckets that the store has to write.
+    ///
+    /// # Errors
+    /// The store's.
+    pub fn debit<R: GateRows>(
+        self,
+        rows: &R,
+        now_ms: u64,
+    ) -> Result<Vec<(Gate, Bucket)>, R::Error> {
+        let mut buckets = Vec::with_capacity(self.0.len());
+        for (gate, (limit, starts)) in self.0 {
+            let tokens = Tokens::new(limit, rows.bucket(&gate)?, now_ms);
+            buckets.extend(tokens.map(|tokens| (gate, tokens.debit(starts))));
+        }
+        Ok(buckets)
+    }
+}

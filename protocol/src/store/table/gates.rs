@@ -1,0 +1,293 @@
+//! Implements mesh-wide limits for the in-memory table.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use super::row::Row;
+use super::wakes::Wakes;
+use super::{Apply, JobTable, remove_from};
+use crate::fair::AtLimit;
+use crate::handlers::HandlerSet;
+use crate::id::JobId;
+use crate::job::{ClaimedJob, JobSpec, JobState};
+use crate::store::clock::StoreTime;
+use crate::store::error::StoreResult;
+use crate::store::gates::{
+    self, Bucket, Gate, GateRows, GatedJobs, Names, ON_PERMIT, Rules, Starts, Wake,
+};
+use crate::store::limits::BUCKETS_FORGOTTEN_MAX;
+use crate::store::mesh_limits::{LimitScope, LimitStatus, ListLimits, SetLimit};
+use crate::store::queues::{HandlerQueue, of_handler};
+use crate::store::requests::ClaimDue;
+
+/// A lane and a limit key.
+type Lot = (HandlerQueue, Arc<str>);
+
+/// The priority, due time and number of a parked job.
+type Place = (Reverse<i16>, u64, u64);
+
+/// The table's state of mesh-wide limits.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Gates {
+    pub(super) rules: Arc<Rules>,
+    buckets: BTreeMap<Gate, Bucket>,
+    /// The buckets by the time at which they are full.
+    filling: BTreeSet<(u64, Gate)>,
+    parked: BTreeMap<Lot, BTreeSet<Place>>,
+    wakes: Wakes,
+}
+
+impl Gates {
+    /// Whether claims have anything to do for limits, including those that were removed.
+    pub(super) fn are_in_use(&self) -> bool {
+        !(self.rules.is_empty() && self.wakes.is_empty() && self.buckets.is_empty())
+    }
+
+    /// Whether a new job would join other parked jobs.
+    pub(super) fn parks(&self, job: &JobSpec) -> bool {
+        let key = job.terms.limit.as_deref();
+        key.is_some_and(|key| self.wakes.contains(&HandlerQueue::of(job), key))
+    }
+
+    pub(super) fn add_parked(&mut self, seq: u64, row: &Row) {
+        if let Some((lot, place)) = parking(seq, row) {
+            self.parked.entry(lot).or_default().insert(place);
+        }
+    }
+
+    pub(super) fn remove_parked(&mut self, seq: u64, row: &Row) {
+        if let Some((lot, place)) = parking(seq, row) {
+            remove_from(&mut self.parked, &lot, &place);
+        }
+    }
+
+    fn forget_full_buckets(&mut self, now: StoreTime) {
+        let is_full = |(at_us, _): &&(u64, Gate)| *at_us <= now.steady_ms.saturating_mul(1_000);
+        let full = self.filling.iter().take_while(is_full).take(BUCKETS_FORGOTTEN_MAX).count();
+        for (_, gate) in std::iter::from_fn(|| self.filling.pop_first()).take(full) {
+            self.buckets.remove(&gate);
+        }
+    }
+}
+
+fn parking(seq: u64, row: &Row) -> Option<(Lot, Place)> {
+    let lot = (HandlerQueue::of(&row.spec), row.spec.terms.limit.clone()?);
+    Some((lot, (Reverse(row.spec.priority), row.due.ms, seq)))
+}
+
+impl JobTable {
+    /// Returns the rules of the mesh-wide limits.
+    pub fn limit_rules(&self) -> &Rules {
+        &self.gates.rules
+    }
+
+    /// Claims the jobs that the limits admit.
+    pub(super) fn claim_gated(
+        &mut self,
+        now: StoreTime,
+        request: &ClaimDue,
+        handlers: &HandlerSet,
+    ) -> Vec<ClaimedJob> {
+        self.gates.forget_full_buckets(now);
+        let rules = self.gates.rules.clone();
+        let mut claiming = Claiming { table: self, now, request, handlers };
+        let Ok(jobs) = gates::claim(&mut claiming, &rules, request, now.steady_ms);
+        self.debit(now, jobs.iter().filter(|job| job.started_in.is_some()).map(|job| job.spec.id));
+        jobs
+    }
+
+    /// Takes a token from each rate that applies to the jobs, which have just started.
+    pub(super) fn debit(&mut self, now: StoreTime, started: impl Iterator<Item = JobId>) {
+        if !self.gates.rules.has_rates() {
+            return;
+        }
+        let mut starts = Starts::default();
+        for row in started.filter_map(|job| self.rows.get(self.seqs.get(&job)?)) {
+            starts.add(&self.gates.rules, Names::of(&row.spec));
+        }
+        let Ok(buckets) = starts.debit(self, now.steady_ms);
+        for (gate, bucket) in buckets {
+            if let Some(old) = self.gates.buckets.insert(gate.clone(), bucket) {
+                self.gates.filling.remove(&(old.full_at_us, gate.clone()));
+            }
+            self.gates.filling.insert((bucket.full_at_us, gate));
+        }
+    }
+
+    /// Returns the milliseconds until a limit may admit more jobs of these handlers.
+    pub(super) fn next_wake(&self, now: StoreTime, handlers: &HandlerSet) -> Option<u64> {
+        let firsts = self.waking_lanes(handlers).filter_map(|(_, wakes)| wakes.first());
+        let at_ms = firsts.map(|(at_ms, _)| *at_ms).min().filter(|at_ms| *at_ms != ON_PERMIT)?;
+        Some(at_ms.saturating_sub(now.steady_ms))
+    }
+
+    fn waking_lanes<'a>(
+        &'a self,
+        handlers: &'a HandlerSet,
+    ) -> impl Iterator<Item = (&'a HandlerQueue, &'a BTreeSet<(u64, Arc<str>)>)> {
+        let lanes = handlers.names().flat_map(|name| of_handler(&self.gates.wakes.by_lane, name));
+        lanes.filter(|(lane, _)| !self.is_paused(lane.queue.as_ref()))
+    }
+}
+
+impl GateRows for JobTable {
+    type Error = Infallible;
+
+    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), Infallible> {
+        for row in self.held.values().flatten().filter_map(|seq| self.rows.get(seq)) {
+            each(Names::of(&row.spec), row.state == JobState::Running);
+        }
+        Ok(())
+    }
+
+    fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, Infallible> {
+        Ok(self.gates.buckets.get(gate).copied())
+    }
+}
+
+/// The table during one claim.
+struct Claiming<'a> {
+    table: &'a mut JobTable,
+    now: StoreTime,
+    request: &'a ClaimDue,
+    handlers: &'a HandlerSet,
+}
+
+impl GateRows for Claiming<'_> {
+    type Error = Infallible;
+
+    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), Infallible> {
+        self.table.held(each)
+    }
+
+    fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, Infallible> {
+        self.table.bucket(gate)
+    }
+}
+
+impl GatedJobs for Claiming<'_> {
+    fn wakes(&self, max: usize) -> Result<Vec<Wake>, Infallible> {
+        let (lanes, wakes) = (self.table.waking_lanes(self.handlers), &self.table.gates.wakes);
+        Ok(lanes.flat_map(|(lane, _)| wakes.due(lane, self.now.steady_ms, max)).collect())
+    }
+
+    fn set_wake(&mut self, wake: &Wake) -> Result<(), Infallible> {
+        self.table.gates.wakes.set(wake);
+        Ok(())
+    }
+
+    fn remove_wake(&mut self, wake: &Wake) -> Result<(), Infallible> {
+        self.table.gates.wakes.remove(wake);
+        Ok(())
+    }
+
+    fn move_wakes(&mut self, key: &str, at_ms: u64) -> Result<bool, Infallible> {
+        Ok(self.table.gates.wakes.move_all(key, at_ms))
+    }
+
+    fn park(&mut self, seq: u64) -> Result<(), Infallible> {
+        self.table.change(seq, |row| {
+            // The text of a scheduled job would be taken for the reason of a snooze.
+            row.state = if row.error.is_some() { JobState::Failed } else { JobState::Scheduled };
+            row.is_parked = true;
+        });
+        Ok(())
+    }
+
+    fn unpark(&mut self, wake: &Wake, max: usize) -> Result<(usize, bool), Infallible> {
+        let lot = (wake.lane.clone(), wake.key.clone());
+        let parked = self.table.gates.parked.get(&lot).into_iter().flatten();
+        let seqs: Vec<u64> = parked.take(max).map(|(.., seq)| *seq).collect();
+        for &seq in &seqs {
+            self.table.change(seq, |row| {
+                row.state = JobState::Queued;
+                row.affinity = self.request.owner.node.clone();
+            });
+        }
+        Ok((seqs.len(), self.table.gates.parked.contains_key(&lot)))
+    }
+
+    fn lanes(&self) -> Result<Vec<HandlerQueue>, Infallible> {
+        Ok(self.table.levels(self.handlers).into_iter().map(|(lane, _)| lane.clone()).collect())
+    }
+
+    fn select(
+        &mut self,
+        except: &AtLimit,
+        closed: &BTreeSet<HandlerQueue>,
+        max: usize,
+    ) -> Result<Vec<u64>, Infallible> {
+        let request = ClaimDue { max, except: except.clone().into(), ..self.request.clone() };
+        Ok(self.table.select(self.now, &request, self.handlers, closed))
+    }
+
+    fn resume_after(&mut self, job: &JobSpec) {
+        self.table.turns.resume_after(job.priority, &job.tenant, self.now.steady_ms);
+    }
+
+    fn read(&mut self, seq: u64) -> Result<Option<ClaimedJob>, Infallible> {
+        Ok(self.table.rows.get(&seq).map(|row| row.claimed(self.now)))
+    }
+
+    fn take(&mut self, seq: u64, job: &mut ClaimedJob) -> Result<(), Infallible> {
+        if let Some(claimed) =
+            self.table.claim_rows(self.now, &self.request.owner, vec![seq], 0).pop()
+        {
+            *job = claimed;
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, seq: u64) -> Result<(), Infallible> {
+        self.table.starts += 1;
+        let nth = self.table.starts;
+        self.table.change(seq, |row| {
+            row.state = JobState::Running;
+            row.attempts += 1;
+            row.started = nth;
+        });
+        Ok(())
+    }
+}
+
+impl Apply<SetLimit> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &SetLimit) -> StoreResult<bool> {
+        if !Arc::make_mut(&mut self.gates.rules).set(m) {
+            return Ok(false);
+        }
+        let is_affected = |key: &&Arc<str>| match (m.target.scope, m.target.prefix()) {
+            (LimitScope::Key, Some(prefix)) => key.starts_with(prefix),
+            (LimitScope::Key, None) => **key == m.target.pattern,
+            _ => key.is_empty(),
+        };
+        let keys: Vec<Arc<str>> = self.gates.wakes.keys().filter(is_affected).cloned().collect();
+        for key in keys {
+            self.gates.wakes.move_all(&key, 0);
+        }
+        Ok(true)
+    }
+}
+
+impl Apply<ListLimits> for JobTable {
+    fn apply(&mut self, _: StoreTime, ListLimits: &ListLimits) -> StoreResult<Vec<LimitStatus>> {
+        let rules = &self.gates.rules;
+        let mut statuses = rules.statuses();
+        for scope in LimitScope::ALL.into_iter().filter(|scope| rules.has_scope(*scope)) {
+            let mut jobs = BTreeMap::<&str, (u64, u64)>::new();
+            for row in self.rows.values() {
+                let is_held = matches!(row.state, JobState::Claimed | JobState::Running);
+                let waits = row.state == JobState::Queued || row.is_parked;
+                if let Some(name) = scope.of(&row.spec).filter(|_| is_held || waits) {
+                    let (in_use, waiting) = jobs.entry(name).or_default();
+                    *(if is_held { in_use } else { waiting }) += 1;
+                }
+            }
+            for (name, (in_use, waiting)) in jobs {
+                rules.tally(&mut statuses, (scope, name), in_use, waiting);
+            }
+        }
+        Ok(statuses)
+    }
+}
