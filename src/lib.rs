@@ -128,6 +128,9 @@ mod job_pages {
     #[cfg(feature = "postgres")]
     #[doc = include_str!("../docs/TRANSACTIONS.md")]
     struct Transactions;
+    #[cfg(feature = "postgres")]
+    #[doc = include_str!("../docs/STEPS.md")]
+    struct Steps;
     #[cfg(feature = "periodic")]
     #[doc = include_str!("../docs/PERIODIC.md")]
     struct Periodic;
@@ -181,6 +184,8 @@ pub use handler::hook::AttemptHook;
 pub use handler::options::JobOptions;
 pub use handler::prerequisites::{EndedJob, Prerequisites};
 #[cfg(feature = "postgres")]
+pub use handler::steps::transaction::{StepRecorder, StepStatement};
+#[cfg(feature = "postgres")]
 pub use handler::transaction::PgTransaction;
 pub use handler::{Data, DataType, FromAttempt, JobContext, JobError};
 pub use links::{Connecting, Connector, DirectLinks, Links, Stream, TcpConnector, Transmit};
@@ -219,6 +224,7 @@ pub use meshwork_protocol::released::{JobRecord, JobSpec, Terms};
 pub use meshwork_protocol::store::debounce::DebounceError;
 pub use meshwork_protocol::store::retention::Retention;
 pub use meshwork_protocol::store::rules::Charges;
+pub use meshwork_protocol::store::steps::StepRecord;
 pub use meshwork_protocol::store::{
     AttemptError, Counts, CrashRule, JobFilter, JobPage, JobRow, JobSummary, ListPlace,
     QueueStatus, StoreError, UnservedHandler,

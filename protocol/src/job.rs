@@ -240,6 +240,10 @@ pub struct ClaimedJob {
     /// whose doing it is. It does not travel either.
     #[serde(skip)]
     pub is_suspect: bool,
+    /// Whether an earlier attempt has stored steps. Only then does this attempt read them. The flag is not
+    /// serialized, so a node that steals such a job reads the job from the store.
+    #[serde(skip)]
+    pub has_steps: bool,
     /// What the claim takes from mesh-wide limits. It is not sent to a thief, which reads such a job
     /// from the store.
     #[serde(skip)]
@@ -294,7 +298,7 @@ impl ClaimedJob {
 
     /// Whether an offer to a thief can hold all of it.
     pub fn travels(&self) -> bool {
-        !self.is_suspect && self.permit == Permit::None && self.spec.travels()
+        !self.is_suspect && !self.has_steps && self.permit == Permit::None && self.spec.travels()
     }
 }
 

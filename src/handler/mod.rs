@@ -13,6 +13,7 @@ pub(crate) mod prerequisites;
 pub(crate) mod progress;
 pub(crate) mod shutdown;
 mod signature;
+pub(crate) mod steps;
 #[cfg(feature = "postgres")]
 pub(crate) mod transaction;
 

@@ -44,7 +44,7 @@ use super::not_begun::not_begun;
 /// }
 /// ```
 #[derive(Clone)]
-pub struct PgTransaction(Arc<JobTransaction>);
+pub struct PgTransaction(pub(super) Arc<JobTransaction>);
 
 impl Deref for PgTransaction {
     type Target = Client;

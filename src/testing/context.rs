@@ -1,18 +1,21 @@
 //! Builds a `JobContext` and calls a handler with it, for unit tests that need no node.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use meshwork_actors::jobs::enqueue::{Job, UntypedEnqueue};
 use meshwork_actors::jobs::runner::{Attempt, Extensions};
 use meshwork_protocol::id::{FencingToken, JobId, NodeId, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec};
+use meshwork_protocol::store::StepRecord;
 use meshwork_protocol::time::Instant;
+use serde::Serialize;
 use tokio::sync::watch;
 
 use crate::handler::asynchronous::JobHandler;
 use crate::handler::blocking::BlockingHandler;
 use crate::handler::shutdown::ShutdownRequested;
+use crate::handler::steps::store::{StepStore, UnderTest};
 use crate::handler::{JobContext, JobError};
 
 /// Returns a builder for a [`JobContext`] with which to unit-test a handler.
@@ -57,13 +60,14 @@ pub struct ContextBuilder {
     attempt: u32,
     extensions: Extensions,
     is_cancelled: bool,
+    steps: Vec<StepRecord>,
 }
 
 impl ContextBuilder {
     pub(super) fn new(node: &NodeId, extensions: Extensions) -> Self {
         let spec =
             UntypedEnqueue::new("test", &()).expect("a job").into_job(node, 0, &Default::default());
-        Self { spec, attempt: 1, extensions, is_cancelled: false }
+        Self { spec, attempt: 1, extensions, is_cancelled: false, steps: Vec::new() }
     }
 
     /// Adds a shared value that the handler can take as [`Data`](crate::Data).
@@ -107,6 +111,23 @@ impl ContextBuilder {
         self
     }
 
+    /// Adds a [step](JobContext::step) that an earlier attempt has finished with `result`.
+    ///
+    /// # Panics
+    /// Panics if `result` cannot be serialized as JSON.
+    #[track_caller]
+    pub fn step(mut self, name: &str, result: &impl Serialize) -> Self {
+        let json = serde_json::to_string(result).expect("failed to serialize the step's result");
+        self.steps.push(StepRecord::new(name.into(), 1, 0, Some(json.into()), None));
+        self
+    }
+
+    /// Adds a [sleep](JobContext::sleep) that is already over.
+    pub fn slept(mut self, name: &str) -> Self {
+        self.steps.push(StepRecord::new(name.into(), 1, 0, None, Some(0)));
+        self
+    }
+
     /// Marks the job as cancelled, so that [`JobContext::is_cancelled`] returns `true`.
     pub fn cancelled(mut self) -> Self {
         self.is_cancelled = true;
@@ -129,26 +150,40 @@ impl ContextBuilder {
             started_in: None,
             is_suspect: false,
             permit: Default::default(),
+            has_steps: false,
         };
-        JobContext(attempt(job, node, self.extensions, self.is_cancelled))
+        let extensions = self.extensions.with(StepStore::Test(Mutex::new(self.steps)));
+        JobContext(attempt(job, node, &extensions, self.is_cancelled))
     }
 }
 
 pub(super) fn attempt(
     job: ClaimedJob,
     node: NodeId,
-    extensions: Extensions,
+    extensions: &Extensions,
     is_cancelled: bool,
 ) -> Attempt {
     let (waited, cancelled) = (job.due_for, watch::channel(is_cancelled).1);
-    let job = Arc::new(job);
-    Attempt { job, node, stolen: false, in_deque: Duration::ZERO, waited, extensions, cancelled }
+    let (job, extensions, steps) = (Arc::new(job), extensions.with(UnderTest), Arc::default());
+    Attempt {
+        job,
+        node,
+        stolen: false,
+        in_deque: Duration::ZERO,
+        waited,
+        extensions,
+        cancelled,
+        steps,
+    }
 }
 
 /// Calls an async handler once, in the way that a node would.
 ///
 /// The job is serialized to JSON and back, and the other arguments are extracted from `cx`. No timeout
 /// applies, and a panic in the handler propagates to the test. See [`ContextBuilder`] for an example.
+///
+/// The context keeps the handler's [steps](JobContext::step), so another call with the same context
+/// resumes after them. A [sleep](JobContext::sleep) snoozes the first call, and is over in the next.
 ///
 /// # Errors
 /// Returns the handler's error, or the error of an argument that could not be extracted. Returns a
@@ -158,7 +193,7 @@ pub async fn run<J: Job, Args>(
     job: &J,
     cx: &JobContext,
 ) -> Result<J::Output, JobError> {
-    handler.call(as_stored(job)?, cx).await
+    handler.call(as_stored(job)?, &next_run(cx)).await
 }
 
 /// Calls a [blocking handler](crate::MeshBuilder::job_blocking) once on the current thread. This is the
@@ -175,7 +210,12 @@ pub fn run_blocking<J: Job, Args>(
     job: &J,
     cx: &JobContext,
 ) -> Result<J::Output, JobError> {
-    handler.call(as_stored(job)?, cx)
+    handler.call(as_stored(job)?, &next_run(cx))
+}
+
+/// Returns the context for another run of the handler, which has not reached any step yet.
+fn next_run(cx: &JobContext) -> JobContext {
+    JobContext(Attempt { steps: Arc::default(), ..cx.0.clone() })
 }
 
 fn as_stored<J: Job>(job: &J) -> Result<J, JobError> {

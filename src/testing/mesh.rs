@@ -203,7 +203,7 @@ impl TestMesh {
         if self.ask(Start { owner: self.owner.clone(), claims: vec![claim] }).await != [true] {
             return None;
         }
-        let attempt = attempt(job.clone(), self.mesh.id().clone(), extensions.clone(), false);
+        let attempt = attempt(job.clone(), self.mesh.id().clone(), extensions, false);
         let end = attempted(handlers.clone(), attempt, Duration::ZERO).await;
         let disposition = job.disposition(handlers[&job.spec.handler].retry_policy(), end);
         self.ask(Finish::new(vec![Ended { claim, disposition: disposition.clone() }])).await;

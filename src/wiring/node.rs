@@ -27,6 +27,7 @@ use meshwork_protocol::transport::keyring::Keyring;
 use tokio::sync::{mpsc, watch};
 
 use crate::handler::enqueuer::Enqueuer;
+use crate::handler::steps::store::StepStore;
 use crate::links::Links;
 use crate::wiring::jobs::{self, Jobs};
 use crate::wiring::membership::{self, Membership};
@@ -206,7 +207,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         schema: parts.schema,
     };
     // The first handlers may begin before the start returns.
-    let extensions = parts.setup.extensions.with(enqueuer.clone());
+    let extensions = parts.setup.extensions.with(enqueuer.clone()).with(StepStore::of(&store));
     let (stop_sender, stop) = watch::channel(None);
     let (joining_sender, joining) = watch::channel(Joining::default());
     let mut running = Vec::new();

@@ -2,13 +2,14 @@
 
 use std::any::{Any, TypeId};
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
-use tokio::sync::watch;
+use meshwork_protocol::jobs::steps::Journal;
+use tokio::sync::{OnceCell, watch};
 
 /// Values that handlers share, one of each type.
 #[derive(Clone, Default)]
@@ -56,6 +57,8 @@ pub struct Attempt {
     pub extensions: Extensions,
     /// Turns true when somebody cancels the job.
     pub cancelled: watch::Receiver<bool>,
+    /// The job's steps, which are loaded when the handler reaches its first one.
+    pub steps: Arc<OnceCell<Mutex<Journal>>>,
 }
 
 /// A registered handler.

@@ -325,8 +325,16 @@ impl Carrier for TenantExecutor {
                 let extensions = self.setup.extensions.clone();
                 let (cancel, cancelled) = watch::channel(false);
                 let waited = job.wait(in_deque, stolen.then(unix_ms));
-                let attempt =
-                    Attempt { job, node, stolen, in_deque, waited, extensions, cancelled };
+                let attempt = Attempt {
+                    job,
+                    node,
+                    stolen,
+                    in_deque,
+                    waited,
+                    extensions,
+                    cancelled,
+                    steps: Arc::default(),
+                };
                 self.begin(shard, serial, (attempt, cancel), generation, ctx);
             }
             Effect::Recall { serial } => {

@@ -5,6 +5,7 @@ use actix::dev::{RecipientRequest, ToEnvelope};
 use actix::prelude::*;
 use futures_util::FutureExt;
 use futures_util::future::Map;
+use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
     HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListLimits, ListQueues, Lookup,
@@ -109,6 +110,8 @@ store_handle! {
     unstart: Unstart,
     finish: Finish,
     progress: NoteProgress,
+    save_step: SaveStep,
+    steps: ReadSteps,
     transfer: Transfer,
     retake: Retake,
     release: Release,

@@ -86,6 +86,7 @@ async fn a_database_of_an_older_version_is_taken_over_with_its_jobs() {
     let old = "DROP TABLE attempt_errors; DROP TABLE prerequisites; DROP TABLE untold; DROP INDEX set_aside; DROP INDEX ended;
         DROP INDEX behind; DROP INDEX serial_keys; DROP INDEX unique_keys;
         DROP INDEX expiring; DROP INDEX cancelling;
+        DROP TRIGGER meshwork_prune_steps; DROP TABLE meshwork_steps; ALTER TABLE job_states DROP COLUMN has_steps;
         ALTER TABLE jobs DROP COLUMN at_most_once; ALTER TABLE jobs DROP COLUMN expires_at_ms;
         ALTER TABLE jobs DROP COLUMN expires_after_ms; ALTER TABLE job_states DROP COLUMN cause;
         ALTER TABLE job_states DROP COLUMN expires_ms; ALTER TABLE job_states DROP COLUMN expires_by;

@@ -17,3 +17,4 @@ pub mod prefetch;
 pub mod quarantine;
 pub mod runners;
 pub mod steal;
+pub mod steps;

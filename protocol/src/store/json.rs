@@ -10,6 +10,8 @@ use crate::job::JobState;
 use crate::progress::Progress;
 use crate::store::operator::{AttemptError, JobRecord, JobSummary};
 use crate::store::requests::Counts;
+use crate::store::steps::StepRecord;
+use crate::time::micros;
 use crate::trace::TraceContext;
 
 #[derive(Serialize)]
@@ -53,6 +55,22 @@ impl Serialize for JobRecord {
             errors: &self.errors,
         };
         record.serialize(serializer)
+    }
+}
+
+/// Serializes the step as an object with `name`, `attempt` and `at_ms`, and either `result` as an
+/// embedded JSON value or `wakes_in_ms`. Intended for `serde_json`.
+impl Serialize for StepRecord {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(4))?;
+        map.serialize_entry("name", &*self.name)?;
+        map.serialize_entry("attempt", &self.attempt)?;
+        map.serialize_entry("at_ms", &self.at_ms)?;
+        match self.wakes_in {
+            Some(left) => map.serialize_entry("wakes_in_ms", &(micros(left) / 1_000))?,
+            None => map.serialize_entry("result", &self.result.as_deref().and_then(in_a_line))?,
+        }
+        map.end()
     }
 }
 

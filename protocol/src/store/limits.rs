@@ -75,6 +75,16 @@ pub const LIST_LOOK_MAX: u64 = 20_000;
 /// The number of most recent attempt errors that are kept per job.
 pub const ATTEMPT_ERRORS_MAX: usize = 10;
 
+/// The maximum number of steps of one job. A resumed attempt reads them all in one request.
+pub const STEPS_MAX: usize = 1_024;
+
+/// The maximum size of the results of one job's steps together, as JSON. It equals the largest page
+/// of a listing.
+pub const STEP_RESULTS_BYTES_MAX: usize = 4 << 20;
+
+/// The maximum length of a step's name, which leaves room for an id or a hash after a label.
+pub const STEP_NAME_BYTES_MAX: usize = 128;
+
 /// The maximum number of old jobs that one request deletes, which takes a few milliseconds.
 pub const PRUNE_MAX: usize = 512;
 

@@ -28,6 +28,7 @@ pub mod replay;
 pub mod requests;
 pub mod retention;
 pub mod rules;
+pub mod steps;
 mod table;
 pub mod waits;
 
@@ -40,5 +41,6 @@ pub use queues::*;
 pub use replay::{CancelledDependants, CheckReplay, Replay};
 pub use requests::*;
 pub use rules::CrashRule;
+pub use steps::{ReadSteps, SaveStep, StepRecord, StepValue};
 pub use table::{Apply, JobTable, Standing};
 pub use waits::ReadWaits;

@@ -15,6 +15,7 @@ mod queues;
 mod reads;
 mod replay;
 mod row;
+mod steps;
 mod waits;
 mod wakes;
 
@@ -193,6 +194,7 @@ impl JobTable {
             finished_ms: 0,
             progress: None,
             errors: Vec::new(),
+            steps: Vec::new(),
         };
         let token = row.token;
         self.seqs.insert(job.spec.id, seq);

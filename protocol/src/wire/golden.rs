@@ -116,6 +116,7 @@ fn job(key: Option<&str>) -> ClaimedJob {
         started_in: None,
         is_suspect: false,
         permit: Default::default(),
+        has_steps: false,
     }
 }
 

@@ -195,6 +195,7 @@ fn claimed_job() -> impl Strategy<Value = ClaimedJob> {
                 started_in: None,
                 is_suspect: false,
                 permit: Default::default(),
+                has_steps: false,
             }
         },
     )
@@ -692,6 +693,7 @@ fn the_largest_offers_fit_a_frame() {
         started_in: None,
         is_suspect: false,
         permit: Default::default(),
+        has_steps: false,
     };
     let whole = offer(vec![OfferedJob::Whole(job); 16]);
     let bytes = encode_frame(&whole).unwrap();

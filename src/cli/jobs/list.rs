@@ -7,7 +7,7 @@ use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::limits::{LIST_MAX, PREREQUISITES_PAGE_MAX};
 use meshwork_protocol::store::{
-    JobFilter, JobSummary, ListJobs, ListPlace, Lookup, ReadJob, ReadPrerequisites,
+    JobFilter, JobSummary, ListJobs, ListPlace, Lookup, ReadJob, ReadPrerequisites, ReadSteps,
 };
 
 use crate::cli::database;
@@ -36,10 +36,11 @@ async fn one(store: &StoreHandle, job: JobId, json: bool) -> Result<ExitCode, St
     let outcome = row.and_then(|row| row.recorded);
     let after = awaited(store, job, if json { usize::MAX } else { AWAITED_SHOWN }).await?;
     let waits = waits::of(store, &record.summary).await?;
+    let steps = store.call(ReadSteps { job }).await.map_err(|e| e.to_string())?;
     let text = if json {
-        format!("{}\n", show::record_json(&record, outcome.as_ref(), &after, &waits))
+        format!("{}\n", show::record_json(&record, outcome.as_ref(), &after, &waits, &steps))
     } else {
-        show::record(&record, outcome.as_ref(), &after, &waits)
+        show::record(&record, outcome.as_ref(), &after, &waits, &steps)
     };
     print(text.as_bytes())?;
     Ok(ExitCode::SUCCESS)

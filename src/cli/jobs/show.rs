@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use meshwork::{JobId, JobState, Recorded};
 use meshwork_protocol::store::waits::Wait;
-use meshwork_protocol::store::{AttemptError, JobRecord, JobSummary};
+use meshwork_protocol::store::{AttemptError, JobRecord, JobSummary, StepRecord};
 use serde::Serialize;
 
 use crate::cli::jobs::waits::Listed;
@@ -26,6 +26,8 @@ struct RecordLine<'a> {
     after: Vec<AwaitedLine>,
     #[serde(skip_serializing_if = "<[Wait]>::is_empty")]
     waits_for: &'a [Wait],
+    #[serde(skip_serializing_if = "<[StepRecord]>::is_empty")]
+    steps: &'a [StepRecord],
 }
 
 #[derive(Serialize)]
@@ -39,9 +41,10 @@ pub(super) fn record_json(
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
     waits_for: &[Wait],
+    steps: &[StepRecord],
 ) -> String {
     let after = after.iter().map(|&(id, state)| AwaitedLine { id, state }).collect();
-    to_json(&RecordLine { job, outcome: recorded.map(outcome), after, waits_for })
+    to_json(&RecordLine { job, outcome: recorded.map(outcome), after, waits_for, steps })
 }
 
 /// How a job has ended, which its state alone does not always tell.
@@ -122,6 +125,7 @@ pub(super) fn record(
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
     waits_for: &[Wait],
+    steps: &[StepRecord],
 ) -> String {
     let JobRecord { summary, spec, .. } = job;
     let outcome = recorded.map(outcome).filter(|outcome| *outcome != summary.state.name());
@@ -165,6 +169,10 @@ pub(super) fn record(
     for (id, state) in after {
         text.push_str(&format!("  {id} {state}\n"));
     }
+    if !steps.is_empty() {
+        text.push_str("\nsteps (long results are truncated)\n");
+    }
+    text.extend(steps.iter().map(step));
     if !job.errors.is_empty() {
         text.push_str("\nmost recent failed attempts\n");
     }
@@ -176,6 +184,15 @@ pub(super) fn record(
         ));
     }
     text
+}
+
+fn step(step: &StepRecord) -> String {
+    let content = match step.wakes_in {
+        Some(Duration::ZERO) => "slept".into(),
+        Some(left) => format!("sleeping, wakes in {}", short(left)),
+        None => step.result.as_deref().map(in_a_line).unwrap_or_default(),
+    };
+    format!("  {} attempt {} {}: {content}\n", time(step.at_ms), step.attempt, clean(&step.name))
 }
 
 /// A text without what a terminal would take for a command.

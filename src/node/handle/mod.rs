@@ -7,3 +7,4 @@ pub(super) mod queues;
 #[cfg(feature = "web")]
 pub(super) mod reading;
 pub(super) mod sample;
+mod steps;

@@ -42,7 +42,7 @@ const NOTE_PROGRESS: &str = "
 /// If that job succeeded after it had cancelled its dependant, the link gets an unused id, which permits a replay.
 const PRUNE: &str = "
     WITH old AS MATERIALIZED (
-        SELECT s.id FROM meshwork.job_states s
+        SELECT s.id, s.has_steps FROM meshwork.job_states s
         WHERE s.state = $1 AND s.finished_ms <= (SELECT least(unix_ms, steady_ms) - $2 FROM meshwork.clock())
             AND NOT (s.awaited AND EXISTS (
                 SELECT FROM (SELECT job FROM meshwork.prerequisites WHERE other = s.id OFFSET 0) p
@@ -73,6 +73,7 @@ const PRUNE: &str = "
             AND job <> ALL (ARRAY(SELECT id FROM old))
     ),
     errors AS (DELETE FROM meshwork.attempt_errors WHERE job = ANY (ARRAY(SELECT id FROM old))),
+    steps AS (DELETE FROM meshwork.steps WHERE job = ANY (ARRAY(SELECT id FROM old WHERE has_steps))),
     bodies AS (DELETE FROM meshwork.jobs WHERE id = ANY (ARRAY(SELECT id FROM old)))
     DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM old)) RETURNING 1";
 /// Waits for the exchanges that may have missed a pause or a limit. Later ones see it.

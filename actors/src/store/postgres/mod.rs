@@ -20,6 +20,7 @@ mod database;
 mod exchange;
 mod history;
 mod insert;
+mod job_steps;
 mod lane;
 mod leases;
 mod link;
@@ -52,6 +53,7 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::batch::Lane as Turn;
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
+use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
     HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListQueues, Lookup, NextDue,
@@ -74,7 +76,7 @@ pub use self::options::{
 pub use self::schema::{MIGRATIONS, Migration};
 pub use self::server::{Activity, ServerFacts, Snapshot};
 use self::session::{Role, Session};
-pub use self::transactions::{JobTransaction, Transactions};
+pub use self::transactions::{JobTransaction, Transactions, step_parameter};
 use self::worker::{Lanes, Work, Worker};
 use super::limits::{MAILBOX_MAX, TASK_UNITS};
 use super::messages::{Call, Close};
@@ -189,6 +191,8 @@ macro_rules! tasks {
 tasks! {
     // These follow the changes that the node sent before them.
     Jobs, Write: Cancel, NoteProgress, SetPaused, SetLimit, Retire;
+    // A read of steps uses the connection that started the job, so it cannot reach a lagging standby.
+    Jobs, Write: SaveStep, ReadSteps;
     Leases, Lease: Renew;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, Foretell;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites;

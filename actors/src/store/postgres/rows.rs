@@ -125,6 +125,7 @@ impl<'a> Whole<'a> {
         let attempts = u32::try_from(fields.next::<i32>()?)?;
         let is_started: bool = fields.next()?;
         let due_for = fields.duration()?.unwrap_or_default();
+        let has_steps = fields.next()?;
         let is_suspect = fields.next()?;
         // The fields are evaluated in the order of the record.
         let spec = JobSpec {
@@ -165,6 +166,7 @@ impl<'a> Whole<'a> {
             started_in: claimed_in.filter(|_| is_started),
             is_suspect,
             permit: Default::default(),
+            has_steps,
         })
     }
 }

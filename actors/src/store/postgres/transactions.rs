@@ -3,6 +3,7 @@
 //! Invariant: at most one attempt of a job commits, whatever happens to the nodes. The transaction
 //! checks the fencing token of the attempt's claim before it commits.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::ops::Deref;
 use std::pin::pin;
@@ -14,6 +15,7 @@ use actix_rt::time::{Instant, timeout};
 use deadpool_postgres::{ClientWrapper, Object, Pool};
 use futures_util::future::join;
 use meshwork_protocol::backoff::backoff;
+use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Claim;
 use tokio_postgres::{Client, Error, Row};
 use uuid::Uuid;
@@ -60,16 +62,34 @@ impl Transactions {
     /// # Errors
     /// What went wrong, as text.
     pub async fn begin(&self, claim: Claim) -> Result<JobTransaction, String> {
-        let begun = self.try_begin(claim).await;
+        self.begin_with(claim, transaction_lock(uuid(&claim.job))).await
+    }
+
+    /// Begins a transaction for one step of a job, like [`begin`](Self::begin). It ends only an earlier
+    /// transaction of the same step, so different steps can run concurrently.
+    ///
+    /// # Errors
+    /// What went wrong, as text.
+    pub async fn begin_step(&self, claim: Claim, name: &str) -> Result<JobTransaction, String> {
+        self.begin_with(claim, step_lock(&claim.job, name)).await
+    }
+
+    /// Returns the statement that stores a step in any transaction. It takes a [`step_parameter`].
+    pub fn step_sql(&self) -> Cow<'static, str> {
+        in_schema(RECORD_STEP, self.options.schema())
+    }
+
+    async fn begin_with(&self, claim: Claim, lock: i64) -> Result<JobTransaction, String> {
+        let begun = self.try_begin(claim, lock).await;
         let begun = begun.map_err(|reason| format!("{}: {reason}", self.options));
         self.note(begun.as_ref().err());
         begun
     }
 
-    async fn try_begin(&self, claim: Claim) -> Result<JobTransaction, String> {
+    async fn try_begin(&self, claim: Claim, lock: i64) -> Result<JobTransaction, String> {
         let object = take(&self.pool).await?;
         let it = JobTransaction { object: Some(object), claim, options: self.options.clone() };
-        it.take_over().await.map_err(|e| explain(&e))?;
+        it.take_over(lock).await.map_err(|e| explain(&e))?;
         Ok(it)
     }
 
@@ -129,11 +149,11 @@ const END_EARLIER: &str = "
         AND ((l.classid::bigint << 32) | l.objid::bigint) = $1
         AND s.id = $2 AND s.token = $3 AND s.state = 2";
 const FINISH: &str = "SELECT meshwork.finish($1, $2, $3)";
+const RECORD_STEP: &str = "SELECT meshwork.record_step($1)";
 
 impl JobTransaction {
-    async fn take_over(&self) -> Result<(), Error> {
+    async fn take_over(&self, lock: i64) -> Result<(), Error> {
         let (id, token) = (uuid(&self.claim.job), number(self.claim.token.0));
-        let lock = transaction_lock(id);
         let (begun, locked) = join(self.batch_execute(BEGIN), self.run(step!(LOCK, lock))).await;
         let is_first = begun.and(locked)?.first().map(|row| row.try_get(0)).transpose()?;
         if is_first != Some(true) {
@@ -152,11 +172,23 @@ impl JobTransaction {
     /// # Errors
     /// What went wrong, as text: the job has a new owner, the server refuses what the handler wrote, or the
     /// connection broke. Nothing was committed then; unless it broke, and the job is on record as succeeded.
-    pub async fn commit(mut self, result: &str) -> Result<(), String> {
+    pub async fn commit(self, result: &str) -> Result<(), String> {
         let (id, token) = (uuid(&self.claim.job), number(self.claim.token.0));
+        self.commit_with(step!(FINISH, id, token, result)).await
+    }
+
+    /// Stores a step of the job, with this JSON text as its result, and commits.
+    ///
+    /// # Errors
+    /// Fails like [`commit`](Self::commit), and also if the step is already stored.
+    pub async fn commit_step(self, name: &str, result: &str) -> Result<(), String> {
+        let parameter = step_parameter(self.claim, name, result);
+        self.commit_with(step!(RECORD_STEP, parameter)).await
+    }
+
+    async fn commit_with(mut self, last: Step<'_>) -> Result<(), String> {
         // Sent together, so that this process cannot freeze between them.
-        let finish = self.run(step!(FINISH, id, token, result));
-        let (finished, committed) = join(finish, self.batch_execute("COMMIT")).await;
+        let (finished, committed) = join(self.run(last), self.batch_execute("COMMIT")).await;
         // After an error, `COMMIT` rolls back without reporting one.
         finished.and(committed).map_err(|e| explain(&e))?;
         // Its connection is free for the next.
@@ -212,4 +244,17 @@ async fn end(client: ClientWrapper, options: Arc<PostgresOptions>) {
 pub(super) fn transaction_lock(job: Uuid) -> i64 {
     let (high, low) = job.as_u64_pair();
     (high ^ low).cast_signed()
+}
+
+/// The lock that the transactions of one step have in common. All nodes must compute the same number.
+fn step_lock(job: &JobId, name: &str) -> i64 {
+    // FNV-1a, starting from the job's lock.
+    let mix = |hash: i64, byte: u8| (hash ^ i64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    name.bytes().fold(transaction_lock(uuid(job)), mix)
+}
+
+/// Returns the parameter of [`Transactions::step_sql`] for a step whose result is the JSON text `result`.
+pub fn step_parameter(claim: Claim, name: &str, result: &str) -> String {
+    let (job, token) = (claim.job.to_string(), claim.token.0);
+    serde_json::json!({ "job": job, "token": token, "name": name, "result": result }).to_string()
 }

@@ -32,6 +32,7 @@ mod remembered;
 mod replay;
 mod schema;
 mod space;
+mod steps;
 mod turns;
 mod waits;
 mod whole;

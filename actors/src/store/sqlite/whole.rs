@@ -19,7 +19,7 @@ macro_rules! claimed_job {
                 j.run_at_ms, j.delay_ms, j.max_attempts, j.pinned, j.origin, j.enqueued_ms,
                 j.backoff_ms, j.backoff_max_ms, j.timeout_ms, s.due_ms,
                 j.at_most_once, s.unique_key, j.expires_at_ms, j.expires_after_ms, s.serial_key,
-                s.suspect, j.queue, j.trace, s.limit_key ",
+                s.suspect, j.queue, j.trace, s.limit_key, s.has_steps ",
             $from
         )
     };
@@ -57,6 +57,7 @@ pub(super) fn claimed_job(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<Claime
         started_in: None,
         is_suspect: row.get(23)?,
         permit: Permit::None,
+        has_steps: row.get(27)?,
     })
 }
 

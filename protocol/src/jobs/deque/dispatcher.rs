@@ -1131,6 +1131,7 @@ fn inserted_here(
         started_in,
         is_suspect: false,
         permit: Default::default(),
+        has_steps: false,
     };
     Entry { job, owned: true, queued_at: now, stolen: false }
 }

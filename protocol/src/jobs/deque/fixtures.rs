@@ -58,6 +58,7 @@ pub(crate) fn claimed(spec: JobSpec, token: u64) -> ClaimedJob {
         started_in: None,
         is_suspect: false,
         permit: Default::default(),
+        has_steps: false,
     }
 }
 

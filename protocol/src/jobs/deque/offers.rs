@@ -239,6 +239,7 @@ mod tests {
                 started_in: None,
                 is_suspect: false,
                 permit: Default::default(),
+                has_steps: false,
             };
             let whole = codec_len(&OfferedJob::Whole(job.clone()));
             assert!(whole <= arguments + JOB_BYTES, "a whole job has {whole} bytes");

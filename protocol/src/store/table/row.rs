@@ -56,6 +56,18 @@ pub(super) struct Row {
     pub(super) progress: Option<Progress>,
     /// Of its last attempts.
     pub(super) errors: Vec<AttemptError>,
+    /// In the order in which they were stored.
+    pub(super) steps: Vec<StoredStep>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct StoredStep {
+    pub(super) name: Arc<str>,
+    pub(super) attempt: u32,
+    pub(super) at_ms: u64,
+    pub(super) result: Option<Arc<str>>,
+    /// The deadline of a sleep.
+    pub(super) wakes: Option<DueTime>,
 }
 
 impl Row {
@@ -100,6 +112,7 @@ impl Row {
             due_for,
             started_in: None,
             is_suspect,
+            has_steps: !self.steps.is_empty(),
             permit: Permit::None,
         }
     }

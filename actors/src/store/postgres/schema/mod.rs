@@ -27,6 +27,7 @@ mod v2 {
     pub(super) mod limits;
     pub(super) mod requests;
     pub(super) mod search;
+    pub(super) mod steps;
     pub(super) mod tables;
 }
 
@@ -53,6 +54,7 @@ pub const MIGRATIONS: &[Migration] = &[
     Migration::Scripts(&[v1::tables::TABLES, v1::functions::SETTLE, v1::functions::ENQUEUE]),
     Migration::Scripts(&[
         v2::tables::TABLES,
+        v2::steps::STEPS,
         v2::limits::LIMITS,
         v2::tables::CALLER,
         v2::inserts::INSERTS,

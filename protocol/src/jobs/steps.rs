@@ -1,0 +1,222 @@
+//! Decides which steps of an attempt run, and enforces the limits on their names, number and size.
+//!
+//! Only a job's owner can store steps, so the attempt's [`Journal`] knows all of them, and the
+//! limits need no query.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::store::StepRecord;
+use crate::store::limits::{STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX};
+
+/// The steps of a job, as one attempt knows them.
+#[derive(Debug, Default)]
+pub struct Journal {
+    steps: BTreeMap<Arc<str>, Entry>,
+    /// The size of all results.
+    bytes: usize,
+}
+
+#[derive(Debug)]
+enum Entry {
+    /// An earlier attempt has stored the step, and this attempt has not reached it yet.
+    Stored(StepRecord),
+    /// This attempt is running the step, and has reserved this many bytes for its result.
+    Running(usize),
+    /// This attempt has sent the step to the store, and does not know whether it was stored.
+    InDoubt,
+    /// This attempt has passed the step.
+    Passed,
+}
+
+/// The reason why a step cannot run or cannot be stored.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StepError {
+    /// The name is invalid. The value is its beginning.
+    #[error(
+        "the step name {0:?} is invalid; use 1 to {STEP_NAME_BYTES_MAX} bytes without control \
+         characters"
+    )]
+    BadName(String),
+    /// The attempt has already used the name.
+    #[error(
+        "the step name `{0}` is used twice in one attempt; give each step its own name, and in a \
+         loop add the index to the name"
+    )]
+    Duplicate(String),
+    /// An earlier run of the step in this attempt may have been stored.
+    #[error("the step `{0}` may have been stored already, so only the next attempt can resume it")]
+    InDoubt(String),
+    /// The job has the maximum number of steps.
+    #[error(
+        "the step `{0}` exceeds the limit of {STEPS_MAX} steps per job; use larger steps, or \
+         enqueue the remaining work as another job"
+    )]
+    TooMany(String),
+    /// The result does not fit beside the job's other results.
+    #[error(
+        "the result of the step `{name}` is {bytes} bytes as JSON, but only {left} of the job's \
+         {STEP_RESULTS_BYTES_MAX} bytes for steps are left; store large results elsewhere and \
+         return a reference"
+    )]
+    TooLarge {
+        /// The name of the step.
+        name: String,
+        /// The size of its result.
+        bytes: usize,
+        /// The size that would have fitted.
+        left: usize,
+    },
+    /// The name belongs to a sleep and is now used for a result, or the reverse.
+    #[error(
+        "the name `{0}` is used for both a step and a sleep in different attempts; rename one of \
+         them"
+    )]
+    OtherKind(String),
+}
+
+impl Journal {
+    /// Creates the journal of an attempt from the steps that earlier attempts have stored.
+    pub fn new(stored: Vec<StepRecord>) -> Self {
+        let bytes = stored.iter().filter_map(|step| step.result.as_deref()).map(str::len).sum();
+        let steps = stored.into_iter().map(|step| (step.name.clone(), Entry::Stored(step)));
+        Self { steps: steps.collect(), bytes }
+    }
+
+    /// Reaches a step. Returns its stored result, or `None` if the step has to run.
+    ///
+    /// # Errors
+    /// Returns a [`StepError`] if the step must not run.
+    pub fn begin(&mut self, name: &str) -> Result<Option<Arc<str>>, StepError> {
+        self.reach(name, |step| step.result.clone())
+    }
+
+    /// Reaches a sleep. Returns its remaining time, or `None` if the sleep has to be stored.
+    ///
+    /// # Errors
+    /// Returns a [`StepError`] if the sleep must not begin.
+    pub fn begin_sleep(&mut self, name: &str) -> Result<Option<Duration>, StepError> {
+        self.reach(name, |step| step.wakes_in)
+    }
+
+    fn reach<T>(
+        &mut self,
+        name: &str,
+        content: impl FnOnce(&StepRecord) -> Option<T>,
+    ) -> Result<Option<T>, StepError> {
+        if !(1..=STEP_NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
+            return Err(StepError::BadName(name.chars().take(STEP_NAME_BYTES_MAX + 1).collect()));
+        }
+        let (stored, entry) = match self.steps.get(name) {
+            Some(Entry::Stored(step)) => {
+                let stored = content(step).ok_or_else(|| StepError::OtherKind(name.into()))?;
+                (Some(stored), Entry::Passed)
+            }
+            Some(Entry::InDoubt) => return Err(StepError::InDoubt(name.into())),
+            Some(_) => return Err(StepError::Duplicate(name.into())),
+            None if self.steps.len() >= STEPS_MAX => return Err(StepError::TooMany(name.into())),
+            None => (None, Entry::Running(0)),
+        };
+        self.steps.insert(name.into(), entry);
+        Ok(stored)
+    }
+
+    /// Reserves room for the result of a running step, in place of any earlier reservation.
+    ///
+    /// # Errors
+    /// Returns a [`StepError`] if the result does not fit, or the step is no longer running.
+    pub fn reserve(&mut self, name: &str, bytes: usize) -> Result<(), StepError> {
+        let Some(Entry::Running(reserved)) = self.steps.get_mut(name) else {
+            return Err(StepError::Duplicate(name.into()));
+        };
+        let others = self.bytes - *reserved;
+        let left = STEP_RESULTS_BYTES_MAX.saturating_sub(others);
+        if bytes > left {
+            return Err(StepError::TooLarge { name: name.into(), bytes, left });
+        }
+        (*reserved, self.bytes) = (bytes, others + bytes);
+        Ok(())
+    }
+
+    /// Notes that a step is about to be sent to the store. It cannot run again in this attempt,
+    /// because the store may keep the first result.
+    pub fn sending(&mut self, name: &str) {
+        self.steps.insert(name.into(), Entry::InDoubt);
+    }
+
+    /// Notes that a step is stored.
+    pub fn stored(&mut self, name: &str) {
+        self.steps.insert(name.into(), Entry::Passed);
+    }
+
+    /// Frees the name of a step that failed or was dropped before it was sent, so that the handler
+    /// can try the step again.
+    pub fn abandon(&mut self, name: &str) {
+        if let Some(&Entry::Running(reserved)) = self.steps.get(name) {
+            self.bytes -= reserved;
+            self.steps.remove(name);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn result(name: &str, json: &str) -> StepRecord {
+        StepRecord::new(name.into(), 1, 0, Some(json.into()), None)
+    }
+
+    #[test]
+    fn a_stored_step_is_returned_once_and_only_as_its_kind() {
+        let sleep = StepRecord::new("nap".into(), 1, 0, None, Some(5));
+        let mut journal = Journal::new(vec![result("a", "1"), sleep]);
+        assert_eq!(journal.begin_sleep("a"), Err(StepError::OtherKind("a".into())));
+        assert_eq!(journal.begin("nap"), Err(StepError::OtherKind("nap".into())));
+        assert_eq!(journal.begin("a"), Ok(Some("1".into())));
+        assert_eq!(journal.begin_sleep("nap"), Ok(Some(Duration::from_millis(5))));
+        assert_eq!(journal.begin("a"), Err(StepError::Duplicate("a".into())));
+    }
+
+    #[test]
+    fn a_step_can_run_again_only_until_it_is_sent() {
+        let mut journal = Journal::default();
+        assert_eq!(journal.begin("a"), Ok(None));
+        assert_eq!(journal.begin("a"), Err(StepError::Duplicate("a".into())));
+        journal.abandon("a");
+        assert_eq!(journal.begin("a"), Ok(None));
+        journal.sending("a");
+        journal.abandon("a");
+        assert_eq!(journal.begin("a"), Err(StepError::InDoubt("a".into())));
+        journal.stored("a");
+        assert_eq!(journal.begin("a"), Err(StepError::Duplicate("a".into())));
+    }
+
+    #[test]
+    fn limits_include_the_steps_of_earlier_attempts() {
+        let stored = (2..STEPS_MAX).map(|n| result(&n.to_string(), "1"));
+        let mut journal = Journal::new(stored.collect());
+        assert_eq!((journal.begin("a"), journal.begin("b")), (Ok(None), Ok(None)));
+        assert_eq!(journal.begin("c"), Err(StepError::TooMany("c".into())));
+        assert_eq!(journal.begin("2"), Ok(Some("1".into())));
+
+        let left = STEP_RESULTS_BYTES_MAX - (STEPS_MAX - 2);
+        assert_eq!((journal.reserve("a", left), journal.reserve("a", left)), (Ok(()), Ok(())));
+        let full = StepError::TooLarge { name: "b".into(), bytes: 1, left: 0 };
+        assert_eq!(journal.reserve("b", 1), Err(full));
+        journal.abandon("a");
+        assert_eq!(journal.reserve("b", left), Ok(()));
+    }
+
+    #[test]
+    fn names_are_short_printable_text() {
+        let mut journal = Journal::default();
+        let longest = "n".repeat(STEP_NAME_BYTES_MAX);
+        for name in ["", "a\0", "a\nb", &format!("{longest}n")] {
+            assert_eq!(journal.begin(name), Err(StepError::BadName(name.into())));
+        }
+        assert_eq!((journal.begin(&longest), journal.begin("größe '1'")), (Ok(None), Ok(None)));
+    }
+}

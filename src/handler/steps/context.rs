@@ -1,0 +1,119 @@
+//! The methods of `JobContext` for plain steps and durable sleeps.
+
+use std::time::Duration;
+
+use meshwork_protocol::jobs::steps::Journal;
+use meshwork_protocol::store::StepValue;
+use meshwork_protocol::time::micros;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::running::{Reached, decode, reach};
+use crate::handler::{JobContext, JobError};
+
+impl JobContext {
+    /// Runs `work` and stores its result, or returns the result that an earlier attempt has stored.
+    ///
+    /// Every attempt runs the handler from its beginning. If the job already has a step with this
+    /// `name`, `work` is dropped without being polled. Otherwise the result of `work` is stored as
+    /// JSON before this method returns, in one round trip to the store. Either way you get the value
+    /// that the JSON decodes to, so all attempts see the same value.
+    ///
+    /// A step that fails stores nothing, and can be tried again under the same name. A crash between
+    /// the end of `work` and the write also runs it again, so its effects should be idempotent. With
+    /// PostgreSQL, `step_in_transaction` and `step_in_own_transaction` close that gap.
+    ///
+    /// Steps are matched by name and not by order, so they can run concurrently. A name is 1 to 128
+    /// bytes without control characters. A job can have 1,024 steps, with 4 MiB of results in total.
+    /// The steps last as long as the job's record, even across [`Mesh::retry`](crate::Mesh::retry).
+    ///
+    /// Do not write through a handler's `PgTransaction` argument in `work`. A failed attempt rolls
+    /// those writes back, but the step stays stored and is not repeated.
+    ///
+    /// # Errors
+    /// Returns the error of `work` unchanged. Returns a retryable error if the store fails, or if this
+    /// attempt no longer owns the job. Returns a permanent error in these cases:
+    ///
+    /// - The name is invalid, or this attempt has already used it.
+    /// - The job exceeds a limit on its steps.
+    /// - The result cannot be serialized to JSON and back, or the stored result is not a `T`.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped while `work` runs, nothing is stored. If it is dropped during the
+    /// write, the step may be stored, and only the next attempt can use its name.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # async fn charge(order: u64) -> std::io::Result<String> { Ok(String::new()) }
+    /// # async fn send_receipt(payment: &str) -> std::io::Result<()> { Ok(()) }
+    /// # async fn checkout(order: u64, cx: JobContext) -> Result<(), JobError> {
+    /// let payment: String = cx.step("charge", async { Ok(charge(order).await?) }).await?;
+    /// // If this fails, the retry does not charge again.
+    /// cx.step("receipt", async { Ok(send_receipt(&payment).await?) }).await?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "checkpoint")]
+    pub async fn step<T: Serialize + DeserializeOwned>(
+        &self,
+        name: &str,
+        work: impl Future<Output = Result<T, JobError>>,
+    ) -> Result<T, JobError> {
+        let running = match reach(self, name, Journal::begin).await? {
+            Reached::Stored(json) => return decode(name, &json),
+            Reached::New(running) => running,
+        };
+        let (json, value) = running.encode(&work.await?)?;
+        running.save(StepValue::Result(json)).await?;
+        Ok(value)
+    }
+
+    /// Pauses the job for at least `duration`, without occupying a slot or using up an attempt.
+    ///
+    /// The first call stores a deadline, by the store's clock, as a [step](Self::step) with this
+    /// `name`. Until that deadline, this method returns a [snooze](JobError::snooze), which the
+    /// handler must pass on with `?`. The handler then runs again from its beginning, on any node, and
+    /// this method returns `Ok`. Code before the sleep is repeated unless it is in a step.
+    ///
+    /// The deadline is stored once. A later retry does not sleep again, and a different `duration` has
+    /// no effect on a sleep that has begun. A sleeping job can be cancelled, does not
+    /// [expire](crate::Terms::expires), and keeps its unique and serial keys.
+    ///
+    /// # Errors
+    /// Returns a snooze while the deadline is in the future. Returns a permanent error for an
+    /// [at-most-once](crate::Enqueue::at_most_once) job, which could never wake up. Also fails for the
+    /// same reasons as [`step`](Self::step).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use meshwork::prelude::*;
+    /// # async fn mail(template: &str) -> Result<(), JobError> { Ok(()) }
+    /// # async fn onboard(cx: JobContext) -> Result<(), JobError> {
+    /// cx.step("welcome", mail("welcome")).await?;
+    /// cx.sleep("three days", Duration::from_secs(3 * 86_400)).await?;
+    /// cx.step("tips", mail("tips")).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn sleep(&self, name: &str, duration: Duration) -> Result<(), JobError> {
+        if self.0.job.spec.terms.at_most_once {
+            return Err(JobError::permanent(format!(
+                "the sleep `{name}` needs a second run of the handler, which an at-most-once job \
+                 cannot have; enqueue the remaining work as a delayed job"
+            )));
+        }
+        let left = match reach(self, name, Journal::begin_sleep).await? {
+            Reached::Stored(left) => left,
+            Reached::New(running) => {
+                running.save(StepValue::SleepMs(micros(duration).div_ceil(1_000))).await?;
+                duration
+            }
+        };
+        if left.is_zero() {
+            return Ok(());
+        }
+        Err(JobError::snooze(left, format!("sleeping in the step `{name}`")))
+    }
+}

@@ -1,0 +1,81 @@
+//! The place where handlers keep their steps: the node's store, or a list in a test context.
+
+use std::sync::{Mutex, PoisonError};
+
+use actix::Recipient;
+use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_actors::store::messages::{AskStore, Call, StoreHandle};
+use meshwork_protocol::job::ClaimedJob;
+use meshwork_protocol::store::{ReadSteps, Request, SaveStep, StepRecord, StepValue, StoreResult};
+
+/// How often a request is sent before the attempt fails. The store itself waits for an unavailable
+/// database, so there is no backoff.
+const TRIES: usize = 3;
+
+/// Stores and reads steps. Handlers find it among their shared values.
+pub(crate) enum StepStore {
+    Node {
+        save: Recipient<Call<SaveStep>>,
+        read: Recipient<Call<ReadSteps>>,
+    },
+    /// The steps of a test context. It has no clock, so a sleep is over at the next attempt.
+    Test(Mutex<Vec<StepRecord>>),
+}
+
+/// Marks the attempts of a `TestMesh` or a test context.
+pub(crate) struct UnderTest;
+
+impl StepStore {
+    pub(crate) fn of(store: &StoreHandle) -> Self {
+        Self::Node { save: store.save_step.clone(), read: store.steps.clone() }
+    }
+
+    /// Returns the steps that earlier attempts have stored.
+    pub(super) async fn read(&self, job: &ClaimedJob) -> StoreResult<Vec<StepRecord>> {
+        match self {
+            Self::Node { .. } if !job.has_steps => Ok(Vec::new()),
+            Self::Node { read, .. } => ask(read, ReadSteps { job: job.spec.id }).await,
+            Self::Test(steps) => Ok(steps.lock().unwrap_or_else(PoisonError::into_inner).clone()),
+        }
+    }
+
+    /// Stores a step. Returns `false` if the attempt no longer owns the job.
+    pub(super) async fn save(
+        &self,
+        job: &ClaimedJob,
+        name: &str,
+        value: StepValue,
+    ) -> StoreResult<bool> {
+        let name = name.into();
+        match self {
+            Self::Node { save, .. } => {
+                ask(save, SaveStep { claim: job.claim(), name, value }).await
+            }
+            Self::Test(steps) => {
+                let (result, wakes_in_ms) = (value.result(), value.sleep_ms().map(|_| 0));
+                let step = StepRecord::new(
+                    name,
+                    job.attempt,
+                    unix_ms(),
+                    result.map(Into::into),
+                    wakes_in_ms,
+                );
+                steps.lock().unwrap_or_else(PoisonError::into_inner).push(step);
+                Ok(true)
+            }
+        }
+    }
+}
+
+async fn ask<R: Request + Clone>(
+    store: &Recipient<Call<R>>,
+    request: R,
+) -> StoreResult<R::Response> {
+    for _ in 1..TRIES {
+        match store.call(request.clone()).await {
+            Err(error) if error.is_retryable() => {}
+            answer => return answer,
+        }
+    }
+    store.call(request).await
+}
