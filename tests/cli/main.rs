@@ -14,4 +14,5 @@ mod secrets;
 mod settings;
 mod sim;
 #[cfg(target_os = "linux")]
+mod steps;
 mod terminal;

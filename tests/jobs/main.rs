@@ -12,5 +12,6 @@ mod node;
 mod passes;
 mod periodic;
 mod queues;
+mod steps;
 mod tenants;
 mod terms;

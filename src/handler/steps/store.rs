@@ -79,3 +79,22 @@ async fn ask<R: Request + Clone>(
     }
     store.call(request).await
 }
+
+#[cfg(test)]
+mod tests {
+    use meshwork_actors::runtime::fair::StartFair;
+    use meshwork_actors::store::memory::MemoryStore;
+    use meshwork_protocol::store::StoreError;
+
+    use super::*;
+
+    #[actix::test]
+    async fn only_a_job_with_steps_reads_from_the_store() {
+        let closed = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
+        closed.close().await;
+        let (store, cx) = (StepStore::of(&closed), crate::testing::context().build());
+        assert_eq!(store.read(&cx.0.job).await, Ok(vec![]));
+        let resumed = ClaimedJob { has_steps: true, ..ClaimedJob::clone(&cx.0.job) };
+        assert_eq!(store.read(&resumed).await, Err(StoreError::Stopped));
+    }
+}

@@ -123,7 +123,7 @@ impl JobContext {
     ///     .step_in_own_transaction("debit", async |step| {
     ///         let tx = client.transaction().await?;
     ///         let statement = step.statement(&tx.query_one(debit, &[]).await?.get(0))?;
-    ///         tx.execute(statement.sql(), &[&statement.parameter()]).await?;
+    ///         tx.execute(&statement.sql(), &[&statement.parameter()]).await?;
     ///         tx.commit().await?;
     ///         Ok(statement)
     ///     })
@@ -205,8 +205,8 @@ pub struct StepStatement<T> {
 
 impl<T> StepStatement<T> {
     /// Returns the text of the statement. It contains no user data, and is the same for every step.
-    pub fn sql(&self) -> &str {
-        &self.sql
+    pub fn sql(&self) -> String {
+        self.sql.clone()
     }
 
     /// Returns the value to bind to `$1`, as text.

@@ -425,6 +425,8 @@ impl Mesh {
     /// must succeed is dead, cancelled or missing, or if the job would wait for a prerequisite ahead
     /// of younger jobs with its serial key.
     ///
+    /// The job keeps its [steps](crate::JobContext::step), and resumes after the last finished one.
+    ///
     /// An idle node picks the job up within its
     /// [`poll_interval`](crate::MeshBuilder::poll_interval). Later calls to
     /// [`outcome`](Self::outcome) return the new outcome. Callers that already received the old
@@ -461,7 +463,7 @@ impl Mesh {
     /// Returns a job's full record, or `None` if the job is not in the store.
     ///
     /// The record includes the arguments, the result, and the errors of the last ten unsuccessful
-    /// attempts.
+    /// attempts. [`steps`](Self::steps) returns the job's steps.
     ///
     /// # Errors
     ///

@@ -109,6 +109,7 @@ impl Database {
     pub(crate) fn postgres() -> Self {
         let server = Server::start(true);
         server.ask("postgres", COUNTS);
+        server.ask("postgres", "CREATE TABLE step_effects (run text NOT NULL)");
         let proxy = Proxy::start(server.port());
         Self::Postgres { server, proxy, folder: folder_in_memory() }
     }

@@ -22,6 +22,8 @@
 //!   or an error is recorded.
 //! - On PostgreSQL, short jobs increment a counter in their own transaction. Each job that succeeded
 //!   incremented it exactly once, and no other job did.
+//! - In jobs with steps, no finished step ran again, and each transactional step took effect exactly
+//!   once. A separate test kills a node at each point inside and between the steps.
 //!
 //! `MESHWORK_TORTURE_S` sets the duration of each part on each database (5 s by default). The
 //! second part lasts at least until every fault has occurred. `MESHWORK_SEED` sets the order of the
@@ -32,6 +34,7 @@ mod failovers;
 mod ledger;
 mod node;
 mod proxy;
+mod steps;
 
 use std::process::Child;
 use std::sync::Arc;
@@ -40,7 +43,7 @@ use std::time::{Duration, Instant};
 use std::{env, thread};
 
 use fastrand::Rng;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use meshwork::prelude::*;
 use meshwork::{JobId, JobRow, JobState, Recorded};
 use meshwork_test_support::harness::{self, Named, Role};
@@ -52,9 +55,12 @@ use self::failovers::Replication::{Asynchronous, Synchronous};
 use self::failovers::promote_under_load;
 use self::ledger::{Run, Runs, overlap};
 use self::node::{LEASE, Long, Setup, Work};
+use self::steps::Staged;
 use meshwork_test_support::postgres::{PoolMode, Server};
 
 const CALLERS: usize = 64;
+/// The additional callers that enqueue jobs with steps.
+const STEP_CALLERS: usize = 8;
 /// One job of this number outlasts a lease.
 const LONG_EVERY: usize = 50;
 /// How long the phase without faults may take. Each caller leaves a job to it at most; were all of them long ones,
@@ -71,6 +77,8 @@ pub(crate) const TESTS: &[Named<fn()>] = &[
     ("nodes_race_for_jobs_on_postgres", || torture(Part::Race, Database::postgres)),
     ("jobs_survive_faults_on_sqlite", || torture(Part::Torture, Database::sqlite)),
     ("jobs_survive_faults_on_postgres", || torture(Part::Torture, Database::postgres)),
+    ("steps_survive_a_kill_at_every_point_on_sqlite", || kill_in_steps(Database::sqlite)),
+    ("steps_survive_a_kill_at_every_point_on_postgres", || kill_in_steps(Database::postgres)),
     ("synchronous_failovers", || promote_under_load(Synchronous, None)),
     ("asynchronous_failovers", || promote_under_load(Asynchronous, None)),
     ("synchronous_failovers_behind_a_pooler", || {
@@ -205,11 +213,16 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
         })
     };
     let callers = (0..CALLERS).map(|caller| enqueue(&front, part, caller, &is_over));
-    let accepted: Vec<JobId> = join_all(callers).await.concat();
+    let step_callers = (0..STEP_CALLERS).map(|_| enqueue_staged(&front, &is_over));
+    let (accepted, staged) = join(join_all(callers), join_all(step_callers)).await;
+    let (accepted, staged) = (accepted.concat(), staged.concat());
     let mut nodes = hardship.await.unwrap();
     let of = format!("{}, {part:?}", database.name());
     eprintln!("{of}: {} jobs accepted; no more faults", accepted.len());
     let rows = settle(&front, &accepted, &mut nodes).await;
+    let staged = settle(&front, &staged, &mut nodes).await;
+    let unstored = steps::check(&front, &staged, &database).await;
+    println!("{of}: {} jobs with steps; {unstored} runs of steps were interrupted", staged.len());
     drop(nodes);
     front.shutdown(Duration::ZERO).await;
     let tally = check(&rows, &Runs::read(&database.ledger()), &database);
@@ -217,6 +230,37 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
         counted_once(server, &rows);
     }
     println!("{}", tally.text(&of));
+}
+
+/// Runs one job for each point inside and between its steps. Each job kills its node at its point.
+fn kill_in_steps(database: fn() -> Database) {
+    let database = database();
+    let setup = |name: &str, seeds, slots| Setup {
+        name: name.into(),
+        seeds,
+        slots,
+        database: database.address(),
+        ledger: database.ledger(),
+        is_hurried: true,
+    };
+    actix::System::new().block_on(async {
+        let front = setup("front", vec![], 0).builder().start().await.unwrap();
+        let seeds = vec![front.gossip_addr().to_string()];
+        let mut nodes = ["n0", "n1"].map(|name| Process::start(&setup(name, seeds.clone(), 1)));
+        let mut rows = Vec::new();
+        for point in steps::points(&database) {
+            let job = Enqueue::new(&Staged { kills_at: Some(point.clone()) });
+            let job = front.enqueue(job).await.unwrap().id();
+            rows.extend(settle(&front, &[job], &mut nodes).await);
+            let record = front.job(job).await.unwrap().unwrap();
+            assert_eq!(record.summary.state, JobState::Succeeded, "{point}: {record:?}");
+            assert!(record.errors.iter().any(|it| it.error.starts_with("interrupted")), "{point}");
+        }
+        let unstored = steps::check(&front, &rows, &database).await;
+        assert!(unstored >= 3, "only {unstored} runs of steps were interrupted");
+        drop(nodes);
+        front.shutdown(Duration::ZERO).await;
+    });
 }
 
 /// Keeps the processors busy with two threads each.
@@ -283,6 +327,15 @@ async fn enqueue(front: &Mesh, part: Part, caller: usize, is_over: &AtomicBool) 
         } else {
             enqueue_one(front, Enqueue::new(&part.work()), is_over).await
         });
+    }
+    accepted
+}
+
+/// Enqueues one job with steps after another, until the faults are over.
+async fn enqueue_staged(front: &Mesh, is_over: &AtomicBool) -> Vec<JobId> {
+    let mut accepted = Vec::new();
+    while !is_over.load(Ordering::Relaxed) {
+        accepted.push(enqueue_one(front, Enqueue::new(&Staged { kills_at: None }), is_over).await);
     }
     accepted
 }

@@ -45,6 +45,9 @@ const OTHERS: &str = "
         FROM generate_series(1, 20000) n, meshwork.handlers h WHERE h.name = 'other';
     INSERT INTO meshwork.prerequisites (job, nth, other, must_succeed, is_noted, has_ended)
         SELECT md5(n::text)::uuid, 0, md5((n + 1)::text)::uuid, true, true, true FROM generate_series(1, 20000) n;
+    SET LOCAL session_replication_role = replica;
+    INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result)
+        SELECT md5(n::text)::uuid, 1, 0, 1, 's', '1' FROM generate_series(1, 20000) n;
     INSERT INTO meshwork.attempt_errors
         SELECT md5(n::text)::uuid, 1, 1, 1, 0, 'no' FROM generate_series(1, 20000) n";
 
@@ -61,7 +64,7 @@ async fn requests_read_only_their_own_rows_whenever_their_plans_were_cached() {
             SELECT (sum(seq_tup_read) + sum((
                 SELECT sum(idx_tup_read) FROM pg_stat_user_indexes i WHERE i.relid = t.relid
             )))::bigint FROM pg_stat_user_tables t
-            WHERE relname IN ('jobs', 'job_states', 'prerequisites', 'attempt_errors', 'unsettled')";
+            WHERE relname IN ('jobs', 'job_states', 'prerequisites', 'attempt_errors', 'unsettled', 'steps')";
         let read = counted(&t, read).await;
         let most =
             "SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes ORDER BY 2 DESC LIMIT 4";
@@ -95,6 +98,9 @@ async fn do_everything(t: &Subject, first: u64) {
     assert_eq!(start(store, &a, vec![claim(n1, 1), claim(n2, 1)]).await, [true, true]);
     let progress = vec![(claim(n1, 1), Progress::new(1, 2, ""))];
     assert_eq!(ask(store, NoteProgress { progress }).await, Ok(1));
+    let save = SaveStep { claim: claim(n1, 1), name: "s".into(), value: StepValue::SleepMs(1) };
+    assert_eq!(ask(store, save).await, Ok(true));
+    assert_eq!(ask(store, ReadSteps { job: id(n1) }).await.unwrap().len(), 1);
     let again = Disposition::RetryAfter { delay: Duration::ZERO, error: "no".into() };
     let again = Ended { claim: claim(n2, 1), disposition: again };
     assert_eq!(finish(store, vec![succeeded(n1, 1), again]).await, [true, true]);

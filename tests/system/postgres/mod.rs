@@ -10,6 +10,7 @@ mod lost_replies;
 mod proxy;
 mod released;
 mod schema;
+mod steps;
 mod store;
 mod transactions;
 mod upgrade;

@@ -149,7 +149,7 @@ const END_EARLIER: &str = "
         AND ((l.classid::bigint << 32) | l.objid::bigint) = $1
         AND s.id = $2 AND s.token = $3 AND s.state = 2";
 const FINISH: &str = "SELECT meshwork.finish($1, $2, $3)";
-const RECORD_STEP: &str = "SELECT meshwork.record_step($1)";
+const RECORD_STEP: &str = "SELECT meshwork.record_step($1::text)";
 
 impl JobTransaction {
     async fn take_over(&self, lock: i64) -> Result<(), Error> {

@@ -31,6 +31,7 @@ enum Step {
     Start(Start),
     Unstart(Unstart),
     Finish(Finish),
+    Save(SaveStep),
     Transfer(Transfer),
     Retake(Retake),
     Release(Release),
@@ -195,6 +196,11 @@ fn step() -> impl Strategy<Value = Step> {
             let ended = |claim| Ended { claim, disposition: disposition.clone() };
             Step::Finish(Finish::new(claims.into_iter().map(ended).collect()))
         }),
+        3 => (some_claim(), select(vec!["x", "y"]), 0_u64..20).prop_map(|(claim, name, n)| {
+            let result = StepValue::Result(n.to_string().into());
+            let value = if n % 2 == 0 { result } else { StepValue::SleepMs(n) };
+            Step::Save(SaveStep { claim, name: name.into(), value })
+        }),
         3 => (some_owner(), some_owner(), some_claims(), some_jobs()).prop_map(
             |(from, to, claims, fetch)| Step::Transfer(Transfer { from, to, claims, fetch })
         ),
@@ -306,6 +312,10 @@ fn aim(step: Step, how: Aim, newest: &Newest) -> Step {
             }
             Step::Finish(m)
         }
+        Step::Save(m) => {
+            let claim = newest.get(&m.claim.job).map_or(m.claim, |(claim, _)| *claim);
+            Step::Save(SaveStep { claim, ..m })
+        }
         step => step,
     }
 }
@@ -353,6 +363,11 @@ async fn take(model: &Subject, subject: &Subject, step: Step) -> Given {
         Step::Claim(m) => given(both!(m.clone()).iter().flatten().map(ClaimedJob::claim), &m.owner),
         Step::Start(m) => gives_nothing!(m),
         Step::Finish(m) => gives_nothing!(m),
+        Step::Save(m) => {
+            let job = m.claim.job;
+            let _is_owner = both!(m);
+            gives_nothing!(ReadSteps { job })
+        }
         Step::Transfer(m) => {
             given(both!(m.clone()).iter().flatten().map(|moved| moved.claim), &m.to)
         }

@@ -14,6 +14,7 @@ mod reads;
 mod replay;
 mod schedules;
 mod serial;
+mod steps;
 mod transfers;
 mod waits;
 
@@ -131,6 +132,12 @@ cases! {
         a_replayed_dependant_keeps_a_start_time_that_is_still_ahead,
         a_replay_cannot_form_a_cycle_through_serial_keys,
         cancelled_dependants_are_found_and_replayed_however_many,
+    }
+    steps {
+        only_the_running_owner_stores_a_step_and_only_once,
+        claims_and_transfers_report_whether_a_job_has_steps,
+        a_sleep_keeps_its_first_deadline_on_the_monotonic_clock,
+        steps_survive_a_replay_and_are_pruned_with_their_job,
     }
     waits {
         a_job_lists_everything_that_it_waits_for,

@@ -1,0 +1,41 @@
+//! Tests that `meshwork jobs ID` shows a job's steps.
+
+use std::time::Duration;
+
+use meshwork::prelude::*;
+use meshwork_test_support::cli::jobs::{lines, tell};
+use meshwork_test_support::wait::eventually;
+use serde_json::json;
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Order;
+
+impl Job for Order {
+    const NAME: &'static str = "order";
+    type Output = ();
+}
+
+async fn order(_: Order, cx: JobContext) -> Result<(), JobError> {
+    cx.step("charge", async { Ok(json!({"cents": 7})) }).await?;
+    cx.sleep("none", Duration::ZERO).await?;
+    cx.sleep("wait", Duration::from_secs(84 * 3_600)).await
+}
+
+#[actix::test]
+async fn a_jobs_record_lists_its_steps() {
+    let temp = tempfile::tempdir().expect("a folder");
+    let store = Store::sqlite(temp.path().join("meshwork.db"));
+    let mesh = Mesh::builder("a").store(store).job(order).start().await.expect("a node");
+    let job = mesh.enqueue(Enqueue::new(&Order)).await.expect("a job").id();
+    eventually("it sleeps", async || mesh.steps(job).await.is_ok_and(|it| it.len() == 3)).await;
+    mesh.shutdown(Duration::from_secs(5)).await;
+
+    let text = tell(temp.path(), &["jobs", &job.to_string()]);
+    let steps: Vec<_> = text.lines().filter_map(|line| line.split("Z attempt 1 ").nth(1)).collect();
+    assert_eq!(steps, [r#"charge: {"cents":7}"#, "none: slept", "wait: sleeping, wakes in 3d"]);
+    let record = lines(&tell(temp.path(), &["jobs", &job.to_string(), "--json"])).remove(0);
+    let [charge, none] = [0, 1].map(|nth| &record["steps"][nth]);
+    let (at_ms, result) = (charge["at_ms"].as_u64().expect("a time"), json!({"cents": 7}));
+    assert_eq!(*charge, json!({"name": "charge", "attempt": 1, "at_ms": at_ms, "result": result}));
+    assert_eq!((&none["wakes_in_ms"], none.get("result")), (&json!(0), None));
+}

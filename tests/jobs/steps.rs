@@ -1,0 +1,213 @@
+//! Steps and durable sleeps, in a `TestMesh`, in a test context and on real nodes.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use meshwork::prelude::*;
+use meshwork::testing::{self, TestMesh};
+use meshwork::{JobState, MeshBuilder};
+use meshwork_test_support::wait::eventually;
+use serde::{Deserialize, Serialize};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// The steps that have run, and the one that fails next.
+#[derive(Clone, Default)]
+struct Log(Arc<Mutex<(Vec<&'static str>, Option<(&'static str, JobError)>)>>);
+
+impl Log {
+    async fn run(&self, step: &'static str) -> Result<usize, JobError> {
+        tokio::task::yield_now().await;
+        let (runs, failure) = &mut *self.0.lock().unwrap();
+        runs.push(step);
+        failure.take_if(|(name, _)| *name == step).map_or(Ok(runs.len()), |(_, error)| Err(error))
+    }
+
+    fn fail(&self, step: &'static str, error: JobError) {
+        self.0.lock().unwrap().1 = Some((step, error));
+    }
+
+    fn runs(&self) -> Vec<&'static str> {
+        self.0.lock().unwrap().0.clone()
+    }
+}
+
+/// Charges, sleeps for this long, and ships.
+#[derive(Serialize, Deserialize)]
+struct Order(Duration);
+
+impl Job for Order {
+    const NAME: &'static str = "order";
+    type Output = (usize, usize);
+}
+
+async fn order(job: Order, cx: JobContext, log: Data<Log>) -> Result<(usize, usize), JobError> {
+    let charged = cx.step("charge", log.run("charge")).await?;
+    cx.sleep("wait", job.0).await?;
+    Ok((charged, cx.step("ship", log.run("ship")).await?))
+}
+
+fn node(name: &str, log: &Log) -> MeshBuilder {
+    Mesh::builder(name).data(log.clone()).job(order)
+}
+
+#[actix::test]
+async fn finished_steps_and_sleeps_are_not_repeated() {
+    let log = Log::default();
+    let test = TestMesh::start(node("a", &log)).await.unwrap();
+    let job = Enqueue::new(&Order(HOUR)).max_attempts(2).expires_in(HOUR / 4);
+    let ticket = test.mesh().enqueue(job).await.unwrap();
+    assert_eq!(test.drain().await.snoozed, ["sleeping in the step `wait`"]);
+    test.advance(HOUR / 2);
+    let summary = test.assert_enqueued(&Order(HOUR)).await;
+    assert_eq!((summary.attempts, summary.due_in), (0, Some(HOUR / 2)));
+
+    test.advance(HOUR / 2);
+    log.fail("ship", JobError::retry_after(Duration::ZERO, "no courier"));
+    let drained = test.drain().await;
+    assert_eq!((drained.retried.len(), drained.snoozed.len(), drained.succeeded), (1, 0, 1));
+    assert_eq!(test.outcome(&ticket).await, Some(Outcome::Succeeded((1, 3))));
+    assert_eq!(log.runs(), ["charge", "ship", "ship"]);
+    let steps = test.mesh().steps(ticket.id()).await.unwrap();
+    let steps: Vec<_> =
+        steps.iter().map(|it| (&*it.name, it.attempt, it.result.as_deref(), it.wakes_in)).collect();
+    let slept = ("wait", 1, None, Some(Duration::ZERO));
+    assert_eq!(steps, [("charge", 1, Some("1"), None), slept, ("ship", 2, Some("3"), None)]);
+}
+
+#[actix::test]
+async fn a_manual_retry_keeps_the_steps_and_the_deadline_of_a_sleep() {
+    let log = Log::default();
+    let test = TestMesh::start(node("a", &log)).await.unwrap();
+    let ticket = test.mesh().enqueue(Enqueue::new(&Order(HOUR))).await.unwrap();
+    test.drain().await;
+    test.mesh().cancel(&ticket).await.unwrap();
+    test.advance(HOUR / 4);
+    assert_eq!(test.mesh().retry(&ticket).await, Ok(true));
+    assert_eq!(test.drain().await.snoozed.len(), 1);
+    assert_eq!(test.assert_enqueued(&Order(HOUR)).await.due_in, Some(HOUR * 3 / 4));
+
+    test.advance(HOUR);
+    log.fail("ship", JobError::permanent("no address"));
+    assert_eq!(test.drain().await.dead, ["no address"]);
+    assert_eq!(test.mesh().retry(&ticket).await, Ok(true));
+    assert_eq!(test.drain().await.succeeded, 1);
+    assert_eq!(log.runs(), ["charge", "ship", "ship"]);
+}
+
+#[actix::test]
+async fn an_at_most_once_job_cannot_sleep() {
+    let test = TestMesh::start(node("a", &Log::default())).await.unwrap();
+    test.mesh().enqueue(Enqueue::new(&Order(HOUR)).at_most_once()).await.unwrap();
+    let dead = test.drain().await.dead;
+    assert!(dead[0].contains("which an at-most-once job cannot have"), "{dead:?}");
+}
+
+#[actix::test]
+async fn a_test_context_keeps_steps_between_runs_and_can_begin_in_the_middle() {
+    let log = Log::default();
+    let cx = testing::context().data(log.clone()).build();
+    let snooze = testing::run(order, &Order(HOUR), &cx).await.unwrap_err();
+    assert_eq!((snooze.is_snooze(), snooze.delay()), (true, Some(HOUR)));
+    assert_eq!(testing::run(order, &Order(HOUR), &cx).await, Ok((1, 2)));
+
+    let cx = testing::context().data(log.clone()).step("charge", &7).slept("wait").build();
+    assert_eq!(testing::run(order, &Order(HOUR), &cx).await, Ok((7, 3)));
+    assert_eq!(log.runs(), ["charge", "ship", "ship"]);
+}
+
+#[actix::test]
+async fn misuse_is_a_permanent_error_that_names_the_step() {
+    fn assert_refused<T: std::fmt::Debug>(returned: Result<T, JobError>, text: &str) {
+        let error = returned.unwrap_err();
+        assert!(error.is_permanent() && error.message().contains(text), "{error:?}");
+    }
+    let cx = testing::context().step("old", &"text").build();
+    let one = || async { Ok(1_u8) };
+    assert_refused(cx.step("old", one()).await, "step `old` cannot be decoded as u8");
+    assert_refused(cx.step("", one()).await, "the step name \"\" is invalid; use 1 to 128 bytes");
+    assert_refused(cx.step("nan", async { Ok(f64::NAN) }).await, "`nan` cannot be read back");
+    let large = cx.step("large", async { Ok("x".repeat(4 << 20)) }).await.map(drop);
+    assert_refused(large, "`large` is 4194306 bytes as JSON, but only 4194298");
+    assert_eq!(cx.step("nan", one()).await, Ok(1), "a failed step frees its name");
+    assert_refused(cx.clone().sleep("nan", HOUR).await, "`nan` is used twice");
+    for n in 2..1_024 {
+        cx.step(&n.to_string(), one()).await.unwrap();
+    }
+    assert_refused(cx.step("last", one()).await, "`last` exceeds the limit of 1024 steps");
+}
+
+#[actix::test]
+async fn the_first_attempt_gets_the_value_that_later_attempts_get() {
+    let cx = testing::context().build();
+    assert_eq!(cx.step("lossy", async { Ok(Some(None::<u8>)) }).await, Ok(None));
+}
+
+#[derive(Serialize, Deserialize)]
+struct Spread;
+
+impl Job for Spread {
+    const NAME: &'static str = "spread";
+    type Output = Vec<usize>;
+}
+
+#[actix::test]
+async fn concurrent_steps_are_stored_and_resumed() {
+    async fn spread(_: Spread, cx: JobContext, log: Data<Log>) -> Result<Vec<usize>, JobError> {
+        let results =
+            try_join_all(["a", "b", "c"].map(|name| cx.step(name, log.run(name)))).await?;
+        log.run("end").await?;
+        Ok(results)
+    }
+    let log = Log::default();
+    log.fail("end", JobError::retry_after(Duration::ZERO, "again"));
+    let mesh = node("a", &log).job(spread).start().await.unwrap();
+    let ticket = mesh.enqueue(Enqueue::new(&Spread)).await.unwrap();
+    assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(vec![1, 2, 3])));
+    assert_eq!(log.runs(), ["a", "b", "c", "end", "end"]);
+    mesh.shutdown(Duration::from_secs(5)).await;
+}
+
+#[actix::test]
+async fn a_sleeping_job_frees_its_slot_and_another_node_resumes_it() {
+    let (folder, log) = (tempfile::tempdir().unwrap(), Log::default());
+    let start = async |name| {
+        let store = Store::sqlite(folder.path().join("jobs.db"));
+        node(name, &log).store(store).slots(1).start().await.unwrap()
+    };
+    let a = start("a").await;
+    let sleeper = a.enqueue(Enqueue::new(&Order(HOUR))).await.unwrap();
+    eventually("the job sleeps", async || {
+        a.lookup(vec![sleeper.id()]).await.unwrap()[0].state == JobState::Scheduled
+    })
+    .await;
+    log.fail("ship", JobError::permanent("no address"));
+    let ticket = a.enqueue(Enqueue::new(&Order(Duration::from_millis(20)))).await.unwrap();
+    assert!(matches!(a.outcome(&ticket).await, Ok(Outcome::Failed { attempts: 1, .. })));
+    a.shutdown(Duration::from_secs(5)).await;
+
+    let b = start("b").await;
+    assert_eq!(b.retry(&ticket).await, Ok(true));
+    assert_eq!(b.outcome(&ticket).await, Ok(Outcome::Succeeded((2, 4))));
+    assert_eq!(log.runs(), ["charge", "charge", "ship", "ship"]);
+    b.shutdown(Duration::from_secs(5)).await;
+}
+
+#[cfg(feature = "postgres")]
+#[actix::test]
+async fn a_step_in_the_applications_transaction_needs_postgres_or_a_test() {
+    async fn own(_: Spread, cx: JobContext) -> Result<Vec<usize>, JobError> {
+        cx.step_in_own_transaction("own", async |step| step.statement(&vec![7])).await
+    }
+    let test = TestMesh::start(Mesh::builder("a").job(own)).await.unwrap();
+    let ticket = test.mesh().enqueue(Enqueue::new(&Spread)).await.unwrap();
+    assert_eq!(test.drain().await.succeeded, 1);
+    assert_eq!(test.mesh().steps(ticket.id()).await.unwrap()[0].result.as_deref(), Some("[7]"));
+
+    let mesh = Mesh::builder("b").job(own).start().await.unwrap();
+    let ticket = mesh.enqueue(Enqueue::new(&Spread)).await.unwrap();
+    let Ok(Outcome::Failed { error, .. }) = mesh.outcome(&ticket).await else { panic!() };
+    assert!(error.contains("the node's store is not PostgreSQL"), "{error}");
+    mesh.shutdown(Duration::from_secs(5)).await;
+}

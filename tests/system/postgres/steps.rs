@@ -1,0 +1,155 @@
+//! Steps on PostgreSQL: their round trips, lost replies, and transactions with the application's rows.
+
+use std::time::Duration;
+
+use futures_util::future::try_join;
+use meshwork::prelude::*;
+use meshwork::{MeshBuilder, PgTransaction, PostgresOptions};
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::store::postgres::step_parameter;
+use meshwork_protocol::id::Owner;
+use meshwork_protocol::job::Claim;
+use meshwork_protocol::store::{NewJob, ReadSteps, Retire, SaveStep, StepValue};
+use meshwork_test_support::stores::*;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Barrier;
+use tokio_postgres::{Client, NoTls};
+
+use super::fixtures::*;
+use super::proxy::{Loss, Proxy};
+
+const EFFECTS: &str = "CREATE TABLE effects (step text NOT NULL)";
+const EFFECT: &str = "INSERT INTO effects VALUES ($1)";
+
+fn effects(database: &str) -> String {
+    SERVER.ask(database, "SELECT string_agg(step, ' ' ORDER BY step) FROM effects")
+}
+
+/// Starts job 1 on the node `a`, which it returns.
+async fn running(store: &StoreHandle) -> Owner {
+    let [a] = register(store, ["a"]).await;
+    insert(store, &a, vec![NewJob { start: true, ..claimed(1, &a) }]).await;
+    a
+}
+
+#[actix::test]
+async fn a_step_whose_reply_is_lost_is_stored_once() {
+    let proxy = Proxy::start(SERVER.port()).await;
+    let store = open(&proxy.url(&database(&SERVER))).await;
+    running(&store).await;
+    for (name, loss) in [("request", Loss::Request), ("reply", Loss::Reply)] {
+        proxy.lose("INSERT INTO meshwork.steps", loss);
+        let save = SaveStep { claim: claim(1, 1), name: name.into(), value: StepValue::SleepMs(9) };
+        assert_eq!(ask(&store, save).await, Ok(true));
+    }
+    let steps = ask(&store, ReadSteps { job: id(1) }).await.unwrap();
+    assert_eq!(steps.iter().map(|step| &*step.name).collect::<Vec<_>>(), ["request", "reply"]);
+}
+
+/// Begins a transaction with an effect and a step. Returns the server's error for the step.
+async fn write(client: &Client, claim: Claim, effect: &str) -> Result<(), String> {
+    client.batch_execute("ROLLBACK; BEGIN").await.unwrap();
+    client.execute(EFFECT, &[&effect]).await.unwrap();
+    let step = step_parameter(claim, "debit", r#""\u0000""#);
+    let recorded = client.execute("SELECT meshwork.record_step($1::text)", &[&step]).await;
+    recorded.map(drop).map_err(|error| error.as_db_error().unwrap().message().into())
+}
+
+#[actix::test]
+async fn a_frozen_attempt_blocks_nobody_and_cannot_commit_late() {
+    let t = Subject::postgres().await;
+    SERVER.ask(&t.database(), EFFECTS);
+    let (frozen, next) = (client(&t).await, client(&t).await);
+    let a = running(&t.store).await;
+    assert_eq!(write(&frozen, claim(1, 1), "frozen").await, Ok(()));
+
+    assert_eq!(ask(&t.store, Retire { owner: a }).await, Ok(1));
+    t.clock.advance(Duration::from_secs(60));
+    let [b] = register(&t.store, ["b"]).await;
+    let job = claim_due(&t.store, &b, 1).await.remove(0);
+    assert!(!job.has_steps);
+    start(&t.store, &b, vec![job.claim()]).await;
+    assert_eq!(write(&next, job.claim(), "next").await, Ok(()));
+
+    let stale = "the step `debit` was not stored, because this attempt no longer owns the job";
+    let late = frozen.batch_execute("COMMIT").await.unwrap_err();
+    assert_eq!(late.as_db_error().unwrap().message(), stale);
+    next.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(write(&frozen, claim(1, 1), "stale").await, Err(stale.into()));
+    let again = write(&next, job.claim(), "again").await.unwrap_err();
+    assert!(again.contains("`debit` is already stored"), "{again}");
+    assert_eq!(effects(&t.database()), "next");
+    let steps = ask(&t.store, ReadSteps { job: id(1) }).await.unwrap();
+    let results: Vec<_> = steps.iter().map(|step| step.result.as_deref()).collect();
+    assert_eq!(results, [Some(r#""\u0000""#)]);
+}
+
+/// Holds the URL of the database.
+#[derive(Serialize, Deserialize)]
+struct Pay(String);
+
+impl Job for Pay {
+    const NAME: &'static str = "pay";
+    type Output = [u32; 3];
+}
+
+/// Fails in a transaction in its first attempt, and after a commit in its second. Each step returns
+/// the number of its attempt.
+async fn pay(Pay(url): Pay, cx: JobContext) -> Result<[u32; 3], JobError> {
+    let fail_in = |attempt| {
+        let error = JobError::retry_after(Duration::ZERO, "again");
+        if cx.attempt() == attempt { Err(error) } else { Ok(cx.attempt()) }
+    };
+    let both_are_open = Barrier::new(2);
+    let ours = async |name| {
+        let work = async |tx: PgTransaction| {
+            tx.execute(EFFECT, &[&name]).await?;
+            both_are_open.wait().await;
+            fail_in(1)
+        };
+        cx.step_in_transaction(name, work).await
+    };
+    let (left, right) = try_join(ours("left"), ours("right")).await?;
+    let own = cx.step_in_own_transaction("own", async |step| {
+        let (mut client, connection) = tokio_postgres::connect(&url, NoTls).await?;
+        actix_rt::spawn(connection);
+        let tx = client.transaction().await?;
+        tx.execute(EFFECT, &[&"own"]).await?;
+        let statement = step.statement(&cx.attempt())?;
+        tx.execute(&statement.sql(), &[&statement.parameter()]).await?;
+        tx.commit().await?;
+        fail_in(2).map(|_| statement)
+    });
+    Ok([left, right, own.await?])
+}
+
+/// Runs one job in a schema with a custom name. Returns its outcome and its effects.
+async fn run(node: MeshBuilder) -> (Outcome<[u32; 3]>, String) {
+    let database = database(&SERVER);
+    SERVER.ask(&database, EFFECTS);
+    let url = SERVER.url(&database);
+    let options = PostgresOptions::new(&url).unwrap().with_schema("billing").unwrap();
+    let mesh = node.bind("127.0.0.1:0").store(Store::postgres_with(options)).start().await.unwrap();
+    let ticket = mesh.enqueue(Enqueue::new(&Pay(url))).await.unwrap();
+    let outcome = mesh.outcome(&ticket).await.unwrap();
+    mesh.shutdown(Duration::from_secs(5)).await;
+    (outcome, effects(&database))
+}
+
+#[actix::test]
+async fn transactional_steps_take_effect_once() {
+    let expected = (Outcome::Succeeded([2; 3]), "left own right".into());
+    assert_eq!(run(Mesh::builder("a").job(pay)).await, expected);
+}
+
+#[actix::test]
+async fn a_handler_with_a_transaction_cannot_begin_another_for_a_step() {
+    async fn both(job: Pay, cx: JobContext, _: PgTransaction) -> Result<[u32; 3], JobError> {
+        pay(job, cx).await
+    }
+    let (Outcome::Failed { error, attempts: 1 }, _) = run(Mesh::builder("a").job(both)).await
+    else {
+        panic!("the job did not fail at once");
+    };
+    assert!(error.contains("but the handler takes a PgTransaction"), "{error}");
+}
