@@ -1,6 +1,6 @@
 //! The set of handlers that a node runs, and the digest that identifies this set to other nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::id::HandlerName;
 use crate::limits::HANDLERS_MAX;
+use crate::store::defaults::HandlerDefaults;
 
 /// A fixed-size digest that identifies a [`HandlerSet`] in a member's record.
 ///
@@ -36,6 +37,8 @@ pub struct TooManyHandlers(pub usize);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HandlerSet {
     names: Arc<BTreeSet<HandlerName>>,
+    /// Only a node's own set has these. They are not part of the digest.
+    defaults: Arc<BTreeMap<HandlerName, HandlerDefaults>>,
     digest: HandlersDigest,
 }
 
@@ -50,7 +53,18 @@ impl HandlerSet {
             return Err(TooManyHandlers(names.len()));
         }
         let digest = digest_of(&names);
-        Ok(Self { names: names.into(), digest })
+        Ok(Self { names: names.into(), defaults: Arc::default(), digest })
+    }
+
+    /// Sets the defaults that a registration records for the handlers.
+    #[must_use]
+    pub fn with_defaults(self, defaults: BTreeMap<HandlerName, HandlerDefaults>) -> Self {
+        Self { defaults: defaults.into(), ..self }
+    }
+
+    /// Returns each handler with its defaults, in the order of their names.
+    pub fn defaults(&self) -> impl Iterator<Item = (&HandlerName, HandlerDefaults)> {
+        self.names.iter().map(|name| (name, self.defaults.get(name).cloned().unwrap_or_default()))
     }
 
     /// The set's digest.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::backoff::{backoff, spread};
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant};
 use crate::limits::ERROR_BYTES_MAX;
+use crate::store::defaults::Inherits;
 use crate::trace::TraceContext;
 
 /// The immutable description of a job, fixed when the job is accepted.
@@ -100,6 +101,9 @@ pub struct Terms {
     /// The queue that the job belongs to. The [default queue](QueueName::default_queue) is always
     /// represented as `None`, never by its name.
     pub queue: Option<QueueName>,
+    /// The options that the store takes from the job's handler. Set only on a job that is about to be
+    /// inserted.
+    pub inherits: Inherits,
     /// The distributed trace that the job's attempts belong to.
     pub trace: Option<TraceContext>,
     /// The jobs that must finish before this job becomes due. Each of them must already be in the

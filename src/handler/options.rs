@@ -81,6 +81,8 @@ impl JobOptions {
     ///
     /// The node that enqueues a job copies this limit into the job, so the setting on that node is
     /// the one that applies. If that node has no handler for the job type, the default applies.
+    /// Jobs from SQL, the command line or a `Client` get the limit of the node that registered the
+    /// handler last.
     /// [`Enqueue::max_attempts`](crate::Enqueue::max_attempts) overrides this option.
     #[must_use]
     pub fn max_attempts(mut self, attempts: u32) -> Self {

@@ -173,6 +173,7 @@ impl MeshBuilder {
         let runner = Arc::new(runner);
         self.program.handlers.here.push(Registration {
             name: name.into(),
+            queue: J::QUEUE,
             runner,
             max_attempts,
             limits,
@@ -210,6 +211,7 @@ impl MeshBuilder {
     {
         self.program.blocking.push(Box::new(move |threads| Registration {
             name: J::NAME.into(),
+            queue: J::QUEUE,
             max_attempts: options.attempts(),
             limits: options.limits(),
             needs: H::needs(),
@@ -243,7 +245,7 @@ impl MeshBuilder {
     /// [`JobCall::fencing_token`](crate::passes::JobCall::fencing_token).
     #[cfg(target_os = "linux")]
     pub fn job_in_workers<J: Job>(mut self, options: JobOptions) -> Self {
-        self.program.in_workers.push((J::NAME, options));
+        self.program.in_workers.push((J::NAME, J::QUEUE, options));
         self
     }
 
@@ -333,7 +335,7 @@ impl MeshBuilder {
             self.program
                 .handlers
                 .elsewhere
-                .extend(self.program.in_workers.drain(..).map(|(name, _)| name.into()));
+                .extend(self.program.in_workers.drain(..).map(|(name, ..)| name.into()));
         }
         #[cfg(feature = "postgres")]
         for job in self

@@ -14,6 +14,8 @@ use meshwork_protocol::limits::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use meshwork_protocol::released::{JobSpec, Terms};
 use meshwork_protocol::store::Inserted;
 use meshwork_protocol::store::debounce::DebounceError;
+use meshwork_protocol::store::defaults::Inherits;
+pub use meshwork_protocol::store::defaults::MAX_ATTEMPTS_DEFAULT;
 use meshwork_protocol::store::mesh_limits::{excerpt, is_limit_key};
 use meshwork_protocol::trace::TraceContext;
 use serde::Serialize;
@@ -68,7 +70,8 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
     const NAME: &'static str;
     /// The default queue for jobs of this type, 1 to 64 bytes of visible text.
     ///
-    /// Defaults to `default`. [`Enqueue::queue`] overrides it for one job.
+    /// Defaults to `default`. [`Enqueue::queue`] overrides it for one job. Nodes record it in the
+    /// store, so it also applies to jobs from SQL and the command line that name no queue.
     const QUEUE: &'static str = QueueName::DEFAULT;
     /// The value that a successful attempt returns, at most 1 MiB as JSON.
     type Output: Serialize + DeserializeOwned + 'static;
@@ -157,6 +160,10 @@ pub struct UntypedEnqueue {
     pub pinned: bool,
     /// The job's other options, such as its queue, unique key, expiry and prerequisites.
     pub terms: Terms,
+    /// Whether the job is meant for the default queue if `terms` has no other.
+    ///
+    /// Otherwise such a job gets the queue of its handler when it is enqueued without a node.
+    pub names_queue: bool,
     /// The limit key, 1 to 256 bytes. See [`Enqueue::limit`].
     pub limit: Option<Arc<str>>,
     /// The debounce key, 1 to 256 bytes. See [`Enqueue::debounce`].
@@ -166,9 +173,6 @@ pub struct UntypedEnqueue {
     /// The longest delay of a debounced job. See [`Enqueue::debounce_max`].
     pub debounce_max: Option<Duration>,
 }
-
-/// The maximum number of attempts if neither the job nor its handler's options set one.
-pub const MAX_ATTEMPTS_DEFAULT: u32 = 5;
 
 impl<J: Job> Enqueue<J> {
     /// Creates a request for a job with the given arguments and a new id.
@@ -214,6 +218,7 @@ impl<J: Job> Enqueue<J> {
             let named = QueueName::new(queue)
                 .map_err(|error| EnqueueError::BadName { what: "queue", error })?;
             request.terms.queue = (queue != QueueName::DEFAULT).then_some(named);
+            request.names_queue = true;
             Ok(())
         })
     }
@@ -610,6 +615,7 @@ impl UntypedEnqueue {
             overrides: Overrides::default(),
             pinned: false,
             terms: Terms { trace: traces::current(), ..Terms::default() },
+            names_queue: false,
             limit: None,
             debounce: None,
             debounce_for: None,
@@ -646,6 +652,26 @@ impl UntypedEnqueue {
             origin: origin.clone(),
             enqueued_ms: now_ms,
             terms,
+        }
+    }
+
+    /// Converts the request into a job that a program without a node inserts. The store gives it the
+    /// queue and attempts of its handler, unless the request names its own.
+    #[doc(hidden)]
+    pub fn into_detached_job(self, origin: &NodeId, now_ms: u64) -> job::JobSpec {
+        let inherits = self.inherits();
+        let mut job = self.into_job(origin, now_ms, &BTreeMap::new());
+        job.terms.queue.take_if(|queue| queue.as_str() == QueueName::DEFAULT);
+        job.terms.inherits = inherits;
+        job
+    }
+
+    /// Returns the options that the request leaves to its handler.
+    #[doc(hidden)]
+    pub fn inherits(&self) -> Inherits {
+        Inherits {
+            queue: self.terms.queue.is_none() && !self.names_queue,
+            attempts: self.max_attempts.is_none() && !self.terms.at_most_once,
         }
     }
 

@@ -16,6 +16,7 @@ pub mod batch;
 pub mod claims;
 pub mod clock;
 pub mod debounce;
+pub mod defaults;
 mod error;
 pub mod gates;
 mod json;

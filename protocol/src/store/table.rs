@@ -4,6 +4,7 @@
 //! indexes that its state requires.
 
 mod claims;
+mod defaults;
 mod due;
 mod edges;
 mod gates;
@@ -61,6 +62,7 @@ pub struct JobTable {
     counts: Counts,
     /// The sets of handlers that were registered.
     sets: BTreeMap<HandlersDigest, HandlerSet>,
+    defaults: defaults::Registrations,
     /// Of each node's newest generation.
     handlers: BTreeMap<NodeId, HandlerSet>,
     /// Handlers that the node's newest generation runs at once.
@@ -146,6 +148,8 @@ impl JobTable {
     }
 
     fn insert_one(&mut self, now: StoreTime, owner: &Owner, job: &NewJob) -> Inserted {
+        let (job, inherits) = self.with_defaults(job);
+        let job = &*job;
         if self.seqs.contains_key(&job.spec.id) {
             return Inserted::Duplicate;
         }
@@ -170,6 +174,7 @@ impl JobTable {
         self.starts += u64::from(start);
         let row = Row {
             spec: without_prerequisites(&job.spec),
+            inherits,
             affinity: job.affinity.clone(),
             state: match (start, claim) {
                 (true, _) => JobState::Running,

@@ -119,7 +119,7 @@ pub(crate) struct JobFlags {
     #[arg(long, value_name = "NAME")]
     pub(crate) tenant: Option<Tenant>,
 
-    /// Queue to put the job in [default: default]
+    /// Queue to put the job in [default: the handler's queue]
     #[arg(long, value_name = "NAME")]
     pub(crate) queue: Option<QueueName>,
 
@@ -139,7 +139,7 @@ pub(crate) struct JobFlags {
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) expires_in: Option<Duration>,
 
-    /// Maximum number of attempts before the job fails permanently [default: 5]
+    /// Maximum number of attempts before the job fails permanently [default: the handler's limit]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     pub(crate) max_attempts: Option<u32>,
 

@@ -12,6 +12,7 @@ use meshwork_protocol::id::{Generation, HandlerName, Owner};
 use meshwork_protocol::job::{Debounce, JobSpec, Overrides, Prerequisite, Terms};
 use meshwork_protocol::limits::KEY_BYTES_MAX;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::store::defaults::Inherits;
 use meshwork_protocol::store::{LeaseRow, NewJob};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -163,6 +164,10 @@ impl Maker {
             expires: flags.expires_in.map(|delay| Due::After { ms: whole_ms(delay) }),
             serial: flags.serial.as_deref().map(Arc::from),
             queue: flags.queue.clone().filter(|queue| queue.as_str() != QueueName::DEFAULT),
+            inherits: Inherits {
+                queue: flags.queue.is_none(),
+                attempts: flags.max_attempts.is_none() && !flags.at_most_once,
+            },
             after,
             ..accepted.terms.into()
         };
@@ -279,6 +284,7 @@ mod tests {
             at_most_once: true,
             expires: after(60_000),
             serial: Some("s".into()),
+            inherits: Inherits { queue: true, attempts: false },
             ..Terms::default()
         };
         assert_eq!((&spec.terms, spec.max_attempts), (&terms, 1));
@@ -290,6 +296,7 @@ mod tests {
             expires: after(5_000),
             serial: Some("t".into()),
             unique: Some("u".into()),
+            inherits: Inherits { queue: true, attempts: true },
             ..Terms::default()
         };
         assert_eq!((&spec.terms, spec.max_attempts), (&terms, 5));

@@ -61,7 +61,8 @@ pub(crate) struct Program {
     #[cfg(target_os = "linux")]
     pub(crate) passes: Option<PassesBuilder>,
     #[cfg(target_os = "linux")]
-    pub(crate) in_workers: Vec<(&'static str, JobOptions)>,
+    /// The name, queue and options of each job type that runs in worker processes.
+    pub(crate) in_workers: Vec<(&'static str, &'static str, JobOptions)>,
 }
 
 impl Default for Program {
@@ -302,13 +303,20 @@ fn join_passes(config: &Config, program: &mut Program) -> Result<Option<PassPart
     });
     let passes = passes.transpose()?;
     let passes = passes.map(|(parts, _)| parts);
-    for (name, options) in std::mem::take(&mut program.in_workers) {
+    for (name, queue, options) in std::mem::take(&mut program.in_workers) {
         let client = passes.as_ref().and_then(|passes| passes.client.clone());
         let client = client.ok_or_else(|| StartError::NoPasses(name.into()))?;
         let (max_attempts, limits) = (options.attempts(), options.limits());
         let runner = Arc::new(WorkerRunner::new(name, options, client));
         let (name, needs) = (name.into(), Vec::new());
-        program.handlers.here.push(Registration { name, runner, max_attempts, limits, needs });
+        program.handlers.here.push(Registration {
+            name,
+            queue,
+            runner,
+            max_attempts,
+            limits,
+            needs,
+        });
     }
     Ok(passes)
 }

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use meshwork_actors::jobs::runner::{Handlers, Runner};
 use meshwork_protocol::fair::Limits;
 use meshwork_protocol::handlers::HandlerSet;
-use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::id::{HandlerName, QueueName};
 use meshwork_protocol::jobs::placement::{KnownHandlers, RunsAt};
+use meshwork_protocol::store::defaults::HandlerDefaults;
 
 use crate::handler::DataType;
 use crate::handler::late::Awaiting;
@@ -16,6 +17,7 @@ use crate::node::lifecycle::error::StartError;
 
 pub(crate) struct Registration {
     pub(crate) name: String,
+    pub(crate) queue: &'static str,
     pub(crate) runner: Arc<dyn Runner>,
     pub(crate) max_attempts: u32,
     pub(crate) limits: Limits,
@@ -67,6 +69,7 @@ impl Registrations {
     ) -> Result<Registered, StartError> {
         let mut handlers = Handlers::new();
         let mut max_attempts = BTreeMap::new();
+        let mut defaults = BTreeMap::new();
         let mut limits = BTreeMap::new();
         for mut job in std::mem::take(&mut self.here) {
             let name = || job.name.clone();
@@ -89,6 +92,11 @@ impl Registrations {
             if job.max_attempts == 0 {
                 return Err(StartError::NoAttempts(name()));
             }
+            let queue = QueueName::new(job.queue)
+                .map_err(|error| StartError::QueueName { name: job.queue.into(), error })?;
+            let queue = (job.queue != QueueName::DEFAULT).then_some(queue);
+            defaults
+                .insert(handler.clone(), HandlerDefaults { queue, max_attempts: job.max_attempts });
             let wrong = |error| StartError::HandlerLimits { name: name(), error };
             job.limits.check().map_err(wrong)?;
             if job.limits != Limits::default() {
@@ -108,7 +116,7 @@ impl Registrations {
         }
         let here =
             known.iter().filter(|(_, at)| **at == RunsAt::Here).map(|(name, _)| name.clone());
-        let here = HandlerSet::new(here)?;
+        let here = HandlerSet::new(here)?.with_defaults(defaults);
         Ok(Registered { handlers: Arc::new(handlers), here, known, max_attempts, limits })
     }
 }

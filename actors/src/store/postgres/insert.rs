@@ -42,6 +42,7 @@ pub async fn insert(
     let (retry, terms) = (spec.overrides.retry, &spec.terms);
     let expires_in = terms.expires.map(|expires| after_ms(expires).unwrap_or(0));
     let expires_at = terms.expires.and_then(at_ms);
+    let queue = terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str);
     let enqueue = step!(
         INSERT,
         spec.handler.as_str(),
@@ -51,7 +52,7 @@ pub async fn insert(
         spec.priority,
         held(at_ms(spec.due)),
         held(after_ms(spec.due)),
-        i64::from(spec.max_attempts),
+        (!terms.inherits.attempts).then(|| i64::from(spec.max_attempts)),
         uuid(&spec.id),
         affinity.as_str(),
         spec.pinned,
@@ -68,7 +69,7 @@ pub async fn insert(
         terms.trace.as_ref().map(TraceContext::tracestate),
         after(terms, true),
         after(terms, false),
-        terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str),
+        (!terms.inherits.queue).then_some(queue),
         terms.limit.as_deref()
     );
     let inserted = client.query_typed_one(&in_schema(INSERT, schema), &enqueue.parameters()).await;

@@ -5,7 +5,9 @@
 //! therefore neither roll back a renewal nor delay the takeover of a dead node's jobs.
 
 use actix_rt::time::Instant;
-use meshwork_protocol::id::{FencingToken, Generation, HandlerName, NodeId, Owner, StoreId};
+use meshwork_protocol::id::{
+    FencingToken, Generation, HandlerName, NodeId, Owner, QueueName, StoreId,
+};
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::store::rules::{LeaseEnd, next_generation};
 use meshwork_protocol::store::{
@@ -121,9 +123,15 @@ async fn register(link: &Link, request: &Register, stamp: i64) -> Result<Registe
     let handlers: Vec<&str> = request.handlers.names().map(HandlerName::as_str).collect();
     let gossip = request.gossip.map(|gossip| gossip.to_string());
     let (slots, process) = (i64::from(request.slots), request.process.as_deref());
+    let defaults: Vec<_> = request.handlers.defaults().map(|(_, defaults)| defaults).collect();
+    let queues = defaults.iter().map(|it| it.queue.as_ref());
+    let queues: Vec<&str> =
+        queues.map(|it| it.map_or(QueueName::DEFAULT, QueueName::as_str)).collect();
+    let attempts: Vec<i64> = defaults.iter().map(|it| it.max_attempts.into()).collect();
     link.commit(&[
-        step!(NOTE_HANDLERS, digest, handlers),
+        step!(NOTE_HANDLERS, digest, &*handlers),
         step!(REGISTER, seq, number(generation.0), gossip, digest, slots, process, stamp),
+        step!("SELECT meshwork.record_defaults($1, $2, $3, $4)", seq, &*handlers, queues, attempts),
     ])
     .await?;
     Ok(Registered { generation, requeued: [buffered, interrupted].concat(), dead })

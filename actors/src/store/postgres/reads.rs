@@ -57,11 +57,11 @@ const QUEUES: &str = "
         ) + (
             SELECT count(*) FROM meshwork.job_states s WHERE s.state IN (0, 5) AND s.handler = h.seq
         ) AS waiting, NULL::bigint AS since_ms
-        FROM meshwork.handlers h WHERE h.queue <> ''
-        UNION ALL SELECT w.queue, 1, NULL FROM meshwork.handlers h CROSS JOIN LATERAL (
+        FROM meshwork.handlers h WHERE h.queue NOT IN ('', ' ')
+        UNION ALL SELECT coalesce(w.queue, 'default'), 1, NULL FROM meshwork.handlers h CROSS JOIN LATERAL (
             SELECT s.queue FROM meshwork.job_states s WHERE s.state = 1 AND s.handler + 0 = h.seq
             UNION ALL SELECT s.queue FROM meshwork.job_states s WHERE s.state IN (0, 5) AND s.handler = h.seq OFFSET 0
-        ) w WHERE h.queue = ''
+        ) w WHERE h.queue IN ('', ' ')
         UNION ALL SELECT queue, 0, since_ms FROM meshwork.paused
     ) queues
     GROUP BY queue HAVING sum(waiting) > 0 OR max(since_ms) IS NOT NULL ORDER BY queue";
@@ -69,7 +69,7 @@ const QUEUES: &str = "
 const WAS_QUEUE_USED: &str = "
     SELECT CASE
         WHEN $1::text = 'default' OR EXISTS (SELECT FROM meshwork.handlers h WHERE h.queue = $1) THEN true
-        WHEN NOT EXISTS (SELECT FROM meshwork.handlers h WHERE h.queue = '') THEN false
+        WHEN NOT EXISTS (SELECT FROM meshwork.handlers h WHERE h.queue IN ('', ' ')) THEN false
         ELSE EXISTS (SELECT FROM meshwork.job_states s WHERE s.queue = $1)
     END";
 

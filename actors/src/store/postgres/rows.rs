@@ -153,6 +153,7 @@ impl<'a> Whole<'a> {
                 trace: fields.text()?.and_then(TraceContext::parse),
                 debounce: None,
                 after: None,
+                inherits: Default::default(),
                 queue: fields.text()?.map(QueueName::new).transpose()?,
                 limit: fields.text()?.map(Into::into),
             },

@@ -22,6 +22,7 @@ use rusqlite::{OptionalExtension, ToSql, params};
 use super::announcements::announce;
 use super::columns::{name, number};
 use super::database::Tx;
+use super::defaults::with_defaults;
 use super::ends::{BEHIND, is_behind, may_have_ended, rows_may_have_ended};
 use super::gates::{PARKED, debit, parks};
 use super::operation::{Lane, Operation, Reply};
@@ -173,7 +174,8 @@ impl Operation for Insert {
         } else {
             None
         };
-        let inserted = self.jobs.iter().map(|job| insert(tx, owner, job));
+        let inserted =
+            self.jobs.iter().map(|job| with_defaults(tx, job, |job| insert(tx, owner, job)));
         let inserted: Vec<Inserted> = inserted.collect::<rusqlite::Result<_>>()?;
         for waiting in waiting(self.jobs.iter(), &inserted) {
             if let Some(failed) = wait_for(tx, &waiting)? {

@@ -10,6 +10,7 @@ use rusqlite::{OptionalExtension, params};
 
 use super::columns::{number, unsigned};
 use super::database::Tx;
+use super::defaults::record_defaults;
 use super::ends::{expire, rows_may_have_ended};
 use super::jobs::note_error;
 use super::operation::{Lane, Operation, Reply};
@@ -86,6 +87,7 @@ impl Operation for Register {
                  WHERE seq = ?1",
             )?
             .execute((seq, number(generation.0), gossip, handlers, self.slots, &self.process))?;
+        record_defaults(tx, seq, generation, &self.handlers)?;
         Ok(Ok(Registered { generation, requeued: [buffered, interrupted].concat(), dead }))
     }
 }

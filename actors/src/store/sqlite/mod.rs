@@ -12,6 +12,7 @@ mod claims;
 mod clock;
 mod columns;
 mod database;
+mod defaults;
 mod due;
 mod ends;
 mod gates;

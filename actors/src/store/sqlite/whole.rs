@@ -89,6 +89,7 @@ fn terms(row: &Row<'_>) -> rusqlite::Result<Terms> {
         trace: row.get_ref(25)?.as_str_or_null()?.and_then(TraceContext::parse),
         debounce: None,
         after: None,
+        inherits: Default::default(),
         queue: row
             .get_ref(24)?
             .as_str_or_null()?

@@ -82,7 +82,8 @@ impl Apply<Register> for JobTable {
         }
         self.handlers.insert(m.node.clone(), m.handlers.clone());
         self.slots.insert(m.node.clone(), m.slots);
-        self.sets.insert(m.handlers.digest(), m.handlers.clone());
+        self.sets.insert(m.handlers.digest(), m.handlers.clone().with_defaults([].into()));
+        self.record_defaults(&Owner { node: m.node.clone(), generation }, &m.handlers);
         Ok(Registered { generation, requeued: [buffered, interrupted].concat(), dead })
     }
 }

@@ -8,6 +8,7 @@ use crate::job::{Cause, ClaimedJob, JobSpec, JobState, Permit};
 use crate::progress::Progress;
 use crate::store::claims::DueJob;
 use crate::store::clock::{DueTime, StoreTime};
+use crate::store::defaults::Inherits;
 use crate::store::limits::ATTEMPT_ERRORS_MAX;
 use crate::store::operator::AttemptError;
 use crate::store::requests::JobRow;
@@ -22,6 +23,8 @@ pub(super) type SerialKey = (Tenant, Arc<str>);
 #[derive(Clone, Debug)]
 pub(super) struct Row {
     pub(super) spec: Arc<JobSpec>,
+    /// The options in `spec` that wait for the first registration of the handler.
+    pub(super) inherits: Inherits,
     pub(super) affinity: NodeId,
     pub(super) state: JobState,
     /// When it is or became due; by the steady clock, unless it is scheduled.

@@ -12,6 +12,7 @@ use meshwork_protocol::id::{Generation, JobId, Owner, Tenant};
 use meshwork_protocol::job::{
     Claim, ClaimedJob, Disposition, Due, JobSpec, JobState, Prerequisite, Terms,
 };
+use meshwork_protocol::store::defaults::{HandlerDefaults, Inherits};
 use meshwork_protocol::store::replay::Refusal;
 use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::*;
@@ -117,6 +118,7 @@ fn some_job() -> impl Strategy<Value = NewJob> {
                 queue,
                 trace: None,
                 debounce: None,
+                inherits: Inherits { queue: n % 6 == 0, attempts: n % 5 == 2 },
             };
             let max_attempts = 1 + (n % 3) as u32;
             let handler = handler(name);
@@ -128,7 +130,13 @@ fn some_job() -> impl Strategy<Value = NewJob> {
 
 fn some_set() -> impl Strategy<Value = HandlerSet> {
     let names = ["archive", "digest", "rare"];
-    subsequence(names.to_vec(), 0..=3).prop_map(|names| set(&names))
+    subsequence(names.to_vec(), 0..=3).prop_map(|names| {
+        let defaults = HandlerDefaults {
+            queue: (names.len() == 2).then(|| "q".parse().unwrap()),
+            max_attempts: 1 + names.len() as u32,
+        };
+        set(&names).with_defaults([(handler("digest"), defaults)].into())
+    })
 }
 
 /// Mostly nobody.

@@ -56,6 +56,8 @@ pub(super) struct JobRow<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     waits_for: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    inherits: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     run_at_ms: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     delay_ms: Option<i64>,
@@ -96,6 +98,7 @@ impl<'a> JobRow<'a> {
             serial_key: terms.serial.as_deref(),
             limit_key: terms.limit.as_deref(),
             waits_for: None,
+            inherits: terms.inherits.number(),
             run_at_ms: at_ms(spec.due),
             delay_ms: after_ms(spec.due),
             backoff_ms: spec.overrides.retry.map(|retry| millis(retry.backoff)),

@@ -22,6 +22,7 @@ mod v1 {
 mod v2 {
     pub(super) mod changes;
     pub(super) mod claims;
+    pub(super) mod defaults;
     pub(super) mod enqueue;
     pub(super) mod inserts;
     pub(super) mod limits;
@@ -57,6 +58,7 @@ pub const MIGRATIONS: &[Migration] = &[
         v2::steps::STEPS,
         v2::limits::LIMITS,
         v2::tables::CALLER,
+        v2::defaults::DEFAULTS,
         v2::inserts::INSERTS,
         v2::changes::CHANGES,
         v2::search::SEARCH,

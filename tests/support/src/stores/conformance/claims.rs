@@ -67,6 +67,7 @@ pub(super) async fn a_claim_returns_what_was_inserted(t: Subject) {
         },
         terms: Terms {
             debounce: None,
+            inherits: Default::default(),
             at_most_once: true,
             unique: Some("user/ü".into()),
             expires: Some(Due::At { unix_ms: START_MS + 4 }),

@@ -5,6 +5,7 @@
 mod cancellation;
 mod claims;
 mod crashes;
+mod defaults;
 mod fixtures;
 mod inserts;
 mod leases;
@@ -149,6 +150,12 @@ cases! {
         a_queue_is_used_once_it_has_had_a_job,
         jobs_that_name_no_queue_are_in_the_default_one,
         what_is_of_a_handler_is_of_all_its_queues,
+    }
+    defaults {
+        a_job_inherits_the_options_that_it_does_not_name,
+        the_first_registration_completes_earlier_jobs,
+        no_job_of_a_large_early_backlog_escapes_its_paused_queue,
+        the_newest_live_registration_sets_the_defaults,
     }
     reads {
         lookups_tell_the_outcome,

@@ -6,7 +6,7 @@ ALTER FUNCTION meshwork.enqueue RENAME TO enqueue_v1;
 
 -- Enqueues a job in the caller's transaction, and returns its id, or the id of the job that has its unique key. Any
 -- role that may use the schema can call it. The job runs after the jobs in `after` have succeeded and those in
--- `after_end` have finished.
+-- `after_end` have finished. Without `queue` or `max_attempts`, it gets those that its handler was registered with.
 --
 -- It only adds rows. However long the transaction stays open, it blocks only callers with the same id or unique key.
 CREATE FUNCTION meshwork.enqueue(
@@ -21,7 +21,7 @@ CREATE FUNCTION meshwork.enqueue(
     expires_in interval DEFAULT NULL,
     unique_key text DEFAULT NULL,
     serial_key text DEFAULT NULL,
-    max_attempts bigint DEFAULT 5,
+    max_attempts bigint DEFAULT NULL,
     at_most_once boolean DEFAULT false,
     id uuid DEFAULT NULL,
     node text DEFAULT 'sql',
@@ -34,7 +34,7 @@ CREATE FUNCTION meshwork.enqueue(
     tracestate text DEFAULT NULL,
     after uuid[] DEFAULT '{}',
     after_end uuid[] DEFAULT '{}',
-    queue text DEFAULT 'default',
+    queue text DEFAULT NULL,
     limit_key text DEFAULT NULL
 ) RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET plan_cache_mode = force_generic_plan AS $$
@@ -55,7 +55,17 @@ DECLARE
     lane integer;
     parsed json;
     holder uuid;
+    defaults meshwork.handler_defaults;
+    inherited smallint;
 BEGIN
+    IF enqueue.queue IS NULL OR enqueue.max_attempts IS NULL THEN
+        defaults := meshwork.defaults_of(enqueue.handler);
+        IF defaults.handler IS NULL THEN
+            inherited := (enqueue.queue IS NULL)::integer + 2 * (enqueue.max_attempts IS NULL)::integer;
+        END IF;
+        queue := coalesce(enqueue.queue, defaults.queue, 'default');
+        max_attempts := coalesce(enqueue.max_attempts, defaults.max_attempts, 5);
+    END IF;
     FOREACH name IN ARRAY
         ARRAY[
             enqueue.handler, enqueue.tenant, enqueue.queue, enqueue.node, coalesce(enqueue.origin, enqueue.node)
@@ -80,7 +90,7 @@ BEGIN
             to_json(left(enqueue.limit_key, 40)), octet_length(enqueue.limit_key)
         );
     END IF;
-    IF enqueue.max_attempts IS NULL OR enqueue.max_attempts NOT BETWEEN 1 AND 4294967295 THEN
+    IF enqueue.max_attempts NOT BETWEEN 1 AND 4294967295 THEN
         RAISE invalid_parameter_value USING MESSAGE = 'max_attempts must be between 1 and 4294967295';
     END IF;
     IF least(enqueue.backoff_ms, enqueue.backoff_max_ms) < 0 OR enqueue.timeout_ms < 1 THEN
@@ -116,7 +126,7 @@ BEGIN
     expires_in_ms := CASE WHEN expires_in_ms < 0 THEN 0 ELSE expires_in_ms END;
     FOR tries IN 1..9 LOOP
         INSERT INTO meshwork.job_states AS s (
-            id, due_ms, token, affinity, handler, priority, state, due_by, waits_for, tenant, unique_of, unique_key,
+            id, due_ms, token, affinity, inherits, handler, priority, state, due_by, waits_for, tenant, unique_of, unique_key,
             serial_key, expires_by, expires_ms, queue, limit_key
         ) VALUES (
             job,
@@ -124,7 +134,9 @@ BEGIN
             0,
             -- Node 1 is 'sql', which stands for any node.
             coalesce((SELECT n.seq FROM meshwork.nodes n WHERE enqueue.node <> 'sql' AND n.id = enqueue.node), 1),
+            inherited,
             coalesce(
+                CASE WHEN inherited IS NOT NULL THEN 0 END,
                 (SELECT h.seq FROM meshwork.handlers h WHERE h.name = enqueue.handler AND h.queue = enqueue.queue),
                 (SELECT h.seq FROM meshwork.handlers h
                     WHERE enqueue.queue <> 'default' AND h.name = enqueue.handler AND h.queue = ''),

@@ -18,17 +18,19 @@ BEGIN
             max_attempts bigint, pinned boolean, origin text, enqueued_ms bigint, backoff_ms bigint,
             backoff_max_ms bigint, timeout_ms bigint, at_most_once boolean, expires_at_ms bigint,
             expires_after_ms bigint, trace text, queue text, unique_key text, serial_key text, waits_for integer,
+            inherits smallint,
             awaited boolean, affinity text, needs_lease boolean, claim boolean, start boolean, limit_key text
         ), unnest(all_arguments)) WITH ORDINALITY u
         WHERE me.is_live OR u.needs_lease IS NULL
     ),
     states AS (
         INSERT INTO meshwork.job_states AS s (
-            id, stamp, handler, queue, affinity, priority, tenant, state, due_by, due_ms, token, owner, started,
+            id, stamp, inherits, handler, queue, affinity, priority, tenant, state, due_by, due_ms, token, owner, started,
             attempts, expires_by, expires_ms, unique_of, unique_key, serial_key, waits_for, awaited, limit_key
         )
-        SELECT u.id, first_stamp + u.ordinality,
+        SELECT u.id, first_stamp + u.ordinality, u.inherits,
             coalesce(
+                CASE WHEN u.inherits IS NOT NULL THEN meshwork.lane(u.handler, ' ') END,
                 (SELECT h.seq FROM meshwork.handlers h WHERE h.name = u.handler AND h.queue = coalesce(u.queue, 'default')),
                 meshwork.lane(u.handler, coalesce(u.queue, 'default'))
             ),

@@ -53,7 +53,9 @@ BEGIN
         IF me.node IS NULL THEN
             me.node := meshwork.node(name);
         END IF;
-        step := meshwork.insert_jobs(me, stamp, is_repeat, new_jobs::json, arguments);
+        step := meshwork.insert_jobs(me, stamp, is_repeat, CASE
+            WHEN strpos(new_jobs, '"inherits":') > 0 THEN meshwork.with_defaults(new_jobs::jsonb) ELSE new_jobs::json
+        END, arguments);
         -- A caller without a lease, such as the command line, cannot notify nodes by gossip.
         IF generation = 0 THEN
             PERFORM pg_notify('meshwork', format('%s %s 0 %s', coalesce(job ->> 'affinity', 'sql'), job ->> 'priority', stamp & 65535))
@@ -225,8 +227,12 @@ BEGIN
     )
     SELECT array_agg(DISTINCT job) INTO rest FROM taken;
     -- `enqueue` creates no lanes, because that would make others wait for its caller's transaction.
-    UPDATE meshwork.job_states s SET handler = meshwork.lane(j.handler, coalesce(j.queue, 'default')), queue = j.queue
+    UPDATE meshwork.job_states s SET queue = j.queue,
+        handler = meshwork.lane(j.handler, CASE WHEN s.inherits IS NULL THEN coalesce(j.queue, 'default') ELSE ' ' END)
         FROM meshwork.jobs j WHERE s.id = ANY (rest) AND s.handler + 0 = 0 AND j.id = ANY (ARRAY[s.id]);
+    IF FOUND OR '00000000-0000-0000-0000-000000000000' = ANY (rest) THEN
+        PERFORM meshwork.apply_defaults();
+    END IF;
     IF expired || rest IS NOT NULL THEN
         PERFORM meshwork.settle(expired || rest, 512);
     END IF;

@@ -65,7 +65,7 @@ BEGIN
     INTO search.lanes, search.handlers, search.due_in_ms
     FROM meshwork.handler_sets x JOIN meshwork.handlers h
         ON h.name = (SELECT d.name FROM meshwork.handlers d WHERE d.seq = x.handler)
-    WHERE x.digest = me.handlers AND h.queue <> ALL (me.paused);
+    WHERE x.digest = me.handlers AND h.queue <> ' ' AND h.queue <> ALL (me.paused);
     search.skipped := '[]';
     search.floors := coalesce(memory -> 'floors', '{}');
     search.period := coalesce((memory ->> 'period')::bigint, 0) + (from_ms IS NULL)::integer;
