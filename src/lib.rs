@@ -222,6 +222,9 @@ pub use meshwork_protocol::membership::{Change, LocalHealth, MembershipEvent, Me
 pub use meshwork_protocol::progress::Progress;
 pub use meshwork_protocol::released::{JobRecord, JobSpec, Terms};
 pub use meshwork_protocol::store::debounce::DebounceError;
+pub use meshwork_protocol::store::mesh_limits::{
+    InvalidLimit, Limit, LimitScope, LimitStatus, LimitTarget, LimitUse,
+};
 pub use meshwork_protocol::store::retention::Retention;
 pub use meshwork_protocol::store::rules::Charges;
 pub use meshwork_protocol::store::steps::StepRecord;
@@ -240,8 +243,8 @@ pub use node::commands;
 #[doc(hidden)]
 pub use node::control;
 pub use node::{
-    ConfigError, Finding, HealthCheck, HealthReport, Mesh, MeshBuilder, QueueError, Sample,
-    Setting, Severity, ShutdownReport, StartError, Store, read_key_file,
+    ConfigError, Finding, HealthCheck, HealthReport, LimitError, Mesh, MeshBuilder, QueueError,
+    Sample, Setting, Severity, ShutdownReport, StartError, Store, read_key_file,
 };
 #[cfg(feature = "periodic")]
 pub use node::{Schedule, ScheduleError};

@@ -88,6 +88,7 @@ fn run(command: Command) -> ExitCode {
         Command::Retry(args) => cli::jobs::retry::run(&args),
         Command::Cancel(args) => cli::jobs::change::run_cancel(&args),
         Command::Prune(args) => cli::jobs::change::run_prune(&args),
+        Command::Limits(args) => cli::jobs::limits::run(&args),
         Command::Queues(args) => cli::jobs::queues::run_queues(&args),
         Command::Pause(args) => cli::jobs::queues::run_pause(&args),
         Command::Resume(args) => cli::jobs::queues::run_resume(&args),

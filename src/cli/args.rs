@@ -20,6 +20,7 @@ use crate::cli::jobs::args::{
     CancelArgs, DeadArgs, EnqueueArgs, JobsArgs, PauseArgs, PruneArgs, QueuesArgs, ResumeArgs,
     RetryArgs, StoreArgs,
 };
+use crate::cli::jobs::limits::LimitsArgs;
 use crate::cli::run_settings::{RunSettings, RunSpec, parse_timeout};
 use crate::cli::settings::{self, SettingFlags};
 use crate::cli::sim::args::SimArgs;
@@ -90,6 +91,7 @@ pub(crate) enum Command {
     Queues(QueuesArgs),
     Pause(PauseArgs),
     Resume(ResumeArgs),
+    Limits(LimitsArgs),
     Sim(SimArgs),
     #[cfg(target_os = "linux")]
     Passes(PassesArgs),

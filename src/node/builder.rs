@@ -16,6 +16,7 @@ use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::store::sqlite::Durability;
 use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::membership::config::SwimConfig;
+use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 use meshwork_protocol::store::retention::Retention;
 use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring};
 use meshwork_protocol::wire::version::WireVersion;
@@ -581,6 +582,30 @@ impl MeshBuilder {
     /// [`tenant`](Self::tenant). Defaults to equal weights and no limits.
     pub fn tenants(mut self, options: TenantOptions) -> Self {
         self.config.other_tenants = options;
+        self
+    }
+
+    /// Sets a default for a limit over all nodes. A string selects
+    /// [limit keys](crate::Enqueue::limit), and [`LimitTarget`] also selects tenants, queues or
+    /// handlers.
+    ///
+    /// The node stores the limit before it claims its first job. It replaces an earlier default for
+    /// the same target, but not a limit from [`Mesh::set_limit`] or `meshwork limits set`. A stored
+    /// default stays until it is [removed](Mesh::remove_limit), even if no node declares it anymore.
+    ///
+    /// An invalid pattern or value makes startup fail with [`StartError::Limit`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use meshwork::{Limit, LimitTarget, Mesh};
+    ///
+    /// let builder = Mesh::builder("a")
+    ///     .limit("partner/*", Limit::new().concurrency(2))
+    ///     .limit(LimitTarget::tenant("*"), Limit::new().concurrency(50));
+    /// ```
+    pub fn limit(mut self, target: impl Into<LimitTarget>, limit: Limit) -> Self {
+        self.program.limits.insert(target.into(), limit);
         self
     }
 

@@ -34,6 +34,7 @@ pub use config::sources::SettingError;
 pub use config::store::Store;
 pub use diagnose::finding::{Finding, Severity};
 pub use handle::health::{HealthCheck, HealthReport};
+pub use handle::limits::LimitError;
 pub use handle::mesh::Mesh;
 pub use handle::queues::QueueError;
 #[cfg(feature = "web")]

@@ -12,6 +12,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 #[test]
+fn limits_are_set_listed_and_removed() {
+    meshwork_test_support::cli::limits::manage_limits(&[]);
+}
+
+#[test]
 fn jobs_are_stored_listed_cancelled_retried_and_removed_without_a_node() {
     manage_jobs(&[]);
 }

@@ -7,6 +7,7 @@ mod embed;
 mod fair_actor;
 mod groups;
 mod handlers;
+mod limits;
 mod node;
 #[cfg(target_os = "linux")]
 mod passes;

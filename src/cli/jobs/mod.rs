@@ -13,6 +13,7 @@ pub(crate) mod change;
 pub(crate) mod dead;
 pub(crate) mod enqueue;
 mod import;
+pub(crate) mod limits;
 pub(crate) mod list;
 pub(crate) mod queues;
 pub(crate) mod retry;

@@ -2,6 +2,7 @@
 
 pub(super) mod context;
 pub(super) mod health;
+pub(super) mod limits;
 pub(super) mod mesh;
 pub(super) mod queues;
 #[cfg(feature = "web")]

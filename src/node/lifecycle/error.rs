@@ -8,6 +8,7 @@ use meshwork_protocol::fair::OptionsError;
 use meshwork_protocol::handlers::TooManyHandlers;
 use meshwork_protocol::id::{NameError, NodeId};
 use meshwork_protocol::store::StoreError;
+use meshwork_protocol::store::mesh_limits::{InvalidLimit, LimitTarget};
 
 use crate::node::config::ConfigError;
 #[cfg(target_os = "linux")]
@@ -70,6 +71,14 @@ pub enum StartError {
         name: String,
         /// The reason why the limit is invalid.
         error: OptionsError,
+    },
+    /// A default from [`MeshBuilder::limit`](crate::MeshBuilder::limit) is invalid.
+    #[error("the limit of {target}: {error}")]
+    Limit {
+        /// The jobs that the limit applies to.
+        target: LimitTarget,
+        /// The reason why the limit is invalid.
+        error: InvalidLimit,
     },
     /// A handler takes a [`Data`](crate::Data) argument whose value was not supplied to the
     /// builder.

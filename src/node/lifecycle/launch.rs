@@ -2,7 +2,7 @@
 //! what the earlier steps acquired.
 
 use std::any::{Any, TypeId};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -22,6 +22,8 @@ use meshwork_actors::store::postgres::Transactions;
 use meshwork_protocol::fair::Sharing;
 use meshwork_protocol::jobs::lease::LeaseHolder;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::store::SetLimit;
+use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 use meshwork_protocol::store::retention::Retention;
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
@@ -58,6 +60,8 @@ pub(crate) struct Program {
     pub(crate) hooks: Vec<Box<dyn Hook>>,
     /// Blocking handlers, which can be registered only once their thread pool exists.
     pub(crate) blocking: Vec<Box<dyn FnOnce(Threads) -> Registration + Send>>,
+    /// The defaults of mesh-wide limits.
+    pub(crate) limits: BTreeMap<LimitTarget, Limit>,
     #[cfg(target_os = "linux")]
     pub(crate) passes: Option<PassesBuilder>,
     #[cfg(target_os = "linux")]
@@ -74,6 +78,7 @@ impl Default for Program {
             handlers: Registrations::default(),
             hooks: Vec::new(),
             blocking: Vec::new(),
+            limits: BTreeMap::new(),
             #[cfg(target_os = "linux")]
             passes: None,
             #[cfg(target_os = "linux")]
@@ -124,6 +129,10 @@ pub(crate) async fn start_actors(
     mut program: Program,
 ) -> Result<(Started, Runners), StartError> {
     let checked = check(&config)?;
+    for (target, limit) in &program.limits {
+        let checked = target.check().and_then(|()| limit.check());
+        checked.map_err(|error| StartError::Limit { target: target.clone(), error })?;
+    }
     config.reconcile();
     config.of_store.put_into(&mut config.store);
     #[cfg(target_os = "linux")]
@@ -175,6 +184,9 @@ pub(crate) async fn start_actors(
     let connector = program.links.connector();
     let registered = async {
         let mesh = start::identify(&store, &config).await?;
+        for (target, limit) in std::mem::take(&mut program.limits) {
+            store.call(SetLimit { target, limit: Some(limit), is_default: true }).await?;
+        }
         let registered = start::register(
             &store,
             &checked,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use meshwork_test_support::cli::import::{self, import_dependencies};
 use meshwork_test_support::cli::jobs::{enqueue_wakes_a_node, manage_jobs};
+use meshwork_test_support::cli::limits::manage_limits;
 use meshwork_test_support::cli::place::Place;
 use meshwork_test_support::cli::retry::retry_without_prerequisites;
 use meshwork_test_support::cli::secrets::{Running, SECRET, mode, run};
@@ -18,6 +19,12 @@ const DOCTOR: &str = "meshwork doctor --bind localhost:0";
 fn jobs_are_stored_listed_cancelled_retried_and_removed() {
     let server = Server::start(false);
     manage_jobs(&["--db", &server.url("postgres")]);
+}
+
+#[test]
+fn limits_are_set_listed_and_removed() {
+    let server = Server::start(false);
+    manage_limits(&["--db", &server.url("postgres")]);
 }
 
 #[test]

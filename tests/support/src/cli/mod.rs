@@ -2,6 +2,7 @@
 
 pub mod import;
 pub mod jobs;
+pub mod limits;
 pub mod place;
 pub mod retry;
 pub mod secrets;

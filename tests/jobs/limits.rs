@@ -1,0 +1,139 @@
+//! Mesh-wide limits through the public API.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use meshwork::prelude::*;
+use meshwork::testing::TestMesh;
+use meshwork::{InvalidLimit, Limit, LimitError, LimitTarget};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+struct Webhook {
+    customer: String,
+    fails: bool,
+}
+
+impl Job for Webhook {
+    const NAME: &'static str = "webhook";
+    type Output = ();
+}
+
+/// The running, peak and started jobs of each customer, over all nodes.
+#[derive(Default)]
+struct Calls(Mutex<HashMap<String, [u32; 3]>>);
+
+async fn deliver(hook: Webhook, calls: Data<Arc<Calls>>) -> Result<(), JobError> {
+    let count = |change: fn([u32; 3]) -> [u32; 3]| {
+        let mut calls = calls.0.lock().unwrap();
+        let counts = calls.entry(hook.customer.clone()).or_default();
+        *counts = change(*counts);
+    };
+    count(|[running, peak, starts]| [running + 1, peak.max(running + 1), starts + 1]);
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    count(|[running, peak, starts]| [running - 1, peak, starts]);
+    if hook.fails { Err(JobError::retry("503")) } else { Ok(()) }
+}
+
+fn webhook(customer: &str, fails: bool) -> Enqueue<Webhook> {
+    Enqueue::new(&Webhook { customer: customer.into(), fails }).limit(format!("partner/{customer}"))
+}
+
+#[cfg(feature = "sqlite")]
+#[actix_rt::test]
+async fn three_nodes_run_two_jobs_per_customer_and_failing_jobs_block_nothing() {
+    let (folder, calls) = (tempfile::tempdir().unwrap(), Arc::<Calls>::default());
+    let mut nodes: Vec<Mesh> = Vec::new();
+    for name in ["a", "b", "c"] {
+        let node = Mesh::builder(name)
+            .store(Store::sqlite(folder.path().join("jobs.db")))
+            .seeds(nodes.first().map(|seed| seed.gossip_addr().to_string()))
+            .slots(8)
+            .limit("partner/*", Limit::new().concurrency(2))
+            .data(calls.clone())
+            .job(deliver);
+        nodes.push(node.start().await.unwrap());
+    }
+    let hour = Duration::from_secs(3_600);
+    for _ in 0..2 {
+        nodes[0].enqueue(webhook("acme", true).backoff(hour, hour)).await.unwrap();
+    }
+    let jobs = (0..120).map(async |n| {
+        let node = &nodes[n % 3];
+        let ticket = node.enqueue(webhook(["acme", "globex"][n % 2], false)).await.unwrap();
+        node.outcome(&ticket).await.unwrap()
+    });
+    assert!(join_all(jobs).await.iter().all(|outcome| *outcome == Outcome::Succeeded(())));
+
+    let expected = [("acme".into(), [0, 2, 62]), ("globex".into(), [0, 2, 60])];
+    assert_eq!(*calls.0.lock().unwrap(), HashMap::from(expected));
+    join_all(nodes.iter().map(|node| node.shutdown(Duration::ZERO))).await;
+}
+
+#[cfg(feature = "sqlite")]
+#[actix_rt::test]
+async fn a_default_replaces_a_default_but_not_a_limit_set_at_run_time() {
+    let folder = tempfile::tempdir().unwrap();
+    let start = async |jobs| {
+        let limit = Limit::new().concurrency(jobs);
+        let node = Mesh::builder("a").store(Store::sqlite(folder.path().join("jobs.db")));
+        node.limit("a", limit).limit("b", limit).start().await.unwrap()
+    };
+    let first = start(1).await;
+    assert!(first.set_limit("b", Limit::new().concurrency(7)).await.unwrap());
+    first.shutdown(Duration::ZERO).await;
+
+    let second = start(2).await;
+    let limits = second.limits().await.unwrap();
+    let limits: Vec<_> = limits.iter().map(|it| (it.limit.concurrency, it.is_default)).collect();
+    assert_eq!(limits, [(Some(2), true), (Some(7), false)]);
+    second.shutdown(Duration::ZERO).await;
+}
+
+#[actix_rt::test]
+async fn a_test_mesh_applies_rates_by_its_own_clock() {
+    let minute = Duration::from_secs(60);
+    for target in [
+        LimitTarget::key("partner/acme"),
+        LimitTarget::tenant("*"),
+        LimitTarget::queue("default"),
+        LimitTarget::handler("web*"),
+    ] {
+        let builder = Mesh::builder("a").data(Arc::<Calls>::default()).job(deliver);
+        let builder = builder.limit(target.clone(), Limit::new().rate(1, minute).burst(2));
+        let test = TestMesh::start(builder).await.unwrap();
+        for _ in 0..5 {
+            test.mesh().enqueue(webhook("acme", false)).await.unwrap();
+        }
+        assert_eq!(test.drain().await.succeeded, 2, "{target}");
+        assert_eq!(test.mesh().limits().await.unwrap()[0].waiting, 3, "{target}");
+        test.advance(minute);
+        assert_eq!(test.drain().await.succeeded, 1, "{target}");
+        assert!(test.mesh().remove_limit(target.clone()).await.unwrap());
+        assert_eq!(test.drain().await.succeeded, 2, "{target}");
+    }
+}
+
+#[actix_rt::test]
+async fn invalid_limits_and_keys_are_rejected() {
+    let refused = Mesh::builder("a").limit("a/*", Limit::new().burst(3)).start().await;
+    let text = "the limit of key a/*: a burst needs a rate; set a rate too, or leave out the burst";
+    assert_eq!(refused.err().unwrap().to_string(), text);
+
+    let builder = Mesh::builder("a").data(Arc::<Calls>::default()).job(deliver);
+    let test = TestMesh::start(builder).await.unwrap();
+    let (mesh, one) = (test.mesh(), Limit::new().concurrency(1));
+    let zero = InvalidLimit::Count { what: "concurrency", value: 0 };
+    assert_eq!(mesh.set_limit("a", one.concurrency(0)).await, Err(LimitError::Invalid(zero)));
+    for target in ["".into(), "*/a".into(), "k".repeat(257).into(), LimitTarget::queue("a b")] {
+        let error = mesh.set_limit(target, one).await.unwrap_err().to_string();
+        assert!(error.contains("is not a valid pattern"), "{error}");
+    }
+    for key in [String::new(), "a\0".into(), "k".repeat(257)] {
+        let refused = mesh.enqueue(webhook("acme", false).limit(key)).await;
+        assert!(matches!(refused, Err(EnqueueError::BadLimitKey(_))), "{refused:?}");
+    }
+    assert_eq!(mesh.limits().await.unwrap(), []);
+}

@@ -1,0 +1,56 @@
+//! Manages mesh-wide limits with the binary.
+
+use serde_json::json;
+
+use crate::cli::jobs::{database_at, lines, run, tell};
+
+/// Sets, lists and removes limits in the new database that the flags `db` name.
+pub fn manage_limits(db: &[&str]) {
+    let temp = database_at(db);
+    let split = |line: &'static str| [&line.split(' ').collect::<Vec<_>>(), db].concat();
+    let tell = |line| tell(temp.path(), &split(line));
+    assert_eq!(tell("limits"), "no limits; add one with `meshwork limits set`\n");
+
+    let set = "limits set partner/* --concurrency 2 --rate 10/s";
+    assert_eq!(tell(set), "key partner/*: 2 at a time, 10/1s, burst 10\n");
+    assert!(tell(set).ends_with(" (no change)\n"));
+    assert_eq!(tell("limits set partner/vip --unlimited"), "key partner/vip: unlimited\n");
+    tell("limits set mail --of queue --rate 600/1m --burst 5");
+    for _ in 0..3 {
+        tell("enqueue hook --limit partner/o'hara%_");
+    }
+    tell("enqueue hook --limit partner/acme --queue mail");
+    tell("enqueue hook --limit partner/acme --delay 1h");
+    tell("enqueue hook --limit unmatched");
+
+    let listed = lines(&tell("limits --json"));
+    let partners = json!({
+        "scope": "key", "pattern": "partner/*", "concurrency": 2, "rate": 10, "per_ms": 1000,
+        "burst": 10, "is_default": false, "in_use": 0, "waiting": 4,
+        "busiest": [
+            { "name": "partner/o'hara%_", "in_use": 0, "waiting": 3 },
+            { "name": "partner/acme", "in_use": 0, "waiting": 1 },
+        ],
+    });
+    assert_eq!(listed[0], partners);
+    assert_eq!((listed.len(), &listed[2]["waiting"]), (3, &json!(1)), "{listed:?}");
+    let words = tell("limits").split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(words.contains("partner/acme 0 1 key partner/vip 0 0 unlimited"), "{words}");
+
+    for (line, status, error) in [
+        ("limits set a --concurrency 0", 2, "concurrency is 0, must be 1 to 1000000"),
+        ("limits set a --rate 1000001/1s", 2, "rate is 1000001, must be 1 to 1000000"),
+        ("limits set a --rate 1/25h", 2, "must be between 1 ms and 24 hours"),
+        ("limits set a --rate often", 2, "such as 10/1s"),
+        ("limits set a*b --concurrency 1", 2, "\"a*b\" is not a valid pattern"),
+        ("limits set a", 2, "--concurrency"),
+        ("limits remove partner/acme", 1, "there is no limit of key partner/acme"),
+        ("enqueue hook --limit a\tb", 1, "1 to 256 bytes without control characters"),
+    ] {
+        let (stdout, stderr, code) = run(temp.path(), &split(line));
+        assert_eq!((&*stdout, code), ("", Some(status)), "{line}: {stderr}");
+        assert!(stderr.contains(error), "{line}: {stderr}");
+    }
+    assert_eq!(tell("limits remove partner/*"), "key partner/*: limit removed\n");
+    assert_eq!(lines(&tell("limits --json")).len(), 2);
+}
