@@ -9,18 +9,17 @@ use meshwork::prelude::*;
 use meshwork::{Limit, LimitTarget};
 use meshwork_test_support::postgres::Server;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use crate::median::median;
 
 const NODES: usize = 4;
-const ROUNDS: usize = 3;
 const SECOND: Duration = Duration::from_secs(1);
 /// How long a reached limit is observed.
 const WINDOW: Duration = Duration::from_secs(3);
 const CONCURRENCY: u32 = 2;
 const RATE: u32 = 200;
 const BURST: u32 = 20;
-const PARKED_JOBS: usize = 50_000;
 
 #[derive(Serialize, Deserialize)]
 struct Call {
@@ -114,7 +113,7 @@ impl Cluster {
 
 /// The figures of one store.
 #[derive(Serialize)]
-pub(crate) struct Row {
+struct Row {
     store: &'static str,
     /// Throughput under each of the [`unreached`] limits, relative to jobs without a limit.
     unreached_10ms: [f64; 3],
@@ -138,7 +137,12 @@ fn unreached() -> [(LimitTarget, Limit); 3] {
     ]
 }
 
-async fn unreached_ratios(server: Option<&Server>, ms: u64, jobs: usize) -> [f64; 3] {
+async fn unreached_ratios(
+    server: Option<&Server>,
+    ms: u64,
+    jobs: usize,
+    rounds: usize,
+) -> [f64; 3] {
     let seconds = async |rule: Option<(LimitTarget, Limit)>| {
         let has_keys = rule.as_ref().is_some_and(|(target, _)| target.prefix().is_some());
         let cluster = Cluster::start(server, rule).await;
@@ -151,7 +155,7 @@ async fn unreached_ratios(server: Option<&Server>, ms: u64, jobs: usize) -> [f64
         took.as_secs_f64()
     };
     let mut ratios = [const { Vec::new() }; 3];
-    for _ in 0..ROUNDS {
+    for _ in 0..rounds {
         let baseline = seconds(None).await;
         for (ratios, rule) in ratios.iter_mut().zip(unreached()) {
             ratios.push(baseline / seconds(Some(rule)).await);
@@ -209,10 +213,11 @@ async fn bystander_ms(server: Option<&Server>, backlog: usize) -> f64 {
     median(times)
 }
 
-async fn row(store: &'static str, server: Option<&Server>) -> Row {
+async fn row(store: &'static str, server: Option<&Server>, is_quick: bool) -> Row {
+    let (shrink, rounds) = if is_quick { (20, 1) } else { (1, 5) };
     eprintln!("limits on {store}");
     let two = Limit::new().concurrency(CONCURRENCY);
-    let (idle, busy) = (reached(server, two, 0).await, reached(server, two, 12_000).await);
+    let (idle, busy) = (reached(server, two, 0).await, reached(server, two, 12_000 / shrink).await);
     let paced = reached(server, Limit::new().rate(RATE, SECOND).burst(BURST), 0).await;
     let pacing = (paced[paced.len() - 1].0 - paced[0].0).as_secs_f64();
     Row {
@@ -221,17 +226,17 @@ async fn row(store: &'static str, server: Option<&Server>) -> Row {
         concurrency_peak: peak(&idle).max(peak(&busy)),
         rate_use: paced.len() as f64 / (pacing * f64::from(RATE) + f64::from(BURST)),
         rate_excess: rate_excess(&paced),
-        bystander_ms: [bystander_ms(server, 0).await, bystander_ms(server, PARKED_JOBS).await],
-        unreached_10ms: unreached_ratios(server, 10, 5_000).await,
-        unreached_noop: unreached_ratios(server, 0, 20_000).await,
+        bystander_ms: [bystander_ms(server, 0).await, bystander_ms(server, 50_000 / shrink).await],
+        unreached_10ms: unreached_ratios(server, 10, 4_000 / shrink, rounds).await,
+        unreached_noop: unreached_ratios(server, 0, 20_000 / shrink, rounds).await,
     }
 }
 
 /// Measures both stores and prints the table.
-pub(crate) fn run() -> Vec<Row> {
+pub(crate) fn run(is_quick: bool) -> Value {
     let server = Server::start(true);
     let rows = [("SQLite", None), ("PostgreSQL", Some(&server))]
-        .map(|(store, server)| actix::System::new().block_on(row(store, server)));
+        .map(|(store, server)| actix::System::new().block_on(row(store, server, is_quick)));
     let line = |name: &str, cell: &dyn Fn(&Row) -> String| {
         println!("{name:<64}{:>12}{:>12}", cell(&rows[0]), cell(&rows[1]));
     };
@@ -248,32 +253,26 @@ pub(crate) fn run() -> Vec<Row> {
     line("  most starts beyond the rate (burst 20)", &|row| format!("{:.1}", row.rate_excess));
     line("another key's job, median ms", &|row| format!("{:.1}", row.bystander_ms[0]));
     line("  behind 50,000 jobs at a limit", &|row| format!("{:.1}", row.bystander_ms[1]));
-    rows.into()
-}
-
-/// The resident memory of four nodes, in MiB, after they ran jobs with this many distinct keys.
-#[derive(Serialize)]
-pub(crate) struct Memory {
-    keys: usize,
-    resident_mib: f64,
+    json!(rows)
 }
 
 /// Runs one job for each of 1,000,000 rate-limited keys on PostgreSQL, and prints the memory.
-pub(crate) fn run_memory() -> Vec<Memory> {
+pub(crate) fn run_memory(is_quick: bool) -> Value {
+    let step = if is_quick { 1_000 } else { 100_000 };
     let server = Server::start(false);
     actix::System::new().block_on(async {
         let rule = ("customer/*".into(), Limit::new().concurrency(2).rate(10, SECOND));
         let cluster = Cluster::start(Some(&server), Some(rule)).await;
         let mut rows = Vec::new();
-        for keys in (100_000..=1_000_000).step_by(100_000) {
-            cluster.enqueue(keys - 100_000..keys, |n| job(0).limit(format!("customer/{n}"))).await;
+        for keys in (1..=10).map(|n| n * step) {
+            cluster.enqueue(keys - step..keys, |n| job(0).limit(format!("customer/{n}"))).await;
             cluster.finish(keys).await;
             let resident_mib = resident_mib();
             println!("memory after {keys:>9} limit keys: {resident_mib:.1} MiB");
-            rows.push(Memory { keys, resident_mib });
+            rows.push(json!({ "keys": keys, "resident_mib": resident_mib }));
         }
         cluster.stop().await;
-        rows
+        json!(rows)
     })
 }
 

@@ -4,6 +4,9 @@
 //! `--quick` shrinks each part to a smoke test. Progress goes to stderr and the tables to stdout.
 //! With `--json`, the last line of stdout is a JSON object with one field per part.
 
+mod limits;
+#[path = "../common/median.rs"]
+mod median;
 #[path = "../common/report.rs"]
 mod report;
 
@@ -16,6 +19,8 @@ type Part = fn(bool) -> Value;
 
 const PARTS: &[(&str, Part)] = &[
     // One line per part.
+    ("limits", limits::run),
+    ("limit-memory", limits::run_memory),
 ];
 
 fn main() -> ExitCode {

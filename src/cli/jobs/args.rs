@@ -160,6 +160,10 @@ pub(crate) struct JobFlags {
     #[arg(long, value_name = "TEXT")]
     pub(crate) serial: Option<String>,
 
+    /// Limit key: jobs with the same key share the limit that `meshwork limits set` gave it
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) limit: Option<String>,
+
     /// Debounce key: the job replaces a waiting job with the same tenant, handler and key, or runs once after a
     /// running one
     #[arg(long, value_name = "KEY")]

@@ -144,6 +144,7 @@ pub(super) fn record(
         ("key", spec.key.as_deref().map(clean)),
         ("unique", spec.terms.unique.as_deref().map(clean)),
         ("serial", spec.terms.serial.as_deref().map(clean)),
+        ("limit", spec.terms.limit.as_deref().map(clean)),
         ("queue", spec.terms.queue.as_ref().map(ToString::to_string)),
         ("due in", summary.due_in.filter(|due| !due.is_zero()).map(short)),
         ("due", is_due.then(|| "now".to_owned())),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use meshwork::{
     Due, EnqueueError, JobId, NodeId, QueueName, Tenant, UntypedEnqueue, parse_duration,
 };
-use meshwork_actors::jobs::enqueue::MAX_ATTEMPTS_DEFAULT;
+use meshwork_actors::jobs::enqueue::{MAX_ATTEMPTS_DEFAULT, checked_limit_key};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::id::{Generation, HandlerName, Owner};
 use meshwork_protocol::job::{Debounce, JobSpec, Overrides, Prerequisite, Terms};
@@ -46,6 +46,7 @@ struct JobLine<'a> {
     at_most_once: Option<bool>,
     unique: Option<String>,
     serial: Option<String>,
+    limit: Option<String>,
     debounce: Option<String>,
     debounce_for: Option<String>,
     debounce_max: Option<String>,
@@ -114,6 +115,7 @@ impl Maker {
             // One job at most would be stored of a key that all lines have.
             unique: line.unique,
             serial: line.serial.or_else(|| self.flags.serial.clone()),
+            limit: line.limit.or_else(|| self.flags.limit.clone()),
             debounce: line.debounce.or_else(|| self.flags.debounce.clone()),
             debounce_for: time("debounce_for", line.debounce_for)?.or(self.flags.debounce_for),
             debounce_max: time("debounce_max", line.debounce_max)?.or(self.flags.debounce_max),
@@ -172,6 +174,8 @@ impl Maker {
             ..accepted.terms.into()
         };
         (accepted.terms, accepted.due) = (terms.clone().into(), due);
+        let limit = flags.limit.as_deref().map(checked_limit_key).transpose();
+        terms.limit = limit.map_err(|e| e.to_string())?;
         accepted.debounce = flags.debounce.as_deref().map(Arc::from);
         (accepted.debounce_for, accepted.debounce_max) = (flags.debounce_for, flags.debounce_max);
         terms.debounce = accepted.checked_debounce().map_err(|e| e.to_string())?;
