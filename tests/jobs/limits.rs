@@ -42,7 +42,7 @@ fn webhook(customer: &str, fails: bool) -> Enqueue<Webhook> {
 }
 
 #[cfg(feature = "sqlite")]
-#[actix_rt::test]
+#[actix::test]
 async fn three_nodes_run_two_jobs_per_customer_and_failing_jobs_block_nothing() {
     let (folder, calls) = (tempfile::tempdir().unwrap(), Arc::<Calls>::default());
     let mut nodes: Vec<Mesh> = Vec::new();
@@ -73,7 +73,7 @@ async fn three_nodes_run_two_jobs_per_customer_and_failing_jobs_block_nothing() 
 }
 
 #[cfg(feature = "sqlite")]
-#[actix_rt::test]
+#[actix::test]
 async fn a_default_replaces_a_default_but_not_a_limit_set_at_run_time() {
     let folder = tempfile::tempdir().unwrap();
     let start = async |jobs| {
@@ -92,7 +92,7 @@ async fn a_default_replaces_a_default_but_not_a_limit_set_at_run_time() {
     second.shutdown(Duration::ZERO).await;
 }
 
-#[actix_rt::test]
+#[actix::test]
 async fn a_test_mesh_applies_rates_by_its_own_clock() {
     let minute = Duration::from_secs(60);
     for target in [
@@ -116,7 +116,7 @@ async fn a_test_mesh_applies_rates_by_its_own_clock() {
     }
 }
 
-#[actix_rt::test]
+#[actix::test]
 async fn invalid_limits_and_keys_are_rejected() {
     let refused = Mesh::builder("a").limit("a/*", Limit::new().burst(3)).start().await;
     let text = "the limit of key a/*: a burst needs a rate; set a rate too, or leave out the burst";
