@@ -98,7 +98,7 @@ async fn change(link: &Link, sql: &'static str, jobs: &[JobId]) -> Result<Vec<Ro
 }
 
 /// Commits `steps` in one round trip, and returns the number of rows of the last one.
-pub(super) async fn count(
+async fn count(
     session: &mut Session,
     deadline: Instant,
     steps: &[Step<'_>],

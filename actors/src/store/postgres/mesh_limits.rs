@@ -9,10 +9,11 @@ use meshwork_protocol::store::mesh_limits::{
 };
 use tokio_postgres::Row;
 
-use super::admin::{LOCK_LEASES, NUDGE, count};
+use super::admin::{LOCK_LEASES, NUDGE};
+use super::link::Link;
 use super::reads::Read;
 use super::rows::{RowError, millis, unsigned};
-use super::session::Session;
+use super::session::{Access, Session};
 use super::step::{Step, step};
 use super::task::Task;
 
@@ -25,24 +26,20 @@ const REMOVE: &str = "
     DELETE FROM meshwork.limits WHERE scope = $1 AND pattern = $2 AND (is_default OR NOT $3) RETURNING 1";
 /// Returns each rule with its totals and its `$1` busiest names, in a row per name.
 const LIST: &str = r#"
-    WITH clock AS MATERIALIZED (SELECT * FROM meshwork.clock() WHERE EXISTS (SELECT FROM meshwork.limits)),
-    jobs AS (
-        SELECT s.limit_key, s.tenant, s.queue, s.handler, true AS is_held FROM clock, meshwork.job_states s WHERE s.state = 2
-        UNION ALL SELECT w.*, false FROM clock c, meshwork.handlers h, LATERAL (
+    WITH jobs AS (
+        SELECT s.limit_key, s.tenant, s.queue, s.handler, true AS is_held FROM meshwork.job_states s WHERE s.state = 2
+        UNION ALL SELECT w.*, false FROM meshwork.handlers h, LATERAL (
             SELECT s.limit_key, s.tenant, s.queue, s.handler FROM meshwork.job_states s
             WHERE s.state = 1 AND s.handler + 0 = h.seq
-            UNION ALL SELECT s.limit_key, s.tenant, s.queue, s.handler
-            FROM (VALUES (0, c.unix_ms), (1, c.steady_ms), (9, 9223372036854775807)) k(due_by, now_ms), LATERAL (
-                SELECT * FROM meshwork.job_states s
-                WHERE s.state IN (0, 5) AND s.handler = h.seq AND s.due_by = k.due_by AND s.due_ms <= k.now_ms OFFSET 0
-            ) s
-            OFFSET 0
+            UNION ALL SELECT s.limit_key, s.tenant, s.queue, s.handler FROM meshwork.job_states s
+            WHERE s.state IN (0, 5) AND s.handler = h.seq AND s.due_by = 9 OFFSET 0
         ) w
     ),
     names AS MATERIALIZED (
         SELECT g.scope, g.name COLLATE "C", coalesce(sum(j.count) FILTER (WHERE j.is_held), 0) AS in_use,
             coalesce(sum(j.count) FILTER (WHERE NOT j.is_held), 0) AS waiting
-        FROM (SELECT *, count(*) FROM jobs GROUP BY 1, 2, 3, 4, 5) j, LATERAL (VALUES
+        FROM (SELECT *, count(*) FROM jobs WHERE EXISTS (SELECT FROM meshwork.limits) GROUP BY 1, 2, 3, 4, 5) j,
+        LATERAL (VALUES
             (0, j.limit_key), (1, j.tenant), (2, coalesce(j.queue, 'default')),
             (3, (SELECT h.name FROM meshwork.handlers h WHERE h.seq = j.handler))
         ) g(scope, name)
@@ -53,7 +50,7 @@ const LIST: &str = r#"
         UNION ALL SELECT *, NULL, 0, 0 FROM meshwork.limits
     )
     SELECT * FROM (
-        SELECT scope, pattern, concurrency, rate, per_ms, burst, is_default, name, in_use::bigint, waiting::bigint,
+        SELECT scope::integer, pattern, concurrency, rate, per_ms, burst, is_default, name, in_use::bigint, waiting::bigint,
             (sum(in_use) OVER rule)::bigint AS all_in_use, (sum(waiting) OVER rule)::bigint AS all_waiting,
             row_number() OVER (rule ORDER BY waiting DESC, in_use DESC, name) AS nth
         FROM uses WINDOW rule AS (PARTITION BY scope, pattern)
@@ -62,7 +59,7 @@ const LIST: &str = r#"
 impl Task for SetLimit {
     async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<bool> {
         let (scope, pattern) = (self.target.scope as i16, &*self.target.pattern);
-        let change = match self.limit {
+        let change = || match self.limit {
             None => step!(REMOVE, scope, pattern, self.is_default),
             Some(limit) => step!(
                 SET,
@@ -75,7 +72,15 @@ impl Task for SetLimit {
                 limit.burst.map(i64::from),
             ),
         };
-        Ok(count(session, deadline, &[step!(LOCK_LEASES), step!(NUDGE), change]).await? > 0)
+        let set = async |link: &Link| {
+            let [changed] = link.run([change()]).await?;
+            // Every node sets its defaults when it starts, which should not hold up the others.
+            if !changed.is_empty() {
+                link.commit(&[step!(LOCK_LEASES), step!(NUDGE)]).await?;
+            }
+            Ok(!changed.is_empty())
+        };
+        session.transact(Access::Idempotent, deadline, set).await
     }
 }
 
@@ -102,7 +107,7 @@ impl Read for ListLimits {
 }
 
 /// Decodes the number of a scope.
-pub(super) fn scope(number: i16) -> Result<LimitScope, RowError> {
+pub(super) fn scope(number: i32) -> Result<LimitScope, RowError> {
     Ok(*LimitScope::ALL.get(usize::try_from(number)?).ok_or("a limit has an unknown scope")?)
 }
 

@@ -5,6 +5,7 @@ use meshwork_protocol::store::ReadWaits;
 use meshwork_protocol::store::waits::{Wait, Waits};
 use tokio_postgres::Row;
 
+use super::mesh_limits::scope;
 use super::reads::Read;
 use super::rows::{RowError, job_id, uuid};
 use super::step::{Step, step};
@@ -12,8 +13,13 @@ use super::step::{Step, step};
 /// A job from SQL counts as behind until it is settled, even if it is the first of its serial key. It may also have no
 /// lane yet, so its handler is looked up by name.
 const WAITS: &str = "
-    WITH live AS MATERIALIZED (SELECT DISTINCT n.handlers FROM meshwork.nodes n WHERE NOT n.reaped)
-    SELECT s.id, CASE WHEN s.due_by >= 4 THEN (
+    WITH live AS MATERIALIZED (SELECT DISTINCT n.handlers FROM meshwork.nodes n WHERE NOT n.reaped),
+    gating AS MATERIALIZED (
+        SELECT s.limit_scopes AS scopes, c.steady_ms,
+            CASE WHEN s.limit_scopes & 14 > 0 THEN meshwork.count_held(s.limit_scopes, 'empty') END AS held
+        FROM meshwork.store s, meshwork.clock() c
+    )
+    SELECT s.id, CASE WHEN s.due_by & 4 = 4 THEN (
         SELECT p.other FROM meshwork.prerequisites p WHERE p.job = s.id AND NOT p.has_ended ORDER BY p.nth LIMIT 1
     ) END, CASE WHEN s.due_by & 2 = 2 THEN nullif((
         SELECT f.id FROM meshwork.job_states f
@@ -26,10 +32,19 @@ const WAITS: &str = "
         JOIN meshwork.handler_sets x ON x.digest = live.handlers AND x.handler = h.seq
         WHERE h.name = j.handler AND h.queue = 'default' OFFSET 0
     ) THEN j.handler END,
-    CASE WHEN s.state = 0 THEN s.error END
+    CASE WHEN s.state = 0 THEN s.error END,
+    l.scope, l.name
     FROM unnest($1) WITH ORDINALITY u(id, nth)
     CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = u.id AND state + 0 IN (0, 1, 5) OFFSET 0) s
     CROSS JOIN LATERAL (SELECT handler, queue FROM meshwork.jobs WHERE id = u.id OFFSET 0) j
+    LEFT JOIN LATERAL (
+        SELECT 0 AS scope, s.limit_key AS name WHERE s.due_by = 9 AND s.state <> 1
+        UNION ALL SELECT g.scope, g.name
+        FROM gating x, meshwork.names_of(x.scopes, s.limit_key, s.tenant, j.queue, s.handler) v,
+            meshwork.gate_of(v.scope, v.name) g, meshwork.measure(g, x.held, 'empty', x.steady_ms) m
+        WHERE s.state = 1 AND m.room = 0
+        ORDER BY 1 LIMIT 1
+    ) l ON true
     ORDER BY u.nth";
 
 impl Read for ReadWaits {
@@ -46,7 +61,7 @@ impl Read for ReadWaits {
                 paused_queue: text(3)?.map(QueueName::new).transpose()?,
                 handler: text(4)?.map(HandlerName::new).transpose()?,
                 snooze: row.try_get(5)?,
-                limit: None,
+                limit: row.try_get::<_, Option<i32>>(6)?.map(scope).transpose()?.zip(row.try_get(7)?),
             };
             Ok(waits.entry(job_id(row.try_get(0)?)))
         };

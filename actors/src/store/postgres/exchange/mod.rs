@@ -10,6 +10,7 @@
 mod call;
 mod change;
 mod json;
+mod permits;
 mod reply;
 
 use std::collections::VecDeque;

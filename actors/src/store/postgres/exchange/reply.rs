@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use meshwork_protocol::id::{FencingToken, NodeId, Owner};
-use meshwork_protocol::job::{Claim, ClaimedJob};
+use meshwork_protocol::job::{Claim, ClaimedJob, Permit};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::store::{Inserted, StoreError, StoreResult, Transferred};
 use tokio_postgres::Row;
@@ -11,6 +11,7 @@ use tokio_postgres::types::FromSql;
 use uuid::Uuid;
 
 use super::change::{Change, needs_lease};
+use super::permits::assign_permits;
 use crate::store::postgres::database::State;
 use crate::store::postgres::history::Reached;
 use crate::store::postgres::rows::{RowError, Whole, job_id, unsigned};
@@ -72,12 +73,17 @@ impl Reply {
                 }
             }
         }
+        assign_permits(&mut claimed, &list(row, "gates")?, &list(row, "scarce")?);
+        // A job that changes hands keeps its permit, but the server does not look up which it has.
+        let is_limited = row.try_get::<_, Option<bool>>("is_limited")? == Some(true);
+        let permit = if is_limited { Permit::Spare } else { Permit::None };
         let mut taken = HashMap::new();
         let jobs = list::<Option<&[u8]>>(row, "taken_jobs")?;
         let tokens = list::<i64>(row, "taken_tokens")?.into_iter().zip(jobs);
         for (position, (token, job)) in list(row, "taken")?.into_iter().zip(tokens) {
             // An unreadable job is not run, and is set aside when it is next claimed.
             let job = job.and_then(|record| Whole::new(record).ok()?.job(None).ok());
+            let job = job.map(|job| ClaimedJob { permit, ..job });
             taken.insert(position, (FencingToken(unsigned(token)?), job));
         }
         let mut others = BTreeMap::new();

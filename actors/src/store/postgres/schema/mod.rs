@@ -20,12 +20,15 @@ mod v1 {
 }
 
 mod v2 {
+    pub(super) mod admission;
     pub(super) mod changes;
     pub(super) mod claims;
     pub(super) mod defaults;
     pub(super) mod enqueue;
+    pub(super) mod gates;
     pub(super) mod inserts;
     pub(super) mod limits;
+    pub(super) mod parking;
     pub(super) mod requests;
     pub(super) mod search;
     pub(super) mod steps;
@@ -62,7 +65,10 @@ pub const MIGRATIONS: &[Migration] = &[
         v2::inserts::INSERTS,
         v2::changes::CHANGES,
         v2::search::SEARCH,
+        v2::gates::GATES,
+        v2::parking::PARKING,
         v2::claims::CLAIMS,
+        v2::admission::ADMISSION,
         v2::requests::REQUESTS,
         v2::enqueue::ENQUEUE,
     ]),

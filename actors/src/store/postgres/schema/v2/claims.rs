@@ -88,6 +88,7 @@ BEGIN
         UPDATE meshwork.job_states s SET
             state = 2, owner = me.node, token = greatest(s.token + 1, me.token_floor), stamp = first_stamp + u.ordinality,
             started = CASE WHEN u.ordinality <= starts AND meshwork.may_start(s, j) THEN first_stamp + u.ordinality END,
+            due_by = CASE s.due_by WHEN 9 THEN 1 ELSE s.due_by END,
             attempts = s.attempts + (u.ordinality <= starts AND meshwork.may_start(s, j))::integer
         FROM unnest(chosen) WITH ORDINALITY u JOIN meshwork.jobs j ON j.id = ANY (ARRAY[u.id])
         -- A locked row does not move.
@@ -110,7 +111,9 @@ CREATE TYPE meshwork.claim AS (
     cursors jsonb,
     jobs bytea[],
     -- The nodes that have fresh jobs waiting, as 'NODE PRIORITY'.
-    others text[]
+    others text[],
+    -- Null if there has never been a mesh-wide limit.
+    gating meshwork.gating
 );
 
 -- Claims jobs of one priority until the claim has `most`. Tenants take turns, each with as many jobs as its weight.
@@ -138,9 +141,21 @@ DECLARE
     chosen meshwork.candidate[];
     is_drained boolean;
     taken bytea[];
+    caps integer[];
+    is_partial boolean;
+    passed record;
+    urgent_first meshwork.candidate[];
 BEGIN
     WHILE room > 0 LOOP
-        found_now := meshwork.find_ranges(me, search, nths, level, resumed, room);
+        IF me.limit_scopes = 0 THEN
+            found_now := meshwork.find_ranges(me, search, nths, level, resumed, room);
+        ELSE
+            me.paused := me.paused || (claim.gating).closed_queues;
+            found_now := meshwork.find_open_ranges(me, search, nths, level, resumed, room, claim.gating);
+            claim.gating := found_now.gating;
+            caps := found_now.caps;
+            is_partial := found_now.is_partial;
+        END IF;
         search.floors := found_now.floors;
         IF cardinality(found_now.ranges) = 0 THEN
             EXIT WHEN resumed IS NULL;
@@ -161,9 +176,9 @@ BEGIN
         -- New rounds are taken whole, as many as fill the claim if every tenant has enough jobs.
         rounds := CASE WHEN resumed IS NULL THEN (room + total - 1) / total ELSE 1 END;
         chosen := '{}';
-        is_drained := resumed IS NULL AND cardinality(found_now.ranges) < room;
+        is_drained := resumed IS NULL AND cardinality(found_now.ranges) < room AND is_partial IS NOT TRUE;
         FOREACH r IN ARRAY found_now.ranges LOOP
-            quota := least(rounds * (weights ->> r.tenant)::integer, room);
+            quota := least(rounds * (weights ->> r.tenant)::integer, room, caps[array_position(found_now.ranges, r)]);
             area := r.lane || ' ' || level || ' own';
             own_floor := search.floors -> area -> r.tenant;
             own_from := CASE WHEN is_own_first THEN greatest(ARRAY[r.from_ms, r.from_seq], CASE
@@ -202,9 +217,17 @@ BEGIN
                 ) c WHERE c.round < rounds ORDER BY c.round, c.tenant, c.is_own DESC, c.due_ms, c.seq LIMIT room
             );
         END IF;
+        IF me.limit_scopes > 0 AND total > 0 THEN
+            passed := meshwork.pass_gates(me, level, claim.gating, chosen);
+            claim.gating := passed.gating;
+            chosen := passed.chosen;
+            urgent_first := passed.urgent_first;
+            CONTINUE WHEN chosen = '{}';
+        END IF;
         IF total > 0 THEN
             taken := meshwork.claim_locked(
-                me, first_stamp + cardinality(claim.jobs), chosen, (request ->> 'start')::integer - cardinality(claim.jobs)
+                me, first_stamp + cardinality(claim.jobs), coalesce(urgent_first, chosen),
+                (request ->> 'start')::integer - cardinality(claim.jobs)
             );
             EXIT WHEN cardinality(taken) = 0;
             claim.jobs := claim.jobs || taken;
@@ -226,10 +249,11 @@ END $$;
 
 -- Claims up to `max` jobs, in the order of priorities and of tenants' turns. Unless `is_locked`, it locks the caller's
 -- lease only after it has found jobs. If jobs have expired or are unsettled, it claims nothing until the request says
--- that the caller has called `tidy`.
+-- that the caller has called `tidy`. `pending` has the stamps of the exchange's starts. See `end_gating` for `gates`.
 CREATE FUNCTION meshwork.claim_jobs(
     INOUT me meshwork.caller, epoch bigint, name text, generation bigint, is_locked boolean, first_stamp bigint,
-    request jsonb, INOUT memory jsonb, OUT jobs bytea[], OUT others text[], OUT is_untidy boolean
+    request jsonb, pending int8range, INOUT memory jsonb, OUT jobs bytea[], OUT others text[], OUT is_untidy boolean,
+    OUT gates text[], OUT scarce text[]
 ) LANGUAGE plpgsql AS $$
 DECLARE
     began timestamptz := clock_timestamp();
@@ -243,6 +267,8 @@ DECLARE
     claim meshwork.claim;
     highest record;
     lowest record;
+    gating meshwork.gating;
+    step record;
     promoted bigint := 0;
     earliest_ms bigint;
     until_ms bigint := (memory ->> 'until_ms')::bigint;
@@ -255,7 +281,10 @@ BEGIN
     END IF;
     search := meshwork.begin_search(me, memory);
     highest := meshwork.next_level(search, 32768, true);
-    IF NOT is_locked AND (highest.level IS NOT NULL OR search.due_in_ms <= 0) THEN
+    IF me.limits_version > 0 THEN
+        gating := meshwork.find_backlogs(me, meshwork.begin_gating(pending, memory -> 'turns'), search.lanes, most);
+    END IF;
+    IF NOT is_locked AND (highest.level IS NOT NULL OR search.due_in_ms <= 0 OR gating.served <> '{}') THEN
         is_locked := meshwork.lock_lease(name, false);
         me := meshwork.identify(epoch, name, generation);
         IF NOT me.is_live THEN
@@ -265,6 +294,17 @@ BEGIN
     IF search.due_in_ms <= 0 THEN
         SELECT * INTO promoted, earliest_ms FROM meshwork.promote(me, search.lanes, from_ms);
     END IF;
+    IF me.limits_version > 0 THEN
+        IF gating.served IS NULL THEN
+            -- The first rule was set while this claim waited for its lease.
+            gating := meshwork.begin_gating(pending, NULL);
+        ELSIF gating.served <> '{}' THEN
+            step := meshwork.unpark(me, gating, request, search);
+            gating := step.gating;
+            search := step.search;
+            highest := meshwork.next_level(search, 32768, true);
+        END IF;
+    END IF;
     IF request ? 'handlers' THEN
         SELECT array_agg(u.lane), array_agg(u.handler) INTO search.lanes, search.handlers
         FROM unnest(search.lanes, search.handlers) u(lane, handler) WHERE NOT request -> 'handlers' ? u.handler;
@@ -273,7 +313,7 @@ BEGIN
         highest := meshwork.next_level(search, 32768, true);
     END IF;
     search.skipped := coalesce(request -> 'skipped', '[]');
-    claim := ROW(search, coalesce(memory -> 'cursors', '{}'), jobs, NULL);
+    claim := ROW(search, coalesce(memory -> 'cursors', '{}'), jobs, NULL, gating);
 
     -- Every eighth claim takes one job of the lowest priority, so that no job starves.
     IF is_locked AND highest.level IS NOT NULL AND most > 0 AND claims % 8 = 0 THEN
@@ -293,6 +333,13 @@ BEGIN
     others := claim.others;
 
     memory := jsonb_build_object('claims', claims, 'cursors', claim.cursors);
+    IF me.limits_version > 0 THEN
+        step := meshwork.end_gating(me, claim.gating);
+        gates := step.gates;
+        scarce := step.scarce;
+        memory := memory || step.memory;
+        promoted := promoted + (claim.gating).moved;
+    END IF;
     IF from_ms IS NULL THEN
         reads := meshwork.index_reads();
         IF reads[1] - reads_before[1] < 2000 + 12 * (cardinality(jobs) + promoted)

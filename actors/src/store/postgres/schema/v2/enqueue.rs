@@ -57,6 +57,7 @@ DECLARE
     holder uuid;
     defaults meshwork.handler_defaults;
     inherited smallint;
+    is_parked boolean;
 BEGIN
     IF enqueue.queue IS NULL OR enqueue.max_attempts IS NULL THEN
         defaults := meshwork.defaults_of(enqueue.handler);
@@ -124,6 +125,9 @@ BEGIN
     delay_ms := CASE WHEN delay_ms < 0 THEN 0 ELSE delay_ms END;
     expires_at_ms := CASE WHEN expires_at_ms < 0 THEN 0 ELSE expires_at_ms END;
     expires_in_ms := CASE WHEN expires_in_ms < 0 THEN 0 ELSE expires_in_ms END;
+    IF enqueue.limit_key IS NOT NULL AND inherited IS NULL AND (waits OR at_ms > unix_ms OR delay_ms > 0) IS NOT TRUE THEN
+        is_parked := meshwork.parks_new_job(enqueue.limit_key, enqueue.handler, enqueue.queue);
+    END IF;
     FOR tries IN 1..9 LOOP
         INSERT INTO meshwork.job_states AS s (
             id, due_ms, token, affinity, inherits, handler, priority, state, due_by, waits_for, tenant, unique_of, unique_key,
@@ -143,8 +147,8 @@ BEGIN
                 0
             ),
             enqueue.priority,
-            CASE WHEN waits OR at_ms > unix_ms OR delay_ms > 0 THEN 0 ELSE 1 END,
-            CASE WHEN at_ms > unix_ms THEN 0 ELSE 1 END
+            CASE WHEN waits OR is_parked OR at_ms > unix_ms OR delay_ms > 0 THEN 0 ELSE 1 END,
+            CASE WHEN at_ms > unix_ms THEN 0 WHEN is_parked THEN 9 ELSE 1 END
                 + CASE WHEN enqueue.serial_key IS NOT NULL THEN 2 ELSE 0 END + CASE WHEN others > 0 THEN 4 ELSE 0 END,
             others, enqueue.tenant, CASE WHEN enqueue.unique_key IS NOT NULL THEN enqueue.handler END,
             enqueue.unique_key, enqueue.serial_key,

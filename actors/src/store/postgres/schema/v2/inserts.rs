@@ -11,9 +11,14 @@ CREATE FUNCTION meshwork.insert_jobs(
 ) LANGUAGE plpgsql AS $$
 DECLARE
     count integer := cardinality(all_arguments);
+    are_parked boolean[] := CASE
+        WHEN me.limit_scopes & 1 = 1 AND strpos(new_jobs::text, '"limit_key":') > 0 THEN meshwork.parks_new_jobs(me, new_jobs)
+    END;
 BEGIN
     WITH u AS MATERIALIZED (
-        SELECT * FROM ROWS FROM (json_to_recordset(new_jobs) AS (
+        SELECT *, me.limit_scopes > 0 AND u.claim AND (me.limit_scopes & 14 > 0 OR u.limit_key IS NOT NULL)
+            AND meshwork.is_gated(me.limit_scopes, u.limit_key, u.tenant, u.queue, u.handler) AS is_gated
+        FROM ROWS FROM (json_to_recordset(new_jobs) AS (
             id uuid, handler text, key text, tenant text, priority smallint, run_at_ms bigint, delay_ms bigint,
             max_attempts bigint, pinned boolean, origin text, enqueued_ms bigint, backoff_ms bigint,
             backoff_max_ms bigint, timeout_ms bigint, at_most_once boolean, expires_at_ms bigint,
@@ -37,8 +42,8 @@ BEGIN
             u.queue, CASE WHEN u.affinity IS NULL THEN me.node ELSE coalesce(
                 (SELECT n.seq FROM meshwork.nodes n WHERE n.id = u.affinity), meshwork.node(u.affinity)
             ) END,
-            u.priority, u.tenant, CASE WHEN due.is_later THEN 0 WHEN mine.is_claimed THEN 2 ELSE 1 END,
-            CASE WHEN u.run_at_ms > me.unix_ms THEN 0 ELSE 1 END
+            u.priority, u.tenant, CASE WHEN due.is_later OR are_parked[u.ordinality] THEN 0 WHEN mine.is_claimed THEN 2 ELSE 1 END,
+            CASE WHEN u.run_at_ms > me.unix_ms THEN 0 WHEN are_parked[u.ordinality] THEN 9 ELSE 1 END
                 + CASE WHEN u.serial_key IS NULL THEN 0 ELSE 2 END + CASE WHEN u.waits_for > 0 THEN 4 ELSE 0 END,
             CASE WHEN u.run_at_ms > me.unix_ms THEN u.run_at_ms ELSE meshwork.after(me.steady_ms, coalesce(u.delay_ms, 0)) END,
             CASE WHEN mine.is_claimed THEN me.token_floor ELSE 0 END,
@@ -54,7 +59,8 @@ BEGIN
                 u.run_at_ms > me.unix_ms OR u.delay_ms > 0 OR u.serial_key IS NOT NULL OR u.waits_for > 0
             ) IS TRUE AS is_later) due,
             LATERAL (
-                SELECT u.claim AND NOT due.is_later AND coalesce(u.queue, 'default') <> ALL (me.paused) AS is_claimed
+                SELECT u.claim AND NOT due.is_later AND coalesce(u.queue, 'default') <> ALL (me.paused) AND NOT u.is_gated
+                    AS is_claimed
             ) mine
         ON CONFLICT DO NOTHING
         RETURNING s.stamp - first_stamp AS nth, s.token,
@@ -160,7 +166,11 @@ BEGIN
         UPDATE meshwork.job_states s SET (state, owner, token) = (
             SELECT CASE WHEN is_claimed THEN 2 ELSE 1 END, CASE WHEN is_claimed THEN me.node END,
                 CASE WHEN is_claimed THEN me.token_floor ELSE 0 END
-            FROM (SELECT u.claim AND coalesce(s.queue, 'default') <> ALL (me.paused) AS is_claimed) mine
+            FROM (SELECT u.claim AND coalesce(s.queue, 'default') <> ALL (me.paused) AND NOT (
+                me.limit_scopes > 0 AND meshwork.is_gated(
+                    me.limit_scopes, s.limit_key, s.tenant, s.queue, (SELECT h.name FROM meshwork.handlers h WHERE h.seq = s.handler)
+                )
+            ) AS is_claimed OFFSET 0) mine
         )
         FROM u WHERE s.id = ANY (ARRAY[u.id]) AND (u.serial_key IS NULL OR u.nth_of_key = 1)
             AND s.state + 0 = 0 AND s.due_by = 1 AND s.due_ms <= me.steady_ms

@@ -9,6 +9,11 @@ pub(in super::super) const REQUESTS: &str = r#"
 ALTER FUNCTION meshwork.settle SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off
     SET enable_mergejoin = off SET enable_material = off SET jit = off SET plan_cache_mode = force_generic_plan;
 
+-- Returns the stamps after `stamp`, up to the last one that the claim `request` may use.
+CREATE FUNCTION meshwork.stamps(stamp bigint, claim_stamp bigint, request text) RETURNS int8range LANGUAGE sql STABLE AS $$
+    SELECT int8range(stamp, claim_stamp + coalesce((request::jsonb ->> 'max')::integer, 0), '(]')
+$$;
+
 -- Applies everything that a node has to say about its jobs, and claims more. Parts that are not needed are null.
 --
 -- New jobs and then taken claims get the stamps after `stamp`. Starts and claims get those after their own stamps.
@@ -30,7 +35,8 @@ CREATE FUNCTION meshwork.exchange(
     OUT inserted smallint[], OUT inserted_tokens bigint[], OUT holders uuid[],
     OUT taken bigint[], OUT taken_tokens bigint[], OUT taken_jobs bytea[],
     OUT released bigint[], OUT started bigint[], OUT ended bigint[],
-    OUT claimed bytea[], OUT others text[], OUT is_untidy boolean, OUT next_memory text
+    OUT claimed bytea[], OUT others text[], OUT is_untidy boolean, OUT next_memory text,
+    OUT is_limited boolean, OUT gates text[], OUT scarce text[]
 ) LANGUAGE plpgsql
 SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
@@ -42,6 +48,7 @@ DECLARE
     made bigint[];
     step record;
     nth integer;
+    debited uuid[];
 BEGIN
     -- PL/pgSQL prepares each expression once per transaction, so a typical call should reach few of them.
     is_locked := set_config('lock_timeout', lock_ms::text, true) IS NOT NULL AND name IS NOT NULL
@@ -72,6 +79,10 @@ BEGIN
         lists := rare;
         IF is_repeat THEN
             PERFORM meshwork.await_durability();
+            debited := ARRAY(
+                SELECT s.id FROM meshwork.job_states s
+                WHERE me.limit_scopes >= 16 AND s.state = 2 AND s.owner = me.node AND s.started > start_stamp
+            );
         END IF;
         IF lists ? 'undo' THEN
             step := meshwork.release_jobs(me, (
@@ -115,7 +126,7 @@ BEGIN
         unsettled := unsettled || step.followed;
     END IF;
 
-    -- Nothing after this waits for a lock, because others may be waiting for those that `settle` takes.
+    -- Others may be waiting for the locks that `settle` takes, so nothing after this waits, except for gates and buckets.
     IF cardinality(unsettled) > 0 THEN
         PERFORM meshwork.settle(unsettled, 512);
         -- Settling makes jobs due at the current time.
@@ -134,14 +145,33 @@ BEGIN
             FROM meshwork.job_states s JOIN meshwork.jobs j ON j.id = ANY (ARRAY[s.id])
             WHERE s.state = 2 AND s.owner = me.node
                 AND s.stamp BETWEEN claim_stamp + 1 AND claim_stamp + (request::jsonb ->> 'max')::integer;
+            IF claimed IS NOT NULL AND me.limit_scopes > 0 THEN
+                SELECT * INTO gates, scarce FROM meshwork.gates_of_repeat(me, meshwork.stamps(claim_stamp, claim_stamp, request));
+            END IF;
         END IF;
         IF claimed IS NULL THEN
-            step := meshwork.claim_jobs(me, epoch, name, generation, is_locked, claim_stamp, request::jsonb, memory::jsonb);
+            step := meshwork.claim_jobs(
+                me, epoch, name, generation, is_locked, claim_stamp, request::jsonb,
+                meshwork.stamps(start_stamp, claim_stamp, request), memory::jsonb
+            );
             me := step.me;
             claimed := step.jobs;
             others := step.others;
             is_untidy := step.is_untidy;
             next_memory := step.memory;
+        END IF;
+    END IF;
+    IF me.limits_version > 0 THEN
+        is_limited := me.limit_scopes > 0;
+        IF is_untidy IS NOT NULL THEN
+            gates := step.gates;
+            scarce := step.scarce;
+        END IF;
+        IF request IS NOT NULL OR started IS NOT NULL AND me.limit_scopes >= 16 THEN
+            PERFORM meshwork.debit(me, CASE
+                WHEN started IS NOT NULL OR claimed <> '{}' AND request::jsonb -> 'start' <> '0'
+                THEN meshwork.stamps(start_stamp, claim_stamp, request) ELSE 'empty'
+            END, debited);
         END IF;
     END IF;
     is_live := me.is_live;
@@ -159,7 +189,9 @@ DECLARE
     search meshwork.search := meshwork.begin_search(me, memory::jsonb);
     next record := meshwork.next_level(search, 32768, true);
 BEGIN
-    due_in_ms := search.due_in_ms;
+    due_in_ms := least(
+        search.due_in_ms, CASE WHEN me.limits_version > 0 THEN meshwork.gates_due_in(me, search.lanes, memory::jsonb) END
+    );
     tenants := '{}';
     WHILE next.level IS NOT NULL LOOP
         tenants := ARRAY(

@@ -119,7 +119,9 @@ CREATE TYPE meshwork.caller AS (
     paused text[],
     token_floor bigint,
     unix_ms bigint,
-    steady_ms bigint
+    steady_ms bigint,
+    limit_scopes integer,
+    limits_version bigint
 );
 
 -- Identifies the caller. Fails if the caller has to `resume` first.
@@ -130,9 +132,10 @@ DECLARE
 BEGIN
     SELECT n.seq, n.handlers, (n.generation = of_generation) IS TRUE,
         (n.generation = of_generation AND NOT n.reaped AND n.epoch >= s.rewound) IS TRUE,
-        ARRAY(SELECT p.queue FROM meshwork.paused p), s.token_floor, s.now_ms, meshwork.steady_ms(s.now_ms)
+        ARRAY(SELECT p.queue FROM meshwork.paused p), s.token_floor, s.now_ms, meshwork.steady_ms(s.now_ms),
+        s.limit_scopes, s.limits_version
     INTO me FROM (
-        SELECT s.rewound, s.token_floor, meshwork.unix_ms() AS now_ms FROM meshwork.store s
+        SELECT s.rewound, s.token_floor, s.limit_scopes, s.limits_version, meshwork.unix_ms() AS now_ms FROM meshwork.store s
         WHERE s.epoch = known_epoch AND s.server = meshwork.server()
             -- A statement that follows a lock has to see what was committed before the lock was granted.
             AND current_setting('transaction_isolation') = 'read committed'

@@ -1,0 +1,241 @@
+//! The SQL that applies mesh-wide limits to a claim.
+//!
+//! A claim chooses jobs as usual, but skips the ranges whose tenant, queue or handler seems to have
+//! no room. It then locks the gates of the chosen jobs, and keeps those that fit.
+
+/// Filters the ranges and the jobs of a claim.
+pub(in super::super) const ADMISSION: &str = r#"
+-- Returns the names that all jobs of a lane have in common: the handler, and the queue unless the lane is shared.
+CREATE FUNCTION meshwork.lane_labels(lane integer) RETURNS TABLE (scope integer, name text, label text)
+LANGUAGE sql STABLE AS $$
+    SELECT v.scope, v.name, v.scope::text || ' ' || v.name
+    FROM meshwork.handlers h, LATERAL (VALUES (2, h.queue), (3, h.name)) v(scope, name) WHERE h.seq = lane AND v.name <> ''
+$$;
+
+-- Like `find_ranges`, but only ranges whose tenant, queue and handler have room, with that room in `caps`.
+--
+-- The tenants of a reached queue or handler limit have a round of their own. The round of their priority would not do,
+-- because it ends with every claim that is not full, and the first tenant would get every permit.
+CREATE FUNCTION meshwork.find_open_ranges(
+    me meshwork.caller, search meshwork.search, nths integer[], level smallint, resumed jsonb, most integer,
+    INOUT gating meshwork.gating, OUT ranges meshwork.range[], OUT floors jsonb, OUT caps integer[], OUT is_partial boolean
+) LANGUAGE plpgsql AS $$
+DECLARE
+    wanted integer := most;
+    open integer[];
+    found_now record;
+    turn record;
+    closed jsonb;
+BEGIN
+    is_partial := false;
+    IF gating.moved >= 3072 OR gating.rejections >= 64 THEN
+        gating.retry_ms := me.steady_ms;
+        nths := '{}';
+    END IF;
+    IF me.limit_scopes & 14 = 0 THEN
+        SELECT f.ranges, f.floors INTO ranges, floors FROM meshwork.find_ranges(me, search, nths, level, resumed, most) f;
+        RETURN;
+    END IF;
+    IF me.limit_scopes & 12 > 0 THEN
+        gating := meshwork.estimate_gates(me, gating, ARRAY(
+            SELECT g FROM unnest(nths) nth, meshwork.lane_labels(search.lanes[nth]) v, meshwork.gate_of(v.scope, v.name) g
+            WHERE NOT gating.rooms ? g.label
+        ));
+        nths := ARRAY(SELECT nth FROM unnest(nths) nth WHERE NOT EXISTS (
+            SELECT FROM meshwork.lane_labels(search.lanes[nth]) v WHERE gating.rooms -> v.label = '0' OFFSET 0
+        ));
+    END IF;
+    LOOP
+        ranges := '{}';
+        open := nths;
+        IF gating.turns <> '{}' THEN
+            FOR turn IN
+                SELECT t.name, array_agg(nth) AS nths FROM unnest(nths) nth CROSS JOIN LATERAL (
+                    SELECT level || ' ' || v.label AS name FROM meshwork.lane_labels(search.lanes[nth]) v
+                    WHERE gating.turns ? (level || ' ' || v.label) ORDER BY gating.rooms -> v.label LIMIT 1
+                ) t GROUP BY 1
+            LOOP
+                found_now := meshwork.find_ranges(me, search, turn.nths, level, gating.turns -> turn.name, wanted);
+                IF found_now.ranges = '{}' THEN
+                    gating.turns := gating.turns || jsonb_build_object(turn.name, jsonb_build_array('', me.steady_ms));
+                    found_now := meshwork.find_ranges(me, search, turn.nths, level, NULL, wanted);
+                END IF;
+                search.floors := found_now.floors;
+                ranges := ranges || ARRAY(SELECT r FROM unnest(found_now.ranges) r WHERE r.tenant > coalesce(resumed ->> 0, ''));
+                open := ARRAY(SELECT nth FROM unnest(open) nth WHERE nth <> ALL (turn.nths));
+                is_partial := true;
+            END LOOP;
+        END IF;
+        found_now := meshwork.find_ranges(me, search, open, level, resumed, wanted);
+        search.floors := found_now.floors;
+        ranges := ranges || found_now.ranges;
+        EXIT WHEN me.limit_scopes & 2 = 0;
+        gating := meshwork.estimate_gates(me, gating, ARRAY(
+            SELECT g FROM (SELECT DISTINCT tenant FROM unnest(ranges)) r, meshwork.gate_of(1, r.tenant) g
+            WHERE NOT gating.rooms ? g.label
+        ));
+        closed := (SELECT jsonb_agg(r.tenant) FROM unnest(ranges) r WHERE gating.rooms -> ('1 ' || r.tenant) = '0');
+        EXIT WHEN closed IS NULL;
+        search.skipped := search.skipped || closed;
+        wanted := 4 * wanted;
+    END LOOP;
+    floors := search.floors;
+    SELECT coalesce(array_agg(r.range), '{}'), array_agg(r.cap) INTO ranges, caps FROM (
+        SELECT r AS range, row_number() OVER (PARTITION BY r.lane ORDER BY r.tenant) AS nth, least(
+            (gating.rooms ->> ('1 ' || r.tenant))::integer,
+            (SELECT min((gating.rooms ->> v.label)::integer) FROM meshwork.lane_labels(r.lane) v WHERE me.limit_scopes & 12 > 0)
+        ) AS cap FROM unnest(ranges) r
+    ) r WHERE r.nth <= most;
+END $$;
+
+-- Returns the labels of the locked gates that have no room left. A key also needs jobs that wait for it.
+CREATE FUNCTION meshwork.scarce_gates(gating meshwork.gating) RETURNS text[] LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT r.key FROM jsonb_each(gating.rooms) r WHERE CASE WHEN r.value = '0' AND gating.locked ? r.key THEN
+            r.key NOT LIKE '0 %' OR EXISTS (
+                SELECT FROM meshwork.job_states s
+                WHERE s.limit_key = substr(r.key, 3) AND s.due_by + 0 = 9 AND s.state + 0 IN (0, 5) OFFSET 0
+            )
+        END
+    );
+END $$;
+
+-- Keeps those of the locked jobs `chosen` for which all their gates have room, in their order, and parks those whose
+-- key has none. In `urgent_first`, the kept jobs that hold a scarce permit come first.
+CREATE FUNCTION meshwork.pass_gates(
+    me meshwork.caller, level smallint, INOUT gating meshwork.gating, INOUT chosen meshwork.candidate[],
+    OUT urgent_first meshwork.candidate[]
+) LANGUAGE plpgsql AS $$
+DECLARE
+    gates meshwork.gate[];
+    labels text[];
+    demands integer[];
+    rooms integer[];
+    has_offered boolean;
+    job record;
+    gate integer;
+    is_admitted boolean;
+    kept integer[] := '{}';
+    admitted uuid[] := '{}';
+    rejected uuid[];
+    last_tenants text[];
+    scarce text[];
+BEGIN
+    urgent_first := chosen;
+    SELECT array_agg(g), array_agg(g.label), array_agg(d.jobs), bool_or(d.has_offered)
+    INTO gates, labels, demands, has_offered FROM (
+        SELECT v.scope, v.name, count(*) AS jobs, bool_or(s.due_by = 9) AS has_offered
+        FROM unnest(chosen) c JOIN meshwork.job_states s ON s.ctid = c.place,
+            meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v
+        GROUP BY 1, 2
+    ) d, meshwork.gate_of(d.scope, d.name) g;
+    IF gates IS NULL THEN
+        RETURN;
+    END IF;
+    gating := meshwork.lock_gates(me, gating, gates);
+    rooms := ARRAY(SELECT (gating.rooms ->> u.label)::integer - u.demand FROM unnest(labels, demands) u(label, demand));
+    IF 0 < ALL (rooms) AND NOT has_offered AND gating.turns = '{}' THEN
+        gating.rooms := gating.rooms || (SELECT jsonb_object_agg(u.label, u.room) FROM unnest(labels, rooms) u(label, room));
+        RETURN;
+    END IF;
+
+    rooms := ARRAY(SELECT u.room + u.demand FROM unnest(rooms, demands) u(room, demand));
+    FOR job IN
+        SELECT c.ordinality::integer AS nth, s.id, s.tenant, s.limit_key, s.handler, s.due_by = 9 AS is_offered,
+            array_position(labels, '0 ' || s.limit_key COLLATE "default") AS key_gate, array_remove(ARRAY(
+                SELECT array_position(labels, v.scope || ' ' || v.name COLLATE "default")
+                FROM meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v
+            ), NULL) AS gates
+        FROM unnest(chosen) WITH ORDINALITY c JOIN meshwork.job_states s ON s.ctid = c.place ORDER BY c.ordinality
+    LOOP
+        is_admitted := true;
+        FOREACH gate IN ARRAY job.gates LOOP
+            is_admitted := is_admitted AND rooms[gate] > 0;
+        END LOOP;
+        IF is_admitted THEN
+            kept := kept || job.nth;
+            admitted := admitted || job.id;
+            FOREACH gate IN ARRAY job.gates LOOP
+                rooms[gate] := rooms[gate] - 1;
+                last_tenants[gate] := job.tenant;
+            END LOOP;
+            IF job.is_offered THEN
+                gating.served := gating.served || ROW(job.limit_key, job.handler)::meshwork.backlog;
+            END IF;
+        ELSIF rooms[job.key_gate] = 0 THEN
+            rejected := rejected || job.id;
+        END IF;
+    END LOOP;
+    gating.rooms := gating.rooms || (SELECT jsonb_object_agg(u.label, u.room) FROM unnest(labels, rooms) u(label, room));
+    IF me.limit_scopes & 12 > 0 THEN
+        FOR job IN
+            SELECT g.scope, g.name, level || ' ' || g.label AS turn, rooms[g.ordinality] AS room,
+                last_tenants[g.ordinality] AS tenant
+            FROM unnest(gates) WITH ORDINALITY g WHERE g.scope >= 2
+        LOOP
+            IF job.scope = 2 AND job.room = 0 THEN
+                gating.closed_queues := gating.closed_queues || job.name;
+            END IF;
+            IF job.room > cardinality(chosen) THEN
+                gating.turns := gating.turns - job.turn;
+            ELSIF job.tenant IS NOT NULL AND (job.room = 0 OR gating.turns ? job.turn) THEN
+                gating.turns := gating.turns || jsonb_build_object(
+                    job.turn, jsonb_build_array(job.tenant, coalesce(gating.turns -> job.turn -> 1, to_jsonb(me.steady_ms)))
+                );
+            END IF;
+        END LOOP;
+    END IF;
+    IF rejected IS NOT NULL THEN
+        gating := meshwork.park(me, gating, rejected, admitted);
+    END IF;
+    gating.rejections := gating.rejections + (cardinality(kept) < cardinality(chosen))::integer;
+    chosen := ARRAY(SELECT chosen[nth] FROM unnest(kept) nth);
+    scarce := meshwork.scarce_gates(gating);
+    urgent_first := ARRAY(
+        SELECT chosen[c.ordinality] FROM unnest(chosen) WITH ORDINALITY c JOIN meshwork.job_states s ON s.ctid = c.place
+        ORDER BY NOT EXISTS (
+            SELECT FROM meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v
+            WHERE v.scope || ' ' || v.name = ANY (scarce) OFFSET 0
+        ), c.ordinality
+    );
+END $$;
+
+-- Ends a claim. Returns the labels of the gates that its jobs may have passed, those of the scarce ones among them, and
+-- what the node has to remember: the turns, and in 'gate_ms' when to claim again.
+CREATE FUNCTION meshwork.end_gating(
+    me meshwork.caller, gating meshwork.gating, OUT gates text[], OUT scarce text[], OUT memory jsonb
+) LANGUAGE plpgsql AS $$
+BEGIN
+    IF gating.served <> '{}' OR gating.grown <> '{}' THEN
+        PERFORM meshwork.note_backlogs(me, gating);
+    END IF;
+    IF gating.locked <> '{}' THEN
+        gates := ARRAY(SELECT jsonb_object_keys(gating.locked));
+        scarce := meshwork.scarce_gates(gating);
+    END IF;
+    IF gating.wakes <> '{}' THEN
+        gating.retry_ms := least(gating.retry_ms, (
+            SELECT min(w.value::bigint) FROM jsonb_each_text(gating.wakes) w WHERE gating.rooms -> w.key = '0'
+        ));
+    END IF;
+    memory := jsonb_build_object(
+        'turns', CASE WHEN pg_column_size(gating.turns) > 8192 THEN '{}' ELSE gating.turns END,
+        'gate_ms', CASE WHEN gating.is_crowded THEN me.steady_ms ELSE gating.retry_ms END
+    );
+END $$;
+
+-- Returns the same labels for the jobs of a claim that was committed, but whose reply was lost.
+CREATE FUNCTION meshwork.gates_of_repeat(me meshwork.caller, stamps int8range, OUT gates text[], OUT scarce text[])
+LANGUAGE plpgsql AS $$
+BEGIN
+    SELECT e.gates, e.scarce INTO gates, scarce FROM meshwork.end_gating(me, meshwork.lock_gates(
+        me, meshwork.begin_gating('empty', NULL), ARRAY(
+            SELECT DISTINCT g FROM meshwork.job_states s,
+                meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v,
+                meshwork.gate_of(v.scope, v.name) g
+            WHERE s.state = 2 AND s.owner = me.node AND s.stamp <@ stamps
+        )
+    )) e;
+END $$;
+"#;

@@ -1,0 +1,208 @@
+//! The SQL that measures, locks and debits the gates of mesh-wide limits.
+//!
+//! A gate's use is counted from the job rows, so there is no counter that could leak. A claim counts
+//! under an advisory lock on the gate, which it holds until its commit.
+//!
+//! Locks are taken in this order: leases, job rows, the locks of `settle`, gates, rate buckets. A
+//! transaction never waits for a lock of an earlier kind than one that it holds.
+
+/// Measures, locks and debits gates.
+pub(in super::super) const GATES: &str = r#"
+-- A name with a rule that restricts it. `label` is 'SCOPE NAME'. One token is added every `interval_us`.
+CREATE TYPE meshwork.gate AS (
+    label text, scope integer, name text COLLATE "C", concurrency integer, interval_us bigint, burst integer
+);
+
+-- The planner inlines this function and the next two.
+CREATE FUNCTION meshwork.gate_of(of_scope integer, name text) RETURNS SETOF meshwork.gate LANGUAGE sql STABLE AS $$
+    SELECT of_scope::text || ' ' || name, of_scope, name, l.concurrency, (l.per_ms * 1000 + l.rate - 1) / l.rate,
+        coalesce(l.burst, l.rate)
+    FROM meshwork.rule(of_scope, name) l WHERE l.concurrency IS NOT NULL OR l.rate IS NOT NULL
+$$;
+
+-- Returns a job's names in the scopes whose bits are set in `scopes`.
+CREATE FUNCTION meshwork.names_of(scopes integer, limit_key text, tenant text, queue text, lane integer)
+RETURNS TABLE (scope integer, name text) LANGUAGE sql STABLE AS $$
+    SELECT 0, limit_key WHERE scopes & 1 > 0 AND limit_key IS NOT NULL
+    UNION ALL SELECT 1, tenant WHERE scopes & 2 > 0
+    UNION ALL SELECT 2, coalesce(queue, 'default') WHERE scopes & 4 > 0
+    UNION ALL SELECT 3, h.name FROM meshwork.handlers h WHERE scopes & 8 > 0 AND h.seq = lane
+$$;
+
+-- Returns how many more jobs may be claimed under a gate. `held` is the result of `count_held`, which a key does not
+-- need. Starts with a stamp in `pending` are not debited yet, so they count as unstarted.
+--
+-- If the rate is what ends the room, `token_ms` is the time of the next token after that. `wake_ms` may be up to 25 ms
+-- later, so that the tokens of a high rate are claimed in batches.
+CREATE FUNCTION meshwork.measure(g meshwork.gate, held jsonb, pending int8range, now_ms bigint)
+RETURNS TABLE (room bigint, is_full boolean, unstarted bigint, token_ms bigint, wake_ms bigint) LANGUAGE sql STABLE AS $$
+    SELECT r.room, u.jobs >= g.concurrency, u.unstarted,
+        CASE WHEN t.wait_us > 0 THEN now_ms + (t.wait_us + 999) / 1000 END,
+        CASE WHEN t.wait_us > 0 THEN
+            now_ms + (t.wait_us + greatest(least(g.burst / 2, 25000 / g.interval_us) - 1, 0) * g.interval_us + 999) / 1000
+        END
+    FROM (
+        SELECT count(*) + coalesce((held -> g.label ->> 0)::bigint, 0) AS jobs,
+            count(*) FILTER (WHERE s.started IS NULL OR s.started <@ pending)
+                + coalesce((held -> g.label ->> 1)::bigint, 0) AS unstarted,
+            CASE WHEN g.interval_us IS NOT NULL THEN greatest((
+                SELECT b.full_us - now_ms * 1000 FROM meshwork.limit_buckets b
+                WHERE b.scope = g.scope AND b.name = g.name AND b.interval_us = g.interval_us
+            ), 0) END AS debt_us
+        FROM meshwork.job_states s WHERE g.scope = 0 AND s.limit_key = g.name AND s.state + 0 = 2
+    ) u,
+    LATERAL (SELECT greatest(least(
+        g.concurrency - u.jobs, g.burst - (u.debt_us + g.interval_us - 1) / g.interval_us - u.unstarted
+    ), 0) AS room) r,
+    LATERAL (SELECT u.debt_us + (u.unstarted + r.room + 1 - g.burst) * g.interval_us AS wait_us) t
+$$;
+
+-- Maps the labels of tenants, queues and handlers to their [claimed or running, unstarted] jobs.
+CREATE FUNCTION meshwork.count_held(scopes integer, pending int8range) RETURNS jsonb LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN (
+        SELECT coalesce(jsonb_object_agg(u.scope || ' ' || u.name, ARRAY[u.jobs, u.unstarted]), '{}') FROM (
+            SELECT v.scope, v.name, sum(s.jobs) AS jobs, sum(s.unstarted) AS unstarted FROM (
+                SELECT s.tenant, s.queue, s.handler, count(*) AS jobs,
+                    count(*) FILTER (WHERE s.started IS NULL OR s.started <@ pending) AS unstarted
+                FROM meshwork.job_states s WHERE s.state = 2 GROUP BY 1, 2, 3
+            ) s, meshwork.names_of(scopes, NULL, s.tenant, s.queue, s.handler) v
+            GROUP BY 1, 2
+        ) u
+    );
+END $$;
+
+-- Returns whether any rule restricts a job.
+CREATE FUNCTION meshwork.is_gated(scopes integer, limit_key text, tenant text, queue text, handler text) RETURNS boolean
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN EXISTS (
+        SELECT FROM (
+            SELECT * FROM meshwork.names_of(scopes & 7, limit_key, tenant, queue, NULL)
+            UNION ALL SELECT 3, handler WHERE scopes & 8 > 0
+        ) v, meshwork.gate_of(v.scope, v.name)
+    );
+END $$;
+
+-- The parked jobs of one limit key in one lane.
+CREATE TYPE meshwork.backlog AS (key text COLLATE "C", lane integer);
+
+-- What a claim knows about gates.
+CREATE TYPE meshwork.gating AS (
+    -- The stamps of this exchange's starts.
+    pending int8range,
+    -- The last result of `count_held`.
+    held jsonb,
+    -- Maps labels to the room that is left. It is only an estimate unless the label is also in `locked`.
+    rooms jsonb,
+    locked jsonb,
+    highest_lock integer,
+    -- Maps the labels of tenants, queues and handlers to the `wake_ms` of `measure`.
+    wakes jsonb,
+    -- Maps 'PRIORITY LABEL' of a reached queue or handler limit to [tenant that got the last permit, began_ms].
+    turns jsonb,
+    -- The queues that have no room. A shared lane cannot be skipped for them.
+    closed_queues text[],
+    -- The backlogs that the claim has taken jobs from, and those that it has added jobs to.
+    served meshwork.backlog[],
+    grown meshwork.backlog[],
+    -- Whether more backlogs were ready than one claim serves.
+    is_crowded boolean,
+    -- The work so far: jobs parked or unparked, and selections in which a gate rejected jobs.
+    moved integer,
+    rejections integer,
+    -- When to claim again, if this claim has left work undone.
+    retry_ms bigint
+);
+
+CREATE FUNCTION meshwork.begin_gating(pending int8range, turns jsonb) RETURNS meshwork.gating LANGUAGE sql IMMUTABLE AS $$
+    SELECT ROW(
+        pending, NULL, '{}', '{}', -1, '{}', coalesce(turns, '{}'), '{}', '{}', '{}', false, 0, 0, NULL
+    )::meshwork.gating
+$$;
+
+-- Gates share 1280 advisory locks, which bounds their part of the server's lock table.
+CREATE FUNCTION meshwork.lock_of(g meshwork.gate) RETURNS integer LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN g.scope = 0 THEN hashtext(g.label) & 1023 ELSE 1024 + (hashtext(g.label) & 255) END
+$$;
+
+-- Locks and measures those of `gates` that the claim has not locked yet. To rule out deadlocks, it waits only for locks
+-- above all that it holds, and merely tries the others. A gate whose lock it does not get has no room in this claim.
+CREATE FUNCTION meshwork.lock_gates(me meshwork.caller, INOUT gating meshwork.gating, gates meshwork.gate[])
+LANGUAGE plpgsql AS $$
+DECLARE
+    class CONSTANT integer := 'meshwork.limits'::regclass::oid::integer;
+    locks integer[];
+    busy integer[] := '{}';
+    waits_above integer := gating.highest_lock;
+    now_ms bigint;
+BEGIN
+    SELECT array_agg(g), array_agg(DISTINCT meshwork.lock_of(g) ORDER BY meshwork.lock_of(g)) INTO gates, locks
+    FROM unnest(gates) g WHERE NOT gating.locked ? g.label;
+    IF gates IS NULL THEN
+        RETURN;
+    END IF;
+    BEGIN
+        PERFORM pg_advisory_xact_lock(class, lock) FROM unnest(locks) lock WHERE lock > waits_above;
+    EXCEPTION WHEN lock_not_available THEN
+        -- A stalled node must not fail the results and the other jobs of this exchange.
+        waits_above := 1280;
+    END;
+    IF locks[1] <= waits_above THEN
+        busy := ARRAY(
+            SELECT lock FROM unnest(locks) lock WHERE CASE WHEN lock <= waits_above THEN NOT pg_try_advisory_xact_lock(class, lock) END
+        );
+    END IF;
+    gating.highest_lock := greatest(gating.highest_lock, locks[cardinality(locks)]);
+    -- Before the buckets are read, so that a start in between counts twice instead of not at all.
+    IF locks[cardinality(locks)] >= 1024 THEN
+        gating.held := meshwork.count_held(me.limit_scopes, gating.pending);
+    END IF;
+    now_ms := meshwork.steady_ms(meshwork.unix_ms());
+    SELECT gating.rooms || jsonb_object_agg(g.label, CASE WHEN meshwork.lock_of(g) = ANY (busy) THEN 0 ELSE m.room END),
+        gating.locked || jsonb_object_agg(g.label, true),
+        gating.wakes || coalesce(jsonb_object_agg(g.label, m.wake_ms) FILTER (WHERE g.scope > 0), '{}'),
+        least(gating.retry_ms, CASE WHEN busy <> '{}' THEN now_ms + 5 END)
+    INTO gating.rooms, gating.locked, gating.wakes, gating.retry_ms
+    FROM unnest(gates) g, meshwork.measure(g, gating.held, gating.pending, now_ms) m;
+END $$;
+
+-- Estimates, without a lock, the room of those tenant, queue and handler `gates` that the claim does not know yet.
+CREATE FUNCTION meshwork.estimate_gates(me meshwork.caller, INOUT gating meshwork.gating, gates meshwork.gate[])
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF gates = '{}' THEN
+        RETURN;
+    END IF;
+    gating.held := coalesce(gating.held, meshwork.count_held(me.limit_scopes, gating.pending));
+    SELECT jsonb_object_agg(g.label, m.room) || gating.rooms, jsonb_object_agg(g.label, m.wake_ms) || gating.wakes
+    INTO gating.rooms, gating.wakes
+    FROM unnest(gates) g, meshwork.measure(g, gating.held, gating.pending, me.steady_ms) m;
+END $$;
+
+-- Takes a token for each job that the caller has started with a stamp in `stamps`, except for the jobs in `debited`.
+-- Then deletes some buckets that are full again, more than it has added.
+CREATE FUNCTION meshwork.debit(me meshwork.caller, stamps int8range, debited uuid[]) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    now_us bigint := 1000 * meshwork.steady_ms(meshwork.unix_ms());
+    written integer := 0;
+BEGIN
+    IF me.limit_scopes >= 16 AND NOT isempty(stamps) THEN
+        INSERT INTO meshwork.limit_buckets AS b (scope, name, interval_us, full_us)
+        SELECT g.scope, g.name, g.interval_us, now_us + n.starts * g.interval_us FROM (
+            SELECT v.scope, v.name, count(*) AS starts
+            FROM meshwork.job_states s, meshwork.names_of(me.limit_scopes >> 4, s.limit_key, s.tenant, s.queue, s.handler) v
+            WHERE s.state = 2 AND s.owner = me.node AND s.started <@ stamps AND (s.id = ANY (debited)) IS NOT TRUE
+            GROUP BY 1, 2
+        ) n, meshwork.gate_of(n.scope, n.name) g
+        WHERE g.interval_us IS NOT NULL ORDER BY g.scope, g.name
+        ON CONFLICT (scope, name) DO UPDATE SET interval_us = excluded.interval_us, full_us = excluded.full_us
+            + CASE WHEN b.interval_us = excluded.interval_us THEN greatest(b.full_us - now_us, 0) ELSE 0 END;
+        GET DIAGNOSTICS written = ROW_COUNT;
+    END IF;
+    DELETE FROM meshwork.limit_buckets WHERE ctid = ANY (ARRAY(
+        SELECT b.ctid FROM meshwork.limit_buckets b WHERE b.full_s < now_us / 1000000
+        ORDER BY b.full_s LIMIT 256 + written FOR UPDATE SKIP LOCKED
+    ));
+END $$;
+"#;

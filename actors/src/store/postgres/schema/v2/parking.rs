@@ -1,0 +1,277 @@
+//! The SQL that sets aside the jobs of limit keys that have no room, and brings them back.
+//!
+//! A *parked* job has 9 in `due_by`, so no claim reads it. It is scheduled, or failed if it has an
+//! error to keep. Unparking makes it queued, and it is then *offered*: it keeps the 9 until it is
+//! claimed, so that later claims do not unpark further jobs for the same room.
+//!
+//! Invariant: a transaction that parks jobs adds a row for their backlog to `limit_wakes`, and one
+//! that deletes such a row adds another if it sees parked jobs. Rows are never updated and need not
+//! be unique, so nobody waits for them, not even for an application's open transaction.
+
+/// Parks and unparks jobs.
+pub(in super::super) const PARKING: &str = r#"
+-- Decides which new jobs of an exchange are inserted as parked: those of a key that has a backlog, or more new jobs
+-- than its limit. The result has a flag for each position.
+CREATE FUNCTION meshwork.parks_new_jobs(me meshwork.caller, new_jobs json) RETURNS boolean[] LANGUAGE plpgsql AS $$
+DECLARE
+    flags boolean[];
+BEGIN
+    WITH u AS MATERIALIZED (
+        SELECT u.ordinality AS nth, u.handler, coalesce(u.queue, 'default') AS queue, CASE WHEN (
+            u.run_at_ms > me.unix_ms OR u.delay_ms > 0 OR num_nonnulls(u.serial_key, u.waits_for, u.inherits) > 0
+        ) IS NOT TRUE THEN u.limit_key END COLLATE "C" AS key
+        FROM ROWS FROM (json_to_recordset(new_jobs) AS (
+            handler text, queue text, limit_key text, run_at_ms bigint, delay_ms bigint, serial_key text,
+            waits_for integer, inherits smallint
+        )) WITH ORDINALITY u
+    ),
+    floods AS MATERIALIZED (
+        SELECT k.* FROM (
+            SELECT key, handler, queue, array_agg(nth) AS nths FROM u WHERE key IS NOT NULL GROUP BY 1, 2, 3
+        ) k, meshwork.gate_of(0, k.key) g
+        WHERE cardinality(k.nths) > least(g.concurrency, g.burst)
+            OR EXISTS (SELECT FROM meshwork.limit_wakes w WHERE w.key = k.key OFFSET 0)
+    ),
+    wakes AS (INSERT INTO meshwork.limit_wakes (key, lane) SELECT f.key, meshwork.lane(f.handler, f.queue) FROM floods f)
+    SELECT array_agg(f.is_parked ORDER BY f.nth) INTO flags FROM (
+        SELECT nth, bool_or(is_parked) AS is_parked
+        FROM (SELECT nth, false FROM u UNION ALL SELECT unnest(nths), true FROM floods) f(nth, is_parked) GROUP BY nth
+    ) f WHERE EXISTS (SELECT FROM floods);
+    RETURN flags;
+END $$;
+
+-- Decides the same for one job in an application's transaction. Settings that end with the transaction count its jobs
+-- per backlog, as 'COUNT LANE KEY'. The count is -1 once the transaction has added a row to `limit_wakes`. The first 256
+-- jobs of a new backlog are left to the claims, which keep their order.
+CREATE FUNCTION meshwork.parks_new_job(of_key text, of_handler text, of_queue text) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    capacity integer;
+    lane integer;
+    backlog text;
+    setting text;
+    earlier text;
+    jobs integer := 0;
+BEGIN
+    SELECT greatest(least(g.concurrency, g.burst), 256), (
+        SELECT h.seq FROM meshwork.handlers h
+        WHERE h.name = of_handler AND h.queue IN (of_queue, CASE WHEN of_queue <> 'default' THEN '' END)
+        ORDER BY h.queue DESC LIMIT 1
+    ) INTO capacity, lane FROM meshwork.gate_of(0, of_key) g;
+    IF lane IS NULL THEN
+        RETURN false;
+    END IF;
+    backlog := lane || ' ' || of_key;
+    setting := 'meshwork.enqueued_' || (hashtext(backlog) & 63);
+    earlier := current_setting(setting, true);
+    IF substr(earlier, strpos(earlier, ' ') + 1) = backlog THEN
+        jobs := split_part(earlier, ' ', 1);
+    END IF;
+    IF jobs < 0 THEN
+        RETURN true;
+    ELSIF jobs < capacity AND NOT EXISTS (SELECT FROM meshwork.limit_wakes w WHERE w.key = of_key) THEN
+        RETURN set_config(setting, jobs + 1 || ' ' || backlog, true) IS NULL;
+    END IF;
+    INSERT INTO meshwork.limit_wakes (key, lane) VALUES (of_key, lane);
+    RETURN set_config(setting, '-1 ' || backlog, true) IS NOT NULL;
+END $$;
+
+-- Parks the locked jobs `rejected`, and those behind them in their ranges whose keys have no room either. The more the
+-- claim has parked, the further it looks. The jobs in `admitted` are about to be claimed.
+CREATE FUNCTION meshwork.park(me meshwork.caller, INOUT gating meshwork.gating, rejected uuid[], admitted uuid[])
+LANGUAGE plpgsql AS $$
+BEGIN
+    WITH firsts AS MATERIALIZED (
+        SELECT f.*, least(64 + 4 * gating.moved, 1024) / count(*) OVER () AS look FROM (
+            SELECT DISTINCT ON (s.handler, s.tenant) s.handler, s.priority, s.tenant, s.due_ms, s.seq
+            FROM meshwork.job_states s WHERE s.id = ANY (rejected) ORDER BY s.handler, s.tenant, s.due_ms, s.seq
+        ) f
+    ),
+    keys AS MATERIALIZED (
+        SELECT s.limit_key AS key, array_agg(s.id) AS ids FROM firsts f CROSS JOIN LATERAL (
+            SELECT s.id, s.limit_key FROM meshwork.job_states s
+            WHERE s.state = 1 AND s.handler + 0 = f.handler AND s.priority = f.priority AND s.tenant = f.tenant
+                AND (s.due_ms, s.seq) > (f.due_ms, f.seq) ORDER BY s.due_ms, s.seq LIMIT f.look
+        ) s WHERE s.limit_key IS NOT NULL GROUP BY 1
+    ),
+    free AS MATERIALIZED (
+        SELECT s.id FROM meshwork.job_states s WHERE s.state + 0 = 1 AND s.id = ANY (rejected || ARRAY(
+            SELECT unnest(k.ids) FROM keys k WHERE coalesce((gating.rooms ->> ('0 ' || k.key))::bigint, (
+                SELECT m.room FROM meshwork.gate_of(0, k.key) g, meshwork.measure(g, NULL, gating.pending, me.steady_ms) m
+            )) = 0
+            EXCEPT SELECT unnest(admitted)
+        )) FOR NO KEY UPDATE SKIP LOCKED
+    ),
+    parked AS (
+        UPDATE meshwork.job_states s SET state = CASE WHEN s.error IS NULL THEN 0 ELSE 5 END, due_by = 9
+        WHERE s.id = ANY (ARRAY(SELECT id FROM free)) RETURNING s.limit_key, s.handler
+    )
+    SELECT gating.moved + count(*), gating.grown || array_agg(DISTINCT ROW(p.limit_key, p.handler)::meshwork.backlog)
+    INTO gating.moved, gating.grown FROM parked p;
+END $$;
+
+-- Finds the backlogs in `lanes` whose key may have room: those whose time has come, and those that were added or last
+-- checked under other rules. A key that is at its concurrency limit costs one index probe.
+CREATE FUNCTION meshwork.find_backlogs(me meshwork.caller, INOUT gating meshwork.gating, lanes integer[], most integer)
+LANGUAGE plpgsql AS $$
+DECLARE
+    budget CONSTANT integer := greatest(most, 32);
+BEGIN
+    SELECT coalesce(array_agg(DISTINCT ROW(w.key, w.lane)::meshwork.backlog), '{}'), coalesce(max(w.nth) = budget, false)
+    INTO gating.served, gating.is_crowded
+    FROM unnest(lanes) l(lane) CROSS JOIN LATERAL (
+        SELECT *, row_number() OVER () AS nth FROM (
+            SELECT w.key, w.lane FROM meshwork.limit_wakes w
+            WHERE w.lane = l.lane AND w.rules = me.limits_version AND w.check_ms <= me.steady_ms
+                AND (w.full_at IS NULL OR NOT EXISTS (
+                    SELECT FROM meshwork.job_states s WHERE s.limit_key = w.key AND s.state + 0 = 2 OFFSET w.full_at - 1
+                ))
+            ORDER BY w.check_ms LIMIT budget
+        ) due
+        UNION ALL SELECT *, row_number() OVER () FROM (
+            SELECT w.key, w.lane FROM meshwork.limit_wakes w WHERE w.lane = l.lane AND w.rules < me.limits_version
+            ORDER BY w.rules, w.check_ms LIMIT budget
+        ) unchecked
+    ) w;
+END $$;
+
+-- Offers the first jobs of the backlogs that were found, as many as their keys have room for, and gives them the
+-- caller's affinity. It passes over up to 256 jobs of a backlog that the claim could not take for another reason.
+CREATE FUNCTION meshwork.unpark(
+    me meshwork.caller, INOUT gating meshwork.gating, request jsonb, INOUT search meshwork.search
+) LANGUAGE plpgsql AS $$
+DECLARE
+    share CONSTANT integer := 1024 / cardinality(gating.served) + 1;
+    skipped jsonb := coalesce(request -> 'skipped', '[]');
+    r record;
+BEGIN
+    -- Without the lock, two nodes that each finish a job would both offer the same next job.
+    gating := meshwork.lock_gates(me, gating, ARRAY(
+        SELECT g FROM (SELECT DISTINCT key FROM unnest(gating.served)) b, meshwork.gate_of(0, b.key) g,
+            meshwork.measure(g, NULL, gating.pending, me.steady_ms) m
+        WHERE m.room > 0
+    ));
+    IF me.limit_scopes & 6 > 0 THEN
+        gating := meshwork.estimate_gates(me, gating, ARRAY(
+            SELECT g FROM (
+                SELECT DISTINCT v.* FROM unnest(gating.served) b CROSS JOIN LATERAL (
+                    SELECT DISTINCT * FROM (
+                        SELECT s.tenant, s.queue FROM meshwork.job_states s
+                        WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = 9 AND s.state + 0 IN (0, 1, 5)
+                        ORDER BY s.priority DESC, s.due_ms, s.seq LIMIT 257
+                    ) s
+                ) s, meshwork.names_of(me.limit_scopes & 6, NULL, s.tenant, s.queue, NULL) v
+            ) v, meshwork.gate_of(v.scope, v.name) g
+        ));
+    END IF;
+    FOR r IN
+        WITH b AS MATERIALIZED (
+            SELECT b.*, g.label IS NOT NULL AS is_gated, search.handlers[array_position(search.lanes, b.lane)] AS handler,
+                CASE WHEN g.label IS NULL THEN share
+                    ELSE least(coalesce((gating.rooms ->> g.label)::integer, 0), (request ->> 'max')::integer, share)
+                END AS jobs
+            FROM unnest(gating.served) b LEFT JOIN LATERAL meshwork.gate_of(0, b.key) g ON true
+        ),
+        firsts AS MATERIALIZED (
+            SELECT s.*, b.is_gated FROM b CROSS JOIN LATERAL (
+                SELECT * FROM (
+                    SELECT s.id, s.state, s.handler, s.priority, s.tenant, s.due_ms, s.queue, s.suspect
+                    FROM meshwork.job_states s
+                    WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = 9 AND s.state + 0 IN (0, 1, 5)
+                    ORDER BY s.priority DESC, s.due_ms, s.seq LIMIT b.jobs + 256
+                ) s
+                WHERE NOT b.is_gated OR (
+                    skipped ?| ARRAY[s.tenant, b.handler || ' ' || s.tenant] OR s.suspect AND request ? 'skips_suspects'
+                    OR coalesce(s.queue, 'default') = ANY (me.paused) OR gating.rooms -> ('1 ' || s.tenant) = '0'
+                    OR gating.rooms -> ('2 ' || coalesce(s.queue, 'default')) = '0'
+                ) IS NOT TRUE
+                LIMIT b.jobs
+            ) s
+        ),
+        free AS MATERIALIZED (
+            SELECT s.id, f.is_gated FROM firsts f CROSS JOIN LATERAL (
+                SELECT s.id FROM meshwork.job_states s WHERE s.id = f.id AND s.due_by + 0 = 9 AND s.state + 0 IN (0, 1, 5)
+                FOR NO KEY UPDATE SKIP LOCKED
+            ) s WHERE f.state <> 1 OR NOT f.is_gated
+        ),
+        offered AS (
+            UPDATE meshwork.job_states s SET state = 1, due_by = CASE WHEN f.is_gated THEN 9 ELSE 1 END,
+                affinity = CASE WHEN f.is_gated THEN me.node ELSE s.affinity END
+            FROM free f WHERE s.id = ANY (ARRAY[f.id])
+        )
+        SELECT f.handler || ' ' || f.priority AS area, f.tenant, min(f.due_ms) AS due_ms, count(*) AS jobs
+        FROM firsts f GROUP BY f.handler, f.priority, f.tenant
+    LOOP
+        gating.moved := gating.moved + r.jobs;
+        -- The jobs keep their due times, which are below the floors of their ranges.
+        IF (search.floors -> r.area -> r.tenant ->> 0)::bigint >= r.due_ms THEN
+            search.floors := jsonb_set(
+                search.floors, ARRAY[r.area, r.tenant], jsonb_build_array(r.due_ms, 0, search.floors -> r.area -> r.tenant -> 2)
+            );
+        END IF;
+        search.floors := search.floors #- ARRAY[r.area || ' own', r.tenant];
+    END LOOP;
+END $$;
+
+-- Records when the backlogs that a claim has served or grown have to be checked again, and merges their rows.
+--
+-- A backlog is checked by every claim (`check_ms` is 0) if its room can change with any job's state. Finishing,
+-- cancelling or reaping a job therefore does not have to wake anything. Such keys are at most as many as the claimed
+-- jobs. So is a backlog that still has room, unless there are too many: it then rests for a second, or until one of its
+-- offered jobs is claimed.
+CREATE FUNCTION meshwork.note_backlogs(me meshwork.caller, gating meshwork.gating) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    now_ms bigint := meshwork.steady_ms(meshwork.unix_ms());
+BEGIN
+    WITH wanted AS MATERIALIZED (
+        SELECT b.*, CASE WHEN m.is_full THEN g.concurrency END AS full_at,
+            CASE WHEN g.label IS NULL OR m.is_full THEN 0
+                WHEN NOT gating.is_crowded AND (m.room > 0 OR m.unstarted > 0) THEN 0
+                WHEN m.room > 0 THEN now_ms + 1000 ELSE m.token_ms
+            END AS check_ms,
+            CASE WHEN g.label IS NULL THEN 0 WHEN m.room = 0 AND m.is_full IS NOT TRUE THEN m.wake_ms END AS wake_ms,
+            EXISTS (
+                SELECT FROM meshwork.job_states s
+                WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = 9 AND s.state + 0 IN (0, 5) OFFSET 0
+            ) AS has_jobs
+        FROM (
+            SELECT key, lane, bool_or(has_grown) AS has_grown FROM (
+                SELECT *, false AS has_grown FROM unnest(gating.served) UNION ALL SELECT *, true FROM unnest(gating.grown)
+            ) b GROUP BY 1, 2
+        ) b
+        LEFT JOIN LATERAL meshwork.gate_of(0, b.key) g ON true
+        CROSS JOIN LATERAL meshwork.measure(g, NULL, gating.pending, now_ms) m
+    ),
+    changed AS MATERIALIZED (
+        SELECT * FROM wanted b WHERE b.has_grown OR NOT b.has_jobs OR (
+            SELECT count(*) = 1 AND bool_and(
+                w.rules = me.limits_version AND w.check_ms = b.check_ms AND w.full_at IS NOT DISTINCT FROM b.full_at
+                AND (w.wake_ms IS NOT DISTINCT FROM b.wake_ms OR w.wake_ms BETWEEN now_ms + 1 AND b.wake_ms) IS TRUE
+            ) FROM (SELECT * FROM meshwork.limit_wakes w WHERE w.key = b.key AND w.lane + 0 = b.lane LIMIT 2) w
+        ) IS NOT TRUE
+    ),
+    old AS (
+        DELETE FROM meshwork.limit_wakes WHERE ctid = ANY (ARRAY(
+            SELECT w.ctid FROM changed b CROSS JOIN LATERAL (
+                SELECT w.ctid FROM meshwork.limit_wakes w WHERE w.key = b.key AND w.lane + 0 = b.lane
+                LIMIT 4096 FOR UPDATE SKIP LOCKED
+            ) w
+        ))
+    )
+    INSERT INTO meshwork.limit_wakes (key, lane, rules, check_ms, full_at, wake_ms)
+    SELECT b.key, b.lane, me.limits_version, b.check_ms, b.full_at, b.wake_ms FROM changed b WHERE b.has_jobs;
+END $$;
+
+-- Returns the milliseconds until a claim can get further jobs past a gate, if that is a matter of time.
+CREATE FUNCTION meshwork.gates_due_in(me meshwork.caller, lanes integer[], memory jsonb) RETURNS bigint
+LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN least((memory ->> 'gate_ms')::bigint, (
+        SELECT min(least((
+            SELECT w.wake_ms FROM meshwork.limit_wakes w WHERE w.lane::bigint = l.lane AND w.wake_ms IS NOT NULL
+            ORDER BY w.wake_ms LIMIT 1
+        ), (
+            SELECT 0 FROM meshwork.limit_wakes w WHERE w.lane = l.lane AND w.rules < me.limits_version LIMIT 1
+        ))) FROM unnest(lanes) l(lane)
+    )) - me.steady_ms;
+END $$;
+"#;
