@@ -16,7 +16,7 @@ use super::fixtures::*;
 use super::proxy::Proxy;
 
 /// What the server has counted of its tables. Each connection tells that at its end: the store is closed for it.
-async fn counted(t: &Subject, sql: &str) -> i64 {
+pub(super) async fn counted(t: &Subject, sql: &str) -> i64 {
     t.store.close().await;
     let client = client(t).await;
     let others = "

@@ -15,7 +15,7 @@ use super::fixtures::*;
 use super::proxy::{Loss, Proxy};
 
 /// Part of the `Bind` message of `meshwork.exchange`, the only statement with 21 parameters.
-const EXCHANGE: &str = "\0\0\x15\0\x01\0\x01\0\x01";
+pub(super) const EXCHANGE: &str = "\0\0\x15\0\x01\0\x01\0\x01";
 
 /// Sends every kind of change, calls `before` ahead of each, and returns the answers as text.
 async fn converse(store: &StoreHandle, before: impl Fn()) -> Vec<String> {

@@ -38,6 +38,7 @@ async fn client(database: &str) -> Client {
     client
 }
 
+const LIMIT_KEYS: &str = "SELECT limit_key FROM meshwork.job WHERE limit_key IS NOT NULL";
 const ADD: &str = "
     INSERT INTO counts VALUES ($1, 1) ON CONFLICT (name) DO UPDATE SET count = counts.count + 1";
 
@@ -304,7 +305,10 @@ async fn a_job_is_there_when_the_transaction_that_enqueued_it_is_committed() {
 
     let tx = client.transaction().await.unwrap();
     tx.execute(ADD, &[&"order"]).await.unwrap();
-    let ticket = mesh.enqueue_in(&tx, one("order", 0).key("k").priority(3)).await.unwrap();
+    let ticket = mesh
+        .enqueue_in(&tx, one("order", 0).key("k").priority(3).limit("partner/a"))
+        .await
+        .unwrap();
     assert_eq!(mesh.lookup(vec![ticket.id()]).await.unwrap(), [], "nobody sees it yet");
     let unique = || one("unique", 0).unique("k").run_after(Duration::from_secs(3_600));
     let first = mesh.enqueue_in(&tx, unique()).await.unwrap();
@@ -314,6 +318,7 @@ async fn a_job_is_there_when_the_transaction_that_enqueued_it_is_committed() {
     tx.commit().await.unwrap();
     assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(1)));
     assert_eq!(count(&database, "order"), "2");
+    assert_eq!(SERVER.ask(&database, LIMIT_KEYS), "partner/a");
     assert_eq!(mesh.lookup(vec![never.id()]).await.unwrap(), []);
     mesh.shutdown(Duration::from_secs(5)).await;
 }
@@ -329,7 +334,7 @@ impl Job for Chain {
 
 async fn chain(_: Chain, tx: PgTransaction, cx: JobContext) -> Result<JobId, JobError> {
     tx.execute(ADD, &[&"first"]).await?;
-    let next = cx.enqueue(one("second", 0)).await?;
+    let next = cx.enqueue(one("second", 0).limit("partner/b")).await?;
     if cx.attempt() == 1 { Err(JobError::retry("not yet")) } else { Ok(next.id()) }
 }
 
@@ -344,6 +349,7 @@ async fn what_a_handler_enqueues_is_part_of_its_transaction() {
     assert_eq!(mesh.outcome(&next).await, Ok(Outcome::Succeeded(1)));
     assert_eq!((count(&database, "first"), count(&database, "second")), ("1".into(), "1".into()));
     assert_eq!(mesh.counts().await.unwrap().total(), 2, "that of the first attempt never was");
+    assert_eq!(SERVER.ask(&database, LIMIT_KEYS), "partner/b");
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 

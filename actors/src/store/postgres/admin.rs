@@ -98,11 +98,7 @@ async fn change(link: &Link, sql: &'static str, jobs: &[JobId]) -> Result<Vec<Ro
 }
 
 /// Commits `steps` in one round trip, and returns the number of rows of the last one.
-async fn count(
-    session: &mut Session,
-    deadline: Instant,
-    steps: &[Step<'_>],
-) -> StoreResult<usize> {
+async fn count(session: &mut Session, deadline: Instant, steps: &[Step<'_>]) -> StoreResult<usize> {
     let commit = async |link: &Link| Ok(link.commit(steps).await?.last().map_or(0, Vec::len));
     session.transact(Access::Idempotent, deadline, commit).await
 }

@@ -61,7 +61,11 @@ impl Read for ReadWaits {
                 paused_queue: text(3)?.map(QueueName::new).transpose()?,
                 handler: text(4)?.map(HandlerName::new).transpose()?,
                 snooze: row.try_get(5)?,
-                limit: row.try_get::<_, Option<i32>>(6)?.map(scope).transpose()?.zip(row.try_get(7)?),
+                limit: row
+                    .try_get::<_, Option<i32>>(6)?
+                    .map(scope)
+                    .transpose()?
+                    .zip(row.try_get(7)?),
             };
             Ok(waits.entry(job_id(row.try_get(0)?)))
         };

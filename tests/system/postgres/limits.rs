@@ -1,0 +1,357 @@
+//! Tests mesh-wide limits with concurrent transactions, lost replies and large backlogs.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::store::postgres::{MIGRATIONS, PostgresOptions, migrate, migrate_to};
+use meshwork_protocol::id::{JobId, Owner, Tenant};
+use meshwork_protocol::job::{ClaimedJob, JobSpec, JobState, Permit, Terms};
+use meshwork_protocol::store::mesh_limits::{Limit, LimitScope, LimitTarget, SetLimit};
+use meshwork_protocol::store::*;
+use meshwork_test_support::stores::*;
+use meshwork_test_support::wait::eventually;
+
+use super::costs::counted;
+use super::fixtures::*;
+use super::lost_replies::EXCHANGE;
+use super::proxy::{Loss, Proxy};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+const NODES: [&str; 4] = ["a", "b", "c", "d"];
+
+async fn set_limit(store: &StoreHandle, target: impl Into<LimitTarget>, limit: Limit) {
+    let set = SetLimit { target: target.into(), limit: Some(limit), is_default: false };
+    assert_eq!(ask(store, set).await, Ok(true));
+}
+
+fn limited(n: u64, key: &str) -> JobSpec {
+    JobSpec { terms: Terms { limit: Some(key.into()), ..Terms::default() }, ..spec(n) }
+}
+
+async fn insert_all(store: &StoreHandle, owner: &Owner, jobs: impl IntoIterator<Item = JobSpec>) {
+    insert(store, owner, jobs.into_iter().map(|job| unclaimed(job, "a")).collect()).await;
+}
+
+async fn claim_started(
+    store: &StoreHandle,
+    owner: &Owner,
+    max: usize,
+    start: usize,
+) -> Vec<ClaimedJob> {
+    ask(store, ClaimDue { owner: owner.clone(), max, start, except: Arc::default() }).await.unwrap()
+}
+
+/// Starts those of `jobs` that their claim has not started.
+async fn start_rest(store: &StoreHandle, owner: &Owner, jobs: &[ClaimedJob]) {
+    let claims: Vec<_> =
+        jobs.iter().filter(|job| job.started_in.is_none()).map(ClaimedJob::claim).collect();
+    assert!(!start(store, owner, claims).await.contains(&false));
+}
+
+async fn succeed(store: &StoreHandle, jobs: &[ClaimedJob]) {
+    let ended = jobs.iter().map(|job| Ended { claim: job.claim(), ..succeeded(0, 0) });
+    assert!(!finish(store, ended.collect()).await.contains(&false));
+}
+
+fn ids(jobs: &[ClaimedJob]) -> Vec<JobId> {
+    jobs.iter().map(|job| job.spec.id).collect()
+}
+
+/// Opens a store for each of [`NODES`], so that their transactions overlap.
+async fn nodes(t: &Subject) -> Vec<(StoreHandle, Owner)> {
+    let (url, mut nodes) = (SERVER.url(&t.database()), Vec::new());
+    for owner in register(&t.store, NODES).await {
+        nodes.push((open(&url).await, owner));
+    }
+    nodes
+}
+
+async fn assert_no_deadlocks(t: &Subject, nodes: Vec<(StoreHandle, Owner)>) {
+    for (store, _) in nodes {
+        store.close().await;
+    }
+    let deadlocks = "SELECT deadlocks FROM pg_stat_database WHERE datname = current_database()";
+    assert_eq!(counted(t, deadlocks).await, 0);
+}
+
+#[actix::test]
+async fn concurrent_claims_never_exceed_a_concurrency_limit() {
+    const JOBS: u64 = 400;
+    const LIMITS: [usize; 4] = [2, 4, 5, 9];
+    let seed = fastrand::u64(..);
+    println!("seed {seed}");
+    let mut rng = fastrand::Rng::with_seed(seed);
+    let t = Subject::postgres().await;
+    let nodes = nodes(&t).await;
+    for (scope, jobs) in LimitScope::ALL.into_iter().zip(LIMITS) {
+        // The rate is never reached, but it makes every start lock buckets.
+        let limit = Limit::new().concurrency(jobs as u32).rate(10_000, HOUR);
+        set_limit(&t.store, LimitTarget::new(scope, "*"), limit).await;
+    }
+    // Priorities make a claim lock gates in several steps, and the last queues share a lane.
+    let jobs = (0..JOBS).map(|n| {
+        let mut job = limited(n, &format!("k{}", rng.u8(0..6)));
+        job.tenant = Tenant::new(format!("t{}", rng.u8(0..3))).unwrap();
+        job.priority = rng.i16(0..3);
+        job.terms.queue = Some(format!("q{}", rng.u8(0..20).saturating_sub(9)).parse().unwrap());
+        job.terms.serial = (n % 16 == 0).then(|| "s".into());
+        job
+    });
+    let jobs: Vec<_> = jobs.collect();
+    let (held, done) = (RefCell::new(HashMap::<(LimitScope, String), usize>::new()), Cell::new(0));
+    let gates = |jobs: &[ClaimedJob]| -> Vec<_> {
+        let of = |job: &ClaimedJob| {
+            LimitScope::ALL.map(|scope| (scope, scope.of(&job.spec).unwrap().to_owned()))
+        };
+        jobs.iter().flat_map(of).collect()
+    };
+    let work = async |(store, owner): &(StoreHandle, Owner), mut rng: fastrand::Rng| {
+        let (mut running, mut idle_claims) = (Vec::new(), 0);
+        while done.get() < JOBS {
+            // A job counts here for a part of the time for which it is claimed.
+            for gate in gates(&running) {
+                *held.borrow_mut().get_mut(&gate).unwrap() -= 1;
+            }
+            let next = claim_started(store, owner, rng.usize(1..9), rng.usize(0..3));
+            let ((), next) = join(succeed(store, &running), next).await;
+            done.set(done.get() + running.len() as u64);
+            running = next;
+            for gate in gates(&running) {
+                let mut held = held.borrow_mut();
+                let jobs = held.entry(gate.clone()).or_default();
+                *jobs += 1;
+                assert!(*jobs <= LIMITS[gate.0 as usize], "{jobs} jobs of {gate:?}");
+            }
+            start_rest(store, owner, &running).await;
+            idle_claims = if running.is_empty() { idle_claims + 1 } else { 0 };
+            assert!(idle_claims < 5_000, "jobs are stuck after {}", done.get());
+        }
+    };
+    let enqueue = async {
+        for some in jobs.chunks(20) {
+            insert_all(&t.store, &nodes[0].1, some.to_vec()).await;
+        }
+    };
+    join(enqueue, join_all(nodes.iter().map(|node| work(node, rng.fork())))).await;
+    assert_no_deadlocks(&t, nodes).await;
+}
+
+#[actix::test]
+async fn concurrent_starts_take_exactly_the_tokens_of_a_rate() {
+    let t = Subject::postgres().await;
+    let nodes = nodes(&t).await;
+    insert_all(&t.store, &nodes[0].1, (0..400).map(|n| limited(n, &format!("k{}", n % 4)))).await;
+    set_limit(&t.store, "k*", Limit::new().rate(10, HOUR).burst(20)).await;
+    for expected in [4 * 20, 4 * 10, 4 * 10] {
+        let work = async |(store, owner): &(StoreHandle, Owner), claims| {
+            let mut started = 0;
+            for n in 0..claims {
+                let jobs = claim_started(store, owner, 5, n % 4).await;
+                start_rest(store, owner, &jobs).await;
+                started += jobs.len();
+            }
+            started
+        };
+        let started: usize = join_all(nodes.iter().map(|node| work(node, 8))).await.iter().sum();
+        // A claim skips what another has locked, so a few tokens may be left.
+        assert_eq!(started + work(&nodes[0], 16).await, expected);
+        t.clock.advance(HOUR);
+    }
+    assert_no_deadlocks(&t, nodes).await;
+}
+
+#[actix::test]
+async fn stalled_holder_of_a_gate_delays_no_other_job() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t.store, "k", Limit::new().concurrency(9)).await;
+    insert_all(&t.store, &a, [limited(1, "k"), spec(2)]).await;
+    let stalled = client(&t).await;
+    let lock = "
+        BEGIN; SELECT pg_advisory_xact_lock('meshwork.limits'::regclass::oid::integer, meshwork.lock_of(g))
+        FROM meshwork.gate_of(0, 'k') g";
+    stalled.batch_execute(lock).await.unwrap();
+    assert_eq!(ids(&claim_due(&t.store, &a, 1).await), [id(2)]);
+    assert!(ask(&t.store, NextDue { node: node("a") }).await.unwrap().due_in.is_some());
+    stalled.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(ids(&claim_due(&t.store, &a, 1).await), [id(1)]);
+}
+
+#[actix::test]
+async fn new_limit_waits_for_the_claims_in_progress() {
+    let t = Subject::postgres().await;
+    register(&t.store, ["a"]).await;
+    let claiming = client(&t).await;
+    claiming.batch_execute("BEGIN; SELECT meshwork.lock_lease('a', false)").await.unwrap();
+    let commit = async {
+        let waits = "SELECT count(*), (SELECT count(*) FROM meshwork.limits) FROM pg_locks
+            WHERE NOT granted AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
+        eventually("the change waits", async || SERVER.ask(&t.database(), waits) == "1|0").await;
+        claiming.batch_execute("COMMIT").await.unwrap();
+    };
+    join(set_limit(&t.store, "k", Limit::new().concurrency(1)), commit).await;
+}
+
+#[actix::test]
+async fn repeated_exchange_takes_each_token_once() {
+    for loss in [Loss::Request, Loss::Reply] {
+        let t = Subject::postgres().await;
+        let proxy = Proxy::start(SERVER.port()).await;
+        let store = open(&proxy.url(&t.database())).await;
+        let [a] = register(&store, ["a"]).await;
+        set_limit(&store, "k", Limit::new().concurrency(2).rate(3, HOUR)).await;
+        proxy.lose(EXCHANGE, loss);
+        insert_all(&store, &a, (1..=6).map(|n| limited(n, "k"))).await;
+        proxy.lose(EXCHANGE, loss);
+        let jobs = claim_started(&store, &a, 9, 1).await;
+        let facts = jobs.iter().map(|job| (job.spec.id, job.started_in.is_some(), job.permit));
+        let expected = [(id(1), true, Permit::Scarce), (id(2), false, Permit::Scarce)];
+        assert_eq!(facts.collect::<Vec<_>>(), expected, "{loss:?}");
+        proxy.lose(EXCHANGE, loss);
+        start_rest(&store, &a, &jobs).await;
+        succeed(&store, &jobs).await;
+        assert_eq!(ids(&claim_due(&store, &a, 9).await), [id(3)], "{loss:?}: one token is left");
+    }
+}
+
+/// The rows and index entries that have been read from the tables that grow with the jobs or keys.
+const READ: &str = "
+    SELECT (sum(seq_tup_read) + sum((
+        SELECT sum(idx_tup_read) FROM pg_stat_user_indexes i WHERE i.relid = t.relid
+    )))::bigint FROM pg_stat_user_tables t
+    WHERE relname IN ('jobs', 'job_states', 'limits', 'limit_buckets', 'limit_wakes')";
+
+/// Adds 20,000 parked jobs of the key `hot`. Also adds as many rules, and as many keys that have
+/// an empty bucket and a parked job.
+const BACKLOGS: &str = "
+    INSERT INTO meshwork.limits SELECT 0, 'other/' || n, 1, NULL, NULL, NULL, false FROM generate_series(1, 20000) n;
+    INSERT INTO meshwork.jobs (id, handler, arguments, tenant, priority, max_attempts, pinned, origin, enqueued_ms)
+        SELECT md5(n::text)::uuid, 'digest', '1', 'default', 0, 1, false, 'a', 0 FROM generate_series(1, 40000) n;
+    INSERT INTO meshwork.job_states (id, due_ms, token, affinity, handler, priority, state, due_by, tenant, limit_key)
+        SELECT md5(n::text)::uuid, n, 0, 1, h.seq, 0, 0, 9, 'default', CASE WHEN n > 20000 THEN 'hot' ELSE 'slow/' || n END
+        FROM generate_series(1, 40000) n, meshwork.handlers h;
+    INSERT INTO meshwork.limit_buckets
+        SELECT 0, 'slow/' || n, 3600000000, (steady_ms + 3600000) * 1000 FROM generate_series(1, 20000) n, meshwork.clock();
+    INSERT INTO meshwork.limit_wakes (key, lane, rules, check_ms, wake_ms)
+        SELECT 'slow/' || n, h.seq, s.limits_version, steady_ms + 3600000, steady_ms + 3600000
+        FROM generate_series(1, 20000) n, meshwork.handlers h, meshwork.store s, meshwork.clock()";
+
+#[actix::test]
+async fn claims_read_neither_parked_backlogs_nor_other_keys() {
+    // A plan is cached at its first use, and made again after `ANALYZE`.
+    for (before, after) in [("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
+        let t = Subject::postgres().await;
+        let [a] = register(&t.store, ["a"]).await;
+        SERVER.ask(&t.database(), before);
+        set_limit(&t.store, "hot", Limit::new().concurrency(2)).await;
+        set_limit(&t.store, "slow/*", Limit::new().rate(1, HOUR)).await;
+        set_limit(&t.store, LimitTarget::tenant("*"), Limit::new().concurrency(99)).await;
+        set_limit(&t.store, LimitTarget::queue("*"), Limit::new().rate(99, HOUR)).await;
+        let round = async |first: u64| {
+            let keys = [(0, "hot"), (1, "hot"), (2, "hot"), (3, &format!("slow/new{first}"))];
+            insert_all(&t.store, &a, keys.map(|(n, key)| limited(first + n, key))).await;
+            insert_all(&t.store, &a, [limited(first + 4, keys[3].1), spec(first + 5)]).await;
+            let jobs = claim_started(&t.store, &a, 9, 2).await;
+            assert_eq!(jobs.len(), 4, "two of the hot key, one of the slow key, and one without");
+            start_rest(&t.store, &a, &jobs).await;
+            ask(&t.store, NextDue { node: node("a") }).await.unwrap();
+            ask(&t.store, ReadWaits { jobs: vec![id(first + 2)] }).await.unwrap();
+            succeed(&t.store, &jobs).await;
+        };
+        round(0).await;
+        // The trigger would update the store's row once per rule.
+        let quietly = "SET session_replication_role = replica";
+        SERVER.ask(&t.database(), &format!("{quietly}; {BACKLOGS}; {after}"));
+        for first in 1..=8 {
+            round(10 * first).await;
+        }
+        let read = counted(&t, READ).await;
+        let most =
+            "SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes ORDER BY 2 DESC LIMIT 4";
+        // Each round looks at the first 257 jobs of the hot key, for their tenants and queues.
+        assert!(
+            read < 8_000,
+            "{before}, {after}: read {read}: {}",
+            SERVER.ask(&t.database(), most)
+        );
+    }
+}
+
+#[actix::test]
+async fn many_keys_leave_no_rows_behind() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t.store, "*", Limit::new().rate(1, HOUR)).await;
+    insert_all(&t.store, &a, (0..1_200).map(|n| limited(n, &format!("k{}", n / 2)))).await;
+    let rows =
+        "SELECT count(*), (SELECT count(*) FROM meshwork.limit_wakes) FROM meshwork.limit_buckets";
+    for (started, left) in [(600, "600|600"), (600, "600|0"), (0, "0|0")] {
+        let mut jobs = 0;
+        for _ in 0..5 {
+            jobs += claim_started(&t.store, &a, 256, 256).await.len();
+        }
+        assert_eq!((jobs, &*SERVER.ask(&t.database(), rows)), (started, left));
+        t.clock.advance(HOUR + Duration::from_secs(2));
+    }
+}
+
+#[actix::test]
+async fn flood_by_sql_is_parked_and_its_transaction_holds_up_no_claim() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t.store, "k", Limit::new().concurrency(1)).await;
+    let flood = "SELECT count(meshwork.enqueue('digest', '1', limit_key => 'k')) FROM generate_series(1, 1000)";
+    SERVER.ask(&t.database(), flood);
+    let states = "
+        SELECT string_agg(state || ' ' || count, ', ' ORDER BY state)
+        FROM (SELECT state, count(*) FROM meshwork.job WHERE limit_key = 'k' GROUP BY 1) s";
+    assert_eq!(SERVER.ask(&t.database(), states), "queued 256, scheduled 744");
+    let user = client(&t).await;
+    user.batch_execute(&format!("BEGIN; {flood}")).await.unwrap();
+    insert_all(&t.store, &a, [spec(1)]).await;
+    let jobs = claim_started(&t.store, &a, 9, 9).await;
+    assert_eq!((jobs.len(), state(&t.store, 1).await), (2, JobState::Running));
+    user.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(SERVER.ask(&t.database(), states), "running 1, scheduled 1999");
+    succeed(&t.store, &jobs).await;
+    assert_eq!(claim_due(&t.store, &a, 9).await.len(), 1);
+    assert_eq!(SERVER.ask(&t.database(), "SELECT count(*) FROM meshwork.limit_wakes"), "1");
+}
+
+#[actix::test]
+async fn sql_rejects_an_invalid_limit_key() {
+    let t = Subject::postgres().await;
+    let enqueue =
+        |key| format!("SELECT meshwork.enqueue('digest', '1'::jsonb, limit_key => {key})");
+    for (key, named) in
+        [("''", "\"\" (0"), ("E'a\\n'", "\"a\\n\" (2"), ("repeat('é', 129)", "(258")]
+    {
+        let error = String::from_utf8(SERVER.sql(&t.database(), &enqueue(key)).stderr).unwrap();
+        assert!(error.contains(named) && error.contains("use 1 to 256 bytes"), "{error}");
+    }
+    SERVER.ask(&t.database(), &enqueue("'o''neil €/*'"));
+    assert_eq!(SERVER.ask(&t.database(), "SELECT limit_key FROM meshwork.job"), "o'neil €/*");
+}
+
+#[actix::test]
+async fn upgrade_keeps_the_privileges_on_enqueue() {
+    let database = database(&SERVER);
+    let options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
+    migrate_to(&options, &MIGRATIONS[..1]).await.unwrap();
+    let restrict = "
+        CREATE ROLE \"Till\"; CREATE ROLE visitor; GRANT USAGE ON SCHEMA meshwork TO \"Till\", visitor;
+        REVOKE ALL ON FUNCTION meshwork.enqueue FROM PUBLIC; GRANT EXECUTE ON FUNCTION meshwork.enqueue TO \"Till\"";
+    SERVER.ask(&database, restrict);
+    migrate(&options).await.unwrap();
+    for arguments in ["'1'", "'1'::jsonb"] {
+        let may_enqueue = |role| {
+            let enqueue = format!("meshwork.enqueue('digest', {arguments}, limit_key => 'k')");
+            SERVER.sql(&database, &format!("SET ROLE {role}; SELECT {enqueue}")).status.success()
+        };
+        assert_eq!((may_enqueue("\"Till\""), may_enqueue("visitor")), (true, false));
+    }
+}
