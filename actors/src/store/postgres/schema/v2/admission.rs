@@ -25,7 +25,7 @@ DECLARE
     open integer[];
     found_now record;
     turn record;
-    closed jsonb;
+    first_floors jsonb := search.floors;
 BEGIN
     is_partial := false;
     IF gating.moved >= 3072 OR gating.rejections >= 64 THEN
@@ -74,10 +74,17 @@ BEGIN
             SELECT g FROM (SELECT DISTINCT tenant FROM unnest(ranges)) r, meshwork.gate_of(1, r.tenant) g
             WHERE NOT gating.rooms ? g.label
         ));
-        closed := (SELECT jsonb_agg(r.tenant) FROM unnest(ranges) r WHERE gating.rooms -> ('1 ' || r.tenant) = '0');
-        EXIT WHEN closed IS NULL;
-        search.skipped := search.skipped || closed;
-        wanted := 4 * wanted;
+        EXIT WHEN NOT EXISTS (SELECT FROM unnest(ranges) r WHERE gating.rooms -> ('1 ' || r.tenant) = '0');
+        -- Other tenants with claimed jobs are likely to be next. Knowing them now saves further searches.
+        gating := meshwork.estimate_gates(me, gating, ARRAY(
+            SELECT g FROM jsonb_object_keys(gating.held) k, meshwork.gate_of(1, substr(k, 3)) g
+            WHERE k LIKE '1 %' AND NOT gating.rooms ? k
+        ));
+        search.skipped := search.skipped || (
+            SELECT jsonb_agg(substr(r.key, 3)) FROM jsonb_each(gating.rooms) r WHERE r.key LIKE '1 %' AND r.value = '0'
+        );
+        search.floors := first_floors;
+        wanted := 8 * wanted;
     END LOOP;
     floors := search.floors;
     SELECT coalesce(array_agg(r.range), '{}'), array_agg(r.cap) INTO ranges, caps FROM (
@@ -125,9 +132,11 @@ BEGIN
     urgent_first := chosen;
     SELECT array_agg(g), array_agg(g.label), array_agg(d.jobs), bool_or(d.has_offered)
     INTO gates, labels, demands, has_offered FROM (
-        SELECT v.scope, v.name, count(*) AS jobs, bool_or(s.due_by = 9) AS has_offered
-        FROM unnest(chosen) c JOIN meshwork.job_states s ON s.ctid = c.place,
-            meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v
+        SELECT v.scope, v.name, sum(s.jobs) AS jobs, bool_or(s.has_offered) AS has_offered FROM (
+            SELECT s.limit_key, s.tenant, s.queue, s.handler, count(*)::integer AS jobs, bool_or(s.due_by = 9) AS has_offered
+            FROM unnest(chosen) c JOIN meshwork.job_states s ON s.ctid = c.place
+            WHERE s.limit_key IS NOT NULL OR me.limit_scopes & 14 > 0 GROUP BY 1, 2, 3, 4
+        ) s, meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v
         GROUP BY 1, 2
     ) d, meshwork.gate_of(d.scope, d.name) g;
     IF gates IS NULL THEN
@@ -202,25 +211,29 @@ BEGIN
 END $$;
 
 -- Ends a claim. Returns the labels of the gates that its jobs may have passed, those of the scarce ones among them, and
--- what the node has to remember: the turns, and in 'gate_ms' when to claim again.
+-- what the node has to remember: 'turns', 'is_tight', and in 'gate_ms' when to claim again. `work` is the number of jobs
+-- and tenants that explain index reads, although they were not claimed.
 CREATE FUNCTION meshwork.end_gating(
-    me meshwork.caller, gating meshwork.gating, OUT gates text[], OUT scarce text[], OUT memory jsonb
+    me meshwork.caller, gating meshwork.gating, most integer, OUT gates text[], OUT scarce text[], OUT memory jsonb,
+    OUT work integer
 ) LANGUAGE plpgsql AS $$
 BEGIN
+    work := gating.moved;
     IF gating.served <> '{}' OR gating.grown <> '{}' THEN
         PERFORM meshwork.note_backlogs(me, gating);
     END IF;
     IF gating.locked <> '{}' THEN
         gates := ARRAY(SELECT jsonb_object_keys(gating.locked));
-        scarce := meshwork.scarce_gates(gating);
+        scarce := CASE WHEN gating.rooms @? '$.* ? (@ == 0)' THEN meshwork.scarce_gates(gating) END;
     END IF;
     IF gating.wakes <> '{}' THEN
-        gating.retry_ms := least(gating.retry_ms, (
-            SELECT min(w.value::bigint) FROM jsonb_each_text(gating.wakes) w WHERE gating.rooms -> w.key = '0'
-        ));
+        SELECT least(gating.retry_ms, min(w.value::bigint) FILTER (WHERE gating.rooms -> w.key = '0')),
+            min((gating.rooms ->> w.key)::integer) <= most, work + count(*)
+        INTO gating.retry_ms, gating.is_tight, work FROM jsonb_each_text(gating.wakes) w;
     END IF;
     memory := jsonb_build_object(
         'turns', CASE WHEN pg_column_size(gating.turns) > 8192 THEN '{}' ELSE gating.turns END,
+        'is_tight', (gating.is_tight OR gating.turns <> '{}') AND me.limit_scopes & 14 > 0,
         'gate_ms', CASE WHEN gating.is_crowded THEN me.steady_ms ELSE gating.retry_ms END
     );
 END $$;
@@ -236,6 +249,6 @@ BEGIN
                 meshwork.gate_of(v.scope, v.name) g
             WHERE s.state = 2 AND s.owner = me.node AND s.stamp <@ stamps
         )
-    )) e;
+    ), 0) e;
 END $$;
 "#;

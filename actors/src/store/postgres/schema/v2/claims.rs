@@ -147,7 +147,8 @@ DECLARE
     urgent_first meshwork.candidate[];
 BEGIN
     WHILE room > 0 LOOP
-        IF me.limit_scopes = 0 THEN
+        -- While no limit is near, it is cheaper to leave the gates to `pass_gates`.
+        IF me.limit_scopes = 0 OR NOT (claim.gating).is_tight AND (claim.gating).rejections = 0 THEN
             found_now := meshwork.find_ranges(me, search, nths, level, resumed, room);
         ELSE
             me.paused := me.paused || (claim.gating).closed_queues;
@@ -282,7 +283,7 @@ BEGIN
     search := meshwork.begin_search(me, memory);
     highest := meshwork.next_level(search, 32768, true);
     IF me.limits_version > 0 THEN
-        gating := meshwork.find_backlogs(me, meshwork.begin_gating(pending, memory -> 'turns'), search.lanes, most);
+        gating := meshwork.find_backlogs(me, meshwork.begin_gating(pending, memory), search.lanes, most);
     END IF;
     IF NOT is_locked AND (highest.level IS NOT NULL OR search.due_in_ms <= 0 OR gating.served <> '{}') THEN
         is_locked := meshwork.lock_lease(name, false);
@@ -334,11 +335,11 @@ BEGIN
 
     memory := jsonb_build_object('claims', claims, 'cursors', claim.cursors);
     IF me.limits_version > 0 THEN
-        step := meshwork.end_gating(me, claim.gating);
+        step := meshwork.end_gating(me, claim.gating, most);
         gates := step.gates;
         scarce := step.scarce;
         memory := memory || step.memory;
-        promoted := promoted + (claim.gating).moved;
+        promoted := promoted + step.work;
     END IF;
     IF from_ms IS NULL THEN
         reads := meshwork.index_reads();

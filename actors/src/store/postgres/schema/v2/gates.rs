@@ -101,6 +101,8 @@ CREATE TYPE meshwork.gating AS (
     wakes jsonb,
     -- Maps 'PRIORITY LABEL' of a reached queue or handler limit to [tenant that got the last permit, began_ms].
     turns jsonb,
+    -- Whether the last claim came close to the limit of a tenant, queue or handler.
+    is_tight boolean,
     -- The queues that have no room. A shared lane cannot be skipped for them.
     closed_queues text[],
     -- The backlogs that the claim has taken jobs from, and those that it has added jobs to.
@@ -115,9 +117,10 @@ CREATE TYPE meshwork.gating AS (
     retry_ms bigint
 );
 
-CREATE FUNCTION meshwork.begin_gating(pending int8range, turns jsonb) RETURNS meshwork.gating LANGUAGE sql IMMUTABLE AS $$
+CREATE FUNCTION meshwork.begin_gating(pending int8range, memory jsonb) RETURNS meshwork.gating LANGUAGE sql IMMUTABLE AS $$
     SELECT ROW(
-        pending, NULL, '{}', '{}', -1, '{}', coalesce(turns, '{}'), '{}', '{}', '{}', false, 0, 0, NULL
+        pending, NULL, '{}', '{}', -1, '{}', coalesce(memory -> 'turns', '{}'), (memory -> 'is_tight' = 'true') IS TRUE,
+        '{}', '{}', '{}', false, 0, 0, NULL
     )::meshwork.gating
 $$;
 
@@ -180,29 +183,38 @@ BEGIN
     FROM unnest(gates) g, meshwork.measure(g, gating.held, gating.pending, me.steady_ms) m;
 END $$;
 
+-- Deletes up to `most` buckets that are full again.
+CREATE FUNCTION meshwork.sweep_buckets(most integer) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    now_s bigint := meshwork.steady_ms(meshwork.unix_ms()) / 1000;
+BEGIN
+    DELETE FROM meshwork.limit_buckets WHERE ctid = ANY (ARRAY(
+        SELECT b.ctid FROM meshwork.limit_buckets b WHERE b.full_s < now_s ORDER BY b.full_s LIMIT most FOR UPDATE SKIP LOCKED
+    ));
+END $$;
+
 -- Takes a token for each job that the caller has started with a stamp in `stamps`, except for the jobs in `debited`.
--- Then deletes some buckets that are full again, more than it has added.
+-- Then deletes more full buckets than it can have added.
 CREATE FUNCTION meshwork.debit(me meshwork.caller, stamps int8range, debited uuid[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     now_us bigint := 1000 * meshwork.steady_ms(meshwork.unix_ms());
-    written integer := 0;
+    written integer;
 BEGIN
-    IF me.limit_scopes >= 16 AND NOT isempty(stamps) THEN
-        INSERT INTO meshwork.limit_buckets AS b (scope, name, interval_us, full_us)
-        SELECT g.scope, g.name, g.interval_us, now_us + n.starts * g.interval_us FROM (
-            SELECT v.scope, v.name, count(*) AS starts
-            FROM meshwork.job_states s, meshwork.names_of(me.limit_scopes >> 4, s.limit_key, s.tenant, s.queue, s.handler) v
+    INSERT INTO meshwork.limit_buckets AS b (scope, name, interval_us, full_us)
+    SELECT g.scope, g.name, g.interval_us, now_us + n.starts * g.interval_us FROM (
+        SELECT v.scope, v.name, sum(s.starts) AS starts FROM (
+            SELECT s.limit_key, s.tenant, s.queue, s.handler, count(*)::integer AS starts FROM meshwork.job_states s
             WHERE s.state = 2 AND s.owner = me.node AND s.started <@ stamps AND (s.id = ANY (debited)) IS NOT TRUE
-            GROUP BY 1, 2
-        ) n, meshwork.gate_of(n.scope, n.name) g
-        WHERE g.interval_us IS NOT NULL ORDER BY g.scope, g.name
-        ON CONFLICT (scope, name) DO UPDATE SET interval_us = excluded.interval_us, full_us = excluded.full_us
-            + CASE WHEN b.interval_us = excluded.interval_us THEN greatest(b.full_us - now_us, 0) ELSE 0 END;
-        GET DIAGNOSTICS written = ROW_COUNT;
+            GROUP BY 1, 2, 3, 4
+        ) s, meshwork.names_of(me.limit_scopes >> 4, s.limit_key, s.tenant, s.queue, s.handler) v
+        GROUP BY 1, 2
+    ) n, meshwork.gate_of(n.scope, n.name) g
+    WHERE g.interval_us IS NOT NULL ORDER BY g.scope, g.name
+    ON CONFLICT (scope, name) DO UPDATE SET interval_us = excluded.interval_us, full_us = excluded.full_us
+        + CASE WHEN b.interval_us = excluded.interval_us THEN greatest(b.full_us - now_us, 0) ELSE 0 END;
+    GET DIAGNOSTICS written = ROW_COUNT;
+    IF written > 0 THEN
+        PERFORM meshwork.sweep_buckets(2 * written);
     END IF;
-    DELETE FROM meshwork.limit_buckets WHERE ctid = ANY (ARRAY(
-        SELECT b.ctid FROM meshwork.limit_buckets b WHERE b.full_s < now_us / 1000000
-        ORDER BY b.full_s LIMIT 256 + written FOR UPDATE SKIP LOCKED
-    ));
 END $$;
 "#;

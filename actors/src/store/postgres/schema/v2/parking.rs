@@ -116,6 +116,9 @@ LANGUAGE plpgsql AS $$
 DECLARE
     budget CONSTANT integer := greatest(most, 32);
 BEGIN
+    IF NOT EXISTS (SELECT FROM meshwork.limit_wakes w WHERE w.seq > 0) THEN
+        RETURN;
+    END IF;
     SELECT coalesce(array_agg(DISTINCT ROW(w.key, w.lane)::meshwork.backlog), '{}'), coalesce(max(w.nth) = budget, false)
     INTO gating.served, gating.is_crowded
     FROM unnest(lanes) l(lane) CROSS JOIN LATERAL (

@@ -167,11 +167,10 @@ BEGIN
             gates := step.gates;
             scarce := step.scarce;
         END IF;
-        IF request IS NOT NULL OR started IS NOT NULL AND me.limit_scopes >= 16 THEN
-            PERFORM meshwork.debit(me, CASE
-                WHEN started IS NOT NULL OR claimed <> '{}' AND request::jsonb -> 'start' <> '0'
-                THEN meshwork.stamps(start_stamp, claim_stamp, request) ELSE 'empty'
-            END, debited);
+        IF me.limit_scopes >= 16 AND (started IS NOT NULL OR claimed <> '{}' AND request::jsonb -> 'start' <> '0') THEN
+            PERFORM meshwork.debit(me, meshwork.stamps(start_stamp, claim_stamp, request), debited);
+        ELSIF claimed = '{}' THEN
+            PERFORM meshwork.sweep_buckets(256);
         END IF;
     END IF;
     is_live := me.is_live;
