@@ -173,6 +173,7 @@ pub mod otel;
 mod outcome;
 #[cfg(target_os = "linux")]
 pub mod passes;
+pub mod sql;
 pub mod testing;
 #[cfg(feature = "web")]
 pub mod web;

@@ -463,6 +463,10 @@ pub(crate) struct MigrateArgs {
     #[arg(long)]
     pub(crate) print: bool,
 
+    /// Create the tables beside an application's own, with names that start with meshwork_ (SQLite only)
+    #[arg(long, conflicts_with = "print")]
+    pub(crate) shared_file: bool,
+
     /// Print only the migrations that follow this schema version
     #[arg(
         long,

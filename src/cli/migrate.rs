@@ -19,7 +19,7 @@ use crate::cli::{output, text};
 pub(crate) fn run(args: &MigrateArgs) -> ExitCode {
     let done = Database::named(args.store.db.as_ref()).and_then(|database| {
         if !args.print {
-            return Ok(apply(&database.unwrap_or_default(), args.store.json));
+            return Ok(apply(&database.unwrap_or_default(), args.shared_file, args.store.json));
         }
         let schema = match &database {
             None => SCHEMA_DEFAULT,
@@ -50,9 +50,9 @@ fn print(schema: &str, from: usize, is_json: bool) -> Result<(), String> {
     text::print(sql.as_bytes()).map(drop)
 }
 
-fn apply(database: &Database, is_json: bool) -> Result<(), String> {
+fn apply(database: &Database, shared_file: bool, is_json: bool) -> Result<(), String> {
     let Migrated { from, to } = match database {
-        Database::Sqlite(path) => sqlite(path).map_err(|e| e.to_string())?,
+        Database::Sqlite(path) => sqlite(path, shared_file).map_err(|e| e.to_string())?,
         Database::Postgres(options) => {
             System::new().block_on(migrate(options)).map_err(|e| e.to_string())?
         }
@@ -68,8 +68,9 @@ fn apply(database: &Database, is_json: bool) -> Result<(), String> {
     Ok(())
 }
 
-fn sqlite(path: &Path) -> Result<Migrated, OpenError> {
-    let open = |upgrade| SqliteStore::open(path, &SqliteOptions { upgrade, ..Default::default() });
+fn sqlite(path: &Path, shared_file: bool) -> Result<Migrated, OpenError> {
+    let open = if shared_file { SqliteStore::open_shared } else { SqliteStore::open };
+    let open = |upgrade| open(path, &SqliteOptions { upgrade, ..Default::default() });
     let from = match open(false) {
         Ok(_) => SCHEMA_VERSION,
         Err(OpenError::Older { found, .. }) => open(true).map(|_| found as usize)?,

@@ -522,6 +522,14 @@ impl MeshBuilder {
         self
     }
 
+    /// Sets whether the SQLite file also holds an application's tables, as with
+    /// [`Store::shared_file`]. Defaults to `false`.
+    #[cfg(feature = "sqlite")]
+    pub fn shared_file(mut self, is_on: bool) -> Self {
+        self.config.of_store.shared_file = is_on;
+        self
+    }
+
     /// Sets how many node crashes a job may cause before it is marked dead.
     ///
     /// A crash is charged to a job only if no other job was running on that node. A crash also uses

@@ -6,6 +6,8 @@ mod fair_executor;
 mod pass_memory;
 mod pass_snapshot;
 mod passes;
+mod store_app_tables;
+mod store_inbox;
 mod store_shared_file;
 mod store_space;
 mod store_sqlite;

@@ -14,3 +14,7 @@ mod sqlite {
         model::check(async |rule| Subject::sqlite_with(rule));
     }
 }
+
+mod sqlite_shared {
+    meshwork_test_support::conformance_tests!(Subject::sqlite_shared());
+}

@@ -36,7 +36,8 @@ pub(crate) fn run_cancel(args: &CancelArgs) -> ExitCode {
         // Unlike `output::out`, this does not truncate a long list of ids.
         print(format!("{told}\n").as_bytes())?;
         let left: Vec<JobId> = args.ids.iter().filter(|id| !done.contains(id)).copied().collect();
-        if left.is_empty() {
+        // For the id of a duplicate from the inbox, `done` has the id of its holder.
+        if left.is_empty() || done.len() == args.ids.len() {
             return Ok(ExitCode::SUCCESS);
         }
         let known = store.call(Lookup { jobs: left.clone() }).await.map_err(|e| e.to_string())?;

@@ -1,20 +1,14 @@
 //! Validates a job given as flags or as a line of JSON, and converts it to the form that the store inserts.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork::{
-    Due, EnqueueError, JobId, NodeId, QueueName, Tenant, UntypedEnqueue, parse_duration,
-};
-use meshwork_actors::jobs::enqueue::{MAX_ATTEMPTS_DEFAULT, checked_limit_key};
+use meshwork::{Due, NodeId, parse_duration};
+use meshwork_actors::jobs::json::{JobJson, Spellings};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::id::{Generation, HandlerName, Owner};
-use meshwork_protocol::job::{Debounce, JobSpec, Overrides, Prerequisite, Terms};
-use meshwork_protocol::limits::KEY_BYTES_MAX;
+use meshwork_protocol::job::Prerequisite;
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::store::defaults::Inherits;
 use meshwork_protocol::store::{LeaseRow, NewJob};
-use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::cli::jobs::args::{JobFlags, parse_time};
@@ -26,38 +20,16 @@ const ORIGIN: &str = "(enqueue)";
 /// than it would from within, until that node gives the job away.
 const VIRTUAL_NODES: u32 = 150;
 
-/// A line of `--from`.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object")]
-struct JobLine<'a> {
-    handler: Option<HandlerName>,
-    #[serde(borrow)]
-    arguments: Option<&'a RawValue>,
-    id: Option<JobId>,
-    key: Option<String>,
-    tenant: Option<Tenant>,
-    queue: Option<QueueName>,
-    priority: Option<i16>,
-    delay: Option<String>,
-    at: Option<String>,
-    expires_in: Option<String>,
-    max_attempts: Option<u32>,
-    timeout: Option<String>,
-    at_most_once: Option<bool>,
-    unique: Option<String>,
-    serial: Option<String>,
-    limit: Option<String>,
-    debounce: Option<String>,
-    debounce_for: Option<String>,
-    debounce_max: Option<String>,
-    after: Option<Vec<JobId>>,
-}
+/// A line may also spell its times in any way that the flags accept.
+const SPELLINGS: Spellings = Spellings {
+    duration: |text| parse_duration(text).ok().map(whole_ms),
+    time: |text| parse_time(text).ok(),
+};
 
 /// Makes jobs for a store.
 pub(super) struct Maker {
-    /// What a line does not say.
-    handler: Option<HandlerName>,
-    flags: JobFlags,
+    /// The job that the flags describe, which supplies the defaults of each line.
+    flags: JobJson,
     origin: NodeId,
     /// The nodes that live, which prefer the jobs that are meant for them.
     ring: HashRing,
@@ -71,8 +43,7 @@ impl Maker {
     ) -> Self {
         let nodes = leases.into_iter().map(|lease| lease.owner.node);
         Self {
-            handler,
-            flags,
+            flags: job_of_flags(handler, flags),
             origin: NodeId::new(ORIGIN).expect("visible text"),
             ring: HashRing::from_members(nodes, VIRTUAL_NODES),
         }
@@ -80,122 +51,27 @@ impl Maker {
 
     /// The job of a command line.
     pub(super) fn of_flags(&self, arguments: &str) -> Result<NewJob, String> {
-        let arguments: &RawValue = serde_json::from_str(arguments).map_err(|e| {
+        let arguments: Box<RawValue> = serde_json::from_str(arguments).map_err(|e| {
             format!("ARGUMENTS: not JSON: {e}; a JSON string needs its own quotes, as in '\"a\"'")
         })?;
-        self.make(None, Some(arguments), &self.flags)
+        self.make(JobJson { arguments: Some(arguments), ..self.flags.clone() })
     }
 
     /// The job of a line.
     pub(super) fn of_line(&self, line: &[u8]) -> Result<NewJob, String> {
-        let line: JobLine<'_> = serde_json::from_slice(line).map_err(|e| unplaced(&e))?;
-        let time = |name: &str, text: Option<String>| {
-            let time = text.as_deref().map(parse_duration).transpose();
-            time.map_err(|e| format!("{name}: {e}"))
-        };
-        let delay = time("delay", line.delay)?;
-        let at = line.at.as_deref().map(parse_time).transpose().map_err(|e| format!("at: {e}"))?;
-        if delay.is_some() && at.is_some() {
-            return Err("delay and at cannot be used together".into());
+        let mut job = JobJson::parse(line, SPELLINGS).map_err(|e| e.to_string())?;
+        if let Some(json) = job.arguments.as_mut().filter(|json| json.get().contains('\n')) {
+            *json = compact(json);
         }
-        // One that the line has stands in place of either flag.
-        let has_time = delay.is_some() || at.is_some();
-        let flags = JobFlags {
-            id: line.id,
-            key: line.key.or_else(|| self.flags.key.clone()),
-            tenant: line.tenant.or_else(|| self.flags.tenant.clone()),
-            queue: line.queue.or_else(|| self.flags.queue.clone()),
-            priority: line.priority.or(self.flags.priority),
-            delay: if has_time { delay } else { self.flags.delay },
-            at: if has_time { at } else { self.flags.at },
-            expires_in: time("expires_in", line.expires_in)?.or(self.flags.expires_in),
-            max_attempts: line.max_attempts.or(self.flags.max_attempts),
-            timeout: time("timeout", line.timeout)?.or(self.flags.timeout),
-            at_most_once: line.at_most_once.unwrap_or(self.flags.at_most_once),
-            // One job at most would be stored of a key that all lines have.
-            unique: line.unique,
-            serial: line.serial.or_else(|| self.flags.serial.clone()),
-            limit: line.limit.or_else(|| self.flags.limit.clone()),
-            debounce: line.debounce.or_else(|| self.flags.debounce.clone()),
-            debounce_for: time("debounce_for", line.debounce_for)?.or(self.flags.debounce_for),
-            debounce_max: time("debounce_max", line.debounce_max)?.or(self.flags.debounce_max),
-            after: line.after.unwrap_or_else(|| self.flags.after.clone()),
-        };
-        let compacted = line.arguments.filter(|json| json.get().contains('\n')).map(compact);
-        self.make(line.handler, compacted.as_deref().or(line.arguments), &flags)
+        self.make(job.or(&self.flags))
     }
 
-    fn make(
-        &self,
-        handler: Option<HandlerName>,
-        arguments: Option<&RawValue>,
-        flags: &JobFlags,
-    ) -> Result<NewJob, String> {
-        let handler = handler.or_else(|| self.handler.clone());
-        let handler = handler.ok_or("no handler: set `handler` in the line, or pass HANDLER")?;
-        let accepted = UntypedEnqueue::new(handler.as_str(), arguments.unwrap_or(RawValue::NULL));
-        let mut accepted = accepted.map_err(|e| e.to_string())?;
-        for (what, key) in
-            [("--key", &flags.key), ("--unique", &flags.unique), ("--serial", &flags.serial)]
-        {
-            if let Some(bytes) = key.as_ref().map(String::len).filter(|n| *n > KEY_BYTES_MAX) {
-                return Err(EnqueueError::KeyTooLong { what, bytes }.to_string());
-            }
-            // SQLite could store it, but a file must give the same jobs in both databases.
-            if key.as_ref().is_some_and(|key| key.contains('\0')) {
-                let name = what.trim_start_matches('-');
-                return Err(format!("{name}: the key contains a NUL character; remove it"));
-            }
+    fn make(&self, job: JobJson) -> Result<NewJob, String> {
+        if job.handler.is_none() {
+            return Err("no handler: set `handler` in the line, or pass HANDLER".into());
         }
-        if flags.max_attempts == Some(0) {
-            return Err(EnqueueError::NoAttempts.to_string());
-        }
-        if flags.timeout.is_some_and(|limit| whole_ms(limit) == 0) {
-            return Err(EnqueueError::NoTime.to_string());
-        }
-        let due = match (flags.delay, flags.at) {
-            (Some(delay), _) => Due::After { ms: whole_ms(delay) },
-            (None, Some(unix_ms)) => Due::At { unix_ms },
-            (None, None) => Due::AtOnce,
-        };
-        let after = flags.after.iter().map(|&job| Prerequisite { job, must_succeed: true });
-        let after = (!flags.after.is_empty()).then(|| after.collect());
-        let mut terms = Terms {
-            at_most_once: flags.at_most_once,
-            unique: flags.unique.as_deref().map(Arc::from),
-            expires: flags.expires_in.map(|delay| Due::After { ms: whole_ms(delay) }),
-            serial: flags.serial.as_deref().map(Arc::from),
-            queue: flags.queue.clone().filter(|queue| queue.as_str() != QueueName::DEFAULT),
-            inherits: Inherits {
-                queue: flags.queue.is_none(),
-                attempts: flags.max_attempts.is_none() && !flags.at_most_once,
-            },
-            after,
-            ..accepted.terms.into()
-        };
-        (accepted.terms, accepted.due) = (terms.clone().into(), due);
-        let limit = flags.limit.as_deref().map(checked_limit_key).transpose();
-        terms.limit = limit.map_err(|e| e.to_string())?;
-        accepted.debounce = flags.debounce.as_deref().map(Arc::from);
-        (accepted.debounce_for, accepted.debounce_max) = (flags.debounce_for, flags.debounce_max);
-        terms.debounce = accepted.checked_debounce().map_err(|e| e.to_string())?;
-        let due = terms.debounce.as_ref().map_or(due, Debounce::due);
-        let timeout = flags.timeout.map(|limit| Duration::from_millis(whole_ms(limit)));
-        let spec = JobSpec {
-            id: flags.id.unwrap_or(accepted.id),
-            handler,
-            arguments: accepted.arguments,
-            key: flags.key.as_deref().map(Arc::from),
-            tenant: flags.tenant.clone().unwrap_or(accepted.tenant),
-            priority: flags.priority.unwrap_or_default(),
-            due,
-            max_attempts: terms.attempts(flags.max_attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT)),
-            pinned: false,
-            origin: self.origin.clone(),
-            enqueued_ms: unix_ms(),
-            overrides: Overrides { timeout, ..accepted.overrides },
-            terms,
-        };
+        let request = job.into_request().map_err(|e| e.to_string())?;
+        let spec = request.into_detached_job(&self.origin, unix_ms());
         // Those without a key are spread as if their id were one.
         let owner = match &spec.key {
             Some(key) => self.ring.owner_of(key),
@@ -212,7 +88,33 @@ impl Maker {
 
     /// Returns `true` if the command line names a handler.
     pub(super) fn has_handler(&self) -> bool {
-        self.handler.is_some()
+        self.flags.handler.is_some()
+    }
+}
+
+fn job_of_flags(handler: Option<HandlerName>, flags: JobFlags) -> JobJson {
+    let after = |delay| Due::After { ms: whole_ms(delay) };
+    let prerequisites = flags.after.iter().map(|&job| Prerequisite { job, must_succeed: true });
+    JobJson {
+        handler,
+        id: flags.id,
+        key: flags.key,
+        tenant: flags.tenant,
+        queue: flags.queue,
+        priority: flags.priority,
+        due: flags.delay.map(after).or(flags.at.map(|unix_ms| Due::At { unix_ms })),
+        expires: flags.expires_in.map(after),
+        max_attempts: flags.max_attempts,
+        timeout: flags.timeout.map(|limit| Duration::from_millis(whole_ms(limit))),
+        at_most_once: Some(flags.at_most_once),
+        unique: flags.unique,
+        serial: flags.serial,
+        limit: flags.limit,
+        debounce: flags.debounce,
+        debounce_for: flags.debounce_for,
+        debounce_max: flags.debounce_max,
+        after: Some(prerequisites.collect()),
+        ..JobJson::default()
     }
 }
 
@@ -233,22 +135,11 @@ fn whole_ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// What is wrong with a line of JSON, and where within it: which line it is, its reader knows.
-fn unplaced(e: &serde_json::Error) -> String {
-    let text = e.to_string();
-    let place = format!(" at line {} column {}", e.line(), e.column());
-    let what = text.strip_suffix(&place).unwrap_or(&text);
-    let kind = if e.is_data() { "" } else { "invalid JSON: " };
-    match e.line() {
-        1 => format!("{kind}{what}, at column {}", e.column()),
-        // The end of the line was read too.
-        _ if e.is_eof() || e.column() == 0 => format!("{kind}{what}"),
-        line => format!("{kind}{what}, in line {line} of the object"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use meshwork_protocol::job::Terms;
+    use meshwork_protocol::store::defaults::Inherits;
+
     use super::*;
 
     fn maker(handler: Option<&str>, flags: JobFlags) -> Maker {

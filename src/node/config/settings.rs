@@ -501,6 +501,13 @@ static SETTINGS: &[Setting] = &[
         "Whether the node creates and upgrades the store's tables when it starts. If this is off, \
          the node refuses to start until `meshwork migrate` has done so.",
     ),
+    #[cfg(feature = "sqlite")]
+    Setting::new(
+        "shared_file",
+        Field::Switch(|c| &mut c.of_store.shared_file),
+        "Whether the SQLite file also holds an application's tables. A new store then gets names \
+         that start with `meshwork_`. An existing store keeps its names.",
+    ),
     Setting::new(
         "bind",
         Field::Address(|c| &mut c.bind),

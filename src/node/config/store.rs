@@ -45,6 +45,8 @@ pub(crate) enum Kind {
     Sqlite {
         path: PathBuf,
         options: Box<SqliteOptions>,
+        /// Whether a new store is created beside an application's tables.
+        shared_file: bool,
     },
     #[cfg(feature = "postgres")]
     Postgres(Box<PostgresOptions>),
@@ -56,6 +58,8 @@ pub(crate) enum Kind {
 pub(crate) struct StoreSettings {
     #[cfg(feature = "sqlite")]
     pub(crate) durability: Durability,
+    #[cfg(feature = "sqlite")]
+    pub(crate) shared_file: bool,
     pub(crate) busy_wait: Duration,
     #[cfg(feature = "postgres")]
     pub(crate) connections: usize,
@@ -72,6 +76,8 @@ impl Default for StoreSettings {
         Self {
             #[cfg(feature = "sqlite")]
             durability: Durability::default(),
+            #[cfg(feature = "sqlite")]
+            shared_file: false,
             busy_wait: BUSY_WAIT,
             #[cfg(feature = "postgres")]
             connections: CONNECTIONS_MAX,
@@ -90,7 +96,8 @@ impl StoreSettings {
         match &store.0 {
             Kind::Memory(crash_rule) => self.crash_rule = *crash_rule,
             #[cfg(feature = "sqlite")]
-            Kind::Sqlite { options, .. } => {
+            Kind::Sqlite { options, shared_file, .. } => {
+                self.shared_file |= *shared_file;
                 (self.durability, self.busy_wait) = (options.durability, options.busy_wait);
                 (self.crash_rule, self.auto_migrate) = (options.crash_rule, options.upgrade);
             }
@@ -108,7 +115,8 @@ impl StoreSettings {
         match &mut store.0 {
             Kind::Memory(crash_rule) => *crash_rule = self.crash_rule,
             #[cfg(feature = "sqlite")]
-            Kind::Sqlite { options, .. } => {
+            Kind::Sqlite { options, shared_file, .. } => {
+                *shared_file = self.shared_file;
                 (options.durability, options.busy_wait) = (self.durability, self.busy_wait);
                 (options.crash_rule, options.upgrade) = (self.crash_rule, self.auto_migrate);
             }
@@ -143,7 +151,28 @@ impl Store {
     /// Keeps jobs in a SQLite file, like [`sqlite`](Self::sqlite), with the given options.
     #[cfg(feature = "sqlite")]
     pub fn sqlite_with(path: impl Into<PathBuf>, options: SqliteOptions) -> Self {
-        Self(Kind::Sqlite { path: path.into(), options: Box::new(options) })
+        Self(Kind::Sqlite { path: path.into(), options: Box::new(options), shared_file: false })
+    }
+
+    /// Keeps jobs in the application's own SQLite file, so that it can
+    /// [enqueue in its transactions](crate::sql).
+    ///
+    /// The names of the store's tables and indexes start with `meshwork_`, and its version is not kept
+    /// in `PRAGMA user_version`. The application's migrations can therefore run before or after the
+    /// node starts. The file is created if it is missing, and is switched to WAL mode.
+    ///
+    /// A store that [`sqlite`](Self::sqlite) has created keeps its names, such as `jobs`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use meshwork::{Mesh, Store};
+    ///
+    /// let node = Mesh::builder("a").store(Store::shared_file("app.db"));
+    /// ```
+    #[cfg(feature = "sqlite")]
+    pub fn shared_file(path: impl Into<PathBuf>) -> Self {
+        Self(Kind::Sqlite { path: path.into(), options: Box::default(), shared_file: true })
     }
 
     /// Keeps jobs in a PostgreSQL database, which nodes on many machines can share.

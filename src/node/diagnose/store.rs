@@ -37,7 +37,7 @@ pub(super) async fn examine(config: &Config, found: &mut Vec<Finding>) -> Option
         }
         Kind::Shared(handle) => Ok(Some(StoreHandle::clone(handle))),
         #[cfg(feature = "sqlite")]
-        Kind::Sqlite { path, options } => sqlite(path, options, found),
+        Kind::Sqlite { path, options, shared_file } => sqlite(path, options, *shared_file, found),
         #[cfg(feature = "postgres")]
         Kind::Postgres(options) => return postgres(config, options, found).await,
     };
@@ -79,6 +79,7 @@ async fn read(
 fn sqlite(
     path: &std::path::Path,
     options: &meshwork_actors::store::sqlite::SqliteOptions,
+    shared_file: bool,
     found: &mut Vec<Finding>,
 ) -> Result<Option<StoreHandle>, String> {
     use meshwork_actors::runtime::filesystem::Medium;
@@ -112,7 +113,8 @@ fn sqlite(
         found.push(none_yet);
         return Ok(None);
     }
-    match SqliteStore::open(&path, &SqliteOptions { upgrade: false, ..options.clone() }) {
+    let open = if shared_file { SqliteStore::open_shared } else { SqliteStore::open };
+    match open(&path, &SqliteOptions { upgrade: false, ..options.clone() }) {
         Ok(store) => return Ok(Some(StoreHandle::of(&store.start_fair().into_addr()))),
         Err(OpenError::Older { .. }) if !options.upgrade => return Err(UNMIGRATED.into()),
         Err(OpenError::Older { found: 0, .. }) => found.push(none_yet),

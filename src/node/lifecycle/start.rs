@@ -115,12 +115,13 @@ pub(crate) async fn open(
             Ok(Opened { handle, own: Some(running), notices })
         }
         #[cfg(feature = "sqlite")]
-        Kind::Sqlite { path, options } => {
+        Kind::Sqlite { path, options, shared_file } => {
             use meshwork_actors::store::sqlite::SqliteStore;
             let (path, mut options) = (path.clone(), options.clone());
             // A batch that waits longer than this for other writers would cost the lease.
             options.busy_wait = options.busy_wait.min(*lease_term / 3);
-            let opened = actix_rt::task::spawn_blocking(move || SqliteStore::open(&path, &options));
+            let open = if *shared_file { SqliteStore::open_shared } else { SqliteStore::open };
+            let opened = actix_rt::task::spawn_blocking(move || open(path, &options));
             let mut sqlite = opened
                 .await
                 .map_err(|e| StoreError::Failed(e.to_string()))?

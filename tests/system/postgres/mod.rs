@@ -7,6 +7,7 @@ mod defaults;
 mod doctor;
 mod failover;
 mod fixtures;
+mod json;
 mod limits;
 mod lost_replies;
 mod proxy;

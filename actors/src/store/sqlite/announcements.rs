@@ -5,9 +5,9 @@
 //! [`ANNOUNCE_EVERY`](meshwork_protocol::limits::ANNOUNCE_EVERY). Unlike a claim, that takes no write lock.
 
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
-use rusqlite::Connection;
 
 use super::columns::unsigned;
+use super::connection::Connection;
 
 /// Announces an insert by the process whose row in `nodes` is `process`.
 pub(super) fn announce(connection: &Connection, process: i64) -> rusqlite::Result<()> {

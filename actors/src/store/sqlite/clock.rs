@@ -10,9 +10,11 @@ use std::path::Path;
 use meshwork_protocol::store::StoreTime;
 use meshwork_protocol::store::clock::ClockReading;
 use rusqlite::config::DbConfig;
-use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension};
+use rusqlite::{ErrorCode, OpenFlags, OptionalExtension};
 
 use super::columns::{number, unsigned};
+use super::connection::Connection;
+use super::layout::Layout;
 use super::schema::MIGRATIONS;
 use crate::runtime::process;
 use crate::store::StoreClock;
@@ -73,8 +75,8 @@ impl SteadyClock {
             return Ok(());
         }
         self.looked_ms.set(Some(uptime_ms));
-        let version: i64 = connection.query_row("PRAGMA user_version", [], |row| row.get(0))?;
-        self.is_taken_over.set(version > MIGRATIONS.len() as i64);
+        let version = connection.layout().version(connection.file())?;
+        self.is_taken_over.set(version as usize > MIGRATIONS.len());
         let edition = Edition::of(connection)?;
         if !Edition::may_follow(edition, self.seen.replace(edition)) {
             self.is_restored.set(true);
@@ -129,8 +131,8 @@ impl Edition {
     }
 
     /// Of the database's file alone, without what is still in its log.
-    pub(super) fn in_file(path: &Path) -> InFile {
-        match Self::read_file(path) {
+    pub(super) fn in_file(path: &Path, layout: Layout) -> InFile {
+        match Self::read_file(path, layout) {
             Ok(Some(edition)) => InFile::Edition(edition),
             Ok(None) => InFile::None,
             Err(e) if e.sqlite_error_code() == Some(ErrorCode::NotADatabase) => InFile::Foreign,
@@ -138,21 +140,22 @@ impl Edition {
         }
     }
 
-    fn read_file(path: &Path) -> rusqlite::Result<Option<Self>> {
+    fn read_file(path: &Path, layout: Layout) -> rusqlite::Result<Option<Self>> {
         // By SQLite, which closes the file without a loss of the locks that other connections of this
         // process hold on it.
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY
             | OpenFlags::SQLITE_OPEN_URI
             | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        let file = Connection::open_with_flags(uri_without_log(path), flags)?;
+        let file = rusqlite::Connection::open_with_flags(uri_without_log(path), flags)?;
         // A checkpoint may have written how many pages there are before it has written them all. To
         // SQLite that is damage, unless one says that one is about to mend it.
         file.set_db_config(DbConfig::SQLITE_DBCONFIG_WRITABLE_SCHEMA, true)?;
-        let has_record = "SELECT count(*) FROM pragma_table_info('store') WHERE name = 'readings'";
-        if file.query_row(has_record, [], |row| row.get::<_, i64>(0))? == 0 {
+        let table = if layout == Layout::Own { "store" } else { "meshwork_store" };
+        let has_record = "SELECT count(*) FROM pragma_table_info(?1) WHERE name = 'readings'";
+        if file.query_row(has_record, [table], |row| row.get::<_, i64>(0))? == 0 {
             return Ok(None);
         }
-        Self::of(&file)
+        Self::of(&Connection::new(file, layout))
     }
 
     /// Whether a file that was at `before` can have come to `now` by what is written to it.
@@ -181,6 +184,16 @@ pub(super) enum InFile {
 }
 
 impl InFile {
+    /// Discounts what an application's migration or `VACUUM` can cause in a shared file: until a
+    /// checkpoint is complete, the record may be missing, or another table's page may be in its place.
+    pub(super) fn despite_moved_pages(self, before: Option<Edition>) -> Self {
+        match (self, before) {
+            (Self::None, _) => Self::Unknown,
+            (Self::Edition(now), Some(before)) if now.store != before.store => Self::Unknown,
+            _ => self,
+        }
+    }
+
     /// The edition to know the file by from now on, where SQLite can have written this after `before`.
     pub(super) fn after(self, before: Option<Edition>) -> Option<Option<Edition>> {
         match self {

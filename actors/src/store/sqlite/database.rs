@@ -12,12 +12,14 @@ use meshwork_protocol::id::{HandlerName, NodeId, Owner};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::store::claims::ClaimTurns;
 use meshwork_protocol::store::{CrashRule, StoreError, StoreTime};
-use rusqlite::{Connection, ErrorCode, OptionalExtension, ffi};
+use rusqlite::{ErrorCode, OptionalExtension, ffi};
 use tokio::sync::mpsc;
 
 use super::announcements;
 use super::clock::SteadyClock;
 use super::columns::number;
+use super::connection::Connection;
+use super::inbox::newest_row;
 use super::open::{self, OpenError, SqliteOptions};
 use super::place::Place;
 use super::remembered::Queues;
@@ -31,6 +33,8 @@ use crate::store::notices::Notices;
 pub(super) trait Pending: Send {
     /// Does it, and keeps the answer.
     fn execute(&mut self, tx: &Tx<'_>) -> rusqlite::Result<()>;
+    /// Whether it waits for the rows of the inbox.
+    fn follows_inbox(&self) -> bool;
     /// Keeps an error as the answer.
     fn fail(&mut self, error: StoreError);
     /// Sends the answer that was kept.
@@ -131,6 +135,13 @@ impl Database {
         }
     }
 
+    /// Returns the number of the newest row of the inbox, if it has any.
+    pub(super) fn newest_in_inbox(&self) -> Result<Option<i64>, StoreError> {
+        self.turns.resume();
+        let error = |e| self.gone().unwrap_or_else(|| self.store_error(&e));
+        newest_row(&self.connection).map_err(error)
+    }
+
     /// Does what `batch` asks in one transaction that may write.
     pub(super) fn write(&self, batch: &mut Batch) {
         let begin = || {
@@ -186,6 +197,7 @@ impl Database {
 
     /// Does what `batch` asks of one unchanging state of the database.
     pub(super) fn read(&self, batch: &mut Batch) {
+        self.turns.resume();
         self.run_batch(|| self.run("BEGIN"), batch);
     }
 
@@ -338,6 +350,13 @@ fn is_everyones(e: &rusqlite::Error) -> bool {
 }
 
 impl Tx<'_> {
+    /// Returns this transaction with both clocks turned back by `ms`.
+    pub(super) fn earlier_by(&self, ms: u64) -> Self {
+        let [unix_ms, steady_ms] =
+            [self.now.unix_ms, self.now.steady_ms].map(|it| it.saturating_sub(ms));
+        Self { now: StoreTime { unix_ms, steady_ms }, ..*self }
+    }
+
     /// The seq of the node's row, if it has one.
     pub(super) fn find_node(&self, id: &NodeId) -> rusqlite::Result<Option<i64>> {
         if let Some(&seq) = self.seqs.borrow().nodes.get(id) {

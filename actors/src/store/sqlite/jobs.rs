@@ -23,6 +23,7 @@ use super::announcements::announce;
 use super::columns::{name, number};
 use super::database::Tx;
 use super::defaults::with_defaults;
+use super::duplicates::holder_of;
 use super::ends::{BEHIND, is_behind, may_have_ended, rows_may_have_ended};
 use super::gates::{PARKED, debit, parks};
 use super::operation::{Lane, Operation, Reply};
@@ -163,6 +164,16 @@ impl Operation for Insert {
 
     fn units(&self) -> usize {
         self.jobs.iter().map(|job| insert_units(&job.spec)).sum()
+    }
+
+    fn follows_inbox(&self) -> bool {
+        let mut terms = self.jobs.iter().map(|job| &job.spec.terms);
+        terms.any(|it| {
+            it.after.is_some()
+                || it.serial.is_some()
+                || it.unique.is_some()
+                || it.debounce.is_some()
+        })
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
@@ -521,6 +532,10 @@ impl Operation for Release {
 impl Operation for Cancel {
     const LANE: Lane = Lane::Write;
 
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
     fn units(&self) -> usize {
         self.jobs.len()
     }
@@ -530,6 +545,7 @@ impl Operation for Cancel {
         let mut cancel_running = tx.connection.prepare_cached(CANCEL_RUNNING)?;
         let mut cancelled = Cancelled::default();
         for job in &self.jobs {
+            let job = &holder_of(tx, job)?.unwrap_or(*job);
             if cancel.execute((job.as_bytes(), number(tx.now.unix_ms)))? == 1 {
                 cancelled.ended.push(*job);
                 continue;

@@ -7,16 +7,22 @@
 //! A [`Batcher`] decides which requests are committed together. A reply is sent only after the
 //! commit that it depends on. Processes that share the file take turns writing.
 
+mod admission;
 mod announcements;
 mod claims;
 mod clock;
 mod columns;
+mod connection;
 mod database;
 mod defaults;
 mod due;
+mod duplicates;
 mod ends;
 mod gates;
+mod inbox;
+mod inbox_schema;
 mod jobs;
+mod layout;
 mod leases;
 mod mesh_limits;
 mod open;
@@ -51,6 +57,7 @@ use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::batch::{Batch, Batcher, Effect, Input};
 use meshwork_protocol::time::Instant;
 
+use self::admission::Admission;
 use self::database::{Database, Pending};
 pub use self::open::{Durability, OpenError, Rewrite, SqliteOptions, make_shrinkable};
 use self::operation::{Operation, Reply, Waiting};
@@ -65,6 +72,11 @@ pub const SCHEMA_VERSION: usize = schema::MIGRATIONS.len();
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Turn;
+
+/// To itself: the next step of emptying the inbox.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct InboxTurn;
 
 type Caller = Option<OneshotSender<()>>;
 
@@ -81,6 +93,8 @@ pub struct SqliteStore {
     /// `None` once it is closed.
     database: Option<Database>,
     batcher: SharedBatcher,
+    admission: Admission,
+    is_inbox_turn_sent: bool,
 }
 
 impl SqliteStore {
@@ -100,7 +114,31 @@ impl SqliteStore {
                  a local disk",
             );
         }
-        Ok(Self { database: Some(database), batcher: Arc::default() })
+        Ok(Self {
+            database: Some(database),
+            batcher: Arc::default(),
+            admission: Admission::default(),
+            is_inbox_turn_sent: false,
+        })
+    }
+
+    /// Opens the store in a file that also holds an application's tables, like [`open`](Self::open).
+    ///
+    /// If the file has no store yet, one is created whose names all start with `meshwork_`. From then
+    /// on, `open` recognizes the file. An existing store keeps its names.
+    ///
+    /// # Errors
+    /// [`OpenError`], which says what to do about it.
+    pub fn open_shared(path: impl AsRef<Path>, options: &SqliteOptions) -> Result<Self, OpenError> {
+        if options.upgrade {
+            open::share(path.as_ref(), options)?;
+        }
+        Self::open(path, options).map_err(|error| match error {
+            OpenError::NotMeshwork(path) => {
+                OpenError::Older { path, found: 0, known: SCHEMA_VERSION as u32 }
+            }
+            error => error,
+        })
     }
 
     /// Returns notices of jobs that this store's requests made due, or that a process without a lease
@@ -116,12 +154,34 @@ impl SqliteStore {
             // Not held while a batch is committed.
             let effect = lock(&self.batcher).poll_effect();
             match effect {
-                Some(Effect::Commit(batch)) => self.commit(batch),
+                Some(Effect::Commit(mut batch)) => {
+                    if let Some(database) = &self.database {
+                        self.admission.hold(database, &mut batch);
+                    }
+                    self.commit(batch);
+                    self.schedule_inbox_turn(ctx);
+                }
                 Some(Effect::Closed(callers)) => self.close(callers, ctx),
                 Some(effect) => carry(effect, ctx),
                 None => break,
             }
         }
+    }
+
+    fn schedule_inbox_turn(&mut self, ctx: &mut FairContext<Self>) {
+        if self.admission.is_due() && !std::mem::replace(&mut self.is_inbox_turn_sent, true) {
+            // By way of the arbiter, so that waiting requests go first.
+            let me = ctx.address();
+            actix_rt::spawn(async move { me.do_send(InboxTurn) });
+        }
+    }
+
+    /// Admits some rows of the inbox, and runs the requests that waited for them.
+    fn admit(&mut self) {
+        let Some(database) = &mut self.database else { return };
+        let ready = self.admission.step(database);
+        database.forward_announcements();
+        self.commit(ready);
     }
 
     fn commit(&self, Batch { mut writes, mut reads }: Batch<Box<dyn Pending>>) {
@@ -137,6 +197,9 @@ impl SqliteStore {
     }
 
     fn close(&mut self, callers: Vec<Caller>, ctx: &mut FairContext<Self>) {
+        while self.database.is_some() && self.admission.has_requests() {
+            self.admit();
+        }
         // A caller may open the file again, or remove it, as soon as there is an answer.
         self.database = None;
         ctx.stop();
@@ -175,8 +238,12 @@ impl Actor for SqliteStore {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_MAX);
-        ctx.run_interval(ANNOUNCE_EVERY, |it, _| {
-            it.database.iter_mut().for_each(Database::forward_announcements);
+        ctx.run_interval(ANNOUNCE_EVERY, |it, ctx| {
+            if let Some(database) = &mut it.database {
+                database.forward_announcements();
+                it.admission.look(database);
+                it.schedule_inbox_turn(ctx);
+            }
         });
     }
 }
@@ -186,6 +253,16 @@ impl Handler<Turn> for SqliteStore {
 
     fn handle(&mut self, _: Turn, ctx: &mut Self::Context) {
         self.input(Input::Turn, ctx);
+    }
+}
+
+impl Handler<InboxTurn> for SqliteStore {
+    type Result = ();
+
+    fn handle(&mut self, _: InboxTurn, ctx: &mut Self::Context) {
+        self.is_inbox_turn_sent = false;
+        self.admit();
+        self.schedule_inbox_turn(ctx);
     }
 }
 

@@ -10,6 +10,7 @@ use meshwork_protocol::store::CrashRule;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags, TransactionBehavior};
 
+use super::layout::{Layout, MARK_SHARED, is_marked_shared, prefixed};
 use super::pages::{can_shrink, used_bytes};
 use super::place::{Place, log_of};
 use super::schema::{APPLICATION_ID, MIGRATIONS};
@@ -17,8 +18,7 @@ use super::turns::{Turns, wait_in_short_pauses};
 use crate::store::StoreClock;
 use crate::store::limits::{BUSY_PAUSE, BUSY_WAIT, LOG_PAGES_MAX, REWRITE_BYTES_MAX};
 
-/// Statements kept prepared: more than there are.
-const STATEMENTS_MAX: usize = 256;
+type Opened = (super::connection::Connection, Turns, Place);
 
 /// No URIs: a path is a path, whatever characters it has. No mutex: one thread has the connection.
 const FLAGS: OpenFlags = OpenFlags::SQLITE_OPEN_READ_WRITE.union(OpenFlags::SQLITE_OPEN_NO_MUTEX);
@@ -96,7 +96,11 @@ pub enum OpenError {
     #[error("{} is not a SQLite database; name another file, or move this one away", _0.display())]
     NotSqlite(PathBuf),
     /// The file is a SQLite database, but not a meshwork store.
-    #[error("{} is a SQLite database, but not a meshwork store; name another file", _0.display())]
+    #[error(
+        "{} is a SQLite database, but not a meshwork store; name another file, or keep the jobs \
+         beside its tables with `Store::shared_file` or `meshwork migrate --shared-file`",
+        _0.display()
+    )]
     NotMeshwork(PathBuf),
     /// The database was written by a newer version of meshwork, whose schema this version does not
     /// support.
@@ -132,7 +136,7 @@ pub enum OpenError {
 /// The result of [`make_shrinkable`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rewrite {
-    /// The file could shrink already.
+    /// The file could shrink already, or belongs to an application.
     NotNeeded,
     /// The file was rewritten, and can shrink from now on.
     Done,
@@ -159,7 +163,9 @@ pub fn make_shrinkable(path: &Path, bytes_max: u64) -> Result<Rewrite, OpenError
             connection.busy_timeout(busy_wait).map(|()| connection)
         };
         let connection = connect(BUSY_WAIT)?;
-        if check(path, &connection)? == 0 || can_shrink(&connection)? {
+        let (layout, version) = check(path, &connection)?;
+        // A `VACUUM` would change the rowids in an application's tables.
+        if layout == Layout::Shared || version == 0 || can_shrink(&connection)? {
             return Ok(Rewrite::NotNeeded);
         }
         if used_bytes(&connection)? > bytes_max {
@@ -181,12 +187,13 @@ pub fn make_shrinkable(path: &Path, bytes_max: u64) -> Result<Rewrite, OpenError
 }
 
 /// Opens the database at `path`, after creating or upgrading it if necessary.
-pub(super) fn open(
-    path: &Path,
-    options: &SqliteOptions,
-) -> Result<(Connection, Turns, Place), OpenError> {
-    let opened = open_when_unlocked(path, options)?;
-    if !options.upgrade || can_shrink(&opened.0).map_err(|e| explain(path, &e))? {
+pub(super) fn open(path: &Path, options: &SqliteOptions) -> Result<Opened, OpenError> {
+    let open = || when_unlocked(path, options, || try_open(path, options));
+    let opened = open()?;
+    if !options.upgrade
+        || opened.0.layout() == Layout::Shared
+        || can_shrink(opened.0.file()).map_err(|e| explain(path, &e))?
+    {
         return Ok(opened);
     }
     drop(opened);
@@ -203,16 +210,40 @@ pub(super) fn open(
              `meshwork migrate` once while all nodes are stopped",
         ),
     }
-    open_when_unlocked(path, options)
+    open()
 }
 
-fn open_when_unlocked(
+/// Marks the file at `path` as shared with an application, unless it is a store already.
+pub(super) fn share(path: &Path, options: &SqliteOptions) -> Result<(), OpenError> {
+    let is_store = |file: &Connection| -> rusqlite::Result<bool> {
+        Ok(application_id(file)? == APPLICATION_ID || is_marked_shared(file)?)
+    };
+    when_unlocked(path, options, || {
+        let _ = create_private(path);
+        let mut file = Connection::open_with_flags(path, FLAGS)?;
+        wait_in_short_pauses(&mut file, options.busy_wait)?;
+        if is_store(&file)? {
+            return Ok(());
+        }
+        if used_bytes(&file)? == 0 {
+            file.execute_batch("PRAGMA auto_vacuum = INCREMENTAL")?;
+        }
+        let transaction = file.transaction_with_behavior(TransactionBehavior::Immediate)?;
+        if !is_store(&transaction)? {
+            transaction.execute_batch(MARK_SHARED)?;
+        }
+        Ok(transaction.commit()?)
+    })
+}
+
+fn when_unlocked<T>(
     path: &Path,
     options: &SqliteOptions,
-) -> Result<(Connection, Turns, Place), OpenError> {
+    attempt: impl Fn() -> Result<T, Trouble>,
+) -> Result<T, OpenError> {
     let started = Instant::now();
     loop {
-        match try_open(path, options) {
+        match attempt() {
             Err(Trouble::Sqlite(e)) if is_busy(&e) => {
                 // Some steps, such as the change to WAL, ask for a lock without the busy handler.
                 if started.elapsed() >= options.busy_wait {
@@ -241,13 +272,13 @@ impl From<rusqlite::Error> for Trouble {
     }
 }
 
-fn try_open(path: &Path, options: &SqliteOptions) -> Result<(Connection, Turns, Place), Trouble> {
+fn try_open(path: &Path, options: &SqliteOptions) -> Result<Opened, Trouble> {
     // Where this fails SQLite finds no file, and `explain` says why.
     let _ = create_private(path);
     let mut connection = Connection::open_with_flags(path, FLAGS)?;
     wait_in_short_pauses(&mut connection, options.busy_wait)?;
-    let is_new = check(path, &connection)? == 0;
-    if connection.is_readonly("main")? {
+    let is_new = check(path, &connection)? == (Layout::Own, 0);
+    if connection.is_readonly(rusqlite::MAIN_DB)? {
         return Err(Trouble::Known(OpenError::PermissionDenied(path.to_owned())));
     }
 
@@ -284,21 +315,20 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<(Connection, Turns, 
          PRAGMA foreign_keys = OFF;
          PRAGMA trusted_schema = OFF;"
     ))?;
-    connection.set_prepared_statement_cache_capacity(STATEMENTS_MAX);
     // Without it a statement whose parameters stand beside a partial index is planned again each time
     // that it is bound, in case the new value allows another plan.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
-    migrate(path, &mut connection, options.upgrade)?;
+    let layout = migrate(path, &mut connection, options.upgrade)?;
     let log = open_log(path).map_err(|e| {
         let reason = format!("its write-ahead log (-wal) cannot be opened: {e}");
         Trouble::Known(OpenError::Failed { path: path.to_owned(), reason })
     })?;
-    let place = Place::new(path, &log).map_err(|e| {
+    let place = Place::new(path, &log, layout).map_err(|e| {
         let reason = format!("its file metadata cannot be read: {e}");
         Trouble::Known(OpenError::Failed { path: path.to_owned(), reason })
     })?;
     let turns = Turns::new(&mut connection, log, options.busy_wait)?;
-    Ok((connection, turns, place))
+    Ok((super::connection::Connection::new(connection, layout), turns, place))
 }
 
 /// Makes an empty file of mode 0600, unless there is a file. SQLite would let all users read it, and gives
@@ -326,8 +356,8 @@ fn open_log(path: &Path) -> io::Result<File> {
 }
 
 /// Checks that the file is a meshwork database that this version knows, or is empty. Returns its
-/// version, 0 if it is empty.
-fn check(path: &Path, connection: &Connection) -> Result<u32, Trouble> {
+/// layout and its version, which is 0 if it has no tables of the store yet.
+fn check(path: &Path, connection: &Connection) -> Result<(Layout, u32), Trouble> {
     // All of one snapshot: another process may be making the tables at this moment.
     connection.execute_batch("SAVEPOINT look")?;
     let version = check_snapshot(path, connection)?;
@@ -335,53 +365,66 @@ fn check(path: &Path, connection: &Connection) -> Result<u32, Trouble> {
     Ok(version)
 }
 
-fn check_snapshot(path: &Path, connection: &Connection) -> Result<u32, Trouble> {
-    let number = |pragma: &str| connection.query_row(pragma, [], |row| row.get::<_, i32>(0));
-    let version = number("PRAGMA user_version")?;
-    let application = number("PRAGMA application_id")?;
-    let found = u32::try_from(version).unwrap_or(u32::MAX);
-    if application == APPLICATION_ID {
-        let known = MIGRATIONS.len() as u32;
-        if found == 0 {
-            let reason = "it is marked as a meshwork store, but its version is 0, so it is damaged or \
-                 another program wrote to it; restore it from a backup";
-            let (path, reason) = (path.to_owned(), reason.to_owned());
-            return Err(Trouble::Known(OpenError::Failed { path, reason }));
-        }
+fn application_id(connection: &Connection) -> rusqlite::Result<i32> {
+    connection.query_row("PRAGMA application_id", [], |row| row.get(0))
+}
+
+fn check_snapshot(path: &Path, connection: &Connection) -> Result<(Layout, u32), Trouble> {
+    let application = application_id(connection)?;
+    let is_own = application == APPLICATION_ID;
+    let is_shared = !is_own && is_marked_shared(connection)?;
+    let layout = if is_shared { Layout::Shared } else { Layout::Own };
+    let (found, known) = (layout.version(connection)?, MIGRATIONS.len() as u32);
+    if is_own && found == 0 {
+        let reason = "it is marked as a meshwork store, but its version is 0, so it is damaged or \
+             another program wrote to it; restore it from a backup";
+        let (path, reason) = (path.to_owned(), reason.to_owned());
+        return Err(Trouble::Known(OpenError::Failed { path, reason }));
+    }
+    if is_own || is_shared {
         if found > known {
             return Err(Trouble::Known(OpenError::Newer { path: path.to_owned(), found, known }));
         }
-        return Ok(found);
+        return Ok((layout, found));
     }
     let things: i64 =
         connection.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get(0))?;
-    if things > 0 || application != 0 || version != 0 {
+    if things > 0 || application != 0 || found != 0 {
         return Err(Trouble::Known(OpenError::NotMeshwork(path.to_owned())));
     }
-    Ok(0)
+    Ok((layout, 0))
 }
 
-fn migrate(path: &Path, connection: &mut Connection, upgrade: bool) -> Result<(), Trouble> {
-    let (found, known) = (check(path, connection)?, MIGRATIONS.len() as u32);
+fn migrate(path: &Path, connection: &mut Connection, upgrade: bool) -> Result<Layout, Trouble> {
+    let ((layout, found), known) = (check(path, connection)?, MIGRATIONS.len() as u32);
     if found == known {
-        return Ok(());
+        return Ok(layout);
     }
     if !upgrade {
         return Err(Trouble::Known(OpenError::Older { path: path.to_owned(), found, known }));
     }
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     // Once more: another process may have been first.
-    let version = check(path, &transaction)? as usize;
+    let (layout, version) = check(path, &transaction)?;
     if version == 0 {
         tracing::info!(path = %path.display(), "creating a new SQLite database");
     }
-    for migration in MIGRATIONS[version..].iter().copied().flatten() {
-        transaction.execute_batch(migration)?;
+    let mut migrations = MIGRATIONS[version as usize..].iter().copied().flatten();
+    match layout {
+        Layout::Own => {
+            migrations.try_for_each(|migration| transaction.execute_batch(migration))?;
+            transaction.pragma_update(None, "application_id", APPLICATION_ID)?;
+            transaction.pragma_update(None, "user_version", known)?;
+        }
+        Layout::Shared => {
+            // Otherwise renaming a table fails if one of the application's views is invalid.
+            transaction.pragma_update(None, "legacy_alter_table", true)?;
+            migrations.try_for_each(|migration| transaction.execute_batch(&prefixed(migration)))?;
+            transaction.execute("UPDATE meshwork_schema SET version = ?1", [known])?;
+        }
     }
-    transaction.pragma_update(None, "application_id", APPLICATION_ID)?;
-    transaction.pragma_update(None, "user_version", MIGRATIONS.len() as u32)?;
     transaction.commit()?;
-    Ok(())
+    Ok(layout)
 }
 
 pub(super) fn is_busy(e: &rusqlite::Error) -> bool {

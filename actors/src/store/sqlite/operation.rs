@@ -16,6 +16,11 @@ pub(super) trait Operation: Request {
         1
     }
 
+    /// Whether the request has to see the jobs that applications have committed to the inbox.
+    fn follows_inbox(&self) -> bool {
+        false
+    }
+
     /// Does it. An error undoes it; it may be done again in another transaction.
     ///
     /// # Errors
@@ -43,6 +48,10 @@ impl<O: Operation> Pending for Waiting<O> {
     fn execute(&mut self, tx: &Tx<'_>) -> rusqlite::Result<()> {
         self.answer = Some(self.operation.execute(tx)?);
         Ok(())
+    }
+
+    fn follows_inbox(&self) -> bool {
+        self.operation.follows_inbox()
     }
 
     fn fail(&mut self, error: StoreError) {

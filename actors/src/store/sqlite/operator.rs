@@ -15,6 +15,7 @@ use rusqlite::{Row, params};
 use super::columns::{name, number, unsigned};
 use super::database::Tx;
 use super::due::is_of_the_row;
+use super::duplicates::{forget_duplicates, holder_of};
 use super::ends::BEHIND;
 use super::jobs::whole;
 use super::operation::{Lane, Operation, Reply};
@@ -70,6 +71,10 @@ const REMOVE: [&str; 3] = [
 
 impl Operation for ListJobs {
     const LANE: Lane = Lane::Read;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let last_before = |seq: i64| -> rusqlite::Result<Option<i64>> {
@@ -155,9 +160,14 @@ fn summary(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<JobSummary> {
 impl Operation for ReadJob {
     const LANE: Lane = Lane::Read;
 
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let mut record = tx.connection.prepare_cached(RECORD)?;
-        let mut rows = record.query([self.job.as_bytes()])?;
+        let job = holder_of(tx, &self.job)?.unwrap_or(self.job);
+        let mut rows = record.query([job.as_bytes()])?;
         let Some(row) = rows.next()? else { return Ok(Ok(None)) };
         let errors = tx
             .connection
@@ -170,7 +180,7 @@ impl Operation for ReadJob {
             .collect::<rusqlite::Result<_>>()?;
         Ok(Ok(Some(JobRecord {
             summary: summary(tx, row)?,
-            spec: whole(tx, self.job)?.spec,
+            spec: whole(tx, job)?.spec,
             affinity: name(row, 15, NodeId::new)?,
             charges: Charges { crashes: row.get(16)?, lapses: row.get(17)? },
             result: row.get(18)?,
@@ -196,6 +206,7 @@ impl Operation for Prune {
             .query_map((self.state.number(), number(until_ms), max), |row| row.get(0))?
             .collect::<rusqlite::Result<Vec<i64>>>()?;
         forget_prerequisites(tx, &old, self.state)?;
+        forget_duplicates(tx, &old)?;
         for sql in REMOVE {
             let mut remove = tx.connection.prepare_cached(sql)?;
             for seq in &old {

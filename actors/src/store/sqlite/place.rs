@@ -17,6 +17,7 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use super::clock::Edition;
+use super::layout::Layout;
 
 /// How often a content that does not fit is read before it is believed: another process may be writing
 /// the very page.
@@ -30,6 +31,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(2);
 pub(super) struct Place {
     files: [(PathBuf, Identity); 3],
     log: File,
+    layout: Layout,
     seen: Cell<Content>,
 }
 
@@ -65,11 +67,11 @@ struct Content {
 
 impl Place {
     /// Of the database at `path`, which is open, and its `log`.
-    pub(super) fn new(path: &Path, log: &File) -> io::Result<Self> {
+    pub(super) fn new(path: &Path, log: &File, layout: Layout) -> io::Result<Self> {
         // From here on neither the process's folder nor a link counts.
         let path = path.canonicalize()?;
         let file = path.metadata()?;
-        let edition = Edition::in_file(&path).after(None).flatten();
+        let edition = Edition::in_file(&path, layout).after(None).flatten();
         let seen = Content { bytes: file.len(), modified: file.modified().ok(), edition };
         let logged = (log_of(&path), Identity::of(&log.metadata()?));
         let index = beside(&path, "-shm");
@@ -77,6 +79,7 @@ impl Place {
         Ok(Self {
             files: [(path, Identity::of(&file)), logged, index],
             log: log.try_clone()?,
+            layout,
             seen: Cell::new(seen),
         })
     }
@@ -116,7 +119,11 @@ impl Place {
             if look > 0 {
                 thread::sleep(LOOK_PAUSE);
             }
-            if let Some(edition) = Edition::in_file(path).after(seen.edition) {
+            let mut found = Edition::in_file(path, self.layout);
+            if self.layout == Layout::Shared {
+                found = found.despite_moved_pages(seen.edition);
+            }
+            if let Some(edition) = found.after(seen.edition) {
                 self.seen.set(Content { bytes, modified, edition });
                 return None;
             }

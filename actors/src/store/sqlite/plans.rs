@@ -1,9 +1,8 @@
 //! Tests the query plans of frequent statements: each must use its intended index, whatever the
 //! table size.
 
-use rusqlite::Connection;
-
 use super::claims::{CLAIM, CLAIM_STARTED, HANDLERS_LATER, PROMOTE};
+use super::connection::Connection;
 use super::due::{LEVEL, LOWEST, NEXT_HANDLER, OF_TENANT, TENANT};
 use super::ends::{ANY_BEHIND, EXPIRED, FOLLOW, FOLLOW_JOB, IS_BEHIND};
 use super::gates::{FORGET_BUCKETS, HELD_NAMES, NAMES, PARKED_JOBS, WAKES};

@@ -13,6 +13,7 @@ use rusqlite::OptionalExtension;
 
 use super::columns::number;
 use super::database::Tx;
+use super::duplicates::or_holder;
 use super::operation::{Lane, Operation, Reply};
 use super::reads::{job, state};
 
@@ -71,7 +72,7 @@ pub(super) fn wait_for(tx: &Tx<'_>, waiting: &Waiting) -> rusqlite::Result<Optio
     let Some((seq, _)) = find(waiting.job.as_bytes())? else { return Ok(None) };
     let (mut has_failed, mut is_open) = (false, false);
     for (nth, Prerequisite { job, must_succeed }) in (0_u32..).zip(&waiting.after) {
-        let found = find(job.as_bytes())?.filter(|(other, _)| *other < seq);
+        let found = or_holder(tx, job, |id| find(id.as_bytes()))?.filter(|(other, _)| *other < seq);
         let state = found.map(|(_, state)| state);
         let has_ended = state.is_none_or(JobState::is_final);
         has_failed |= *must_succeed && has_ended && state != Some(JobState::Succeeded);

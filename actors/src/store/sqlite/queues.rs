@@ -127,6 +127,10 @@ impl Operation for SetPaused {
 impl Operation for WasQueueUsed {
     const LANE: Lane = Lane::Read;
 
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         tx.connection.query_row(WAS_USED, [self.queue.as_str()], |row| row.get(0)).map(Ok)
     }
@@ -134,6 +138,10 @@ impl Operation for WasQueueUsed {
 
 impl Operation for ListQueues {
     const LANE: Lane = Lane::Read;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         tx.connection

@@ -19,6 +19,7 @@ use rusqlite::{OptionalExtension, Row};
 
 use super::columns::{name, number, unsigned};
 use super::database::Tx;
+use super::duplicates::or_holder;
 use super::operation::{Lane, Operation, Reply};
 
 pub(super) const CLAIMS_OF: &str = "
@@ -137,6 +138,10 @@ impl Operation for ClaimsOf {
 impl Operation for Lookup {
     const LANE: Lane = Lane::Read;
 
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
     fn units(&self) -> usize {
         self.jobs.len()
     }
@@ -145,7 +150,11 @@ impl Operation for Lookup {
         let mut lookup = tx.connection.prepare_cached(LOOKUP)?;
         let mut found = Vec::with_capacity(self.jobs.len());
         for id in &self.jobs {
-            found.extend(lookup.query_row([id.as_bytes()], job).optional()?);
+            let row = or_holder(tx, id, |id| lookup.query_row([id.as_bytes()], job).optional())?;
+            found.extend(row.map(|mut row| {
+                row.id = *id;
+                row
+            }));
         }
         Ok(Ok(found))
     }
@@ -173,6 +182,10 @@ pub(super) fn state(row: &Row<'_>, at: usize) -> rusqlite::Result<JobState> {
 
 impl Operation for CountJobs {
     const LANE: Lane = Lane::Read;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let mut counts = Counts::default();

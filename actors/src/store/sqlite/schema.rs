@@ -16,8 +16,12 @@ pub(super) const MIGRATIONS: [&[&str]; 7] =
     [&[VERSION_1], &[VERSION_2], &[VERSION_3], &[VERSION_4], &[VERSION_5], &[VERSION_6], VERSION_7];
 
 /// The scripts of version 7, one for each subject.
-const VERSION_7: &[&str] =
-    &[super::mesh_limits::SCHEMA, super::steps::SCHEMA, super::defaults::SCHEMA];
+const VERSION_7: &[&str] = &[
+    super::mesh_limits::SCHEMA,
+    super::steps::SCHEMA,
+    super::defaults::SCHEMA,
+    super::inbox_schema::INBOX,
+];
 
 const VERSION_1: &str = "
 -- A node, by name, with the lease of its newest generation. A node that was only named, as an affinity,

@@ -15,12 +15,13 @@ impl Operation for Shrink {
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        if !can_shrink(tx.connection)? || !has_spare_pages(tx.connection)? {
+        let file = tx.connection.file();
+        if !can_shrink(file)? || !has_spare_pages(file)? {
             return Ok(Ok(false));
         }
         // The statement frees one page per row.
-        tx.connection.pragma(None, "incremental_vacuum", SHRINK_PAGES, |_| Ok(()))?;
-        let has_more = has_spare_pages(tx.connection)?;
+        file.pragma(None, "incremental_vacuum", SHRINK_PAGES, |_| Ok(()))?;
+        let has_more = has_spare_pages(file)?;
         tx.has_shrunk.set(!has_more);
         Ok(Ok(has_more))
     }

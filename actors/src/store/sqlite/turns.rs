@@ -20,17 +20,17 @@
 //! process that sleeps longer gets fewer turns. It then grows to 2 ms, because 64 processes polling
 //! at the initial rate would occupy two CPUs.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fs::{File, TryLockError};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use rusqlite::Connection;
 
 use crate::store::limits::{
-    BUSY_FAIR, BUSY_PAUSE, BUSY_PAUSE_MAX, COURTESY_PART, OVERDUE, OVERDUE_PAUSE,
+    BUSY_FAIR, BUSY_PAUSE, BUSY_PAUSE_MAX, BUSY_WAIT, COURTESY_PART, OVERDUE, OVERDUE_PAUSE,
 };
 
 /// Lets `connection` wait up to `busy_wait` for others; the flag is still to come.
@@ -38,12 +38,14 @@ pub(super) fn wait_in_short_pauses(
     connection: &mut Connection,
     busy_wait: Duration,
 ) -> rusqlite::Result<()> {
-    wait(connection, busy_wait, |waited| Wait { waited, goes_first: false })
+    WAITER.set((busy_wait, Weak::new()));
+    connection.busy_handler(Some(on_busy))
 }
 
 /// A connection's part in the turns at its file.
 pub(super) struct Turns {
     flag: Arc<Flag>,
+    busy_wait: Duration,
     /// How long it lets others go first.
     courtesy: Duration,
     /// Whether a flag was up for longer than that while SQLite's lock was free: the process that has it up is
@@ -61,13 +63,19 @@ impl Turns {
     ) -> rusqlite::Result<Self> {
         let flag =
             Arc::new(Flag { log, asking: Mutex::default(), is_hasty: AtomicBool::new(false) });
-        let asking = flag.clone();
-        wait(connection, busy_wait, move |waited| asking.pauses(waited))?;
-        Ok(Self { flag, courtesy: busy_wait / COURTESY_PART, is_ignored: Cell::new(false) })
+        wait_in_short_pauses(connection, busy_wait)?;
+        let courtesy = busy_wait / COURTESY_PART;
+        Ok(Self { flag, busy_wait, courtesy, is_ignored: Cell::new(false) })
+    }
+
+    /// Makes this the connection for which the thread waits when SQLite reports a lock.
+    pub(super) fn resume(&self) {
+        WAITER.set((self.busy_wait, Arc::downgrade(&self.flag)));
     }
 
     /// Runs `begin`, which asks for SQLite's write lock, once nobody is overdue.
     pub(super) fn take<E>(&self, begin: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+        self.resume();
         let since = Instant::now();
         let is_passed_over = !self.others_went_first(since);
         self.flag.ask(since);
@@ -81,6 +89,7 @@ impl Turns {
 
     /// Runs `work` so that SQLite reports a lock as busy instead of waiting for it.
     pub(super) fn without_waiting<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.resume();
         self.flag.is_hasty.store(true, Ordering::Relaxed);
         let outcome = work();
         self.flag.is_hasty.store(false, Ordering::Relaxed);
@@ -183,24 +192,28 @@ struct Wait {
     goes_first: bool,
 }
 
-/// Lets `connection` wait in short pauses, of which it tells.
-fn wait(
-    connection: &mut Connection,
-    busy_wait: Duration,
-    tell: impl Fn(Duration) -> Wait + Send + 'static,
-) -> rusqlite::Result<()> {
-    let mut since = Instant::now();
-    connection.busy_handler(Some(move |tries: i32| {
-        if tries == 0 {
-            since = Instant::now();
-        }
-        let Wait { waited, goes_first } = tell(since.elapsed());
-        let is_patient = waited < busy_wait;
-        if is_patient {
-            thread::sleep(if goes_first { OVERDUE_PAUSE } else { pause_after(waited) });
-        }
-        is_patient
-    }))
+thread_local! {
+    /// The time limit and the flag of the connection that this thread is using. Before rusqlite 0.41,
+    /// a busy handler is a plain function without state.
+    static WAITER: RefCell<(Duration, Weak<Flag>)> = const { RefCell::new((BUSY_WAIT, Weak::new())) };
+    /// When the current wait began.
+    static SINCE: Cell<Instant> = Cell::new(Instant::now());
+}
+
+/// SQLite's busy handler. Pauses and returns `true`, until the time limit has passed.
+fn on_busy(tries: i32) -> bool {
+    if tries == 0 {
+        SINCE.set(Instant::now());
+    }
+    let (busy_wait, flag) = WAITER.with_borrow(|(busy_wait, flag)| (*busy_wait, flag.upgrade()));
+    let waited = SINCE.get().elapsed();
+    let Wait { waited, goes_first } =
+        flag.map_or(Wait { waited, goes_first: false }, |flag| flag.pauses(waited));
+    let is_patient = waited < busy_wait;
+    if is_patient {
+        thread::sleep(if goes_first { OVERDUE_PAUSE } else { pause_after(waited) });
+    }
+    is_patient
 }
 
 /// The pause of one that has waited this long already. It is the same for all for as long as a turn
@@ -217,7 +230,7 @@ mod tests {
     use super::*;
     use crate::store::sqlite::open::{SqliteOptions, open};
 
-    type Store = (Connection, Turns);
+    type Store = (crate::store::sqlite::connection::Connection, Turns);
 
     fn opened(path: &Path, busy_wait: Duration) -> Store {
         let options = SqliteOptions { busy_wait, ..SqliteOptions::default() };
@@ -226,11 +239,11 @@ mod tests {
     }
 
     fn begin((connection, turns): &Store) {
-        turns.take(|| connection.execute_batch("BEGIN IMMEDIATE")).unwrap();
+        turns.take(|| connection.file().execute_batch("BEGIN IMMEDIATE")).unwrap();
     }
 
     fn commit((connection, _): &Store) {
-        connection.execute_batch("COMMIT").unwrap();
+        connection.file().execute_batch("COMMIT").unwrap();
     }
 
     impl Flag {

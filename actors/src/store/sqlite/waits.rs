@@ -44,6 +44,10 @@ fn waits(row: &Row<'_>) -> rusqlite::Result<Waits> {
 impl Operation for ReadWaits {
     const LANE: Lane = Lane::Read;
 
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
     fn units(&self) -> usize {
         self.jobs.len()
     }

@@ -110,6 +110,17 @@ impl Subject {
         Self { store, clock, folder: Some(folder), arbiter: Some(arbiter) }
     }
 
+    /// A store in a file that is shared with an application, so that all of its names are prefixed.
+    pub fn sqlite_shared() -> Self {
+        let clock = TestClock::new();
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("jobs.db");
+        let options = SqliteOptions { clock: clock.source(), ..SqliteOptions::default() };
+        SqliteStore::open_shared(&path, &options).unwrap();
+        let (store, arbiter) = start_sqlite(&path, &options);
+        Self { store, clock, folder: Some(folder), arbiter: Some(arbiter) }
+    }
+
     pub async fn postgres() -> Self {
         Self::postgres_with(CrashRule::default()).await
     }

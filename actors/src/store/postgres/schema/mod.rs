@@ -25,6 +25,7 @@ mod v2 {
     pub(super) mod claims;
     pub(super) mod defaults;
     pub(super) mod enqueue;
+    pub(super) mod enqueue_json;
     pub(super) mod gates;
     pub(super) mod inserts;
     pub(super) mod limits;
@@ -71,6 +72,7 @@ pub const MIGRATIONS: &[Migration] = &[
         v2::admission::ADMISSION,
         v2::requests::REQUESTS,
         v2::enqueue::ENQUEUE,
+        v2::enqueue_json::ENQUEUE_JSON,
     ]),
 ];
 

@@ -7,6 +7,7 @@ ALTER FUNCTION meshwork.enqueue RENAME TO enqueue_v1;
 -- Enqueues a job in the caller's transaction, and returns its id, or the id of the job that has its unique key. Any
 -- role that may use the schema can call it. The job runs after the jobs in `after` have succeeded and those in
 -- `after_end` have finished. Without `queue` or `max_attempts`, it gets those that its handler was registered with.
+-- To mix both kinds of prerequisite in one order, `must_succeed` gives the kind of each.
 --
 -- It only adds rows. However long the transaction stays open, it blocks only callers with the same id or unique key.
 CREATE FUNCTION meshwork.enqueue(
@@ -35,7 +36,8 @@ CREATE FUNCTION meshwork.enqueue(
     after uuid[] DEFAULT '{}',
     after_end uuid[] DEFAULT '{}',
     queue text DEFAULT NULL,
-    limit_key text DEFAULT NULL
+    limit_key text DEFAULT NULL,
+    must_succeed boolean[] DEFAULT NULL
 ) RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET plan_cache_mode = force_generic_plan AS $$
 #variable_conflict use_column
@@ -186,7 +188,8 @@ BEGIN
     );
     IF cardinality(named) > 0 THEN
         INSERT INTO meshwork.prerequisites (job, nth, other, must_succeed, has_ended)
-            SELECT job, u.nth - 1, u.id, u.nth <= coalesce(cardinality(enqueue.after), 0),
+            SELECT job, u.nth - 1, u.id,
+                coalesce(enqueue.must_succeed[u.nth], u.nth <= coalesce(cardinality(enqueue.after), 0)),
                 coalesce(u.id = ANY (done), false)
             FROM unnest(named) WITH ORDINALITY u(id, nth);
     END IF;

@@ -1,0 +1,232 @@
+//! SQL statements that enqueue jobs through any database driver.
+
+use std::fmt;
+
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::store::Inserted;
+use meshwork_protocol::store::mesh_limits::excerpt;
+
+use super::batch::{Batch, Tickets};
+use super::enqueue::{Accepted, Enqueue, EnqueueError, Job, Ticket};
+use super::json::{check_batch, write_job};
+
+/// An [`Enqueue`] or a [`Batch`]. This trait is sealed.
+pub trait Jobs: sealed::Sealed {
+    /// The result of enqueueing: a [`Ticket`] for an `Enqueue`, and [`Tickets`] for a `Batch`.
+    type Tickets;
+
+    #[doc(hidden)]
+    fn into_batch(self) -> Batch;
+
+    #[doc(hidden)]
+    fn tickets(accepted: Vec<Accepted>) -> Self::Tickets;
+}
+
+mod sealed {
+    #[allow(unreachable_pub, reason = "it seals a public trait")]
+    pub trait Sealed {}
+    impl<J: super::Job> Sealed for super::Enqueue<J> {}
+    impl Sealed for super::Batch {}
+}
+
+impl<J: Job> Jobs for Enqueue<J> {
+    type Tickets = Ticket<J>;
+
+    fn into_batch(self) -> Batch {
+        Batch::new().with(self)
+    }
+
+    fn tickets(accepted: Vec<Accepted>) -> Ticket<J> {
+        Ticket::accepted(accepted[0])
+    }
+}
+
+impl Jobs for Batch {
+    type Tickets = Tickets;
+
+    fn into_batch(self) -> Batch {
+        self
+    }
+
+    fn tickets(accepted: Vec<Accepted>) -> Tickets {
+        Tickets::new(accepted)
+    }
+}
+
+/// Jobs in the JSON form, and the means to build their tickets.
+struct Parameter<T> {
+    json: String,
+    ids: Vec<JobId>,
+    tickets: fn(Vec<Accepted>) -> T,
+}
+
+impl<T> Parameter<T> {
+    fn new<J: Jobs<Tickets = T>>(jobs: J) -> Result<Self, EnqueueError> {
+        let jobs = jobs.into_batch().into_jobs()?;
+        check_batch(&jobs)?;
+        let objects = jobs.iter().map(write_job).collect::<Result<Vec<_>, _>>()?.join(",");
+        let json = if jobs.len() == 1 { objects } else { format!("[{objects}]") };
+        Ok(Self { json, ids: jobs.iter().map(|job| job.id).collect(), tickets: J::tickets })
+    }
+
+    /// Returns the tickets, given the id under which each job is stored.
+    fn tickets(&self, stored: &[JobId]) -> T {
+        let accepted = self.ids.iter().zip(stored).map(|(&id, &stored)| {
+            Accepted::of(
+                id,
+                if stored == id { Inserted::Unclaimed } else { Inserted::Another(stored) },
+            )
+        });
+        (self.tickets)(accepted.collect())
+    }
+}
+
+/// A statement that enqueues jobs in a SQLite file, for any driver to execute.
+///
+/// Execute [`sql`](Self::sql) with [`parameter`](Self::parameter) as its only parameter, on a
+/// connection to the file that the nodes use. The jobs exist only if the transaction commits, and a
+/// node then finds them within 100 ms.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::jobs::enqueue::{Enqueue, Job, Ticket};
+/// # use meshwork_actors::jobs::statement::SqliteStatement;
+/// # #[derive(serde::Serialize, serde::Deserialize)]
+/// # struct Ship(i64);
+/// # impl Job for Ship { const NAME: &'static str = "ship"; type Output = (); }
+/// # #[cfg(feature = "sqlite")]
+/// fn ship(tx: &rusqlite::Transaction) -> Result<Ticket<Ship>, Box<dyn std::error::Error>> {
+///     let statement = SqliteStatement::new(Enqueue::new(&Ship(7)))?;
+///     tx.execute(statement.sql(), [statement.parameter()])?;
+///     Ok(statement.tickets())
+/// }
+/// ```
+pub struct SqliteStatement<T>(Parameter<T>);
+
+impl<T> SqliteStatement<T> {
+    /// Creates the statement for an [`Enqueue`] or a [`Batch`].
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`EnqueueError`] if a job is invalid or the batch is too large.
+    pub fn new(jobs: impl Jobs<Tickets = T>) -> Result<Self, EnqueueError> {
+        Parameter::new(jobs).map(Self)
+    }
+
+    /// Returns the text of the statement, which has one parameter and returns no rows.
+    pub fn sql(&self) -> &'static str {
+        "INSERT INTO meshwork_inbox (job) VALUES (?1)"
+    }
+
+    /// Returns the parameter, to be bound as text. It holds the jobs in their JSON form.
+    pub fn parameter(&self) -> &str {
+        &self.0.json
+    }
+
+    /// Returns the [`Ticket`] of an `Enqueue`, or the [`Tickets`] of a `Batch`. They are valid once
+    /// the transaction has committed.
+    ///
+    /// Unique keys are checked only after the commit, so no ticket is marked as a duplicate. If
+    /// another job turns out to hold the key, awaiting, reading or cancelling the ticket applies to
+    /// that job.
+    pub fn tickets(&self) -> T {
+        self.0.tickets(&self.0.ids)
+    }
+}
+
+/// A statement that enqueues jobs in PostgreSQL, for any driver to execute.
+///
+/// Run the query [`sql`](Self::sql) with [`parameter`](Self::parameter) as its only parameter, and
+/// pass its result to [`tickets`](Self::tickets). The jobs exist only if the transaction commits.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::jobs::enqueue::{Enqueue, Job, Ticket};
+/// # use meshwork_actors::jobs::statement::PostgresStatement;
+/// # #[derive(serde::Serialize, serde::Deserialize)]
+/// # struct Ship(i64);
+/// # impl Job for Ship { const NAME: &'static str = "ship"; type Output = (); }
+/// # #[cfg(feature = "postgres")]
+/// async fn ship(tx: &tokio_postgres::Transaction<'_>) -> Result<Ticket<Ship>, Box<dyn std::error::Error>> {
+///     let statement = PostgresStatement::new(Enqueue::new(&Ship(7)))?;
+///     let row = tx.query_one(&statement.sql(), &[&statement.parameter()]).await?;
+///     Ok(statement.tickets(row.get("ids"))?)
+/// }
+/// ```
+pub struct PostgresStatement<T> {
+    parameter: Parameter<T>,
+    schema: String,
+}
+
+impl<T> PostgresStatement<T> {
+    /// Creates the statement for an [`Enqueue`] or a [`Batch`].
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`EnqueueError`] if a job is invalid or the batch is too large.
+    pub fn new(jobs: impl Jobs<Tickets = T>) -> Result<Self, EnqueueError> {
+        Ok(Self { parameter: Parameter::new(jobs)?, schema: "meshwork".into() })
+    }
+
+    /// Sets the schema that holds the store. Defaults to `meshwork`. The name is quoted, so any text
+    /// is safe.
+    #[must_use]
+    pub fn in_schema(self, schema: &str) -> Self {
+        Self { schema: schema.into(), ..self }
+    }
+
+    /// Returns the text of the query, which has one parameter. Its result is one row with one text
+    /// column, `ids`.
+    pub fn sql(&self) -> String {
+        let schema = self.schema.replace('"', "\"\"");
+        format!(
+            r#"SELECT array_to_string(ARRAY(SELECT "{schema}".enqueue_json($1::text)), ' ') AS ids"#
+        )
+    }
+
+    /// Returns the parameter, to be bound as text. It holds the jobs in their JSON form.
+    pub fn parameter(&self) -> &str {
+        &self.parameter.json
+    }
+
+    /// Converts the query's result into the [`Ticket`] of an `Enqueue`, or the [`Tickets`] of a
+    /// `Batch`. They are valid once the transaction has committed.
+    ///
+    /// If another job holds a job's unique key, the ticket refers to that job and is marked as a
+    /// duplicate. Enqueueing the same id again stores nothing, but is not reported as a duplicate.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if `ids` does not have one id for each job.
+    pub fn tickets(&self, ids: &str) -> Result<T, UnexpectedIds> {
+        let expected = self.parameter.ids.len();
+        match ids.split_whitespace().map(str::parse).collect::<Result<Vec<JobId>, _>>() {
+            Ok(stored) if stored.len() == expected => Ok(self.parameter.tickets(&stored)),
+            _ => Err(UnexpectedIds { expected, found: excerpt(ids) }),
+        }
+    }
+}
+
+/// The error returned when [`PostgresStatement::tickets`] is not given the result of its query.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "expected {expected} job ids, but got {found:?}; pass the column `ids` of this statement's result"
+)]
+pub struct UnexpectedIds {
+    expected: usize,
+    found: String,
+}
+
+impl<T> fmt::Debug for SqliteStatement<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("SqliteStatement").field(&self.0.json).finish()
+    }
+}
+
+impl<T> fmt::Debug for PostgresStatement<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("PostgresStatement").field(&self.schema).field(&self.parameter.json).finish()
+    }
+}

@@ -1,0 +1,227 @@
+//! `meshwork.enqueue_json`, which reads jobs in their [JSON form](crate::jobs::json).
+
+/// These functions run with the caller's privileges and only call `meshwork.enqueue`, so a role that
+/// may not call that function cannot enqueue through them.
+pub(in super::super) const ENQUEUE_JSON: &str = r#"
+-- Reads a duration such as '1h 30m', in milliseconds.
+CREATE FUNCTION meshwork.json_duration(place text, field text, value text) RETURNS bigint
+LANGUAGE plpgsql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    part constant text := '([0-9]{1,18}(?:\.[0-9]{1,9})?)(ms|s|m|h|d)';
+    ms numeric;
+BEGIN
+    IF value ~ ('^' || part || '(?: ?' || part || ')*$') THEN
+        SELECT sum(floor(m[1]::numeric * CASE m[2]
+            WHEN 'ms' THEN 1 WHEN 's' THEN 1000 WHEN 'm' THEN 60000 WHEN 'h' THEN 3600000 ELSE 86400000
+        END)) INTO ms FROM regexp_matches(value, part, 'g') m;
+    END IF;
+    IF ms <= 9223372036854 THEN
+        RETURN ms;
+    END IF;
+    RAISE invalid_parameter_value USING MESSAGE = format(
+        '%s%s: expected a length of time up to 292 years, such as 500ms, 30s, 5m, 2h or 7d, not %s',
+        place, field, to_json(left(value, 40))
+    );
+END $$;
+
+-- In hours and seconds, because the length of a day depends on the session's time zone.
+CREATE FUNCTION meshwork.json_interval(ms bigint) RETURNS interval LANGUAGE sql IMMUTABLE AS $$
+    SELECT pg_catalog.make_interval(hours => (ms / 3600000)::integer, secs => ms % 3600000 / 1000.0)
+$$;
+
+-- Reads an RFC 3339 timestamp, whose seconds are optional, and rounds it down to milliseconds.
+CREATE FUNCTION meshwork.json_time(place text, field text, value text) RETURNS timestamptz
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    m text[] := regexp_match(value, '^([1-9][0-9]{3})-(0[1-9]|1[0-2])-([0-9]{2})[Tt ]([01][0-9]|2[0-3]):([0-5][0-9])'
+        '(?::([0-5][0-9](?:\.[0-9]{1,9})?))?(?:[Zz]|([+-])([01][0-9]|2[0-3]):([0-5][0-9]))$');
+    day date := make_date(m[1]::integer, m[2]::integer, 1) + (m[3]::integer - 1);
+    ms bigint := (day - date '1970-01-01') * 86400000::bigint + floor(coalesce(m[6]::numeric, 0) * 1000) + 60000 * (
+        m[4]::integer * 60 + m[5]::integer - coalesce((m[7] || m[8])::integer * 60 + (m[7] || m[9])::integer, 0)
+    );
+BEGIN
+    IF extract(month FROM day) = m[2]::integer AND ms BETWEEN 0 AND 253402300799999 THEN
+        RETURN timestamptz 'epoch' + meshwork.json_interval(ms);
+    END IF;
+    RAISE invalid_parameter_value USING MESSAGE = format(
+        '%s%s: expected a timestamp with a UTC offset, such as 2030-01-01T06:00:00Z or 2030-01-01T08:00+02:00, not %s',
+        place, field, to_json(left(value, 40))
+    );
+END $$;
+
+CREATE FUNCTION meshwork.json_id(place text, field text, value text) RETURNS uuid
+LANGUAGE plpgsql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF translate(value, '123456789abcdefABCDEF', '000000000000000000000') IN (
+        '00000000-0000-0000-0000-000000000000', '{00000000-0000-0000-0000-000000000000}',
+        '00000000000000000000000000000000'
+    ) THEN
+        RETURN value;
+    ELSIF value ~* '^urn:uuid:.{36}$' THEN
+        RETURN meshwork.json_id(place, field, substr(value, 10));
+    END IF;
+    RAISE invalid_parameter_value USING
+        MESSAGE = format('%s%s: expected a UUID, not %s', place, field, to_json(left(value, 40)));
+END $$;
+
+-- Enqueues a job, or an array of jobs, in the caller's transaction. Returns one row for each: its id, or the id of the
+-- job that has its unique key.
+CREATE FUNCTION meshwork.enqueue_json(jobs text) RETURNS SETOF uuid
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    types constant jsonb := '{
+        "handler": "string", "arguments": "any", "id": "string", "key": "string", "tenant": "string",
+        "queue": "string", "priority": "number", "delay": "string", "at": "string", "expires_in": "string",
+        "expires_at": "string", "max_attempts": "number", "timeout": "string", "backoff": "string",
+        "backoff_max": "string", "at_most_once": "boolean", "pinned": "boolean", "unique": "string",
+        "serial": "string", "limit": "string", "after": "array", "traceparent": "string", "tracestate": "string"
+    }';
+    document json := jobs;
+    mask text;
+    items json[];
+    item json;
+    nth integer := 0;
+    place text := '';
+    field record;
+    job jsonb;
+    seen text[];
+    value text;
+    problem text;
+    arguments text;
+    awaited uuid[];
+    must_succeed boolean[];
+    prerequisites integer := 0;
+    id uuid;
+    stored uuid;
+    duplicates uuid[];
+    holders uuid[];
+BEGIN
+    IF document IS NULL THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'expected a job as a JSON object, or an array of jobs, not NULL';
+    END IF;
+    -- The JSON functions reject the escapes of NUL and of lone surrogates, which are valid in a job's arguments.
+    IF jobs ~ '\\u(0000|[dD])' THEN
+        mask := '\/' || gen_random_uuid();
+        document := regexp_replace(jobs, '\\u(?=0000|[dD])', '\' || mask, 'g');
+    END IF;
+    items := CASE WHEN json_typeof(document) = 'array' THEN ARRAY(SELECT json_array_elements(document))
+        ELSE ARRAY[document] END;
+    IF cardinality(items) > 65536 THEN
+        RAISE invalid_parameter_value USING MESSAGE = format(
+            'the batch has %s jobs, at most 65536 are allowed; split it into smaller batches', cardinality(items)
+        );
+    END IF;
+    IF json_typeof(document) = 'array' THEN
+        nth := 1;
+    END IF;
+    FOREACH item IN ARRAY items LOOP
+        IF nth > 0 THEN
+            place := format('item %s: ', nth);
+            nth := nth + 1;
+        END IF;
+        IF json_typeof(item) <> 'object' THEN
+            RAISE invalid_parameter_value USING
+                MESSAGE = format('%sinvalid type: %s, expected an object', place, json_typeof(item));
+        END IF;
+        job := '{}';
+        seen := '{}';
+        arguments := 'null';
+        FOR field IN SELECT e.key, e.value, json_typeof(e.value) AS type FROM json_each(item) e LOOP
+            value := CASE WHEN mask IS NULL THEN field.value::text ELSE replace(field.value::text, mask, '\u') END;
+            problem := CASE
+                WHEN NOT types ? field.key THEN format(
+                    'unknown field `%s`, expected one of %s', left(field.key, 40),
+                    (SELECT string_agg(name, ', ' ORDER BY name) FROM jsonb_object_keys(types) name)
+                )
+                WHEN field.key = ANY (seen) THEN format('duplicate field `%s`', field.key)
+                WHEN field.key = 'arguments' OR field.type = 'null' THEN NULL
+                WHEN field.type <> types ->> field.key THEN
+                    format('%s: invalid type: %s, expected %s', field.key, field.type, types ->> field.key)
+                WHEN field.type = 'number' AND value !~ '^(0|-?[1-9][0-9]{0,17})$' THEN
+                    format('%s: expected an integer, not %s', field.key, left(value, 40))
+                WHEN field.key = 'after' AND value ~ '\{[^}]*,' THEN 'after: expected a job''s id, or {"end_of": ID}'
+            END;
+            IF problem IS NOT NULL THEN
+                RAISE invalid_parameter_value USING MESSAGE = place || problem;
+            END IF;
+            seen := seen || field.key;
+            IF field.key = 'arguments' THEN
+                arguments := value;
+            ELSIF field.type <> 'null' THEN
+                job := job || jsonb_build_object(field.key, value::jsonb);
+            END IF;
+        END LOOP;
+        prerequisites := prerequisites + coalesce(jsonb_array_length(job -> 'after'), 0);
+        problem := CASE
+            WHEN NOT job ? 'handler' THEN 'no handler: set `handler`'
+            WHEN (job ->> 'priority')::bigint NOT BETWEEN -32768 AND 32767 THEN
+                format('priority is %s, must be between -32768 and 32767', job -> 'priority')
+            WHEN (job ->> 'max_attempts')::bigint NOT BETWEEN 1 AND 4294967295 THEN
+                format('max_attempts is %s, must be between 1 and 4294967295', job -> 'max_attempts')
+            WHEN job ?& '{delay,at}' THEN 'delay and at cannot be used together'
+            WHEN job ?& '{expires_in,expires_at}' THEN 'expires_in and expires_at cannot be used together'
+            WHEN (job ? 'backoff') <> (job ? 'backoff_max') THEN 'give both backoff and backoff_max, or neither'
+            WHEN concat(job ->> 'handler', job ->> 'tenant', job ->> 'queue') ~ '[\U000e0000-\U000e007f]' THEN
+                'a name must be visible text, but this one contains a tag character'
+            WHEN prerequisites > 131072 THEN
+                'the jobs have more than 131072 prerequisites in total; use fewer prerequisites or smaller batches'
+        END;
+        IF problem IS NOT NULL THEN
+            RAISE invalid_parameter_value USING MESSAGE = place || problem;
+        END IF;
+        awaited := '{}';
+        must_succeed := NULL;
+        IF job ? 'after' THEN
+            -- A job that waits for a duplicate earlier in the array waits for the holder of its key.
+            SELECT coalesce(array_agg(coalesce(d.holder, a.other) ORDER BY a.position), '{}'),
+                array_agg(a.is_id ORDER BY a.position)
+            INTO awaited, must_succeed
+            FROM (
+                SELECT e.position, jsonb_typeof(e.it) = 'string' AS is_id, meshwork.json_id(place, 'after', coalesce(
+                    CASE WHEN jsonb_typeof(e.it) = 'string' THEN e.it #>> '{}' END,
+                    CASE WHEN jsonb_typeof(e.it -> 'end_of') = 'string' THEN e.it ->> 'end_of' END, e.it::text || ' '
+                )) AS other
+                FROM jsonb_array_elements(job -> 'after') WITH ORDINALITY e(it, position) OFFSET 0
+            ) a
+            LEFT JOIN (
+                SELECT DISTINCT ON (u.other) u.other, u.holder
+                FROM unnest(duplicates, holders) WITH ORDINALITY u(other, holder, position)
+                ORDER BY u.other, u.position DESC
+            ) d ON d.other = a.other;
+        END IF;
+        id := meshwork.json_id(place, 'id', job ->> 'id');
+        stored := meshwork.enqueue(
+            job ->> 'handler', arguments, id => id, key => job ->> 'key',
+            tenant => coalesce(job ->> 'tenant', 'default'),
+            queue => job ->> 'queue',
+            priority => coalesce((job ->> 'priority')::integer, 0),
+            run_at => meshwork.json_time(place, 'at', job ->> 'at'),
+            delay => meshwork.json_interval(meshwork.json_duration(place, 'delay', job ->> 'delay')),
+            expires_at => meshwork.json_time(place, 'expires_at', job ->> 'expires_at'),
+            expires_in => meshwork.json_interval(meshwork.json_duration(place, 'expires_in', job ->> 'expires_in')),
+            max_attempts => CASE WHEN job -> 'at_most_once' = 'true' THEN 1
+                ELSE (job ->> 'max_attempts')::bigint END,
+            timeout_ms => meshwork.json_duration(place, 'timeout', job ->> 'timeout'),
+            backoff_ms => meshwork.json_duration(place, 'backoff', job ->> 'backoff'),
+            backoff_max_ms => meshwork.json_duration(place, 'backoff_max', job ->> 'backoff_max'),
+            at_most_once => coalesce(job -> 'at_most_once' = 'true', false),
+            pinned => coalesce(job -> 'pinned' = 'true', false),
+            unique_key => job ->> 'unique', serial_key => job ->> 'serial', limit_key => job ->> 'limit',
+            after_end => awaited, must_succeed => must_succeed,
+            traceparent => job ->> 'traceparent', tracestate => job ->> 'tracestate'
+        );
+        IF stored <> id THEN
+            duplicates := duplicates || id;
+            holders := holders || stored;
+        END IF;
+        RETURN NEXT stored;
+    END LOOP;
+END $$;
+
+CREATE FUNCTION meshwork.enqueue_json(jobs json) RETURNS SETOF uuid LANGUAGE sql AS $$
+    SELECT meshwork.enqueue_json(jobs::text)
+$$;
+CREATE FUNCTION meshwork.enqueue_json(jobs jsonb) RETURNS SETOF uuid LANGUAGE sql AS $$
+    SELECT meshwork.enqueue_json(jobs::text)
+$$;
+"#;

@@ -1,0 +1,113 @@
+//! Empties the inbox in steps, and holds back the requests that have to see its jobs.
+//!
+//! A request that [follows the inbox](super::operation::Operation::follows_inbox) runs only after the
+//! rows that were committed before it have become jobs. Other requests, such as lease renewals, run
+//! between the steps, so a large backlog cannot cost a node its lease.
+
+use std::collections::VecDeque;
+
+use meshwork_protocol::store::batch::Batch;
+use meshwork_protocol::store::{StoreError, StoreResult};
+use tokio::sync::oneshot;
+
+use super::database::{Database, Pending};
+use super::inbox::Admit;
+use super::operation::Waiting;
+use crate::store::limits::MAILBOX_MAX;
+
+type Requests = Batch<Box<dyn Pending>>;
+
+/// The requests that wait for the inbox, oldest first.
+#[derive(Default)]
+pub(super) struct Admission {
+    held: VecDeque<Held>,
+    /// Whether the inbox had rows when it was last seen.
+    has_rows: bool,
+}
+
+struct Held {
+    request: Box<dyn Pending>,
+    is_write: bool,
+    /// The newest row that the request has to see.
+    row: i64,
+}
+
+impl Admission {
+    /// Returns whether [`step`](Self::step) has work to do.
+    pub(super) fn is_due(&self) -> bool {
+        self.has_rows || self.has_requests()
+    }
+
+    pub(super) fn has_requests(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Looks for new rows. After an error, the next look finds them.
+    pub(super) fn look(&mut self, database: &Database) {
+        self.has_rows = matches!(database.newest_in_inbox(), Ok(Some(_)));
+    }
+
+    /// Takes the requests that have to wait for the inbox out of `batch`.
+    pub(super) fn hold(&mut self, database: &Database, batch: &mut Requests) {
+        if !batch.writes.iter().chain(&batch.reads).any(|request| request.follows_inbox()) {
+            return;
+        }
+        let newest = database.newest_in_inbox();
+        if newest == Ok(None) && self.held.is_empty() {
+            return;
+        }
+        for (requests, is_write) in [(&mut batch.writes, true), (&mut batch.reads, false)] {
+            for request in requests.extract_if(.., |request| request.follows_inbox()) {
+                match &newest {
+                    Err(error) => refuse(request, error.clone()),
+                    Ok(_) if self.held.len() >= MAILBOX_MAX => {
+                        let reason =
+                            format!("{MAILBOX_MAX} requests wait for a backlog in the inbox");
+                        refuse(request, StoreError::Busy(reason));
+                    }
+                    Ok(row) => {
+                        self.held.push_back(Held {
+                            request,
+                            is_write,
+                            row: row.unwrap_or(i64::MIN),
+                        });
+                    }
+                }
+            }
+        }
+    }
+
+    /// Admits some rows in one transaction, and returns the requests that can run now.
+    pub(super) fn step(&mut self, database: &Database) -> Requests {
+        let mut ready = Batch { writes: Vec::new(), reads: Vec::new() };
+        let left = admit(database);
+        self.has_rows = matches!(left, Ok(Some(_)));
+        let is_ready = |held: &mut Held| !matches!(left, Ok(Some(oldest)) if oldest <= held.row);
+        while let Some(Held { request, is_write, .. }) = self.held.pop_front_if(is_ready) {
+            match &left {
+                Err(error) => refuse(request, error.clone()),
+                Ok(_) if is_write => ready.writes.push(request),
+                Ok(_) => ready.reads.push(request),
+            }
+        }
+        ready
+    }
+}
+
+/// Returns the oldest row that is left after one step.
+fn admit(database: &Database) -> StoreResult<Option<i64>> {
+    // Another process may have been first. Reading takes no write lock.
+    if database.newest_in_inbox()?.is_none() {
+        return Ok(None);
+    }
+    let (caller, mut reply) = oneshot::channel();
+    let mut batch: Vec<Box<dyn Pending>> = vec![Box::new(Waiting::new(Admit, Some(caller)))];
+    database.write(&mut batch);
+    batch.into_iter().for_each(Pending::reply);
+    reply.try_recv().unwrap_or(Err(StoreError::Stopped))
+}
+
+fn refuse(mut request: Box<dyn Pending>, error: StoreError) {
+    request.fail(error);
+    request.reply();
+}

@@ -1,0 +1,171 @@
+//! Turns the rows of `meshwork_inbox`, which applications insert in their own transactions, into jobs.
+//!
+//! Invariant: a row is deleted in the transaction that stores its jobs, or the dead jobs that record
+//! why it is invalid. Rows are admitted in the order of their commits.
+
+use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
+use meshwork_protocol::limits::{ARGUMENT_BYTES_MAX, ERROR_BYTES_MAX, INSERTS_MAX};
+use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::store::{Insert, Inserted, Leases, NewJob, Request, StoreError};
+use rusqlite::OptionalExtension;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::columns::number;
+use super::connection::Connection;
+use super::database::Tx;
+use super::duplicates::note_duplicate;
+use super::operation::{Lane, Operation, Reply};
+use crate::jobs::enqueue::UntypedEnqueue;
+use crate::jobs::json::read_jobs;
+
+/// The origin of jobs from the inbox.
+const ORIGIN: &str = "(inbox)";
+/// The handler of the dead jobs that stand for an invalid row, so that a retry cannot run them without
+/// their options.
+const INVALID: &str = "(invalid)";
+/// The points of a node on the hash ring, unless its mesh has others.
+const VIRTUAL_NODES: u32 = 150;
+/// The amount of JSON after which a transaction admits no further row, so that other requests get
+/// their turn. It holds about a thousand small jobs.
+const STEP_BYTES: usize = 128 << 10;
+/// What a row counts at least towards [`STEP_BYTES`].
+const ROW_BYTES_MIN: usize = 128;
+
+const FIRST: &str = "SELECT seq, job, inserted_ms FROM meshwork_inbox ORDER BY seq LIMIT 1";
+const BURY: &str = "
+    UPDATE job_states SET state = 6, error = ?2, finished_ms = ?3
+    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
+
+/// Returns the number of the newest row, or `None` if the inbox is empty.
+pub(super) fn newest_row(connection: &Connection) -> rusqlite::Result<Option<i64>> {
+    connection
+        .prepare_cached("SELECT max(seq) FROM meshwork_inbox")?
+        .query_row([], |row| row.get(0))
+}
+
+/// Admits the oldest rows. The reply is the number of the oldest row that is left.
+#[derive(Debug)]
+pub(super) struct Admit;
+
+impl Request for Admit {
+    type Response = Option<i64>;
+}
+
+impl Operation for Admit {
+    const LANE: Lane = Lane::Write;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let origin = NodeId::new(ORIGIN).expect("visible text");
+        let nodes = infallible(Leases.execute(tx)?)?.into_iter().map(|lease| lease.owner.node);
+        let mut inbox = Inbox { origin, nodes: nodes.collect(), ring: None };
+        let mut bytes = 0;
+        loop {
+            let first = tx.connection.prepare_cached(FIRST)?.query_row([], |row| {
+                Ok((row.get(0)?, row.get_ref(1)?.as_bytes()?.to_vec(), row.get::<_, i64>(2)?))
+            });
+            let Some((seq, text, inserted_ms)) = first.optional()? else { return Ok(Ok(None)) };
+            if bytes >= STEP_BYTES {
+                return Ok(Ok(Some(seq)));
+            }
+            bytes += text.len().max(ROW_BYTES_MIN);
+            // Delays and expiries count from the application's statement, even if no node was running.
+            let waited =
+                u64::try_from(inserted_ms).map_or(0, |ms| tx.now.unix_ms.saturating_sub(ms));
+            match read_jobs(&text) {
+                Ok(jobs) => inbox.insert(&tx.earlier_by(waited), jobs).map(drop)?,
+                Err(error) => inbox.bury(tx, &text, &error.to_string())?,
+            }
+            tx.connection
+                .prepare_cached("DELETE FROM meshwork_inbox WHERE seq = ?1")?
+                .execute([seq])?;
+        }
+    }
+}
+
+/// Undoes the transaction if a request is refused, which one without a lease never is.
+fn infallible<T>(reply: Result<T, StoreError>) -> rusqlite::Result<T> {
+    reply.map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))
+}
+
+struct Inbox {
+    origin: NodeId,
+    /// The nodes that hold a lease.
+    nodes: Vec<NodeId>,
+    /// Their ring, which is built for the first job with a key.
+    ring: Option<HashRing>,
+}
+
+impl Inbox {
+    fn insert(
+        &mut self,
+        tx: &Tx<'_>,
+        jobs: Vec<UntypedEnqueue>,
+    ) -> rusqlite::Result<Vec<Inserted>> {
+        let jobs = jobs.into_iter().map(|request| {
+            let spec = request.into_detached_job(&self.origin, tx.now.unix_ms);
+            let owner = spec.key.as_deref().and_then(|key| {
+                let ring = || HashRing::from_members(self.nodes.iter().cloned(), VIRTUAL_NODES);
+                self.ring.get_or_insert_with(ring).owner_of(key).cloned()
+            });
+            let affinity = owner.unwrap_or_else(|| self.origin.clone());
+            NewJob { spec: spec.into(), affinity, claim: false, start: false }
+        });
+        let jobs = jobs.collect();
+        let owner = Owner { node: self.origin.clone(), generation: Generation::default() };
+        let insert = Insert { owner, jobs };
+        let inserted = infallible(insert.execute(tx)?)?;
+        for (job, inserted) in insert.jobs.iter().zip(&inserted) {
+            if let Inserted::Another(holder) = inserted {
+                note_duplicate(tx, job.spec.id, *holder)?;
+            }
+        }
+        Ok(inserted)
+    }
+
+    /// Stores a dead job for each item of an invalid row, with the item as its arguments.
+    fn bury(&mut self, tx: &Tx<'_>, text: &[u8], error: &str) -> rusqlite::Result<()> {
+        let error = format!("invalid job in meshwork_inbox: {error}");
+        let error = &error[..error.floor_char_boundary(ERROR_BYTES_MAX)];
+        tracing::warn!(
+            error,
+            runbook = "docs/RUNBOOK.md#invalid-inbox-row",
+            "a row of the SQLite inbox is not a valid job; storing it as a dead job",
+        );
+        let items = serde_json::from_slice::<Vec<&RawValue>>(text).ok();
+        let items = items.filter(|items| (1..=INSERTS_MAX).contains(&items.len()));
+        let items = items.map(|items| items.iter().map(|item| item.get().as_bytes()).collect());
+        for item in items.unwrap_or_else(|| vec![text]) {
+            let mut job = dead_letter(item);
+            if self.insert(tx, vec![job.clone()])? != [Inserted::Unclaimed] {
+                // Another job has its id.
+                job.id = JobId::new();
+                self.insert(tx, vec![job.clone()])?;
+            }
+            let of = (job.id.as_bytes(), error, number(tx.now.unix_ms));
+            tx.connection.prepare_cached(BURY)?.execute(of)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the job that records an invalid item. It has the item's id if that is readable, so that a
+/// ticket gets the outcome.
+fn dead_letter(item: &[u8]) -> UntypedEnqueue {
+    #[derive(Deserialize)]
+    struct Identified {
+        id: JobId,
+    }
+
+    let json = serde_json::from_slice::<&RawValue>(item).ok();
+    let job = json.and_then(|json| UntypedEnqueue::new(INVALID, json).ok());
+    let mut job = job.unwrap_or_else(|| {
+        // In a JSON string, a byte takes up to six.
+        let start = String::from_utf8_lossy(&item[..item.len().min(ARGUMENT_BYTES_MAX / 8)]);
+        UntypedEnqueue::new(INVALID, &start).expect("a short string")
+    });
+    if let Ok(Identified { id }) = serde_json::from_slice(item) {
+        job.id = id;
+    }
+    job
+}

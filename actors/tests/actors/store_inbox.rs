@@ -1,0 +1,160 @@
+//! Tests the JSON form, and the inbox through which applications enqueue in a SQLite file.
+
+use std::time::{Duration, SystemTime};
+
+use meshwork_actors::jobs::enqueue::{Enqueue, Job};
+use meshwork_actors::jobs::json::{read_jobs, write_job};
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::{JobSpec, JobState, Prerequisite, Recorded, Terms};
+use meshwork_protocol::store::{Cancel, Lookup, Prune, ReadJob, ReadPrerequisites};
+use meshwork_test_support::stores::json_cases::{accepted, assert_error, assert_stored, rejected};
+use meshwork_test_support::stores::{START_MS, Subject, start_sqlite};
+use meshwork_test_support::stores::{ask, id, insert, register, spec, unclaimed};
+use rusqlite::Connection;
+
+const INSERT: &str = "INSERT INTO meshwork_inbox (job) VALUES (?1)";
+
+fn connect(t: &Subject) -> Connection {
+    let file = Connection::open(t.path()).unwrap();
+    file.execute_batch("PRAGMA synchronous = OFF").unwrap();
+    file
+}
+
+fn job(n: u64, fields: &str) -> String {
+    format!(r#"{{"handler":"h","id":"{}"{fields}}}"#, id(n))
+}
+
+fn count(file: &Connection, table: &str) -> i64 {
+    file.query_row(&format!("SELECT count(*) FROM {table}"), [], |row| row.get(0)).unwrap()
+}
+
+async fn states(t: &Subject, jobs: &[u64]) -> Vec<(JobId, JobState)> {
+    let rows = ask(&t.store, Lookup { jobs: jobs.iter().copied().map(id).collect() }).await;
+    rows.unwrap().iter().map(|row| (row.id, row.state)).collect()
+}
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Mail(String);
+
+impl Job for Mail {
+    const NAME: &'static str = "mail";
+    type Output = ();
+}
+
+#[test]
+fn every_option_of_a_request_survives_the_json_form() {
+    let ms = Duration::from_millis;
+    let time = SystemTime::UNIX_EPOCH + ms(START_MS + 1);
+    let plain = || Enqueue::new(&Mail("\0\"é".into()));
+    let full =
+        plain().key("k").tenant("t").queue("q").priority(-3).unique("u").serial("s").limit("l");
+    let full = full.max_attempts(9).backoff(ms(0), ms(1_500)).timeout(ms(60_000)).pinned();
+    let full = full.after_end_of([id(1)]).after(id(2)).after_end_of([id(3)]).at_most_once();
+    let full = full.trace_context("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01", "a=b");
+    for request in [
+        plain(),
+        full.run_at(time).expires_in(ms(7)),
+        plain().run_after(ms(0)).expires_at(time),
+        plain().debounce("d", ms(5)).debounce_max(ms(9)),
+    ] {
+        let request = request.into_untyped().unwrap();
+        let read = read_jobs(write_job(&request).unwrap().as_bytes()).unwrap();
+        assert_eq!(format!("{read:?}"), format!("{:?}", [request]));
+    }
+}
+
+#[actix::test]
+async fn valid_rows_become_jobs_and_invalid_rows_become_dead_jobs() {
+    let t = Subject::sqlite();
+    let file = connect(&t);
+    for text in accepted() {
+        file.execute(INSERT, [&text]).unwrap();
+        assert_stored(&t.store, &text).await;
+    }
+    for case in rejected() {
+        let before = count(&file, "job WHERE state = 'dead'");
+        file.execute(INSERT, [&case.0]).unwrap();
+        assert_eq!(states(&t, &[1]).await, []);
+        assert!(count(&file, "job WHERE state = 'dead'") > before, "{:.200}", case.0);
+        let newest = "SELECT error FROM job_states ORDER BY seq DESC LIMIT 1";
+        assert_error(&case, &file.query_row(newest, [], |row| row.get::<_, String>(0)).unwrap());
+    }
+    assert!(file.execute(INSERT, [None::<&str>]).is_err());
+    assert!(file.execute(INSERT, [b"{}"]).is_err());
+    assert_eq!(count(&file, "meshwork_inbox"), 0);
+}
+
+#[actix::test]
+async fn each_item_of_an_invalid_batch_is_kept_under_its_id_and_harms_no_other_job() {
+    let t = Subject::sqlite_shared();
+    let file = connect(&t);
+    file.execute(INSERT, [job(1, "")]).unwrap();
+    file.execute(INSERT, [format!("[{},{}]", job(2, ""), job(1, r#","x":1"#))]).unwrap();
+    file.execute("INSERT INTO meshwork_inbox (job) VALUES (CAST(x'7bff' AS TEXT))", []).unwrap();
+    assert_eq!(states(&t, &[1, 2]).await, [(id(1), JobState::Queued), (id(2), JobState::Dead)]);
+    let dead = ask(&t.store, ReadJob { job: id(2) }).await.unwrap().unwrap();
+    assert_eq!((dead.spec.handler.as_str(), &*dead.spec.arguments), ("(invalid)", &*job(2, "")));
+    let row = ask(&t.store, Lookup { jobs: vec![id(2)] }).await.unwrap().remove(0);
+    assert!(matches!(row.recorded, Some(Recorded::Dead { error, .. }) if error.contains("item 2")));
+    assert_eq!(count(&file, "meshwork_job WHERE state = 'dead'"), 3);
+}
+
+#[actix::test]
+async fn requests_see_a_row_behind_a_backlog_and_each_row_is_admitted_once() {
+    let t = Subject::sqlite();
+    let (other, arbiter) = start_sqlite(&t.path(), &Default::default());
+    let [a] = register(&t.store, ["a"]).await;
+    let mut file = connect(&t);
+    let tx = file.transaction().unwrap();
+    tx.execute(INSERT, [job(1, "")]).unwrap();
+    tx.rollback().unwrap();
+    let tx = file.transaction().unwrap();
+    for _ in 0..2_500 {
+        tx.execute(INSERT, [r#"{"handler":"h"}"#]).unwrap();
+    }
+    tx.execute(INSERT, [job(2, "")]).unwrap();
+    tx.commit().unwrap();
+    let after = Some([Prerequisite { job: id(2), must_succeed: true }].into());
+    let dependant = JobSpec { terms: Terms { after, ..Terms::default() }, ..spec(3) };
+    let (found, _) = tokio::join!(
+        ask(&other, Lookup { jobs: vec![id(1), id(2)] }),
+        insert(&t.store, &a, vec![unclaimed(dependant, "a")]),
+    );
+    assert_eq!(found.unwrap().iter().map(|row| row.id).collect::<Vec<_>>(), [id(2)]);
+    assert_eq!(states(&t, &[3]).await, [(id(3), JobState::Scheduled)]);
+    assert_eq!((count(&file, "job"), count(&file, "meshwork_inbox")), (2_502, 0));
+    arbiter.stop();
+}
+
+#[actix::test]
+async fn the_id_of_a_duplicate_stands_for_the_holder_until_that_is_pruned() {
+    let t = Subject::sqlite_shared();
+    let file = connect(&t);
+    for text in [1, 2].map(|n| job(n, r#","unique":"u""#)) {
+        file.execute(INSERT, [text]).unwrap();
+    }
+    file.execute(INSERT, [job(3, &format!(r#","after":["{}"]"#, id(2)))]).unwrap();
+    assert_eq!(
+        states(&t, &[2, 3]).await,
+        [(id(2), JobState::Queued), (id(3), JobState::Scheduled)]
+    );
+    let page = ask(&t.store, ReadPrerequisites { job: id(3), from: 0, max: 9 }).await.unwrap();
+    assert_eq!(page.jobs[0].id, id(1));
+    assert_eq!(ask(&t.store, ReadJob { job: id(2) }).await.unwrap().unwrap().spec.id, id(1));
+    ask(&t.store, Cancel { jobs: vec![id(2)] }).await.unwrap();
+    assert_eq!(states(&t, &[1, 2, 3]).await, [1, 2, 3].map(|n| (id(n), JobState::Cancelled)));
+    t.clock.advance(Duration::from_secs(9));
+    let prune = Prune { state: JobState::Cancelled, age: Duration::from_secs(1), max: 9 };
+    assert_eq!(ask(&t.store, prune).await, Ok(2));
+    assert_eq!(count(&file, "meshwork_inbox_duplicates"), 0);
+}
+
+#[actix::test]
+async fn a_delay_counts_from_the_insert_of_the_row() {
+    let t = Subject::sqlite();
+    let earlier = "INSERT INTO meshwork_inbox (job, inserted_ms) VALUES (?1, ?2)";
+    connect(&t).execute(earlier, (job(1, r#","delay":"1m""#), START_MS as i64 - 45_000)).unwrap();
+    let summary = ask(&t.store, ReadJob { job: id(1) }).await.unwrap().unwrap().summary;
+    assert_eq!(summary.due_in, Some(Duration::from_secs(15)));
+    assert_eq!(summary.accepted_ms, START_MS - 45_000);
+}
