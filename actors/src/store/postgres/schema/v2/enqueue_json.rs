@@ -179,7 +179,7 @@ BEGIN
             FROM (
                 SELECT e.position, jsonb_typeof(e.it) = 'string' AS is_id, meshwork.json_id(place, 'after', coalesce(
                     CASE WHEN jsonb_typeof(e.it) = 'string' THEN e.it #>> '{}' END,
-                    CASE WHEN jsonb_typeof(e.it -> 'end_of') = 'string' THEN e.it ->> 'end_of' END, e.it::text || ' '
+                    CASE WHEN jsonb_typeof(e.it -> 'end_of') = 'string' THEN e.it ->> 'end_of' END, 'the value ' || e.it::text
                 )) AS other
                 FROM jsonb_array_elements(job -> 'after') WITH ORDINALITY e(it, position) OFFSET 0
             ) a
