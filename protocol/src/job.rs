@@ -149,6 +149,11 @@ impl Terms {
             && after.is_none()
     }
 
+    /// Returns `true` if other jobs of the same serial or debounce key wait while this job runs.
+    pub fn is_exclusive(&self) -> bool {
+        self.serial.is_some() || self.debounce.is_some()
+    }
+
     /// Returns the jobs that this job waits for.
     pub fn prerequisites(&self) -> &[Prerequisite] {
         self.after.as_deref().unwrap_or_default()

@@ -148,8 +148,17 @@ impl Serialize for JobRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self { summary, spec, affinity, charges, progress, result, errors } = self.clone();
         let spec = Arc::new(Arc::unwrap_or_clone(spec).into());
-        operator::JobRecord { summary, spec, affinity, charges, progress, result, errors }
-            .serialize(serializer)
+        operator::JobRecord {
+            summary,
+            spec,
+            affinity,
+            charges,
+            progress,
+            result,
+            errors,
+            replaced_by: None,
+        }
+        .serialize(serializer)
     }
 }
 

@@ -211,6 +211,7 @@ impl TestMesh {
     }
 
     /// Returns the unfinished jobs of type `J`, in the order in which they were enqueued.
+    /// [Debounced](crate::Enqueue::debounce) jobs that a newer one has replaced are omitted.
     ///
     /// # Panics
     /// Panics if the arguments of one of these jobs cannot be deserialized as `J`.
@@ -222,6 +223,9 @@ impl TestMesh {
             let page = self.ask(ListJobs { filter: filter.clone(), before, max: LIST_MAX }).await;
             for summary in page.jobs {
                 let record = self.ask(ReadJob { job: summary.id }).await.expect("none is removed");
+                if record.replaced_by.is_some() {
+                    continue;
+                }
                 let job = serde_json::from_str(&record.spec.arguments)
                     .expect("failed to deserialize the job's arguments");
                 all.push(Enqueued { job, summary });

@@ -420,3 +420,23 @@ fn what_cannot_be_done_is_told_with_what_to_do() {
 fn enqueued_job_does_not_wait_for_a_poll() {
     enqueue_wakes_a_node(&["--db", "jobs.db"]);
 }
+
+#[test]
+fn a_debounced_job_shows_its_key_and_its_replacement() {
+    let temp = database();
+    let temp = temp.path();
+    let enqueue = ["enqueue", "reindex", "--debounce", "doc/1", "--debounce-for", "1h"];
+    for id in [ID, OTHER] {
+        tell(temp, &[&enqueue[..], &["--debounce-max", "2h", "--id", id]].concat());
+    }
+    let shown = tell(temp, &["jobs", ID]);
+    assert!(shown.contains(&format!("\n  debounce   doc/1\n  replaced   by {OTHER}\n")), "{shown}");
+    assert!(shown.contains(&format!("job {OTHER} of its debounce key")), "{shown}");
+    for (flags, says) in [
+        (["--debounce-max", "1s"], "use at least the quiet period"),
+        (["--delay", "1s"], "cannot be combined with a delay"),
+    ] {
+        let (_, stderr, status) = run(temp, &[&enqueue[..], &flags].concat());
+        assert!(status != Some(0) && stderr.contains(says), "{stderr}");
+    }
+}

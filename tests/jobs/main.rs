@@ -3,6 +3,7 @@
 
 mod blocking;
 mod context;
+mod debounce;
 mod embed;
 mod fair_actor;
 mod groups;

@@ -533,7 +533,7 @@ impl Executor {
                 (None, Some(delay), Some(error))
             }
         };
-        let next = (recorded.is_some() && job.spec.terms.serial.is_some())
+        let next = (recorded.is_some() && job.spec.terms.is_exclusive())
             .then_some(Effect::GivenBack { priority: job.spec.priority });
         let ended = Effect::Ended { job, stolen, ran, recorded, again_in, retry_on, error, failed };
         self.effects.push_back(ended);
@@ -836,10 +836,10 @@ fn is_last_attempt(job: &ClaimedJob) -> bool {
     job.spec.terms.at_most_once || job.attempt >= job.spec.max_attempts
 }
 
-/// Whether a completion may wait for a batch. A serial or unique key blocks other jobs until the
-/// completion is recorded.
+/// Whether a completion may wait for a batch. A serial, debounce or unique key blocks other jobs
+/// until the completion is recorded.
 fn may_delay(job: &ClaimedJob, disposition: &Disposition) -> bool {
-    let has_key = job.spec.terms.serial.is_some() || job.spec.terms.unique.is_some();
+    let has_key = job.spec.terms.is_exclusive() || job.spec.terms.unique.is_some();
     matches!(disposition, Disposition::Succeeded(_) | Disposition::RetryAfter { .. })
         && !(has_key || job.is_suspect || is_last_attempt(job))
 }

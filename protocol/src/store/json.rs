@@ -5,7 +5,7 @@ use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use crate::id::{NodeId, QueueName};
+use crate::id::{JobId, NodeId, QueueName};
 use crate::job::JobState;
 use crate::progress::Progress;
 use crate::store::operator::{AttemptError, JobRecord, JobSummary};
@@ -21,6 +21,10 @@ struct Record<'a> {
     unique: Option<&'a str>,
     serial: Option<&'a str>,
     limit: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    debounce: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replaced_by: Option<JobId>,
     queue: &'a str,
     origin: &'a NodeId,
     affinity: &'a NodeId,
@@ -43,6 +47,8 @@ impl Serialize for JobRecord {
             unique: terms.unique.as_deref(),
             serial: terms.serial.as_deref(),
             limit: terms.limit.as_deref(),
+            debounce: terms.debounce.as_ref().map(|debounce| &*debounce.key),
+            replaced_by: self.replaced_by,
             queue: terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str),
             origin: &self.spec.origin,
             affinity: &self.affinity,

@@ -161,6 +161,9 @@ pub struct JobRecord {
     /// failed, were aborted or were interrupted, oldest first. This includes attempts from before
     /// an operator retried the job.
     pub errors: Vec<AttemptError>,
+    /// The newer job of the same debounce key that has replaced this one. Once that job has finished,
+    /// it is the one whose outcome this job has.
+    pub replaced_by: Option<JobId>,
 }
 
 /// An entry in a job's history of unsuccessful attempts.

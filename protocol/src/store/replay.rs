@@ -69,6 +69,8 @@ pub enum Refusal {
     WouldBlockSerialKey(JobId),
     /// The store has not yet applied the job's outcome to all its dependants.
     Settling,
+    /// This newer job of the same debounce key has replaced the job, and is not requeued with it.
+    Replaced(JobId),
 }
 
 impl fmt::Display for Refusal {
@@ -89,6 +91,9 @@ impl fmt::Display for Refusal {
                 "it would hold up later jobs of its serial key while it waits for {job}; retry it \
                  when that job has finished"
             ),
+            Self::Replaced(job) => {
+                write!(f, "the newer job {job} of its debounce key replaced it; retry that job")
+            }
             Self::Settling => f.write_str(
                 "the jobs that depend on it are still being updated; try again while a node is \
                  running",
@@ -112,6 +117,8 @@ pub struct Candidate {
     pub has_younger_behind: bool,
     /// See [`Refusal::Settling`].
     pub is_settling: bool,
+    /// See [`Refusal::Replaced`].
+    pub replaced_by: Option<JobId>,
     /// See [`Refusal::PrerequisiteMissing`].
     pub has_missing_prerequisite: bool,
     /// The prerequisites that are in the store, in the order in which the job names them.
@@ -188,7 +195,14 @@ pub fn plan(mut candidates: Vec<Candidate>) -> Plan {
 
 fn decide(oldest_first: &[Candidate]) -> Plan {
     let (mut plan, mut revived) = (Plan::default(), HashSet::new());
+    // A debounced job has no prerequisites and no unique key, so nothing else refuses these.
+    let leaders = oldest_first.iter().filter(|job| job.replaced_by.is_none() && !job.is_settling);
+    let leaders: HashSet<JobId> = leaders.map(|job| job.id).collect();
     for job in oldest_first {
+        if let Some(newer) = job.replaced_by.filter(|newer| !leaders.contains(newer)) {
+            plan.refused.push((job.id, Refusal::Replaced(newer)));
+            continue;
+        }
         match open_links(job, &revived) {
             Ok(open) => {
                 revived.insert(job.id);
@@ -239,6 +253,7 @@ mod tests {
             holder: None,
             has_younger_behind: false,
             is_settling: false,
+            replaced_by: None,
             has_missing_prerequisite: false,
             after: (0..).zip(after).map(link).collect(),
         }

@@ -4,6 +4,7 @@
 //! indexes that its state requires.
 
 mod claims;
+mod debounce;
 mod defaults;
 mod due;
 mod edges;
@@ -23,6 +24,7 @@ mod wakes;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use self::debounce::Bursts;
 use self::edges::Edges;
 use self::gates::Gates;
 use self::row::{Row, SerialKey, UniqueKey};
@@ -100,6 +102,7 @@ pub struct JobTable {
     edges: Edges,
     /// The mesh-wide limits, and the jobs that they have parked.
     gates: Gates,
+    bursts: Bursts,
     /// The lowest token that a claim gets. It rises at a [failover](Self::fail_over).
     token_floor: u64,
     /// The nodes that have registered since commits were last found lost, if they ever were. The
@@ -120,6 +123,8 @@ pub struct Standing {
     pub is_cancelled: bool,
     /// Crashes that are charged to it.
     pub crashes: u32,
+    /// The newer job of its debounce key that has replaced it.
+    pub replaced_by: Option<JobId>,
 }
 
 impl JobTable {
@@ -134,7 +139,7 @@ impl JobTable {
         let held = matches!(row.state, JobState::Claimed | JobState::Running);
         let owner = row.owner.clone().filter(|_| held);
         let Row { state, token, is_cancelled, charges: Charges { crashes, .. }, .. } = *row;
-        Some(Standing { state, owner, token, is_cancelled, crashes })
+        Some(Standing { state, owner, token, is_cancelled, crashes, replaced_by: row.replaced_by })
     }
 
     /// Models a change of the database server. Claims get tokens of at least `token_floor`. If commits
@@ -190,6 +195,7 @@ impl JobTable {
             is_behind,
             is_after: false,
             is_parked,
+            replaced_by: None,
             charges: Charges::default(),
             is_suspect: false,
             error: None,
@@ -204,6 +210,7 @@ impl JobTable {
         let token = row.token;
         self.seqs.insert(job.spec.id, seq);
         self.put(seq, row);
+        self.debounce(now, seq, false);
         match (start, claim) {
             (true, _) => Inserted::Started(token),
             (_, true) => Inserted::Claimed(token),
@@ -332,8 +339,12 @@ impl JobTable {
     fn change<T>(&mut self, seq: u64, change: impl FnOnce(&mut Row) -> T) -> Option<T> {
         let mut row = self.take(seq)?;
         let (serial, had_ended) = (row.serial_key(), row.state.is_final());
+        let was_running = row.state == JobState::Running;
         let answer = change(&mut row);
         let has_ended = row.state.is_final();
+        if row.spec.terms.debounce.is_some() && (was_running || has_ended) {
+            self.bursts.changed.push(seq);
+        }
         self.put(seq, row);
         if has_ended != had_ended {
             self.note_end(seq);

@@ -34,6 +34,11 @@ pub enum Wait {
         /// The job that is first in the key.
         job: JobId,
     },
+    /// Another job of the same debounce key has replaced the job, or has to finish first.
+    Debounce {
+        /// The job that runs in its place, or else the job that is ahead.
+        job: JobId,
+    },
     /// The job's queue is paused.
     PausedQueue {
         /// The name of the queue.
@@ -64,6 +69,7 @@ impl fmt::Display for Wait {
         match self {
             Self::Prerequisite { job } => write!(f, "prerequisite {job}"),
             Self::SerialKey { job } => write!(f, "job {job} of its serial key"),
+            Self::Debounce { job } => write!(f, "job {job} of its debounce key"),
             Self::PausedQueue { queue } => write!(f, "paused queue {queue}"),
             Self::Handler { handler } => write!(f, "a node with handler {handler}"),
             Self::Snooze { reason } => write!(f, "the end of its snooze: {reason}"),
@@ -78,6 +84,7 @@ impl fmt::Display for Wait {
 pub struct Waits {
     pub prerequisite: Option<JobId>,
     pub serial_key: Option<JobId>,
+    pub debounce: Option<JobId>,
     pub paused_queue: Option<QueueName>,
     pub handler: Option<HandlerName>,
     pub snooze: Option<String>,
@@ -90,6 +97,7 @@ impl Waits {
         let waits = [
             self.prerequisite.map(|job| Wait::Prerequisite { job }),
             self.serial_key.map(|job| Wait::SerialKey { job }),
+            self.debounce.map(|job| Wait::Debounce { job }),
             self.paused_queue.map(|queue| Wait::PausedQueue { queue }),
             self.handler.map(|handler| Wait::Handler { handler }),
             self.snooze.map(|reason| Wait::Snooze { reason }),

@@ -145,6 +145,8 @@ pub(super) fn record(
         ("unique", spec.terms.unique.as_deref().map(clean)),
         ("serial", spec.terms.serial.as_deref().map(clean)),
         ("limit", spec.terms.limit.as_deref().map(clean)),
+        ("debounce", spec.terms.debounce.as_ref().map(|debounce| clean(&debounce.key))),
+        ("replaced", job.replaced_by.map(|newer| format!("by {newer}"))),
         ("queue", spec.terms.queue.as_ref().map(ToString::to_string)),
         ("due in", summary.due_in.filter(|due| !due.is_zero()).map(short)),
         ("due", is_due.then(|| "now".to_owned())),

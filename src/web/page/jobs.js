@@ -67,6 +67,7 @@ async function change(id, action) {
 const WAITS = {
   prerequisite: ({ job }) => `prerequisite ${job}`,
   serial_key: ({ job }) => `job ${job} of its serial key`,
+  debounce: ({ job }) => `job ${job} of its debounce key`,
   paused_queue: ({ queue }) => `paused queue ${queue}`,
   handler: ({ handler }) => `a node with handler ${handler}`,
   snooze: ({ reason }) => `the end of its snooze: ${reason}`,

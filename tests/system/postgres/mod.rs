@@ -3,6 +3,7 @@
 mod cli;
 mod connections;
 mod costs;
+mod debounce;
 mod defaults;
 mod doctor;
 mod failover;

@@ -48,6 +48,7 @@ const PRUNE: &str = "
                 SELECT FROM (SELECT job FROM meshwork.prerequisites WHERE other = s.id OFFSET 0) p
                 JOIN meshwork.job_states w ON w.id = p.job WHERE w.state + 0 NOT IN (4, 6, 7) OFFSET 0
             ))
+            AND NOT (s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id OFFSET 0))
         ORDER BY s.finished_ms LIMIT $3 FOR UPDATE OF s SKIP LOCKED
     ),
     next AS (

@@ -8,7 +8,7 @@ use tokio_postgres::GenericClient;
 use uuid::Uuid;
 
 use super::connect::explain;
-use super::rows::{after_ms, at_ms, job_id, millis, uuid};
+use super::rows::{after_ms, at_ms, job_id, millis, saturated, uuid};
 use super::schema::in_schema;
 use super::step::step;
 
@@ -21,7 +21,9 @@ const INSERT: &str = "
         at_most_once => $16, expires_at => to_timestamp($17::bigint / 1000.0::double precision),
         expires_in => $18::bigint * interval '1 millisecond', unique_key => $19, serial_key => $20,
         traceparent => $21, tracestate => $22, after => $23, after_end => $24, queue => $25,
-        limit_key => $26
+        limit_key => $26,
+        debounce_key => $27, debounce_for => $28::bigint * interval '1 millisecond',
+        debounce_max => $29::bigint * interval '1 millisecond'
     )";
 
 /// The latest time, and the longest delay, that PostgreSQL can hold as such: some thousand years.
@@ -43,6 +45,7 @@ pub async fn insert(
     let expires_in = terms.expires.map(|expires| after_ms(expires).unwrap_or(0));
     let expires_at = terms.expires.and_then(at_ms);
     let queue = terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str);
+    let debounce = terms.debounce.as_ref();
     let enqueue = step!(
         INSERT,
         spec.handler.as_str(),
@@ -51,7 +54,7 @@ pub async fn insert(
         spec.tenant.as_str(),
         spec.priority,
         held(at_ms(spec.due)),
-        held(after_ms(spec.due)),
+        held(after_ms(spec.due)).filter(|_| debounce.is_none()),
         (!terms.inherits.attempts).then(|| i64::from(spec.max_attempts)),
         uuid(&spec.id),
         affinity.as_str(),
@@ -70,7 +73,10 @@ pub async fn insert(
         after(terms, true),
         after(terms, false),
         (!terms.inherits.queue).then_some(queue),
-        terms.limit.as_deref()
+        terms.limit.as_deref(),
+        debounce.map(|it| &*it.key),
+        debounce.map(|it| saturated(it.quiet_ms)),
+        debounce.and_then(|it| it.max_ms).map(saturated)
     );
     let inserted = client.query_typed_one(&in_schema(INSERT, schema), &enqueue.parameters()).await;
     let id = inserted.and_then(|row| row.try_get(0));

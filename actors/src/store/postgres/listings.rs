@@ -79,7 +79,7 @@ const LISTS: [&str; 3] = [
 const RECORD: &str = concat!(
     "SELECT meshwork.whole(s, j, c.steady_ms), ",
     summary!(),
-    ", a.id, s.crashes, s.lapses, s.result, s.progress, e.*
+    ", a.id, s.crashes, s.lapses, s.result, s.progress, e.*, s.replaced_by
      FROM meshwork.jobs j JOIN meshwork.job_states s ON s.id = j.id
      JOIN meshwork.nodes a ON a.seq = s.affinity LEFT JOIN meshwork.nodes o ON o.seq = s.owner
      CROSS JOIN meshwork.clock() c CROSS JOIN LATERAL (
@@ -190,6 +190,7 @@ impl Read for ReadJob {
         Ok(Some(JobRecord {
             summary: summary(row, 1)?,
             spec: Whole::new(row.try_get(0)?)?.job(None)?.spec,
+            replaced_by: row.try_get::<_, Option<_>>("replaced_by")?.map(job_id),
             affinity: NodeId::new(row.try_get::<_, &str>(rest)?)?,
             charges: Charges { crashes: charge(rest + 1)?, lapses: charge(rest + 2)? },
             result: row.try_get::<_, Option<&str>>(rest + 3)?.map(Into::into),

@@ -37,7 +37,7 @@ const CANDIDATES: &str = "
             AND o.due_by & 2 = 2 AND o.seq > s.seq OFFSET 0
     ), EXISTS (
         SELECT FROM meshwork.prerequisites p WHERE p.other = s.id AND p.is_noted AND NOT p.has_ended OFFSET 0
-    ), l.*
+    ) OR s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id OFFSET 0), l.*, s.replaced_by
     FROM unnest($1) WITH ORDINALITY u(id, nth)
     CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = u.id AND state + 0 IN (6, 7) OFFSET 0) s
     CROSS JOIN LATERAL (
@@ -74,6 +74,7 @@ const REVIVE: &str = "
         expires_by = NULL, expires_ms = NULL, progress = NULL
     FROM unnest($1, $2) u(id, open), meshwork.clock() c WHERE s.id = ANY (ARRAY[u.id])
     RETURNING s.id, s.state = 0 OR s.awaited";
+const SETTLE: &str = "SELECT 1 FROM meshwork.settle(meshwork.debounce($1, 'replay'), $2)";
 const DEPENDANTS: &str = "
     SELECT s.seq, s.id FROM (
         SELECT s.seq, s.id FROM (
@@ -106,6 +107,7 @@ fn candidate(row: &Row) -> Result<Candidate, RowError> {
         has_younger_behind: row.try_get(4)?,
         is_settling: row.try_get(5)?,
         has_missing_prerequisite: row.try_get(6)?,
+        replaced_by: row.try_get::<_, Option<Uuid>>(11)?.map(job_id),
         after: links.map(link).collect::<Result<_, RowError>>()?,
     })
 }
@@ -138,8 +140,7 @@ impl Task for Replay {
             let [candidates] = link.run([step!(CANDIDATES, jobs)]).await?;
             let plan = plan(&candidates)?;
             let [_, _, revived] = link.run(revive(&plan)).await?;
-            let (sql, most) = ("SELECT 1 FROM meshwork.settle($1, $2)", SETTLE_MAX as i32);
-            link.commit(&[step!(sql, followed(&revived)?, most)]).await?;
+            link.commit(&[step!(SETTLE, followed(&revived)?, SETTLE_MAX as i32)]).await?;
             Ok(plan.response(self))
         };
         session.transact(Access::Once, deadline, replay).await

@@ -8,7 +8,7 @@ use std::time::Duration;
 use meshwork_protocol::id::{
     FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant,
 };
-use meshwork_protocol::job::{ClaimedJob, Due, JobSpec, Overrides, RetryPolicy, Terms};
+use meshwork_protocol::job::{ClaimedJob, Debounce, Due, JobSpec, Overrides, RetryPolicy, Terms};
 use meshwork_protocol::trace::TraceContext;
 use tokio_postgres::types::{FromSql, Type};
 use uuid::Uuid;
@@ -127,6 +127,7 @@ impl<'a> Whole<'a> {
         let due_for = fields.duration()?.unwrap_or_default();
         let has_steps = fields.next()?;
         let is_suspect = fields.next()?;
+        let due;
         // The fields are evaluated in the order of the record.
         let spec = JobSpec {
             id: job_id(self.id),
@@ -135,7 +136,10 @@ impl<'a> Whole<'a> {
             key: fields.text()?.map(Into::into),
             tenant: Tenant::new(fields.next::<&str>()?)?,
             priority: fields.next()?,
-            due: fields.due()?.unwrap_or_default(),
+            due: {
+                due = fields.due()?.unwrap_or_default();
+                due
+            },
             max_attempts: u32::try_from(fields.next::<i64>()?)?,
             pinned: fields.next()?,
             origin: NodeId::new(fields.next::<&str>()?)?,
@@ -151,7 +155,7 @@ impl<'a> Whole<'a> {
                 expires: fields.due()?,
                 serial: fields.text()?.map(Into::into),
                 trace: fields.text()?.and_then(TraceContext::parse),
-                debounce: None,
+                debounce: Debounce::stored(fields.text()?.map(Into::into), due, fields.number()?),
                 after: None,
                 inherits: Default::default(),
                 queue: fields.text()?.map(QueueName::new).transpose()?,

@@ -33,7 +33,13 @@ const WAITS: &str = "
         WHERE h.name = j.handler AND h.queue = 'default' OFFSET 0
     ) THEN j.handler END,
     CASE WHEN s.state = 0 THEN s.error END,
-    l.scope, l.name
+    l.scope, l.name,
+    CASE WHEN s.due_by = 3 AND s.awaited THEN (
+        SELECT l.job FROM meshwork.debounced d CROSS JOIN LATERAL (
+            SELECT l.job FROM meshwork.debounced l
+            WHERE l.key = d.key AND l.role + 0 = 1 AND (l.turn = d.turn) = (d.role = 2) LIMIT 1
+        ) l WHERE d.job = s.id AND d.role <> 0
+    ) END AS debounce
     FROM unnest($1) WITH ORDINALITY u(id, nth)
     CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = u.id AND state + 0 IN (0, 1, 5) OFFSET 0) s
     CROSS JOIN LATERAL (SELECT handler, queue FROM meshwork.jobs WHERE id = u.id OFFSET 0) j
@@ -58,6 +64,7 @@ impl Read for ReadWaits {
             let waits = Waits {
                 prerequisite: row.try_get::<_, Option<_>>(1)?.map(job_id),
                 serial_key: row.try_get::<_, Option<_>>(2)?.map(job_id),
+                debounce: row.try_get::<_, Option<_>>("debounce")?.map(job_id),
                 paused_queue: text(3)?.map(QueueName::new).transpose()?,
                 handler: text(4)?.map(HandlerName::new).transpose()?,
                 snooze: row.try_get(5)?,

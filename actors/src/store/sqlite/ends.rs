@@ -17,6 +17,7 @@ use rusqlite::OptionalExtension;
 
 use super::columns::number;
 use super::database::Tx;
+use super::debounce;
 use super::prerequisites::{AFTER, settle};
 
 /// Beside a clock in `due_by`. The statements here spell it out.
@@ -67,7 +68,7 @@ pub(super) fn may_have_ended<'a>(
     jobs: impl IntoIterator<Item = &'a JobId>,
 ) -> rusqlite::Result<()> {
     let Some(behind) = greatest_behind(tx)? else { return Ok(()) };
-    if behind < AFTER {
+    if behind < AFTER && !debounce::is_in_use(tx)? {
         let mut follow = tx.connection.prepare_cached(FOLLOW_JOB)?;
         return jobs.into_iter().try_for_each(|job| follow.execute([job.as_bytes()]).map(drop));
     }
@@ -86,6 +87,8 @@ pub(super) fn rows_may_have_ended(
     let Some(behind) = greatest_behind(tx)? else { return Ok(()) };
     let mut follow = tx.connection.prepare_cached(FOLLOW)?;
     let (mut ended, mut room): (Vec<i64>, _) = (rows.into_iter().collect(), SETTLE_MAX);
+    let replaced = debounce::settle(tx, &ended)?;
+    ended.extend(replaced);
     while !ended.is_empty() {
         ended.iter().try_for_each(|seq| follow.execute([seq]).map(drop))?;
         // They end others that depend on them.

@@ -22,6 +22,7 @@ use rusqlite::{OptionalExtension, ToSql, params};
 use super::announcements::announce;
 use super::columns::{name, number};
 use super::database::Tx;
+use super::debounce;
 use super::defaults::with_defaults;
 use super::duplicates::holder_of;
 use super::ends::{BEHIND, is_behind, may_have_ended, rows_may_have_ended};
@@ -284,6 +285,7 @@ fn insert(tx: &Tx<'_>, owner: Option<i64>, job: &NewJob) -> rusqlite::Result<Ins
         spec.terms.unique.is_some().then_some(handler),
         spec.terms.limit,
     ])?;
+    debounce::inserted(tx, seq, spec)?;
     Ok(match owner {
         Some(_) if is_started => Inserted::Started(FencingToken(token)),
         Some(_) => Inserted::Claimed(FencingToken(token)),

@@ -14,6 +14,7 @@ mod clock;
 mod columns;
 mod connection;
 mod database;
+mod debounce;
 mod defaults;
 mod due;
 mod duplicates;

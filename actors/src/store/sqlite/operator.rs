@@ -49,7 +49,7 @@ const LAST_BEFORE: &str = "SELECT max(seq) FROM job_states WHERE seq < ?1";
 const RECORD: &str = "
     SELECT s.seq, j.id, j.handler, s.tenant, s.state, s.attempts, j.max_attempts, j.enqueued_ms,
         s.due_by, s.due_ms, s.finished_ms, o.id, s.error, j.key, j.priority, a.id, s.crashes,
-        s.lapses, s.result, s.progress
+        s.lapses, s.result, s.progress, s.replaced_by
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq
     JOIN nodes a ON a.seq = s.affinity LEFT JOIN nodes o ON o.seq = s.owner
     WHERE j.id = ?1";
@@ -186,6 +186,7 @@ impl Operation for ReadJob {
             result: row.get(18)?,
             progress: progress(row, 19)?,
             errors,
+            replaced_by: row.get::<_, Option<_>>("replaced_by")?.map(JobId::from_bytes),
         })))
     }
 }

@@ -9,6 +9,7 @@ use rusqlite::OptionalExtension;
 
 use super::columns::{number, unsigned};
 use super::database::Tx;
+use super::debounce;
 use super::ends::{BEHIND, may_have_ended};
 use super::operation::{Lane, Operation, Reply};
 use super::prerequisites::AFTER;
@@ -27,7 +28,8 @@ pub(super) const CANDIDATE: &str = "
             AND o.due_by & 2 = 2 AND o.seq > s.seq
     ), EXISTS (SELECT 1 FROM untold u WHERE u.seq = s.seq),
     EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.awaited + 0 = 0)
-        OR s.cause = 3 AND NOT EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.must_succeed)
+        OR s.cause = 3 AND NOT EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.must_succeed),
+    s.replaced_by
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (6, 7)";
 pub(super) const LINKS: &str = "
     SELECT p.nth, j.id, s.state, p.must_succeed FROM prerequisites p
@@ -46,7 +48,7 @@ const REVIVE: &str = "
         ),
         owner = NULL, token = token + 1, attempts = 0, crashes = 0, lapses = 0,
         error = NULL, finished_ms = NULL, cause = 0, cancelled = 0, started = 0, suspect = 0,
-        expires_ms = NULL, progress = NULL
+        expires_ms = NULL, progress = NULL, burst = NULL
     WHERE seq = ?1";
 pub(super) const DEPENDANTS: &str = "
     SELECT s.seq, d.id FROM jobs j
@@ -71,6 +73,7 @@ fn candidate(tx: &Tx<'_>, id: JobId) -> rusqlite::Result<Option<Candidate>> {
             has_younger_behind: row.get(3)?,
             is_settling: row.get(4)?,
             has_missing_prerequisite: row.get(5)?,
+            replaced_by: row.get::<_, Option<_>>(6)?.map(JobId::from_bytes),
             after: after.collect::<rusqlite::Result<_>>()?,
         })
     });
@@ -102,6 +105,7 @@ impl Operation for Replay {
             let after = if open.is_empty() { 0 } else { AFTER };
             revive.execute((seq, due_ms, BEHIND, after, number(tx.now.unix_ms)))?;
         }
+        debounce::replayed(tx, plan.revived.iter().map(|job| number(job.seq)))?;
         // This releases the first job of each serial key.
         may_have_ended(tx, plan.revived.iter().map(|job| &job.id))?;
         Ok(Ok(plan.response(self)))

@@ -20,6 +20,7 @@ const VERSION_7: &[&str] = &[
     super::mesh_limits::SCHEMA,
     super::steps::SCHEMA,
     super::defaults::SCHEMA,
+    super::debounce::SCHEMA,
     super::inbox_schema::INBOX,
 ];
 

@@ -25,7 +25,11 @@ pub(super) const WAITS: &str = "
     h.name, NOT EXISTS (
         SELECT 1 FROM nodes n CROSS JOIN handler_sets x ON x.digest = n.handlers AND x.handler = h.seq
         WHERE n.reaped = 0
-    )
+    ), iif(s.due_by = 3, (
+        SELECT o.id FROM job_states f INDEXED BY bursts CROSS JOIN jobs o ON o.seq = f.seq
+        WHERE f.debounce_key = s.debounce_key AND (f.replaced_by IS NULL) = 1 AND f.burst IS NOT NULL
+            AND f.state IN (0, 1, 2, 3, 5) AND (f.burst = s.burst) = (s.replaced_by IS NOT NULL)
+    ), NULL) AS debounce
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq CROSS JOIN handlers h ON h.seq = s.handler
     WHERE j.id = ?1 AND s.state IN (0, 1, 5)";
 
@@ -34,6 +38,7 @@ fn waits(row: &Row<'_>) -> rusqlite::Result<Waits> {
     Ok(Waits {
         prerequisite: job(0)?,
         serial_key: job(1)?,
+        debounce: row.get::<_, Option<_>>("debounce")?.map(JobId::from_bytes),
         snooze: row.get(2)?,
         limit: None,
         paused_queue: row.get::<_, bool>(4)?.then(|| name(row, 3, QueueName::new)).transpose()?,

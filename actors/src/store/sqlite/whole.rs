@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::{FencingToken, HandlerName, JobId, NodeId, QueueName, Tenant};
-use meshwork_protocol::job::{ClaimedJob, Due, JobSpec, Overrides, Permit, RetryPolicy, Terms};
+use meshwork_protocol::job::{
+    ClaimedJob, Debounce, Due, JobSpec, Overrides, Permit, RetryPolicy, Terms,
+};
 use meshwork_protocol::store::limits::NUMBER_MAX;
 use meshwork_protocol::trace::TraceContext;
 use rusqlite::Row;
@@ -19,7 +21,8 @@ macro_rules! claimed_job {
                 j.run_at_ms, j.delay_ms, j.max_attempts, j.pinned, j.origin, j.enqueued_ms,
                 j.backoff_ms, j.backoff_max_ms, j.timeout_ms, s.due_ms,
                 j.at_most_once, s.unique_key, j.expires_at_ms, j.expires_after_ms, s.serial_key,
-                s.suspect, j.queue, j.trace, s.limit_key, s.has_steps ",
+                s.suspect, j.queue, j.trace, s.limit_key, s.has_steps,
+                s.debounce_key, s.debounce_max_ms ",
             $from
         )
     };
@@ -87,7 +90,7 @@ fn terms(row: &Row<'_>) -> rusqlite::Result<Terms> {
         serial: row.get(22)?,
         limit: row.get(26)?,
         trace: row.get_ref(25)?.as_str_or_null()?.and_then(TraceContext::parse),
-        debounce: None,
+        debounce: debounce(row, 28)?,
         after: None,
         inherits: Default::default(),
         queue: row
@@ -96,6 +99,14 @@ fn terms(row: &Row<'_>) -> rusqlite::Result<Terms> {
             .map(|_| name(row, 24, QueueName::new))
             .transpose()?,
     })
+}
+
+/// Reads the scoped debounce key in column `at`, and the maximum delay in the next one.
+fn debounce(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<Debounce>> {
+    let Some(scoped) = row.get_ref(at)?.as_str_or_null()? else { return Ok(None) };
+    let key = scoped.splitn(3, ' ').nth(2).map(Into::into);
+    let max_ms = row.get::<_, Option<i64>>(at + 1)?.map(i64::unsigned_abs);
+    Ok(Debounce::stored(key, due(row, 8)?.unwrap_or_default(), max_ms))
 }
 
 fn overrides(row: &Row<'_>) -> rusqlite::Result<Overrides> {

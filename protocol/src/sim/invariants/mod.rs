@@ -7,6 +7,7 @@ mod bounds;
 mod cancelled;
 mod charges;
 mod converged;
+mod debounce;
 mod epochs;
 mod expired;
 mod jobs_bounded;
@@ -36,6 +37,7 @@ pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
         Box::<attempts::Attempts>::default(),
         Box::<cancelled::CancelledJobs>::default(),
         Box::<charges::ChargedAlone>::default(),
+        Box::<debounce::DebouncedJobs>::default(),
         Box::<expired::ExpiredJobs>::default(),
         Box::new(jobs_bounded::JobsBounded),
         Box::new(limits::Limits),

@@ -34,6 +34,12 @@ impl Invariant for NoStaleWrite {
                 Some(before) if depends(world, job) && has_failed_with_another(before, after) => {
                     true
                 }
+                // `DebouncedJobs` checks the rest. A running job is replaced only as its attempt ends.
+                Some(before) if after.replaced_by.is_some() => {
+                    let failed = Standing { state: JobState::Failed, ..after.clone() };
+                    (before.state != JobState::Running && after.token == before.token)
+                        || is_allowed(applied, job, before, &failed, floor)
+                }
                 Some(before) => is_allowed(applied, job, before, after, floor),
             };
             if !allowed {

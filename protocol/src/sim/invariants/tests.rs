@@ -49,7 +49,7 @@ fn world_with(slots: usize, sharing: Sharing) -> World {
 
 fn held(state: JobState, owner: &str, token: u64) -> Standing {
     let (owner, token) = (Some(node(owner)), FencingToken(token));
-    Standing { state, owner, token, is_cancelled: false, crashes: 0 }
+    Standing { state, owner, token, is_cancelled: false, crashes: 0, replaced_by: None }
 }
 
 fn change(before: Option<Standing>, after: Standing) -> Change {

@@ -70,6 +70,7 @@ impl Apply<ReadJob> for JobTable {
             progress: row.progress.clone(),
             result: row.result.clone(),
             errors: row.errors.clone(),
+            replaced_by: row.replaced_by,
         }))
     }
 }

@@ -39,6 +39,7 @@ impl JobTable {
             holder: self.holder(spec),
             has_younger_behind: last_of_key.is_some_and(|last| last > (true, seq)),
             is_settling: false,
+            replaced_by: row.replaced_by,
             has_missing_prerequisite: waits.is_some_and(|waits| waits.has_missing),
             after: after.collect(),
         })
@@ -46,6 +47,7 @@ impl JobTable {
 
     fn revive(&mut self, now: StoreTime, Revival { seq, open, .. }: &Revival) {
         self.edges.reopen(*seq, open);
+        self.leave_burst(*seq);
         let serial = self.change(*seq, |row| {
             row.is_after = !open.is_empty();
             row.is_behind = row.spec.terms.serial.is_some();
@@ -77,6 +79,9 @@ impl Apply<Replay> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Replay) -> StoreResult<Vec<JobId>> {
         let plan = self.plan_replay(&m.jobs);
         plan.revived.iter().for_each(|job| self.revive(now, job));
+        let mut seqs: Vec<u64> = plan.revived.iter().map(|job| job.seq).collect();
+        seqs.sort_by_key(|seq| self.rows[seq].replaced_by.is_some());
+        seqs.into_iter().for_each(|seq| self.debounce(now, seq, true));
         Ok(plan.response(m))
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::id::{FencingToken, HandlerName, NodeId, Tenant};
+use crate::id::{FencingToken, HandlerName, JobId, NodeId, Tenant};
 use crate::job::{Cause, ClaimedJob, JobSpec, JobState, Permit};
 use crate::progress::Progress;
 use crate::store::claims::DueJob;
@@ -44,6 +44,8 @@ pub(super) struct Row {
     pub(super) is_after: bool,
     /// It is due, but hidden from claims until its limit key has room. It is scheduled or failed.
     pub(super) is_parked: bool,
+    /// The newer job of its debounce key that has replaced it.
+    pub(super) replaced_by: Option<JobId>,
     pub(super) charges: Charges,
     /// It may have taken its node down, and has not returned since.
     pub(super) is_suspect: bool,

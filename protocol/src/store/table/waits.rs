@@ -28,6 +28,7 @@ impl JobTable {
         Some(Waits {
             prerequisite: open.and_then(|edge| id(edge.job)),
             serial_key: serial.and_then(|key| id(self.serial.get(&key)?.first()?.1)),
+            debounce: self.debounced_behind(*seq),
             paused_queue: self
                 .is_paused(queue)
                 .then(|| queue.cloned().unwrap_or_else(QueueName::default_queue)),

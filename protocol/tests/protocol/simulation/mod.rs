@@ -3,6 +3,7 @@
 mod bad_nodes;
 mod chaos;
 mod common;
+mod debounce;
 mod deploys;
 mod digests;
 mod failover;

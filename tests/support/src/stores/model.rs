@@ -128,6 +128,33 @@ fn some_job() -> impl Strategy<Value = NewJob> {
     )
 }
 
+/// A job of one of two debounce keys.
+fn some_debounced_job() -> impl Strategy<Value = NewJob> {
+    (0..JOBS, select(vec!["k", "k", "l"]), 1_u64..4, select(vec![None, Some(4), Some(15)]))
+        .prop_map(|(n, key, quiet_ms, max_ms)| {
+            let spec = JobSpec { max_attempts: 2, ..debounced(n, key, quiet_ms, max_ms) };
+            unclaimed(spec, "a")
+        })
+}
+
+/// Steps that make debounced jobs arrive, become due and run, among all other steps.
+fn debounce_step() -> impl Strategy<Value = Step> {
+    let all = || (0..JOBS).map(|n| claim(n, 1)).collect::<Vec<_>>();
+    prop_oneof![
+        6 => step(),
+        3 => proptest::collection::vec(some_debounced_job(), 1..3)
+            .prop_map(|jobs| Step::Insert(Insert { owner: owner("a", 1), jobs })),
+        3 => (1_u64..5).prop_map(Step::Wait),
+        3 => (0_usize..3).prop_map(|start| {
+            Step::Claim(ClaimDue { owner: owner("a", 1), max: 2, start, except: Arc::default() })
+        }),
+        2 => some_end().prop_map(move |disposition| {
+            let ended = |claim| Ended { claim, disposition: disposition.clone() };
+            Step::Finish(Finish::new(all().into_iter().map(ended).collect()))
+        }),
+    ]
+}
+
 fn some_set() -> impl Strategy<Value = HandlerSet> {
     let names = ["archive", "digest", "rare"];
     subsequence(names.to_vec(), 0..=3).prop_map(|names| {
@@ -462,7 +489,9 @@ fn assert_no_cycle(waits: &Waits) {
         let before = blocked.clone();
         blocked.retain(|_, waits| {
             waits.iter().any(|wait| match wait {
-                Wait::Prerequisite { job } | Wait::SerialKey { job } => before.contains_key(job),
+                Wait::Prerequisite { job } | Wait::SerialKey { job } | Wait::Debounce { job } => {
+                    before.contains_key(job)
+                }
                 _ => false,
             })
         });
@@ -517,7 +546,10 @@ pub fn check(open: impl AsyncFn(CrashRule) -> Subject) {
         source_file: Some(file!()),
         ..ProptestConfig::default()
     };
-    let conversations = proptest::collection::vec((step(), some_aim()), 1..80);
+    let conversations = prop_oneof![
+        2 => proptest::collection::vec((step(), some_aim()), 1..80),
+        1 => proptest::collection::vec((debounce_step(), some_aim()), 1..80),
+    ];
     let checked = TestRunner::new(config).run(&conversations, |steps| {
         System::new().block_on(async { converse(open(CRASH_RULE).await, steps).await });
         Ok(())

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use meshwork_actors::store::messages::{StoreHandle, StoreRequest};
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Tenant};
-use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, Due, JobSpec, JobState};
+use meshwork_protocol::job::{
+    Claim, ClaimedJob, Debounce, Disposition, Due, JobSpec, JobState, Terms,
+};
 use meshwork_protocol::store::*;
 
 use super::subject::START_MS;
@@ -58,6 +60,12 @@ pub fn spec(n: u64) -> JobSpec {
         overrides: Default::default(),
         terms: Default::default(),
     }
+}
+
+pub fn debounced(n: u64, key: &str, quiet_ms: u64, max_ms: Option<u64>) -> JobSpec {
+    let debounce = Debounce { key: key.into(), quiet_ms, max_ms };
+    let (due, terms) = (debounce.due(), Terms { debounce: Some(debounce), ..Terms::default() });
+    JobSpec { due, terms, ..spec(n) }
 }
 
 /// Due this long after the start of the test, by the time of day.

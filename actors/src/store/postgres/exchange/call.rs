@@ -11,7 +11,9 @@ use meshwork_protocol::store::Ended;
 use uuid::Uuid;
 
 use super::change::{Change, needs_lease};
-use super::json::{ClaimRow, JobRow, Rare, Reassigned, Released, Taken, Undo, relate, to_json};
+use super::json::{
+    ClaimRow, JobRow, Rare, Reassigned, Released, Taken, Undo, debounced, relate, to_json,
+};
 use crate::store::limits::AFFINITY_PATIENCE;
 use crate::store::postgres::database::Database;
 use crate::store::postgres::notices::Listener;
@@ -143,6 +145,7 @@ impl<'a> Call<'a> {
             }
         }
         rare.related = relate(&jobs, &mut rows);
+        rare.debounced = debounced(&rows);
 
         let owner = changes.iter().find_map(Change::owner);
         let claimed = claim.as_ref().map_or(0, |claim| claim.max);

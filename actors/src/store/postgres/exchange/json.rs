@@ -58,6 +58,10 @@ pub(super) struct JobRow<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     inherits: Option<u8>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    debounce_key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    debounce_max_ms: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     run_at_ms: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     delay_ms: Option<i64>,
@@ -99,6 +103,8 @@ impl<'a> JobRow<'a> {
             limit_key: terms.limit.as_deref(),
             waits_for: None,
             inherits: terms.inherits.number(),
+            debounce_key: terms.debounce.as_ref().map(|it| &*it.key),
+            debounce_max_ms: terms.debounce.as_ref().and_then(|it| it.max_ms).map(saturated),
             run_at_ms: at_ms(spec.due),
             delay_ms: after_ms(spec.due),
             backoff_ms: spec.overrides.retry.map(|retry| millis(retry.backoff)),
@@ -162,6 +168,19 @@ pub(super) fn relate<'a>(jobs: &[&NewJob], rows: &mut [JobRow<'a>]) -> Vec<Relat
     related
 }
 
+/// A new job that has a debounce key.
+#[derive(Serialize)]
+pub(super) struct Debounced {
+    position: usize,
+    id: Uuid,
+}
+
+/// Lists the jobs that have a debounce key.
+pub(super) fn debounced(rows: &[JobRow<'_>]) -> Vec<Debounced> {
+    let rows = (1..).zip(rows).filter(|(_, row)| row.debounce_key.is_some());
+    rows.map(|(position, row)| Debounced { position, id: row.id }).collect()
+}
+
 /// A claim that the node takes over from `node`, which may be itself.
 #[derive(Serialize)]
 pub(super) struct Taken<'a> {
@@ -205,6 +224,8 @@ pub(super) struct Rare<'a> {
     pub(super) undo: Vec<Undo>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) related: Vec<Related<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) debounced: Vec<Debounced>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) taken: Vec<Taken<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]

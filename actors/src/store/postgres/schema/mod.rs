@@ -23,6 +23,7 @@ mod v2 {
     pub(super) mod admission;
     pub(super) mod changes;
     pub(super) mod claims;
+    pub(super) mod debounce;
     pub(super) mod defaults;
     pub(super) mod enqueue;
     pub(super) mod enqueue_json;
@@ -71,6 +72,7 @@ pub const MIGRATIONS: &[Migration] = &[
         v2::claims::CLAIMS,
         v2::admission::ADMISSION,
         v2::requests::REQUESTS,
+        v2::debounce::DEBOUNCE,
         v2::enqueue::ENQUEUE,
         v2::enqueue_json::ENQUEUE_JSON,
     ]),

@@ -5,6 +5,7 @@
 mod cancellation;
 mod claims;
 mod crashes;
+mod debounce;
 mod defaults;
 mod fixtures;
 mod inserts;
@@ -114,6 +115,16 @@ cases! {
         jobs_of_a_serial_key_are_claimed_one_after_another_in_their_order,
         whatever_ends_a_job_lets_the_next_of_its_serial_key_follow,
         a_replayed_job_keeps_to_its_keys,
+    }
+    debounce {
+        a_debounced_job_replaces_the_waiting_one_and_postpones_it,
+        a_debounce_key_is_scoped_to_its_tenant_and_handler,
+        debounced_jobs_that_arrive_during_a_run_cause_one_more,
+        a_debounced_job_loses_its_claim_only_before_its_deadline,
+        newer_debounced_arguments_replace_a_retry_or_a_snooze,
+        a_crashed_debounced_job_finishes_before_the_newer_one,
+        cancelling_a_debounced_job_cancels_those_that_it_replaced,
+        a_replayed_debounced_job_overrides_no_newer_arguments,
     }
     prerequisites {
         a_clock_that_is_ahead_when_a_prerequisite_ends_holds_no_job_back,

@@ -37,7 +37,10 @@ CREATE FUNCTION meshwork.enqueue(
     after_end uuid[] DEFAULT '{}',
     queue text DEFAULT NULL,
     limit_key text DEFAULT NULL,
-    must_succeed boolean[] DEFAULT NULL
+    must_succeed boolean[] DEFAULT NULL,
+    debounce_key text DEFAULT NULL,
+    debounce_for interval DEFAULT NULL,
+    debounce_max interval DEFAULT NULL
 ) RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET plan_cache_mode = force_generic_plan AS $$
 #variable_conflict use_column
@@ -105,6 +108,17 @@ BEGIN
     END IF;
     IF num_nonnulls(enqueue.run_at, enqueue.delay) = 2 THEN
         RAISE invalid_parameter_value USING MESSAGE = 'give either run_at or delay, not both';
+    END IF;
+    IF num_nonnulls(enqueue.debounce_key, enqueue.debounce_for, enqueue.debounce_max) > 0 THEN
+        PERFORM meshwork.check_debounce(enqueue.debounce_key, enqueue.debounce_for, enqueue.debounce_max, CASE
+            WHEN enqueue.unique_key IS NOT NULL THEN 'unique_key'
+            WHEN enqueue.serial_key IS NOT NULL THEN 'serial_key'
+            WHEN coalesce(at_ms, delay_ms) IS NOT NULL THEN 'run_at or delay'
+            WHEN coalesce(expires_at_ms, expires_in_ms) IS NOT NULL THEN 'expires_at or expires_in'
+            WHEN cardinality(named) > 0 THEN 'after or after_end'
+        END);
+        delay_ms := extract(epoch FROM enqueue.debounce_for) * 1000;
+        waits := true;
     END IF;
     -- Rejects arguments that are not JSON.
     parsed := enqueue.arguments;
@@ -176,12 +190,13 @@ BEGIN
     INSERT INTO meshwork.jobs (
         id, handler, arguments, key, tenant, priority, run_at_ms, delay_ms, max_attempts, pinned, origin,
         enqueued_ms, backoff_ms, backoff_max_ms, timeout_ms, at_most_once, expires_at_ms, expires_after_ms,
-        trace, queue
+        debounce_key, debounce_max_ms, trace, queue
     ) VALUES (
         job, enqueue.handler, enqueue.arguments, enqueue.key, enqueue.tenant, enqueue.priority, at_ms, delay_ms,
         enqueue.max_attempts, enqueue.pinned, coalesce(enqueue.origin, enqueue.node), unix_ms,
         enqueue.backoff_ms, enqueue.backoff_max_ms, enqueue.timeout_ms, enqueue.at_most_once, expires_at_ms,
         expires_in_ms,
+        enqueue.debounce_key, extract(epoch FROM enqueue.debounce_max) * 1000,
         -- Nodes ignore an invalid trace context.
         left(enqueue.traceparent || coalesce(' ' || nullif(enqueue.tracestate, ''), ''), 1024),
         nullif(enqueue.queue, 'default')
@@ -194,6 +209,9 @@ BEGIN
             FROM unnest(named) WITH ORDINALITY u(id, nth);
     END IF;
     IF waits OR lane = 0 THEN
+        IF enqueue.debounce_key IS NOT NULL THEN
+            PERFORM meshwork.debounce(ARRAY[job], 'sql');
+        END IF;
         INSERT INTO meshwork.unsettled (job) VALUES (job);
     END IF;
     RETURN job;

@@ -21,6 +21,7 @@ $$;
 -- made them. `rare` has the lists that most calls lack:
 --   undo      ranges of stamps from calls whose outcome the node never learned; their claims and starts are released
 --   related   new jobs with a serial key or prerequisites
+--   debounced new jobs with a debounce key
 --   taken     claims that the node takes over
 --   released  claims that the node gives up
 --   reassigned  new affinities for jobs that are retried
@@ -96,6 +97,12 @@ BEGIN
         END IF;
         IF lists ? 'related' THEN
             unsettled := unsettled || meshwork.relate_jobs(lists -> 'related', made, holders);
+        END IF;
+        IF lists ? 'debounced' THEN
+            unsettled := unsettled || meshwork.debounce(ARRAY(
+                SELECT u.id FROM jsonb_to_recordset(lists -> 'debounced') u(position bigint, id uuid)
+                WHERE (u.position IN (SELECT unnest(made))) IS TRUE ORDER BY u.position
+            ), 'node');
         END IF;
         IF lists ? 'taken' AND me.is_live THEN
             step := meshwork.take_jobs(me, stamp + coalesce(cardinality(arguments), 0), lists -> 'taken');

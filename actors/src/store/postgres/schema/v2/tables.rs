@@ -61,6 +61,10 @@ ALTER TABLE meshwork.job_states
     -- Null for the default queue.
     ADD COLUMN queue text COLLATE "C";
 
+-- The quiet period of a debounced job is its delay. `replaced_by` is the newer job that runs in its place.
+ALTER TABLE meshwork.jobs ADD COLUMN debounce_key text COLLATE "C", ADD COLUMN debounce_max_ms bigint;
+ALTER TABLE meshwork.job_states ADD COLUMN replaced_by uuid;
+
 -- A row of `handlers` is a lane: a range of the indexes of waiting jobs. A claim looks into each lane of its node's
 -- handlers, and skips the lane of a paused queue at no cost. The default queue and the first eight named queues of a
 -- handler have a lane each. All further queues share the lane of the queue '', so that they do not slow claims down.
@@ -216,7 +220,8 @@ LANGUAGE sql STABLE AS $$
         s.has_steps IS TRUE,
         s.suspect, j.handler, j.arguments, j.key, j.tenant, j.priority, j.run_at_ms, j.delay_ms, j.max_attempts,
         j.pinned, j.origin, j.enqueued_ms, j.backoff_ms, j.backoff_max_ms, j.timeout_ms, j.at_most_once,
-        s.unique_key, j.expires_at_ms, j.expires_after_ms, s.serial_key, j.trace, j.queue, s.limit_key
+        s.unique_key, j.expires_at_ms, j.expires_after_ms, s.serial_key, j.trace, j.debounce_key, j.debounce_max_ms,
+        j.queue, s.limit_key
     ))
 $$;
 "#;

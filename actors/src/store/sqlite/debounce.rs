@@ -1,0 +1,185 @@
+//! Applies the rules of [debouncing](meshwork_protocol::store::debounce).
+//!
+//! Replaced jobs, and a leader that is not in front, have [`BEHIND`](super::ends::BEHIND) in
+//! `due_by`. That hides them from claims, and makes `ends.rs` call [`settle`] when a job finishes.
+
+use meshwork_protocol::job::{JobSpec, JobState};
+use meshwork_protocol::store::debounce::{Leader, yields};
+use rusqlite::OptionalExtension;
+
+use super::columns::number;
+use super::database::Tx;
+use super::reads::state;
+
+/// The columns and the index of debounced jobs.
+pub(super) const SCHEMA: &str = "
+-- 'TENANT HANDLER KEY'. The quiet period is the job's delay.
+ALTER TABLE job_states ADD COLUMN debounce_key TEXT;
+ALTER TABLE job_states ADD COLUMN debounce_max_ms INTEGER;
+-- A random number that a job shares with the jobs that it has replaced.
+ALTER TABLE job_states ADD COLUMN burst INTEGER;
+-- The time on the monotonic clock beyond which newer jobs cannot postpone the job.
+ALTER TABLE job_states ADD COLUMN deadline_ms INTEGER;
+-- The id of the job that has replaced this one.
+ALTER TABLE job_states ADD COLUMN replaced_by BLOB;
+CREATE INDEX bursts ON job_states (debounce_key, replaced_by IS NULL, burst)
+    WHERE burst IS NOT NULL AND state IN (0, 1, 2, 3, 5);
+";
+
+const ANY: &str = "
+    SELECT 1 FROM job_states INDEXED BY bursts WHERE burst IS NOT NULL AND state IN (0, 1, 2, 3, 5)";
+const MARK: &str = "UPDATE job_states SET debounce_key = ?2, debounce_max_ms = ?3 WHERE seq = ?1";
+const KEY: &str = "
+    SELECT debounce_key, replaced_by IS NOT NULL, state FROM job_states
+    WHERE seq = ?1 AND debounce_key IS NOT NULL";
+const LEADERS: &str = "
+    SELECT seq, burst, state, attempts > 0 OR error IS NOT NULL, deadline_ms, due_by = 3
+    FROM job_states INDEXED BY bursts
+    WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 1 AND burst IS NOT NULL AND state IN (0, 1, 2, 3, 5)";
+/// A new burst has no number in `?2`.
+const LEAD: &str = "
+    UPDATE job_states SET state = 0, due_by = 3, replaced_by = NULL, burst = coalesce(?2, random()),
+        deadline_ms = ?3, due_ms = min(due_ms, coalesce(?3, due_ms))
+    WHERE seq = ?1";
+const REPLACE: &str = "
+    UPDATE job_states SET state = 0, due_by = 3, owner = NULL, error = NULL, burst = ?3,
+        replaced_by = (SELECT id FROM jobs WHERE seq = ?2)
+    WHERE seq = ?1";
+const MOVE: &str = "
+    UPDATE job_states INDEXED BY bursts SET burst = ?3
+    WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 0 AND burst = ?2 AND state IN (0, 1, 2, 3, 5)";
+const SHARE: &str = "
+    UPDATE job_states INDEXED BY bursts SET finished_ms = ?3,
+        (state, cause, result, error, attempts, replaced_by) = (
+            SELECT l.state, l.cause, l.result, l.error, iif(l.state = 6, l.attempts, job_states.attempts), j.id
+            FROM job_states l CROSS JOIN jobs j ON j.seq = l.seq WHERE l.seq = ?2
+        )
+    WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 0 AND state IN (0, 1, 2, 3, 5)
+        AND burst = (SELECT l.burst FROM job_states l WHERE l.seq = ?2)
+    RETURNING seq";
+const RELEASE: &str = "UPDATE job_states SET due_by = 1 WHERE seq = ?1 RETURNING priority";
+
+/// A burst, by its leader.
+struct Burst {
+    seq: i64,
+    number: i64,
+    leader: Leader,
+    is_behind: bool,
+}
+
+/// Returns the bursts of a key, the front one first.
+fn bursts(tx: &Tx<'_>, key: &str) -> rusqlite::Result<Vec<Burst>> {
+    let mut leaders = tx.connection.prepare_cached(LEADERS)?;
+    let bursts = leaders.query_map([key], |row| {
+        let deadline_ms = row.get::<_, Option<i64>>(4)?.map(i64::unsigned_abs);
+        let leader = Leader { state: state(row, 2)?, has_run: row.get(3)?, deadline_ms };
+        Ok(Burst { seq: row.get(0)?, number: row.get(1)?, leader, is_behind: row.get(5)? })
+    })?;
+    let mut bursts = bursts.collect::<rusqlite::Result<Vec<_>>>()?;
+    bursts.sort_by_key(|burst| burst.is_behind);
+    Ok(bursts)
+}
+
+/// Returns a job's key, whether the job was replaced, and its state, if the job is debounced.
+fn key_of(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<Option<(String, bool, JobState)>> {
+    let mut key = tx.connection.prepare_cached(KEY)?;
+    key.query_row([seq], |row| Ok((row.get(0)?, row.get(1)?, state(row, 2)?))).optional()
+}
+
+/// Adds a job that was just inserted to its key, if it has one.
+pub(super) fn inserted(tx: &Tx<'_>, seq: i64, spec: &JobSpec) -> rusqlite::Result<()> {
+    let Some(debounce) = &spec.terms.debounce else { return Ok(()) };
+    let key = format!("{} {} {}", spec.tenant, spec.handler, debounce.key);
+    tx.connection.prepare_cached(MARK)?.execute((seq, &key, debounce.max_ms.map(number)))?;
+    arrive(tx, &key, seq, debounce.max_ms.map(|ms| tx.now.after(ms).ms), |_| false)
+}
+
+/// Adds replayed jobs to their keys, if they have any. `seqs` is oldest first.
+pub(super) fn replayed(tx: &Tx<'_>, seqs: impl Iterator<Item = i64>) -> rusqlite::Result<()> {
+    let mut jobs = Vec::new();
+    for seq in seqs {
+        jobs.extend(key_of(tx, seq)?.map(|(key, was_replaced, _)| (was_replaced, seq, key)));
+    }
+    jobs.sort_unstable();
+    for (was_replaced, seq, key) in jobs {
+        arrive(tx, &key, seq, None, |leader| was_replaced || seq < leader)?;
+    }
+    Ok(())
+}
+
+/// `is_older` tells whether the job's arguments are older than those of the given leader.
+fn arrive(
+    tx: &Tx<'_>,
+    key: &str,
+    seq: i64,
+    deadline_ms: Option<u64>,
+    is_older: impl Fn(i64) -> bool,
+) -> rusqlite::Result<()> {
+    let bursts = bursts(tx, key)?;
+    let is_in_front = match bursts.last().filter(|it| it.leader.is_replaceable(tx.now.steady_ms)) {
+        None => {
+            lead(tx, seq, None, deadline_ms)?;
+            bursts.is_empty()
+        }
+        Some(last) if is_older(last.seq) => {
+            tx.connection.prepare_cached(REPLACE)?.execute((seq, last.seq, last.number))?;
+            false
+        }
+        Some(last) => {
+            succeed(tx, last, seq, deadline_ms)?;
+            bursts.len() == 1
+        }
+    };
+    if is_in_front {
+        release(tx, seq)?;
+    }
+    Ok(())
+}
+
+fn lead(tx: &Tx<'_>, seq: i64, burst: Option<i64>, until: Option<u64>) -> rusqlite::Result<()> {
+    tx.connection.prepare_cached(LEAD)?.execute((seq, burst, until.map(number))).map(drop)
+}
+
+/// Makes the job `seq` replace the leader of `burst`.
+fn succeed(tx: &Tx<'_>, burst: &Burst, seq: i64, deadline_ms: Option<u64>) -> rusqlite::Result<()> {
+    tx.connection.prepare_cached(REPLACE)?.execute((burst.seq, seq, burst.number))?;
+    lead(tx, seq, Some(burst.number), burst.leader.deadline_of_successor(deadline_ms))
+}
+
+/// Lets a leader become due, and returns its priority.
+fn release(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<i16> {
+    tx.connection.prepare_cached(RELEASE)?.query_row([seq], |row| row.get(0))
+}
+
+/// Returns `true` if any debounced job is unfinished.
+pub(super) fn is_in_use(tx: &Tx<'_>) -> rusqlite::Result<bool> {
+    tx.connection.prepare_cached(ANY)?.exists([])
+}
+
+/// Updates the keys of jobs that may have finished or stopped running. Returns the replaced jobs
+/// that have finished with them.
+pub(super) fn settle(tx: &Tx<'_>, seqs: &[i64]) -> rusqlite::Result<Vec<i64>> {
+    let mut finished = Vec::new();
+    if !is_in_use(tx)? {
+        return Ok(finished);
+    }
+    for &seq in seqs {
+        let Some((key, false, state)) = key_of(tx, seq)? else { continue };
+        if state.is_final() {
+            let mut share = tx.connection.prepare_cached(SHARE)?;
+            for seq in share.query_map((&key, seq, number(tx.now.unix_ms)), |row| row.get(0))? {
+                finished.push(seq?);
+            }
+        }
+        match &bursts(tx, &key)?[..] {
+            [only] if only.is_behind => tx.released(release(tx, only.seq)?),
+            [front, next] if yields(front.leader.state) => {
+                tx.connection.prepare_cached(MOVE)?.execute((&key, next.number, front.number))?;
+                succeed(tx, front, next.seq, next.leader.deadline_ms)?;
+                tx.released(release(tx, next.seq)?);
+            }
+            _ => {}
+        }
+    }
+    Ok(finished)
+}

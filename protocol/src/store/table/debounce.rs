@@ -1,0 +1,152 @@
+//! Applies the rules of [debouncing](crate::store::debounce) in the in-memory table.
+
+use std::collections::{BTreeSet, HashMap};
+
+use super::JobTable;
+use super::row::{Row, UniqueKey};
+use crate::id::JobId;
+use crate::job::JobState;
+use crate::store::clock::StoreTime;
+use crate::store::debounce::{Leader, yields};
+
+/// The unfinished jobs that have a debounce key.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Bursts {
+    /// The one or two bursts of each key, the front one first.
+    of: HashMap<UniqueKey, Vec<Burst>>,
+    /// The jobs that have finished or stopped running since the table was last settled.
+    pub(super) changed: Vec<u64>,
+}
+
+#[derive(Clone, Debug)]
+struct Burst {
+    leader: u64,
+    deadline_ms: Option<u64>,
+    replaced: BTreeSet<u64>,
+}
+
+fn key_of(row: &Row) -> Option<UniqueKey> {
+    let key = row.spec.terms.debounce.as_ref()?.key.clone();
+    Some((row.spec.handler.clone(), row.spec.tenant.clone(), key))
+}
+
+impl JobTable {
+    /// Adds a job that was just inserted or replayed to its key, if it has one.
+    pub(super) fn debounce(&mut self, now: StoreTime, seq: u64, is_replay: bool) {
+        let row = &self.rows[&seq];
+        let Some(key) = key_of(row) else { return };
+        let max_ms = row.spec.terms.debounce.as_ref().and_then(|it| it.max_ms);
+        let deadline_ms = max_ms.filter(|_| !is_replay).map(|ms| now.after(ms).ms);
+        let was_replaced = row.replaced_by.is_some();
+        let own = Burst { leader: seq, deadline_ms, replaced: BTreeSet::new() };
+        self.change(seq, |row| {
+            (row.state, row.is_behind, row.replaced_by) = (JobState::Scheduled, true, None);
+        });
+        let mut bursts = self.bursts.of.remove(&key).unwrap_or_default();
+        match bursts.last_mut().filter(|last| self.leader(last).is_replaceable(now.steady_ms)) {
+            None => bursts.push(own),
+            // A replay must not override newer arguments.
+            Some(last) if is_replay && (was_replaced || seq < last.leader) => {
+                last.replaced.insert(seq);
+                self.replace(seq, last.leader);
+            }
+            Some(last) => self.merge(last, own),
+        }
+        self.release_front(key, bursts);
+    }
+
+    /// Updates the keys of the jobs that have finished or stopped running.
+    pub(super) fn settle_bursts(&mut self, now: StoreTime) {
+        for seq in std::mem::take(&mut self.bursts.changed) {
+            let Some(key) = self.rows.get(&seq).and_then(key_of) else { continue };
+            let Some(mut bursts) = self.bursts.of.remove(&key) else { continue };
+            let state = self.rows[&seq].state;
+            let nth = bursts.iter().position(|burst| burst.leader == seq);
+            match nth {
+                Some(nth) if state.is_final() => self.share_outcome(now, &bursts.remove(nth)),
+                Some(0) if yields(state) && bursts.len() > 1 => {
+                    let next = bursts.remove(1);
+                    self.merge(&mut bursts[0], next);
+                }
+                _ => {}
+            }
+            let priority = self.release_front(key, bursts);
+            self.edges.released = self.edges.released.max(priority);
+        }
+        // Sharing an outcome finishes only replaced jobs, which need no settling.
+        self.bursts.changed.clear();
+    }
+
+    /// Removes a replaced job that is being replayed from the burst in which it was cancelled.
+    pub(super) fn leave_burst(&mut self, seq: u64) {
+        let bursts =
+            self.rows.get(&seq).and_then(key_of).and_then(|key| self.bursts.of.get_mut(&key));
+        for burst in bursts.into_iter().flatten() {
+            burst.replaced.remove(&seq);
+        }
+    }
+
+    /// Returns the job of the same key that the job `seq` waits for.
+    pub(super) fn debounced_behind(&self, seq: u64) -> Option<JobId> {
+        let row = self.rows.get(&seq).filter(|row| row.is_behind)?;
+        let bursts = self.bursts.of.get(&key_of(row)?)?;
+        let burst = bursts.iter().find(|burst| burst.replaced.contains(&seq)).or(bursts.first())?;
+        Some(self.rows.get(&burst.leader)?.spec.id)
+    }
+
+    fn leader(&self, burst: &Burst) -> Leader {
+        let row = &self.rows[&burst.leader];
+        let has_run = row.attempts > 0 || row.error.is_some();
+        Leader { state: row.state, has_run, deadline_ms: burst.deadline_ms }
+    }
+
+    /// Makes the leader of `newer` replace the leader of `burst`.
+    fn merge(&mut self, burst: &mut Burst, newer: Burst) {
+        burst.deadline_ms = self.leader(burst).deadline_of_successor(newer.deadline_ms);
+        self.replace(burst.leader, newer.leader);
+        burst.replaced.insert(burst.leader);
+        burst.replaced.extend(newer.replaced);
+        burst.leader = newer.leader;
+        if let Some(deadline_ms) = burst.deadline_ms {
+            self.change(burst.leader, |row| row.due.ms = row.due.ms.min(deadline_ms));
+        }
+    }
+
+    fn replace(&mut self, seq: u64, by: u64) {
+        let by = self.rows[&by].spec.id;
+        self.change(seq, |row| {
+            (row.state, row.is_behind, row.replaced_by) = (JobState::Scheduled, true, Some(by));
+            (row.owner, row.error, row.is_parked) = (None, None, false);
+        });
+    }
+
+    fn share_outcome(&mut self, now: StoreTime, burst: &Burst) {
+        let Some(leader) = self.rows.get(&burst.leader).cloned() else { return };
+        for &seq in &burst.replaced {
+            // A job that was cancelled by itself keeps that outcome.
+            if self.rows.get(&seq).is_none_or(|row| row.state.is_final()) {
+                continue;
+            }
+            self.change(seq, |row| {
+                (row.state, row.cause, row.finished_ms) = (leader.state, leader.cause, now.unix_ms);
+                (row.result, row.error) = (leader.result.clone(), leader.error.clone());
+                row.replaced_by = Some(leader.spec.id);
+                if leader.state == JobState::Dead {
+                    row.attempts = leader.attempts;
+                }
+            });
+        }
+    }
+
+    /// Stores the bursts of a key, and lets the front leader become due. Returns that job's priority
+    /// if it was held back until now.
+    fn release_front(&mut self, key: UniqueKey, bursts: Vec<Burst>) -> Option<i16> {
+        let front = bursts.first()?.leader;
+        self.bursts.of.insert(key, bursts);
+        self.rows.get(&front).filter(|row| row.is_behind && !row.state.is_final())?;
+        self.change(front, |row| {
+            row.is_behind = false;
+            row.spec.priority
+        })
+    }
+}

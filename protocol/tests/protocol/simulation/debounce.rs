@@ -1,0 +1,71 @@
+//! Debounced jobs under crashes, pauses and a flaky store. The simulator checks their invariant after
+//! every step.
+
+use meshwork_protocol::job::{Debounce, Prerequisite, Terms};
+use meshwork_protocol::sim::jobs::{Act, Play};
+use meshwork_protocol::sim::{Faults, Order, RUNS, StoreFaults, World, for_seeds};
+
+use super::jobs_common::{calm, ms, settle, small, swim};
+
+fn edit(key: &str, quiet_ms: u64, max_ms: Option<u64>) -> Order {
+    let debounce = Some(Debounce { key: key.into(), quiet_ms, max_ms });
+    let terms = Terms { debounce, ..Terms::default() };
+    Order { due_after: ms(quiet_ms), by_time_of_day: false, terms, ..Order::default() }
+}
+
+#[test]
+fn debounced_jobs_keep_their_guarantees_under_faults() {
+    for_seeds(RUNS / 4, |seed| {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::lossy(0.1), 3);
+        world.allow_false_deaths();
+        *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.1);
+        let mut jobs = Vec::new();
+        for _ in 0..60 {
+            let host = rng.usize(..3);
+            let is_up = world.hosts()[host].machines.is_some();
+            match rng.u32(..20) {
+                _ if !is_up => world.start(host),
+                0 => world.crash(host),
+                1 if !world.is_paused(host) => world.pause(host),
+                2..=4 if world.is_paused(host) => world.resume(host),
+                5 if !jobs.is_empty() => world.cancel(jobs[rng.usize(..jobs.len())]),
+                6 if !jobs.is_empty() => {
+                    let job = jobs[rng.usize(..jobs.len())];
+                    let after = Some([Prerequisite { job, must_succeed: true }].into());
+                    let terms = Terms { after, ..Terms::default() };
+                    world.submit(host, Order { terms, ..Order::default() });
+                }
+                _ => {
+                    let acts = [Act::Succeed, Act::Succeed, Act::Retry, Act::Fail];
+                    let attempt = |_| (ms(rng.u64(..600)), acts[rng.usize(..4)]);
+                    let play = Play { attempts: (0..2).map(attempt).collect() };
+                    let max_ms = rng.bool().then_some(400);
+                    let order = edit(["x", "y"][rng.usize(..2)], rng.u64(1..300), max_ms);
+                    jobs.push(world.submit(host, Order { play, ..order }));
+                }
+            }
+            world.run_for(ms(rng.u64(..250)));
+        }
+        calm(&mut world);
+        if world.hosts()[0].machines.is_none() {
+            world.start(0);
+        }
+        settle(&mut world);
+    });
+}
+
+#[test]
+fn a_debounced_stream_runs_at_its_longest_delay_and_once_at_its_end() {
+    for (max_ms, expected) in [(None, vec![34]), (Some(1_050), vec![10, 21, 32, 34])] {
+        let mut world = World::mesh_with_jobs(1, swim(), small(), Faults::none(), 3);
+        world.run_for(ms(2_000));
+        for nth in 0..35 {
+            world.submit(nth % 3, edit("x", 300, max_ms));
+            world.run_for(ms(100));
+        }
+        settle(&mut world);
+        let ran = world.wanted().enumerate().filter(|(_, (_, wanted))| wanted.begun.is_some());
+        assert_eq!(ran.map(|(nth, _)| nth).collect::<Vec<_>>(), expected);
+    }
+}

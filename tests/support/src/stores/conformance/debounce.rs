@@ -1,0 +1,202 @@
+//! Debounce keys.
+
+use std::time::Duration;
+
+use meshwork_protocol::id::Owner;
+use meshwork_protocol::job::{Claim, Disposition, JobSpec, JobState, Recorded};
+use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::waits::Wait;
+use meshwork_protocol::store::*;
+
+use crate::stores::*;
+
+use super::fixtures::*;
+
+/// Enqueues jobs of one key with a quiet period of 10 ms, in one request.
+async fn edit<const N: usize>(t: &Subject, by: &Owner, jobs: [u64; N], max_ms: Option<u64>) {
+    let jobs = jobs.map(|n| unclaimed(debounced(n, "a key", 10, max_ms), "a"));
+    assert_eq!(insert(&t.store, by, jobs.into()).await, [Inserted::Unclaimed; N]);
+}
+
+fn wait(t: &Subject, ms: u64) {
+    t.clock.advance(Duration::from_millis(ms));
+}
+
+/// Asserts that job `n` is the only one to be claimed, and starts it.
+async fn run(t: &Subject, by: &Owner, n: u64) -> Claim {
+    let claims: Vec<_> = claim_due(&t.store, by, 9).await.iter().map(|job| job.claim()).collect();
+    assert_eq!(claims.iter().map(|claim| claim.job).collect::<Vec<_>>(), [id(n)]);
+    assert_eq!(start(&t.store, by, claims.clone()).await, [true]);
+    claims[0]
+}
+
+async fn end(t: &Subject, claim: Claim, disposition: Disposition) {
+    assert_eq!(finish(&t.store, vec![Ended { claim, disposition }]).await, [true]);
+}
+
+fn result(n: u64) -> Option<Recorded> {
+    Some(Recorded::Succeeded(n.to_string().into()))
+}
+
+pub(super) async fn a_debounced_job_replaces_the_waiting_one_and_postpones_it(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    edit(&t, &a, [1], None).await;
+    insert(&t.store, &a, vec![unclaimed(after(9, &[(1, true)]), "a")]).await;
+    wait(&t, 9);
+    edit(&t, &a, [2, 3], Some(99)).await;
+    wait(&t, 9);
+    // A repeat neither brings back old arguments nor postpones the run.
+    let again = [1, 3].map(|n| unclaimed(debounced(n, "a key", 10, None), "a"));
+    assert_eq!(insert(&t.store, &a, again.into()).await, [Inserted::Duplicate; 2]);
+    assert_eq!(claim_due(&t.store, &a, 9).await, []);
+    assert_eq!(due_in(&t).await, Some(Duration::from_millis(1)));
+    let waits = ask(&t.store, ReadWaits { jobs: vec![id(1), id(3)] }).await.unwrap();
+    assert_eq!(waits, [(id(1), vec![Wait::Debounce { job: id(3) }])]);
+    wait(&t, 1);
+    let claimed = claim_due(&t.store, &a, 9).await;
+    assert_eq!(brief(&claimed), [(id(3), 1, 1)]);
+    assert_eq!(*claimed[0].spec, debounced(3, "a key", 10, Some(99)));
+    start(&t.store, &a, vec![claim(3, 1)]).await;
+    assert_eq!(recorded(&t, [1, 2]).await, [None, None]);
+    finish(&t.store, vec![succeeded(3, 1)]).await;
+    assert_eq!(recorded(&t, [1, 2, 3]).await, [result(3), result(3), result(3)]);
+    let first = ask(&t.store, ReadJob { job: id(1) }).await.unwrap().unwrap();
+    assert_eq!((first.replaced_by, first.summary.attempts), (Some(id(3)), 0));
+    run(&t, &a, 9).await;
+}
+
+pub(super) async fn a_debounce_key_is_scoped_to_its_tenant_and_handler(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let jobs = [
+        debounced(1, "k", 10, None),
+        debounced(2, "l", 10, None),
+        JobSpec { tenant: "other".parse().unwrap(), ..debounced(3, "k", 10, None) },
+        JobSpec { handler: handler("archive"), ..debounced(4, "k", 10, None) },
+    ];
+    insert(&t.store, &a, jobs.map(|job| unclaimed(job, "a")).into()).await;
+    wait(&t, 10);
+    let mut claimed = brief(&claim_due(&t.store, &a, 9).await);
+    claimed.sort_unstable();
+    assert_eq!(claimed, [1, 2, 3].map(|n| (id(n), 1, 1)));
+}
+
+pub(super) async fn debounced_jobs_that_arrive_during_a_run_cause_one_more(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    edit(&t, &a, [1, 2], None).await;
+    wait(&t, 10);
+    run(&t, &a, 2).await;
+    edit(&t, &b, [3], None).await;
+    edit(&t, &a, [4], None).await;
+    wait(&t, 10);
+    assert_eq!(claim_due(&t.store, &b, 9).await, []);
+    let waits = ask(&t.store, ReadWaits { jobs: vec![id(4)] }).await.unwrap();
+    assert_eq!(waits, [(id(4), vec![Wait::Debounce { job: id(2) }])]);
+    finish(&t.store, vec![succeeded(2, 1)]).await;
+    assert_eq!(recorded(&t, [1, 3]).await, [result(2), None]);
+    let claim = run(&t, &b, 4).await;
+    // A repeated result does not reach the next burst.
+    finish(&t.store, vec![succeeded(2, 1)]).await;
+    end(&t, claim, Disposition::Dead("no".into())).await;
+    let dead = Some(Recorded::Dead { error: "no".into(), attempts: 1 });
+    assert_eq!(recorded(&t, [1, 3, 4]).await, [result(2), dead.clone(), dead]);
+    assert_eq!(claim_due(&t.store, &b, 9).await, []);
+}
+
+pub(super) async fn a_debounced_job_loses_its_claim_only_before_its_deadline(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    edit(&t, &a, [1], Some(15)).await;
+    wait(&t, 10);
+    assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(1), 1, 1)]);
+    edit(&t, &a, [2], Some(15)).await;
+    assert_eq!(start(&t.store, &a, vec![claim(1, 1)]).await, [false]);
+    assert_eq!(due_in(&t).await, Some(Duration::from_millis(5)), "the first job's deadline");
+    wait(&t, 5);
+    edit(&t, &a, [3], None).await;
+    assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(3), 1, 1)]);
+    edit(&t, &a, [4], Some(15)).await;
+    assert_eq!(start(&t.store, &a, vec![claim(3, 1)]).await, [true]);
+    finish(&t.store, vec![succeeded(3, 1)]).await;
+    assert_eq!(recorded(&t, [1, 2, 4]).await, [result(3), result(3), None]);
+    assert_eq!(due_in(&t).await, Some(Duration::from_millis(10)), "a new deadline");
+}
+
+pub(super) async fn newer_debounced_arguments_replace_a_retry_or_a_snooze(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    let delay = Duration::from_secs(3_600);
+    let retry = Disposition::RetryAfter { delay, error: "io".into() };
+    edit(&t, &a, [1], Some(10)).await;
+    wait(&t, 10);
+    end(&t, run(&t, &a, 1).await, retry.clone()).await;
+    edit(&t, &a, [2], Some(10)).await;
+    assert_eq!(due_in(&t).await, Some(Duration::from_millis(10)), "a whole quiet period");
+    // The newer jobs may also arrive before the attempt ends.
+    for (n, disposition) in [(2, retry), (4, Disposition::Snoozed { delay, reason: "r".into() })] {
+        wait(&t, 10);
+        let claim = run(&t, &a, n).await;
+        edit(&t, &a, [n + 1, n + 2], None).await;
+        end(&t, claim, disposition).await;
+    }
+    wait(&t, 10);
+    run(&t, &a, 6).await;
+    edit(&t, &a, [7], None).await;
+    ask(&t.store, Reap { owner: a, renewals: 0, ended: false }).await.unwrap().unwrap();
+    wait(&t, 10);
+    let claim = run(&t, &b, 7).await;
+    end(&t, claim, Disposition::Succeeded("7".into())).await;
+    assert_eq!(recorded(&t, [1, 2, 3, 4, 5, 6]).await, [7; 6].map(result));
+}
+
+pub(super) async fn a_crashed_debounced_job_finishes_before_the_newer_one(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    edit(&t, &a, [1], None).await;
+    wait(&t, 10);
+    run(&t, &a, 1).await;
+    edit(&t, &b, [2], None).await;
+    ask(&t.store, Reap { owner: a, renewals: 0, ended: true }).await.unwrap().unwrap();
+    wait(&t, 10);
+    end(&t, run(&t, &b, 1).await, Disposition::Succeeded("1".into())).await;
+    run(&t, &b, 2).await;
+}
+
+pub(super) async fn cancelling_a_debounced_job_cancels_those_that_it_replaced(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    edit(&t, &a, [1, 2, 3], None).await;
+    assert_eq!(cancel(&t, [1]).await.ended, [id(1)]);
+    wait(&t, 10);
+    run(&t, &a, 3).await;
+    edit(&t, &a, [4, 5], None).await;
+    insert(&t.store, &a, vec![unclaimed(after(9, &[(4, true)]), "a")]).await;
+    cancel(&t, [5]).await;
+    let cancelled = || Some(Recorded::Cancelled);
+    assert_eq!(
+        recorded(&t, [2, 4, 9]).await,
+        [None, cancelled(), Some(Recorded::DependencyFailed)]
+    );
+    finish(&t.store, vec![succeeded(3, 1)]).await;
+    assert_eq!(recorded(&t, [1, 2, 4]).await, [cancelled(), result(3), cancelled()]);
+    wait(&t, 10);
+    assert_eq!(claim_due(&t.store, &a, 9).await, []);
+}
+
+pub(super) async fn a_replayed_debounced_job_overrides_no_newer_arguments(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let replay = async |jobs: &[u64]| {
+        ask(&t.store, Replay { jobs: jobs.iter().copied().map(id).collect() }).await.unwrap()
+    };
+    let dead = || Disposition::Dead("no".into());
+    edit(&t, &a, [1, 2], None).await;
+    wait(&t, 10);
+    end(&t, run(&t, &a, 2).await, dead()).await;
+    let refused = ask(&t.store, CheckReplay { jobs: vec![id(1)] }).await.unwrap();
+    assert_eq!(refused, [(id(1), Refusal::Replaced(id(2)))]);
+    assert_eq!(replay(&[1]).await, []);
+    assert_eq!(replay(&[2, 1]).await, [id(2), id(1)]);
+    end(&t, run(&t, &a, 2).await, dead()).await;
+    assert_eq!(state(&t.store, 1).await, JobState::Dead);
+    edit(&t, &a, [3], None).await;
+    assert_eq!(replay(&[1, 2]).await, [id(1), id(2)]);
+    assert_eq!(claim_due(&t.store, &a, 9).await, []);
+    wait(&t, 10);
+    end(&t, run(&t, &a, 3).await, Disposition::Succeeded("3".into())).await;
+    assert_eq!(recorded(&t, [1, 2]).await, [result(3), result(3)]);
+}
