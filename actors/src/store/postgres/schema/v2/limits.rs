@@ -101,7 +101,7 @@ SELECT
     to_timestamp(j.enqueued_ms / 1000.0) AS enqueued_at,
     to_timestamp(s.due_ms / 1000.0) AS due_at,
     to_timestamp(s.finished_ms / 1000.0) AS finished_at,
-    s.limit_key
+    s.limit_key, j.debounce_key, s.replaced_by
 FROM meshwork.jobs j
 JOIN meshwork.job_states s USING (id)
 JOIN meshwork.nodes a ON a.seq = s.affinity
