@@ -41,7 +41,7 @@ DECLARE
     problem text := CASE
         WHEN key IS NULL THEN 'debounce_for and debounce_max need a debounce key; set debounce_key as well'
         WHEN quiet IS NULL THEN 'a debounce key needs a quiet period; set debounce_for, for example to ''2 s'''
-        WHEN octet_length(key) NOT BETWEEN 1 AND 256 OR key ~ '[[:cntrl:]]' THEN format(
+        WHEN octet_length(key) NOT BETWEEN 1 AND 256 OR key ~ '[\u0001-\u001f\u007f-\u009f]' THEN format(
             'the debounce key %L (%s bytes) is not valid; use 1 to 256 bytes without control characters',
             left(key, 40), octet_length(key)
         )
@@ -243,6 +243,11 @@ BEGIN
             room := step.room;
             followed := followed || step.followed;
             CONTINUE WHEN step.is_done;
+            -- Only the leaders and the arrivals can have work left.
+            it.changed := ARRAY(
+                SELECT d.job FROM meshwork.debounced d WHERE d.job = ANY (it.changed) AND d.role = 0
+                UNION ALL SELECT d.job FROM meshwork.debounced d WHERE d.key = it.key AND d.role + 0 = 1
+            );
         END IF;
         is_urgent := room <= 0;
         INSERT INTO meshwork.unsettled (job) SELECT unnest(it.changed);
