@@ -32,7 +32,11 @@ async fn an_open_transaction_blocks_no_debounced_job_and_the_last_commit_wins() 
         .unwrap();
     slow.batch_execute(&format!("BEGIN; {}", enqueue(3))).await.unwrap();
     SERVER.ask(&t.database(), &format!("BEGIN; {} ROLLBACK", enqueue(4)));
-    SERVER.ask(&t.database(), &enqueue(5));
+    let json = r#""handler": "digest", "debounce": "k", "debounce_for": "10ms""#;
+    SERVER.ask(
+        &t.database(),
+        &format!(r#"SELECT meshwork.enqueue_json('{{{json}, "id": "{}"}}')"#, id(5)),
+    );
     pass();
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(5), 1, 1)]);
     start(&t.store, &a, vec![claim(5, 1)]).await;

@@ -22,19 +22,19 @@ ALTER TABLE job_states ADD COLUMN burst INTEGER;
 ALTER TABLE job_states ADD COLUMN deadline_ms INTEGER;
 -- The id of the job that has replaced this one.
 ALTER TABLE job_states ADD COLUMN replaced_by BLOB;
-CREATE INDEX bursts ON job_states (debounce_key, replaced_by IS NULL, burst)
+CREATE INDEX meshwork_bursts ON job_states (debounce_key, replaced_by IS NULL, burst)
     WHERE burst IS NOT NULL AND state IN (0, 1, 2, 3, 5);
 ";
 
 const ANY: &str = "
-    SELECT 1 FROM job_states INDEXED BY bursts WHERE burst IS NOT NULL AND state IN (0, 1, 2, 3, 5)";
+    SELECT 1 FROM job_states INDEXED BY meshwork_bursts WHERE burst IS NOT NULL AND state IN (0, 1, 2, 3, 5)";
 const MARK: &str = "UPDATE job_states SET debounce_key = ?2, debounce_max_ms = ?3 WHERE seq = ?1";
 const KEY: &str = "
     SELECT debounce_key, replaced_by IS NOT NULL, state FROM job_states
     WHERE seq = ?1 AND debounce_key IS NOT NULL";
 const LEADERS: &str = "
     SELECT seq, burst, state, attempts > 0 OR error IS NOT NULL, deadline_ms, due_by = 3
-    FROM job_states INDEXED BY bursts
+    FROM job_states INDEXED BY meshwork_bursts
     WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 1 AND burst IS NOT NULL AND state IN (0, 1, 2, 3, 5)";
 /// A new burst has no number in `?2`.
 const LEAD: &str = "
@@ -46,10 +46,10 @@ const REPLACE: &str = "
         replaced_by = (SELECT id FROM jobs WHERE seq = ?2)
     WHERE seq = ?1";
 const MOVE: &str = "
-    UPDATE job_states INDEXED BY bursts SET burst = ?3
+    UPDATE job_states INDEXED BY meshwork_bursts SET burst = ?3
     WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 0 AND burst = ?2 AND state IN (0, 1, 2, 3, 5)";
 const SHARE: &str = "
-    UPDATE job_states INDEXED BY bursts SET finished_ms = ?3,
+    UPDATE job_states INDEXED BY meshwork_bursts SET finished_ms = ?3,
         (state, cause, result, error, attempts, replaced_by) = (
             SELECT l.state, l.cause, l.result, l.error, iif(l.state = 6, l.attempts, job_states.attempts), j.id
             FROM job_states l CROSS JOIN jobs j ON j.seq = l.seq WHERE l.seq = ?2

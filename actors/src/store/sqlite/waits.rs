@@ -26,7 +26,7 @@ pub(super) const WAITS: &str = "
         SELECT 1 FROM nodes n CROSS JOIN handler_sets x ON x.digest = n.handlers AND x.handler = h.seq
         WHERE n.reaped = 0
     ), iif(s.due_by = 3, (
-        SELECT o.id FROM job_states f INDEXED BY bursts CROSS JOIN jobs o ON o.seq = f.seq
+        SELECT o.id FROM job_states f INDEXED BY meshwork_bursts CROSS JOIN jobs o ON o.seq = f.seq
         WHERE f.debounce_key = s.debounce_key AND (f.replaced_by IS NULL) = 1 AND f.burst IS NOT NULL
             AND f.state IN (0, 1, 2, 3, 5) AND (f.burst = s.burst) = (s.replaced_by IS NOT NULL)
     ), NULL) AS debounce
