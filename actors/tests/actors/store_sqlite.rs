@@ -71,6 +71,28 @@ fn a_database_of_another_program_is_refused_and_kept() {
 }
 
 /// A job of version 1 of the tables has nothing in place of its handler's options.
+/// Drops every object and column that a later version has added.
+fn revert_to_version_1(file: &Connection) {
+    let drops = "
+        SELECT 1, 'DROP ' || type || ' ' || name FROM sqlite_schema
+        WHERE type IN ('trigger', 'index') AND sql IS NOT NULL
+        UNION ALL SELECT 2, 'DROP TABLE ' || name FROM sqlite_schema
+        WHERE type = 'table' AND name NOT IN ('nodes', 'jobs', 'job_states') AND name NOT LIKE 'sqlite%'
+        UNION ALL SELECT 3, 'ALTER TABLE ' || t.column1 || ' DROP COLUMN ' || c.name
+        FROM (VALUES ('nodes', 6), ('jobs', 12), ('job_states', 12)) t, pragma_table_info(t.column1) c
+        WHERE c.cid >= t.column2 ORDER BY 1";
+    let mut drops = file.prepare(drops).unwrap();
+    let drops: Vec<String> =
+        drops.query_map([], |row| row.get(1)).unwrap().map(Result::unwrap).collect();
+    let indexes = "
+        CREATE INDEX due_of ON job_states (affinity, priority DESC, due_ms) WHERE state = 1;
+        CREATE INDEX due ON job_states (priority DESC, due_ms) WHERE state = 1;
+        CREATE INDEX later ON job_states (due_ms) WHERE state IN (0, 5);
+        CREATE INDEX held ON job_states (owner) WHERE state IN (2, 3);
+        PRAGMA user_version = 1";
+    file.execute_batch(&format!("{}; {indexes}", drops.join("; "))).unwrap();
+}
+
 #[actix::test]
 async fn a_database_of_an_older_version_is_taken_over_with_its_jobs() {
     let folder = tempfile::tempdir().unwrap();
@@ -83,33 +105,10 @@ async fn a_database_of_an_older_version_is_taken_over_with_its_jobs() {
     finish(&store, vec![Ended { claim: claim(3, 1), disposition }]).await;
     store.close.send(Close).await.unwrap();
     arbiter.stop();
-    let old = "DROP TABLE attempt_errors; DROP TABLE prerequisites; DROP TABLE untold; DROP INDEX set_aside; DROP INDEX ended;
-        DROP INDEX behind; DROP INDEX serial_keys; DROP INDEX unique_keys;
-        DROP INDEX expiring; DROP INDEX cancelling;
-        DROP TRIGGER meshwork_prune_steps; DROP TABLE meshwork_steps; ALTER TABLE job_states DROP COLUMN has_steps;
-        ALTER TABLE jobs DROP COLUMN at_most_once; ALTER TABLE jobs DROP COLUMN expires_at_ms;
-        ALTER TABLE jobs DROP COLUMN expires_after_ms; ALTER TABLE job_states DROP COLUMN cause;
-        ALTER TABLE job_states DROP COLUMN expires_ms; ALTER TABLE job_states DROP COLUMN expires_by;
-        ALTER TABLE job_states DROP COLUMN serial_key; ALTER TABLE job_states DROP COLUMN cancelled;
-        ALTER TABLE job_states DROP COLUMN unique_key; ALTER TABLE job_states DROP COLUMN unique_of;
-        ALTER TABLE jobs DROP COLUMN trace; ALTER TABLE job_states DROP COLUMN progress;
-        ALTER TABLE job_states DROP COLUMN suspect; ALTER TABLE jobs DROP COLUMN queue;
-        DROP INDEX due_of; DROP INDEX due; DROP INDEX later;
-        DROP TABLE handlers; DROP TABLE handler_sets; DROP TABLE paused; DROP TABLE store;
-        ALTER TABLE nodes DROP COLUMN handlers; ALTER TABLE nodes DROP COLUMN slots;
-        ALTER TABLE nodes DROP COLUMN process; ALTER TABLE job_states DROP COLUMN lapses;
-        ALTER TABLE job_states DROP COLUMN handler; ALTER TABLE job_states DROP COLUMN started;
-        ALTER TABLE job_states DROP COLUMN tenant; ALTER TABLE job_states DROP COLUMN due_by;
-        ALTER TABLE jobs DROP COLUMN delay_ms; ALTER TABLE nodes DROP COLUMN foretold;
-        CREATE INDEX due_of ON job_states (affinity, priority DESC, due_ms) WHERE state = 1;
-        CREATE INDEX due ON job_states (priority DESC, due_ms) WHERE state = 1;
-        CREATE INDEX later ON job_states (due_ms) WHERE state IN (0, 5);
-        ALTER TABLE jobs DROP COLUMN timeout_ms; ALTER TABLE jobs DROP COLUMN backoff_ms;
-        ALTER TABLE jobs DROP COLUMN backoff_max_ms; PRAGMA user_version = 1";
-    Connection::open(&path).unwrap().execute_batch(old).unwrap();
+    revert_to_version_1(&Connection::open(&path).unwrap());
     let keep = SqliteOptions { upgrade: false, ..SqliteOptions::default() };
     let error = SqliteStore::open(&path, &keep).unwrap_err();
-    assert_eq!(error, OpenError::Older { path: path.clone(), found: 1, known: 6 });
+    assert_eq!(error, OpenError::Older { path: path.clone(), found: 1, known: 7 });
 
     let (store, _arbiter) = start_sqlite(&path, &SqliteOptions::default());
     assert_eq!(claim_due(&store, &a, 1).await, [], "what its node runs was not on record");
@@ -158,7 +157,7 @@ fn a_database_of_a_newer_version_is_refused_and_kept() {
     SqliteStore::open(&path, &SqliteOptions::default()).unwrap();
     Connection::open(&path).unwrap().execute_batch("PRAGMA user_version = 9").unwrap();
     let error = refused(&path);
-    assert_eq!(error, OpenError::Newer { path: path.clone(), found: 9, known: 6 });
+    assert_eq!(error, OpenError::Newer { path: path.clone(), found: 9, known: 7 });
     assert_eq!(
         error.to_string(),
         format!(
