@@ -116,3 +116,17 @@ impl Runs {
 pub(crate) fn overlap(runs: &[Run]) -> Option<&[Run]> {
     runs.windows(2).find(|pair| pair[0].last_us > pair[1].begun_us)
 }
+
+/// Returns the largest set of `runs` that were all active at one time.
+pub(crate) fn peak<'a>(runs: impl Iterator<Item = &'a Run>) -> Vec<&'a Run> {
+    let (mut runs, mut active, mut peak) = (Vec::from_iter(runs), Vec::<&Run>::new(), Vec::new());
+    runs.sort_by_key(|run| run.begun_us);
+    for run in runs {
+        active.retain(|earlier| earlier.last_us > run.begun_us);
+        active.push(run);
+        if active.len() > peak.len() {
+            peak.clone_from(&active);
+        }
+    }
+    peak
+}

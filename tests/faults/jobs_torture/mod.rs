@@ -17,6 +17,7 @@
 //!
 //! - Every accepted job has finished. It succeeded, or is dead for a reason that the faults explain.
 //! - No run of a job did anything after the next run had started.
+//! - No limit key or tenant had more runs at a time than its mesh-wide limit allows.
 //! - The persisted outcome is that of the last run, whatever earlier runs tried to write.
 //! - A job was restarted only after its previous run was lost: either that node's generation has ended,
 //!   or an error is recorded.
@@ -32,6 +33,7 @@
 mod database;
 mod failovers;
 mod ledger;
+mod limits;
 mod node;
 mod proxy;
 mod steps;
@@ -197,6 +199,7 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
     };
     // It only enqueues, and is in this process, which nothing happens to but to its database.
     let front = setup("front".into(), vec![]).builder().slots(0).start().await.unwrap();
+    limits::set(&front).await;
     let seeds = vec![front.gossip_addr().to_string()];
     let nodes = (0..part.nodes()).map(|n| Process::start(&setup(format!("n{n}"), seeds.clone())));
     let (nodes, is_over) = (nodes.collect(), Arc::new(AtomicBool::new(false)));
@@ -214,8 +217,8 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
     };
     let callers = (0..CALLERS).map(|caller| enqueue(&front, part, caller, &is_over));
     let step_callers = (0..STEP_CALLERS).map(|_| enqueue_staged(&front, &is_over));
-    let (accepted, staged) = join(join_all(callers), join_all(step_callers)).await;
-    let (accepted, staged) = (accepted.concat(), staged.concat());
+    let (by_caller, staged) = join(join_all(callers), join_all(step_callers)).await;
+    let (accepted, staged) = (by_caller.concat(), staged.concat());
     let mut nodes = hardship.await.unwrap();
     let of = format!("{}, {part:?}", database.name());
     eprintln!("{of}: {} jobs accepted; no more faults", accepted.len());
@@ -225,7 +228,9 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
     println!("{of}: {} jobs with steps; {unstored} runs of steps were interrupted", staged.len());
     drop(nodes);
     front.shutdown(Duration::ZERO).await;
-    let tally = check(&rows, &Runs::read(&database.ledger()), &database);
+    let runs = Runs::read(&database.ledger());
+    let tally = check(&rows, &runs, &database);
+    println!("{of}: at most {:?} runs at a time under limits", limits::check(&by_caller, &runs));
     if let Database::Postgres { server, .. } = &*database {
         counted_once(server, &rows);
     }
@@ -323,9 +328,11 @@ async fn enqueue(front: &Mesh, part: Part, caller: usize, is_over: &AtomicBool) 
     while !is_over.load(Ordering::Relaxed) {
         let nth = caller + accepted.len();
         accepted.push(if part == Part::Torture && nth.is_multiple_of(LONG_EVERY) {
-            enqueue_one(front, Enqueue::new(&Long), is_over).await
+            enqueue_one(front, limits::restrict(Enqueue::new(&Long), caller), is_over).await
         } else {
-            enqueue_one(front, Enqueue::new(&part.work()), is_over).await
+            // Runs without a step are too short to overlap.
+            let work = Work { steps: part.work().steps.max(limits::is_limited(caller).into()) };
+            enqueue_one(front, limits::restrict(Enqueue::new(&work), caller), is_over).await
         });
     }
     accepted

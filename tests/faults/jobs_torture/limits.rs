@@ -1,0 +1,52 @@
+//! Puts the jobs of some callers under mesh-wide concurrency limits, and checks in the ledger that
+//! none was exceeded.
+
+use meshwork::prelude::*;
+use meshwork::{JobId, Limit, LimitTarget};
+
+use super::ledger::{Runs, peak};
+
+/// A limit, and the name that jobs have in its scope.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Gate {
+    Key(&'static str),
+    Tenant(&'static str),
+}
+
+const GATES: [Gate; 3] = [Gate::Key("partner/a"), Gate::Key("partner/b"), Gate::Tenant("limited")];
+/// Far fewer than a gate has callers, and fewer than one node has slots.
+const CONCURRENCY: u32 = 2;
+
+/// Returns the gate of a caller's jobs. Most callers have none.
+fn gate(caller: usize) -> Option<Gate> {
+    GATES.get(caller % 8).copied()
+}
+
+pub(crate) fn is_limited(caller: usize) -> bool {
+    gate(caller).is_some()
+}
+
+pub(crate) async fn set(mesh: &Mesh) {
+    for target in [LimitTarget::key("partner/*"), LimitTarget::tenant("limited")] {
+        mesh.set_limit(target, Limit::new().concurrency(CONCURRENCY)).await.unwrap();
+    }
+}
+
+/// Puts `job` under the limit of its caller.
+pub(crate) fn restrict<J: Job>(job: Enqueue<J>, caller: usize) -> Enqueue<J> {
+    match gate(caller) {
+        Some(Gate::Key(key)) => job.limit(key),
+        Some(Gate::Tenant(tenant)) => job.tenant(tenant),
+        None => job,
+    }
+}
+
+/// Checks the runs of the jobs of each caller, and returns the most runs at a time for each gate.
+pub(crate) fn check(jobs_by_caller: &[Vec<JobId>], runs: &Runs) -> [usize; 3] {
+    GATES.map(|of| {
+        let callers = jobs_by_caller.iter().enumerate().filter(|(n, _)| gate(*n) == Some(of));
+        let peak = peak(callers.flat_map(|(_, jobs)| jobs).flat_map(|job| runs.of(*job)));
+        assert!((1..=CONCURRENCY as usize).contains(&peak.len()), "{of:?} ran at once: {peak:?}");
+        peak.len()
+    })
+}
