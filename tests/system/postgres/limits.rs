@@ -355,3 +355,16 @@ async fn upgrade_keeps_the_privileges_on_enqueue() {
         assert_eq!((may_enqueue("\"Till\""), may_enqueue("visitor")), (true, false));
     }
 }
+
+#[actix::test]
+async fn small_claims_use_the_room_of_more_keys_than_one_claim_checks() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t.store, "*", Limit::new().concurrency(6)).await;
+    insert_all(&t.store, &a, (0..400).map(|n| limited(n, &format!("k{}", n / 8)))).await;
+    // The clock stands still, so no key is found by a fallback.
+    for claims in 0..50 * 6 / 4 {
+        assert_eq!(claim_due(&t.store, &a, 4).await.len(), 4, "after {claims} claims");
+    }
+    assert_eq!(claim_due(&t.store, &a, 4).await, []);
+}

@@ -170,7 +170,7 @@ BEGIN
                 last_tenants[gate] := job.tenant;
             END LOOP;
             IF job.is_offered THEN
-                gating.served := gating.served || ROW(job.limit_key, job.handler)::meshwork.backlog;
+                gating.drawn := gating.drawn || ROW(job.limit_key, job.handler)::meshwork.backlog;
             END IF;
         ELSIF rooms[job.key_gate] = 0 THEN
             rejected := rejected || job.id;
@@ -219,7 +219,7 @@ CREATE FUNCTION meshwork.end_gating(
 ) LANGUAGE plpgsql AS $$
 BEGIN
     work := gating.moved;
-    IF gating.served <> '{}' OR gating.grown <> '{}' THEN
+    IF gating.served || gating.drawn || gating.grown <> '{}' THEN
         PERFORM meshwork.note_backlogs(me, gating);
     END IF;
     IF gating.locked <> '{}' THEN

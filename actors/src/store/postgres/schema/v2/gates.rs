@@ -105,8 +105,9 @@ CREATE TYPE meshwork.gating AS (
     is_tight boolean,
     -- The queues that have no room. A shared lane cannot be skipped for them.
     closed_queues text[],
-    -- The backlogs that the claim has taken jobs from, and those that it has added jobs to.
+    -- The backlogs that the claim has checked, those whose offered jobs it has taken, and those that it has added to.
     served meshwork.backlog[],
+    drawn meshwork.backlog[],
     grown meshwork.backlog[],
     -- Whether more backlogs were ready than one claim serves.
     is_crowded boolean,
@@ -120,7 +121,7 @@ CREATE TYPE meshwork.gating AS (
 CREATE FUNCTION meshwork.begin_gating(pending int8range, memory jsonb) RETURNS meshwork.gating LANGUAGE sql IMMUTABLE AS $$
     SELECT ROW(
         pending, NULL, '{}', '{}', -1, '{}', coalesce(memory -> 'turns', '{}'), (memory -> 'is_tight' = 'true') IS TRUE,
-        '{}', '{}', '{}', false, 0, 0, NULL
+        '{}', '{}', '{}', '{}', false, 0, 0, NULL
     )::meshwork.gating
 $$;
 

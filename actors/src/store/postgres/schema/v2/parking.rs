@@ -215,12 +215,12 @@ BEGIN
     END LOOP;
 END $$;
 
--- Records when the backlogs that a claim has served or grown have to be checked again, and merges their rows.
+-- Records when the backlogs that a claim has dealt with have to be checked again, and merges their rows.
 --
 -- A backlog is checked by every claim (`check_ms` is 0) if its room can change with any job's state. Finishing,
 -- cancelling or reaping a job therefore does not have to wake anything. Such keys are at most as many as the claimed
--- jobs. So is a backlog that still has room, unless there are too many: it then rests for a second, or until one of its
--- offered jobs is claimed.
+-- jobs. So is a backlog that still has room, unless there are too many: it then rests for a second, or until its
+-- offered jobs have been claimed.
 CREATE FUNCTION meshwork.note_backlogs(me meshwork.caller, gating meshwork.gating) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     now_ms bigint := meshwork.steady_ms(meshwork.unix_ms());
@@ -229,7 +229,13 @@ BEGIN
         SELECT b.*, CASE WHEN m.is_full THEN g.concurrency END AS full_at,
             CASE WHEN g.label IS NULL OR m.is_full THEN 0
                 WHEN NOT gating.is_crowded AND (m.room > 0 OR m.unstarted > 0) THEN 0
-                WHEN m.room > 0 THEN now_ms + 1000 ELSE m.token_ms
+                WHEN m.room = 0 THEN m.token_ms
+                WHEN b.has_changed AND (
+                    SELECT s.state <> 1 FROM meshwork.job_states s
+                    WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = 9 AND s.state + 0 IN (0, 1, 5)
+                    ORDER BY s.priority DESC, s.due_ms, s.seq LIMIT 1
+                ) THEN now_ms
+                ELSE now_ms + 1000
             END AS check_ms,
             CASE WHEN g.label IS NULL THEN 0 WHEN m.room = 0 AND m.is_full IS NOT TRUE THEN m.wake_ms END AS wake_ms,
             EXISTS (
@@ -237,9 +243,10 @@ BEGIN
                 WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = 9 AND s.state + 0 IN (0, 5) OFFSET 0
             ) AS has_jobs
         FROM (
-            SELECT key, lane, bool_or(has_grown) AS has_grown FROM (
-                SELECT *, false AS has_grown FROM unnest(gating.served) UNION ALL SELECT *, true FROM unnest(gating.grown)
-            ) b GROUP BY 1, 2
+            SELECT key, lane, bool_or(has_changed) AS has_changed, bool_or(has_grown) AS has_grown FROM (
+                SELECT *, false, false FROM unnest(gating.served) UNION ALL SELECT *, true, false FROM unnest(gating.drawn)
+                UNION ALL SELECT *, true, true FROM unnest(gating.grown)
+            ) b(key, lane, has_changed, has_grown) GROUP BY 1, 2
         ) b
         LEFT JOIN LATERAL meshwork.gate_of(0, b.key) g ON true
         CROSS JOIN LATERAL meshwork.measure(g, NULL, gating.pending, now_ms) m
