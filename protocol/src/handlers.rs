@@ -7,13 +7,16 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::id::HandlerName;
+use crate::id::{HandlerName, QueueName};
+use crate::job::JobSpec;
 use crate::limits::HANDLERS_MAX;
 use crate::store::defaults::HandlerDefaults;
+use crate::store::queues::{HandlerQueue, QueueSet, queue_name};
 
 /// A fixed-size digest that identifies a [`HandlerSet`] in a member's record.
 ///
-/// It is 63 bits of the `xxh3_64` hash of the sorted names, each followed by a zero byte. The
+/// It is 63 bits of the `xxh3_64` hash of the sorted names, each followed by a zero byte, and then
+/// of the queues that the set is restricted to, each between the bytes 1 and 0. The
 /// digest of the empty set is 0. Each node stores its full set in the store when it registers.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
@@ -33,10 +36,12 @@ impl fmt::Display for HandlersDigest {
 #[error("{0} handlers are registered, but a node can have at most {HANDLERS_MAX}")]
 pub struct TooManyHandlers(pub usize);
 
-/// The handlers that a node runs, at most [`HANDLERS_MAX`]. Cheap to clone.
+/// The handlers that a node runs, at most [`HANDLERS_MAX`], and the queues in which it runs them. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HandlerSet {
     names: Arc<BTreeSet<HandlerName>>,
+    /// Empty if the node serves every queue.
+    queues: Arc<QueueSet>,
     /// Only a node's own set has these. They are not part of the digest.
     defaults: Arc<BTreeMap<HandlerName, HandlerDefaults>>,
     digest: HandlersDigest,
@@ -52,8 +57,43 @@ impl HandlerSet {
         if names.len() > HANDLERS_MAX {
             return Err(TooManyHandlers(names.len()));
         }
-        let digest = digest_of(&names);
-        Ok(Self { names: names.into(), defaults: Arc::default(), digest })
+        let digest = digest_of(&names, &QueueSet::new());
+        Ok(Self { names: names.into(), queues: Arc::default(), defaults: Arc::default(), digest })
+    }
+
+    /// Restricts the set to `queues`, unless there are none.
+    #[must_use]
+    pub fn in_queues(self, queues: QueueSet) -> Self {
+        if self.names.is_empty() {
+            return self;
+        }
+        Self { digest: digest_of(&self.names, &queues), queues: queues.into(), ..self }
+    }
+
+    /// Returns the names of the queues that the set is restricted to, or `None` if it serves all.
+    pub fn queues(&self) -> Option<Vec<&str>> {
+        let names = self.queues.iter().map(|queue| queue_name(queue.as_ref()));
+        (!self.queues.is_empty()).then(|| names.collect())
+    }
+
+    /// Returns `true` if the set is not restricted to other queues.
+    pub fn serves(&self, queue: Option<&QueueName>) -> bool {
+        self.queues.is_empty() || self.queues.contains(&queue.cloned())
+    }
+
+    /// Returns `true` if the set serves every queue that `other` serves.
+    pub fn serves_queues_of(&self, other: &Self) -> bool {
+        self.queues.is_empty() || (!other.queues.is_empty() && other.queues.is_subset(&self.queues))
+    }
+
+    /// Returns `true` if the set has the job's handler and serves its queue.
+    pub fn runs(&self, job: &JobSpec) -> bool {
+        self.contains(&job.handler) && self.serves(job.terms.queue.as_ref())
+    }
+
+    /// Returns `true` if the set has the handler and serves the queue.
+    pub fn runs_in(&self, of: &HandlerQueue) -> bool {
+        self.contains(&of.handler) && self.serves(of.queue.as_ref())
     }
 
     /// Sets the defaults that a registration records for the handlers.
@@ -93,13 +133,18 @@ impl HandlerSet {
     }
 }
 
-fn digest_of(names: &BTreeSet<HandlerName>) -> HandlersDigest {
+fn digest_of(names: &BTreeSet<HandlerName>, queues: &QueueSet) -> HandlersDigest {
     if names.is_empty() {
         return HandlersDigest(0);
     }
     let mut hash = Xxh3::new();
     for name in names {
         hash.update(name.as_str().as_bytes());
+        hash.update(&[0]);
+    }
+    for queue in queues {
+        hash.update(&[1]);
+        hash.update(queue_name(queue.as_ref()).as_bytes());
         hash.update(&[0]);
     }
     // 63 bits, which every database has a number for.
@@ -122,6 +167,18 @@ mod tests {
         assert_eq!(set(&[]).digest(), HandlersDigest(0));
         assert_eq!(set(&["archive", "digest"]).digest().to_string(), "7a6878ab8fd918d7");
         assert!(set(&["a"]).digest().0 <= i64::MAX as u64, "a database can hold it");
+    }
+
+    #[test]
+    fn nodes_with_other_queues_are_in_another_group() {
+        let only = |queues: &[&str]| {
+            set(&["a"]).in_queues(queues.iter().map(|queue| queue.parse().ok()).collect())
+        };
+        let sets = [only(&[]), only(&["b"]), only(&["b", "c"]), set(&["a", "b"])];
+        assert_eq!(sets.iter().map(HandlerSet::digest).collect::<BTreeSet<_>>().len(), 4);
+        assert_eq!(sets[0], set(&["a"]));
+        let covered = |by: usize| [0, 1, 2].map(|of| sets[by].serves_queues_of(&sets[of]));
+        assert_eq!([0, 1, 2].map(covered), [[true; 3], [false, true, false], [false, true, true]]);
     }
 
     #[test]

@@ -152,6 +152,10 @@ pub const MEMBER_BYTES_MAX: usize = ACCUSED_BYTES_MAX + TAGS_BYTES_MAX - 1;
 /// Gossip is unaffected, because it carries only a digest.
 pub const HANDLERS_MAX: usize = 4_096;
 
+/// The maximum number of queues that a node is restricted to, or caps. A claim compares a job's
+/// queue with each of them.
+pub const NODE_QUEUES_MAX: usize = 256;
+
 /// The minimum interval between two store queries for unserved handlers. With a million jobs, the
 /// query takes a fraction of a second.
 pub const UNSERVED_PAUSE: Duration = Duration::from_secs(1);

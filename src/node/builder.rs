@@ -566,6 +566,45 @@ impl MeshBuilder {
         self
     }
 
+    /// Restricts this node to the jobs of some queues. By default, or if `queues` is empty, the node
+    /// serves all queues.
+    ///
+    /// The node never claims, steals or is assigned a job of another queue, but it can still enqueue
+    /// such jobs. Include `"default"` for jobs that are in no other queue. Jobs that no node serves
+    /// wait in the store, and are reported as [unserved](Mesh::unserved).
+    ///
+    /// Startup fails if there are more than 256 queues, or if a name is not 1 to 64 bytes of visible
+    /// text.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// let node = meshwork::Mesh::builder("gpu-1").queues(["render", "train"]);
+    /// ```
+    pub fn queues(mut self, queues: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.config.queues = queues.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Limits the jobs of `queue` to `slots` of this node's [slots](Self::slots). By default a queue
+    /// may use all of them.
+    ///
+    /// The cap reserves nothing for the queue. While it is reached, the queue's jobs are left to
+    /// other nodes, and the other queues use the remaining slots.
+    ///
+    /// Startup fails unless `slots` is 1 to 65536 and the node [serves](Self::queues) the queue.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// // Reports never occupy more than two of the sixteen slots.
+    /// let node = meshwork::Mesh::builder("worker-1").slots(16).queue_slots("reports", 2);
+    /// ```
+    pub fn queue_slots(mut self, queue: impl Into<String>, slots: usize) -> Self {
+        self.config.queue_slots.push((queue.into(), slots));
+        self
+    }
+
     /// Sets the size of the thread pool for handlers registered with
     /// [`job_blocking`](Self::job_blocking).
     ///

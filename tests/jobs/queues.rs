@@ -117,3 +117,54 @@ async fn a_job_names_its_queue_and_a_bad_name_is_told() {
     assert!(matches!(mesh.pause_queue("").await, Err(QueueError::BadName(_))));
     mesh.shutdown(Duration::ZERO).await;
 }
+
+#[actix::test]
+async fn a_node_runs_only_its_queues_and_keeps_to_their_caps() {
+    let folder = tempfile::tempdir().unwrap();
+    let gate = Arc::new(Gate { begun: AtomicUsize::new(0), open: Semaphore::new(0) });
+    let a = node("a", folder.path(), &gate).queues(["default"]).start().await.unwrap();
+    let mails = a.enqueue_all((0..100).map(|_| Enqueue::new(&Deliver))).await.unwrap();
+    let report = a.enqueue(Enqueue::new(&Report)).await.unwrap();
+    assert_eq!(values(&a, &[report]).await, ["default"]);
+    let unserved = a.unserved().await.unwrap();
+    let unserved: Vec<_> = unserved.iter().map(|it| (it.handler.as_str(), it.waiting)).collect();
+    assert_eq!((unserved, gate.begun.load(Ordering::SeqCst)), (vec![("mail", 100)], 0));
+
+    let b = node("b", folder.path(), &gate).queues(["mail", "reports"]).queue_slots("mail", 1);
+    let b = b.seed(a.gossip_addr().to_string()).start().await.unwrap();
+    while gate.begun.load(Ordering::SeqCst) == 0 {
+        tokio::task::yield_now().await;
+    }
+    let reports = a.enqueue_all((0..20).map(|_| Enqueue::new(&Report).queue("reports"))).await;
+    assert_eq!(values(&a, &reports.unwrap()).await, ["reports"; 20]);
+    assert_eq!(gate.begun.load(Ordering::SeqCst), 1);
+    gate.open.add_permits(100);
+    assert_eq!(values(&a, &mails).await, ["mail"; 100]);
+    for mesh in [a, b] {
+        assert!(mesh.shutdown(Duration::from_secs(10)).await.retired);
+    }
+}
+
+#[cfg(feature = "settings")]
+#[test]
+fn queue_settings_are_read_and_checked() {
+    let toml = |queues: &str, caps: &str| {
+        let node = Mesh::builder("a").setting("queues", queues).map_err(|e| e.to_string())?;
+        let node = node.setting("queue_slots", caps).map_err(|e| e.to_string())?;
+        node.to_toml().map_err(|e| e.to_string())
+    };
+    let text = toml("mail, default", "mail = 2").unwrap();
+    assert!(
+        text.contains("queues = [\"mail\", \"default\"]\nqueue_slots = [\"mail=2\"]\n"),
+        "{text}"
+    );
+    for (queues, caps, reason) in [
+        ("two words", "", "visible text"),
+        ("", "mail", "a queue=slots pair"),
+        ("", "mail=0", "queue `mail` has 0 slots, must be 1 to 65536"),
+        ("mail", "mial=1", "does not serve queue `mial`"),
+    ] {
+        let error = toml(queues, caps).unwrap_err();
+        assert!(error.contains(reason), "{error}");
+    }
+}

@@ -176,7 +176,7 @@ pub(super) fn service(metrics: &Metrics, change: ServiceChange) -> JobEvent {
                 %handler,
                 waiting,
                 runbook = "docs/RUNBOOK.md#no-handler",
-                "no node runs this handler; its jobs stay queued until a node does",
+                "no node runs this handler, or none serves its jobs' queue; they wait until a node does",
             );
             JobEvent::Unserved { handler, waiting }
         }

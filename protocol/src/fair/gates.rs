@@ -1,4 +1,5 @@
-//! Enforces the per-node concurrency and rate limits of tenants and handlers.
+//! Enforces the per-node concurrency and rate limits of tenants and handlers, and the slot caps
+//! of queues.
 //!
 //! A [`Gate`] counts the jobs in progress and holds a token bucket, which loses a token for each
 //! job that starts and refills at a constant rate. The gate is closed while the concurrency limit
@@ -13,8 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::options::{Limits, Rate, Sharing, TenantOptions, Tenants};
-use crate::id::{HandlerName, Tenant};
+use crate::id::{HandlerName, QueueName, Tenant};
 use crate::limits::GATES_MAX;
+use crate::store::queues::QueueSet;
 use crate::time::{Instant, micros};
 
 /// Kinds of job that may not begin for now, by tenant and handler.
@@ -28,6 +30,8 @@ pub struct AtLimit {
     pub tenants: BTreeSet<Tenant>,
     /// Handlers.
     pub handlers: BTreeSet<HandlerName>,
+    /// Queues.
+    pub queues: QueueSet,
     /// Handlers of one tenant each.
     pub kinds: HeldUp,
     /// Whether jobs that are suspected of crashing a node are left out.
@@ -53,6 +57,7 @@ pub struct Gates {
     options: Arc<Tenants>,
     tenants: GatesOf<Tenant>,
     handlers: GatesOf<HandlerName>,
+    queues: GatesOf<Option<QueueName>>,
     /// The deferred tenants, each with the highest priority that may wait in the store.
     deferred: BTreeMap<Tenant, Option<i16>>,
     /// The highest such priority of the tenants whose deferral has ended.
@@ -76,11 +81,12 @@ impl Gates {
         self.sharing.tenants.of(tenant).share()
     }
 
-    /// Whether any tenant or handler has limits.
+    /// Whether any tenant, handler or queue has limits.
     pub fn has_any_limits(&self) -> bool {
-        let Sharing { tenants, handlers } = &self.sharing;
+        let Sharing { tenants, handlers, queues } = &self.sharing;
         let of_tenants = tenants.named.values().chain([&tenants.others]).map(TenantOptions::limits);
         of_tenants.chain(handlers.values().copied()).any(|limits| limits.any())
+            || !queues.is_empty()
     }
 
     /// Whether a handler has limits of its own.
@@ -163,7 +169,8 @@ impl Gates {
     /// Who is at a limit, if that has changed since this was asked last. Claims leave them out from now on,
     /// so something may wait for each of them.
     pub fn take_at_limit(&mut self) -> Option<AtLimit> {
-        let has_changed = self.tenants.has_changed || self.handlers.has_changed;
+        let has_changed =
+            self.tenants.has_changed || self.handlers.has_changed || self.queues.has_changed;
         has_changed.then(|| {
             let mut tenants = self.tenants.leave_out();
             for (tenant, awaited) in &mut self.deferred {
@@ -171,24 +178,33 @@ impl Gates {
                 tenants.insert(tenant.clone());
             }
             let (handlers, options) = (self.handlers.leave_out(), self.options.clone());
-            AtLimit { tenants, handlers, kinds: HeldUp::new(), suspects: false, options }
+            AtLimit {
+                tenants,
+                handlers,
+                queues: self.queues.leave_out(),
+                kinds: HeldUp::new(),
+                suspects: false,
+                options,
+            }
         })
     }
 
     /// The highest priority of the jobs that a claim may find since gates have opened; the lowest of all
     /// stands for one that is not known.
     pub fn take_awaited(&mut self, now: Instant) -> Option<i16> {
-        let Self { sharing, tenants, handlers, .. } = self;
+        let Self { sharing, tenants, handlers, queues, .. } = self;
+        let by_queues = queues.take_awaited(now, |queue| cap(sharing, queue.as_ref()));
         let by_tenants = tenants.take_awaited(now, |tenant| sharing.tenants.of(tenant).limits());
         let of_handler = |name: &HandlerName| sharing.handlers.get(name).copied();
         let by_handlers = handlers.take_awaited(now, |name| of_handler(name).unwrap_or_default());
-        by_tenants.max(by_handlers).max(self.resumed.take())
+        by_tenants.max(by_handlers).max(by_queues).max(self.resumed.take())
     }
 
     /// Tenants whose gates have opened or closed since this was asked last. Some may be named twice, or be as
     /// they were.
     pub fn take_moved(&mut self) -> Vec<Tenant> {
         self.handlers.moved.clear();
+        self.queues.moved.clear();
         std::mem::take(&mut self.tenants.moved)
     }
 
@@ -212,7 +228,40 @@ impl Gates {
     }
 }
 
-/// The gate of one tenant, or one handler.
+/// The gates of queues, each of which is named as in a job's terms.
+impl Gates {
+    /// Whether the queue's slots are capped.
+    pub fn is_capped(&self, queue: Option<&QueueName>) -> bool {
+        cap(&self.sharing, queue).any()
+    }
+
+    /// Whether the queue is below its cap.
+    pub fn is_open_in(&self, queue: Option<&QueueName>) -> bool {
+        self.queues.closed.is_empty() || !self.queues.closed.contains(&queue.cloned())
+    }
+
+    /// Like [`enter`](Self::enter), for the job's queue.
+    pub fn enter_queue(&mut self, now: Instant, queue: Option<&QueueName>) {
+        let cap = cap(&self.sharing, queue);
+        self.queues.change(now, &queue.cloned(), cap, |gate| gate.enter(now, None));
+    }
+
+    /// Like [`leave`](Self::leave), for the job's queue.
+    pub fn leave_queue(&mut self, now: Instant, queue: Option<&QueueName>) {
+        self.queues.change(now, &queue.cloned(), cap(&self.sharing, queue), Gate::leave);
+    }
+
+    /// Like [`await_opening`](Self::await_opening), for the job's queue.
+    pub fn await_queue(&mut self, queue: Option<&QueueName>, priority: i16) -> bool {
+        self.queues.await_opening(&queue.cloned(), priority)
+    }
+}
+
+fn cap(sharing: &Sharing, queue: Option<&QueueName>) -> Limits {
+    Limits { concurrency: sharing.queues.get(&queue.cloned()).copied(), ..Limits::default() }
+}
+
+/// The gate of one tenant, handler or queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Gate {
     /// Jobs that have begun and not left.
@@ -416,7 +465,11 @@ mod tests {
     fn gates(others: TenantOptions) -> Gates {
         let one = Limits { concurrency: Some(1), rate: None };
         let tenants = Tenants { others, ..Tenants::default() };
-        Gates::new(Sharing { tenants, handlers: [(handler("one"), one)].into() })
+        Gates::new(Sharing {
+            tenants,
+            handlers: [(handler("one"), one)].into(),
+            ..Sharing::default()
+        })
     }
 
     const SECOND: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::id::{HandlerName, Tenant};
+use crate::id::{HandlerName, QueueName, Tenant};
 use crate::limits::{RATE_PERIOD_MAX, TENANT_WEIGHT_MAX};
 
 /// A per-node limit on the rate at which jobs start, implemented as a token bucket.
@@ -204,6 +204,8 @@ pub struct Sharing {
     pub tenants: Tenants,
     /// The limits of handlers that have any.
     pub handlers: BTreeMap<HandlerName, Limits>,
+    /// The number of slots that each capped queue may use. `None` is the default queue.
+    pub queues: BTreeMap<Option<QueueName>, u32>,
 }
 
 /// The options of every tenant.

@@ -32,7 +32,7 @@ impl Peers {
         self.others.is_empty()
     }
 
-    /// Returns `true` if another member runs the handler.
+    /// Returns `true` if another member runs the handler in every queue that this node serves.
     pub fn run(&self, handler: &HandlerName) -> bool {
         self.running(handler).next().is_some()
     }
@@ -49,8 +49,8 @@ impl Peers {
     pub fn successor(&self, job: &JobSpec) -> Option<&NodeId> {
         let place = |node: &NodeId| rank(node, job.id.as_bytes());
         let own = place(&self.me);
-        let others = self.running(&job.handler).filter(|_| !job.pinned);
-        others.min_by_key(|node| place(node).wrapping_sub(own))
+        let others = self.others.iter().filter(|(_, set)| !job.pinned && set.runs(job));
+        others.map(|(node, _)| node).min_by_key(|node| place(node).wrapping_sub(own))
     }
 
     /// Returns up to `max` members that run the handler. The sample is stable, differs from node to
@@ -69,8 +69,10 @@ impl Peers {
         last.map(|(node, _)| node).filter(|node| **node > self.me)
     }
 
+    /// Returns the members to which this node could leave all of its jobs of the handler.
     fn running(&self, handler: &HandlerName) -> impl Iterator<Item = &NodeId> {
-        self.others.iter().filter(|(_, set)| set.contains(handler)).map(|(node, _)| node)
+        let runs = |set: &HandlerSet| set.contains(handler) && set.serves_queues_of(&self.here);
+        self.others.iter().filter(move |(_, set)| runs(set)).map(|(node, _)| node)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Placement and admission: chooses the preferred node for each new job, and rejects jobs that are
 //! invalid or exceed a limit.
 //!
-//! Only nodes that have the job's handler are candidates. A job with a key goes to the key's owner
+//! Only nodes that have the job's handler and serve its queue are candidates. A job with a key goes to the key's owner
 //! among them on the hash ring. A job without a key goes to the node that accepted it, or to a
 //! random candidate if that node is not one. If there is no candidate, the job is assigned to the
 //! accepting node and waits in the store until a node with the handler joins.
@@ -212,9 +212,9 @@ impl Placement {
         if let Some(owner) = self.owner_of(job) {
             return owner.clone();
         }
-        let others: Vec<&NodeId> = match self.runners.here(&job.handler) && !self.is_leaving {
+        let others: Vec<&NodeId> = match self.runners.here().runs(job) && !self.is_leaving {
             true => Vec::new(),
-            false => self.runners.others(&job.handler).collect(),
+            false => self.runners.others(job).collect(),
         };
         self.rng.choice(others).unwrap_or(&self.me).clone()
     }
@@ -227,7 +227,7 @@ impl Placement {
     /// `None` when no node that the job belongs to can run it.
     fn owner_of<'a>(&'a self, job: &'a JobSpec) -> Option<&'a NodeId> {
         let stays = |node: &NodeId| !self.is_leaving || *node != self.me;
-        let runs = |node: &NodeId| stays(node) && self.runners.runs(node, &job.handler);
+        let runs = |node: &NodeId| stays(node) && self.runners.runs(node, job);
         match &job.key {
             Some(key) => self.ring.owner_among(key, runs),
             None => Some(&job.origin).filter(|origin| runs(origin)),

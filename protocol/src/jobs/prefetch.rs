@@ -470,8 +470,8 @@ impl Prefetcher {
         if self.deference.leaves_jobs && is_first_to_know {
             return self.wakes.request();
         }
-        let AtLimit { tenants, handlers, kinds, .. } = &*self.except;
-        if tenants.is_empty() && handlers.is_empty() && kinds.is_empty() {
+        let AtLimit { tenants, handlers, queues, kinds, .. } = &*self.except;
+        if tenants.is_empty() && handlers.is_empty() && queues.is_empty() && kinds.is_empty() {
             return;
         }
         match self.window {

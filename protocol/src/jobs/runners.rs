@@ -8,9 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::handlers::{HandlerSet, HandlersDigest};
-use crate::id::{HandlerName, NodeId};
+use crate::id::NodeId;
+use crate::job::JobSpec;
 use crate::jobs::peers::Peers;
 use crate::limits::READ_HANDLERS_AGAIN;
+use crate::store::HandlerQueue;
 use crate::time::Instant;
 
 /// The handlers of this node and of the other present members.
@@ -85,18 +87,23 @@ impl Runners {
         Peers::new(self.me.clone(), self.here.clone(), self.others.iter().filter_map(known))
     }
 
-    /// Whether the handler runs here.
-    pub fn here(&self, handler: &HandlerName) -> bool {
-        self.here.contains(handler)
+    /// Returns the handlers and queues of this node.
+    pub fn here(&self) -> &HandlerSet {
+        &self.here
     }
 
-    /// Whether `node` is present and known to run the handler.
-    pub fn runs(&self, node: &NodeId, handler: &HandlerName) -> bool {
-        if *node == self.me {
-            return self.here(handler);
-        }
-        let set = self.others.get(node).and_then(|digest| self.sets.get(digest));
-        set.is_some_and(|set| set.contains(handler))
+    /// Whether `node` is present, and known to have the job's handler and to serve its queue.
+    pub fn runs(&self, node: &NodeId, job: &JobSpec) -> bool {
+        self.set_of(node).is_some_and(|set| set.runs(job))
+    }
+
+    /// Like [`runs`](Self::runs), for all jobs of a handler in a queue.
+    pub fn runs_in(&self, node: &NodeId, of: &HandlerQueue) -> bool {
+        self.set_of(node).is_some_and(|set| set.runs_in(of))
+    }
+
+    fn set_of(&self, node: &NodeId) -> Option<&HandlerSet> {
+        if *node == self.me { Some(&self.here) } else { self.sets.get(self.others.get(node)?) }
     }
 
     /// The other present members whose handlers this digest names, by name.
@@ -104,21 +111,25 @@ impl Runners {
         self.others.iter().filter(move |(_, of)| **of == digest).map(|(node, _)| node)
     }
 
-    /// The other present members that are known to run the handler, by name.
-    pub fn others<'a>(&'a self, handler: &'a HandlerName) -> impl Iterator<Item = &'a NodeId> {
-        self.others.keys().filter(|node| self.runs(node, handler))
+    /// The other present members that are known to run the job, by name.
+    pub fn others<'a>(&'a self, job: &'a JobSpec) -> impl Iterator<Item = &'a NodeId> {
+        self.others.keys().filter(|node| self.runs(node, job))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::jobs::deque::fixtures::{at_ms, handler, handlers, node};
+    use crate::jobs::deque::fixtures::{at_ms, handler, handlers, node, spec};
+
+    fn job(name: &str) -> JobSpec {
+        JobSpec { handler: handler(name), ..spec(0) }
+    }
 
     #[test]
     fn a_member_runs_what_its_digest_names_once_that_is_read() {
         let mut it = Runners::new(node("a"), handlers(&["x"]));
-        assert!(it.runs(&node("a"), &handler("x")) && !it.runs(&node("b"), &handler("x")));
+        assert!(it.runs(&node("a"), &job("x")) && !it.runs(&node("b"), &job("x")));
         let (xy, y) = (handlers(&["x", "y"]), handlers(&["y"]));
         let digests = [("b", &xy), ("c", &y), ("d", &xy), ("e", &handlers(&[]))];
         let digests: BTreeMap<_, _> = digests.map(|(name, set)| (node(name), set.digest())).into();
@@ -126,12 +137,12 @@ mod tests {
         let reads = [it.next_read(at_ms(0)), it.next_read(at_ms(0)), it.next_read(at_ms(0))];
         let unknown: BTreeSet<_> = reads.into_iter().flatten().collect();
         assert_eq!(unknown, [xy.digest(), y.digest()].into(), "each once");
-        assert_eq!(it.others(&handler("y")).count(), 0);
+        assert_eq!(it.others(&job("y")).count(), 0);
         it.read(at_ms(1), xy.digest(), Some(xy.clone()));
         it.read(at_ms(1), y.digest(), None);
         it.read(at_ms(1), handlers(&["z"]).digest(), Some(handlers(&["z"])));
-        assert_eq!(it.others(&handler("y")).cloned().collect::<Vec<_>>(), [node("b"), node("d")]);
-        assert_eq!(it.others(&handler("x")).count(), 2, "this node is none of the others");
+        assert_eq!(it.others(&job("y")).cloned().collect::<Vec<_>>(), [node("b"), node("d")]);
+        assert_eq!(it.others(&job("x")).count(), 2, "this node is none of the others");
         assert_eq!((it.next_read(at_ms(1_000)), it.next_deadline()), (None, Some(at_ms(1_001))));
         assert_eq!(it.next_read(at_ms(1_001)), Some(y.digest()));
         it.set_others(at_ms(2_000), [(node("c"), y.digest())].into());

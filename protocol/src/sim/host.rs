@@ -11,6 +11,7 @@ use crate::membership::MembershipEvent;
 use crate::sim::clock::Clock;
 use crate::sim::jobs::{Kind, Part};
 use crate::sim::machines::{Input, Machines};
+use crate::store::QueueSet;
 use crate::time::Instant;
 
 /// Which host, in order of their adding.
@@ -44,6 +45,8 @@ pub struct Host {
     pub seeds: Vec<String>,
     /// The kinds of job that a process started now runs.
     pub kinds: Vec<Kind>,
+    /// The queues that a process started now is restricted to, if any.
+    pub queues: QueueSet,
     /// Its machines; none while it is down.
     pub machines: Option<Machines>,
     /// How it ended, if by its own will.
@@ -109,6 +112,7 @@ impl Host {
             addr,
             seeds,
             kinds,
+            queues: QueueSet::new(),
             machines: None,
             end: None,
             disturbed: false,

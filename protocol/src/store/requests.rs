@@ -607,12 +607,13 @@ impl Unserved {
 }
 
 impl Request for Unserved {
-    /// The handlers in none of these sets that have jobs which nobody has: scheduled, queued, failed;
+    /// The handlers with scheduled, queued or failed jobs that none of these sets runs in their queue,
     /// by name.
     type Response = Vec<UnservedHandler>;
 }
 
-/// A handler that has waiting jobs, but that no node in the mesh has registered.
+/// A handler with waiting jobs that no node can run, because no node has registered the handler or
+/// because those that have do not serve the jobs' queue.
 #[doc(alias = "missing_handler")]
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct UnservedHandler {

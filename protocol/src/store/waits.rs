@@ -49,6 +49,11 @@ pub enum Wait {
         /// The name of the handler.
         handler: HandlerName,
     },
+    /// The nodes that have the job's handler are all restricted to other queues.
+    UnservedQueue {
+        /// The name of the job's queue.
+        queue: QueueName,
+    },
     /// The handler has postponed the job.
     Snooze {
         /// The reason that the handler gave.
@@ -72,6 +77,7 @@ impl fmt::Display for Wait {
             Self::Debounce { job } => write!(f, "job {job} of its debounce key"),
             Self::PausedQueue { queue } => write!(f, "paused queue {queue}"),
             Self::Handler { handler } => write!(f, "a node with handler {handler}"),
+            Self::UnservedQueue { queue } => write!(f, "a node that serves queue {queue}"),
             Self::Snooze { reason } => write!(f, "the end of its snooze: {reason}"),
             Self::Limit { scope, name } => write!(f, "the limit of {} {name}", scope.name()),
         }
@@ -87,6 +93,7 @@ pub struct Waits {
     pub debounce: Option<JobId>,
     pub paused_queue: Option<QueueName>,
     pub handler: Option<HandlerName>,
+    pub unserved_queue: Option<QueueName>,
     pub snooze: Option<String>,
     pub limit: Option<(LimitScope, String)>,
 }
@@ -100,6 +107,7 @@ impl Waits {
             self.debounce.map(|job| Wait::Debounce { job }),
             self.paused_queue.map(|queue| Wait::PausedQueue { queue }),
             self.handler.map(|handler| Wait::Handler { handler }),
+            self.unserved_queue.map(|queue| Wait::UnservedQueue { queue }),
             self.snooze.map(|reason| Wait::Snooze { reason }),
             self.limit.map(|(scope, name)| Wait::Limit { scope, name }),
         ];

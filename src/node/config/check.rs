@@ -1,17 +1,19 @@
 //! Validates a configuration, and parses its text values, before anything is started.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use meshwork_protocol::fair::Tenants;
-use meshwork_protocol::id::{NodeId, Tenant};
+use meshwork_protocol::id::{NodeId, QueueName, Tenant};
 use meshwork_protocol::jobs::lease::LeaseConfig;
 use meshwork_protocol::limits::SEEDS_MAX;
+use meshwork_protocol::store::QueueSet;
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Keyring;
 
 use crate::node::config::keys::{self, Exposure};
 use crate::node::config::settings::Setting;
-use crate::node::config::{Config, ConfigError, address, check_seed, tags_of};
+use crate::node::config::{Config, ConfigError, address, check_seed, queues, tags_of};
 
 /// The parts of a configuration that were text.
 #[derive(Debug)]
@@ -25,6 +27,8 @@ pub(crate) struct Checked {
     pub(crate) lease: LeaseConfig,
     pub(crate) tenants: Tenants,
     pub(crate) tags: Tags,
+    pub(crate) queues: QueueSet,
+    pub(crate) queue_slots: BTreeMap<Option<QueueName>, u32>,
 }
 
 /// Checks everything that can be checked without the network.
@@ -67,7 +71,21 @@ pub(crate) fn check(given: &Config) -> Result<Checked, ConfigError> {
         .map_err(|e| ConfigError::Other(format!("lease_term: {e}")))?;
     config.swim.validate().map_err(|e| ConfigError::Other(e.to_string()))?;
     let (tenants, tags) = (check_tenants(given)?, tags_of(&given.tags)?);
-    Ok(Checked { id, bind, steal_bind, advertise, keyring, exposure, lease, tenants, tags })
+    let (queues, queue_slots) = (queues::served(&given.queues)?, queues::caps(&given.queue_slots)?);
+    queues::check_caps_are_served(given)?;
+    Ok(Checked {
+        queues,
+        queue_slots,
+        id,
+        bind,
+        steal_bind,
+        advertise,
+        keyring,
+        exposure,
+        lease,
+        tenants,
+        tags,
+    })
 }
 
 fn check_tenants(given: &Config) -> Result<Tenants, ConfigError> {

@@ -6,6 +6,7 @@
 
 pub(super) mod check;
 pub(super) mod keys;
+mod queues;
 pub(super) mod settings;
 #[cfg(feature = "settings")]
 pub(super) mod sources;
@@ -49,6 +50,9 @@ pub(crate) struct Config {
     /// That of a store in memory.
     pub(crate) memory_clock: StoreClock,
     pub(crate) slots: usize,
+    /// Empty if the node serves every queue.
+    pub(crate) queues: Vec<String>,
+    pub(crate) queue_slots: Vec<(String, usize)>,
     pub(crate) buffer: usize,
     pub(crate) front_every: u32,
     pub(crate) front_age_max: Duration,
@@ -99,6 +103,8 @@ impl Config {
             memory_clock: StoreClock::default(),
             wire_version: WireVersion::default(),
             slots: std::thread::available_parallelism().map_or(4, usize::from),
+            queues: Vec::new(),
+            queue_slots: Vec::new(),
             buffer: deque.capacity,
             front_every: deque.front_every,
             front_age_max: deque.front_age_max,

@@ -13,8 +13,8 @@ use jiff::{Span, SpanRelativeTo};
 use meshwork_actors::store::sqlite::Durability;
 use meshwork_protocol::fair::Rate;
 use meshwork_protocol::limits::{
-    DEQUE_CAPACITY_MAX, INDIRECT_PINGS_MAX, KEYS_MAX, STEAL_BATCH_MAX, STEAL_RATE_MAX,
-    TAGS_BYTES_MAX, TENANT_WEIGHT_MAX, VIRTUAL_NODES_MAX,
+    DEQUE_CAPACITY_MAX, INDIRECT_PINGS_MAX, KEYS_MAX, NODE_QUEUES_MAX, STEAL_BATCH_MAX,
+    STEAL_RATE_MAX, TAGS_BYTES_MAX, TENANT_WEIGHT_MAX, VIRTUAL_NODES_MAX,
 };
 use meshwork_protocol::store::limits::RETENTION_MIN;
 use meshwork_protocol::transport::keyring::{Encryption, Key};
@@ -24,7 +24,7 @@ use meshwork_protocol::{fair::Limits, id::NodeId};
 use crate::node::config::store::Store;
 use crate::node::config::{Config, ConfigError};
 #[cfg(feature = "settings")]
-use crate::node::config::{address, check_seed, keys::refuse_key_in, shown, tags_of};
+use crate::node::config::{address, check_seed, keys::refuse_key_in, queues, shown, tags_of};
 
 /// Stands for an optional value that is not set.
 pub(super) const NONE: &str = "none";
@@ -62,6 +62,8 @@ enum Field {
     Encryption(fn(&mut Config) -> &mut Option<Encryption>),
     Seeds(fn(&mut Config) -> &mut Vec<String>),
     Tags(fn(&mut Config) -> &mut Vec<(String, String)>),
+    Queues(fn(&mut Config) -> &mut Vec<String>),
+    QueueSlots(fn(&mut Config) -> &mut Vec<(String, usize)>),
     Store(fn(&mut Config) -> &mut Store),
     #[cfg(feature = "sqlite")]
     Durability(fn(&mut Config) -> &mut Durability),
@@ -141,6 +143,10 @@ impl Setting {
             Field::Tags(_) => {
                 format!("key=value pairs such as zone=eu, up to {TAGS_BYTES_MAX} bytes in total")
             }
+            Field::Queues(_) => format!("a list of up to {NODE_QUEUES_MAX} queue names"),
+            Field::QueueSlots(_) => {
+                "queue=slots pairs such as mail=2, each with 1 to 65536 slots".into()
+            }
             Field::Store(_) => "a SQLite file, `postgres://user@host/database`, or `memory`".into(),
             #[cfg(feature = "sqlite")]
             Field::Durability(_) => "full or normal".into(),
@@ -159,7 +165,14 @@ impl Setting {
 
     /// Returns `true` if the setting takes a list of values.
     pub fn is_list(&self) -> bool {
-        matches!(self.field, Field::Seeds(_) | Field::Tags(_) | Field::Keys(_))
+        matches!(
+            self.field,
+            Field::Seeds(_)
+                | Field::Tags(_)
+                | Field::Keys(_)
+                | Field::Queues(_)
+                | Field::QueueSlots(_)
+        )
     }
 
     /// Returns `true` if the value is a secret. Secrets are never printed, and are not accepted on
@@ -239,6 +252,22 @@ impl Setting {
                 *at(config) = seeds
                     .map(|seed| check_seed(seed).map(|()| seed.to_owned()))
                     .collect::<Result<_, _>>()?;
+            }
+            Field::Queues(at) => {
+                let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
+                *at(config) = names.map(Into::into).collect();
+                queues::served(at(config))?;
+            }
+            Field::QueueSlots(at) => {
+                let caps = text.split(',').map(str::trim).filter(|cap| !cap.is_empty());
+                *at(config) = caps
+                    .map(|cap| {
+                        let wrong = || self.unreadable(cap, "a queue=slots pair, such as mail=2");
+                        let (name, slots) = cap.rsplit_once('=').ok_or_else(wrong)?;
+                        Ok((name.trim().into(), slots.trim().parse().map_err(|_| wrong())?))
+                    })
+                    .collect::<Result<_, ConfigError>>()?;
+                queues::caps(at(config))?;
             }
             Field::Store(at) => {
                 let store = text.parse::<Store>();
@@ -348,13 +377,18 @@ impl Field {
             }
             Self::Keys(at) => at(config).is_none().then(|| quoted(NONE))?,
             Self::Encryption(at) => quoted((*at(config))?.name()),
-            Self::Seeds(at) => {
+            Self::Seeds(at) | Self::Queues(at) => {
                 let seeds: Vec<String> = at(config).iter().map(|seed| quoted(seed)).collect();
                 format!("[{}]", seeds.join(", "))
             }
             Self::Tags(at) => {
                 let tags = at(config).iter().map(|(key, value)| quoted(&format!("{key}={value}")));
                 format!("[{}]", tags.collect::<Vec<_>>().join(", "))
+            }
+            Self::QueueSlots(at) => {
+                let caps =
+                    at(config).iter().map(|(name, slots)| quoted(&format!("{name}={slots}")));
+                format!("[{}]", caps.collect::<Vec<_>>().join(", "))
             }
             Self::Store(at) => quoted(&at(config).text()?),
             #[cfg(feature = "sqlite")]
@@ -579,6 +613,19 @@ static SETTINGS: &[Setting] = &[
          fewer for CPU-bound ones. With 0, the node only enqueues jobs.",
     )
     .by_default("the number of CPUs"),
+    Setting::new(
+        "queues",
+        Field::Queues(|c| &mut c.queues),
+        "The queues whose jobs this node runs, or an empty list for all queues. Include `default` \
+         for jobs that are in no other queue. The node can still enqueue into any queue.",
+    )
+    .or("queue"),
+    Setting::new(
+        "queue_slots",
+        Field::QueueSlots(|c| &mut c.queue_slots),
+        "The maximum number of slots that the jobs of a queue use on this node. A queue without a \
+         cap may use all slots.",
+    ),
     Setting::new(
         "blocking_threads",
         Field::Count(|c| &mut c.blocking_threads, 1..=1 << 10),

@@ -158,7 +158,12 @@ pub(crate) async fn start_actors(
     program.data.insert(TypeId::of::<ShutdownRequested>(), Arc::new(ShutdownRequested(requested)));
     let Registered { handlers, here, known, max_attempts, limits } =
         program.handlers.register(&program.data, config.slots)?;
-    let sharing = Sharing { tenants: (*tenants).clone(), handlers: limits };
+    let here = here.in_queues(checked.queues.clone());
+    let sharing = Sharing {
+        tenants: (*tenants).clone(),
+        handlers: limits,
+        queues: checked.queue_slots.clone(),
+    };
     let extensions = Extensions::new(std::mem::take(&mut program.data));
     system::on_system_arbiter().await?;
 

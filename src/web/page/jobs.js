@@ -69,6 +69,7 @@ const WAITS = {
   serial_key: ({ job }) => `job ${job} of its serial key`,
   debounce: ({ job }) => `job ${job} of its debounce key`,
   paused_queue: ({ queue }) => `paused queue ${queue}`,
+  unserved_queue: ({ queue }) => `a node that serves queue ${queue}`,
   handler: ({ handler }) => `a node with handler ${handler}`,
   snooze: ({ reason }) => `the end of its snooze: ${reason}`,
 };

@@ -5,14 +5,12 @@
 //! therefore neither roll back a renewal nor delay the takeover of a dead node's jobs.
 
 use actix_rt::time::Instant;
-use meshwork_protocol::id::{
-    FencingToken, Generation, HandlerName, NodeId, Owner, QueueName, StoreId,
-};
+use meshwork_protocol::id::{FencingToken, Generation, HandlerName, NodeId, Owner, StoreId};
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::store::rules::{LeaseEnd, next_generation};
 use meshwork_protocol::store::{
     Foretell, Identify, LeaseOf, LeaseRow, Leases, Reap, Reaped, Register, Registered, Renew,
-    Retire, StoreError, StoreResult,
+    Retire, StoreError, StoreResult, queue_name,
 };
 use tokio::time::timeout_at;
 use tokio_postgres::Row;
@@ -52,9 +50,12 @@ const PREVIOUS: &str = "
 const NOTE_HANDLERS: &str = "
     INSERT INTO meshwork.handler_sets (digest, handler) SELECT $1, meshwork.lane(name, 'default') FROM unnest($2) name
     ON CONFLICT DO NOTHING";
+const NOTE_QUEUES: &str = "
+    INSERT INTO meshwork.set_queues (digest, queues) SELECT $1, $2 WHERE $2 IS NOT NULL ON CONFLICT DO NOTHING";
 const REGISTER: &str = "
     UPDATE meshwork.nodes SET generation = $2, renewals = 0, reaped = false, gossip = $3, handlers = $4, slots = $5,
-        process = $6, foretold = 0, stamp = $7, epoch = (SELECT s.epoch FROM meshwork.store s)
+        process = $6, foretold = 0, stamp = $7, epoch = (SELECT s.epoch FROM meshwork.store s),
+        queues = (SELECT q.queues FROM meshwork.set_queues q WHERE q.digest = $4)
     WHERE seq = $1";
 
 /// Waits until a node's store has its connection for jobs. A node without it can neither start nor
@@ -124,12 +125,11 @@ async fn register(link: &Link, request: &Register, stamp: i64) -> Result<Registe
     let gossip = request.gossip.map(|gossip| gossip.to_string());
     let (slots, process) = (i64::from(request.slots), request.process.as_deref());
     let defaults: Vec<_> = request.handlers.defaults().map(|(_, defaults)| defaults).collect();
-    let queues = defaults.iter().map(|it| it.queue.as_ref());
-    let queues: Vec<&str> =
-        queues.map(|it| it.map_or(QueueName::DEFAULT, QueueName::as_str)).collect();
+    let queues: Vec<&str> = defaults.iter().map(|it| queue_name(it.queue.as_ref())).collect();
     let attempts: Vec<i64> = defaults.iter().map(|it| it.max_attempts.into()).collect();
     link.commit(&[
         step!(NOTE_HANDLERS, digest, &*handlers),
+        step!(NOTE_QUEUES, digest, request.handlers.queues()),
         step!(REGISTER, seq, number(generation.0), gossip, digest, slots, process, stamp),
         step!("SELECT meshwork.record_defaults($1, $2, $3, $4)", seq, &*handlers, queues, attempts),
     ])

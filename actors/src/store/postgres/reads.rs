@@ -12,7 +12,7 @@ use meshwork_protocol::store::rules::{failure, outcome};
 use meshwork_protocol::store::{
     ClaimsOf, CountJobs, Counts, HandlersOf, Holdings, JobRow, ListQueues, Lookup, NextDue,
     PrerequisitePage, QueueStatus, ReadPrerequisites, Request, StoreResult, Unserved,
-    UnservedHandler, Upcoming, WasQueueUsed,
+    UnservedHandler, Upcoming, WasQueueUsed, unless_default,
 };
 use tokio_postgres::Row;
 
@@ -42,12 +42,19 @@ const UNSERVED: &str = "
     SELECT h.name, sum((
         SELECT count(*) FROM (
             SELECT FROM meshwork.job_states s WHERE s.state = 1 AND s.handler + 0 = h.seq
+                AND coalesce(s.queue, 'default') <> ALL (served.queues)
             UNION ALL SELECT FROM meshwork.job_states s WHERE s.state IN (0, 5) AND s.handler = h.seq
+                AND coalesce(s.queue, 'default') <> ALL (served.queues)
             LIMIT CASE WHEN h.name = ANY ($2) THEN 1 END
         ) waiting
     ))::bigint
-    FROM meshwork.handlers h WHERE NOT EXISTS (
+    FROM meshwork.handlers h CROSS JOIN LATERAL (SELECT ARRAY(
+        SELECT unnest(q.queues) FROM meshwork.set_queues q JOIN meshwork.handlers_of_sets s ON s.digest = q.digest
+        WHERE q.digest = ANY ($1::bigint[]) AND s.handler = h.seq
+    ) AS queues OFFSET 0) served
+    WHERE h.queue <> ALL (served.queues) AND NOT EXISTS (
         SELECT FROM meshwork.handlers_of_sets s WHERE s.digest = ANY ($1::bigint[]) AND s.handler = h.seq
+            AND NOT EXISTS (SELECT FROM meshwork.set_queues q WHERE q.digest = s.digest)
     ) GROUP BY h.name ORDER BY h.name";
 /// Counts the waiting jobs of each lane. Only in a shared lane does it have to read their queues.
 const QUEUES: &str = "
@@ -228,7 +235,8 @@ impl Read for HandlersOf {
     fn query(&self) -> Step<'_> {
         step!(
             "
-        SELECT h.name FROM meshwork.handler_sets s JOIN meshwork.handlers h ON h.seq = s.handler
+        SELECT h.name, (SELECT q.queues FROM meshwork.set_queues q WHERE q.digest = $1)
+        FROM meshwork.handler_sets s JOIN meshwork.handlers h ON h.seq = s.handler
         WHERE s.digest = $1",
             number(self.digest.0)
         )
@@ -237,8 +245,12 @@ impl Read for HandlersOf {
     fn response(&self, rows: &[Row]) -> Result<Option<HandlerSet>, RowError> {
         let name = |row: &Row| Ok::<_, RowError>(HandlerName::new(row.try_get::<_, &str>(0)?)?);
         let names = rows.iter().map(name).collect::<Result<Vec<_>, _>>()?;
+        let queues = rows.first().map(|row| row.try_get::<_, Option<Vec<&str>>>(1)).transpose()?;
+        let queues = queues.flatten().into_iter().flatten().map(QueueName::new);
+        let queues = queues.map(|queue| queue.map(unless_default)).collect::<Result<_, _>>()?;
+        let set = HandlerSet::new(names).unwrap_or_default().in_queues(queues);
         // What another program made of the rows is no set that a node registered.
-        Ok(HandlerSet::new(names).ok().filter(|set| set.digest() == self.digest))
+        Ok((set.digest() == self.digest).then_some(set))
     }
 }
 

@@ -13,7 +13,7 @@ use super::step::{Step, step};
 /// A job from SQL counts as behind until it is settled, even if it is the first of its serial key. It may also have no
 /// lane yet, so its handler is looked up by name.
 const WAITS: &str = "
-    WITH live AS MATERIALIZED (SELECT DISTINCT n.handlers FROM meshwork.nodes n WHERE NOT n.reaped),
+    WITH live AS MATERIALIZED (SELECT DISTINCT n.handlers, n.queues FROM meshwork.nodes n WHERE NOT n.reaped),
     gating AS MATERIALIZED (
         SELECT s.limit_scopes AS scopes, c.steady_ms,
             CASE WHEN s.limit_scopes & 14 > 0 THEN meshwork.count_held(s.limit_scopes, 'empty') END AS held
@@ -39,7 +39,12 @@ const WAITS: &str = "
             SELECT l.job FROM meshwork.debounced l
             WHERE l.key = d.key AND l.role + 0 = 1 AND (l.turn = d.turn) = (d.role = 2) LIMIT 1
         ) l WHERE d.job = s.id AND d.role <> 0
-    ) END AS debounce
+    ) END AS debounce,
+    CASE WHEN NOT (
+        SELECT bool_or(meshwork.may_claim(j.queue, '{}', live.queues)) FROM meshwork.handlers h CROSS JOIN live
+        JOIN meshwork.handler_sets x ON x.digest = live.handlers AND x.handler = h.seq
+        WHERE h.name = j.handler AND h.queue = 'default'
+    ) THEN coalesce(j.queue, 'default') END AS unserved_queue
     FROM unnest($1) WITH ORDINALITY u(id, nth)
     CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = u.id AND state + 0 IN (0, 1, 5) OFFSET 0) s
     CROSS JOIN LATERAL (SELECT handler, queue FROM meshwork.jobs WHERE id = u.id OFFSET 0) j
@@ -61,7 +66,9 @@ impl Read for ReadWaits {
     fn response(&self, rows: &[Row]) -> Result<Vec<(JobId, Vec<Wait>)>, RowError> {
         let entry = |row: &Row| {
             let text = |at| row.try_get::<_, Option<&str>>(at);
+            let unserved: Option<&str> = row.try_get("unserved_queue")?;
             let waits = Waits {
+                unserved_queue: unserved.map(QueueName::new).transpose()?,
                 prerequisite: row.try_get::<_, Option<_>>(1)?.map(job_id),
                 serial_key: row.try_get::<_, Option<_>>(2)?.map(job_id),
                 debounce: row.try_get::<_, Option<_>>("debounce")?.map(job_id),

@@ -3,7 +3,7 @@
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, HandlerName, QueueName};
 use meshwork_protocol::store::defaults::HandlerDefaults;
-use meshwork_protocol::store::{Inserted, NewJob};
+use meshwork_protocol::store::{Inserted, NewJob, queue_name, unless_default};
 use rusqlite::OptionalExtension;
 
 use super::columns::{name, number};
@@ -74,8 +74,7 @@ fn defaults_of(tx: &Tx<'_>, handler: &HandlerName) -> rusqlite::Result<Option<Ha
     let mut newest = tx.connection.prepare_cached(NEWEST)?;
     let mut read = |must_be_live: bool| {
         let found = newest.query_row((handler.as_str(), must_be_live), |row| {
-            let queue = name(row, 0, QueueName::new)?;
-            let queue = (queue.as_str() != QueueName::DEFAULT).then_some(queue);
+            let queue = unless_default(name(row, 0, QueueName::new)?);
             Ok(HandlerDefaults { queue, max_attempts: row.get(1)? })
         });
         found.optional()
@@ -114,7 +113,7 @@ pub(super) fn record_defaults(
     let prepare = |sql| tx.connection.prepare_cached(sql);
     for (handler, HandlerDefaults { queue, max_attempts }) in handlers.defaults() {
         let name = handler.as_str();
-        let queue_name = queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str);
+        let queue_name = queue_name(queue.as_ref());
         prepare(FORGET)?.execute([name])?;
         prepare(RECORD)?.execute((name, node, number(generation.0), queue_name, max_attempts))?;
         let any = |bits: u8| prepare(ANY)?.query_row((name, bits), |row| row.get::<_, bool>(0));

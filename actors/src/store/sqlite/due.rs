@@ -13,6 +13,7 @@ use super::columns::{name, number, unsigned};
 use super::database::Tx;
 use super::ends::rows_may_have_ended;
 use super::remembered::InQueue;
+use super::served::without_queues;
 
 /// A statement over the due jobs of a handler in a queue, by the index that leads by it; all take the affinity.
 macro_rules! due {
@@ -65,7 +66,8 @@ pub(super) fn select(
 ) -> rusqlite::Result<Vec<u64>> {
     let mut due = DueRows::new(tx, owner, &request.except.kinds)?;
     due.skips_suspects = request.except.suspects;
-    let mut handlers = due.handlers(set, &request.except.handlers)?;
+    let handlers = due.handlers(set, &request.except.handlers)?;
+    let mut handlers = without_queues(tx, handlers, &request.except.queues)?;
     handlers.retain(|(of, _)| !closed.contains(&of.seq));
     let max = request.max.min(CLAIM_MAX);
     // A transaction that fails has had its turn all the same.

@@ -14,6 +14,7 @@ use super::defaults::record_defaults;
 use super::ends::{expire, rows_may_have_ended};
 use super::jobs::note_error;
 use super::operation::{Lane, Operation, Reply};
+use super::served::record_queues;
 
 pub(super) const HELD: &str = "
     SELECT s.seq, s.state, s.crashes, j.id, s.started, s.lapses,
@@ -87,6 +88,7 @@ impl Operation for Register {
                  WHERE seq = ?1",
             )?
             .execute((seq, number(generation.0), gossip, handlers, self.slots, &self.process))?;
+        record_queues(tx, &self.handlers)?;
         record_defaults(tx, seq, generation, &self.handlers)?;
         Ok(Ok(Registered { generation, requeued: [buffered, interrupted].concat(), dead }))
     }

@@ -39,6 +39,7 @@ mod reads;
 mod remembered;
 mod replay;
 mod schema;
+mod served;
 mod space;
 mod steps;
 mod turns;

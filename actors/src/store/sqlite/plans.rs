@@ -45,6 +45,7 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
     let body = "SEARCH j USING INTEGER PRIMARY KEY (rowid=?)";
     let ended = "SEARCH e USING INTEGER PRIMARY KEY (rowid=?)";
     let paused = "SEARCH p USING PRIMARY KEY (queue=?)";
+    let served = "SEARCH r USING INTEGER PRIMARY KEY (rowid=?)";
     let next = "SEARCH s USING INDEX serial_keys (tenant=? AND serial_key=?)";
     let listed = |first| {
         let handler = "SEARCH handlers USING COVERING INDEX sqlite_autoindex_handlers_1 (name=?)";
@@ -188,6 +189,8 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
                 "SEARCH k USING INTEGER PRIMARY KEY (rowid=?)",
                 "CORRELATED SCALAR SUBQUERY 5",
                 paused,
+                "CORRELATED SCALAR SUBQUERY 6",
+                served,
                 "CORRELATED SCALAR SUBQUERY 1",
                 "SEARCH s USING INDEX later (handler=? AND due_by=?)",
                 "CORRELATED SCALAR SUBQUERY 2",
@@ -205,6 +208,8 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
                 "SEARCH h USING INTEGER PRIMARY KEY (rowid=?)",
                 "CORRELATED SCALAR SUBQUERY 1",
                 paused,
+                "CORRELATED SCALAR SUBQUERY 2",
+                served,
                 "SEARCH b USING COVERING INDEX sqlite_autoindex_handlers_1 (name=? AND queue=?)",
             ],
         ),
@@ -226,7 +231,7 @@ fn explanations_and_polls_scan_only_the_tables_of_nodes_and_handlers() {
         (PARKED_JOBS, vec![]),
         (FORGET_BUCKETS, vec![]),
         (DEPENDANTS, vec![]),
-        (WAITS, vec!["n"]),
+        (WAITS, vec!["n", "n"]),
         (UNSERVED, vec!["h", "json_each", "json_each"]),
     ] {
         let plan = plan(&connection, sql);

@@ -1,7 +1,8 @@
 //! Pauses and resumes queues, and determines which queues a node may claim from.
 //!
 //! There is one row per pair of handler and queue that has had a job. A claim works from a list of
-//! these rows that excludes paused queues, so it never reads jobs in a paused queue.
+//! these rows that excludes paused queues and those that the node does not serve, so it never reads
+//! their jobs.
 
 use std::sync::Arc;
 
@@ -13,12 +14,16 @@ use super::columns::{name, number, unsigned};
 use super::database::Tx;
 use super::operation::{Lane, Operation, Reply};
 use super::remembered::InQueue;
+use super::served::serves;
 
-pub(super) const OF_SET: &str = "
+pub(super) const OF_SET: &str = concat!(
+    "
     SELECT s.handler, b.seq FROM handler_sets s CROSS JOIN handlers h ON h.seq = s.handler
     CROSS JOIN handlers b ON b.name = h.name AND b.queue = 'default'
-    WHERE s.digest = ?1 AND NOT EXISTS (SELECT 1 FROM paused p WHERE p.queue = h.queue)
-    ORDER BY s.handler";
+    WHERE s.digest = ?1 AND NOT EXISTS (SELECT 1 FROM paused p WHERE p.queue = h.queue) AND",
+    serves!("?1", "h.queue"),
+    "ORDER BY s.handler"
+);
 const JOIN_SETS: &str = "
     INSERT INTO handler_sets SELECT digest, ?1 FROM handler_sets WHERE handler = ?2";
 pub(super) const CHANGED: &str = "UPDATE store SET queues = queues + 1";

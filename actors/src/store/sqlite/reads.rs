@@ -21,6 +21,7 @@ use super::columns::{name, number, unsigned};
 use super::database::Tx;
 use super::duplicates::or_holder;
 use super::operation::{Lane, Operation, Reply};
+use super::served::{queues_of, serves};
 
 pub(super) const CLAIMS_OF: &str = "
     SELECT j.id, s.token, s.state = 3, j.at_most_once OR s.attempts >= j.max_attempts
@@ -29,7 +30,8 @@ pub(super) const CLAIMS_OF: &str = "
 pub(super) const LOOKUP: &str = "
     SELECT j.id, s.state, s.attempts, s.error, s.result, s.cause, s.progress
     FROM jobs j JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1";
-pub(super) const NEXT_DUE: &str = "
+pub(super) const NEXT_DUE: &str = concat!(
+    "
     SELECT min((
         SELECT s.due_ms FROM job_states s INDEXED BY later
         WHERE s.state IN (0, 5) AND s.handler = h.handler AND s.due_by = 0
@@ -47,8 +49,11 @@ pub(super) const NEXT_DUE: &str = "
     ))
     FROM nodes n CROSS JOIN handler_sets h ON h.digest = n.handlers
     CROSS JOIN handlers k ON k.seq = h.handler
-    WHERE n.id = ?1 AND NOT EXISTS (SELECT 1 FROM paused p WHERE p.queue = k.queue)";
-const NEXT_TENANT: &str = "
+    WHERE n.id = ?1 AND NOT EXISTS (SELECT 1 FROM paused p WHERE p.queue = k.queue) AND",
+    serves!("n.handlers", "k.queue")
+);
+const NEXT_TENANT: &str = concat!(
+    "
     SELECT min((
         SELECT s.tenant FROM job_states s INDEXED BY due
         WHERE s.state = 1 AND s.handler = h.handler AND s.priority = ?2 AND s.tenant > ?3
@@ -56,9 +61,12 @@ const NEXT_TENANT: &str = "
     ))
     FROM nodes n CROSS JOIN handler_sets h ON h.digest = n.handlers
     CROSS JOIN handlers k ON k.seq = h.handler
-    WHERE n.id = ?1 AND NOT EXISTS (SELECT 1 FROM paused p WHERE p.queue = k.queue)";
+    WHERE n.id = ?1 AND NOT EXISTS (SELECT 1 FROM paused p WHERE p.queue = k.queue) AND",
+    serves!("n.handlers", "k.queue")
+);
 /// The sets and the known handlers are given as JSON arrays.
-pub(super) const UNSERVED: &str = "
+pub(super) const UNSERVED: &str = concat!(
+    "
     SELECT h.name, sum(iif(h.name IN (SELECT value FROM json_each(?2)), EXISTS (
         SELECT 1 FROM job_states s INDEXED BY due WHERE s.state = 1 AND s.handler = h.seq
     ) OR EXISTS (
@@ -70,8 +78,11 @@ pub(super) const UNSERVED: &str = "
         WHERE s.state IN (0, 5) AND s.handler = h.seq
     )))
     FROM handlers h WHERE h.seq NOT IN (
-        SELECT handler FROM json_each(?1) CROSS JOIN handler_sets ON digest = value
-    ) GROUP BY h.name ORDER BY h.name";
+        SELECT x.handler FROM json_each(?1) CROSS JOIN handler_sets x ON x.digest = value
+        CROSS JOIN handlers k ON k.seq = x.handler WHERE",
+    serves!("x.digest", "k.queue"),
+    ") GROUP BY h.name ORDER BY h.name"
+);
 
 impl Operation for LeaseOf {
     const LANE: Lane = Lane::Read;
@@ -241,8 +252,8 @@ impl Operation for HandlersOf {
             .query_map([number(self.digest.0)], |row| name(row, 0, HandlerName::new))?
             .collect::<rusqlite::Result<Vec<_>>>()?;
         // What another program made of the rows is no set that a node registered.
-        let set = HandlerSet::new(names).ok().filter(|set| set.digest() == self.digest);
-        Ok(Ok(set))
+        let set = HandlerSet::new(names).unwrap_or_default().in_queues(queues_of(tx, self.digest)?);
+        Ok(Ok((set.digest() == self.digest).then_some(set)))
     }
 }
 

@@ -22,6 +22,7 @@ const VERSION_7: &[&str] = &[
     super::defaults::SCHEMA,
     super::debounce::SCHEMA,
     super::inbox_schema::INBOX,
+    super::served::SCHEMA,
 ];
 
 const VERSION_1: &str = "

@@ -11,8 +11,9 @@ use super::columns::name;
 use super::database::Tx;
 use super::gates::{NAMES, names};
 use super::operation::{Lane, Operation, Reply};
+use super::served::serves;
 
-pub(super) const WAITS: &str = "
+pub(super) const WAITS: &str = concat!("
     SELECT iif(s.due_by >= 4, (
         SELECT o.id FROM prerequisites p INDEXED BY not_ended CROSS JOIN jobs o ON o.seq = p.awaited
         WHERE p.job = s.seq AND p.has_ended = 0 ORDER BY p.nth LIMIT 1
@@ -29,13 +30,17 @@ pub(super) const WAITS: &str = "
         SELECT o.id FROM job_states f INDEXED BY meshwork_bursts CROSS JOIN jobs o ON o.seq = f.seq
         WHERE f.debounce_key = s.debounce_key AND (f.replaced_by IS NULL) = 1 AND f.burst IS NOT NULL
             AND f.state IN (0, 1, 2, 3, 5) AND (f.burst = s.burst) = (s.replaced_by IS NOT NULL)
-    ), NULL) AS debounce
+    ), NULL) AS debounce, NOT EXISTS (
+        SELECT 1 FROM nodes n CROSS JOIN handler_sets x ON x.digest = n.handlers AND x.handler = h.seq
+        WHERE n.reaped = 0 AND", serves!("n.handlers", "h.queue"), ") AS is_unserved
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq CROSS JOIN handlers h ON h.seq = s.handler
-    WHERE j.id = ?1 AND s.state IN (0, 1, 5)";
+    WHERE j.id = ?1 AND s.state IN (0, 1, 5)");
 
 fn waits(row: &Row<'_>) -> rusqlite::Result<Waits> {
     let job = |at| row.get::<_, Option<_>>(at).map(|id| id.map(JobId::from_bytes));
+    let lacks_only_queue = row.get("is_unserved")? && !row.get::<_, bool>(6)?;
     Ok(Waits {
+        unserved_queue: lacks_only_queue.then(|| name(row, 3, QueueName::new)).transpose()?,
         prerequisite: job(0)?,
         serial_key: job(1)?,
         debounce: row.get::<_, Option<_>>("debounce")?.map(JobId::from_bytes),

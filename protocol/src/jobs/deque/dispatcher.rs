@@ -41,7 +41,7 @@ use super::spilled::Spilled;
 use super::unserved::UnservedWatch;
 use crate::fair::{AtLimit, HeldUp, Overload, Sharing};
 use crate::handlers::{HandlerSet, HandlersDigest};
-use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Tenant};
+use crate::id::{FencingToken, Generation, JobId, NodeId, Owner, Tenant};
 use crate::job::{Claim, ClaimedJob, Due, JobSpec};
 use crate::jobs::audit::Audit;
 use crate::jobs::nudge::Nudge;
@@ -55,7 +55,7 @@ use crate::limits::{
 };
 use crate::load::Load;
 use crate::machine::Machine;
-use crate::store::Inserted;
+use crate::store::{HandlerQueue, Inserted};
 use crate::survey::JobScope;
 use crate::time::Instant;
 
@@ -431,7 +431,7 @@ impl Dispatcher {
             Due::At { unix_ms } => Duration::from_millis(unix_ms.saturating_sub(now_unix_ms)),
             Due::After { ms } => Duration::from_millis(ms),
         };
-        let runs_here = self.runs_here(&spec.handler);
+        let runs_here = self.runs_here(&spec);
         if affinity == self.me && !runs_here {
             self.unserved.accepted(&spec.handler);
             self.unplaced = true;
@@ -494,9 +494,7 @@ impl Dispatcher {
                     self.run(now, inserted_here(now, plan.spec, token, Some(plan.generation)));
                 }
                 // What nobody runs waits without anybody's work.
-                Inserted::Unclaimed
-                    if plan.affinity != self.me || self.runs_here(&plan.spec.handler) =>
-                {
+                Inserted::Unclaimed if plan.affinity != self.me || self.runs_here(&plan.spec) => {
                     let priority = plan.spec.priority;
                     // One that waits for others is due by now if they have ended.
                     let is_free = plan.spec.terms.prerequisites().is_empty();
@@ -835,6 +833,10 @@ impl Dispatcher {
                 isolator = Some((node, Nudge::now(job.spec.priority)));
                 return true;
             }
+            // A victim may know this node's queues from before a restart.
+            if !self.placement.runners().here().serves(job.spec.terms.queue.as_ref()) {
+                return true;
+            }
             let is_in_the_way = self.isolation.is_active && !job.is_suspect;
             (is_in_the_way && self.peers.run(&job.spec.handler)) || !self.quarantine.admit(now, job)
         };
@@ -921,7 +923,7 @@ impl Dispatcher {
             return empty;
         }
         let runners = self.placement.runners();
-        let runs = |handler: &HandlerName| runners.runs(&thief.node, handler);
+        let runs = |of: &HandlerQueue| runners.runs_in(&thief.node, of);
         let half = self.deque.stealable_where(runs).div_ceil(2);
         let max = half.min(max).min(self.config.max_steal_batch);
         let entries = self.deque.steal_where(max, runs);
@@ -949,7 +951,7 @@ impl Dispatcher {
         let count = |jobs| u32::try_from(jobs).unwrap_or(u32::MAX);
         let (deque, runners) = (&self.deque, self.placement.runners());
         let stealable =
-            |thief: &NodeId| count(deque.stealable_where(|handler| runners.runs(thief, handler)));
+            |thief: &NodeId| count(deque.stealable_where(|of| runners.runs_in(thief, of)));
         for (thief, stealable) in self.lifelines.hints(now, count(deque.stealable()), stealable) {
             self.effects.push_back(Effect::Hint { thief, stealable });
         }
@@ -957,8 +959,8 @@ impl Dispatcher {
 
     // Tracking which members run which handlers.
 
-    fn runs_here(&self, handler: &HandlerName) -> bool {
-        self.placement.runners().here(handler)
+    fn runs_here(&self, job: &JobSpec) -> bool {
+        self.placement.runners().here().runs(job)
     }
 
     fn members(&mut self, now: Instant, others: BTreeMap<NodeId, HandlersDigest>) {

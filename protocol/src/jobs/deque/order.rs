@@ -15,13 +15,13 @@
 //! 3. Otherwise the tenant's newest owned job runs, or failing that its newest job. This keeps
 //!    per-key caches warm.
 //!
-//! Except under rule 1, a job never runs before a job of higher priority. Jobs whose tenant or
-//! handler is at a limit ([`Gates`]) are skipped until the limit clears. So are the jobs of tenants
+//! Except under rule 1, a job never runs before a job of higher priority. Jobs whose tenant,
+//! handler or queue is at a limit ([`Gates`]) are skipped until the limit clears. So are the jobs of tenants
 //! that are deferred, during a [`Hold`] or to leave room for others ([`Shares`]).
 //!
 //! [`Deque::steal_where`] takes non-owned jobs before owned ones. Within each group it takes the
 //! job that the mesh should run next: highest priority first, then one job per tenant in turn,
-//! oldest first. It never takes pinned jobs, or jobs for which the thief has no handler.
+//! oldest first. It never takes pinned jobs, or jobs whose handler or queue the thief lacks.
 //!
 //! Every operation costs O(log n), plus one step for each limited handler that has queued jobs.
 //! Skipped jobs cost nothing. A steal also costs one step per tenant, and skips the jobs that the
@@ -34,9 +34,10 @@ use std::time::Duration;
 use super::hold::Hold;
 use super::tenants::{CLASSES, Lane, Limited, OWNED, PINNED, Place, Position, Tenants};
 use crate::fair::{AtLimit, Gates, Shares, Sharing};
-use crate::id::{HandlerName, JobId, Tenant};
+use crate::id::{JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
 use crate::store::limits::LISTED_TENANTS_MAX;
+use crate::store::queues::HandlerQueue;
 use crate::time::Instant;
 
 /// A job in the deque.
@@ -63,8 +64,8 @@ pub struct Deque {
     front_age_max: Duration,
     classes: [BTreeMap<Place, Entry>; CLASSES],
     by_id: HashMap<JobId, Position>,
-    /// Jobs that may be stolen, by handler: never 0.
-    stealable: BTreeMap<HandlerName, usize>,
+    /// Jobs that may be stolen, by handler and queue: never 0.
+    stealable: BTreeMap<HandlerQueue, usize>,
     /// Jobs that were popped, and have not left.
     popped: HashSet<JobId>,
     tenants: Tenants,
@@ -119,7 +120,7 @@ impl Deque {
     }
 
     /// Jobs that a thief who runs those that `runs` says could get.
-    pub fn stealable_where(&self, runs: impl Fn(&HandlerName) -> bool) -> usize {
+    pub fn stealable_where(&self, runs: impl Fn(&HandlerQueue) -> bool) -> usize {
         let jobs = self.stealable.iter().filter(|(handler, _)| runs(handler));
         jobs.map(|(_, count)| count).sum()
     }
@@ -158,12 +159,9 @@ impl Deque {
         let slot = Position { class: class_of(&entry), place };
         self.by_id.insert(entry.job.spec.id, slot);
         if slot.class & PINNED == 0 {
-            match self.stealable.get_mut(&entry.job.spec.handler) {
-                Some(count) => *count += 1,
-                None => drop(self.stealable.insert(entry.job.spec.handler.clone(), 1)),
-            }
+            *self.stealable.entry(HandlerQueue::of(&entry.job.spec)).or_default() += 1;
         }
-        let (tenant, limited) = (&entry.job.spec.tenant, self.limited(&entry.job.spec.handler));
+        let (tenant, limited) = (&entry.job.spec.tenant, self.limited(&entry.job.spec));
         let join = || {
             self.shares.advance(entry.queued_at);
             self.shares.join(tenant, self.gates.weight(tenant))
@@ -172,8 +170,12 @@ impl Deque {
         self.classes[slot.class].insert(place, entry);
     }
 
-    fn limited(&self, handler: &HandlerName) -> Limited {
-        self.gates.has_limits(handler).then(|| handler.clone())
+    fn limited(&self, job: &JobSpec) -> Limited {
+        let queue = job.terms.queue.as_ref();
+        Limited {
+            handler: self.gates.has_limits(&job.handler).then(|| job.handler.clone()),
+            queue: self.gates.is_capped(queue).then(|| queue.cloned()),
+        }
     }
 
     /// Takes the job that this node should run next; it begins now. None when there is none, or all that are
@@ -196,6 +198,7 @@ impl Deque {
         let spec = &entry.job.spec;
         self.shares.start(spec.id, &spec.tenant, true);
         self.gates.enter(now, &spec.tenant, &spec.handler);
+        self.gates.enter_queue(now, spec.terms.queue.as_ref());
         self.leave_room(&spec.tenant);
         self.follow_gates();
         self.popped.insert(spec.id);
@@ -233,12 +236,14 @@ impl Deque {
         self.popped.remove(&job.id);
         self.shares.finish(&job.id, None);
         self.gates.leave(now, &job.tenant, &job.handler);
+        self.gates.leave_queue(now, job.terms.queue.as_ref());
         self.follow_gates();
     }
 
     /// Whether a job could begin if it was here, as far as limits go.
     pub fn is_open(&self, job: &JobSpec) -> bool {
         self.gates.is_open(&job.tenant, &job.handler)
+            && self.gates.is_open_in(job.terms.queue.as_ref())
     }
 
     /// Whether any tenant or handler has limits.
@@ -246,9 +251,9 @@ impl Deque {
         self.gates.has_any_limits()
     }
 
-    /// Whether the job is of a tenant or a handler with limits.
+    /// Whether the job is of a tenant, handler or queue with limits.
     pub fn has_limits(&self, job: &JobSpec) -> bool {
-        self.gates.has_limits(&job.handler) || self.gates.has_limits_for(&job.tenant)
+        self.limited(job) != Limited::default() || self.gates.has_limits_for(&job.tenant)
     }
 
     /// Whether jobs of the tenant wait here, or may wait in the store until it is below its limits.
@@ -259,10 +264,11 @@ impl Deque {
     /// A job is in the store, to be claimed. Returns whether a limit holds it up; then
     /// [`Self::take_awaited`] tells when that is over.
     pub fn await_opening(&mut self, job: &JobSpec) -> bool {
-        if self.gates.is_open_for(&job.handler) {
+        let by_queue = self.gates.await_queue(job.terms.queue.as_ref(), job.priority);
+        if !by_queue && self.gates.is_open_for(&job.handler) {
             self.shares.set_stored(&job.tenant, Some(job.priority));
         }
-        self.gates.await_opening(&job.tenant, &job.handler, job.priority)
+        self.gates.await_opening(&job.tenant, &job.handler, job.priority) || by_queue
     }
 
     /// See [`Gates::take_awaited`].
@@ -417,12 +423,12 @@ impl Deque {
     }
 
     /// Takes up to `max` jobs for a thief, of the handlers that it `runs`.
-    pub fn steal_where(&mut self, max: usize, runs: impl Fn(&HandlerName) -> bool) -> Vec<Entry> {
+    pub fn steal_where(&mut self, max: usize, runs: impl Fn(&HandlerQueue) -> bool) -> Vec<Entry> {
         let mut jobs = Vec::new();
         for class in [0, OWNED] {
             let of_class = &self.classes[class];
             let wanted = |place: &Place| {
-                of_class.get(place).is_some_and(|entry| runs(&entry.job.spec.handler))
+                of_class.get(place).is_some_and(|entry| runs(&HandlerQueue::of(&entry.job.spec)))
             };
             jobs.extend(self.tenants.in_turns(class, wanted).take(max - jobs.len()));
         }
@@ -498,18 +504,18 @@ impl Deque {
     fn remove(&mut self, slot: Position) -> Entry {
         let entry = self.classes[slot.class].remove(&slot.place).expect("indexes agree");
         self.by_id.remove(&entry.job.spec.id);
-        let limited = self.limited(&entry.job.spec.handler);
+        let limited = self.limited(&entry.job.spec);
         self.tenants.remove(&entry.job.spec.tenant, &limited, slot);
         if !self.tenants.has(&entry.job.spec.tenant) {
             self.shares.emptied(&entry.job.spec.tenant);
         }
-        let handler = &entry.job.spec.handler;
+        let of = HandlerQueue::of(&entry.job.spec);
         if slot.class & PINNED == 0
-            && let Some(count) = self.stealable.get_mut(handler)
+            && let Some(count) = self.stealable.get_mut(&of)
         {
             *count -= 1;
             if *count == 0 {
-                self.stealable.remove(handler);
+                self.stealable.remove(&of);
             }
         }
         entry
@@ -530,7 +536,7 @@ mod tests {
         Deque::new(front_every, front_age_max, Sharing::default())
     }
 
-    fn runs_any(_: &HandlerName) -> bool {
+    fn runs_any(_: &HandlerQueue) -> bool {
         true
     }
 
@@ -630,7 +636,7 @@ mod tests {
             Entry { job: claimed(spec, 1), ..entry(n, false, n) }
         };
         deque.push_sorted(vec![of(1, "x", 0), of(2, "y", 9), of(3, "x", 5), of(4, "z", 0)]);
-        let runs = |name: &HandlerName| *name == handler("x");
+        let runs = |of: &HandlerQueue| of.handler == handler("x");
         assert_eq!((deque.stealable(), deque.stealable_where(runs)), (4, 2));
         assert_eq!(ids(&deque.steal_where(9, runs)), [3, 1]);
         assert_eq!((deque.stealable_where(runs), deque.len()), (0, 2));
@@ -698,7 +704,7 @@ mod tests {
         let options = TenantOptions::new;
         let named = [(tenant(1), options().weight(3)), (tenant(2), options().concurrency(1))];
         let tenants = fair::Tenants { named: named.into(), others: options() };
-        Sharing { tenants, handlers: [(handler("two"), limited(2))].into() }
+        Sharing { tenants, handlers: [(handler("two"), limited(2))].into(), ..Sharing::default() }
     }
 
     #[test]

@@ -3,15 +3,15 @@
 //! Within the highest priority, the tenant with the lowest position goes next. Positions measure
 //! weighted slot time, and come from [`Shares`](crate::fair::Shares).
 //!
-//! A tenant that is at a limit is taken out of the rotation. Each handler with limits has its own
-//! rotation, so that it can also be skipped as a whole.
+//! A tenant that is at a limit is taken out of the rotation. Each handler with limits and each
+//! capped queue has its own rotation, so that it can also be skipped as a whole.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::fair::Gates;
-use crate::id::{HandlerName, JobId, Tenant};
+use crate::id::{HandlerName, JobId, QueueName, Tenant};
 use crate::time::Instant;
 
 /// When a job arrived here, then its id, which sorts by when it was made. A job that comes back
@@ -37,11 +37,18 @@ pub(super) struct Position {
     pub(super) place: Place,
 }
 
-/// A handler that has limits, or `None` for all others together.
-pub(super) type Limited = Option<HandlerName>;
+/// The limits that a job is under, apart from its tenant's.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Limited {
+    /// The job's handler, if that has limits.
+    pub(super) handler: Option<HandlerName>,
+    /// The job's queue, if that is capped.
+    pub(super) queue: Option<Option<QueueName>>,
+}
 
 fn may_begin(gates: &Gates, of: &Limited) -> bool {
-    of.as_ref().is_none_or(|handler| gates.is_open_for(handler))
+    of.handler.as_ref().is_none_or(|handler| gates.is_open_for(handler))
+        && of.queue.as_ref().is_none_or(|queue| gates.is_open_in(queue.as_ref()))
 }
 
 /// The jobs of a tenant that one limit holds up, or none; never no job.
@@ -275,7 +282,7 @@ impl Tenants {
             round.oldest.remove(&(*age, tenant.clone()));
         }
         round.jobs -= queue.by_age.len();
-        if round.turns.is_empty() && of.is_some() {
+        if round.turns.is_empty() && *of != Limited::default() {
             self.rounds.remove(of);
         }
     }

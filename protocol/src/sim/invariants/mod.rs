@@ -22,6 +22,7 @@ mod paused;
 mod permits;
 mod precedence;
 mod prerequisites;
+mod queues;
 mod serial;
 mod silence;
 mod tokens_grow;
@@ -48,6 +49,7 @@ pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
         Box::new(paused::PausedQueues),
         Box::<permits::Permits>::default(),
         Box::<prerequisites::Prerequisites>::default(),
+        Box::new(queues::ServedQueues),
         Box::<serial::SerialJobs>::default(),
         Box::<silence::Silence>::default(),
         Box::new(tokens_grow::TokensGrow),

@@ -41,7 +41,7 @@ use crate::machine::Machine;
 use crate::member::Member;
 use crate::membership::MembershipEvent;
 use crate::membership::hash_ring::HashRing;
-use crate::store::{Registered, StoreResult};
+use crate::store::{QueueSet, Registered, StoreResult};
 use crate::time::Instant;
 use crate::wire::datagram::{Body, Sender};
 use crate::wire::stream::Offer;
@@ -151,9 +151,10 @@ pub struct Jobs {
     outputs: VecDeque<Output>,
 }
 
-/// The handlers of these kinds.
-pub(super) fn handlers_of(kinds: &[Kind]) -> HandlerSet {
-    HandlerSet::new(kinds.iter().map(|kind| kind.handler())).expect("a few handlers")
+/// The handlers of these kinds, in these queues.
+pub(super) fn handlers_of(kinds: &[Kind], queues: &QueueSet) -> HandlerSet {
+    let handlers = HandlerSet::new(kinds.iter().map(|kind| kind.handler()));
+    handlers.expect("a few handlers").in_queues(queues.clone())
 }
 
 /// A kind of job. Each has a handler of its own, and every node accepts every kind.
@@ -186,15 +187,14 @@ impl Jobs {
     pub(super) fn new(
         me: NodeId,
         config: JobsConfig,
-        kinds: &[Kind],
+        handlers: HandlerSet,
         registered: Registered,
         now: Instant,
         seed: u64,
     ) -> Self {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let at = |kind| if kinds.contains(&kind) { RunsAt::Here } else { RunsAt::Elsewhere };
-        let known = Kind::ALL.map(|kind| (kind.handler(), at(kind)));
-        let handlers = handlers_of(kinds);
+        let at = |name| if handlers.contains(&name) { RunsAt::Here } else { RunsAt::Elsewhere };
+        let known = Kind::ALL.map(|kind| (kind.handler(), at(kind.handler())));
         let policies = handlers.names().map(|name| (name.clone(), config.retry)).collect();
         let executor = ExecutorConfig { slots: config.slots, shards: config.shards, policies };
         let capacity = config.deque.capacity;
@@ -442,6 +442,11 @@ impl Jobs {
     /// What they run.
     pub(super) fn running_jobs(&self) -> impl Iterator<Item = &JobSpec> {
         self.runner.runs.values().map(|run| &*run.job.spec)
+    }
+
+    /// The handlers and queues of this node.
+    pub(super) fn handlers(&self) -> &HandlerSet {
+        &self.handlers
     }
 
     /// What tenants and handlers get of this node.

@@ -68,6 +68,11 @@ impl World {
         self.hosts[host].kinds = kinds.to_vec();
     }
 
+    /// Restricts a host to these queues from its next start on.
+    pub fn serve_only(&mut self, host: HostIx, queues: crate::store::QueueSet) {
+        self.hosts[host].queues = queues;
+    }
+
     /// What a running host told of handlers that nobody runs.
     pub fn service_changes(&self, host: HostIx) -> Vec<ServiceChange> {
         let machines = self.hosts[host].machines.as_ref();
@@ -188,12 +193,13 @@ impl World {
         let registered = self.register_in_store(host, &node);
         let generation = registered.generation;
         let config = self.with_jobs().config.clone();
-        let jobs = Jobs::new(node, config, &self.hosts[host].kinds, registered, now, seed);
+        let handlers = handlers_of(&self.hosts[host].kinds, &self.hosts[host].queues);
+        let jobs = Jobs::new(node, config, handlers, registered, now, seed);
         (generation, jobs)
     }
 
     fn register_in_store(&mut self, host: HostIx, node: &NodeId) -> Registered {
-        let handlers = handlers_of(&self.hosts[host].kinds);
+        let handlers = handlers_of(&self.hosts[host].kinds, &self.hosts[host].queues);
         let (node, at_least) = (node.clone(), Generation(0));
         let slots = u32::try_from(self.with_jobs().config.slots).unwrap_or(u32::MAX);
         let (gossip, over, process) = (None, None, None);

@@ -214,7 +214,7 @@ impl World {
             state: MemberState::Alive,
             gossip: it.addr,
             steal: SocketAddr::new(it.addr.ip(), it.addr.port() + 1),
-            handlers: handlers_of(&it.kinds).digest(),
+            handlers: handlers_of(&it.kinds, &it.queues).digest(),
             accusers: Default::default(),
             tags: Default::default(),
         };

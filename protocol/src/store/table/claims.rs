@@ -45,7 +45,11 @@ impl JobTable {
         let skipped = if m.except.suspects { &self.suspects } else { &none };
         let mut due = InMemory { own: &self.due_of, any: &self.due, node, except, skipped };
         let mut levels = self.levels(handlers);
-        levels.retain(|(of, _)| !m.except.handlers.contains(&of.handler) && !closed.contains(of));
+        levels.retain(|(of, _)| {
+            !m.except.handlers.contains(&of.handler)
+                && !m.except.queues.contains(&of.queue)
+                && !closed.contains(of)
+        });
         let Ok(seqs) = turns.take(&mut due, levels, &m.except, max, now.steady_ms);
         self.turns = turns;
         seqs

@@ -28,7 +28,7 @@ impl JobTable {
     /// Queues the jobs of these handlers whose time has come, but for those of paused queues.
     pub(super) fn promote(&mut self, now: StoreTime, handlers: &HandlerSet) {
         let later = handlers.names().flat_map(|name| of_handler(&self.later, name));
-        let later = later.filter(|(of, _)| !self.is_paused(of.queue.as_ref()));
+        let later = later.filter(|(of, _)| self.may_claim(handlers, of));
         let due = later.flat_map(|(_, later)| {
             ClockKind::ALL.into_iter().flat_map(|clock| {
                 let at = |ms| DueTime { clock, ms };

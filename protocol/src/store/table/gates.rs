@@ -128,7 +128,7 @@ impl JobTable {
         handlers: &'a HandlerSet,
     ) -> impl Iterator<Item = (&'a HandlerQueue, &'a BTreeSet<(u64, Arc<str>)>)> {
         let lanes = handlers.names().flat_map(|name| of_handler(&self.gates.wakes.by_lane, name));
-        lanes.filter(|(lane, _)| !self.is_paused(lane.queue.as_ref()))
+        lanes.filter(|(lane, _)| self.may_claim(handlers, lane))
     }
 }
 

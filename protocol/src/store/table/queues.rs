@@ -21,7 +21,12 @@ impl JobTable {
             }
     }
 
-    /// Whether the queue of a job is.
+    /// Whether a node with these handlers may claim from a queue of one of them.
+    pub(super) fn may_claim(&self, handlers: &HandlerSet, of: &HandlerQueue) -> bool {
+        handlers.serves(of.queue.as_ref()) && !self.is_paused(of.queue.as_ref())
+    }
+
+    /// Whether the queue of a job is paused.
     pub fn is_held_back(&self, job: &JobId) -> bool {
         let row = self.seqs.get(job).and_then(|seq| self.rows.get(seq));
         row.is_some_and(|row| self.is_paused(row.spec.terms.queue.as_ref()))
@@ -30,7 +35,7 @@ impl JobTable {
     /// Those of these handlers that have due jobs which may be claimed, each with its highest priority.
     pub(super) fn levels(&self, handlers: &HandlerSet) -> Vec<(&HandlerQueue, i16)> {
         let due = handlers.names().flat_map(|name| of_handler(&self.due, name));
-        let due = due.filter(|(of, _)| !self.is_paused(of.queue.as_ref()));
+        let due = due.filter(|(of, _)| self.may_claim(handlers, of));
         due.filter_map(|(of, due)| Some((of, due.highest()?))).collect()
     }
 }

@@ -46,9 +46,9 @@ impl Apply<CountJobs> for JobTable {
 
 impl Apply<NextDue> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &NextDue) -> StoreResult<Upcoming> {
-        let names = self.handlers.get(&m.node).into_iter().flat_map(HandlerSet::names);
-        let later = names.flat_map(|name| of_handler(&self.later, name));
-        let later = later.filter(|(of, _)| !self.is_paused(of.queue.as_ref()));
+        let handlers = self.handlers.get(&m.node).cloned().unwrap_or_default();
+        let later = handlers.names().flat_map(|name| of_handler(&self.later, name));
+        let later = later.filter(|(of, _)| self.may_claim(&handlers, of));
         let firsts = later.flat_map(|(_, later)| {
             ClockKind::ALL.into_iter().filter_map(|clock| {
                 let from = (DueTime { clock, ms: 0 }, 0);
@@ -85,7 +85,7 @@ impl Apply<Unserved> for JobTable {
         let later = self.later.iter().map(|(of, jobs)| (of, jobs.len()));
         let behind = self.behind.iter().map(|(of, jobs)| (of, jobs.len()));
         for (of, jobs) in due.chain(later).chain(behind) {
-            if !sets.iter().any(|set| set.contains(&of.handler)) {
+            if !sets.iter().any(|set| set.runs_in(of)) {
                 *waiting.entry(&of.handler).or_default() += jobs as u64;
             }
         }

@@ -1,7 +1,8 @@
 //! Finds what jobs wait for in the in-memory table.
 
 use super::{Apply, JobTable};
-use crate::id::{HandlerName, JobId, QueueName};
+use crate::handlers::HandlerSet;
+use crate::id::{JobId, QueueName};
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
@@ -25,6 +26,7 @@ impl JobTable {
         let open = links.and_then(|links| links.edges.values().find(|edge| !edge.has_ended));
         let serial = row.serial_key().filter(|_| row.is_behind);
         let (handler, queue) = (&row.spec.handler, row.spec.terms.queue.as_ref());
+        let has_handler = self.any_live(|set| set.contains(handler));
         Some(Waits {
             prerequisite: open.and_then(|edge| id(edge.job)),
             serial_key: serial.and_then(|key| id(self.serial.get(&key)?.first()?.1)),
@@ -32,7 +34,9 @@ impl JobTable {
             paused_queue: self
                 .is_paused(queue)
                 .then(|| queue.cloned().unwrap_or_else(QueueName::default_queue)),
-            handler: (!self.is_served(handler)).then(|| handler.clone()),
+            handler: (!has_handler).then(|| handler.clone()),
+            unserved_queue: (has_handler && !self.any_live(|set| set.runs(&row.spec)))
+                .then(|| queue.cloned().unwrap_or_else(QueueName::default_queue)),
             snooze: row.error.clone().filter(|_| row.state == JobState::Scheduled),
             limit: match &row.spec.terms.limit {
                 Some(key) if row.is_parked => Some((LimitScope::Key, key.to_string())),
@@ -42,9 +46,9 @@ impl JobTable {
         })
     }
 
-    fn is_served(&self, handler: &HandlerName) -> bool {
+    fn any_live(&self, is_so: impl Fn(&HandlerSet) -> bool) -> bool {
         let live = self.nodes.iter().filter(|(_, lease)| !lease.reaped);
-        live.filter_map(|(node, _)| self.handlers.get(node)).any(|set| set.contains(handler))
+        live.filter_map(|(node, _)| self.handlers.get(node)).any(is_so)
     }
 }
 

@@ -167,7 +167,7 @@ fn limits() -> Sharing {
     let one = Limits { concurrency: Some(1), rate: None };
     let rare = "rare".parse().expect("a valid name");
     let tenants = Tenants { named: named.into(), ..Tenants::default() };
-    Sharing { tenants, handlers: [(rare, one)].into() }
+    Sharing { tenants, handlers: [(rare, one)].into(), ..Sharing::default() }
 }
 
 #[test]

@@ -162,7 +162,10 @@ fn some_set() -> impl Strategy<Value = HandlerSet> {
             queue: (names.len() == 2).then(|| "q".parse().unwrap()),
             max_attempts: 1 + names.len() as u32,
         };
-        set(&names).with_defaults([(handler("digest"), defaults)].into())
+        let served = (names == ["archive", "digest"]).then(|| [None, "q".parse().ok()].into());
+        set(&names)
+            .in_queues(served.unwrap_or_default())
+            .with_defaults([(handler("digest"), defaults)].into())
     })
 }
 
@@ -179,6 +182,7 @@ fn some_at_limit() -> impl Strategy<Value = AtLimit> {
         subsequence(kinds, 0..=3),
     );
     let some = some.prop_map(|(tenants, handlers, kinds)| AtLimit {
+        queues: (kinds.len() == 1).then(|| "q".parse().ok()).into_iter().collect(),
         tenants: tenants.into_iter().collect(),
         handlers: handlers.into_iter().collect(),
         kinds: kinds.into_iter().collect(),

@@ -6,7 +6,7 @@ use std::ops::Not;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::job::Due;
 use meshwork_protocol::store::limits::CLAIM_MAX;
-use meshwork_protocol::store::{ClaimDue, NewJob};
+use meshwork_protocol::store::{ClaimDue, NewJob, queue_name};
 use meshwork_protocol::trace::TraceContext;
 use serde::Serialize;
 use uuid::Uuid;
@@ -246,6 +246,9 @@ pub(super) struct ClaimRow<'a> {
     /// The handlers whose jobs are skipped.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     handlers: Vec<&'a str>,
+    /// The queues whose jobs are skipped.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    queues: Vec<&'a str>,
     /// The tenants whose jobs are skipped, alone or as `HANDLER TENANT`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     skipped: Vec<String>,
@@ -273,6 +276,7 @@ impl<'a> ClaimRow<'a> {
             weight,
             weights: weights.filter(|(_, of_tenant)| *of_tenant != weight).collect(),
             handlers: except.handlers.iter().map(HandlerName::as_str).collect(),
+            queues: except.queues.iter().map(|queue| queue_name(queue.as_ref())).collect(),
             skipped: except.tenants.iter().map(ToString::to_string).chain(kinds).collect(),
             skips_suspects: except.suspects,
             patience_ms: None,

@@ -33,6 +33,7 @@ mod v2 {
     pub(super) mod parking;
     pub(super) mod requests;
     pub(super) mod search;
+    pub(super) mod served;
     pub(super) mod steps;
     pub(super) mod tables;
 }
@@ -62,6 +63,7 @@ pub const MIGRATIONS: &[Migration] = &[
         v2::tables::TABLES,
         v2::steps::STEPS,
         v2::limits::LIMITS,
+        v2::served::SERVED,
         v2::tables::CALLER,
         v2::defaults::DEFAULTS,
         v2::inserts::INSERTS,

@@ -603,7 +603,7 @@ fn limited(capacity: usize, slots: usize, tenant: TenantOptions, handler: Limits
     let named = [("one".parse().unwrap(), tenant)].into();
     let tenants = Tenants { named, ..Tenants::default() };
     let handlers_of = [(spec(0).handler, handler)].into();
-    let sharing = Sharing { tenants, handlers: handlers_of };
+    let sharing = Sharing { tenants, handlers: handlers_of, ..Sharing::default() };
     let config = newest_first(capacity);
     let here = handlers(&["digest"]);
     let mut it = Dispatcher::new(node("a"), config, here, digest_here(), sharing, 1);

@@ -16,6 +16,7 @@ mod reads;
 mod replay;
 mod schedules;
 mod serial;
+mod served;
 mod steps;
 mod transfers;
 mod waits;
@@ -167,6 +168,11 @@ cases! {
         the_first_registration_completes_earlier_jobs,
         no_job_of_a_large_early_backlog_escapes_its_paused_queue,
         the_newest_live_registration_sets_the_defaults,
+    }
+    served {
+        a_restricted_node_sees_only_its_queues,
+        jobs_of_queues_that_no_node_serves_are_unserved,
+        a_claim_leaves_out_queues_at_their_cap,
     }
     reads {
         lookups_tell_the_outcome,

@@ -26,7 +26,7 @@ BEGIN
             SELECT s.id FROM meshwork.job_states s
             WHERE s.state IN (0, 5) AND s.handler = late.lane AND s.due_by = late.due_by
                 AND s.due_ms BETWEEN coalesce(from_ms + late.now_ms - me.steady_ms, 0) AND late.now_ms
-                AND coalesce(s.queue, 'default') <> ALL (me.paused)
+                AND meshwork.may_claim(s.queue, me.paused, me.queues)
             ORDER BY s.due_ms LIMIT late.share FOR NO KEY UPDATE SKIP LOCKED
         ) l
     ),
@@ -57,7 +57,7 @@ BEGIN
             FROM meshwork.job_states s
             WHERE s.state = 1 AND s.handler = r.lane AND s.affinity = me.node AND s.priority = level
                 AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (own_from[1], own_from[2]) AND NOT (s.suspect AND skips_suspects)
-                AND coalesce(s.queue, 'default') <> ALL (me.paused)
+                AND meshwork.may_claim(s.queue, me.paused, me.queues)
             ORDER BY s.due_ms, s.seq LIMIT most FOR NO KEY UPDATE SKIP LOCKED
         );
         IF cardinality(own) = most THEN
@@ -69,7 +69,7 @@ BEGIN
         FROM meshwork.job_states s
         WHERE s.state = 1 AND s.handler + 0 = r.lane AND s.priority = level
             AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq) AND NOT (s.suspect AND skips_suspects)
-            AND coalesce(s.queue, 'default') <> ALL (me.paused)
+            AND meshwork.may_claim(s.queue, me.paused, me.queues)
             AND (s.affinity = me.node AND s.id IN (SELECT o.id FROM unnest(own) o)) IS NOT TRUE
             -- Node 1 is 'sql', which stands for any node.
             AND (s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN (1, me.node)) IS NOT TRUE
@@ -310,7 +310,14 @@ BEGIN
         SELECT array_agg(u.lane), array_agg(u.handler) INTO search.lanes, search.handlers
         FROM unnest(search.lanes, search.handlers) u(lane, handler) WHERE NOT request -> 'handlers' ? u.handler;
     END IF;
-    IF promoted > 0 OR request ? 'handlers' THEN
+    -- From here on, a queue at its cap counts as paused.
+    IF request ? 'queues' THEN
+        me.paused := me.paused || ARRAY(SELECT jsonb_array_elements_text(request -> 'queues'));
+        SELECT array_agg(u.lane), array_agg(u.handler) INTO search.lanes, search.handlers
+        FROM unnest(search.lanes, search.handlers) u(lane, handler)
+        WHERE (SELECT h.queue FROM meshwork.handlers h WHERE h.seq = u.lane) <> ALL (me.paused);
+    END IF;
+    IF promoted > 0 OR request ?| '{handlers, queues}' THEN
         highest := meshwork.next_level(search, 32768, true);
     END IF;
     search.skipped := coalesce(request -> 'skipped', '[]');

@@ -44,8 +44,8 @@ CREATE FUNCTION meshwork.begin_search(me meshwork.caller, memory jsonb) RETURNS 
 DECLARE
     from_ms bigint := meshwork.floor(memory, 'due_ms');
     never CONSTANT bigint := 9223372036854775807;
-    -- The jobs of a paused queue in the shared lane are stepped over one by one, so that search looks only a minute ahead.
-    horizon_ms bigint := CASE WHEN cardinality(me.paused) > 0 THEN 60000 ELSE never END;
+    -- Paused and unserved jobs in the shared lane are stepped over one by one, so that search looks only a minute ahead.
+    horizon_ms bigint := CASE WHEN cardinality(me.paused) > 0 OR me.queues IS NOT NULL THEN 60000 ELSE never END;
     search meshwork.search;
 BEGIN
     SELECT array_agg(h.seq), array_agg(h.name), min(least((
@@ -53,19 +53,20 @@ BEGIN
         WHERE s.state IN (0, 5) AND s.handler = h.seq AND s.due_by = 0
             AND s.due_ms >= coalesce(from_ms + me.unix_ms - me.steady_ms, 0)
             AND s.due_ms <= CASE h.queue WHEN '' THEN meshwork.after(me.unix_ms, horizon_ms) ELSE never END
-            AND coalesce(s.queue, 'default') <> ALL (me.paused)
+            AND meshwork.may_claim(s.queue, me.paused, me.queues)
         ORDER BY s.due_ms LIMIT 1
     ), (
         SELECT s.due_ms - me.steady_ms FROM meshwork.job_states s
         WHERE s.state IN (0, 5) AND s.handler = h.seq AND s.due_by = 1 AND s.due_ms >= coalesce(from_ms, 0)
             AND s.due_ms <= CASE h.queue WHEN '' THEN meshwork.after(me.steady_ms, horizon_ms) ELSE never END
-            AND coalesce(s.queue, 'default') <> ALL (me.paused)
+            AND meshwork.may_claim(s.queue, me.paused, me.queues)
         ORDER BY s.due_ms LIMIT 1
     )))
     INTO search.lanes, search.handlers, search.due_in_ms
     FROM meshwork.handler_sets x JOIN meshwork.handlers h
         ON h.name = (SELECT d.name FROM meshwork.handlers d WHERE d.seq = x.handler)
-    WHERE x.digest = me.handlers AND h.queue <> ' ' AND h.queue <> ALL (me.paused);
+    WHERE x.digest = me.handlers AND h.queue <> ' ' AND h.queue <> ALL (me.paused)
+        AND (me.queues IS NULL OR h.queue = '' OR h.queue = ANY (me.queues));
     search.skipped := '[]';
     search.floors := coalesce(memory -> 'floors', '{}');
     search.period := coalesce((memory ->> 'period')::bigint, 0) + (from_ms IS NULL)::integer;
@@ -122,12 +123,12 @@ BEGIN
     IF high IS NULL THEN
         SELECT s.tenant, s.due_ms, s.seq INTO tenant, due_ms, seq FROM meshwork.job_states s
         WHERE s.state = 1 AND s.handler + 0 = lane AND s.priority = level AND s.tenant >= low
-            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1;
+            AND meshwork.may_claim(s.queue, me.paused, me.queues) ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1;
     ELSE
         SELECT s.tenant, s.due_ms, s.seq INTO tenant, due_ms, seq FROM meshwork.job_states s
         WHERE s.state = 1 AND s.handler + 0 = lane AND s.priority = level AND s.tenant >= low
             AND s.tenant < high AND (s.due_ms, s.seq) >= (from_ms, from_seq)
-            AND coalesce(s.queue, 'default') <> ALL (me.paused) ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1;
+            AND meshwork.may_claim(s.queue, me.paused, me.queues) ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1;
     END IF;
 END $$;
 

@@ -121,6 +121,8 @@ CREATE TYPE meshwork.caller AS (
     is_current boolean,
     is_live boolean,
     paused text[],
+    -- The queues that the node is restricted to, or null.
+    queues text[],
     token_floor bigint,
     unix_ms bigint,
     steady_ms bigint,
@@ -136,7 +138,7 @@ DECLARE
 BEGIN
     SELECT n.seq, n.handlers, (n.generation = of_generation) IS TRUE,
         (n.generation = of_generation AND NOT n.reaped AND n.epoch >= s.rewound) IS TRUE,
-        ARRAY(SELECT p.queue FROM meshwork.paused p), s.token_floor, s.now_ms, meshwork.steady_ms(s.now_ms),
+        ARRAY(SELECT p.queue FROM meshwork.paused p), n.queues, s.token_floor, s.now_ms, meshwork.steady_ms(s.now_ms),
         s.limit_scopes, s.limits_version
     INTO me FROM (
         SELECT s.rewound, s.token_floor, s.limit_scopes, s.limits_version, meshwork.unix_ms() AS now_ms FROM meshwork.store s

@@ -1,0 +1,68 @@
+//! Records the queues that a set of handlers is restricted to, and leaves the others out.
+
+use meshwork_protocol::handlers::{HandlerSet, HandlersDigest};
+use meshwork_protocol::id::QueueName;
+use meshwork_protocol::store::{QueueSet, unless_default};
+use rusqlite::OptionalExtension;
+
+use super::columns::{name, number};
+use super::database::Tx;
+use super::remembered::InQueue;
+
+pub(super) const SCHEMA: &str = "
+-- The sets of handlers that serve only some queues. `queues` has their names, each between two spaces.
+CREATE TABLE set_queues (
+    digest INTEGER PRIMARY KEY,
+    queues TEXT NOT NULL
+) STRICT;
+";
+
+/// The SQL condition that the set with a digest serves a queue.
+macro_rules! serves {
+    ($digest:literal, $queue:literal) => {
+        concat!(
+            " NOT EXISTS (SELECT 1 FROM set_queues r WHERE r.digest = ",
+            $digest,
+            " AND instr(r.queues, ' ' || ",
+            $queue,
+            " || ' ') = 0) "
+        )
+    };
+}
+pub(super) use serves;
+
+pub(super) fn record_queues(tx: &Tx<'_>, set: &HandlerSet) -> rusqlite::Result<()> {
+    let Some(queues) = set.queues() else { return Ok(()) };
+    let mut record =
+        tx.connection.prepare_cached("INSERT OR IGNORE INTO set_queues VALUES (?1, ?2)")?;
+    record.execute((number(set.digest().0), format!(" {} ", queues.join(" ")))).map(drop)
+}
+
+/// Returns the queues that a set is restricted to, if any.
+pub(super) fn queues_of(tx: &Tx<'_>, digest: HandlersDigest) -> rusqlite::Result<QueueSet> {
+    let mut read =
+        tx.connection.prepare_cached("SELECT queues FROM set_queues WHERE digest = ?1")?;
+    let names: Option<String> = read.query_row([number(digest.0)], |row| row.get(0)).optional()?;
+    let names = names.iter().flat_map(|names| names.split(' '));
+    Ok(names.filter_map(|name| QueueName::new(name).ok()).map(unless_default).collect())
+}
+
+/// Removes the rows of the `closed` queues.
+pub(super) fn without_queues(
+    tx: &Tx<'_>,
+    rows: Vec<(InQueue, i16)>,
+    closed: &QueueSet,
+) -> rusqlite::Result<Vec<(InQueue, i16)>> {
+    if closed.is_empty() {
+        return Ok(rows);
+    }
+    let mut read = tx.connection.prepare_cached("SELECT queue FROM handlers WHERE seq = ?1")?;
+    let mut open = Vec::new();
+    for (of, highest) in rows {
+        let queue = read.query_row([of.seq], |row| name(row, 0, QueueName::new))?;
+        if !closed.contains(&unless_default(queue)) {
+            open.push((of, highest));
+        }
+    }
+    Ok(open)
+}

@@ -1,0 +1,45 @@
+//! Checks that a node holds only jobs of the queues that it serves, and keeps to their caps.
+
+use crate::sim::store::Applied;
+use crate::sim::world::{Invariant, Step, World};
+
+#[derive(Debug)]
+pub(super) struct ServedQueues;
+
+impl Invariant for ServedQueues {
+    fn name(&self) -> &'static str {
+        "a node keeps to its queues"
+    }
+
+    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
+        let machines = step.world.hosts()[step.host].machines.as_ref();
+        let Some(jobs) = machines.and_then(|machines| machines.jobs.as_ref()) else {
+            return Ok(());
+        };
+        for (queue, cap) in &jobs.sharing().queues {
+            let running = jobs.running_jobs().filter(|job| job.terms.queue == *queue).count();
+            if running > *cap as usize {
+                return Err(format!("{running} jobs of queue {queue:?} run, {cap} may"));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
+        for host in world.hosts().iter().filter(|host| !host.queues.is_empty()) {
+            let Some(jobs) = host.machines.as_ref().and_then(|it| it.jobs.as_ref()) else {
+                continue;
+            };
+            for change in &applied.changes {
+                let owner = change.after.as_ref().and_then(|after| after.owner.as_ref());
+                if owner == Some(&host.id)
+                    && let Some((job, wanted)) = world.wanted().find(|(job, _)| **job == change.job)
+                    && !jobs.handlers().serves(wanted.order.terms.queue.as_ref())
+                {
+                    return Err(format!("{} holds {job}, whose queue it does not serve", host.id));
+                }
+            }
+        }
+        Ok(())
+    }
+}
