@@ -271,6 +271,28 @@ impl JobId {
         Self(uuid::Builder::from_unix_timestamp_millis(unix_ms, &random).into_uuid())
     }
 
+    /// Derives the id of this job's child called `name`.
+    ///
+    /// The result depends only on this id and `name`, and stays the same in future versions. It has
+    /// this id's timestamp, followed by the first bits of the SHA-256 hash of this id and `name`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork_protocol::id::JobId;
+    /// let parent: JobId = "01890a5d-ac96-774b-bcce-b302099a8057".parse().unwrap();
+    /// assert_eq!(parent.child("receipt"), parent.child("receipt"));
+    /// assert_ne!(parent.child("receipt"), parent.child("invoice"));
+    /// ```
+    #[must_use]
+    pub fn child(&self, name: &str) -> Self {
+        use sha2::{Digest, Sha256};
+
+        let hash = Sha256::new().chain_update(self.as_bytes()).chain_update(name).finalize();
+        let unix_ms = self.0.as_u64_pair().0 >> 16;
+        Self::from_parts(unix_ms, std::array::from_fn(|at| hash[at]))
+    }
+
     /// Returns the 16 bytes of the id in big-endian order, in which ids sort by creation time.
     pub fn as_bytes(&self) -> &[u8; 16] {
         self.0.as_bytes()

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use actix::prelude::*;
+use meshwork_actors::jobs::batch::{Batch, BatchOfHandler, Tickets};
 use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, OfHandler, Ticket};
 use meshwork_actors::store::messages::Call;
@@ -41,6 +42,30 @@ impl Enqueuer {
         job: Enqueue<J>,
     ) -> Result<Ticket<J>, EnqueueError> {
         self.deque.send(OfHandler(job)).await.unwrap_or(Err(StoreError::Stopped.into()))
+    }
+
+    /// Accepts a batch of a handler of the node, also while the node shuts down.
+    pub(crate) async fn enqueue_batch_of_handler(
+        &self,
+        batch: Batch,
+    ) -> Result<Tickets, EnqueueError> {
+        self.deque.send(BatchOfHandler(batch)).await.unwrap_or(Err(StoreError::Stopped.into()))
+    }
+
+    /// Accepts a batch in a transaction of the caller's. It is one statement, so a caller that drops
+    /// the future cannot commit a part of it.
+    #[cfg(feature = "postgres")]
+    pub(crate) async fn enqueue_batch_in(
+        &self,
+        client: &tokio_postgres::Client,
+        batch: Batch,
+    ) -> Result<Tickets, EnqueueError> {
+        use meshwork_actors::jobs::statement::PostgresStatement;
+        use meshwork_actors::store::postgres::query_ids;
+
+        let statement = PostgresStatement::new(batch)?.in_schema(&self.schema);
+        let ids = query_ids(client, &statement.sql(), statement.parameter()).await?;
+        statement.tickets(&ids).map_err(|error| StoreError::Failed(error.to_string()).into())
     }
 
     /// Accepts a job in a transaction of the caller's.

@@ -3,6 +3,7 @@
 
 pub(crate) mod asynchronous;
 pub(crate) mod blocking;
+mod children;
 pub(crate) mod enqueuer;
 mod error;
 pub(crate) mod hook;
@@ -232,12 +233,14 @@ impl JobContext {
 
     /// Enqueues a follow-up job, like [`Mesh::enqueue`](crate::Mesh::enqueue).
     ///
-    /// The new job inherits this job's trace context unless it has its own.
+    /// The new job inherits this job's trace context unless it has its own. It does **not** inherit the
+    /// tenant: it belongs to `default` unless it names one.
     ///
     /// The new job is stored immediately, so a retry of the current job enqueues a duplicate. There are
     /// three ways to avoid that:
     ///
-    /// - Give the new job an [`id`](crate::Enqueue::id) derived from the current job's id.
+    /// - Use [`enqueue_child`](Self::enqueue_child), which derives the new job's id from the current
+    ///   job's id, and also passes on the tenant.
     /// - Give it a [`unique`](crate::Enqueue::unique) key derived from that id. This prevents duplicates
     ///   only until the new job has finished.
     /// - Take a `PgTransaction` argument. The new job is then inserted in that transaction, and exists

@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 
 use actix::prelude::*;
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::trace::TraceContext;
 
 use super::enqueue::{Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue};
 
@@ -34,6 +35,11 @@ use super::enqueue::{Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueu
 pub struct Batch {
     jobs: Result<Vec<UntypedEnqueue>, EnqueueError>,
 }
+
+/// A batch that a handler of this node enqueues. It is accepted also while the node shuts down.
+#[derive(Debug, Message)]
+#[rtype(result = "Result<Tickets, EnqueueError>")]
+pub struct BatchOfHandler(pub Batch);
 
 /// The position of a job in a [`Batch`].
 ///
@@ -108,6 +114,15 @@ impl Batch {
                 Err(error) => self.jobs = Err(error),
             }
         }
+    }
+
+    /// Attaches the jobs that have no trace context to `trace`.
+    #[must_use]
+    pub fn within(mut self, trace: &TraceContext) -> Self {
+        for job in self.jobs.iter_mut().flatten() {
+            job.terms.trace.get_or_insert_with(|| trace.clone());
+        }
+        self
     }
 
     /// The jobs, or what is wrong with the first that cannot be accepted.

@@ -4,7 +4,7 @@ use actix::prelude::*;
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::store::StoreError;
 
-use crate::jobs::batch::{Batch, Tickets};
+use crate::jobs::batch::{Batch, BatchOfHandler, Tickets};
 use crate::jobs::deque_owner::DequeOwner;
 use crate::jobs::enqueue::{Enqueue, EnqueueError, Job, OfHandler, Ticket};
 use crate::runtime::fair::FairContext;
@@ -12,6 +12,19 @@ use crate::runtime::fair::FairContext;
 type Answer<T> = LocalBoxFuture<'static, Result<T, EnqueueError>>;
 
 impl DequeOwner {
+    fn enqueue_batch(
+        &mut self,
+        batch: Batch,
+        of_handler: bool,
+        ctx: &mut FairContext<Self>,
+    ) -> Answer<Tickets> {
+        let accepted = match batch.into_jobs() {
+            Ok(requests) => self.enqueue(requests, of_handler, ctx),
+            Err(error) => return Box::pin(async { Err(error) }),
+        };
+        Box::pin(async move { accepted.await.map(Tickets::new) })
+    }
+
     fn enqueue_one<J: Job>(
         &mut self,
         job: Enqueue<J>,
@@ -49,10 +62,14 @@ impl Handler<Batch> for DequeOwner {
     type Result = Answer<Tickets>;
 
     fn handle(&mut self, batch: Batch, ctx: &mut Self::Context) -> Self::Result {
-        let accepted = match batch.into_jobs() {
-            Ok(requests) => self.enqueue(requests, false, ctx),
-            Err(error) => return Box::pin(async { Err(error) }),
-        };
-        Box::pin(async move { accepted.await.map(Tickets::new) })
+        self.enqueue_batch(batch, false, ctx)
+    }
+}
+
+impl Handler<BatchOfHandler> for DequeOwner {
+    type Result = Answer<Tickets>;
+
+    fn handle(&mut self, batch: BatchOfHandler, ctx: &mut Self::Context) -> Self::Result {
+        self.enqueue_batch(batch.0, true, ctx)
     }
 }

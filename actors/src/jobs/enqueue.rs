@@ -513,6 +513,19 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
+    /// Gives the job an id, and a tenant unless it has another than the default one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_child(self, id: JobId, tenant: &Tenant) -> Self {
+        self.change(|request| {
+            request.id = id;
+            if request.tenant == Tenant::default_tenant() {
+                request.tenant = tenant.clone();
+            }
+            Ok(())
+        })
+    }
+
     fn change(mut self, f: impl FnOnce(&mut UntypedEnqueue) -> Result<(), EnqueueError>) -> Self {
         if let Ok(request) = &mut self.request
             && let Err(error) = f(request)

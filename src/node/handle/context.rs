@@ -10,11 +10,12 @@ use crate::node::handle::mesh::Mesh;
 pub(crate) struct OwnMesh(pub(crate) OnceLock<Mesh>);
 
 impl JobContext {
-    /// Returns the handle of the node that runs this attempt, for batches, lookups, passes and
+    /// Returns the handle of the node that runs this attempt, for lookups, passes and
     /// other code that needs a [`Mesh`].
     ///
-    /// To enqueue a follow-up job, prefer [`enqueue`](Self::enqueue), which also works during
-    /// shutdown. Do not await another job's outcome in a handler: the waiting handler occupies a
+    /// To enqueue follow-up jobs, prefer [`enqueue`](Self::enqueue) and
+    /// [`enqueue_batch`](Self::enqueue_batch), which also work during shutdown and are part of the
+    /// handler's transaction. Do not await another job's outcome in a handler: the waiting handler occupies a
     /// slot that the other job may need. Use [`Enqueue::after`](crate::Enqueue::after) instead.
     ///
     /// # Errors

@@ -65,7 +65,7 @@ use tokio::sync::oneshot;
 
 use self::database::Database;
 use self::exchange::Change;
-pub use self::insert::insert;
+pub use self::insert::{insert, query_ids};
 use self::lane::Pending;
 pub use self::migrate::{ConnectError, Migrated, migrate, migrate_to, migration_sql};
 use self::notices::Listener;

@@ -1,0 +1,92 @@
+//! Fan-out from a handler: batches, and children whose ids are derived from their parent's.
+
+use meshwork_actors::jobs::batch::{Batch, Tickets};
+use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, Ticket};
+
+use crate::handler::JobContext;
+
+impl JobContext {
+    /// Atomically enqueues a batch of follow-up jobs, with the guarantees of
+    /// [`enqueue`](Self::enqueue).
+    ///
+    /// The batch is accepted while the node is shutting down. If the handler takes a
+    /// `PgTransaction`, the jobs are inserted in that transaction and exist only if the current job
+    /// succeeds. Otherwise they are stored immediately; wrap each in [`child`](Self::child) so that
+    /// a retry does not duplicate them. The jobs inherit this job's trace context, but no tenant.
+    ///
+    /// # Errors
+    /// Returns an [`EnqueueError`] if a job is invalid or rejected, or if the store fails.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use meshwork::prelude::*;
+    /// # use serde::{Deserialize, Serialize};
+    /// # #[derive(Serialize, Deserialize)]
+    /// # struct Album(Vec<String>);
+    /// # impl Job for Album { const NAME: &'static str = "album"; type Output = (); }
+    /// # #[derive(Serialize, Deserialize)]
+    /// # struct Resize(String);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = (); }
+    ///
+    /// async fn album(Album(files): Album, cx: JobContext) -> Result<(), JobError> {
+    ///     let resize = |file: &String| cx.child(file, Enqueue::new(&Resize(file.clone())));
+    ///     cx.enqueue_batch(files.iter().map(resize).collect()).await?;
+    ///     Ok(())
+    /// }
+    /// ```
+    pub async fn enqueue_batch(&self, batch: Batch) -> Result<Tickets, EnqueueError> {
+        let batch = match self.trace_context() {
+            Some(trace) => batch.within(trace),
+            None => batch,
+        };
+        let enqueuer = self.enqueuer()?;
+        #[cfg(feature = "postgres")]
+        if let Some(transaction) = self.transaction() {
+            return enqueuer.enqueue_batch_in(&transaction, batch).await;
+        }
+        enqueuer.enqueue_batch_of_handler(batch).await
+    }
+
+    /// Makes `job` the child of the current job that is called `name`. This enqueues nothing: pass
+    /// the result to [`enqueue`](Self::enqueue), or add it to a [batch](Self::enqueue_batch).
+    ///
+    /// The child's id is [derived](crate::JobId::child) from the current job's id and `name`. Every
+    /// attempt therefore enqueues the same job, and only the first one stores it, with its arguments
+    /// and options. This holds until the finished child is deleted by the retention policy. Give
+    /// each child of a job its own name, whatever its type.
+    ///
+    /// The child belongs to the current job's tenant, unless `job` has a tenant other than `default`.
+    /// To override that, call [`tenant`](Enqueue::tenant) on the result.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use meshwork::{prelude::*, testing};
+    /// # #[derive(serde::Serialize, serde::Deserialize)]
+    /// # struct Receipt;
+    /// # impl Job for Receipt { const NAME: &'static str = "receipt"; type Output = (); }
+    ///
+    /// let cx = testing::context().tenant("acme").build();
+    /// let child = cx.child("receipt", Enqueue::new(&Receipt)).into_untyped()?;
+    /// assert_eq!((child.id, child.tenant.as_str()), (cx.id().child("receipt"), "acme"));
+    /// # Ok::<(), EnqueueError>(())
+    /// ```
+    #[must_use = "the child is not enqueued yet"]
+    pub fn child<J: Job>(&self, name: impl AsRef<str>, job: Enqueue<J>) -> Enqueue<J> {
+        job.into_child(self.id().child(name.as_ref()), self.tenant())
+    }
+
+    /// Enqueues `job` as the [child](Self::child) called `name`, which inherits the tenant and is not
+    /// duplicated by a retry.
+    ///
+    /// # Errors
+    /// Returns an [`EnqueueError`] as [`enqueue`](Self::enqueue) does.
+    pub async fn enqueue_child<J: Job>(
+        &self,
+        name: impl AsRef<str>,
+        job: Enqueue<J>,
+    ) -> Result<Ticket<J>, EnqueueError> {
+        self.enqueue(self.child(name, job)).await
+    }
+}
