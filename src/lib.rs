@@ -56,6 +56,8 @@
 //! - The **store** ([`Store`]) is the database that holds all jobs and leases. SQLite serves the
 //!   nodes of one machine, and PostgreSQL serves many machines. The default store is in memory and
 //!   loses its jobs when the process exits.
+//! - A **client** ([`Client`]) enqueues, awaits and cancels jobs through the store, without being a
+//!   node.
 //! - A **pass** is a call through shared memory to a worker process on the same machine. Passes
 //!   isolate code that may crash or hang. They are optional and need Linux; see the `passes`
 //!   module.
@@ -123,6 +125,9 @@ mod job_pages {
     struct Attempts;
     #[doc = include_str!("../docs/BATCHES.md")]
     struct Batches;
+    #[cfg(feature = "postgres")]
+    #[doc = include_str!("../docs/CLIENT.md")]
+    struct Client;
     #[doc = include_str!("../docs/TENANTS.md")]
     struct Tenants;
     #[cfg(feature = "postgres")]
@@ -163,6 +168,7 @@ pub mod fair {
     };
     pub use meshwork_protocol::fair::{Ledger, Usage};
 }
+mod client;
 mod handler;
 mod links;
 #[cfg(feature = "metrics")]
@@ -179,6 +185,7 @@ pub mod testing;
 pub mod web;
 mod wiring;
 
+pub use client::Client;
 pub use handler::asynchronous::JobHandler;
 pub use handler::blocking::BlockingHandler;
 pub use handler::hook::AttemptHook;

@@ -442,6 +442,10 @@ pub const LOOKUP_TURNS_MAX: usize = 8 * LOOKUP_JOBS_MAX;
 /// The interval at which the store is polled for awaited jobs for which no hint has arrived.
 pub const OUTCOME_POLL: Duration = Duration::from_secs(1);
 
+/// The shortest interval between the polls of a client, which receives no hints. It is the latency
+/// that a short job gains, and bounds the polls at 40 per second.
+pub const EARLY_LOOKUP_TICK: Duration = Duration::from_millis(25);
+
 /// How long finished jobs are batched before the node that accepted them is notified.
 pub const TELL_AFTER: Duration = Duration::from_millis(2);
 

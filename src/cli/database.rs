@@ -4,15 +4,11 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::str::FromStr;
-use std::time::Duration;
 
-use actix_rt::time::timeout;
-use actix_rt::{Arbiter, System};
-use meshwork::{PostgresOptions, SqliteOptions, Store};
-use meshwork_actors::runtime::fair::StartFair;
+use actix_rt::System;
+use meshwork::{Client, PostgresOptions, SqliteOptions, Store};
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_actors::store::postgres::{PASSWORD_VARIABLE, PostgresStore, is_connection_string};
-use meshwork_actors::store::sqlite::SqliteStore;
+use meshwork_actors::store::postgres::{PASSWORD_VARIABLE, is_connection_string};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::output;
@@ -23,9 +19,6 @@ const VARIABLE: &str = "MESHWORK_STORE";
 const PASSWORD_FILE_VARIABLE: &str = "MESHWORK_PASSWORD_FILE";
 /// The file of nodes and commands that are given no other.
 pub(crate) const FILE_DEFAULT: &str = "meshwork.db";
-
-/// How long a command waits for its store to close: a database that is away keeps nobody who wants to leave.
-const CLOSE_LIMIT: Duration = Duration::from_secs(2);
 
 /// The database that `--db` names. Its text has no password, and neither has what is serialized.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -153,34 +146,26 @@ impl Database {
         })
     }
 
-    /// Opens it without a node, on an arbiter of its own.
-    pub(crate) async fn open(&self, make: Make) -> Result<(StoreHandle, Arbiter), String> {
+    /// Opens the database without a node.
+    pub(crate) async fn open(&self, make: Make) -> Result<Client, String> {
         let upgrade = make == Make::Yes;
-        match self {
-            Self::Sqlite(path) => {
-                if !upgrade && !path.exists() {
-                    return Err(format!(
-                        "--db: database {self} does not exist; pass the database that your nodes use, or \
+        let store = match self {
+            Self::Sqlite(path) if !upgrade && !path.exists() => {
+                return Err(format!(
+                    "--db: database {self} does not exist; pass the database that your nodes use, or \
                  create it by starting a node: meshwork node --id NAME --db {self}"
-                    ));
-                }
-                let options = SqliteOptions { upgrade, ..SqliteOptions::default() };
-                let store = SqliteStore::open(path, &options);
-                let store = store.map_err(|e| format!("--db: {e}"))?;
-                let arbiter = Arbiter::new();
-                let store = SqliteStore::start_fair_in_arbiter(&arbiter.handle(), |_| store);
-                Ok((StoreHandle::of(&store.into_addr()), arbiter))
+                ));
+            }
+            Self::Sqlite(path) => {
+                Store::sqlite_with(path, SqliteOptions { upgrade, ..SqliteOptions::default() })
             }
             Self::Postgres(options) => {
                 let mut options = PostgresOptions::clone(options);
                 options.upgrade = upgrade;
-                let store = PostgresStore::open(options).await;
-                let store = store.map_err(|e| format!("--db: {e}"))?;
-                let arbiter = Arbiter::new();
-                let store = PostgresStore::start_fair_in_arbiter(&arbiter.handle(), |_| store);
-                Ok((StoreHandle::of(&store.into_addr()), arbiter))
+                Store::postgres_with(options)
             }
-        }
+        };
+        Client::connect(store).await.map_err(|e| format!("--db: {e}"))
     }
 }
 
@@ -198,11 +183,10 @@ where
         }
     };
     let done = System::new().block_on(async {
-        let (store, arbiter) = database.open(Make::No).await?;
-        let done = work(&store).await;
+        let client = database.open(Make::No).await?;
+        let done = work(client.store()).await;
         // What was asked for has its answer, but where a signal has cut it off.
-        let _ = timeout(CLOSE_LIMIT, store.close()).await;
-        arbiter.stop();
+        client.close().await;
         done
     });
     done.unwrap_or_else(|error| {

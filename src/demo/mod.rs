@@ -82,7 +82,8 @@ async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, S
     let folder = folder.map_err(|e| failed("failed to create a temporary directory", &e))?;
     let db = args.db.clone().unwrap_or_else(|| Database::Sqlite(folder.path().join("jobs.db")));
     let db = db.absolute().map_err(|e| failed("--db", &e))?;
-    let (store, _arbiter) = db.open(Make::Yes).await.map_err(Stop::Failed)?;
+    let client = db.open(Make::Yes).await.map_err(Stop::Failed)?;
+    let store = client.store().clone();
 
     let stealing = Stealing::on(!args.no_latency, work.names.len(), args.work_ms);
     screen.text(&header::text(args, &work, stealing, folder.path(), &db))?;

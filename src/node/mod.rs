@@ -31,6 +31,7 @@ pub use config::settings::Setting;
 pub use config::settings::parse_duration;
 #[cfg(feature = "settings")]
 pub use config::sources::SettingError;
+pub(crate) use config::store::Kind as StoreKind;
 pub use config::store::Store;
 pub use diagnose::finding::{Finding, Severity};
 pub use handle::health::{HealthCheck, HealthReport};

@@ -15,7 +15,6 @@ use meshwork_actors::jobs::enqueue::{Job, Ticket};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::StoreClock;
 use meshwork_actors::store::messages::StoreRequest;
-use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, JobState};
 use meshwork_protocol::store::limits::LIST_MAX;
@@ -23,7 +22,8 @@ use meshwork_protocol::store::{
     ClaimDue, Ended, Finish, JobFilter, JobSummary, ListJobs, Lookup, ReadJob, Register, Start,
 };
 
-use crate::node::{Config, Mesh, MeshBuilder, Runners, StartError};
+use crate::client::Client;
+use crate::node::{Config, Mesh, MeshBuilder, Runners, StartError, Store};
 use crate::outcome::Outcome;
 use crate::testing::context::{ContextBuilder, attempt};
 use crate::wiring::placement::Placement;
@@ -133,7 +133,7 @@ impl TestMesh {
             ended: true,
             process: None,
             slots: 1,
-            handlers: HandlerSet::new(runners.handlers.keys().cloned())?,
+            handlers: runners.set.clone(),
         };
         let owner = Owner { node, generation: mesh.store().call(register).await?.generation };
         Ok(Self { mesh, runners, owner, now_ms })
@@ -145,6 +145,15 @@ impl TestMesh {
     /// so.
     pub fn mesh(&self) -> &Mesh {
         &self.mesh
+    }
+
+    /// Returns a [`Client`] of this node's store, to pass to code under test that only enqueues.
+    ///
+    /// # Panics
+    /// Panics if the node has been shut down.
+    pub async fn client(&self) -> Client {
+        let client = Client::connect(Store::shared(self.mesh.store().clone())).await;
+        client.expect("the TestMesh's store failed; was its node shut down?")
     }
 
     /// Returns a builder for a job context that has this node's shared data. Jobs that a handler
@@ -199,7 +208,7 @@ impl TestMesh {
     }
 
     async fn run(&self, job: ClaimedJob) -> Option<Disposition> {
-        let (Runners { handlers, extensions }, claim) = (&self.runners, job.claim());
+        let (Runners { handlers, extensions, .. }, claim) = (&self.runners, job.claim());
         if self.ask(Start { owner: self.owner.clone(), claims: vec![claim] }).await != [true] {
             return None;
         }

@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod blocking;
+mod children;
+mod client;
 mod context;
 mod debounce;
 mod embed;

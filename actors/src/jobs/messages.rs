@@ -333,7 +333,7 @@ pub enum OutcomeError {
     /// Contains the reason.
     #[error("the job's result cannot be deserialized as the output type of this job: {0}")]
     NotDecoded(String),
-    /// The node has stopped. Request the outcome from another node.
+    /// The node has stopped, or the client is closed. Request the outcome from another one.
     #[error("the node has stopped")]
     Stopped,
 }

@@ -4,6 +4,7 @@ pub mod attempt;
 pub mod batch;
 mod callers;
 pub mod deque_owner;
+pub mod detached;
 pub mod enqueue;
 mod enqueue_error;
 pub mod hooks;

@@ -11,10 +11,12 @@
 //! Invariant: each caller gets exactly one response, and no caller is starved, however many are
 //! waiting.
 
+mod early;
 mod lookups;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 
+use early::EarlyLookups;
 use lookups::LookupQueue;
 
 use crate::id::{JobId, NodeId};
@@ -115,6 +117,8 @@ pub struct Outcomes {
     /// The jobs in `recent`, the oldest first.
     recent_order: VecDeque<JobId>,
     to_look_up: LookupQueue,
+    /// Only in a process that receives no hints.
+    early: Option<EarlyLookups>,
     looking: bool,
     to_tell: BTreeMap<NodeId, Vec<JobId>>,
     tell_at: Option<Instant>,
@@ -134,6 +138,11 @@ impl Outcomes {
         Self { node, ..Self::without_jobs() }
     }
 
+    /// The outcomes in a process that is no member. It receives no hints, and so polls sooner.
+    pub fn without_hints(me: NodeId, now: Instant) -> Self {
+        Self { early: Some(EarlyLookups::default()), ..Self::new(me, now) }
+    }
+
     /// Of a process that has no jobs, and no store to look them up in.
     pub fn without_jobs() -> Self {
         Self {
@@ -143,6 +152,7 @@ impl Outcomes {
             recent: HashMap::new(),
             recent_order: VecDeque::new(),
             to_look_up: LookupQueue::default(),
+            early: None,
             looking: false,
             to_tell: BTreeMap::new(),
             tell_at: None,
@@ -150,7 +160,7 @@ impl Outcomes {
         }
     }
 
-    fn wait(&mut self, waiter: WaiterId, job: JobId) {
+    fn wait(&mut self, now: Instant, waiter: WaiterId, job: JobId) {
         let answer = if let Some(recorded) = self.recent.get(&job) {
             Answer::Outcome(recorded.clone())
         } else if self.node.is_none() {
@@ -158,6 +168,9 @@ impl Outcomes {
         } else if self.waiting_count >= AWAITS_MAX {
             Answer::Busy
         } else {
+            if let Some(early) = self.early.as_mut().filter(|_| !self.waiting.contains_key(&job)) {
+                early.add(now, job);
+            }
             self.waiting.entry(job).or_default().push(waiter);
             self.waiting_count += 1;
             self.to_look_up.add(job);
@@ -262,7 +275,7 @@ impl Machine for Outcomes {
 
     fn handle(&mut self, now: Instant, input: Input) {
         match input {
-            Input::Await { waiter, job } => self.wait(waiter, job),
+            Input::Await { waiter, job } => self.wait(now, waiter, job),
             Input::Abandoned(gave_up) => self.abandoned(&gave_up),
             Input::Ended { job, origin, recorded } => self.ended(now, job, origin, recorded),
             Input::Cancelled(cancelled) => self.cancelled(cancelled),
@@ -280,6 +293,12 @@ impl Machine for Outcomes {
         if self.tell_at.take_if(|at| *at <= now).is_some() {
             self.tell_origins();
         }
+        if let Some(early) = &mut self.early {
+            for job in early.take(now, |job| self.waiting.contains_key(job)) {
+                self.to_look_up.mention(job);
+            }
+            self.look_up();
+        }
         if let Some(node) = self.node.as_mut().filter(|node| node.next_poll <= now) {
             node.next_poll = now + OUTCOME_POLL;
             self.effects.push_back(Effect::FindAbandoned);
@@ -292,7 +311,8 @@ impl Machine for Outcomes {
 
     fn poll_timeout(&self) -> Option<Instant> {
         let poll = self.node.as_ref().map(|node| node.next_poll);
-        poll.into_iter().chain(self.tell_at).min()
+        let early = self.early.as_ref().and_then(EarlyLookups::next_deadline);
+        poll.into_iter().chain(self.tell_at).chain(early).min()
     }
 }
 

@@ -191,15 +191,7 @@ impl Placement {
         if !self.handlers.contains_key(&job.handler) {
             return Err(Refusal::UnknownHandler(job.handler));
         }
-        let keys = [&job.key, &job.terms.unique, &job.terms.serial].into_iter().flatten();
-        let longest = keys.map(|key| key.len()).max().unwrap_or_default();
-        match job.arguments.len() {
-            bytes if bytes > ARGUMENT_BYTES_MAX => Err(Refusal::ArgumentsTooLarge(bytes)),
-            _ if longest > KEY_BYTES_MAX => Err(Refusal::KeyTooLong(longest)),
-            _ if job.max_attempts == 0 => Err(Refusal::NoAttempts),
-            _ if job.overrides.timeout.is_some_and(|limit| limit.is_zero()) => Err(Refusal::NoTime),
-            _ => Ok(job),
-        }
+        check_job(job)
     }
 
     /// The store has answered for an admitted job, or never will.
@@ -232,6 +224,23 @@ impl Placement {
             Some(key) => self.ring.owner_among(key, runs),
             None => Some(&job.origin).filter(|origin| runs(origin)),
         }
+    }
+}
+
+/// Returns the job if its arguments, keys, attempts and timeout are within their limits.
+///
+/// # Errors
+///
+/// Returns the first limit that the job exceeds.
+pub fn check_job(job: JobSpec) -> Result<JobSpec, Refusal> {
+    let keys = [&job.key, &job.terms.unique, &job.terms.serial].into_iter().flatten();
+    let longest = keys.map(|key| key.len()).max().unwrap_or_default();
+    match job.arguments.len() {
+        bytes if bytes > ARGUMENT_BYTES_MAX => Err(Refusal::ArgumentsTooLarge(bytes)),
+        _ if longest > KEY_BYTES_MAX => Err(Refusal::KeyTooLong(longest)),
+        _ if job.max_attempts == 0 => Err(Refusal::NoAttempts),
+        _ if job.overrides.timeout.is_some_and(|limit| limit.is_zero()) => Err(Refusal::NoTime),
+        _ => Ok(job),
     }
 }
 

@@ -20,6 +20,7 @@ use meshwork_actors::store::messages::StoreHandle;
 #[cfg(feature = "postgres")]
 use meshwork_actors::store::postgres::Transactions;
 use meshwork_protocol::fair::Sharing;
+use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::jobs::lease::LeaseHolder;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::SetLimit;
@@ -89,6 +90,7 @@ impl Default for Program {
 
 /// What it takes to run attempts beside a node, as tests do.
 pub(crate) struct Runners {
+    pub(crate) set: HandlerSet,
     pub(crate) handlers: Arc<Handlers>,
     pub(crate) extensions: Extensions,
 }
@@ -156,7 +158,7 @@ pub(crate) async fn start_actors(
     program.data.insert(TypeId::of::<LateData>(), late.clone());
     let (shutdown, requested) = watch::channel(None);
     program.data.insert(TypeId::of::<ShutdownRequested>(), Arc::new(ShutdownRequested(requested)));
-    let Registered { handlers, here, known, max_attempts, limits } =
+    let Registered { handlers, here, all, known, max_attempts, limits } =
         program.handlers.register(&program.data, config.slots)?;
     let here = here.in_queues(checked.queues.clone());
     let sharing = Sharing {
@@ -287,7 +289,8 @@ pub(crate) async fn start_actors(
         let workers = PassWorkers::of_node(registry, worker, watchdog, stopped);
         Some(Passes::new(client?, passes.submitter.clone()?, workers))
     });
-    let runners = Runners { handlers, extensions: extensions.with(wired.enqueuer.clone()) };
+    let runners =
+        Runners { set: all, handlers, extensions: extensions.with(wired.enqueuer.clone()) };
     let started = Started {
         late: Arc::downgrade(&late),
         shutdown,

@@ -29,6 +29,8 @@ pub(crate) struct Registered {
     pub(crate) handlers: Arc<Handlers>,
     /// Those that run here: none without slots.
     pub(crate) here: HandlerSet,
+    /// All that are registered, whether the node has slots or not.
+    pub(crate) all: HandlerSet,
     pub(crate) known: KnownHandlers,
     pub(crate) max_attempts: BTreeMap<HandlerName, u32>,
     /// Of those that have any.
@@ -114,9 +116,8 @@ impl Registrations {
                 .map_err(|error| StartError::HandlerName { name: name.clone(), error })?;
             known.entry(handler).or_insert(RunsAt::Elsewhere);
         }
-        let here =
-            known.iter().filter(|(_, at)| **at == RunsAt::Here).map(|(name, _)| name.clone());
-        let here = HandlerSet::new(here)?.with_defaults(defaults);
-        Ok(Registered { handlers: Arc::new(handlers), here, known, max_attempts, limits })
+        let all = HandlerSet::new(handlers.keys().cloned())?.with_defaults(defaults);
+        let here = if slots > 0 { all.clone() } else { HandlerSet::default() };
+        Ok(Registered { handlers: Arc::new(handlers), here, all, known, max_attempts, limits })
     }
 }

@@ -7,6 +7,8 @@
 
 #[cfg(feature = "node")]
 pub mod cli;
+#[cfg(feature = "node")]
+pub mod client;
 #[cfg(all(feature = "actors", target_os = "linux"))]
 pub mod harness;
 #[cfg(all(feature = "actors", target_os = "linux"))]

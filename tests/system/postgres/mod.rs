@@ -1,6 +1,7 @@
 //! The PostgreSQL store, on servers that the tests start themselves.
 
 mod cli;
+mod client;
 mod connections;
 mod costs;
 mod debounce;

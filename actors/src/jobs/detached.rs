@@ -1,0 +1,82 @@
+//! Enqueues jobs from a process that is no node, such as a client or the command line.
+
+use std::time::Duration;
+
+use meshwork_protocol::id::{Generation, NodeId, Owner};
+use meshwork_protocol::jobs::placement::check_job;
+use meshwork_protocol::membership::hash_ring::{HashRing, VIRTUAL_NODES};
+use meshwork_protocol::store::{Insert, LeaseRow, NewJob};
+
+use super::batch::{Batch, Tickets};
+use super::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
+use super::json::check_batch;
+use crate::runtime::clock::unix_ms;
+use crate::store::messages::StoreHandle;
+
+/// Returns the name that stands for a node in the jobs that no node has accepted.
+pub fn origin() -> NodeId {
+    NodeId::new("(enqueue)").expect("visible text")
+}
+
+/// Chooses the preferred node of each job among the nodes that hold a lease.
+///
+/// The choice ignores the nodes' handlers and queues, and assumes the default number of points on the
+/// hash ring. A wrong choice only delays a job until another node claims it.
+#[derive(Debug)]
+pub struct Placer {
+    origin: NodeId,
+    ring: HashRing,
+}
+
+impl Placer {
+    /// Creates a placer for the nodes of `leases`.
+    pub fn new(leases: Vec<LeaseRow>) -> Self {
+        let nodes = leases.into_iter().map(|lease| lease.owner.node);
+        Self { origin: origin(), ring: HashRing::from_members(nodes, VIRTUAL_NODES) }
+    }
+
+    /// Returns the owner that inserts the jobs, which has no lease.
+    pub fn owner(&self) -> Owner {
+        Owner { node: self.origin.clone(), generation: Generation::default() }
+    }
+
+    /// Converts a request into the job to insert.
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`EnqueueError`] if the job exceeds a limit.
+    pub fn place(&self, request: UntypedEnqueue) -> Result<NewJob, EnqueueError> {
+        let spec = check_job(request.into_detached_job(&self.origin, unix_ms()));
+        let spec = spec.map_err(|refusal| EnqueueError::refused(refusal, Duration::ZERO))?;
+        // Jobs without a key are spread as if their id were one.
+        let owner = match &spec.key {
+            Some(key) => self.ring.owner_of(key),
+            None => self.ring.owner_of(&spec.id.to_string()),
+        };
+        let affinity = owner.unwrap_or(&self.origin).clone();
+        Ok(NewJob { spec: spec.into(), affinity, claim: false, start: false })
+    }
+
+    /// Stores all jobs of a batch, or none.
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`EnqueueError`] if a job is invalid, the batch is too large or the store fails.
+    pub async fn enqueue(
+        &self,
+        store: &StoreHandle,
+        batch: Batch,
+    ) -> Result<Tickets, EnqueueError> {
+        let requests = batch.into_jobs()?;
+        check_batch(&requests)?;
+        let ids: Vec<_> = requests.iter().map(|request| request.id).collect();
+        let jobs = requests.into_iter().map(|it| self.place(it)).collect::<Result<Vec<_>, _>>()?;
+        let inserted = match jobs.is_empty() {
+            true => Vec::new(),
+            false => store.call(Insert { owner: self.owner(), jobs }).await?,
+        };
+        Ok(Tickets::new(
+            ids.into_iter().zip(inserted).map(|(id, it)| Accepted::of(id, it)).collect(),
+        ))
+    }
+}

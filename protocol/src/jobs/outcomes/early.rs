@@ -1,0 +1,102 @@
+//! Schedules the first lookups of awaited jobs in a process that receives no hints.
+//!
+//! Most awaited jobs are short, so a job is looked up after 25 ms, and then at doubling intervals
+//! until the regular poll is as frequent. All times are multiples of 25 ms, so that jobs share their
+//! lookups however they arrive.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::id::JobId;
+use crate::limits::{EARLY_LOOKUP_TICK, OUTCOME_POLL};
+use crate::time::{Instant, micros};
+
+#[derive(Debug, Default)]
+pub(super) struct EarlyLookups {
+    /// The jobs to look up at each time, each with the delay before that lookup.
+    due: BTreeMap<Instant, Vec<(JobId, Duration)>>,
+}
+
+impl EarlyLookups {
+    pub(super) fn add(&mut self, now: Instant, job: JobId) {
+        self.schedule(now, job, EARLY_LOOKUP_TICK);
+    }
+
+    /// Returns the jobs to look up now, and schedules their next lookups.
+    pub(super) fn take(&mut self, now: Instant, is_awaited: impl Fn(&JobId) -> bool) -> Vec<JobId> {
+        let mut jobs = Vec::new();
+        while let Some(first) = self.due.first_entry().filter(|first| *first.key() <= now) {
+            for (job, delay) in first.remove().into_iter().filter(|(job, _)| is_awaited(job)) {
+                jobs.push(job);
+                if delay * 2 < OUTCOME_POLL {
+                    self.schedule(now, job, delay * 2);
+                }
+            }
+        }
+        jobs
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.due.keys().next().copied()
+    }
+
+    fn schedule(&mut self, now: Instant, job: JobId, delay: Duration) {
+        let at = (now + delay).as_micros();
+        let at = Instant::from_micros(at - at % micros(EARLY_LOOKUP_TICK));
+        self.due.entry(at).or_default().push((job, delay));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Effect, Input, Outcomes, WaiterId};
+    use crate::job::JobState;
+    use crate::jobs::deque::fixtures::{at_ms, node, spec};
+    use crate::machine::Machine;
+    use crate::store::JobRow;
+
+    /// Returns the times of the lookups in 4 s, if a caller begins to wait in each of the first
+    /// `callers` milliseconds and no job finishes.
+    fn lookups(callers: u64) -> Vec<u64> {
+        let (mut it, mut times) = (Outcomes::without_hints(node("client"), at_ms(0)), Vec::new());
+        for ms in 0..=4_000 {
+            if ms < callers {
+                it.handle(at_ms(ms), Input::Await { waiter: WaiterId(ms), job: spec(ms).id });
+            }
+            if it.poll_timeout().is_some_and(|at| at <= at_ms(ms)) {
+                it.handle_timeout(at_ms(ms));
+            }
+            while let Some(effect) = it.poll_effect() {
+                let Effect::LookUp { jobs: asked } = effect else {
+                    it.handle(at_ms(ms), Input::Abandoned([].into()));
+                    continue;
+                };
+                times.push(ms);
+                let row = |&id| JobRow {
+                    id,
+                    state: JobState::Queued,
+                    attempts: 0,
+                    recorded: None,
+                    last_error: None,
+                    progress: None,
+                };
+                let answer = Ok(asked.iter().map(row).collect());
+                it.handle(at_ms(ms), Input::LookedUp { asked, answer });
+            }
+        }
+        times
+    }
+
+    #[test]
+    fn lookups_back_off_to_one_per_second() {
+        assert!(lookups(0).is_empty());
+        assert_eq!(lookups(1), [0, 25, 75, 175, 375, 775, 1_000, 1_575, 2_000, 3_000, 4_000]);
+    }
+
+    #[test]
+    fn callers_share_their_lookups() {
+        let later: Vec<u64> = lookups(500).into_iter().filter(|ms| *ms >= 500).collect();
+        assert!(later.iter().all(|ms| ms % 25 == 0), "{later:?}");
+        assert!(later.len() <= 50, "{later:?}");
+    }
+}

@@ -1,0 +1,88 @@
+//! Runs a client's store on a thread of its own, so that the caller needs no actix system.
+
+use std::time::Duration;
+
+use actix_rt::System;
+use actix_rt::time::timeout;
+#[cfg(any(feature = "sqlite", feature = "postgres"))]
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::limits::LOOKUP_TURNS_MAX;
+use meshwork_protocol::store::StoreError;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::outcomes::{self, Awaited};
+use crate::node::{Store, StoreKind};
+
+/// How long closing may take, so that an unavailable database does not keep a program from exiting.
+const CLOSE_LIMIT: Duration = Duration::from_secs(2);
+
+/// The client's end of the thread, which stops when this is closed or dropped.
+pub(super) struct Connection {
+    pub(super) store: StoreHandle,
+    pub(super) awaits: mpsc::Sender<Awaited>,
+    /// The thread drops the receiver once it has closed the store.
+    is_closing: watch::Sender<bool>,
+}
+
+impl Connection {
+    pub(super) async fn open(store: Store) -> Result<Self, StoreError> {
+        let (opened, handle) = oneshot::channel();
+        let (awaits, awaited) = mpsc::channel(LOOKUP_TURNS_MAX);
+        let (is_closing, mut closing) = watch::channel(false);
+        let serve = async move || {
+            let is_own = !matches!(store.0, StoreKind::Shared(_));
+            let store = match start(store.0).await {
+                Ok(store) => store,
+                Err(error) => return drop(opened.send(Err(error))),
+            };
+            // If the caller has given up, the channels below are closed too.
+            drop(opened.send(Ok(store.clone())));
+            tokio::select! {
+                () = outcomes::serve(&store, awaited) => {}
+                _ = closing.changed() => {}
+            }
+            if is_own {
+                drop(timeout(CLOSE_LIMIT, store.close()).await);
+            }
+        };
+        let thread = std::thread::Builder::new().name("meshwork-client".into());
+        thread.spawn(|| System::new().block_on(serve())).map_err(|error| {
+            StoreError::Failed(format!("failed to start the client's thread: {error}"))
+        })?;
+        let store = handle.await.unwrap_or(Err(StoreError::Stopped))?;
+        Ok(Self { store, awaits, is_closing })
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        *self.is_closing.borrow()
+    }
+
+    pub(super) async fn close(&self) {
+        self.is_closing.send_replace(true);
+        self.is_closing.closed().await;
+    }
+}
+
+async fn start(store: StoreKind) -> Result<StoreHandle, StoreError> {
+    match store {
+        StoreKind::Shared(handle) => Ok(*handle),
+        StoreKind::Memory(_) => Err(StoreError::Unusable(
+            "an in-memory store is visible only to its own node; give the client the SQLite file \
+             or the PostgreSQL database that the nodes use"
+                .into(),
+        )),
+        #[cfg(feature = "sqlite")]
+        StoreKind::Sqlite { path, options } => {
+            let store = meshwork_actors::store::sqlite::SqliteStore::open(&path, &options);
+            let store = store.map_err(|error| StoreError::Unusable(error.to_string()))?;
+            Ok(StoreHandle::of(&store.start_fair().into_addr()))
+        }
+        #[cfg(feature = "postgres")]
+        StoreKind::Postgres(options) => {
+            let store = meshwork_actors::store::postgres::PostgresStore::open(*options).await;
+            let store = store.map_err(|error| StoreError::Unusable(error.to_string()))?;
+            Ok(StoreHandle::of(&store.start_fair().into_addr()))
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! [`Client`], which enqueues, awaits and cancels jobs without running a node.
+
+mod connection;
+mod outcomes;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use actix_rt::time::timeout;
+use meshwork_actors::jobs::batch::{Batch, Tickets};
+use meshwork_actors::jobs::detached::Placer;
+use meshwork_actors::jobs::enqueue::{
+    Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue,
+};
+use meshwork_actors::jobs::messages::OutcomeError;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::store::{Cancel, Cancelled, JobRow, Leases, Lookup, StoreError};
+use serde::de::DeserializeOwned;
+use tokio::sync::{Mutex, oneshot};
+
+use self::connection::Connection;
+use crate::node::Store;
+use crate::outcome::Outcome;
+
+/// How long the list of nodes is used for placing jobs before it is read again.
+const NODES_FRESH_FOR: Duration = Duration::from_secs(1);
+
+/// A connection to a mesh's store, for a program that enqueues jobs but runs none.
+///
+/// A client is not a member of the mesh. It opens no port, needs no key and holds no lease, and it
+/// works while no node is running. Its futures are `Send` and run on any tokio runtime; the
+/// database work happens on one background thread. Clones share that thread and its connections.
+///
+/// A job gets the queue and the number of attempts that its handler was registered with, unless
+/// the job or its [`Job::QUEUE`] names its own. The client does not check that a handler exists. A
+/// job without one waits in the store, and the nodes report it as unserved.
+///
+/// # Examples
+///
+/// ```no_run
+/// use meshwork::{Client, prelude::*};
+/// # #[derive(serde::Serialize, serde::Deserialize)]
+/// # struct Add(u64, u64);
+/// # impl Job for Add { const NAME: &'static str = "add"; type Output = u64; }
+///
+/// # #[cfg(feature = "postgres")]
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let client = Client::connect(Store::postgres("postgres://app@db/app")?).await?;
+/// let ticket = client.enqueue(Enqueue::new(&Add(2, 3))).await?;
+/// assert_eq!(client.outcome(&ticket).await?, Outcome::Succeeded(5));
+/// # Ok(()) }
+/// ```
+#[doc(alias = "producer")]
+#[derive(Clone)]
+pub struct Client(Arc<Inner>);
+
+struct Inner {
+    connection: Connection,
+    /// The latest placer, and when its nodes were read.
+    placer: Mutex<(Arc<Placer>, Instant)>,
+}
+
+impl Client {
+    /// Opens the store that the mesh's nodes use.
+    ///
+    /// Like a node, the client creates or upgrades the store's tables, unless `upgrade` is off in
+    /// the store's options.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Unusable`] if the database cannot be opened, or if `store` is
+    /// [`Store::memory`], which no node could share.
+    pub async fn connect(store: Store) -> Result<Self, StoreError> {
+        let connection = Connection::open(store).await?;
+        let placer = Arc::new(Placer::new(connection.store.call(Leases).await?));
+        Ok(Self(Arc::new(Inner { connection, placer: Mutex::new((placer, Instant::now())) })))
+    }
+
+    /// Enqueues a job and returns its ticket. The job is in the store when this returns.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`EnqueueError`] if the job is invalid or the store fails. After a store error, or
+    /// if the future is dropped, the job may or may not be stored. It is safe to send a clone of the
+    /// same `Enqueue` again.
+    pub async fn enqueue<J: Job>(&self, job: Enqueue<J>) -> Result<Ticket<J>, EnqueueError> {
+        self.enqueue_all([job]).await?.pop().ok_or(StoreError::Stopped.into())
+    }
+
+    /// Enqueues a job whose type is known only at run time.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`EnqueueError`] as [`enqueue`](Self::enqueue) does.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use meshwork::{Client, UntypedEnqueue};
+    /// use serde_json::{Value, json};
+    ///
+    /// async fn resize(client: &Client) -> Result<Value, Box<dyn std::error::Error>> {
+    ///     let job = UntypedEnqueue::new("resize", &json!({ "file": "a.png" }))?;
+    ///     let id = client.enqueue_untyped(job).await?.id;
+    ///     Ok(client.outcome_of(id).await?.into_result()?)
+    /// }
+    /// ```
+    pub async fn enqueue_untyped(&self, job: UntypedEnqueue) -> Result<Accepted, EnqueueError> {
+        let mut batch = Batch::new();
+        batch.push_untyped(job);
+        let tickets = self.enqueue_batch(batch).await?;
+        tickets.accepted().first().copied().ok_or(StoreError::Stopped.into())
+    }
+
+    /// Atomically enqueues up to 65,536 jobs of one type, and returns their tickets in the same
+    /// order.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`EnqueueError`] as [`enqueue`](Self::enqueue) does.
+    pub async fn enqueue_all<J: Job>(
+        &self,
+        jobs: impl IntoIterator<Item = Enqueue<J>>,
+    ) -> Result<Vec<Ticket<J>>, EnqueueError> {
+        Ok(self.enqueue_batch(jobs.into_iter().collect()).await?.of_one_kind())
+    }
+
+    /// Atomically enqueues a batch, which may mix job types and untyped jobs. Either all of the jobs
+    /// are stored or none is.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`EnqueueError`] as [`enqueue`](Self::enqueue) does.
+    pub async fn enqueue_batch(&self, batch: Batch) -> Result<Tickets, EnqueueError> {
+        self.placer().await?.enqueue(self.open_store()?, batch).await
+    }
+
+    /// Waits until the job has finished, and returns its outcome.
+    ///
+    /// The client polls the store: at once, after 25 ms, and then less and less often, down to once
+    /// per second. All waiting callers share these queries, 512 jobs to each. The wait continues
+    /// while the database is unavailable. Dropping the future does not affect the job.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OutcomeError`] if the store has no such job, its result cannot be deserialized,
+    /// 131,072 callers are already waiting, or the client is closed.
+    pub async fn outcome<J: Job>(
+        &self,
+        ticket: &Ticket<J>,
+    ) -> Result<Outcome<J::Output>, OutcomeError> {
+        self.outcome_of(ticket.id()).await
+    }
+
+    /// Waits up to `limit` for the job to finish. Returns `None` on timeout, which does not cancel
+    /// the job.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OutcomeError`] as [`outcome`](Self::outcome) does.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the tokio runtime has no timer.
+    pub async fn outcome_within<J: Job>(
+        &self,
+        ticket: &Ticket<J>,
+        limit: Duration,
+    ) -> Result<Option<Outcome<J::Output>>, OutcomeError> {
+        timeout(limit, self.outcome(ticket)).await.ok().transpose()
+    }
+
+    /// Waits for the job with this id as [`outcome`](Self::outcome) does, and deserializes its
+    /// result as `T`, for example as `serde_json::Value`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OutcomeError`] as [`outcome`](Self::outcome) does.
+    pub async fn outcome_of<T: DeserializeOwned>(
+        &self,
+        job: JobId,
+    ) -> Result<Outcome<T>, OutcomeError> {
+        let (caller, recorded) = oneshot::channel();
+        self.0.connection.awaits.send((job, caller)).await.map_err(|_| OutcomeError::Stopped)?;
+        recorded.await.unwrap_or(Err(OutcomeError::Stopped))?.try_into()
+    }
+
+    /// Reads the current state and progress of jobs. Unknown ids are omitted from the result.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError`] if the store request fails.
+    pub async fn lookup(&self, jobs: Vec<JobId>) -> Result<Vec<JobRow>, StoreError> {
+        self.open_store()?.call(Lookup { jobs }).await
+    }
+
+    /// Cancels a job. Returns `false` if the job has already finished or is not in the store.
+    ///
+    /// A job that has not started is cancelled immediately. The node of a running job notices at its
+    /// next lease renewal, within 5 s by default, and then proceeds as for
+    /// [`Mesh::cancel`](crate::Mesh::cancel).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError`] if the store request fails. The job may or may not have been
+    /// cancelled, and it is safe to call this again.
+    pub async fn cancel<J: Job>(&self, ticket: &Ticket<J>) -> Result<bool, StoreError> {
+        Ok(!self.cancel_all(vec![ticket.id()]).await?.is_empty())
+    }
+
+    /// Cancels several jobs as [`cancel`](Self::cancel) does, and returns the ids of those that had
+    /// not yet finished.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError`] if the store request fails. It is safe to call this again.
+    pub async fn cancel_all(&self, jobs: Vec<JobId>) -> Result<Vec<JobId>, StoreError> {
+        let Cancelled { ended, running } = self.open_store()?.call(Cancel { jobs }).await?;
+        Ok(ended.into_iter().chain(running.into_iter().map(|(job, _)| job)).collect())
+    }
+
+    /// Closes the connection for all clones, and waits up to 2 s for the requests in progress.
+    ///
+    /// Waiting callers and later calls get a `Stopped` error. Dropping the last clone closes the
+    /// connection too, in the background.
+    pub async fn close(&self) {
+        self.0.connection.close().await;
+    }
+
+    /// Returns the store, for the commands of the binary.
+    #[doc(hidden)]
+    pub fn store(&self) -> &StoreHandle {
+        &self.0.connection.store
+    }
+
+    fn open_store(&self) -> Result<&StoreHandle, StoreError> {
+        if self.0.connection.is_closed() { Err(StoreError::Stopped) } else { Ok(self.store()) }
+    }
+
+    /// Returns a recent placer. One caller renews it, while the others keep using the old one.
+    async fn placer(&self) -> Result<Arc<Placer>, StoreError> {
+        {
+            let (placer, read_at) = &mut *self.0.placer.lock().await;
+            if read_at.elapsed() < NODES_FRESH_FOR {
+                return Ok(placer.clone());
+            }
+            *read_at = Instant::now();
+        }
+        let placer = Arc::new(Placer::new(self.open_store()?.call(Leases).await?));
+        self.0.placer.lock().await.0 = placer.clone();
+        Ok(placer)
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").finish_non_exhaustive()
+    }
+}

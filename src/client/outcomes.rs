@@ -1,0 +1,87 @@
+//! Drives [`Outcomes`] for a client, so that all waiting callers share their lookups.
+
+use std::collections::HashMap;
+use std::future::pending;
+
+use actix_rt::time::sleep;
+use futures_util::FutureExt;
+use futures_util::future::Fuse;
+use meshwork_actors::jobs::detached::origin;
+use meshwork_actors::jobs::messages::OutcomeError;
+use meshwork_actors::runtime::clock::Clock;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::Recorded;
+use meshwork_protocol::jobs::outcomes::{Answer, Effect, Input, Outcomes, WaiterId};
+use meshwork_protocol::limits::LOOKUP_JOBS_MAX;
+use meshwork_protocol::machine::Machine;
+use meshwork_protocol::store::{Lookup, StoreError};
+use tokio::sync::{mpsc, oneshot};
+
+type Caller = oneshot::Sender<Result<Recorded, OutcomeError>>;
+
+/// A job, and the caller that waits for its outcome.
+pub(super) type Awaited = (JobId, Caller);
+
+/// Answers callers until `awaited` is closed or the store is permanently unavailable.
+pub(super) async fn serve(store: &StoreHandle, mut awaited: mpsc::Receiver<Awaited>) {
+    let mut outcomes = Outcomes::without_hints(origin(), Clock.now());
+    let mut callers = HashMap::<WaiterId, Caller>::new();
+    let (mut arrived, mut last_waiter) = (Vec::new(), 0);
+    let (mut lookup, mut asked) = (Box::pin(Fuse::terminated()), Vec::new());
+    loop {
+        let delay = outcomes.poll_timeout().map(|at| at.saturating_since(Clock.now()));
+        let timer = async {
+            match delay {
+                Some(delay) => sleep(delay).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            count = awaited.recv_many(&mut arrived, LOOKUP_JOBS_MAX) => {
+                if count == 0 {
+                    return;
+                }
+            }
+            answer = &mut lookup => {
+                if matches!(answer, Err(StoreError::Stopped | StoreError::Gone(_))) {
+                    return;
+                }
+                let asked = std::mem::take(&mut asked);
+                outcomes.handle(Clock.now(), Input::LookedUp { asked, answer });
+            }
+            () = timer => {}
+        }
+        for (job, caller) in arrived.drain(..) {
+            last_waiter += 1;
+            callers.insert(WaiterId(last_waiter), caller);
+            outcomes.handle(Clock.now(), Input::Await { waiter: WaiterId(last_waiter), job });
+        }
+        outcomes.handle_timeout(Clock.now());
+        while let Some(effect) = outcomes.poll_effect() {
+            match effect {
+                Effect::Answer { waiter, answer } => {
+                    if let Some(caller) = callers.remove(&waiter) {
+                        // The caller may have given up.
+                        drop(caller.send(match answer {
+                            Answer::Outcome(recorded) => Ok(recorded),
+                            Answer::NoSuchJob(job) => Err(OutcomeError::NoSuchJob(job)),
+                            Answer::Busy => Err(OutcomeError::Busy),
+                        }));
+                    }
+                }
+                Effect::LookUp { jobs } => {
+                    asked.clone_from(&jobs);
+                    lookup.set(store.call(Lookup { jobs }).fuse());
+                }
+                Effect::FindAbandoned => {
+                    let gone = callers.extract_if(|_, caller| caller.is_closed());
+                    outcomes
+                        .handle(Clock.now(), Input::Abandoned(gone.map(|(id, _)| id).collect()));
+                }
+                // These follow only from jobs that end or are cancelled on a node.
+                Effect::Tell { .. } | Effect::TellCancelled { .. } => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Fan-out from a handler.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork::prelude::*;
+use meshwork::testing::{self, TestMesh};
+use meshwork::{JobId, MeshBuilder};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+/// Enqueues five children and one other job, and fails until its second attempt.
+#[derive(Serialize, Deserialize)]
+struct Parent;
+
+impl Job for Parent {
+    const NAME: &'static str = "parent";
+    type Output = ();
+}
+
+#[derive(Serialize, Deserialize)]
+struct Leaf(String);
+
+impl Job for Leaf {
+    const NAME: &'static str = "leaf";
+    type Output = ();
+}
+
+fn leaf(name: &str) -> Enqueue<Leaf> {
+    Enqueue::new(&Leaf(name.into()))
+}
+
+async fn parent(_: Parent, cx: JobContext) -> Result<(), JobError> {
+    let is_repeat = cx.enqueue_child("one", leaf("one")).await?.is_duplicate();
+    assert_eq!(is_repeat, cx.attempt() > 1);
+    let mut batch: Batch = ["a", "b"].into_iter().map(|name| cx.child(name, leaf(name))).collect();
+    batch.push(cx.child("foreign", leaf("foreign").tenant("other")));
+    batch.then(cx.child("last", leaf("last")));
+    batch.push(leaf("plain"));
+    cx.enqueue_batch(batch).await?;
+    if is_repeat { Ok(()) } else { Err(JobError::retry("once more")) }
+}
+
+fn node() -> MeshBuilder {
+    Mesh::builder("a").job_elsewhere::<Leaf>()
+}
+
+async fn leaves(test: &TestMesh) -> Vec<String> {
+    let leaves = test.enqueued::<Leaf>().await.into_iter();
+    leaves.map(|it| format!("{} of {}", it.job.0, it.summary.tenant)).collect()
+}
+
+#[actix::test]
+async fn a_retry_duplicates_no_child() {
+    let test = TestMesh::start(node().job(parent)).await.unwrap();
+    test.mesh().enqueue(Enqueue::new(&Parent).tenant("acme")).await.unwrap();
+    assert_eq!(test.drain().await.retried, ["once more"]);
+    test.advance(Duration::from_secs(60));
+    assert_eq!(test.drain().await.succeeded, 1);
+    let children = ["one of acme", "a of acme", "b of acme", "foreign of other", "last of acme"];
+    assert_eq!(leaves(&test).await, [&children[..], &["plain of default"; 2]].concat());
+}
+
+#[actix::test]
+async fn a_test_context_fans_out_and_ids_never_change() {
+    let test = TestMesh::start(node()).await.unwrap();
+    let id: JobId = "01890a5d-ac96-774b-bcce-b302099a8057".parse().unwrap();
+    let cx = test.context().id(id).tenant("acme").build();
+    assert!(testing::run(parent, &Parent, &cx).await.is_err());
+    assert_eq!(leaves(&test).await.len(), 6);
+    assert_eq!(
+        test.assert_enqueued(&Leaf("one".into())).await.id.to_string(),
+        "01890a5d-ac96-715f-a6a9-ec7640eae212"
+    );
+    let error = testing::context().build().enqueue_batch(Batch::new()).await.unwrap_err();
+    assert!(error.to_string().contains("TestMesh::context"), "{error}");
+}
+
+#[actix::test]
+async fn a_batch_is_accepted_during_a_drain() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = Store::sqlite(folder.path().join("jobs.db"));
+    let late = async |_: Parent, begun: Data<Arc<Notify>>, cx: JobContext| {
+        begun.notify_one();
+        cx.shutting_down().await;
+        while cx.mesh()?.enqueue(leaf("before the drain")).await.is_ok() {}
+        cx.enqueue_batch(Batch::new().with(cx.child("late", leaf("late")))).await?;
+        Ok::<_, JobError>(())
+    };
+    let begun = Arc::new(Notify::new());
+    let mesh = node().store(store.clone()).data(begun.clone()).job(late).start().await.unwrap();
+    let parent = mesh.enqueue(Enqueue::new(&Parent)).await.unwrap();
+    begun.notified().await;
+    mesh.shutdown(Duration::from_secs(60)).await;
+    let client = meshwork::Client::connect(store).await.unwrap();
+    let rows = client.lookup(vec![parent.id(), parent.id().child("late")]).await.unwrap();
+    let states: Vec<_> = rows.iter().map(|row| row.state.name()).collect();
+    assert_eq!(states, ["succeeded", "queued"]);
+}

@@ -1,0 +1,45 @@
+//! The client, which enqueues without a node.
+
+use meshwork::prelude::*;
+use meshwork::testing::TestMesh;
+use meshwork::{Client, UntypedEnqueue};
+
+#[test]
+fn a_client_works_on_plain_tokio_with_sqlite() {
+    let folder = tempfile::tempdir().unwrap();
+    meshwork_test_support::client::check(&Store::sqlite(folder.path().join("jobs.db")));
+}
+
+#[tokio::test]
+async fn a_store_that_no_node_can_share_is_refused() {
+    let error = Client::connect(Store::memory()).await.unwrap_err();
+    assert!(error.to_string().contains("visible only to its own node"), "{error}");
+    let folder = tempfile::tempdir().unwrap();
+    let error = Client::connect(Store::sqlite(folder.path().join("no/jobs.db"))).await.unwrap_err();
+    assert!(error.to_string().contains("jobs.db"), "{error}");
+}
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Mail;
+
+impl Job for Mail {
+    const NAME: &'static str = "mail";
+    const QUEUE: &'static str = "post";
+    type Output = u32;
+}
+
+#[tokio::test]
+async fn a_clients_job_waits_while_its_handlers_queue_is_paused() {
+    let mail = async |_: Mail, cx: JobContext| Ok::<_, JobError>(cx.max_attempts());
+    let node = Mesh::builder("test").job_with(mail, JobOptions::new().max_attempts(2));
+    let test = TestMesh::start(node).await.unwrap();
+    let client = test.client().await;
+    test.mesh().pause_queue("post").await.unwrap();
+    let job = client.enqueue_untyped(UntypedEnqueue::new("mail", &Mail).unwrap()).await.unwrap();
+    assert_eq!(test.drain().await.succeeded, 0);
+    test.mesh().resume_queue("post").await.unwrap();
+    assert_eq!(test.drain().await.succeeded, 1);
+    assert_eq!(client.outcome_of(job.id).await, Ok(Outcome::Succeeded(2)));
+    client.close().await;
+    assert_eq!(test.mesh().queues().await, Ok(vec![]), "the shared store is still open");
+}

@@ -1,0 +1,70 @@
+//! The client, and batches in a handler's transaction.
+
+use meshwork::prelude::*;
+use meshwork::{PgTransaction, PostgresOptions};
+use meshwork_test_support::stores::SERVER;
+use serde::{Deserialize, Serialize};
+
+use super::fixtures::database;
+
+#[test]
+fn a_client_works_on_plain_tokio() {
+    let store = Store::postgres(&SERVER.url(&database(&SERVER))).unwrap();
+    meshwork_test_support::client::check(&store);
+}
+
+/// Enqueues a batch, and then succeeds or fails.
+#[derive(Serialize, Deserialize)]
+struct Parent(bool);
+
+impl Job for Parent {
+    const NAME: &'static str = "parent";
+    type Output = ();
+}
+
+#[derive(Serialize, Deserialize)]
+struct Count;
+
+impl Job for Count {
+    const NAME: &'static str = "count";
+    type Output = (String, usize);
+}
+
+async fn parent(
+    Parent(succeeds): Parent,
+    _: PgTransaction,
+    cx: JobContext,
+) -> Result<(), JobError> {
+    let count = |name: &str| cx.child(name, Enqueue::new(&Count));
+    let mut batch = Batch::new().with(count("a").unique("k"));
+    let twin = batch.push(count("b").unique("k"));
+    batch.then(count("last"));
+    let twin = cx.enqueue_batch(batch).await?.get(&twin).unwrap();
+    assert_eq!((twin.id(), twin.is_duplicate()), (cx.id().child("a"), true));
+    if succeeds { Ok(()) } else { Err(JobError::permanent("rolled back")) }
+}
+
+/// Returns the job's tenant and the number of its prerequisites that succeeded.
+async fn count(_: Count, cx: JobContext) -> Result<(String, usize), JobError> {
+    let (mut succeeded, mut jobs) = (0, cx.prerequisites()?);
+    while let Some(job) = jobs.next().await? {
+        succeeded += usize::from(job.outcome::<(String, usize)>()?.succeeded().is_some());
+    }
+    Ok((cx.tenant().to_string(), succeeded))
+}
+
+#[actix::test]
+async fn a_handlers_batch_commits_and_rolls_back_with_its_transaction() {
+    let url = format!("{}&schema=jobs", SERVER.url(&database(&SERVER)));
+    let store = Store::postgres_with(PostgresOptions::new(&url).unwrap());
+    let mesh = Mesh::builder("a").store(store).job(parent).job(count).start().await.unwrap();
+    let failed = mesh.enqueue(Enqueue::new(&Parent(false))).await.unwrap();
+    let outcome = mesh.outcome(&failed).await;
+    assert_eq!(outcome, Ok(Outcome::Failed { error: "rolled back".into(), attempts: 1 }));
+    assert_eq!(mesh.counts().await.unwrap().total(), 1);
+
+    let parent = mesh.enqueue(Enqueue::new(&Parent(true)).tenant("acme")).await.unwrap();
+    assert_eq!(mesh.outcome(&parent).await, Ok(Outcome::Succeeded(())));
+    let last = Ticket::<Count>::of(parent.id().child("last"));
+    assert_eq!(mesh.outcome(&last).await, Ok(Outcome::Succeeded(("acme".into(), 2))));
+}
