@@ -14,6 +14,10 @@ impl JobContext {
     /// succeeds. Otherwise they are stored immediately; wrap each in [`child`](Self::child) so that
     /// a retry does not duplicate them. The jobs inherit this job's trace context, but no tenant.
     ///
+    /// # Cancel safety
+    /// If you drop the future in a handler with a `PgTransaction`, the transaction may hold only a
+    /// part of the batch. Return an error then, to roll it back.
+    ///
     /// # Errors
     /// Returns an [`EnqueueError`] if a job is invalid or rejected, or if the store fails.
     ///

@@ -52,20 +52,15 @@ impl Enqueuer {
         self.deque.send(BatchOfHandler(batch)).await.unwrap_or(Err(StoreError::Stopped.into()))
     }
 
-    /// Accepts a batch in a transaction of the caller's. It is one statement, so a caller that drops
-    /// the future cannot commit a part of it.
+    /// Accepts a batch in a transaction of the caller's.
     #[cfg(feature = "postgres")]
     pub(crate) async fn enqueue_batch_in(
         &self,
         client: &tokio_postgres::Client,
         batch: Batch,
     ) -> Result<Tickets, EnqueueError> {
-        use meshwork_actors::jobs::statement::PostgresStatement;
-        use meshwork_actors::store::postgres::query_ids;
-
-        let statement = PostgresStatement::new(batch)?.in_schema(&self.schema);
-        let ids = query_ids(client, &statement.sql(), statement.parameter()).await?;
-        statement.tickets(&ids).map_err(|error| StoreError::Failed(error.to_string()).into())
+        let place = |request| self.place(request);
+        meshwork_actors::store::postgres::insert_batch(client, &self.schema, batch, place).await
     }
 
     /// Accepts a job in a transaction of the caller's.
@@ -75,17 +70,23 @@ impl Enqueuer {
         client: &impl tokio_postgres::GenericClient,
         job: Enqueue<J>,
     ) -> Result<Ticket<J>, EnqueueError> {
+        let (affinity, spec) = self.place(job.into_untyped()?);
+        // Where another has its unique key, that is the one.
+        let id = meshwork_actors::store::postgres::insert(client, &self.schema, &affinity, &spec)
+            .await?;
+        Ok(Ticket::of_request(spec.id, id))
+    }
+
+    /// Returns the affinity and the job of a request that is inserted in a transaction.
+    #[cfg(feature = "postgres")]
+    fn place(
+        &self,
+        request: meshwork_actors::jobs::enqueue::UntypedEnqueue,
+    ) -> (meshwork_protocol::id::NodeId, meshwork_protocol::job::JobSpec) {
         use meshwork_actors::runtime::clock::unix_ms;
 
-        let request = job.into_untyped()?;
-        let me = &self.identity.node;
-        let ring = self.ring.load();
+        let (me, ring) = (&self.identity.node, self.ring.load());
         let owner = request.key.as_deref().and_then(|key| ring.owner_of(key));
-        let affinity = owner.unwrap_or(me);
-        let spec = request.into_job(me, unix_ms(), &self.max_attempts);
-        // Where another has its unique key, that is the one.
-        let id =
-            meshwork_actors::store::postgres::insert(client, &self.schema, affinity, &spec).await?;
-        Ok(Ticket::of_request(spec.id, id))
+        (owner.unwrap_or(me).clone(), request.into_job(me, unix_ms(), &self.max_attempts))
     }
 }

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::{Generation, NodeId, Owner};
+use meshwork_protocol::job::JobSpec;
 use meshwork_protocol::jobs::placement::check_job;
+use meshwork_protocol::limits::{INSERTS_MAX, PREREQUISITES_MAX};
 use meshwork_protocol::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use meshwork_protocol::store::{Insert, LeaseRow, NewJob};
 
 use super::batch::{Batch, Tickets};
 use super::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
-use super::json::check_batch;
 use crate::runtime::clock::unix_ms;
 use crate::store::messages::StoreHandle;
 
@@ -46,8 +47,7 @@ impl Placer {
     ///
     /// Returns an [`EnqueueError`] if the job exceeds a limit.
     pub fn place(&self, request: UntypedEnqueue) -> Result<NewJob, EnqueueError> {
-        let spec = check_job(request.into_detached_job(&self.origin, unix_ms()));
-        let spec = spec.map_err(|refusal| EnqueueError::refused(refusal, Duration::ZERO))?;
+        let spec = checked_job(request.into_detached_job(&self.origin, unix_ms()))?;
         // Jobs without a key are spread as if their id were one.
         let owner = match &spec.key {
             Some(key) => self.ring.owner_of(key),
@@ -67,8 +67,7 @@ impl Placer {
         store: &StoreHandle,
         batch: Batch,
     ) -> Result<Tickets, EnqueueError> {
-        let requests = batch.into_jobs()?;
-        check_batch(&requests)?;
+        let requests = checked_requests(batch)?;
         let ids: Vec<_> = requests.iter().map(|request| request.id).collect();
         let jobs = requests.into_iter().map(|it| self.place(it)).collect::<Result<Vec<_>, _>>()?;
         let inserted = match jobs.is_empty() {
@@ -79,4 +78,22 @@ impl Placer {
             ids.into_iter().zip(inserted).map(|(id, it)| Accepted::of(id, it)).collect(),
         ))
     }
+}
+
+/// Returns the requests of a batch that is within the limits on its size.
+pub(crate) fn checked_requests(batch: Batch) -> Result<Vec<UntypedEnqueue>, EnqueueError> {
+    let requests = batch.into_jobs()?;
+    let prerequisites = requests.iter().map(|it| it.terms.prerequisites().len()).sum();
+    if requests.len() > INSERTS_MAX {
+        Err(EnqueueError::BatchTooLarge(requests.len()))
+    } else if prerequisites > PREREQUISITES_MAX {
+        Err(EnqueueError::TooManyPrerequisites(prerequisites))
+    } else {
+        Ok(requests)
+    }
+}
+
+/// Returns the job if it passes the checks that a node makes when it accepts one.
+pub(crate) fn checked_job(job: JobSpec) -> Result<JobSpec, EnqueueError> {
+    check_job(job).map_err(|refusal| EnqueueError::refused(refusal, Duration::ZERO))
 }

@@ -5,7 +5,6 @@ use meshwork_protocol::job::{JobSpec, Terms};
 use meshwork_protocol::store::StoreError;
 use meshwork_protocol::trace::TraceContext;
 use tokio_postgres::GenericClient;
-use tokio_postgres::types::Type;
 use uuid::Uuid;
 
 use super::connect::explain;
@@ -82,19 +81,6 @@ pub async fn insert(
     let inserted = client.query_typed_one(&in_schema(INSERT, schema), &enqueue.parameters()).await;
     let id = inserted.and_then(|row| row.try_get(0));
     id.map(job_id).map_err(|e| StoreError::Failed(explain(&e)))
-}
-
-/// Runs the query of a `PostgresStatement` on the connection of a caller, and returns its result.
-///
-/// # Errors
-/// [`StoreError::Failed`], as for [`insert`].
-pub async fn query_ids(
-    client: &impl GenericClient,
-    sql: &str,
-    jobs: &str,
-) -> Result<String, StoreError> {
-    let row = client.query_typed_one(sql, &[(&jobs, Type::TEXT)]).await;
-    row.and_then(|row| row.try_get(0)).map_err(|e| StoreError::Failed(explain(&e)))
 }
 
 /// The jobs that it waits for, of those that must succeed, or of the others.

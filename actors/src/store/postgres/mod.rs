@@ -20,6 +20,7 @@ mod database;
 mod exchange;
 mod history;
 mod insert;
+mod insert_batch;
 mod job_steps;
 mod lane;
 mod leases;
@@ -65,7 +66,8 @@ use tokio::sync::oneshot;
 
 use self::database::Database;
 use self::exchange::Change;
-pub use self::insert::{insert, query_ids};
+pub use self::insert::insert;
+pub use self::insert_batch::insert_batch;
 use self::lane::Pending;
 pub use self::migrate::{ConnectError, Migrated, migrate, migrate_to, migration_sql};
 use self::notices::Listener;

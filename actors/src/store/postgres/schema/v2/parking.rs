@@ -184,7 +184,7 @@ BEGIN
                 ) s
                 WHERE NOT b.is_gated OR (
                     skipped ?| ARRAY[s.tenant, b.handler || ' ' || s.tenant] OR s.suspect AND request ? 'skips_suspects'
-                    OR coalesce(s.queue, 'default') = ANY (me.paused) OR gating.rooms -> ('1 ' || s.tenant) = '0'
+                    OR NOT meshwork.may_claim(s.queue, me.paused, me.queues) OR gating.rooms -> ('1 ' || s.tenant) = '0'
                     OR gating.rooms -> ('2 ' || coalesce(s.queue, 'default')) = '0'
                 ) IS NOT TRUE
                 LIMIT b.jobs
