@@ -73,9 +73,11 @@ async fn start(store: StoreKind) -> Result<StoreHandle, StoreError> {
                 .into(),
         )),
         #[cfg(feature = "sqlite")]
-        StoreKind::Sqlite { path, options } => {
-            let store = meshwork_actors::store::sqlite::SqliteStore::open(&path, &options);
-            let store = store.map_err(|error| StoreError::Unusable(error.to_string()))?;
+        StoreKind::Sqlite { path, options, shared_file } => {
+            use meshwork_actors::store::sqlite::SqliteStore;
+            let open = if shared_file { SqliteStore::open_shared } else { SqliteStore::open };
+            let store =
+                open(path, &options).map_err(|error| StoreError::Unusable(error.to_string()))?;
             Ok(StoreHandle::of(&store.start_fair().into_addr()))
         }
         #[cfg(feature = "postgres")]

@@ -5,12 +5,12 @@ use std::time::Duration;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::job::JobSpec;
 use meshwork_protocol::jobs::placement::check_job;
-use meshwork_protocol::limits::{INSERTS_MAX, PREREQUISITES_MAX};
 use meshwork_protocol::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use meshwork_protocol::store::{Insert, LeaseRow, NewJob};
 
 use super::batch::{Batch, Tickets};
 use super::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
+use super::json::check_batch;
 use crate::runtime::clock::unix_ms;
 use crate::store::messages::StoreHandle;
 
@@ -83,14 +83,8 @@ impl Placer {
 /// Returns the requests of a batch that is within the limits on its size.
 pub(crate) fn checked_requests(batch: Batch) -> Result<Vec<UntypedEnqueue>, EnqueueError> {
     let requests = batch.into_jobs()?;
-    let prerequisites = requests.iter().map(|it| it.terms.prerequisites().len()).sum();
-    if requests.len() > INSERTS_MAX {
-        Err(EnqueueError::BatchTooLarge(requests.len()))
-    } else if prerequisites > PREREQUISITES_MAX {
-        Err(EnqueueError::TooManyPrerequisites(prerequisites))
-    } else {
-        Ok(requests)
-    }
+    check_batch(&requests)?;
+    Ok(requests)
 }
 
 /// Returns the job if it passes the checks that a node makes when it accepts one.

@@ -2,23 +2,15 @@
 
 use std::time::Duration;
 
-use meshwork::{Due, NodeId, parse_duration};
+use meshwork::{Due, parse_duration};
+use meshwork_actors::jobs::detached::Placer;
 use meshwork_actors::jobs::json::{JobJson, Spellings};
-use meshwork_actors::runtime::clock::unix_ms;
-use meshwork_protocol::id::{Generation, HandlerName, Owner};
+use meshwork_protocol::id::{HandlerName, Owner};
 use meshwork_protocol::job::Prerequisite;
-use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::{LeaseRow, NewJob};
 use serde_json::value::RawValue;
 
 use crate::cli::jobs::args::{JobFlags, parse_time};
-
-/// Stands where a node's name would, of jobs that no node has accepted.
-const ORIGIN: &str = "(enqueue)";
-
-/// Points of a node on the hash ring, unless its mesh has others. Where it has, a key leads to another node
-/// than it would from within, until that node gives the job away.
-const VIRTUAL_NODES: u32 = 150;
 
 /// A line may also spell its times in any way that the flags accept.
 const SPELLINGS: Spellings = Spellings {
@@ -30,9 +22,7 @@ const SPELLINGS: Spellings = Spellings {
 pub(super) struct Maker {
     /// The job that the flags describe, which supplies the defaults of each line.
     flags: JobJson,
-    origin: NodeId,
-    /// The nodes that live, which prefer the jobs that are meant for them.
-    ring: HashRing,
+    placer: Placer,
 }
 
 impl Maker {
@@ -41,12 +31,7 @@ impl Maker {
         flags: JobFlags,
         leases: Vec<LeaseRow>,
     ) -> Self {
-        let nodes = leases.into_iter().map(|lease| lease.owner.node);
-        Self {
-            flags: job_of_flags(handler, flags),
-            origin: NodeId::new(ORIGIN).expect("visible text"),
-            ring: HashRing::from_members(nodes, VIRTUAL_NODES),
-        }
+        Self { flags: job_of_flags(handler, flags), placer: Placer::new(leases) }
     }
 
     /// The job of a command line.
@@ -71,19 +56,12 @@ impl Maker {
             return Err("no handler: set `handler` in the line, or pass HANDLER".into());
         }
         let request = job.into_request().map_err(|e| e.to_string())?;
-        let spec = request.into_detached_job(&self.origin, unix_ms());
-        // Those without a key are spread as if their id were one.
-        let owner = match &spec.key {
-            Some(key) => self.ring.owner_of(key),
-            None => self.ring.owner_of(&spec.id.to_string()),
-        };
-        let affinity = owner.unwrap_or(&self.origin).clone();
-        Ok(NewJob { spec: spec.into(), affinity, claim: false, start: false })
+        self.placer.place(request).map_err(|e| e.to_string())
     }
 
     /// Returns the owner that inserts the jobs, which has no lease.
     pub(super) fn owner(&self) -> Owner {
-        Owner { node: self.origin.clone(), generation: Generation::default() }
+        self.placer.owner()
     }
 
     /// Returns `true` if the command line names a handler.
@@ -137,6 +115,7 @@ fn whole_ms(time: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use meshwork::{HashRing, NodeId};
     use meshwork_protocol::job::Terms;
     use meshwork_protocol::store::defaults::Inherits;
 
