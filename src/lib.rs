@@ -68,6 +68,7 @@
 //! |---|---|
 //! | `sqlite` | The SQLite store. |
 //! | `postgres` | The PostgreSQL store, and enqueueing or finishing jobs inside a transaction. |
+//! | `sqlx` | Enqueueing in a sqlx transaction with one call. Other drivers need no feature; see [`sql`]. |
 //! | `periodic` | Jobs on a cron schedule. |
 //! | `settings` | Settings from a TOML file and from environment variables. |
 //! | `metrics` | Prometheus metrics. |
@@ -197,16 +198,16 @@ pub use handler::steps::transaction::{StepRecorder, StepStatement};
 pub use handler::transaction::PgTransaction;
 pub use handler::{Data, DataType, FromAttempt, JobContext, JobError};
 pub use links::{Connecting, Connector, DirectLinks, Links, Stream, TcpConnector, Transmit};
-pub use meshwork_actors::jobs::batch::{Batch, Place, Tickets};
-pub use meshwork_actors::jobs::enqueue::{
-    Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue,
-};
 pub use meshwork_actors::jobs::hooks::AttemptResult;
 pub use meshwork_actors::jobs::messages::{
     Await, JobDelivery, JobEvent, OutcomeError, SubscribeJobs,
 };
 pub use meshwork_actors::membership::member_table::MemberTable;
 pub use meshwork_actors::membership::messages::{MembershipDelivery, OwnerOf, SubscribeMembership};
+pub use meshwork_actors::request::batch::{Batch, Place, Tickets};
+pub use meshwork_actors::request::enqueue::{
+    Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue,
+};
 pub use meshwork_actors::runtime::metrics::MetricsSnapshot;
 pub use meshwork_actors::runtime::overseer::{Joining, StopReason};
 pub use meshwork_actors::runtime::subscribers::{Delivery, Subscribe};

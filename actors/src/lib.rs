@@ -16,6 +16,7 @@ pub mod jobs;
 pub mod membership;
 #[cfg(target_os = "linux")]
 pub mod passes;
+pub mod request;
 pub mod runtime;
 pub mod store;
 pub mod transport;

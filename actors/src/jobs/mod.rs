@@ -1,23 +1,20 @@
 //! The actors that accept, queue, steal and run jobs.
 
 pub mod attempt;
-pub mod batch;
 mod callers;
 pub mod deque_owner;
 pub mod detached;
-pub mod enqueue;
-mod enqueue_error;
 pub mod hooks;
-pub mod json;
 pub mod lease_keeper;
 pub mod messages;
 pub mod prefetcher;
 mod records;
 pub mod result_collector;
 pub mod runner;
-pub mod statement;
 pub mod steal_listener;
 mod steal_session;
 pub mod stealer;
 pub mod tenant_executor;
 pub mod tenant_shard;
+
+pub use crate::request::{batch, enqueue};

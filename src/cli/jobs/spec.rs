@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshwork::{Due, parse_duration};
 use meshwork_actors::jobs::detached::Placer;
-use meshwork_actors::jobs::json::{JobJson, Spellings};
+use meshwork_actors::request::json::{JobJson, Spellings};
 use meshwork_protocol::id::{HandlerName, Owner};
 use meshwork_protocol::job::Prerequisite;
 use meshwork_protocol::store::{LeaseRow, NewJob};

@@ -19,7 +19,6 @@ use super::announcements;
 use super::clock::SteadyClock;
 use super::columns::number;
 use super::connection::Connection;
-use super::inbox::newest_row;
 use super::open::{self, OpenError, SqliteOptions};
 use super::place::Place;
 use super::remembered::Queues;
@@ -139,7 +138,8 @@ impl Database {
     pub(super) fn newest_in_inbox(&self) -> Result<Option<i64>, StoreError> {
         self.turns.resume();
         let error = |e| self.gone().unwrap_or_else(|| self.store_error(&e));
-        newest_row(&self.connection).map_err(error)
+        let newest = self.connection.prepare_cached("SELECT max(seq) FROM meshwork_inbox");
+        newest.and_then(|mut newest| newest.query_row([], |row| row.get(0))).map_err(error)
     }
 
     /// Does what `batch` asks in one transaction that may write.

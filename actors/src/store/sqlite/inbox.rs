@@ -12,12 +12,11 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::columns::number;
-use super::connection::Connection;
 use super::database::Tx;
 use super::duplicates::note_duplicate;
 use super::operation::{Lane, Operation, Reply};
-use crate::jobs::enqueue::UntypedEnqueue;
-use crate::jobs::json::read_jobs;
+use crate::request::enqueue::UntypedEnqueue;
+use crate::request::json::read_jobs;
 
 /// The origin of jobs from the inbox.
 const ORIGIN: &str = "(inbox)";
@@ -36,13 +35,6 @@ const FIRST: &str = "SELECT seq, job, inserted_ms FROM meshwork_inbox ORDER BY s
 const BURY: &str = "
     UPDATE job_states SET state = 6, error = ?2, finished_ms = ?3
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
-
-/// Returns the number of the newest row, or `None` if the inbox is empty.
-pub(super) fn newest_row(connection: &Connection) -> rusqlite::Result<Option<i64>> {
-    connection
-        .prepare_cached("SELECT max(seq) FROM meshwork_inbox")?
-        .query_row([], |row| row.get(0))
-}
 
 /// Admits the oldest rows. The reply is the number of the oldest row that is left.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! The texts that every reader of the JSON form must accept or reject.
 
-use meshwork_actors::jobs::json::read_jobs;
+use meshwork_actors::request::json::read_jobs;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobSpec;

@@ -1,4 +1,4 @@
-//! `meshwork.enqueue_json`, which reads jobs in their [JSON form](crate::jobs::json).
+//! `meshwork.enqueue_json`, which reads jobs in their [JSON form](crate::request::json).
 
 /// These functions run with the caller's privileges and only call `meshwork.enqueue`, so a role that
 /// may not call that function cannot enqueue through them.

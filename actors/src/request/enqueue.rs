@@ -21,7 +21,7 @@ use meshwork_protocol::trace::TraceContext;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use crate::jobs::enqueue_error::EnqueueError;
+pub use crate::request::enqueue_error::EnqueueError;
 use crate::runtime::traces;
 
 /// A type of job: its arguments, the name of its handler, and the handler's output.

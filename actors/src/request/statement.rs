@@ -91,7 +91,7 @@ impl<T> Parameter<T> {
 ///
 /// ```
 /// # use meshwork_actors::jobs::enqueue::{Enqueue, Job, Ticket};
-/// # use meshwork_actors::jobs::statement::SqliteStatement;
+/// # use meshwork_actors::request::statement::SqliteStatement;
 /// # #[derive(serde::Serialize, serde::Deserialize)]
 /// # struct Ship(i64);
 /// # impl Job for Ship { const NAME: &'static str = "ship"; type Output = (); }
@@ -144,7 +144,7 @@ impl<T> SqliteStatement<T> {
 ///
 /// ```
 /// # use meshwork_actors::jobs::enqueue::{Enqueue, Job, Ticket};
-/// # use meshwork_actors::jobs::statement::PostgresStatement;
+/// # use meshwork_actors::request::statement::PostgresStatement;
 /// # #[derive(serde::Serialize, serde::Deserialize)]
 /// # struct Ship(i64);
 /// # impl Job for Ship { const NAME: &'static str = "ship"; type Output = (); }

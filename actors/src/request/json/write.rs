@@ -9,7 +9,7 @@ use meshwork_protocol::trace::TraceContext;
 
 use super::fields::{After, Fields};
 use super::times::{write_duration, write_time};
-use crate::jobs::enqueue::{EnqueueError, UntypedEnqueue};
+use crate::request::enqueue::{EnqueueError, UntypedEnqueue};
 
 /// Returns the JSON object of a request.
 ///

@@ -160,7 +160,7 @@ impl EnqueueError {
     }
 
     /// A refusal as its caller reads it. `retry_after` is how long the store takes now to answer.
-    pub(super) fn refused(refusal: Refusal, retry_after: Duration) -> Self {
+    pub(crate) fn refused(refusal: Refusal, retry_after: Duration) -> Self {
         match refusal {
             Refusal::BatchTooLarge(n) => Self::BatchTooLarge(n),
             Refusal::TooManyPrerequisites(n) => Self::TooManyPrerequisites(n),

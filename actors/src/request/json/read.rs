@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 
 use super::fields::Fields;
 use super::times::{parse_duration, parse_time};
-use crate::jobs::enqueue::{EnqueueError, UntypedEnqueue, checked_limit_key};
+use crate::request::enqueue::{EnqueueError, UntypedEnqueue, checked_limit_key};
 
 const A_DURATION: &str = "a length of time up to 292 years, such as 500ms, 30s, 5m, 2h or 7d";
 const A_TIME: &str =

@@ -1,0 +1,9 @@
+//! Requests to enqueue jobs: their builders, their JSON form, and the SQL statements that carry them.
+//!
+//! Both the job actors and the SQLite inbox accept these requests.
+
+pub mod batch;
+pub mod enqueue;
+mod enqueue_error;
+pub mod json;
+pub mod statement;
