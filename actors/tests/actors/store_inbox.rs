@@ -7,7 +7,9 @@ use meshwork_actors::request::json::{read_jobs, write_job};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobSpec, JobState, Prerequisite, Recorded, Terms};
 use meshwork_protocol::store::{Cancel, Lookup, Prune, ReadJob, ReadPrerequisites};
-use meshwork_test_support::stores::json_cases::{accepted, assert_error, assert_stored, rejected};
+use meshwork_test_support::stores::json_cases::{
+    accepted, assert_defaults, assert_error, assert_stored, rejected,
+};
 use meshwork_test_support::stores::{START_MS, Subject, start_sqlite};
 use meshwork_test_support::stores::{ask, id, insert, register, spec, unclaimed};
 use rusqlite::Connection;
@@ -157,4 +159,11 @@ async fn a_delay_counts_from_the_insert_of_the_row() {
     let summary = ask(&t.store, ReadJob { job: id(1) }).await.unwrap().unwrap().summary;
     assert_eq!(summary.due_in, Some(Duration::from_secs(15)));
     assert_eq!(summary.accepted_ms, START_MS - 45_000);
+}
+
+#[actix::test]
+async fn a_job_gets_the_defaults_of_its_handler() {
+    let t = Subject::sqlite();
+    assert_defaults(&t.store, async |text| assert_eq!(connect(&t).execute(INSERT, [text]), Ok(1)))
+        .await;
 }

@@ -2,7 +2,9 @@
 
 use meshwork::JobId;
 use meshwork_protocol::store::{CountJobs, Counts, ReadPrerequisites};
-use meshwork_test_support::stores::json_cases::{accepted, assert_error, assert_stored, rejected};
+use meshwork_test_support::stores::json_cases::{
+    accepted, assert_defaults, assert_error, assert_stored, rejected,
+};
 use meshwork_test_support::stores::{SERVER, Subject};
 use tokio_postgres::{Client, NoTls};
 
@@ -82,4 +84,12 @@ async fn enqueue_json_needs_the_privilege_to_call_enqueue() {
     .await;
     let refused = enqueue(&client, "text", r#"{"handler":"h"}"#).await;
     assert_eq!(refused, Err("permission denied for function enqueue".into()));
+}
+
+#[actix::test]
+async fn a_job_gets_the_defaults_of_its_handler() {
+    let t = Subject::postgres().await;
+    let client = connect(&t).await;
+    assert_defaults(&t.store, async |text| drop(enqueue(&client, "text", text).await.unwrap()))
+        .await;
 }

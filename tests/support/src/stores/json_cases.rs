@@ -2,9 +2,12 @@
 
 use meshwork_actors::request::json::read_jobs;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::id::JobId;
+use meshwork_protocol::id::{Generation, JobId, QueueName};
 use meshwork_protocol::job::JobSpec;
-use meshwork_protocol::store::ReadJob;
+use meshwork_protocol::store::defaults::HandlerDefaults;
+use meshwork_protocol::store::{ReadJob, Register};
+
+use super::requests::{handler, handlers, node};
 
 const OTHER: &str = "01890a5d-ac96-774b-bcce-b302099a8057";
 
@@ -28,6 +31,7 @@ pub fn accepted() -> Vec<String> {
             r#""t\u0065nant":"acme","queue":"mail","priority":-32768,"pinned":true"#,
             r#""queue":"default","priority":32767,"max_attempts":4294967295,"at_most_once":false"#,
             r#""at_most_once":true,"max_attempts":7"#,
+            r#""debounce":"d","debounce_for":"2s","debounce_max":"365d","after":[]"#,
             r#""timeout":"1ms","backoff":"0s","backoff_max":"1.5h","expires_in":"90m""#,
             r#""expires_at":"2031-01-01T00:00:00Z","after":[]"#,
             r#""traceparent":"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01","tracestate":"a=b""#,
@@ -87,6 +91,11 @@ pub fn rejected() -> Vec<(String, &'static str)> {
         (r#""traceparent":"\u0000""#, ""),
         (r#""limit":"""#, "limit key"),
         (r#""limit":"a\n""#, "limit key"),
+        (r#""debounce":"d""#, "needs a quiet period"),
+        (r#""debounce_for":"1s""#, "need a debounce key"),
+        (r#""debounce":"d","debounce_for":"366d""#, "365 days"),
+        (r#""debounce":"d","debounce_for":"2s","debounce_max":"1s""#, "at least the quiet period"),
+        (r#""debounce":"d","debounce_for":"1s","delay":"0s""#, "cannot be combined"),
         (r#""queue":"""#, "name"),
         (r#""priority":"1""#, "invalid type"),
         (r#""priority":32768"#, "32768"),
@@ -157,4 +166,29 @@ pub async fn assert_stored(store: &StoreHandle, text: &str) {
 /// Asserts that `error` is the one that a rejected case names.
 pub fn assert_error((text, part): &(String, &str), error: &str) {
     assert!(error.to_lowercase().contains(part), "{text:.200}: {error}");
+}
+
+/// Asserts that a job from `enqueue` gets its handler's queue and attempts unless it names its own.
+pub async fn assert_defaults(store: &StoreHandle, enqueue: impl AsyncFn(&str)) {
+    let defaults = HandlerDefaults { queue: Some("mail".parse().unwrap()), max_attempts: 9 };
+    let register = Register {
+        node: node("a"),
+        at_least: Generation(1),
+        gossip: None,
+        over: None,
+        ended: true,
+        process: None,
+        slots: 2,
+        handlers: handlers().with_defaults([(handler("digest"), defaults)].into()),
+    };
+    store.call(register).await.unwrap();
+    for (fields, queue, attempts) in
+        [(r#""queue":null"#, Some("mail"), 9), (r#""queue":"default","max_attempts":5"#, None, 5)]
+    {
+        let job = JobId::new();
+        enqueue(&format!(r#"{{"handler":"digest","id":"{job}",{fields}}}"#)).await;
+        let spec = store.call(ReadJob { job }).await.unwrap().unwrap().spec;
+        assert_eq!(spec.terms.queue.as_ref().map(QueueName::as_str), queue);
+        assert_eq!(spec.max_attempts, attempts);
+    }
 }
