@@ -10,7 +10,7 @@ use meshwork_protocol::store::{Insert, LeaseRow, NewJob};
 
 use super::batch::{Batch, Tickets};
 use super::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
-use super::json::check_batch;
+use crate::request::json::check_batch;
 use crate::runtime::clock::unix_ms;
 use crate::store::messages::StoreHandle;
 
