@@ -213,6 +213,18 @@ pub const OFFER_EXPIRY: Duration = Duration::from_secs(5);
 /// have run the jobs much sooner.
 pub const WORK_AHEAD: Duration = Duration::from_millis(20);
 
+/// How much older than it is a job counts in the deque if it holds a permit of a reached mesh-wide
+/// limit. This bounds how long such jobs can overtake another job.
+pub const PERMIT_HEAD_START: Duration = Duration::from_secs(1);
+
+/// The longest that a slot is kept for the next job of a reached mesh-wide limit. This covers a
+/// completion and a claim on a slow store.
+pub const SLOT_KEPT_MAX: Duration = Duration::from_millis(50);
+
+/// A slot is also kept for no longer than the duration of its last job divided by this number, which
+/// bounds the slot time that is lost if no job follows.
+pub const SLOT_KEPT_DIVISOR: u32 = 8;
+
 /// The amount of work that one claim takes from a store with a backlog. It spreads the fixed cost
 /// of a round trip over many jobs, and other nodes can still steal them.
 pub const CLAIM_AHEAD: Duration = Duration::from_millis(500);

@@ -28,6 +28,7 @@
 //! run at once, not counting those that a blocked arbiter has stalled.
 
 mod effect;
+mod kept;
 mod outbox;
 mod shards;
 mod solitude;
@@ -37,6 +38,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::effect::{Effect, FinishOutcome, Input, Serial};
+use self::kept::KeptSlots;
 use self::outbox::Outbox;
 use self::shards::Shards;
 use self::solitude::{First, Solitude};
@@ -46,7 +48,9 @@ use super::pace::Pace;
 use super::peers::Peers;
 use crate::fair::HeldUp;
 use crate::id::{Generation, HandlerName, JobId, NodeId};
-use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, JobSpec, Recorded, RetryPolicy};
+use crate::job::{
+    AttemptEnd, Claim, ClaimedJob, Disposition, JobSpec, Permit, Recorded, RetryPolicy,
+};
 use crate::limits::{LAPSE_PAUSE, RECORD_AGAIN, REJECTION_CHARS_MAX};
 use crate::machine::Machine;
 use crate::time::Instant;
@@ -128,6 +132,7 @@ pub struct Executor {
     peers: Option<Arc<Peers>>,
     /// May run, and wait for a slot; the oldest first.
     ready: VecDeque<Serial>,
+    kept: KeptSlots,
     shards: Shards,
     /// As it was told last.
     held_up: HeldUp,
@@ -163,6 +168,7 @@ impl Executor {
             is_isolating: false,
             peers: None,
             ready: VecDeque::new(),
+            kept: KeptSlots::default(),
             running: 0,
             in_hand: 0,
             left: Vec::new(),
@@ -275,8 +281,7 @@ impl Executor {
         if !is_started {
             self.waiting.push_back(serial);
         } else if runs && self.solitude.leaves_room(now, serial, &self.shards) {
-            self.ready.push_back(serial);
-            self.fill_slots(now);
+            self.make_ready(now, serial);
         } else {
             self.give_back([serial]);
         }
@@ -368,8 +373,7 @@ impl Executor {
             self.unstart(serial);
         } else if may_run {
             held.stage = Stage::Ready { since: now };
-            self.ready.push_back(serial);
-            self.fill_slots(now);
+            self.make_ready(now, serial);
         } else if is_again {
             // It may have been started before, by a commit whose answer was lost. Then nobody else would end it.
             self.give_back([serial]);
@@ -383,9 +387,33 @@ impl Executor {
 
     // Running jobs and recording their results.
 
+    /// Queues a started job for a slot. See `kept.rs` for those with scarce permits.
+    fn make_ready(&mut self, now: Instant, serial: Serial) {
+        let job = |serial: &Serial| self.jobs.get(serial).map(|held| &held.job);
+        let mut at = self.ready.len();
+        if let Some(new) = job(&serial).filter(|new| new.permit == Permit::Scarce)
+            && self.may_favour_scarce()
+        {
+            let is_ahead = |other: &Arc<ClaimedJob>| {
+                other.permit == Permit::Scarce || other.spec.priority > new.spec.priority
+            };
+            at = self.ready.iter().take_while(|other| job(other).is_some_and(is_ahead)).count();
+            self.kept.take();
+        }
+        self.ready.insert(at, serial);
+        self.fill_slots(now);
+    }
+
+    /// Whether jobs with scarce permits run in fewer than half of the slots.
+    fn may_favour_scarce(&self) -> bool {
+        let runs = |held: &&Held| matches!(held.stage, Stage::Running { .. });
+        let scarce = self.jobs.values().filter(runs).filter(|it| it.job.permit == Permit::Scarce);
+        scarce.count() < self.config.slots / 2
+    }
+
     fn fill_slots(&mut self, now: Instant) {
         let mut passed_by = 0;
-        while self.running < self.config.slots
+        while self.running + self.kept.len() < self.config.slots
             && let Some(&serial) = self.ready.get(passed_by)
         {
             let Some(held) = self.jobs.get_mut(&serial) else {
@@ -439,6 +467,7 @@ impl Executor {
             held.retry_on = peers.successor(spec).cloned();
         }
         let may_wait = !held.is_cancelled && may_delay(&held.job, &disposition);
+        let is_scarce = held.job.permit == Permit::Scarce;
         self.left.push(held.job.spec.clone());
         held.stage = Stage::Recording { disposition, ran, is_replaced: false };
         let owed = usize::from(!held.is_repaid);
@@ -455,8 +484,24 @@ impl Executor {
         } else {
             self.record(serial);
         }
+        if is_scarce {
+            self.await_successor(now, ran);
+        }
         self.take_back_credits(owed);
         self.fill_slots(now);
+    }
+
+    /// Provides a credit and a slot for the next job of a reached limit.
+    fn await_successor(&mut self, now: Instant, ran: Duration) {
+        self.credits.refill();
+        let is_scarce = |held: &Held| {
+            held.job.permit == Permit::Scarce
+                && !matches!(held.stage, Stage::Recording { .. } | Stage::Returning)
+        };
+        let favoured = self.jobs.values().filter(|held| is_scarce(held)).count() + self.kept.len();
+        if favoured < self.config.slots / 2 && !self.closed {
+            self.kept.keep(now, ran);
+        }
     }
 
     fn record(&mut self, serial: Serial) {
@@ -836,12 +881,12 @@ fn is_last_attempt(job: &ClaimedJob) -> bool {
     job.spec.terms.at_most_once || job.attempt >= job.spec.max_attempts
 }
 
-/// Whether a completion may wait for a batch. A serial, debounce or unique key blocks other jobs
-/// until the completion is recorded.
+/// Whether a completion may wait for a batch. A serial, debounce or unique key, or a scarce permit,
+/// blocks other jobs until the completion is recorded.
 fn may_delay(job: &ClaimedJob, disposition: &Disposition) -> bool {
     let has_key = job.spec.terms.is_exclusive() || job.spec.terms.unique.is_some();
     matches!(disposition, Disposition::Succeeded(_) | Disposition::RetryAfter { .. })
-        && !(has_key || job.is_suspect || is_last_attempt(job))
+        && !(has_key || job.permit == Permit::Scarce || job.is_suspect || is_last_attempt(job))
 }
 
 /// Replaces the text of `disposition` with an ASCII error, which every store can hold.
@@ -927,6 +972,9 @@ impl Machine for Executor {
                 _ => self.record(serial),
             }
         }
+        if self.kept.expire(now) {
+            self.fill_slots(now);
+        }
         self.give_back_late(now);
         self.release_deferred(now);
         self.start_waiting(now);
@@ -947,7 +995,11 @@ impl Machine for Executor {
         let is_awaited = self.is_isolating || !self.waiting.is_empty();
         let first = self.solitude.poll_timeout(&self.shards).filter(|_| is_awaited);
         let ends = self.outbox.poll_timeout().filter(|_| !self.is_flush_requested);
-        [again, first, ends, self.deferred_until, self.ahead_until()].into_iter().flatten().min()
+        let kept = self.kept.poll_timeout();
+        [again, first, ends, kept, self.deferred_until, self.ahead_until()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 

@@ -58,7 +58,7 @@ use self::wakes::Wakes;
 use crate::backoff::backoff;
 use crate::fair::AtLimit;
 use crate::id::{Generation, NodeId};
-use crate::job::ClaimedJob;
+use crate::job::{ClaimedJob, Permit};
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::pace::Pace;
 use crate::limits::{
@@ -396,6 +396,10 @@ impl Prefetcher {
             if lowest.is_some_and(|lowest| claiming.is_some_and(|above| lowest >= above)) {
                 // Where one came, more may wait.
                 self.urgent = self.urgent.max(claiming);
+            }
+            if jobs.iter().any(|job| job.permit != Permit::None) {
+                // Only a look reveals when a rate admits the next jobs.
+                self.forget_look();
             }
             self.deliver(generation, jobs);
             got

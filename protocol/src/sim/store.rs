@@ -11,6 +11,7 @@ use crate::jobs::executor;
 use crate::jobs::{deque, lease, outcomes};
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{Call, Message, ToDeque, ToPrefetcher, ToStealer};
+use crate::store::mesh_limits::{LimitStatus, SetLimit};
 use crate::store::{
     Apply, CrashRule, Inserted, JobTable, LeaseRow, Leases, Release, Request, Standing, StoreError,
     StoreResult, StoreTime,
@@ -69,6 +70,8 @@ pub enum Sabotage {
     LostRenewals,
     /// The listing for an audit omits the running jobs.
     UnlistedRuns,
+    /// Claims do not obey the mesh-wide limits.
+    IgnoredLimits,
 }
 
 /// One change of one job's row.
@@ -213,6 +216,9 @@ impl StoreParty {
         }
         let leases = self.table.apply(now, &Leases).unwrap_or_default();
         let sabotaged = self.sabotage.and_then(|sabotage| self.sabotaged(sabotage, &call));
+        let is_unlimited = self.sabotage == Some(Sabotage::IgnoredLimits);
+        let rules = if is_unlimited { self.table.limit_rules().statuses() } else { Vec::new() };
+        self.set_limits(now, &rules, false);
         let table = match refusal {
             Some(error) => Err(error),
             None => Ok(&mut self.table),
@@ -224,6 +230,7 @@ impl StoreParty {
             Some(Sabotaged::Answered(message)) => Some(message),
             None => answer(&mut visit, &call),
         };
+        self.set_limits(now, &rules, true);
         let mut changes = Vec::new();
         for (job, known) in &mut self.rows {
             let after = self.table.standing_of(job);
@@ -245,6 +252,17 @@ enum Sabotaged {
 }
 
 impl StoreParty {
+    fn set_limits(&mut self, now: StoreTime, rules: &[LimitStatus], is_set: bool) {
+        for LimitStatus { target, limit, .. } in rules {
+            let set = SetLimit {
+                target: target.clone(),
+                limit: is_set.then_some(*limit),
+                is_default: false,
+            };
+            self.table.apply(now, &set).expect("the model does as it is told");
+        }
+    }
+
     fn sabotaged(&self, sabotage: Sabotage, call: &Call) -> Option<Sabotaged> {
         let present = |claims: &mut [Claim]| {
             for claim in claims {

@@ -31,6 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::capacity::Capacity;
+use super::handover::Handover;
 use super::insert_time::InsertTime;
 use super::isolation::Isolation;
 use super::lifelines::Lifelines;
@@ -135,6 +136,7 @@ pub struct Dispatcher {
     starting: BTreeMap<Instant, usize>,
     /// Suspects that executors have: each is begun alone, so nothing may be started beside it.
     suspects: BTreeSet<JobId>,
+    handover: Handover,
     /// Of this node's jobs, those that are known to wait in the store.
     spilled: Spilled,
     /// Who was said to be at a limit last.
@@ -198,6 +200,7 @@ impl Dispatcher {
             reserved_at: Instant::ZERO,
             starting: BTreeMap::new(),
             suspects: BTreeSet::new(),
+            handover: Handover::default(),
             spilled: Spilled::default(),
             at_limit: Arc::default(),
             held_up: HeldUp::new(),
@@ -539,6 +542,9 @@ impl Dispatcher {
         }
         if let Source::Claimed { starts } = source {
             self.deque.claimed(now, &jobs);
+            if !jobs.is_empty() {
+                self.handover.claimed();
+            }
             self.credits += starts;
             self.reserved_starts = self.reserved_starts.saturating_sub(starts);
             if self.reserved_starts == 0 {
@@ -614,6 +620,7 @@ impl Dispatcher {
         if entry.job.is_suspect {
             self.suspects.insert(entry.job.spec.id);
         }
+        self.handover.enter(&entry.job);
         self.effects.push_back(Effect::Run { entry, waited });
     }
 
@@ -741,6 +748,51 @@ impl Dispatcher {
                 let starts = self.reserve_starts(permits);
                 self.effects.push_back(Effect::Idle { permits, starts });
             }
+        }
+    }
+
+    // Permits of mesh-wide limits.
+
+    /// Claims the successors of the jobs that have freed scarce permits, however full the deque is.
+    /// The claim follows their completions to the store, and starts the successors with their credits.
+    fn hand_over(&mut self) {
+        let Some((freed, priority)) = self.handover.take_scarce() else { return };
+        // The limits then admit more than this node runs, and a peer may have room for the next job.
+        if self.closed || self.deque.has_scarce() {
+            return;
+        }
+        // One job of each other tenant may come first in the claim.
+        let turns = self.deque.depths().count() + 1;
+        let has_room = self.taken() + freed + turns <= self.capacity.max() * 7 / 8;
+        let (wanted, taken) = (if has_room { freed + turns } else { freed }, self.taken());
+        let permits = (0..wanted).take_while(|_| self.capacity.acquire_one(taken)).count();
+        self.handover.claims();
+        self.nudge_self(Nudge::now(priority));
+        if permits == 0 {
+            return;
+        }
+        // Successors may keep half of the slots from the jobs in the deque.
+        let slots = match self.deque.highest().filter(|_| self.deque.may_begin() > 0) {
+            Some(highest) if highest > priority => 0,
+            Some(_) => (self.pace.slots / 2).saturating_sub(self.handover.scarce()),
+            None => freed,
+        };
+        let may_start = self.suspects.is_empty()
+            && !self.quarantine.is_holding()
+            && !self.deque.has_any_limits()
+            && !self.deque.shares().may_any_crowd();
+        let starts = if may_start { freed.min(slots).min(permits).min(self.credits) } else { 0 };
+        self.credits -= starts;
+        self.reserved_starts += starts;
+        self.effects.push_back(Effect::Idle { permits, starts });
+    }
+
+    /// Claims again if a permit was freed after the store had no more jobs to give.
+    fn claim_for_unnoticed(&mut self) {
+        if self.handover.is_unnoticed() && self.is_low() {
+            self.handover.claims();
+            // The lowest priority that is not taken for a wake of the whole group.
+            self.nudge_self(Nudge::now(i16::MIN + 1));
         }
     }
 
@@ -1040,6 +1092,8 @@ impl Machine for Dispatcher {
                 if was_holding {
                     self.advance(now);
                 }
+                self.handover.drained(at);
+                self.claim_for_unnoticed();
             }
             Input::Waiting { priority, tenants } => {
                 self.deque.make_way(now, priority, &tenants, self.capacity.max());
@@ -1064,9 +1118,12 @@ impl Machine for Dispatcher {
                 for job in left {
                     self.suspects.remove(&job.id);
                     self.deque.leave(now, &job);
+                    self.handover.leave(now, &job);
                 }
                 self.credits = self.credits.saturating_add(more);
+                self.hand_over();
                 self.advance(now);
+                self.claim_for_unnoticed();
             }
             Input::Settle { thief, offer, taken } => {
                 let ended = self.transit.settle(&thief, offer, &taken);

@@ -11,6 +11,7 @@ mod capacity;
 mod dispatcher;
 #[cfg(test)]
 pub(crate) mod fixtures;
+mod handover;
 mod hold;
 mod insert_batch;
 mod insert_time;

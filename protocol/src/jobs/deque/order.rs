@@ -15,6 +15,9 @@
 //! 3. Otherwise the tenant's newest owned job runs, or failing that its newest job. This keeps
 //!    per-key caches warm.
 //!
+//! A job that holds a scarce permit of a mesh-wide limit counts as [`PERMIT_HEAD_START`] older than it
+//! is, because the jobs that wait for the limit also wait for this job.
+//!
 //! Except under rule 1, a job never runs before a job of higher priority. Jobs whose tenant,
 //! handler or queue is at a limit ([`Gates`]) are skipped until the limit clears. So are the jobs of tenants
 //! that are deferred, during a [`Hold`] or to leave room for others ([`Shares`]).
@@ -35,7 +38,8 @@ use super::hold::Hold;
 use super::tenants::{CLASSES, Lane, Limited, OWNED, PINNED, Place, Position, Tenants};
 use crate::fair::{AtLimit, Gates, Shares, Sharing};
 use crate::id::{JobId, Tenant};
-use crate::job::{ClaimedJob, JobSpec};
+use crate::job::{ClaimedJob, JobSpec, Permit};
+use crate::limits::PERMIT_HEAD_START;
 use crate::store::limits::LISTED_TENANTS_MAX;
 use crate::store::queues::HandlerQueue;
 use crate::time::Instant;
@@ -66,6 +70,8 @@ pub struct Deque {
     by_id: HashMap<JobId, Position>,
     /// Jobs that may be stolen, by handler and queue: never 0.
     stealable: BTreeMap<HandlerQueue, usize>,
+    /// The number of jobs whose permits are scarce.
+    scarce: usize,
     /// Jobs that were popped, and have not left.
     popped: HashSet<JobId>,
     tenants: Tenants,
@@ -89,6 +95,7 @@ impl Deque {
             classes: Default::default(),
             by_id: HashMap::new(),
             stealable: BTreeMap::new(),
+            scarce: 0,
             popped: HashSet::new(),
             tenants: Tenants::default(),
             gates: Gates::new(sharing),
@@ -154,7 +161,10 @@ impl Deque {
             }
             self.remove(held);
         }
-        let age = (entry.queued_at, entry.job.spec.id);
+        let is_scarce = entry.job.permit == Permit::Scarce;
+        self.scarce += usize::from(is_scarce);
+        let head_start = if is_scarce { PERMIT_HEAD_START } else { Duration::ZERO };
+        let age = (entry.queued_at - head_start, entry.job.spec.id);
         let place = (Reverse(entry.job.spec.priority), age);
         let slot = Position { class: class_of(&entry), place };
         self.by_id.insert(entry.job.spec.id, slot);
@@ -461,6 +471,17 @@ impl Deque {
         jobs.into_iter().map(|slot| self.remove(slot)).collect()
     }
 
+    /// Returns `true` if a job holds a scarce permit of a mesh-wide limit.
+    pub fn has_scarce(&self) -> bool {
+        self.scarce > 0
+    }
+
+    /// Returns the highest priority of all jobs.
+    pub fn highest(&self) -> Option<i16> {
+        let first = self.classes.iter().filter_map(|class| class.keys().next());
+        first.map(|place| place.0.0).max()
+    }
+
     /// The lowest priority of all.
     pub fn lowest(&self) -> Option<i16> {
         let last = self.classes.iter().filter_map(|class| class.keys().next_back());
@@ -504,6 +525,7 @@ impl Deque {
     fn remove(&mut self, slot: Position) -> Entry {
         let entry = self.classes[slot.class].remove(&slot.place).expect("indexes agree");
         self.by_id.remove(&entry.job.spec.id);
+        self.scarce -= usize::from(entry.job.permit == Permit::Scarce);
         let limited = self.limited(&entry.job.spec);
         self.tenants.remove(&entry.job.spec.tenant, &limited, slot);
         if !self.tenants.has(&entry.job.spec.tenant) {

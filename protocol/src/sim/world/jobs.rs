@@ -14,6 +14,8 @@ use crate::sim::machines::Input;
 use crate::sim::network::within;
 use crate::sim::state::{Event, JobsEvent, JobsWorld, StealStep};
 use crate::sim::store::{Applied, Sabotage, StoreFaults};
+use crate::store::gates::Rules;
+use crate::store::mesh_limits::{Limit, LimitTarget, SetLimit};
 use crate::store::{Apply, JobRow, Lookup, Register, Registered, SetPaused, Standing, StoreTime};
 use crate::time::Instant;
 use crate::wire::datagram::{Body, Writer};
@@ -125,6 +127,18 @@ impl World {
         let now = self.store_time();
         let set = SetPaused { queue, is_paused };
         self.with_jobs_mut().store.table.apply(now, &set).expect("the model does as it is told");
+    }
+
+    /// Sets a mesh-wide limit. The invariants also hold the jobs that run already to it.
+    pub fn set_limit(&mut self, target: LimitTarget, limit: Limit) {
+        let (now, set) =
+            (self.store_time(), SetLimit { target, limit: Some(limit), is_default: false });
+        self.with_jobs_mut().store.table.apply(now, &set).expect("the model does as it is told");
+    }
+
+    /// Returns the mesh-wide limits.
+    pub fn limit_rules(&self) -> &Rules {
+        self.with_jobs().store.table.limit_rules()
     }
 
     /// Whether the queue of a job is paused.
@@ -273,6 +287,11 @@ impl World {
             requests.push((now, host, call.clone()));
         }
         let at = now + self.store_way();
+        // A real store gets a node's requests in their order. The use of a reached limit relies on that
+        // for a claim that follows a completion, and nothing else may.
+        let follows = matches!(call, Call::Claim(_)) && !self.limit_rules().is_empty();
+        let completed = self.hosts[host].arrivals.to_store.get(&Part::Executor).filter(|_| follows);
+        let at = completed.map_or(at, |completed| at.max(*completed));
         let at = in_order(&mut self.hosts[host].arrivals.to_store, call.part(), at);
         let (process, after) = (self.hosts[host].process, at.saturating_since(self.now()));
         self.schedule_jobs(after, JobsEvent::Store { host, process, call: Box::new(call) });

@@ -9,8 +9,8 @@ use meshwork_protocol::sim::{Faults, Order, StoreFaults, World};
 
 use super::jobs_common::{TERM, calm, mail, ms, small, swim};
 
-/// Any job.
-fn order(rng: &mut fastrand::Rng) -> Order {
+/// Any job. Most have a limit key if the mesh has limits.
+fn order(rng: &mut fastrand::Rng, has_limits: bool) -> Order {
     let tenant = ["one", "slow", "patient"][rng.usize(..3)];
     let attempts = (0..rng.usize(1..4)).map(|_| {
         let takes = if rng.u32(0..10) == 0 { ms(rng.u64(100..800)) } else { ms(rng.u64(0..60)) };
@@ -39,6 +39,7 @@ fn order(rng: &mut fastrand::Rng) -> Order {
             expires: (rng.u32(0..8) == 0).then(|| Due::After { ms: rng.u64(0..2_000) }),
             queue: (rng.u32(0..4) == 0).then(mail),
             serial: (rng.u32(0..6) == 0).then(|| ["x", "y"][rng.usize(..2)].into()),
+            limit: (has_limits && rng.u32(0..4) > 0).then(|| format!("k{}", rng.u32(0..3)).into()),
             ..Terms::default()
         },
     }
@@ -62,6 +63,7 @@ pub(crate) fn chaos_with(config: JobsConfig, seed: u64, prepare: impl FnOnce(&mu
     let mut world = World::mesh_with_jobs(seed, swim(), config, faults, nodes);
     world.allow_false_deaths();
     prepare(&mut world);
+    let has_limits = !world.limit_rules().is_empty();
     world.run_for(ms(rng.u64(0..2_000)));
     if rng.bool() {
         *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.1);
@@ -74,7 +76,7 @@ pub(crate) fn chaos_with(config: JobsConfig, seed: u64, prepare: impl FnOnce(&mu
             0..=4 if up => {
                 let others = jobs.len();
                 for _ in 0..rng.usize(1..12) {
-                    let mut order = order(&mut rng);
+                    let mut order = order(&mut rng, has_limits);
                     if !jobs.is_empty() && rng.u32(0..6) == 0 {
                         // On any: whether that is stored by then, nobody knows.
                         order.terms.after =
@@ -83,7 +85,7 @@ pub(crate) fn chaos_with(config: JobsConfig, seed: u64, prepare: impl FnOnce(&mu
                     jobs.push(world.submit(host, order));
                 }
                 if rng.u32(0..3) == 0 {
-                    let mut callback = order(&mut rng);
+                    let mut callback = order(&mut rng, has_limits);
                     let group = jobs[others..].iter().map(|job| after(*job, false));
                     callback.terms.after = Some(group.collect());
                     jobs.push(world.submit(host, callback));
@@ -109,7 +111,7 @@ pub(crate) fn chaos_with(config: JobsConfig, seed: u64, prepare: impl FnOnce(&mu
             }
             14 => world.set_paused(mail(), rng.bool()),
             15 if !jobs.is_empty() => world.cancel(jobs[rng.usize(..jobs.len())]),
-            16 => jobs.push(world.tick(order(&mut rng))),
+            16 => jobs.push(world.tick(order(&mut rng, has_limits))),
             17 => {
                 // The server is away for everybody, for less than a lease's term or for longer.
                 (0..nodes).for_each(|host| world.set_store_reachable(host, false));

@@ -13,6 +13,7 @@ mod leases;
 mod lifeguard;
 mod load;
 mod membership;
+mod mesh_limits;
 mod queues;
 mod scenarios;
 mod steals;

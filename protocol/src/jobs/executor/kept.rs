@@ -1,0 +1,41 @@
+//! Keeps slots for the next jobs of reached mesh-wide limits.
+//!
+//! When a job frees a scarce permit, its successor arrives a round trip later. If another job took
+//! the slot meanwhile, the successor would hold the permit without running. So the slot is kept
+//! briefly, and the successor goes before the other ready jobs. Both privileges end when jobs with
+//! scarce permits have half of the slots, so they cannot starve other jobs.
+
+use std::time::Duration;
+
+use crate::limits::{SLOT_KEPT_DIVISOR, SLOT_KEPT_MAX};
+use crate::time::Instant;
+
+/// The times until which slots are kept, earliest first.
+#[derive(Debug, Default)]
+pub(super) struct KeptSlots(Vec<Instant>);
+
+impl KeptSlots {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Keeps the slot of a job that ran for so long.
+    pub(super) fn keep(&mut self, now: Instant, ran: Duration) {
+        let until = now + (ran / SLOT_KEPT_DIVISOR).min(SLOT_KEPT_MAX);
+        self.0.insert(self.0.partition_point(|other| *other <= until), until);
+    }
+
+    /// Gives a kept slot, if there is any, to a successor.
+    pub(super) fn take(&mut self) {
+        self.0.drain(..self.0.len().min(1));
+    }
+
+    /// Frees the slots whose time is up, and returns whether there were any.
+    pub(super) fn expire(&mut self, now: Instant) -> bool {
+        self.0.drain(..self.0.partition_point(|until| *until <= now)).count() > 0
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.0.first().copied()
+    }
+}

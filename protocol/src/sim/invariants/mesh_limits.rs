@@ -1,0 +1,100 @@
+//! Checks the limits over the whole mesh: concurrency on the handlers that are really polled, and
+//! rates on the starts in the store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::id::JobId;
+use crate::job::{Claim, JobSpec, JobState};
+use crate::sim::jobs::{Output as JobsOutput, Turn};
+use crate::sim::machines::Output;
+use crate::sim::store::Applied;
+use crate::sim::world::{Invariant, Step, World};
+use crate::store::Standing;
+use crate::store::gates::{Gate, Names};
+
+/// A run lasts from the first poll of its handler to the last. A paused node may yet poll a handler
+/// again, so each poll extends its run over the runs that have begun since the previous poll.
+#[derive(Debug, Default)]
+pub(super) struct MeshConcurrency {
+    /// For each run of a gate, in the order of their first polls, how many runs there were then.
+    overlaps: BTreeMap<Gate, Vec<u32>>,
+    /// How many runs of the gate had begun at the previous poll of a run.
+    seen: BTreeMap<(Claim, Gate), usize>,
+}
+
+impl Invariant for MeshConcurrency {
+    fn name(&self) -> &'static str {
+        "no mesh-wide concurrency limit is exceeded"
+    }
+
+    fn needs_durable_commits(&self) -> bool {
+        true
+    }
+
+    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
+        for output in step.outputs {
+            let Output::Jobs(JobsOutput::Polled(Turn { job, .. })) = output else { continue };
+            for (scope, name, limit) in step.world.limit_rules().gates(Names::of(&job.spec)) {
+                let Some(most) = limit.concurrency else { continue };
+                let gate: Gate = (scope, name.into());
+                let overlaps = self.overlaps.entry(gate.clone()).or_default();
+                let seen = self.seen.entry((job.claim(), gate)).or_insert_with(|| {
+                    overlaps.push(0);
+                    overlaps.len() - 1
+                });
+                let from = std::mem::replace(seen, overlaps.len());
+                for runs in &mut overlaps[from..] {
+                    *runs += 1;
+                    if *runs > most {
+                        return Err(format!("{runs} handlers of {scope:?} {name} ran, {most} may"));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// No span of time has more starts than the rate allows in it, plus the burst.
+#[derive(Debug, Default)]
+pub(super) struct MeshRates {
+    jobs: BTreeMap<JobId, Arc<JobSpec>>,
+    /// The times of each gate's starts, in milliseconds.
+    starts: BTreeMap<Gate, Vec<u64>>,
+}
+
+impl Invariant for MeshRates {
+    fn name(&self) -> &'static str {
+        "no mesh-wide rate is exceeded by more than its burst"
+    }
+
+    fn needs_durable_commits(&self) -> bool {
+        true
+    }
+
+    fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
+        let (rules, now_ms) = (world.limit_rules(), world.store_time().steady_ms);
+        if !rules.has_rates() {
+            return Ok(());
+        }
+        self.jobs.extend(applied.inserted().into_iter().map(|job| (job.id, job.clone().into())));
+        let runs =
+            |it: &Option<Standing>| it.as_ref().is_some_and(|it| it.state == JobState::Running);
+        let started = applied.changes.iter().filter(|it| runs(&it.after) && !runs(&it.before));
+        for job in started.filter_map(|change| self.jobs.get(&change.job)) {
+            for (scope, name, limit) in rules.gates(Names::of(job)) {
+                let Some((rate, per)) = limit.rate else { continue };
+                let burst = u128::from(limit.burst.unwrap_or(rate));
+                let starts = self.starts.entry((scope, name.into())).or_default();
+                starts.push(now_ms);
+                for (count, since_ms) in (1..).zip(starts.iter().rev().map(|at| now_ms - at)) {
+                    if count > burst + u128::from(since_ms) * u128::from(rate) / per.as_millis() {
+                        return Err(format!("{count} starts of {scope:?} {name} in {since_ms} ms"));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}

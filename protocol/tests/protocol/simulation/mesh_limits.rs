@@ -1,0 +1,234 @@
+//! Checks that mesh-wide limits hold under faults, and measures how well reached limits are used.
+
+use std::panic::catch_unwind;
+use std::time::Duration;
+
+use meshwork_protocol::job::Terms;
+use meshwork_protocol::jobs::deque::DequeConfig;
+use meshwork_protocol::sim::jobs::{Act, Call, JobsConfig, Play};
+use meshwork_protocol::sim::{Faults, Order, RUNS, Sabotage, World, for_seeds};
+use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
+use meshwork_protocol::time::Instant;
+
+use super::chaos::chaos;
+use super::jobs_common::{TERM, ms, settle, small, swim};
+
+const NODES: usize = 3;
+const SECOND: Duration = Duration::from_secs(1);
+
+fn at_once(jobs: u32) -> Limit {
+    Limit::new().concurrency(jobs)
+}
+
+fn per_second(starts: u32) -> Limit {
+    Limit::new().rate(starts, SECOND)
+}
+
+/// Three nodes with eight slots each and default settings.
+fn mesh(seed: u64, target: LimitTarget, limit: Limit) -> World {
+    let config = JobsConfig { deque: DequeConfig::default(), slots: 8, ..small() };
+    let mut world = World::mesh_with_jobs(seed, swim(), config, Faults::none(), NODES);
+    world.set_limit(target, limit);
+    world.run_for(ms(2_000));
+    world
+}
+
+fn order(length_ms: u64) -> Order {
+    Order { play: Play { attempts: vec![(ms(length_ms), Act::Succeed)] }, ..Order::default() }
+}
+
+/// A job with the limit key `k`.
+fn keyed(length_ms: u64) -> Order {
+    Order { terms: Terms { limit: Some("k".into()), ..Terms::default() }, ..order(length_ms) }
+}
+
+fn flood(world: &mut World, jobs: usize, order: &Order) {
+    for n in 0..jobs {
+        world.submit(n % NODES, order.clone());
+    }
+}
+
+/// The times at which the handlers of jobs like `order` were first polled, in ascending order.
+fn begins(world: &World, order: &Order) -> Vec<Instant> {
+    let is_like = |it: &Order| it.terms == order.terms && it.tenant == order.tenant;
+    let jobs = world.wanted().filter(|(_, job)| is_like(&job.order));
+    let mut begins: Vec<Instant> = jobs.filter_map(|(_, job)| job.begun).collect();
+    begins.sort_unstable();
+    begins
+}
+
+/// Runs the world for `time`, and returns how many jobs like `order` began per second.
+fn throughput(world: &mut World, order: &Order, time: Duration) -> f64 {
+    let before = begins(world, order).len();
+    world.run_for(time);
+    (begins(world, order).len() - before) as f64 / time.as_secs_f64()
+}
+
+fn claims(world: &mut World) -> usize {
+    world.take_requests().iter().filter(|(.., call)| matches!(call, Call::Claim(_))).count()
+}
+
+#[test]
+fn limits_hold_whatever_happens() {
+    for_seeds(RUNS / 2, |seed| {
+        let mut world = chaos(seed, |world| {
+            world.set_limit("k*".into(), at_once(2));
+            world.set_limit("k1".into(), at_once(1).rate(5, SECOND).burst(2));
+            world.set_limit("k2".into(), per_second(4).burst(1));
+            world.set_limit(LimitTarget::tenant("slow"), at_once(2));
+            world.set_limit(LimitTarget::queue("mail"), at_once(1));
+            if seed % 2 == 0 {
+                world.set_limit(LimitTarget::handler("*"), at_once(4).rate(20, SECOND));
+            }
+        });
+        settle(&mut world);
+    });
+}
+
+#[test]
+fn limits_hold_during_a_rolling_restart() {
+    for_seeds(40, |seed| {
+        let mut world = mesh(seed, "k".into(), at_once(3).rate(10, SECOND).burst(3));
+        flood(&mut world, 60, &keyed(250));
+        for host in 0..NODES {
+            world.run_for(ms(700 + seed % 300));
+            if seed % 2 == 0 {
+                world.leave(host);
+                world.run_for(ms(500));
+            }
+            if world.hosts()[host].machines.is_some() {
+                world.crash(host);
+            }
+            world.start(host);
+        }
+        settle(&mut world);
+    });
+}
+
+#[test]
+fn the_invariants_notice_a_store_that_ignores_limits() {
+    for (limit, broken) in [(at_once(2), "concurrency limit"), (per_second(5), "mesh-wide rate")] {
+        let run = catch_unwind(|| {
+            let mut world = mesh(1, "k".into(), limit);
+            world.sabotage_store(Sabotage::IgnoredLimits);
+            flood(&mut world, 9, &keyed(100));
+            settle(&mut world);
+        });
+        let message = run.expect_err("the limit was exceeded").downcast::<String>().unwrap();
+        assert!(message.contains(broken), "{message}");
+    }
+}
+
+#[test]
+fn a_reached_limit_is_used_to_90_percent() {
+    let tenant = Order { tenant: "acme".parse().unwrap(), ..order(100) };
+    let queue = Some("mail".parse().unwrap());
+    let queue = Order { terms: Terms { queue, ..Terms::default() }, ..order(100) };
+    let key = || LimitTarget::key("*");
+    // The last two numbers are the jobs per second at full use, and the length of unlimited jobs.
+    let cases = [
+        (key(), at_once(1), keyed(100), 10.0, None),
+        (key(), at_once(2), keyed(50), 40.0, None),
+        (key(), at_once(12), keyed(200), 60.0, None),
+        (key(), at_once(20), keyed(400), 50.0, None),
+        (key(), per_second(40), keyed(10), 40.0, None),
+        (key(), per_second(10).burst(1), keyed(10), 10.0, None),
+        (LimitTarget::tenant("acme"), at_once(2), tenant.clone(), 20.0, None),
+        (LimitTarget::queue("mail"), per_second(10).burst(1), queue.clone(), 10.0, None),
+        (key(), at_once(2), keyed(100), 20.0, Some(190)),
+        (key(), at_once(2), keyed(100), 20.0, Some(2_000)),
+        (key(), per_second(20), keyed(10), 20.0, Some(190)),
+        (LimitTarget::tenant("acme"), at_once(2), tenant, 20.0, Some(190)),
+        (LimitTarget::queue("mail"), at_once(2), queue, 20.0, Some(190)),
+    ];
+    for_seeds(4, |seed| {
+        let mut underused = Vec::new();
+        for (target, limit, limited, full, unlimited_ms) in cases.clone() {
+            let mut world = mesh(seed, target.clone(), limit);
+            flood(&mut world, full as usize * 7, &limited);
+            if let Some(length_ms) = unlimited_ms {
+                flood(&mut world, (24 * 7_000 / length_ms) as usize, &order(length_ms));
+            }
+            world.run_for(ms(1_500));
+            claims(&mut world);
+            let used = throughput(&mut world, &limited, ms(4_000)) / full;
+            let claims = claims(&mut world) as f64 / (4.0 * full);
+            let case = format!(
+                "{target}, {limit:?}, beside {unlimited_ms:?}: {used:.2} used, {claims:.1} claims per job"
+            );
+            println!("{case}");
+            underused.extend((used < 0.9 || claims > 5.0).then_some(case));
+        }
+        assert!(underused.is_empty(), "{underused:#?}");
+    });
+}
+
+#[test]
+fn a_key_at_its_limit_delays_no_other_job_and_costs_no_claims_or_attempts() {
+    let [small, large] = [2, 300].map(|jobs| {
+        let mut world = mesh(1, "k".into(), at_once(2));
+        flood(&mut world, jobs, &keyed(60_000));
+        world.run_for(ms(1_000));
+        claims(&mut world);
+        world.run_for(ms(10_000));
+        let claims = claims(&mut world);
+        let submitted = world.now();
+        flood(&mut world, 9, &order(10));
+        world.run_for(ms(100));
+        let others = begins(&world, &order(10));
+        assert_eq!(others.len(), 9);
+        assert!(others[8] <= submitted + ms(10), "{submitted:?}: {others:?}");
+        let jobs: Vec<_> = world.wanted().map(|(job, _)| *job).collect();
+        let tokens = jobs.iter().map(|job| world.standing_of(job).unwrap().token.0);
+        assert_eq!(tokens.filter(|token| *token > 0).count(), 2 + 9, "no other job was claimed");
+        let attempts: u32 = jobs.iter().map(|job| world.row_of(*job).unwrap().attempts).sum();
+        assert_eq!(attempts, 2 + 9);
+        claims
+    });
+    assert!(large <= small + 1, "{large} claims with a backlog, {small} without");
+}
+
+#[test]
+fn an_unreached_limit_costs_no_throughput_and_few_requests() {
+    let [without, with] = ["other", "k"].map(|pattern| {
+        let mut world = mesh(1, pattern.into(), at_once(10_000).rate(10_000, SECOND));
+        flood(&mut world, 900, &keyed(50));
+        world.run_for(ms(500));
+        world.take_requests();
+        (throughput(&mut world, &keyed(50), SECOND), world.take_requests().len())
+    });
+    assert!(with.0 >= 0.95 * without.0 && with.1 <= without.1 * 5 / 4, "{with:?}, {without:?}");
+}
+
+#[test]
+fn a_job_that_arrives_during_a_run_follows_it_without_a_poll() {
+    for_seeds(40, |seed| {
+        let mut world = mesh(seed, "k".into(), at_once(1));
+        world.submit(1, keyed(100));
+        world.run_for(ms(50));
+        world.submit(2, keyed(100));
+        settle(&mut world);
+        let begins = begins(&world, &keyed(100));
+        assert!(begins[1] <= begins[0] + ms(115), "{begins:?}");
+    });
+}
+
+#[test]
+fn the_permits_of_a_crashed_node_are_free_within_a_lease() {
+    for_seeds(40, |seed| {
+        let mut world = mesh(seed, "k".into(), at_once(1));
+        let first = world.submit(1, keyed(60_000));
+        world.run_for(ms(100 + seed * 37 % 1_000));
+        world.submit(0, keyed(10));
+        let owner = world.standing_of(&first).and_then(|it| it.owner).expect("the job runs");
+        world.run_for(ms(100));
+        world.crash(world.hosts().iter().position(|host| host.id == owner).unwrap());
+        let is_held =
+            |world: &World| world.standing_of(&first).is_some_and(|it| it.owner.is_some());
+        let reaped_after = world.run_until(2 * TERM, |world| !is_held(world));
+        // Its peers must see the lease stand still for a whole term, and they scan at intervals.
+        assert!(reaped_after.is_some_and(|after| after <= TERM * 3 / 2), "{reaped_after:?}");
+        world.run_for(ms(50));
+        assert_eq!(begins(&world, &keyed(10)).len(), 2, "the next job begins at once");
+    });
+}
