@@ -13,6 +13,11 @@ mod sqlite {
     fn answers_as_the_model() {
         model::check(async |rule| Subject::sqlite_with(rule));
     }
+
+    #[test]
+    fn answers_like_the_memory_store_under_limits() {
+        model::check_with_limits(async |rule| Subject::sqlite_with(rule));
+    }
 }
 
 mod sqlite_shared {

@@ -645,7 +645,7 @@ mod tests {
     use crate::id::{HandlerName, Tenant};
     use crate::job::Due;
 
-    fn job(n: u64) -> NewJob {
+    pub(super) fn job(n: u64) -> NewJob {
         let node = NodeId::new("a").unwrap();
         let spec = JobSpec {
             id: JobId::from_parts(n, [0; 10]),

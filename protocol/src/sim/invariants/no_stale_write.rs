@@ -40,6 +40,7 @@ impl Invariant for NoStaleWrite {
                     (before.state != JobState::Running && after.token == before.token)
                         || is_allowed(applied, job, before, &failed, floor)
                 }
+                Some(before) if is_parked(world, applied, before, after) => true,
                 Some(before) => is_allowed(applied, job, before, after, floor),
             };
             if !allowed {
@@ -69,6 +70,14 @@ fn is_insert(applied: &Applied, job: &JobId, after: &Standing, floor: u64) -> bo
             && after.owner.as_ref() == Some(&request.owner.node)
             && is_live(&applied.leases, &request.owner)
     }
+}
+
+/// Whether a claim has parked a queued job for a mesh-wide limit.
+fn is_parked(world: &World, applied: &Applied, before: &Standing, after: &Standing) -> bool {
+    matches!(applied.call, Call::Claim(_))
+        && !world.limit_rules().is_empty()
+        && matches!(after.state, JobState::Scheduled | JobState::Failed)
+        && *before == Standing { state: JobState::Queued, ..after.clone() }
 }
 
 /// Whether the job ends where another one fails.

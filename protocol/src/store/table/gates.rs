@@ -291,3 +291,34 @@ impl Apply<ListLimits> for JobTable {
         Ok(statuses)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::id::{Generation, Owner};
+    use crate::store::mesh_limits::Limit;
+
+    #[test]
+    fn full_buckets_are_forgotten_in_bounded_steps() {
+        let mut table = JobTable::default();
+        let limit = Some(Limit::new().rate(1, Duration::from_secs(1)));
+        table
+            .apply(StoreTime::at(0), &SetLimit { target: "*".into(), limit, is_default: false })
+            .unwrap();
+        for n in 0..=BUCKETS_FORGOTTEN_MAX as u64 {
+            let mut job = super::super::tests::job(n);
+            Arc::make_mut(&mut job.spec).terms.limit = Some(n.to_string().into());
+            let owner = Owner { node: job.affinity.clone(), generation: Generation(1) };
+            table.insert_one(StoreTime::at(0), &owner, &job);
+            table.debit(StoreTime::at(0), [job.spec.id].into_iter());
+        }
+        let left = [999, 1_000, 1_000].map(|ms| {
+            table.gates.forget_full_buckets(StoreTime::at(ms));
+            table.gates.buckets.len()
+        });
+        assert_eq!(left, [BUCKETS_FORGOTTEN_MAX + 1, 1, 0]);
+        assert!(table.gates.filling.is_empty() && table.gates.wakes.is_empty());
+    }
+}

@@ -13,6 +13,7 @@ use meshwork_protocol::job::{
     Claim, ClaimedJob, Disposition, Due, JobSpec, JobState, Prerequisite, Terms,
 };
 use meshwork_protocol::store::defaults::{HandlerDefaults, Inherits};
+use meshwork_protocol::store::mesh_limits::{Limit, LimitStatus, LimitTarget};
 use meshwork_protocol::store::replay::Refusal;
 use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::*;
@@ -46,6 +47,7 @@ enum Step {
     Replay(Replay),
     Prune(Prune),
     SetPaused(SetPaused),
+    SetLimit(SetLimit),
     List(ListJobs),
     LeaseOf(LeaseOf),
     Unserved(HandlersOf, Unserved),
@@ -113,7 +115,7 @@ fn some_job() -> impl Strategy<Value = NewJob> {
                 unique,
                 expires,
                 serial,
-                limit: None,
+                limit: (n % 3 > 0).then(|| ["k/a", "k/b"][usize::from(n % 4 == 0)].into()),
                 after,
                 queue,
                 trace: None,
@@ -189,6 +191,24 @@ fn some_at_limit() -> impl Strategy<Value = AtLimit> {
         ..AtLimit::default()
     });
     prop_oneof![2 => Just(AtLimit::default()), 1 => some]
+}
+
+fn some_limit() -> impl Strategy<Value = Step> {
+    let targets = vec![
+        LimitTarget::key("k/*"),
+        LimitTarget::key("k/a"),
+        LimitTarget::key("*"),
+        LimitTarget::tenant("x"),
+        LimitTarget::queue("q"),
+        LimitTarget::handler("*"),
+    ];
+    let (one, slow) = (Limit::new().concurrency(1), Limit::new().rate(1, Duration::from_millis(8)));
+    let limits =
+        vec![one, one, one.concurrency(2), slow, slow.burst(2).concurrency(2), Limit::new()];
+    let limit = proptest::option::weighted(0.85, select(limits));
+    (select(targets), limit, any::<bool>()).prop_map(|(target, limit, is_default)| {
+        Step::SetLimit(SetLimit { target, limit, is_default })
+    })
 }
 
 fn some_states() -> impl Strategy<Value = Vec<JobState>> {
@@ -428,6 +448,7 @@ async fn take(model: &Subject, subject: &Subject, step: Step) -> Given {
         Step::Replay(m) => gives_nothing!(m),
         Step::Prune(m) => gives_nothing!(m),
         Step::SetPaused(m) => gives_nothing!(m),
+        Step::SetLimit(m) => gives_nothing!(m),
         Step::List(m) => {
             // A place in the list is the store's own: it is there or not.
             let page = async |t: &Subject| {
@@ -452,6 +473,7 @@ type Overview = (
     [Upcoming; 2],
     Vec<(Option<JobRecord>, PrerequisitePage)>,
     Vec<QueueStatus>,
+    Vec<LimitStatus>,
 );
 
 /// What a store says of itself as a whole.
@@ -470,6 +492,7 @@ async fn overview(t: &Subject) -> Overview {
         [next_due("a").await, next_due("c").await],
         records,
         ask(&t.store, ListQueues).await.unwrap(),
+        ask(&t.store, ListLimits).await.unwrap(),
     )
 }
 
@@ -545,14 +568,34 @@ async fn one_owner_a_claim(t: &Subject, rows: &[JobRow], leases: &[LeaseRow]) {
 
 /// Checks that the stores which `open` returns answer random conversations as the memory store does.
 pub fn check(open: impl AsyncFn(CrashRule) -> Subject) {
+    check_steps(open, |step| step);
+}
+
+/// Like [`check`], but also sets mesh-wide limits. The store must park the same jobs as the memory
+/// store, which PostgreSQL does not.
+pub fn check_with_limits(open: impl AsyncFn(CrashRule) -> Subject) {
+    check_steps(open, |step| {
+        let insert = proptest::collection::vec(some_job(), 3..8)
+            .prop_map(|jobs| Step::Insert(Insert { owner: owner("b", 1), jobs }));
+        let claim = (1_usize..5, 0_usize..3).prop_map(|(max, start)| {
+            Step::Claim(ClaimDue { owner: owner("b", 1), max, start, except: Arc::default() })
+        });
+        prop_oneof![10 => step, 2 => some_limit(), 1 => insert, 3 => claim].boxed()
+    });
+}
+
+fn check_steps(
+    open: impl AsyncFn(CrashRule) -> Subject,
+    mix: fn(BoxedStrategy<Step>) -> BoxedStrategy<Step>,
+) {
     let config = ProptestConfig {
         cases: crate::sized(24, 96),
         source_file: Some(file!()),
         ..ProptestConfig::default()
     };
     let conversations = prop_oneof![
-        2 => proptest::collection::vec((step(), some_aim()), 1..80),
-        1 => proptest::collection::vec((debounce_step(), some_aim()), 1..80),
+        2 => proptest::collection::vec((mix(step().boxed()), some_aim()), 1..80),
+        1 => proptest::collection::vec((mix(debounce_step().boxed()), some_aim()), 1..80),
     ];
     let checked = TestRunner::new(config).run(&conversations, |steps| {
         System::new().block_on(async { converse(open(CRASH_RULE).await, steps).await });

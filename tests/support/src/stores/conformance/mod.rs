@@ -10,6 +10,7 @@ mod defaults;
 mod fixtures;
 mod inserts;
 mod leases;
+mod mesh_limits;
 mod prerequisites;
 mod queues;
 mod reads;
@@ -155,6 +156,17 @@ cases! {
     waits {
         a_job_lists_everything_that_it_waits_for,
         a_snoozed_job_is_scheduled_and_has_no_error,
+    }
+    mesh_limits {
+        a_concurrency_limit_holds_over_all_nodes_and_delays_no_other_job,
+        each_name_has_the_limit_of_its_most_specific_pattern,
+        a_default_limit_never_replaces_one_set_at_run_time,
+        whatever_takes_a_job_from_its_node_frees_its_permit,
+        a_rate_admits_its_burst_and_then_one_job_per_token,
+        a_changed_limit_applies_to_the_next_claim,
+        jobs_that_wait_for_a_limit_keep_their_order_and_can_end,
+        a_paused_queue_does_not_block_the_rest_of_a_limit_key,
+        tenants_take_turns_at_a_shared_limit,
     }
     queues {
         no_job_of_a_paused_queue_is_claimed_or_started,

@@ -1,0 +1,236 @@
+//! Limits over the whole mesh. Stores may differ in which jobs they park, so no case depends on that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_protocol::id::{FencingToken, JobId, Owner};
+use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, Permit, Recorded};
+use meshwork_protocol::store::mesh_limits::{Limit, LimitScope, LimitTarget};
+use meshwork_protocol::store::waits::Wait;
+use meshwork_protocol::store::*;
+
+use crate::stores::*;
+
+use super::fixtures::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn at_once(jobs: u32) -> Limit {
+    Limit::new().concurrency(jobs)
+}
+
+fn with_key(mut job: JobSpec, key: &str) -> JobSpec {
+    job.terms.limit = Some(key.into());
+    job
+}
+
+fn keyed(n: u64) -> JobSpec {
+    with_key(spec(n), "k")
+}
+
+fn of_tenant(n: u64, tenant: &str) -> JobSpec {
+    JobSpec { tenant: tenant.parse().unwrap(), ..spec(n) }
+}
+
+/// A target in each scope, with a maker of jobs that it matches.
+fn scopes() -> [(LimitTarget, fn(u64) -> JobSpec); 3] {
+    [
+        (LimitTarget::key("k"), keyed),
+        (LimitTarget::tenant("acme"), |n| of_tenant(n, "acme")),
+        (LimitTarget::queue("mail"), |n| in_queue(n, "mail")),
+    ]
+}
+
+async fn set_limit(t: &Subject, target: impl Into<LimitTarget>, limit: Option<Limit>) -> bool {
+    ask(&t.store, SetLimit { target: target.into(), limit, is_default: false }).await.unwrap()
+}
+
+async fn store(t: &Subject, jobs: impl IntoIterator<Item = JobSpec>) {
+    let jobs = jobs.into_iter().map(|job| unclaimed(job, "a")).collect();
+    insert(&t.store, &owner("a", 1), jobs).await;
+}
+
+fn numbers(jobs: &[ClaimedJob]) -> Vec<u64> {
+    let number = |job: JobId| u64::from_be_bytes(job.as_bytes()[8..].try_into().unwrap());
+    let mut numbers: Vec<u64> = jobs.iter().map(|job| number(job.spec.id)).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+async fn take(t: &Subject, owner: &Owner) -> Vec<u64> {
+    numbers(&claim_due(&t.store, owner, 16).await)
+}
+
+async fn run(t: &Subject, owner: &Owner, max: usize) -> Vec<ClaimedJob> {
+    let request = ClaimDue { owner: owner.clone(), max, start: max, except: Arc::default() };
+    ask(&t.store, request).await.unwrap()
+}
+
+async fn complete(t: &Subject, jobs: &[ClaimedJob]) {
+    let disposition = Disposition::Succeeded("null".into());
+    let end = |job: &ClaimedJob| Ended { claim: job.claim(), disposition: disposition.clone() };
+    assert!(finish(&t.store, jobs.iter().map(end).collect()).await.iter().all(|is_done| *is_done));
+}
+
+pub(super) async fn a_concurrency_limit_holds_over_all_nodes_and_delays_no_other_job(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
+        set_limit(&t, target.clone(), Some(at_once(2))).await;
+        store(&t, (1..=40).map(|n| job(base + n)).chain([spec(base + 41)])).await;
+        let first = run(&t, &a, 3).await;
+        assert_eq!(numbers(&first), [base + 1, base + 2, base + 41], "{target}");
+        let scarce = first.iter().filter(|job| job.permit == Permit::Scarce);
+        assert_eq!(numbers(&scarce.cloned().collect::<Vec<_>>()), [base + 1, base + 2]);
+        assert_eq!(take(&t, &b).await, [0; 0], "{target}");
+        let wait = Wait::Limit { scope: target.scope, name: target.pattern.to_string() };
+        let waits = ask(&t.store, ReadWaits { jobs: vec![id(base + 40)] }).await.unwrap();
+        assert_eq!(waits, [(id(base + 40), vec![wait])]);
+        assert_eq!(finish(&t.store, vec![succeeded(base + 2, 1)]).await, [true]);
+        let next = claim_due(&t.store, &b, 16).await;
+        assert_eq!(brief(&next), [(id(base + 3), 1, 1)], "waiting has cost no token or attempt");
+    }
+}
+
+pub(super) async fn each_name_has_the_limit_of_its_most_specific_pattern(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let rules =
+        [("*", at_once(1)), ("p/*", at_once(2)), ("p/x", at_once(3)), ("p/y", Limit::new())];
+    for (pattern, limit) in rules {
+        set_limit(&t, pattern, Some(limit)).await;
+    }
+    let keys = [10, 20, 30, 40, 50].into_iter().zip(["q", "p/a", "p/xx", "p/x", "p/y"]);
+    store(&t, keys.flat_map(|(n, key)| (n..n + 4).map(|n| with_key(spec(n), key)))).await;
+    let claimed = claim_due(&t.store, &a, 99).await;
+    assert_eq!(numbers(&claimed), [10, 20, 21, 30, 31, 40, 41, 42, 50, 51, 52, 53]);
+    let listed = ask(&t.store, ListLimits).await.unwrap();
+    let uses =
+        listed.iter().map(|it| (&*it.target.pattern, it.in_use, it.waiting, it.busiest.len()));
+    let expected = [("*", 1, 3, 1), ("p/*", 4, 4, 2), ("p/x", 3, 1, 1), ("p/y", 4, 0, 1)];
+    assert_eq!(uses.collect::<Vec<_>>(), expected);
+}
+
+pub(super) async fn a_default_limit_never_replaces_one_set_at_run_time(t: Subject) {
+    let target = LimitTarget::new(LimitScope::Handler, "digest");
+    let limit = at_once(1).rate(5, SECOND).burst(2);
+    for (limit, is_default, changes) in [
+        (Some(at_once(1)), true, true),
+        (Some(at_once(1)), true, false),
+        (Some(limit), true, true),
+        (Some(limit), false, true),
+        (Some(at_once(9)), true, false),
+        (None, true, false),
+    ] {
+        let request = SetLimit { target: target.clone(), limit, is_default };
+        assert_eq!(ask(&t.store, request.clone()).await, Ok(changes), "{request:?}");
+    }
+    let listed = ask(&t.store, ListLimits).await.unwrap();
+    assert_eq!((&listed[0].target, listed[0].limit, listed[0].is_default), (&target, limit, false));
+    assert!(set_limit(&t, target.clone(), None).await);
+    assert!(!set_limit(&t, target, None).await);
+    assert_eq!(ask(&t.store, ListLimits).await, Ok(vec![]));
+}
+
+pub(super) async fn whatever_takes_a_job_from_its_node_frees_its_permit(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    set_limit(&t, "k", Some(at_once(1))).await;
+    store(&t, (1..=5).map(keyed)).await;
+    let (delay, error) = (100 * SECOND, "io".to_owned());
+    assert_eq!(numbers(&run(&t, &a, 9).await), [1]);
+    finish(&t.store, vec![ended(1, Disposition::RetryAfter { delay, error })]).await;
+    assert_eq!(take(&t, &a).await, [2], "a job in backoff holds nothing");
+    cancel(&t, [2]).await;
+    assert_eq!(take(&t, &a).await, [3]);
+    let steal = Transfer { fetch: vec![id(3)], ..transfer(&a, &b, vec![claim(3, 1)]) };
+    let stolen = ask(&t.store, steal).await.unwrap().remove(0).job.unwrap();
+    assert_eq!((stolen.permit, &stolen.spec.terms.limit), (Permit::Spare, &Some("k".into())));
+    assert_eq!(take(&t, &a).await, [0; 0], "a steal keeps the permit");
+    ask(&t.store, Reap { owner: b, renewals: 0, ended: true }).await.unwrap().unwrap();
+    assert_eq!(take(&t, &a).await, [3]);
+    t.clock.advance(delay);
+    assert_eq!(take(&t, &a).await, [0; 0]);
+    let retry = ask(&t.store, Lookup { jobs: vec![id(1)] }).await.unwrap().remove(0);
+    assert_eq!(retry.last_error.as_deref(), Some("io"), "a retry that waits keeps its error");
+}
+
+pub(super) async fn a_rate_admits_its_burst_and_then_one_job_per_token(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    let ms = Duration::from_millis;
+    for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
+        set_limit(&t, target.clone(), Some(Limit::new().rate(10, SECOND).burst(2))).await;
+        store(&t, (1..=4).map(|n| job(base + n))).await;
+        assert_eq!(take(&t, &a).await, [base + 1, base + 2], "{target}");
+        t.clock.advance(10 * SECOND);
+        assert_eq!(take(&t, &b).await, [0; 0], "jobs that have not started keep their tokens");
+        start(&t.store, &a, vec![claim(base + 1, 1), claim(base + 2, 1)]).await;
+        for n in [3, 4] {
+            assert_eq!(take(&t, &b).await, [0; 0], "{target}");
+            assert_eq!(due_in(&t).await, Some(ms(100)), "{target}");
+            t.clock.advance(ms(99));
+            assert_eq!(take(&t, &b).await, [0; 0], "{target}");
+            t.clock.advance(ms(1));
+            assert_eq!(numbers(&run(&t, &b, 9).await), [base + n], "{target}");
+        }
+    }
+}
+
+pub(super) async fn a_changed_limit_applies_to_the_next_claim(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    store(&t, (1..=9).map(keyed)).await;
+    assert_eq!(numbers(&run(&t, &a, 1).await), [1]);
+    set_limit(&t, "k", Some(at_once(2))).await;
+    assert_eq!(numbers(&run(&t, &a, 9).await), [2], "earlier claims count");
+    set_limit(&t, "k", Some(Limit::new().rate(1, 86_400 * SECOND))).await;
+    assert_eq!(numbers(&run(&t, &a, 9).await), [3]);
+    set_limit(&t, "k", Some(Limit::new().rate(2, SECOND))).await;
+    assert_eq!(numbers(&run(&t, &a, 9).await), [4, 5], "the old rate leaves no debt");
+    set_limit(&t, "k", None).await;
+    assert_eq!(take(&t, &a).await, [6, 7, 8, 9]);
+}
+
+pub(super) async fn jobs_that_wait_for_a_limit_keep_their_order_and_can_end(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "k", Some(at_once(1))).await;
+    let claimed = |job| NewJob { claim: true, ..unclaimed(job, "a") };
+    let inserted = insert(&t.store, &a, vec![claimed(keyed(1)), claimed(spec(9))]).await;
+    assert_eq!(inserted, [Inserted::Unclaimed, Inserted::Claimed(FencingToken(1))]);
+    store(&t, [keyed(2), keyed(3), with_key(expiring(4, Due::After { ms: 5 }), "k")]).await;
+    let mut running = run(&t, &a, 9).await;
+    store(&t, [keyed(5), JobSpec { priority: 1, ..keyed(6) }]).await;
+    assert_eq!(cancel(&t, [3]).await.ended, [id(3)]);
+    t.clock.advance(SECOND);
+    for next in [6, 2, 5] {
+        complete(&t, &running).await;
+        running = run(&t, &a, 9).await;
+        assert_eq!(numbers(&running), [next]);
+    }
+    assert_eq!(recorded(&t, [3, 4]).await, [Some(Recorded::Cancelled), Some(Recorded::Expired)]);
+    complete(&t, &running).await;
+    ask(&t.store, Replay { jobs: vec![id(3)] }).await.unwrap();
+    assert_eq!(take(&t, &a).await, [3]);
+}
+
+pub(super) async fn a_paused_queue_does_not_block_the_rest_of_a_limit_key(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "k", Some(at_once(1))).await;
+    store(&t, (1..=9).map(|n| with_key(in_queue(n, "mail"), "k"))).await;
+    let first = run(&t, &a, 16).await;
+    store(&t, [keyed(10)]).await;
+    assert_eq!(take(&t, &a).await, [0; 0]);
+    set_paused(&t, "mail", true).await;
+    complete(&t, &first).await;
+    assert_eq!(take(&t, &a).await, [10]);
+}
+
+pub(super) async fn tenants_take_turns_at_a_shared_limit(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, LimitTarget::handler("digest"), Some(at_once(1))).await;
+    store(&t, (0..40).map(|n| of_tenant(n, ["x", "y"][n as usize / 20]))).await;
+    let mut of_y = 0;
+    for _ in 0..10 {
+        let jobs = run(&t, &a, 16).await;
+        assert_eq!(jobs.len(), 1);
+        of_y += usize::from(jobs[0].spec.tenant.as_str() == "y");
+        complete(&t, &jobs).await;
+    }
+    assert_eq!(of_y, 5);
+}
