@@ -217,6 +217,10 @@ pub const WORK_AHEAD: Duration = Duration::from_millis(20);
 /// limit. This bounds how long such jobs can overtake another job.
 pub const PERMIT_HEAD_START: Duration = Duration::from_secs(1);
 
+/// How long a node makes smaller claims after one has reached a mesh-wide limit. It spans several
+/// claims, because another node may have taken the tokens just before one of them.
+pub const SCARCE_FOR: Duration = Duration::from_secs(3);
+
 /// The longest that a slot is kept for the next job of a reached mesh-wide limit. This covers a
 /// completion and a claim on a slow store.
 pub const SLOT_KEPT_MAX: Duration = Duration::from_millis(50);

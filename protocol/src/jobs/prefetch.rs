@@ -63,7 +63,7 @@ use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::pace::Pace;
 use crate::limits::{
     CLAIM_BACKOFF, CLAIM_BACKOFF_MAX, FALLBACK_POLL_INTERVALS, FAST_POLL, FAST_POLL_WINDOW,
-    RETRY_HEAD_START, UNANNOUNCED_POLL,
+    RETRY_HEAD_START, SCARCE_FOR, UNANNOUNCED_POLL,
 };
 use crate::machine::Machine;
 use crate::store::Upcoming;
@@ -141,6 +141,8 @@ pub struct Prefetcher {
     pace: Pace,
     /// Whether the last claim came back full, which indicates a backlog.
     was_full: bool,
+    /// Until when a mesh-wide limit counts as reached, because a claim brought a scarce permit.
+    scarce_until: Instant,
     /// What the claim in flight asked for.
     asked: Option<usize>,
     asked_at: Instant,
@@ -202,6 +204,7 @@ impl Prefetcher {
             deference: Deference::default(),
             pace: Pace::default(),
             was_full: false,
+            scarce_until: Instant::ZERO,
             asked: None,
             asked_at: Instant::ZERO,
             nudged: false,
@@ -401,6 +404,9 @@ impl Prefetcher {
                 // Only a look reveals when a rate admits the next jobs.
                 self.forget_look();
             }
+            if jobs.iter().any(|job| job.permit == Permit::Scarce) {
+                self.scarce_until = now + SCARCE_FOR;
+            }
             self.deliver(generation, jobs);
             got
         });
@@ -438,7 +444,7 @@ impl Prefetcher {
     }
 
     fn came_full(&mut self, now: Instant, got: usize) {
-        if (1..=got).contains(&self.pace.claim) && self.permits > 0 {
+        if (1..=got).contains(&self.backlog_claim(now)) && self.permits > 0 {
             // A small claim for the rest would cost a round trip of its own.
             let permits = std::mem::take(&mut self.permits);
             self.effects.push_back(Effect::Release { permits });
@@ -484,13 +490,19 @@ impl Prefetcher {
         }
     }
 
-    fn claim_size(&self) -> usize {
+    /// The size of a claim under a backlog. While a mesh-wide limit is reached, claims are smaller and
+    /// more frequent, so that they take a rate's tokens before its bucket is full.
+    fn backlog_claim(&self, now: Instant) -> usize {
+        if now < self.scarce_until { self.pace.claim.div_ceil(3) } else { self.pace.claim }
+    }
+
+    fn claim_size(&self, now: Instant) -> usize {
         // During a window, no peer is polling.
         let peers = if self.window.is_some() { 0 } else { self.group.mesh_peers() };
         let share = adaptive_prefetch_size(self.capacity, peers);
         // No other node would start much sooner the jobs that run here at once, or very soon.
         let share = share.max(self.starts).max(self.pace.capacity / 4);
-        if self.was_full { share.max(self.pace.claim) } else { share }
+        if self.was_full { share.max(self.backlog_claim(now)) } else { share }
     }
 
     /// Spends the permits in hand: on a claim if that may bring something, else they are the thief's.
@@ -509,7 +521,7 @@ impl Prefetcher {
                 self.acquire_if_due(now);
             }
         } else if now >= empty_until && now >= self.blocked_until {
-            let max = self.permits.min(self.claim_size());
+            let max = self.permits.min(self.claim_size(now));
             (self.asked, self.asked_at, self.drained_at) = (Some(max), now, None);
             self.nudged = false;
             self.expects_job = std::mem::take(&mut self.is_job_reported);

@@ -757,8 +757,9 @@ impl Dispatcher {
     /// The claim follows their completions to the store, and starts the successors with their credits.
     fn hand_over(&mut self) {
         let Some((freed, priority)) = self.handover.take_scarce() else { return };
-        // The limits then admit more than this node runs, and a peer may have room for the next job.
-        if self.closed || self.deque.has_scarce() {
+        // If the limits admit more than this node runs, a peer may have room for the next job.
+        let (queued, here) = (self.deque.scarce(), self.handover.scarce());
+        if self.closed || (queued > 0 && queued + here >= self.pace.slots / 2) {
             return;
         }
         // One job of each other tenant may come first in the claim.

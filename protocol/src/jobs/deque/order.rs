@@ -471,9 +471,9 @@ impl Deque {
         jobs.into_iter().map(|slot| self.remove(slot)).collect()
     }
 
-    /// Returns `true` if a job holds a scarce permit of a mesh-wide limit.
-    pub fn has_scarce(&self) -> bool {
-        self.scarce > 0
+    /// Returns the number of jobs that hold scarce permits of mesh-wide limits.
+    pub fn scarce(&self) -> usize {
+        self.scarce
     }
 
     /// Returns the highest priority of all jobs.

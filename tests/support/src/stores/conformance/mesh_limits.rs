@@ -51,7 +51,8 @@ async fn store(t: &Subject, jobs: impl IntoIterator<Item = JobSpec>) {
 }
 
 fn numbers(jobs: &[ClaimedJob]) -> Vec<u64> {
-    let number = |job: JobId| u64::from_be_bytes(job.as_bytes()[8..].try_into().unwrap());
+    let number =
+        |job: JobId| u64::from(u32::from_be_bytes(job.as_bytes()[12..].try_into().unwrap()));
     let mut numbers: Vec<u64> = jobs.iter().map(|job| number(job.spec.id)).collect();
     numbers.sort_unstable();
     numbers
