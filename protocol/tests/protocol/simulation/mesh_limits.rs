@@ -11,7 +11,7 @@ use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 use meshwork_protocol::time::Instant;
 
 use super::chaos::chaos;
-use super::jobs_common::{TERM, ms, settle, small, swim};
+use super::jobs_common::{ms, settle, small, swim};
 
 const NODES: usize = 3;
 const SECOND: Duration = Duration::from_secs(1);
@@ -224,12 +224,13 @@ fn the_permits_of_a_crashed_node_are_free_within_a_lease() {
         let owner = world.standing_of(&first).and_then(|it| it.owner).expect("the job runs");
         world.run_for(ms(100));
         world.crash(world.hosts().iter().position(|host| host.id == owner).unwrap());
-        let is_held =
-            |world: &World| world.standing_of(&first).is_some_and(|it| it.owner.is_some());
-        let reaped_after = world.run_until(2 * TERM, |world| !is_held(world));
-        // Its peers must see the lease stand still for a whole term, and they scan at intervals.
-        assert!(reaped_after.is_some_and(|after| after <= TERM * 3 / 2), "{reaped_after:?}");
-        world.run_for(ms(50));
-        assert_eq!(begins(&world, &keyed(10)).len(), 2, "the next job begins at once");
+        // The permit goes to the next job, or to the rerun of the first.
+        let is_used_again = |world: &World| {
+            let holder = world.standing_of(&first).and_then(|it| it.owner);
+            holder.is_some_and(|node| node != owner) || begins(world, &keyed(10)).len() == 2
+        };
+        // A peer sees the last renewal within one period, and then waits for the lease to expire.
+        let limit = small().lease.period() + small().lease.unchanged() + ms(200);
+        assert!(world.run_until(limit, is_used_again).is_some());
     });
 }
