@@ -23,6 +23,7 @@ use meshwork_protocol::store::{
 };
 
 use crate::client::Client;
+use crate::handler::steps::store::StepStore;
 use crate::node::{Config, Mesh, MeshBuilder, Runners, StartError, Store};
 use crate::outcome::Outcome;
 use crate::testing::context::{ContextBuilder, attempt};
@@ -123,7 +124,8 @@ impl TestMesh {
         let kept = &mut builder.config.retention;
         (kept.succeeded, kept.cancelled, kept.dead) = (None, None, None);
         let builder = builder.isolated().placement(Placement::default().tenant_arbiters(1));
-        let (mesh, runners) = builder.launch_on_own_thread().await?;
+        let (mesh, mut runners) = builder.launch_on_own_thread().await?;
+        runners.extensions = runners.extensions.with(StepStore::of(mesh.store()));
         let node = NodeId::new("TestMesh::drain").expect("a name");
         let register = Register {
             node: node.clone(),
