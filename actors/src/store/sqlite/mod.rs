@@ -42,6 +42,7 @@ mod schema;
 mod served;
 mod space;
 mod steps;
+mod steps_schema;
 mod turns;
 mod waits;
 mod whole;
