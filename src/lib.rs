@@ -230,6 +230,8 @@ pub use meshwork_protocol::membership::hash_ring::HashRing;
 pub use meshwork_protocol::membership::{Change, LocalHealth, MembershipEvent, MembershipSnapshot};
 pub use meshwork_protocol::progress::Progress;
 pub use meshwork_protocol::released::{JobRecord, JobSpec, Terms};
+#[cfg(feature = "periodic")]
+pub use meshwork_protocol::schedule::{CatchUp, ScheduleSource};
 pub use meshwork_protocol::store::debounce::DebounceError;
 pub use meshwork_protocol::store::mesh_limits::{
     InvalidLimit, Limit, LimitScope, LimitStatus, LimitTarget, LimitUse,
@@ -256,7 +258,7 @@ pub use node::{
     Sample, Setting, Severity, ShutdownReport, StartError, Store, read_key_file,
 };
 #[cfg(feature = "periodic")]
-pub use node::{Schedule, ScheduleError};
+pub use node::{Schedule, ScheduleChangeError, ScheduleError, ScheduleStatus};
 #[cfg(feature = "settings")]
 pub use node::{SettingError, parse_duration};
 pub use outcome::{JobFailed, Outcome};

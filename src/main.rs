@@ -92,6 +92,7 @@ fn run(command: Command) -> ExitCode {
         Command::Queues(args) => cli::jobs::queues::run_queues(&args),
         Command::Pause(args) => cli::jobs::queues::run_pause(&args),
         Command::Resume(args) => cli::jobs::queues::run_resume(&args),
+        Command::Schedules(args) => cli::schedules::run(&args),
         Command::Sim(args) => cli::sim::run(&args),
         #[cfg(target_os = "linux")]
         Command::Passes(args) => cli::passes::run(&args),

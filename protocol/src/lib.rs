@@ -37,6 +37,7 @@ pub mod membership;
 pub mod passes;
 pub mod progress;
 pub mod released;
+pub mod schedule;
 #[cfg(feature = "sim")]
 pub mod sim;
 pub mod store;

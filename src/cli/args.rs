@@ -22,6 +22,7 @@ use crate::cli::jobs::args::{
 };
 use crate::cli::jobs::limits::LimitsArgs;
 use crate::cli::run_settings::{RunSettings, RunSpec, parse_timeout};
+use crate::cli::schedules::args::SchedulesArgs;
 use crate::cli::settings::{self, SettingFlags};
 use crate::cli::sim::args::SimArgs;
 
@@ -92,6 +93,7 @@ pub(crate) enum Command {
     Pause(PauseArgs),
     Resume(ResumeArgs),
     Limits(LimitsArgs),
+    Schedules(SchedulesArgs),
     Sim(SimArgs),
     #[cfg(target_os = "linux")]
     Passes(PassesArgs),
@@ -359,11 +361,11 @@ pub(crate) struct KeygenArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Reload a running node's encryption keys",
+    about = "Reload a running node's encryption keys and schedules",
     long_about = "Makes a node on this machine reread its settings file and key file, as SIGHUP \
                   does, and prints the result.\n\n\
-                  Only key_file, keys and encryption take effect. Other changed settings are \
-                  listed, and require a restart. If the reload fails, the node keeps its current \
+                  Only key_file, keys, encryption and the schedules take effect. Other changed \
+                  settings are listed, and require a restart. If the reload fails, the node keeps its current \
                   settings and the exit status is 1.",
     after_help = "Examples:\n  \
                   meshwork reload    reload the only node on this machine\n  \

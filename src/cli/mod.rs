@@ -19,6 +19,7 @@ pub(crate) mod passes;
 pub(crate) mod plot;
 pub(crate) mod reload;
 pub(crate) mod run_settings;
+pub(crate) mod schedules;
 pub(crate) mod settings;
 pub(crate) mod signals;
 pub(crate) mod sim;

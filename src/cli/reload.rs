@@ -1,10 +1,10 @@
-//! Implements both sides of a key reload: the `meshwork reload` command, and the code with which a node
-//! rereads its settings and applies the new keys. SIGHUP triggers the same reload.
+//! Implements both sides of a reload: the `meshwork reload` command, and the code with which a node
+//! rereads its settings and applies the new keys and schedules. SIGHUP triggers the same reload.
 
 use std::process::ExitCode;
 
 use meshwork::control::protocol::{Reloaded, Request, Response};
-use meshwork::{ConfigError, Mesh, MeshBuilder};
+use meshwork::{ConfigError, Mesh, MeshBuilder, commands};
 use tokio::sync::Mutex;
 
 use crate::cli::args::{NodeArgs, ReloadArgs};
@@ -54,7 +54,7 @@ impl Reloader {
             || self.started_with.iter().any(has_key_file)
     }
 
-    /// Takes the keys that the settings have now. After an error, which is logged too, the node runs on as it was.
+    /// Takes the keys and schedules that the settings have now. After an error, which is logged too, the node runs on as it was.
     pub(crate) async fn reload(&self, mesh: &Mesh) -> Result<Reloaded, String> {
         let _turn = self.one_at_a_time.lock().await;
         let reloaded = self.take(mesh).await;
@@ -77,8 +77,10 @@ impl Reloader {
         }
         let keys = keyring.to_string();
         mesh.set_keyring(keyring).await?;
+        commands::reload_schedules(mesh, &builder).await;
         let changed = now.iter().chain(before).filter(|it| before.contains(it) != now.contains(it));
         let changed = changed.map(|(key, _)| key.clone());
+        let changed = changed.filter(|key| !key.starts_with("schedule."));
         let need_restart = changed.filter(|key| !RELOADED.contains(&key.as_str())).collect();
         Ok(Reloaded { keys, need_restart })
     }

@@ -1,8 +1,8 @@
 //! The enqueue path shared by the `Mesh` handle and by handlers that enqueue follow-up jobs.
 
-#[cfg(feature = "postgres")]
+#[cfg(any(feature = "postgres", feature = "periodic"))]
 use std::collections::BTreeMap;
-#[cfg(feature = "postgres")]
+#[cfg(any(feature = "postgres", feature = "periodic"))]
 use std::sync::Arc;
 
 use actix::prelude::*;
@@ -23,7 +23,7 @@ pub(crate) struct Enqueuer {
     #[cfg(feature = "postgres")]
     pub(crate) ring: Arc<arc_swap::ArcSwap<meshwork_protocol::membership::hash_ring::HashRing>>,
     /// Attempts of jobs that do not say how many, by handler.
-    #[cfg(feature = "postgres")]
+    #[cfg(any(feature = "postgres", feature = "periodic"))]
     pub(crate) max_attempts: Arc<BTreeMap<meshwork_protocol::id::HandlerName, u32>>,
     /// The PostgreSQL schema of the store.
     #[cfg(feature = "postgres")]

@@ -28,6 +28,8 @@ use crate::handler::options::JobOptions;
 use crate::links::Links;
 #[cfg(target_os = "linux")]
 use crate::node::config::PassSettings;
+#[cfg(all(feature = "periodic", feature = "settings"))]
+use crate::node::config::schedules::ScheduleSetting;
 #[cfg(feature = "settings")]
 use crate::node::config::sources::{self, SettingError};
 use crate::node::config::store::Store;
@@ -40,7 +42,10 @@ use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::launch::{Program, Runners, start_actors};
 use crate::node::lifecycle::registrations::Registration;
 #[cfg(feature = "periodic")]
-use crate::node::tasks::periodic::{Periodic, Schedule, given_twice};
+use crate::node::schedules::{
+    cron::Schedule,
+    declaration::{Declaration, given_twice},
+};
 #[cfg(target_os = "linux")]
 use crate::passes::PassesBuilder;
 use crate::wiring::placement::Placement;
@@ -87,7 +92,7 @@ pub struct MeshBuilder {
     status_socket: Option<Option<PathBuf>>,
     program: Program,
     #[cfg(feature = "periodic")]
-    periodic: Vec<Periodic>,
+    periodic: Vec<Declaration>,
 }
 
 // This method is here because the builder depends on the handle, and not the other way round.
@@ -252,26 +257,26 @@ impl MeshBuilder {
 
     /// Enqueues a job at each tick of a cron schedule.
     ///
-    /// A tick is a time that matches the schedule. Even if several nodes have the schedule, each
-    /// tick creates only one job, because all nodes derive the same job id from the tick, `name`
-    /// and the job type. `name` must be unique among this node's periodic jobs. The job is due at
-    /// the time of the tick, measured by the store's clock.
+    /// A tick is a time that matches the schedule, by the store's clock. Even if several nodes have
+    /// the schedule, each tick creates only one job, which is due at the time of the tick. `name`
+    /// must be unique among this node's periodic jobs. If nodes declare different timetables for
+    /// the same name and job type, that of the node that started last applies.
     ///
-    /// `make` receives the time of the tick and returns the job. If `make` sets a job id, the
-    /// derived id replaces it. A tick is skipped if `make` panics, or if all nodes are stopped or
-    /// suspended at that time.
+    /// `make` receives the time of the tick and returns the job. It may be called more than once
+    /// for a tick, and an id that it sets is replaced. A tick is skipped if `make` panics. If no
+    /// node is running at the time of a tick, the [catch-up policy](Schedule::catch_up) decides.
     ///
-    /// To prevent duplicates, the nodes' wall clocks must differ by less than the
-    /// [retention](Self::retention) period of finished jobs.
+    /// Use [`Mesh::schedules`] to list schedules, and [`Mesh::pause_schedule`] to pause one.
     #[doc(alias = "cron")]
     #[cfg(feature = "periodic")]
+    #[allow(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn periodic<J: Job>(
         mut self,
         name: impl Into<String>,
         schedule: Schedule,
         make: impl Fn(SystemTime) -> Enqueue<J> + Send + 'static,
     ) -> Self {
-        self.periodic.push(Periodic::new(name.into(), schedule, make));
+        self.periodic.push(Declaration::in_code(name.into(), &schedule, make));
         self
     }
 
@@ -330,6 +335,8 @@ impl MeshBuilder {
     pub(crate) fn isolated(mut self) -> Self {
         #[cfg(feature = "periodic")]
         self.periodic.clear();
+        #[cfg(all(feature = "periodic", feature = "settings"))]
+        self.config.schedules.clear();
         #[cfg(target_os = "linux")]
         {
             self.program.passes = None;
@@ -916,6 +923,8 @@ impl MeshBuilder {
     }
 
     async fn launch(mut self) -> Result<(Mesh, Runners), StartError> {
+        #[cfg(all(feature = "periodic", feature = "settings"))]
+        self.periodic.extend(self.config.schedules.iter().map(ScheduleSetting::declaration));
         #[cfg(feature = "periodic")]
         let periodic = std::mem::take(&mut self.periodic);
         #[cfg(feature = "periodic")]
@@ -928,9 +937,9 @@ impl MeshBuilder {
         let has_seeds = started.seeds > 0;
         let mesh = own.0.get_or_init(|| Mesh::new(started)).clone();
         #[cfg(feature = "periodic")]
-        for periodic in periodic {
-            actix_rt::spawn(periodic.run(mesh.enqueuer()));
-        }
+        let has_periodic = !periodic.is_empty();
+        #[cfg(feature = "periodic")]
+        mesh.start_scheduler(periodic);
         // A caller who gives the start up has nothing to end the node by.
         let given_up = EndWhenDropped(Some(mesh.clone()));
         if has_seeds {
@@ -938,6 +947,11 @@ impl MeshBuilder {
         }
         if let Some(path) = status_socket.unwrap_or_else(|| Some(socket::default_path(mesh.id()))) {
             socket::attach(&mesh, &path).await;
+        }
+        #[cfg(feature = "periodic")]
+        if has_periodic {
+            // The caller can then list, pause and trigger them.
+            mesh.sweep_schedules(None).await;
         }
         given_up.keep();
         Ok((mesh, runners))

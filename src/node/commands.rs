@@ -1,5 +1,5 @@
-//! What `meshwork node` needs from the library to run shell commands as handlers. This module is not
-//! part of the stable API.
+//! What the binary needs from the library to run shell commands as handlers, and to manage schedules.
+//! This module is not part of the stable API.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,7 +7,10 @@ use std::time::Duration;
 use crate::handler::options::JobOptions;
 use crate::handler::{JobContext, JobError};
 use crate::node::builder::MeshBuilder;
+use crate::node::config::schedules::ScheduleSetting;
 use crate::node::config::sources::{self, SettingError};
+use crate::node::handle::mesh::Mesh;
+pub use crate::node::schedules::{admin::ScheduleAdmin, template::Template};
 
 /// Applies a settings file that may contain the keys `run` and `run_timeout`.
 ///
@@ -24,6 +27,13 @@ pub fn settings_file(
 ) -> Result<MeshBuilder, SettingError> {
     sources::apply_file_with(&mut builder.config, path, take)?;
     Ok(builder)
+}
+
+/// Replaces the schedules that `mesh` has from its settings with those of `builder`. If the store is
+/// unavailable, the node stores them later.
+pub async fn reload_schedules(mesh: &Mesh, builder: &MeshBuilder) {
+    let schedules = builder.config.schedules.iter().map(ScheduleSetting::declaration);
+    mesh.sweep_schedules(Some(schedules.collect())).await;
 }
 
 /// Returns the value of the setting `cancel_grace`.

@@ -2,6 +2,7 @@
 //!
 //! Each module depends only on those above it in this list:
 //!
+//! - `schedules`: periodic jobs, and the task that enqueues them.
 //! - `config`: the settings, their sources and their validation.
 //! - `tasks`: background tasks that run beside the actors.
 //! - `lifecycle`: startup, graceful shutdown, and teardown after a fault.
@@ -18,6 +19,8 @@ pub mod control;
 mod diagnose;
 mod handle;
 mod lifecycle;
+#[cfg(feature = "periodic")]
+mod schedules;
 mod tasks;
 
 pub use builder::MeshBuilder;
@@ -45,4 +48,8 @@ pub use lifecycle::error::StartError;
 pub(crate) use lifecycle::launch::Runners;
 pub use lifecycle::shutdown::ShutdownReport;
 #[cfg(feature = "periodic")]
-pub use tasks::periodic::{Schedule, ScheduleError};
+pub use schedules::{
+    cron::{Schedule, ScheduleError},
+    error::ScheduleChangeError,
+    status::ScheduleStatus,
+};

@@ -201,7 +201,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         identity: shared.identity.clone(),
         #[cfg(feature = "postgres")]
         ring: shared.ring.clone(),
-        #[cfg(feature = "postgres")]
+        #[cfg(any(feature = "postgres", feature = "periodic"))]
         max_attempts: Arc::new(parts.setup.max_attempts.clone()),
         #[cfg(feature = "postgres")]
         schema: parts.schema,

@@ -10,6 +10,7 @@ mod import;
 mod jobs;
 mod node;
 mod passes;
+mod schedules;
 mod secrets;
 mod settings;
 mod sim;

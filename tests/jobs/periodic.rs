@@ -5,6 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use meshwork::Schedule;
 use meshwork::prelude::*;
+use meshwork_test_support::schedules::{catch_up_after_a_restart, change_at_run_time};
+use meshwork_test_support::stores::Subject;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
@@ -74,4 +76,16 @@ async fn each_periodic_job_of_a_node_has_a_name_of_its_own() {
     let error = started.err().map(|error| error.to_string());
     let says = "periodic job `tick` is registered twice: give each a different name";
     assert_eq!(error.as_deref(), Some(says));
+}
+
+#[actix::test]
+async fn missed_ticks_follow_their_policy_and_never_repeat() {
+    catch_up_after_a_restart(Subject::memory()).await;
+    catch_up_after_a_restart(Subject::sqlite()).await;
+}
+
+#[actix::test]
+async fn schedules_change_at_run_time() {
+    change_at_run_time(Subject::memory()).await;
+    change_at_run_time(Subject::sqlite()).await;
 }

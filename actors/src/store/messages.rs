@@ -5,6 +5,7 @@ use actix::dev::{RecipientRequest, ToEnvelope};
 use actix::prelude::*;
 use futures_util::FutureExt;
 use futures_util::future::Map;
+use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
@@ -140,6 +141,8 @@ store_handle! {
     dependants: CancelledDependants,
     prune: Prune,
     shrink: Shrink,
+    read_schedules: ReadSchedules,
+    swap_schedule: SwapSchedule,
     set_paused: SetPaused,
     was_queue_used: WasQueueUsed,
     list_queues: ListQueues,

@@ -17,6 +17,8 @@ mod queues;
 mod reads;
 mod replay;
 mod row;
+mod schedule_rows;
+mod schedules;
 mod steps;
 mod waits;
 mod wakes;
@@ -71,6 +73,7 @@ pub struct JobTable {
     slots: BTreeMap<NodeId, u32>,
     /// How leases end of which that is known.
     foretold: BTreeMap<NodeId, LeaseEnd>,
+    schedules: schedule_rows::ScheduleTable,
     /// Counts starts.
     starts: u64,
     /// Since when queues are paused, by the time of day.

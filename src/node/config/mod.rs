@@ -7,6 +7,8 @@
 pub(super) mod check;
 pub(super) mod keys;
 mod queues;
+#[cfg(all(feature = "periodic", feature = "settings"))]
+pub(super) mod schedules;
 pub(super) mod settings;
 #[cfg(feature = "settings")]
 pub(super) mod sources;
@@ -74,6 +76,8 @@ pub(crate) struct Config {
     pub(crate) other_tenants: TenantOptions,
     pub(crate) blocking_threads: usize,
     pub(crate) wire_version: WireVersion,
+    #[cfg(all(feature = "periodic", feature = "settings"))]
+    pub(crate) schedules: Vec<schedules::ScheduleSetting>,
 }
 
 /// What the node's passes have that is a setting of the node too.
@@ -102,6 +106,8 @@ impl Config {
             of_store: StoreSettings::default(),
             memory_clock: StoreClock::default(),
             wire_version: WireVersion::default(),
+            #[cfg(all(feature = "periodic", feature = "settings"))]
+            schedules: Vec::new(),
             slots: std::thread::available_parallelism().map_or(4, usize::from),
             queues: Vec::new(),
             queue_slots: Vec::new(),

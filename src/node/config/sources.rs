@@ -26,6 +26,8 @@ const FILE_VARIABLE: &str = "MESHWORK_CONFIG";
 const TENANT: &str = "tenant";
 /// Where the options of all other tenants are.
 const TENANTS: &str = "tenants";
+/// The tables of schedules, by name: `schedule.NAME`.
+const SCHEDULE: &str = "schedule";
 /// The keys of the shell commands that `meshwork node` runs. An embedded node has no such settings.
 const RUN: &str = "run";
 const RUN_TIMEOUT: &str = "run_timeout";
@@ -149,6 +151,8 @@ pub(crate) fn to_toml(config: &Config) -> Result<String, ConfigError> {
             text.push_str(&format!("{key} = {value}\n"));
         }
     }
+    #[cfg(feature = "periodic")]
+    text.extend(config.schedules.iter().map(super::schedules::ScheduleSetting::to_toml));
     Ok(text)
 }
 
@@ -186,7 +190,7 @@ fn set(config: &mut Config, key: &str, text: &str) -> Result<(), String> {
 
 fn unknown(key: &str) -> String {
     let tables = Setting::all().iter().filter_map(|setting| setting.key().split_once('.'));
-    let tables = tables.map(|(table, _)| table).chain([TENANT]);
+    let tables = tables.map(|(table, _)| table).chain([TENANT, SCHEDULE]);
     let keys = Setting::all().iter().map(Setting::key).chain(tables).chain([RUN, RUN_TIMEOUT]);
     let of_tenant = key.strip_prefix("tenant.").and_then(|rest| rest.rsplit_once('.'));
     let meant = match of_tenant {
@@ -196,6 +200,9 @@ fn unknown(key: &str) -> String {
             .map(|setting| setting.key().to_owned())
             .or_else(|| nearest(key, keys.map(Into::into))),
     };
+    if key.split('.').next() == Some(SCHEDULE) {
+        return format!("`{key}`: a schedule can be declared only in a settings file");
+    }
     match meant.filter(|meant| meant != key || !key.starts_with(RUN)) {
         Some(meant) => format!("`{key}` is not a setting; did you mean `{meant}`?"),
         None => format!("`{key}` is not a setting; see docs/SETTINGS.md"),
@@ -229,11 +236,17 @@ fn read_file(
     file: &Metadata,
     take_run: TakeRun<'_>,
 ) -> Result<(), (usize, String)> {
-    let table = DeTable::parse(text).map_err(|error| {
+    let mut table = DeTable::parse(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
         // The whole error shows the line, which may have a password.
         (at, error.message().to_owned())
     })?;
+    if let Some(schedules) = table.get_mut().remove(SCHEDULE) {
+        #[cfg(feature = "periodic")]
+        super::schedules::read(&mut config.schedules, &schedules)?;
+        #[cfg(not(feature = "periodic"))]
+        return Err((schedules.span().start, "schedules need the feature `periodic`".into()));
+    }
     let mut entries = Vec::new();
     collect(table.get_ref(), "", &mut entries);
     entries.sort_by_key(|entry| entry.at.start);

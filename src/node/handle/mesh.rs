@@ -59,6 +59,11 @@ use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::launch::Started;
 use crate::node::lifecycle::shutdown::{Shutdown, ShutdownReport};
 use crate::node::lifecycle::{join, serve};
+#[cfg(feature = "periodic")]
+use crate::node::schedules::{
+    declaration::Declaration,
+    scheduler::{SchedulerHandle, Surroundings},
+};
 use crate::node::tasks::{progress, retention};
 use crate::outcome::Outcome;
 use crate::wiring::record::WiringRecord;
@@ -111,6 +116,9 @@ struct Inner {
     arbiters: Vec<(String, ArbiterHandle)>,
     drain_limit: Duration,
     exposure: Exposure,
+    /// Set right after the handle is created.
+    #[cfg(feature = "periodic")]
+    scheduler: std::sync::OnceLock<SchedulerHandle>,
     wired: Handles,
     shutdown: Shutdown,
 }
@@ -207,6 +215,8 @@ impl Mesh {
             arbiters: named,
             drain_limit,
             exposure: started.exposure,
+            #[cfg(feature = "periodic")]
+            scheduler: std::sync::OnceLock::new(),
             wired,
             shutdown: Shutdown { requested: shutdown, stopped },
         }))
@@ -218,10 +228,34 @@ impl Mesh {
         join::wait(self.id(), *seeds, wired.joining.clone(), wired.faults.clone(), shutdown).await
     }
 
-    /// For what enqueues beside the user.
+    /// Starts the task that runs schedules until the node begins to shut down.
     #[cfg(feature = "periodic")]
-    pub(crate) fn enqueuer(&self) -> Enqueuer {
-        self.0.enqueuer.clone()
+    pub(crate) fn start_scheduler(&self, declarations: Vec<Declaration>) {
+        let Inner { store, enqueuer, wired, shutdown, scheduler, .. } = &*self.0;
+        let node = Surroundings {
+            store: store.clone(),
+            me: self.id().clone(),
+            members: wired.table.clone(),
+            ring: wired.ring.clone(),
+            max_attempts: enqueuer.max_attempts.clone(),
+        };
+        let (mut requested, mut stopped) =
+            (shutdown.requested.subscribe(), shutdown.stopped.clone());
+        let stop = async move {
+            tokio::select! {
+                _ = requested.wait_for(Option::is_some) => {}
+                _ = stopped.wait_for(Option::is_some) => {}
+            }
+        };
+        scheduler.get_or_init(|| SchedulerHandle::spawn(node, declarations, stop));
+    }
+
+    /// Makes the scheduler read the store now. `settings` replaces the schedules of the settings file.
+    #[cfg(feature = "periodic")]
+    pub(crate) async fn sweep_schedules(&self, settings: Option<Vec<Declaration>>) {
+        if let Some(scheduler) = self.0.scheduler.get() {
+            scheduler.sweep(settings).await;
+        }
     }
 
     /// For what asks it beside the node.

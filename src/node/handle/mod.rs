@@ -8,4 +8,6 @@ pub(super) mod queues;
 #[cfg(feature = "web")]
 pub(super) mod reading;
 pub(super) mod sample;
+#[cfg(feature = "periodic")]
+mod schedules;
 mod steps;

@@ -17,6 +17,8 @@ pub mod postgres;
 pub mod program;
 pub mod released;
 pub mod role;
+#[cfg(feature = "node")]
+pub mod schedules;
 pub mod specimens;
 #[cfg(feature = "actors")]
 pub mod stores;

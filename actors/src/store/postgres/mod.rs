@@ -34,6 +34,7 @@ mod orphans;
 mod reads;
 mod replay;
 mod rows;
+mod schedules;
 mod schema;
 mod server;
 mod session;
@@ -54,6 +55,7 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::batch::Lane as Turn;
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
+use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
@@ -191,6 +193,9 @@ macro_rules! tasks {
 }
 
 tasks! {
+    // Polling on the bulk connection would keep it open.
+    Jobs, Write: ReadSchedules;
+    Bulk, Write: SwapSchedule;
     // These follow the changes that the node sent before them.
     Jobs, Write: Cancel, NoteProgress, SetPaused, SetLimit, Retire;
     // A read of steps uses the connection that started the job, so it cannot reach a lagging standby.

@@ -38,6 +38,8 @@ mod queues;
 mod reads;
 mod remembered;
 mod replay;
+mod schedule_tables;
+mod schedules;
 mod schema;
 mod served;
 mod space;

@@ -23,6 +23,7 @@ const VERSION_7: &[&str] = &[
     super::debounce::SCHEMA,
     super::inbox_schema::INBOX,
     super::served::SCHEMA,
+    super::schedule_tables::TABLES,
 ];
 
 const VERSION_1: &str = "

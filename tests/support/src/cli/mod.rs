@@ -5,4 +5,5 @@ pub mod jobs;
 pub mod limits;
 pub mod place;
 pub mod retry;
+pub mod schedules;
 pub mod secrets;

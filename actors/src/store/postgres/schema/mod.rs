@@ -32,6 +32,7 @@ mod v2 {
     pub(super) mod limits;
     pub(super) mod parking;
     pub(super) mod requests;
+    pub(super) mod schedules;
     pub(super) mod search;
     pub(super) mod served;
     pub(super) mod steps;
@@ -68,6 +69,7 @@ pub const MIGRATIONS: &[Migration] = &[
         v2::defaults::DEFAULTS,
         v2::inserts::INSERTS,
         v2::changes::CHANGES,
+        v2::schedules::SCHEDULES,
         v2::search::SEARCH,
         v2::gates::GATES,
         v2::parking::PARKING,

@@ -11,6 +11,7 @@ mod fixtures;
 mod inserts;
 mod leases;
 mod mesh_limits;
+mod periodic;
 mod prerequisites;
 mod queues;
 mod reads;
@@ -104,6 +105,11 @@ cases! {
         a_job_at_a_time_of_day_comes_when_the_clock_shows_it,
         failed_jobs_are_tried_again_at_their_time,
         a_retry_is_reassigned_only_under_the_token_of_its_run,
+    }
+    periodic {
+        schedule_is_swapped_only_at_its_expected_version,
+        schedules_are_read_again_only_after_an_edit_or_by_key,
+        only_the_winning_swap_inserts_its_jobs,
     }
     cancellation {
         what_no_handler_has_begun_ends_when_it_is_cancelled,

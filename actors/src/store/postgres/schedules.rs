@@ -1,0 +1,76 @@
+//! Reads and swaps schedules.
+
+use actix_rt::time::Instant;
+use meshwork_protocol::store::{
+    NewJob, ReadSchedules, ScheduleRow, Schedules, StoreResult, SwapSchedule,
+};
+use tokio_postgres::Row;
+
+use super::insert::insert;
+use super::link::Link;
+use super::reads::Read;
+use super::rows::{RowError, unsigned};
+use super::session::{Access, Session};
+use super::step::{Step, step};
+use super::task::Task;
+
+/// Returns at least one row. If nothing was edited and no key is named, it reads no schedule.
+const READ: &str = "
+    SELECT c.unix_ms, e.edition, s.key, s.version, s.record
+    FROM meshwork.clock() c CROSS JOIN meshwork.schedule_edition e LEFT JOIN LATERAL (
+        (SELECT * FROM meshwork.schedules WHERE e.edition IS DISTINCT FROM $1 OFFSET 0)
+        UNION ALL (SELECT * FROM meshwork.schedules WHERE e.edition = $1 AND key = ANY ($2) OFFSET 0)
+    ) s ON true WHERE e.one";
+const CREATE: &str =
+    "INSERT INTO meshwork.schedules VALUES ($1, $2, $3) ON CONFLICT DO NOTHING RETURNING 1";
+const REPLACE: &str = "
+    UPDATE meshwork.schedules SET version = $2, record = $3 WHERE key = $1 AND version = $4 RETURNING 1";
+const REMOVE: &str = "DELETE FROM meshwork.schedules WHERE key = $1 AND version = $2 RETURNING 1";
+const HAS_VERSION: &str = "SELECT 1 FROM meshwork.schedules WHERE key = $1 AND version = $2";
+const EDIT: &str = "UPDATE meshwork.schedule_edition SET edition = $1 WHERE one";
+
+impl Read for ReadSchedules {
+    fn query(&self) -> Step<'_> {
+        step!(READ, self.known, self.keys.as_slice())
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Schedules, RowError> {
+        let first = rows.first().ok_or("the table schedule_edition is empty")?;
+        let (now_ms, edition) = (unsigned(first.try_get(0)?)?, first.try_get(1)?);
+        let mut schedules = Schedules { now_ms, edition, rows: Vec::new() };
+        for row in rows {
+            if let Some(key) = row.try_get(2)? {
+                let (version, record) = (row.try_get(3)?, row.try_get(4)?);
+                schedules.rows.push(ScheduleRow { key, version, record });
+            }
+        }
+        Ok(schedules)
+    }
+}
+
+impl Task for SwapSchedule {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<bool> {
+        let (key, version) = (self.key.as_str(), self.version);
+        let swap = async |link: &Link| {
+            let change = match (self.record.as_deref(), self.expected) {
+                (Some(record), None) => step!(CREATE, key, version, record),
+                (Some(record), Some(expected)) => step!(REPLACE, key, version, record, expected),
+                (None, expected) => step!(REMOVE, key, expected),
+            };
+            let [changed] = link.run([change]).await?;
+            if changed.is_empty() {
+                let own = link.commit(&[step!(HAS_VERSION, key, version)]).await?;
+                return Ok(own.iter().any(|rows| !rows.is_empty()));
+            }
+            let schema = link.database.options().schema();
+            for NewJob { spec, affinity, .. } in self.insert.iter().flat_map(|it| &it.jobs) {
+                insert(&link.connection.client, schema, affinity, spec).await?;
+            }
+            if self.is_edit {
+                link.commit(&[step!(EDIT, version)]).await?;
+            }
+            Ok(true)
+        };
+        session.transact(Access::Idempotent, deadline, swap).await
+    }
+}

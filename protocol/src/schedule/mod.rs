@@ -1,0 +1,18 @@
+//! The rules of schedules, which enqueue a job at each *tick* of a cron expression.
+//!
+//! - [`ticks`] decides which ticks to enqueue and which to skip.
+//! - [`record`] is the stored state of a schedule, and decides between conflicting definitions.
+//! - [`pace`] spreads the nodes' reads of the store over time.
+//!
+//! Invariant: a tick is enqueued at most once. A record has a *cursor*, the time up to which its
+//! ticks have been handled. One compare-and-set ([`SwapSchedule`](crate::store::SwapSchedule)) moves
+//! the cursor and inserts the jobs, so no crash separates the two, and a pruned job does not return.
+//! All times are those of the store's wall clock, in milliseconds since the Unix epoch.
+
+pub mod limits;
+pub mod pace;
+pub mod record;
+pub mod ticks;
+
+pub use record::{Definition, Record, Run, ScheduleSource};
+pub use ticks::{CatchUp, Plan, Timetable};

@@ -1,0 +1,212 @@
+//! The stored state of a schedule, and the rules for changing it.
+//!
+//! A schedule is *declared* by nodes, in code or in their settings, or is added at run time. A
+//! declaration decides the definition, and only nodes that declare that definition run the
+//! schedule. Operators decide whether it is paused, and a pause outlasts every redefinition.
+
+use serde::{Deserialize, Serialize};
+
+use super::ticks::{CatchUp, Plan};
+use crate::id::{HandlerName, JobId, NodeId};
+
+/// Where a schedule is defined.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ScheduleSource {
+    /// Nodes declare the schedule with `MeshBuilder::periodic`.
+    Code,
+    /// Nodes declare the schedule in their settings file.
+    Settings,
+    /// The schedule was added at run time, and exists only in the store.
+    Added,
+}
+
+/// What a schedule enqueues, and when.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Definition {
+    /// The name of the schedule.
+    pub name: String,
+    /// The handler of its jobs.
+    pub handler: HandlerName,
+    /// The cron expression.
+    pub cron: String,
+    /// The IANA name of the time zone.
+    pub zone: String,
+    /// The policy for missed ticks.
+    pub catch_up: CatchUp,
+    /// Where the schedule is defined.
+    pub source: ScheduleSource,
+    /// The job as JSON, unless a function in the program creates it.
+    pub job: Option<String>,
+}
+
+impl Definition {
+    /// Returns the key of the schedule's row. It includes the handler, because different programs
+    /// of one mesh may use the same name for different jobs.
+    pub fn key(&self) -> String {
+        format!("{} {}", self.handler, self.name.replace('\\', r"\\").replace('\0', r"\0"))
+    }
+}
+
+/// A tick or a manual trigger, with its job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Run {
+    /// The time of the tick or the trigger.
+    pub at_ms: u64,
+    /// The id of the job.
+    pub job: JobId,
+}
+
+/// A schedule as the store keeps it, in JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// What is enqueued, and when.
+    pub definition: Definition,
+    /// One of the nodes that declare the definition. If it stops, another of them takes its place.
+    pub declarer: Option<NodeId>,
+    /// All ticks up to this time have been enqueued or skipped.
+    pub cursor_ms: u64,
+    /// When the schedule was paused, if it is paused.
+    pub paused_ms: Option<u64>,
+    /// A manual trigger whose job has not been enqueued yet.
+    pub trigger: Option<Run>,
+    /// The run that was enqueued last.
+    pub last_run: Option<Run>,
+    /// The most recent tick that was skipped.
+    pub last_skipped_ms: Option<u64>,
+}
+
+impl Record {
+    /// Creates a schedule, or redefines `stored`. A new timetable has no ticks in the past.
+    pub fn define(stored: Option<&Self>, definition: &Definition, now_ms: u64) -> Self {
+        let definition = definition.clone();
+        let Some(stored) = stored else {
+            return Self {
+                definition,
+                declarer: None,
+                cursor_ms: now_ms,
+                paused_ms: None,
+                trigger: None,
+                last_run: None,
+                last_skipped_ms: None,
+            };
+        };
+        let old = &stored.definition;
+        let has_same_ticks = old.cron == definition.cron && old.zone == definition.zone;
+        let cursor_ms =
+            if has_same_ticks { stored.cursor_ms } else { stored.cursor_ms.max(now_ms) };
+        Self { definition, declarer: None, cursor_ms, ..stored.clone() }
+    }
+
+    /// Returns the record that the node `me` has to write because it declares `definition`, if any.
+    ///
+    /// `is_new` means that the node has not applied the declaration since it started or reloaded.
+    /// A new declaration replaces a different one, whose nodes then stand by for as long as the
+    /// new declarer is live.
+    pub fn declare(
+        stored: Option<&Self>,
+        definition: &Definition,
+        me: &NodeId,
+        is_new: bool,
+        is_live: impl Fn(&NodeId) -> bool,
+        now_ms: u64,
+    ) -> Option<Self> {
+        let stays = stored.is_some_and(|stored| {
+            let may_replace = is_new || stored.declarer.as_ref() == Some(me);
+            stored.is_declared(is_live) && (stored.definition == *definition || !may_replace)
+        });
+        let declarer = Some(me.clone());
+        (!stays).then(|| Self { declarer, ..Self::define(stored, definition, now_ms) })
+    }
+
+    /// Returns `true` if a live node declares the schedule. Only its declaration can then replace
+    /// or remove it.
+    pub fn is_declared(&self, is_live: impl Fn(&NodeId) -> bool) -> bool {
+        self.declarer.as_ref().is_some_and(is_live)
+    }
+
+    /// Returns `true` if a node that has the declaration `own` runs this schedule.
+    pub fn is_run_with(&self, own: Option<&Definition>) -> bool {
+        self.definition.source == ScheduleSource::Added || own == Some(&self.definition)
+    }
+
+    /// Pauses or resumes the schedule. Ticks during a pause are neither caught up nor reported as
+    /// skipped.
+    pub fn set_paused(&mut self, is_paused: bool, now_ms: u64) {
+        if is_paused {
+            self.paused_ms.get_or_insert(now_ms);
+        } else if self.paused_ms.take().is_some() {
+            self.cursor_ms = self.cursor_ms.max(now_ms);
+        }
+    }
+
+    /// Moves the cursor as `plan` says, and returns the runs to enqueue: its ticks, then the trigger.
+    pub fn advance(&mut self, plan: Option<&Plan>) -> Vec<Run> {
+        let Definition { name, handler, .. } = &self.definition;
+        let run = |&at_ms| Run { at_ms, job: super::ticks::job_id(handler.as_str(), name, at_ms) };
+        let ticks = plan.iter().flat_map(|plan| &plan.ticks);
+        let runs = ticks.map(run).chain(self.trigger.take()).collect();
+        if let Some(plan) = plan {
+            self.cursor_ms = plan.cursor_ms;
+            self.last_skipped_ms = plan.skipped.map(|(_, last)| last).or(self.last_skipped_ms);
+        }
+        runs
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn definition(cron: &str, source: ScheduleSource) -> Definition {
+        Definition {
+            name: "nightly".into(),
+            handler: HandlerName::new("report").unwrap(),
+            cron: cron.into(),
+            zone: "UTC".into(),
+            catch_up: CatchUp::Skip,
+            source,
+            job: None,
+        }
+    }
+
+    #[test]
+    fn newest_declaration_wins_while_its_node_is_live() {
+        let [a, b] = ["a", "b"].map(|name| NodeId::new(name).unwrap());
+        let [old, new] = ["old", "new"].map(|cron| definition(cron, ScheduleSource::Code));
+        let mut first = Record::declare(None, &old, &a, true, |_| true, 10).unwrap();
+        first.set_paused(true, 15);
+        assert_eq!(Record::declare(Some(&first), &old, &b, true, |_| true, 20), None);
+
+        let second = Record::declare(Some(&first), &new, &b, true, |_| true, 20).unwrap();
+        assert_eq!((second.cursor_ms, second.paused_ms), (20, Some(15)));
+        assert!(second.is_run_with(Some(&new)));
+        assert!(!second.is_run_with(Some(&old)) && !second.is_run_with(None));
+        assert_eq!(Record::declare(Some(&second), &old, &a, false, |_| true, 30), None);
+
+        let rolled_back = Record::declare(Some(&second), &old, &a, false, |it| *it == a, 30);
+        assert_eq!(rolled_back, Some(Record { cursor_ms: 30, ..first }));
+    }
+
+    #[test]
+    fn declaration_replaces_an_added_schedule_and_keeps_its_missed_ticks() {
+        let a = NodeId::new("a").unwrap();
+        let added = Record::define(None, &definition("same", ScheduleSource::Added), 10);
+        assert!(added.is_run_with(None) && !added.is_declared(|_| true));
+        let declared = definition("same", ScheduleSource::Settings);
+        let record = Record::declare(Some(&added), &declared, &a, false, |_| true, 20);
+        assert_eq!(record, Some(Record { definition: declared, declarer: Some(a), ..added }));
+    }
+
+    #[test]
+    fn only_the_end_of_a_pause_moves_the_cursor() {
+        let mut record = Record::define(None, &definition("", ScheduleSource::Added), 10);
+        record.set_paused(false, 20);
+        record.set_paused(true, 30);
+        record.set_paused(true, 40);
+        assert_eq!((record.cursor_ms, record.paused_ms), (10, Some(30)));
+        record.set_paused(false, 50);
+        assert_eq!((record.cursor_ms, record.paused_ms), (50, None));
+    }
+}

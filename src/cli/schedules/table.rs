@@ -1,0 +1,53 @@
+//! Renders schedules as a table.
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use meshwork::{ScheduleSource, ScheduleStatus};
+
+use crate::cli::text::{new_table, push};
+
+/// Returns the table, followed by a line for each schedule that needs attention.
+pub(super) fn render(schedules: &[ScheduleStatus]) -> String {
+    let (mut table, mut notes) = (new_table(), Vec::new());
+    table.set_header(["schedule", "handler", "cron", "catch-up", "from", "last run", "next run"]);
+    for it in schedules {
+        let zone = TimeZone::get(&it.zone).unwrap_or(TimeZone::UTC);
+        let (name, time) = (it.name.escape_debug().to_string(), |ms| local(ms, &zone));
+        if it.undeclared {
+            notes.push(format!("{name}: no running node declares it"));
+        }
+        if let Some(ms) = it.overdue_ms {
+            notes.push(format!("{name}: overdue since {}", time(ms)));
+        }
+        if let Some(ms) = it.last_skipped_ms {
+            notes.push(format!("{name}: last skipped the tick of {}", time(ms)));
+        }
+        if it.triggered_ms.is_some() {
+            notes.push(format!("{name}: triggered, and waiting for a node to enqueue the job"));
+        }
+        let source = match it.source {
+            ScheduleSource::Code => "code",
+            ScheduleSource::Settings => "settings",
+            _ => "added",
+        };
+        let no_next = if it.paused_ms.is_some() { "paused" } else { "none" };
+        table.add_row([
+            name,
+            it.handler.to_string(),
+            if it.zone == "UTC" { it.cron.clone() } else { format!("{} ({})", it.cron, it.zone) },
+            it.catch_up.to_string(),
+            source.into(),
+            it.last_run_ms.map_or_else(|| "never".into(), time),
+            it.next_run_ms.map_or_else(|| no_next.into(), time),
+        ]);
+    }
+    let mut text = String::new();
+    push(&mut text, &table);
+    notes.iter().fold(text, |text, note| text + note + "\n")
+}
+
+fn local(unix_ms: u64, zone: &TimeZone) -> String {
+    let time = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    let time = time.unwrap_or(Timestamp::MAX).to_zoned_datetime(zone.clone());
+    time.strftime("%Y-%m-%d %H:%M:%S %Z").to_string()
+}

@@ -1,0 +1,156 @@
+//! The methods of [`Mesh`] that list and change schedules.
+
+use meshwork_actors::jobs::enqueue::{Enqueue, Job};
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::store::StoreError;
+
+use crate::node::handle::mesh::Mesh;
+use crate::node::schedules::admin::ScheduleAdmin;
+use crate::node::schedules::cron::Schedule;
+use crate::node::schedules::error::ScheduleChangeError;
+use crate::node::schedules::status::ScheduleStatus;
+use crate::node::schedules::template::Template;
+
+impl Mesh {
+    /// Returns all schedules of the mesh, ordered by name, with their last and next runs.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError`] if the store cannot be read.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn check(mesh: meshwork::Mesh) -> Result<(), meshwork::StoreError> {
+    /// for schedule in mesh.schedules().await? {
+    ///     if schedule.last_skipped_ms > schedule.last_run_ms {
+    ///         println!("{} missed its last run", schedule.name);
+    ///     }
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn schedules(&self) -> Result<Vec<ScheduleStatus>, StoreError> {
+        ScheduleAdmin(self.store()).list().await
+    }
+
+    /// Stores a schedule that enqueues a copy of `job` at each tick, until it is removed.
+    ///
+    /// The schedule outlasts restarts, and any node with the `periodic` feature runs it. It replaces
+    /// an added schedule of the same name, which stays paused if it was. Returns `false` if the
+    /// schedule already existed in this form, so it is safe to call this at every start.
+    ///
+    /// Each copy gets its own id and is due at its tick, whatever `job` says.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ScheduleChangeError`] if `name` is not 1 to 64 bytes of visible text, if a running
+    /// node declares that name, or if the store has 1,000 schedules or fails. The job must not
+    /// exceed 16 KiB as JSON, wait for other jobs, or expire at a fixed time.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// use meshwork::{Enqueue, Job, Mesh, Schedule};
+    ///
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct Report;
+    ///
+    /// impl Job for Report {
+    ///     const NAME: &'static str = "report";
+    ///     type Output = ();
+    /// }
+    ///
+    /// # async fn add(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// let job = Enqueue::new(&Report).tenant("acme");
+    /// mesh.add_schedule("acme-report", Schedule::cron("0 6 * * MON")?, job).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn add_schedule<J: Job>(
+        &self,
+        name: impl AsRef<str>,
+        schedule: Schedule,
+        job: Enqueue<J>,
+    ) -> Result<bool, ScheduleChangeError> {
+        let job = job.into_untyped().map_err(|error| error.to_string()).and_then(Template::of);
+        let job = job.map_err(ScheduleChangeError::BadJob)?;
+        self.applied(ScheduleAdmin(self.store()).add(name.as_ref(), &schedule, job).await).await
+    }
+
+    /// Removes a schedule, and returns `false` if there was none. Jobs that it has enqueued stay.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ScheduleChangeError::Declared`] if a running node declares the schedule in its
+    /// code or settings, or [`ScheduleChangeError::Store`] if the store fails.
+    pub async fn remove_schedule(
+        &self,
+        name: impl AsRef<str>,
+    ) -> Result<bool, ScheduleChangeError> {
+        ScheduleAdmin(self.store()).remove(name.as_ref()).await
+    }
+
+    /// Pauses a schedule on all nodes, and returns `false` if it was already paused.
+    ///
+    /// Once this returns, no further tick is enqueued. The pause outlasts restarts and changes of
+    /// the schedule's definition.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ScheduleChangeError`] if there is no such schedule or the store fails.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn maintain(mesh: meshwork::Mesh) -> Result<(), meshwork::ScheduleChangeError> {
+    /// mesh.pause_schedule("nightly").await?;
+    /// // Do the maintenance, then make up for the run that it displaced.
+    /// mesh.resume_schedule("nightly").await?;
+    /// mesh.trigger_schedule("nightly").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn pause_schedule(&self, name: impl AsRef<str>) -> Result<bool, ScheduleChangeError> {
+        ScheduleAdmin(self.store()).set_paused(name.as_ref(), true).await
+    }
+
+    /// Resumes a schedule with its next tick, and returns `false` if it was not paused. The ticks
+    /// during the pause are not caught up.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ScheduleChangeError`] if there is no such schedule or the store fails.
+    pub async fn resume_schedule(
+        &self,
+        name: impl AsRef<str>,
+    ) -> Result<bool, ScheduleChangeError> {
+        self.applied(ScheduleAdmin(self.store()).set_paused(name.as_ref(), false).await).await
+    }
+
+    /// Requests one extra run of a schedule, even if it is paused, and returns the id of that job.
+    ///
+    /// If this node runs the schedule, it enqueues the job before this returns. Otherwise, or if
+    /// that fails, the request stays in the store until a node that runs the schedule notices it.
+    /// Further requests until then return the same id.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ScheduleChangeError`] if there is no such schedule or the store fails.
+    pub async fn trigger_schedule(
+        &self,
+        name: impl AsRef<str>,
+    ) -> Result<JobId, ScheduleChangeError> {
+        self.applied(ScheduleAdmin(self.store()).trigger(name.as_ref()).await).await
+    }
+
+    /// Lets this node act on a successful change without waiting for its next poll.
+    async fn applied<T>(
+        &self,
+        change: Result<T, ScheduleChangeError>,
+    ) -> Result<T, ScheduleChangeError> {
+        let changed = change?;
+        self.sweep_schedules(None).await;
+        Ok(changed)
+    }
+}

@@ -1,0 +1,262 @@
+//! [`Schedule`], which computes the ticks of a cron expression in a time zone.
+//!
+//! The cron library only matches local times here. It would treat lists and steps of hours like
+//! wildcards at a clock change, so this module maps local times to instants itself.
+
+use std::str::FromStr;
+
+use croner::Cron;
+use jiff::Timestamp;
+use jiff::tz::{AmbiguousOffset, TimeZone};
+use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::schedule::{CatchUp, Definition, ScheduleSource, Timetable};
+
+/// A cron schedule for [`MeshBuilder::periodic`](crate::MeshBuilder::periodic) or
+/// [`Mesh::add_schedule`](crate::Mesh::add_schedule).
+///
+/// # Examples
+///
+/// ```no_run
+/// use meshwork::{CatchUp, Schedule};
+///
+/// // At 03:00 Berlin time, Monday to Friday, or as soon as a node runs after that.
+/// let schedule =
+///     Schedule::cron("0 3 * * MON-FRI")?.in_zone("Europe/Berlin")?.catch_up(CatchUp::Latest)?;
+/// # Ok::<(), meshwork::ScheduleError>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct Schedule {
+    expression: String,
+    cron: Cron,
+    zone: TimeZone,
+    catch_up: CatchUp,
+}
+
+/// An invalid cron expression, an unknown time zone, or a catch-up bound that is out of range.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("`{text}` is not a valid schedule: {reason}")]
+pub struct ScheduleError {
+    text: String,
+    reason: String,
+}
+
+impl Schedule {
+    /// Parses a cron expression, which is evaluated in UTC by default.
+    ///
+    /// The five fields are minute, hour, day of the month, month and day of the week. An optional
+    /// sixth field at the start gives the second. For example, `0 3 * * MON-FRI` means 03:00 from
+    /// Monday to Friday.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ScheduleError`] if the expression is malformed or never matches any time.
+    pub fn cron(expression: &str) -> Result<Self, ScheduleError> {
+        let failed = |reason: String| ScheduleError { text: expression.to_owned(), reason };
+        let cron = Cron::from_str(expression).map_err(|e| failed(e.to_string()))?;
+        let expression = expression.split_whitespace().collect::<Vec<_>>().join(" ");
+        let schedule = Self { expression, cron, zone: TimeZone::UTC, catch_up: CatchUp::Skip };
+        match schedule.after(0) {
+            Some(_) => Ok(schedule),
+            None => Err(failed("the expression never matches any time".into())),
+        }
+    }
+
+    /// Evaluates the schedule in the time zone with the given IANA name, such as `Europe/Berlin`.
+    ///
+    /// When the clocks change, each matching local time still occurs once. Times that the change
+    /// skips become one tick right after the change, and a repeated time is a tick only the first
+    /// time. An expression that matches every hour, such as `*/15 * * * *`, instead ticks whenever
+    /// the local clock shows a matching time, so that it keeps its rhythm.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ScheduleError`] if the system does not know the time zone.
+    pub fn in_zone(self, name: &str) -> Result<Self, ScheduleError> {
+        let failed =
+            |e: jiff::Error| ScheduleError { text: name.to_owned(), reason: e.to_string() };
+        // UTC works without a time zone database.
+        let zone =
+            if name == "UTC" { TimeZone::UTC } else { TimeZone::get(name).map_err(failed)? };
+        Ok(Self { zone, ..self })
+    }
+
+    /// Sets what happens to ticks that were missed, for example because no node was running.
+    /// Defaults to [`CatchUp::Skip`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ScheduleError`] if the bound of [`CatchUp::All`] is not from 1 to 1,000.
+    pub fn catch_up(self, policy: CatchUp) -> Result<Self, ScheduleError> {
+        let text = policy.to_string();
+        let catch_up = text.parse().map_err(|reason| ScheduleError { text, reason })?;
+        Ok(Self { catch_up, ..self })
+    }
+
+    pub(super) fn of(definition: &Definition) -> Result<Self, ScheduleError> {
+        Self::cron(&definition.cron)?.in_zone(&definition.zone)
+    }
+
+    pub(super) fn define(
+        &self,
+        name: String,
+        handler: HandlerName,
+        source: ScheduleSource,
+        job: Option<String>,
+    ) -> Definition {
+        let (cron, catch_up) = (self.expression.clone(), self.catch_up);
+        let zone = self.zone.iana_name().unwrap_or("UTC").to_owned();
+        Definition { name, handler, cron, zone, catch_up, source, job }
+    }
+
+    /// Returns the first instant after `time` at which the local clock shows a matching time.
+    fn next_on_the_clock(&self, time: Timestamp) -> Option<Timestamp> {
+        let mut from = Timestamp::from_second(time.as_second() + 1).ok()?;
+        loop {
+            let offset = self.zone.to_offset(from);
+            let local = self.cron.find_next_occurrence(&offset.to_datetime(from), true).ok()?;
+            let tick = offset.to_timestamp(local).ok()?;
+            match self.zone.following(from).next() {
+                Some(change) if change.timestamp() <= tick => from = change.timestamp(),
+                _ => return Some(tick),
+            }
+        }
+    }
+
+    /// Returns the first instant after `time` at which the local clock reaches or passes a matching
+    /// time for the first time.
+    fn next_once(&self, time: Timestamp) -> Option<Timestamp> {
+        let mut local = self.zone.to_datetime(time);
+        loop {
+            local = self.cron.find_next_occurrence(&local, false).ok()?;
+            let candidates = self.zone.to_ambiguous_timestamp(local);
+            let is_skipped = matches!(candidates.offset(), AmbiguousOffset::Gap { .. });
+            let mut tick = candidates.earlier().ok()?;
+            if is_skipped {
+                tick = self.zone.following(tick).next()?.timestamp();
+            }
+            if tick > time {
+                return Some(tick);
+            }
+        }
+    }
+}
+
+impl Timetable for Schedule {
+    fn after(&self, unix_ms: u64) -> Option<u64> {
+        let time = Timestamp::from_second(i64::try_from(unix_ms / 1_000).ok()?).ok()?;
+        let is_hourly = (0..24).all(|hour| matches!(self.cron.pattern.hour_match(hour), Ok(true)));
+        let tick = if is_hourly { self.next_on_the_clock(time) } else { self.next_once(time) }?;
+        u64::try_from(tick.as_millisecond()).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::civil::DateTime;
+
+    use super::*;
+
+    const MINUTE: u64 = 60_000;
+
+    fn ms(time: &str) -> u64 {
+        time.parse::<Timestamp>().unwrap().as_millisecond().unsigned_abs()
+    }
+
+    fn timestamp(unix_ms: u64) -> Timestamp {
+        Timestamp::from_millisecond(unix_ms as i64).unwrap()
+    }
+
+    fn ticks(expression: &str, zone: &str, from: &str, count: usize) -> Vec<String> {
+        let schedule = Schedule::cron(expression).unwrap().in_zone(zone).unwrap();
+        let ticks = std::iter::successors(Some(ms(from)), |last| schedule.after(*last));
+        ticks.skip(1).take(count).map(|tick| timestamp(tick).to_string()).collect()
+    }
+
+    #[test]
+    fn schedule_ticks_as_its_expression_says_in_its_zone() {
+        let (working, friday) = ("0 3 * * MON-FRI", "2026-12-18T03:00:00.5Z");
+        assert_eq!(ticks(working, "UTC", friday, 1), ["2026-12-21T03:00:00Z"]);
+        assert_eq!(ticks(working, "Europe/Berlin", friday, 1), ["2026-12-21T02:00:00Z"]);
+        let expected = ["2026-12-18T03:00:20Z", "2026-12-18T03:00:40Z", "2026-12-18T03:01:00Z"];
+        assert_eq!(ticks("*/20 * * * * *", "UTC", friday, 3), expected);
+    }
+
+    #[test]
+    fn list_of_hours_runs_once_on_both_clock_changes() {
+        let of = |day| ticks("30 2,14 * * *", "Europe/Berlin", day, 2);
+        assert_eq!(of("2026-03-29T00:00:00Z"), ["2026-03-29T01:00:00Z", "2026-03-29T12:30:00Z"]);
+        assert_eq!(of("2026-10-25T00:00:00Z"), ["2026-10-25T00:30:00Z", "2026-10-25T13:30:00Z"]);
+    }
+
+    /// Finds the ticks by watching the local clock minute by minute.
+    fn watch(schedule: &Schedule, is_hourly: bool, minutes: &[u64]) -> Vec<u64> {
+        let matches = |local: &DateTime| schedule.cron.is_time_matching(local).unwrap();
+        let mut reached = schedule.zone.to_datetime(timestamp(minutes[0]));
+        let is_tick = |minute: &u64| {
+            let local = schedule.zone.to_datetime(timestamp(*minute));
+            let mut has_passed_one = false;
+            while reached < local {
+                reached += jiff::SignedDuration::from_mins(1);
+                has_passed_one |= matches(&reached);
+            }
+            if is_hourly { matches(&local) } else { has_passed_one }
+        };
+        minutes[1..].iter().copied().filter(is_tick).collect()
+    }
+
+    #[test]
+    fn every_form_of_expression_follows_the_rule_over_both_clock_changes() {
+        // Changes at 02:00, of 30 minutes, of two hours, at midnight, and of a whole day.
+        let zones = [
+            ("Europe/Berlin", "2026"),
+            ("America/New_York", "2026"),
+            ("Australia/Lord_Howe", "2026"),
+            ("Antarctica/Troll", "2026"),
+            ("America/Havana", "2026"),
+            ("America/Santiago", "2026"),
+            ("Pacific/Apia", "2011"),
+        ];
+        let hourly = ["*", "0-23"];
+        let hours = ["0", "1", "2", "23", "2,14", "0,1,23", "1-3", "*/2", "1-23/2"];
+        let times = ["0", "30", "15,45", "10-12", "*/20", "*"]
+            .into_iter()
+            .flat_map(|minute| hourly.iter().chain(&hours).map(move |hour| (minute, *hour)));
+        let mut forms: Vec<_> = times
+            .map(|(minute, hour)| (format!("{minute} {hour} * * *"), hourly.contains(&hour)))
+            .collect();
+        let daily = ["@daily", "@weekly", "0 30 2 * * SUN", "30 23 * * SAT", "30 0,2 1-15 * *"];
+        forms.extend(daily.map(|form| (form.to_owned(), false)));
+        forms.extend(["@hourly", "30 * * * SUN"].map(|form| (form.to_owned(), true)));
+        for (name, year) in zones {
+            let zone = TimeZone::get(name).unwrap();
+            let summer = timestamp(ms(&format!("{year}-06-01T00:00:00Z")));
+            for change in zone.following(summer).take(2) {
+                let at = change.timestamp().as_millisecond().unsigned_abs();
+                let minutes: Vec<u64> = (0..=480).map(|n| at - 240 * MINUTE + n * MINUTE).collect();
+                for (form, is_hourly) in &forms {
+                    let schedule = Schedule::cron(form).unwrap().in_zone(name).unwrap();
+                    let expected = watch(&schedule, *is_hourly, &minutes);
+                    // A node can start at any time, also within the repeated hour.
+                    let starts = minutes.iter().step_by(25).map(|minute| minute + 1_500);
+                    for from in starts.chain(expected.iter().copied()) {
+                        let next = schedule.after(from).filter(|tick| *tick <= minutes[480]);
+                        let due = expected.iter().copied().find(|tick| *tick > from);
+                        assert_eq!(next, due, "`{form}` in {name} after {}", timestamp(from));
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn invalid_schedules_are_refused() {
+        for text in ["", "every day", "61 * * * *", "0 0 31 2 *"] {
+            let error = Schedule::cron(text).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("`{text}` is not a valid schedule: ")), "{error}");
+        }
+        let valid = || Schedule::cron("* * * * *").unwrap();
+        assert!(valid().in_zone("Middle/Earth").is_err());
+        let error = valid().catch_up(CatchUp::All(0)).unwrap_err().to_string();
+        assert!(error.starts_with("`all:0`") && error.ends_with("from 1 to 1000"), "{error}");
+    }
+}

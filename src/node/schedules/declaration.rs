@@ -1,0 +1,54 @@
+//! A schedule as a node's code or settings declare it.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
+
+use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, UntypedEnqueue};
+use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::schedule::{Definition, ScheduleSource};
+
+use super::cron::Schedule;
+
+/// Creates the job of a tick, given in milliseconds since the Unix epoch.
+pub(super) type Make = Box<dyn Fn(u64) -> Result<UntypedEnqueue, EnqueueError> + Send>;
+
+pub(crate) struct Declaration {
+    pub(super) definition: Definition,
+    /// Set unless the definition contains the job.
+    pub(super) make: Option<Make>,
+    /// Whether the node has yet to compare the declaration with the store.
+    pub(super) is_new: bool,
+}
+
+impl Declaration {
+    pub(crate) fn in_code<J: Job>(
+        name: String,
+        schedule: &Schedule,
+        make: impl Fn(SystemTime) -> Enqueue<J> + Send + 'static,
+    ) -> Self {
+        // With an invalid name, the job of each tick is refused, and that error is logged.
+        let handler = HandlerName::new(J::NAME).or_else(|_| HandlerName::new("(invalid)"));
+        let handler = handler.expect("the replacement is visible text");
+        let make =
+            move |ms| make(SystemTime::UNIX_EPOCH + Duration::from_millis(ms)).into_untyped();
+        let definition = schedule.define(name, handler, ScheduleSource::Code, None);
+        Self { definition, make: Some(Box::new(make)), is_new: true }
+    }
+
+    #[cfg(feature = "settings")]
+    pub(crate) fn in_settings(
+        name: String,
+        schedule: &Schedule,
+        job: super::template::Template,
+    ) -> Self {
+        let definition =
+            schedule.define(name, job.handler, ScheduleSource::Settings, Some(job.json));
+        Self { definition, make: None, is_new: true }
+    }
+}
+
+/// Returns a name that several of the declarations have, if there is one.
+pub(crate) fn given_twice(declarations: &[Declaration]) -> Option<&str> {
+    let mut names = BTreeSet::new();
+    declarations.iter().map(|it| it.definition.name.as_str()).find(|name| !names.insert(*name))
+}

@@ -1,0 +1,39 @@
+//! The error type for changing schedules.
+
+use meshwork_protocol::id::{NameError, NodeId};
+use meshwork_protocol::schedule::limits::SCHEDULES_MAX;
+use meshwork_protocol::store::StoreError;
+
+/// An error returned by [`Mesh::add_schedule`](crate::Mesh::add_schedule) and the other methods
+/// that change a schedule. Except after [`Store`](Self::Store), nothing has changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ScheduleChangeError {
+    /// The name of the new schedule is invalid.
+    #[error("schedule name: {0}")]
+    BadName(#[from] NameError),
+    /// The job is invalid, too large, or has an option that cannot repeat.
+    #[error("the job cannot be scheduled: {0}")]
+    BadJob(String),
+    /// No schedule has this name.
+    #[error("there is no schedule `{0}`; check the name with `meshwork schedules`")]
+    Unknown(String),
+    /// A running node declares the schedule, so it cannot be replaced or removed at run time.
+    #[error(
+        "the schedule `{name}` is declared in the code or settings of node {node}; change it \
+         there, or pause it"
+    )]
+    #[non_exhaustive]
+    Declared {
+        /// The name of the schedule.
+        name: String,
+        /// One of the nodes that declare it.
+        node: NodeId,
+    },
+    /// The store already has the maximum of 1,000 schedules.
+    #[error("the store has {SCHEDULES_MAX} schedules, which is the limit; remove one first")]
+    TooMany,
+    /// The store request failed, and the change may or may not have been applied.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}

@@ -1,0 +1,59 @@
+//! The job that is stored with a schedule, in the JSON form of jobs.
+
+use meshwork_actors::jobs::enqueue::UntypedEnqueue;
+use meshwork_actors::request::json::{JobJson, Spellings, write_job};
+use meshwork_protocol::id::{HandlerName, JobId};
+use meshwork_protocol::job::Due;
+use meshwork_protocol::schedule::limits::STORED_JOB_BYTES_MAX;
+
+/// A valid job that can be enqueued again and again.
+#[derive(Clone, Debug)]
+pub struct Template {
+    pub(super) handler: HandlerName,
+    pub(super) json: String,
+}
+
+impl Template {
+    /// Parses a job in the JSON form, or returns the reason why it cannot be scheduled.
+    #[cfg(feature = "settings")]
+    pub fn parse(json: &str) -> Result<Self, String> {
+        let job = read(json)?;
+        if job.id.is_some() || job.due.is_some() {
+            return Err("the schedule gives each job its id and its time; remove the option".into());
+        }
+        Self::of(job.into_request().map_err(|error| error.to_string())?)
+    }
+
+    pub(crate) fn of(mut job: UntypedEnqueue) -> Result<Self, String> {
+        if !job.terms.prerequisites().is_empty() {
+            return Err("a job that repeats cannot wait for other jobs; remove `after`".into());
+        }
+        if matches!(job.terms.expires, Some(Due::At { .. })) {
+            return Err("a job that repeats cannot expire at a fixed time; use `expires_in`".into());
+        }
+        // Equal jobs must give equal text, so that nodes recognize their own declaration.
+        (job.id, job.due, job.terms.trace) = (JobId::from_parts(0, [0; 10]), Due::AtOnce, None);
+        let json = write_job(&job).map_err(|error| error.to_string())?;
+        if json.len() > STORED_JOB_BYTES_MAX {
+            return Err(format!(
+                "the job is {} bytes as JSON, and the limit is {STORED_JOB_BYTES_MAX}; pass a \
+                 reference to the data instead",
+                json.len()
+            ));
+        }
+        Ok(Self { handler: job.handler, json })
+    }
+}
+
+/// Returns the job of a stored template.
+pub(super) fn decode(json: &str) -> Result<UntypedEnqueue, String> {
+    read(json)?.into_request().map_err(|error| error.to_string())
+}
+
+fn read(json: &str) -> Result<JobJson, String> {
+    JobJson::parse(json.as_bytes(), Spellings::NONE).map_err(|error| {
+        // The user wrote flags or TOML, so a position in the JSON would mislead.
+        let text = error.to_string();
+        text.rsplit_once(", at column ").map_or(text.as_str(), |(reason, _)| reason).to_owned()
+    })
+}

@@ -1,0 +1,59 @@
+//! `meshwork schedules`, and schedules in the settings file.
+
+use std::fs;
+
+use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::schedules::manage_schedules;
+
+#[test]
+fn schedules_are_declared_reloaded_and_managed() {
+    manage_schedules("jobs.db");
+}
+
+#[test]
+fn restart_across_a_tick_logs_the_skipped_tick() {
+    let place = Place::new();
+    let settings = "[schedule.yearly]\ncron = \"0 0 1 1 *\"\nhandler = \"digest\"";
+    fs::write(place.0.path().join("node.toml"), settings).unwrap();
+    drop(place.node("--config node.toml"));
+    // As if the node had last run in November 2023.
+    let rewind = "UPDATE schedules SET record = json_set(record, '$.cursor_ms', 1700000000000)";
+    let file = rusqlite::Connection::open(place.0.path().join("meshwork.db")).unwrap();
+    assert_eq!(file.execute(rewind, []), Ok(1));
+    place.says(0, "meshwork schedules", "yearly: overdue since 2024-01-01 00:00:00 UTC");
+    let _node = place.node("--config node.toml");
+    place.until("grep 'a schedule missed ticks.*2024-01-01T00:00:00Z' log");
+    place.says(0, "meshwork schedules", "yearly: last skipped the tick of ");
+}
+
+#[test]
+fn invalid_schedule_is_reported_with_its_line() {
+    let place = Place::new();
+    let valid = "cron = \"@daily\"\nhandler = \"h\"\n";
+    for (lines, says) in [
+        ("handler = \"h\"".to_owned(), "1: schedule `s`: `cron` is missing"),
+        ("cron = \"@daily\"".into(), "1: schedule `s`: `handler` is missing"),
+        ("handler = \"h\"\ncron = \"0 0 31 2 *\"".into(), "3: schedule `s`: cron: `0 0 31 2 *`"),
+        (format!("{valid}zone = \"Mars\""), "4: schedule `s`: zone: `Mars`"),
+        (format!("{valid}zone = 1"), "4: schedule `s`: zone takes a string"),
+        (format!("{valid}catch_up = \"some\""), "4: schedule `s`: catch_up: `some`: expected skip"),
+        (format!("{valid}priority = 99999"), "4: schedule `s`: priority: invalid value"),
+        (format!("{valid}delay = \"1s\""), "4: schedule `s`: delay: the schedule gives each job"),
+        (format!("{valid}\ntimezone = \"UTC\""), "5: schedule `s`: unknown key `timezone`"),
+    ] {
+        fs::write(place.0.path().join("node.toml"), format!("[schedule.s]\n{lines}")).unwrap();
+        place.says(2, "meshwork node --id a --config node.toml", &format!("node.toml:{says}"));
+    }
+}
+
+#[test]
+fn printed_schedules_read_back() {
+    let place = Place::new();
+    let settings = "[schedule.\"a.b\"]\ncron = \"@daily\"\nhandler = \"h\"\nbackoff = \"1s\"\n\
+                    backoff_max = \"1m\"\n[schedule.\"a.b\".arguments]\nto = [\"x\", { n = 1.5 }]";
+    fs::write(place.0.path().join("node.toml"), settings).unwrap();
+    let printed =
+        place.run(0, "meshwork node --id a --config node.toml --print-config | tee again");
+    assert!(printed.contains(r#"arguments = { "to" = ["x", { "n" = 1.5 }] }"#), "{printed}");
+    assert_eq!(place.run(0, "meshwork node --config again --print-config"), printed);
+}

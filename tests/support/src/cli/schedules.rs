@@ -1,0 +1,64 @@
+//! Manages schedules with the binary.
+
+use std::fs;
+
+use serde_json::Value;
+
+use super::place::Place;
+
+const NIGHTLY: &str = r#"
+[schedule.nightly]
+cron = "30 2 1 1 *"
+zone = "Europe/Berlin"
+catch_up = "latest"
+handler = "note"
+arguments = { kind = "full", sizes = [1, 2.5] }
+tenant = "acme"
+"#;
+
+/// Declares, reloads, adds, pauses, triggers and removes schedules, with and without a node.
+pub fn manage_schedules(db: &str) {
+    let place = Place::new();
+    let settings = |schedules: &str| {
+        let text = format!("[run]\nnote = \"cat >>notes; echo >>notes\"\n{schedules}");
+        fs::write(place.0.path().join("node.toml"), text).unwrap();
+    };
+    let schedules = |words: &str| format!("meshwork schedules {words} --db '{db}'");
+    let listed = |name: &str| -> Value {
+        let lines = place.run(0, &schedules("--json"));
+        let mut all = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        all.find(|it| it["name"] == name).unwrap()
+    };
+    settings(NIGHTLY);
+    let flags = format!("--config node.toml --db '{db}'");
+    let node = place.node(&flags);
+    place.says(0, &schedules(""), "30 2 1 1 * (Europe/Berlin)");
+    place.says(0, &schedules(""), "-01-01 02:30:00 CET");
+    place.says(1, &schedules("remove nightly"), "declared in the code or settings of node a");
+    place.says(1, &schedules("pause nightyl"), "there is no schedule `nightyl`");
+    assert_eq!(place.run(0, &schedules("pause nightly")), "nightly is paused\n");
+    let id = place.run(0, &schedules("trigger nightly"));
+    place.until(r#"grep -F '{"kind":"full","sizes":[1,2.5]}' notes"#);
+    assert_eq!(listed("nightly")["last_job"], id.trim());
+
+    settings("[schedule.often]\ncron = \"* * * * * *\"\nhandler = \"note\"\narguments = \"often\"");
+    let reloaded = place.run(0, "meshwork reload a");
+    assert!(!reloaded.contains("restart"), "{reloaded}");
+    place.until("grep often notes");
+    place.says(0, &schedules(""), "nightly: no running node declares it");
+    assert_eq!(place.run(0, &schedules("remove nightly")), "nightly is removed\n");
+
+    let add = schedules("add extra '* * * * * *' note '\"extra\"' --catch-up all:5 --timeout 1m");
+    assert_eq!(place.run(0, &add), "extra is added\n");
+    assert_eq!(place.run(0, &add), "extra is added (no change)\n");
+    place.until("grep extra notes");
+    drop(node);
+
+    let extra = listed("extra");
+    assert_eq!((&extra["source"], &extra["catch_up"]), (&"added".into(), &"all:5".into()));
+    assert!(extra["last_run_ms"].as_u64().unwrap() < extra["next_run_ms"].as_u64().unwrap());
+    place.says(2, &schedules("add x '61 * * * *' note"), "`61 * * * *` is not a valid schedule");
+    place.says(2, &schedules("add x @daily note --catch-up all:0"), "N from 1 to 1000");
+    place.says(1, &schedules("add x @daily note --zone Mars"), "--zone: `Mars`");
+    place.says(1, &schedules("add x @daily note --timeout soon"), "timeout: expected a length");
+}

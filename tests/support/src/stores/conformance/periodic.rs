@@ -1,0 +1,68 @@
+//! Stored schedules.
+
+use futures_util::future::join_all;
+use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::*;
+
+use crate::stores::*;
+
+fn swap(key: &str, expected: Option<i64>, version: i64) -> SwapSchedule {
+    let record = Some(format!("it's {version}"));
+    SwapSchedule { key: key.into(), expected, version, record, is_edit: true, insert: None }
+}
+
+/// A swap that enqueues job `n`.
+fn tick(expected: i64, version: i64, n: u64) -> SwapSchedule {
+    let insert = Insert { owner: owner("nobody", 0), jobs: vec![unclaimed(spec(n), "a")] };
+    SwapSchedule { is_edit: false, insert: Some(insert), ..swap("k", Some(expected), version) }
+}
+
+/// Returns the edition, and the keys with their versions.
+async fn read(t: &Subject, known: Option<i64>, keys: &[&str]) -> (i64, Vec<(String, i64)>) {
+    let keys = keys.iter().map(|key| (*key).to_owned()).collect();
+    let read = ask(&t.store, ReadSchedules { known, keys }).await.unwrap();
+    assert_eq!(read.now_ms, START_MS);
+    assert!(read.rows.iter().all(|row| row.record == format!("it's {}", row.version)));
+    let mut rows: Vec<_> = read.rows.into_iter().map(|row| (row.key, row.version)).collect();
+    rows.sort();
+    (read.edition, rows)
+}
+
+pub(super) async fn schedule_is_swapped_only_at_its_expected_version(t: Subject) {
+    let swapped = async |swap| ask(&t.store, swap).await.unwrap();
+    let removal = |expected| SwapSchedule { record: None, ..swap("k", expected, 9) };
+    assert!(!swapped(swap("k", Some(1), 2)).await);
+    assert!(!swapped(removal(None)).await);
+    assert_eq!(read(&t, None, &[]).await, (0, vec![]));
+    assert!(swapped(swap("k", None, 1)).await);
+    assert!(swapped(swap("k", None, 1)).await, "a repeat recognizes its own write");
+    assert!(!swapped(swap("k", None, 2)).await);
+    assert!(swapped(swap("k", Some(1), -3)).await);
+    assert!(!swapped(swap("k", Some(1), 4)).await);
+    assert!(!swapped(removal(Some(1))).await);
+    assert_eq!(read(&t, None, &[]).await, (-3, vec![("k".into(), -3)]));
+    assert!(swapped(removal(Some(-3))).await);
+    assert_eq!(read(&t, Some(-3), &[]).await, (9, vec![]));
+}
+
+pub(super) async fn schedules_are_read_again_only_after_an_edit_or_by_key(t: Subject) {
+    for request in [swap("k", None, 1), swap("meshwork 'x'", None, 2), tick(1, 3, 1)] {
+        assert_eq!(ask(&t.store, request).await, Ok(true));
+    }
+    let all = vec![("k".into(), 3), ("meshwork 'x'".into(), 2)];
+    assert_eq!(read(&t, Some(2), &[]).await, (2, vec![]));
+    assert_eq!(read(&t, Some(2), &["k", "unknown"]).await, (2, vec![("k".into(), 3)]));
+    assert_eq!(read(&t, Some(1), &["k"]).await, (2, all));
+}
+
+pub(super) async fn only_the_winning_swap_inserts_its_jobs(t: Subject) {
+    assert_eq!(ask(&t.store, swap("k", None, 1)).await, Ok(true));
+    let rivals = (1..=3).map(|n| ask(&t.store, tick(1, 10 + n as i64, n)));
+    assert_eq!(join_all(rivals).await, [Ok(true), Ok(false), Ok(false)]);
+    let stored = ask(&t.store, Lookup { jobs: vec![id(1), id(2), id(3)] }).await.unwrap();
+    assert_eq!((stored.len(), state(&t.store, 1).await), (1, JobState::Queued));
+    // A node that does not store its schedules may have enqueued the tick already.
+    assert_eq!(ask(&t.store, tick(11, 12, 1)).await, Ok(true));
+    let [a] = register(&t.store, ["a"]).await;
+    assert_eq!(claim_due(&t.store, &a, 9).await.len(), 1);
+}

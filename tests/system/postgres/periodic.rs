@@ -1,0 +1,23 @@
+//! Schedules on a PostgreSQL server.
+
+use meshwork_test_support::cli::schedules::manage_schedules;
+use meshwork_test_support::postgres::Server;
+use meshwork_test_support::schedules::{catch_up_after_a_restart, change_at_run_time};
+use meshwork_test_support::stores::Subject;
+
+#[actix::test]
+async fn missed_ticks_follow_their_policy_and_never_repeat() {
+    catch_up_after_a_restart(Subject::postgres().await).await;
+}
+
+#[actix::test]
+async fn schedules_change_at_run_time() {
+    change_at_run_time(Subject::postgres().await).await;
+}
+
+#[test]
+fn schedules_are_managed_in_a_custom_schema() {
+    let server = Server::start(false);
+    let url = server.url("postgres");
+    manage_schedules(&format!("{url}{}schema=other", if url.contains('?') { '&' } else { '?' }));
+}
