@@ -4,6 +4,7 @@
 //! `--quick` shrinks each part to a smoke test. Progress goes to stderr and the tables to stdout.
 //! With `--json`, the last line of stdout is a JSON object with one field per part.
 
+mod affinity;
 mod limits;
 #[path = "../common/median.rs"]
 mod median;
@@ -17,11 +18,8 @@ use serde_json::{Map, Value};
 /// A part prints its table and returns its figures. Its argument is whether `--quick` was given.
 type Part = fn(bool) -> Value;
 
-const PARTS: &[(&str, Part)] = &[
-    // One line per part.
-    ("limits", limits::run),
-    ("limit-memory", limits::run_memory),
-];
+const PARTS: &[(&str, Part)] =
+    &[("affinity", affinity::run), ("limits", limits::run), ("limit-memory", limits::run_memory)];
 
 fn main() -> ExitCode {
     let (flags, names): (Vec<_>, Vec<_>) =

@@ -35,8 +35,10 @@ pub mod machine;
 pub mod member;
 pub mod membership;
 pub mod passes;
+pub mod peers;
 pub mod progress;
 pub mod released;
+pub mod router;
 pub mod schedule;
 #[cfg(feature = "sim")]
 pub mod sim;

@@ -328,6 +328,21 @@ pub const ANNOUNCE_EVERY: Duration = Duration::from_millis(100);
 /// that the last unannounced transactions take to commit.
 pub const FAST_POLL_WINDOW: Duration = ANNOUNCE_EVERY.saturating_add(Duration::from_millis(60));
 
+/// The default of `affinity_wait`. It covers a route, a nudge and a claim on a distant database, and
+/// the wait for a slot on a half-loaded node with short jobs.
+pub const AFFINITY_WAIT: Duration = Duration::from_millis(50);
+
+/// The nodes that a key's jobs overflow to before any other node gets them, including the key's
+/// owner. Each of them may have to cache the key's data.
+pub const KEY_NODES: usize = 3;
+
+/// A job that has been due for this much longer than `affinity_wait` may be claimed by any node that
+/// needs work, even one that has not seen it before. No job then starves if its owner is gone.
+pub const RESERVED_MAX: Duration = Duration::from_secs(1);
+
+/// How often a node checks whether it needs work, while the store has jobs of a busy owner.
+pub const NEED_CHECK: Duration = Duration::from_millis(10);
+
 /// The poll interval during [`FAST_POLL_WINDOW`]. An unannounced job waits half of it on average.
 pub const FAST_POLL: Duration = Duration::from_millis(8);
 

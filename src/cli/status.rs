@@ -79,6 +79,7 @@ fn table(status: &Status) -> String {
         load.slots,
         f64::from(load.service_us) / 1_000.0,
     ));
+    text.push_str(&affinity(status));
     match &status.store {
         None => text.push_str("store: unavailable\n\n"),
         Some(states) => {
@@ -114,6 +115,17 @@ fn table(status: &Status) -> String {
     }
     push(&mut text, &counters);
     text
+}
+
+/// Returns the line with the affinity hit rate, or nothing if the node has run no job with a key.
+fn affinity(status: &Status) -> String {
+    let count = |name: &str| status.counters.get(name).copied().unwrap_or_default();
+    let (hits, jobs) = (count("keyed_jobs_on_owner"), count("keyed_jobs"));
+    if jobs == 0 {
+        return String::new();
+    }
+    let percent = 100.0 * hits as f64 / jobs as f64;
+    format!("affinity: {percent:.1} % of {jobs} keyed jobs here ran on their key's owner\n\n")
 }
 
 /// How the node judges itself.

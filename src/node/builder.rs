@@ -699,6 +699,26 @@ impl MeshBuilder {
         self
     }
 
+    /// Sets how long a job with a key waits for the key's owner while another node has a free slot.
+    ///
+    /// After half of this time, the next two nodes on the hash ring may take the job. After all of
+    /// it, any node may. Choose about the time that a cache miss costs, and use the same value on
+    /// every node. With zero, any node takes any job at once. Defaults to 50 ms.
+    ///
+    /// Range: 0s to 1m.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// // Loading a customer's model takes two seconds.
+    /// let node = meshwork::Mesh::builder("node-1").affinity_wait(Duration::from_secs(2));
+    /// ```
+    pub fn affinity_wait(mut self, wait: Duration) -> Self {
+        self.config.affinity_wait = wait;
+        self
+    }
+
     /// Sets the low-water mark of the local queue. The node looks for more work when it has this
     /// many queued jobs or fewer.
     ///

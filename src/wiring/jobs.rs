@@ -112,6 +112,7 @@ impl Recipients {
                 run: w.recipient("DequeOwner", &jobs.executor),
                 peers: w.recipient("DequeOwner", &jobs.executor),
                 defer: w.recipient("DequeOwner", &jobs.prefetcher),
+                router: w.recipient("DequeOwner", &jobs.prefetcher),
                 idle: w.recipient("DequeOwner", &jobs.prefetcher),
                 nudged: w.recipient("DequeOwner", &jobs.prefetcher),
                 leave_out: w.recipient("DequeOwner", &jobs.prefetcher),
@@ -121,7 +122,8 @@ impl Recipients {
             },
             prefetcher: prefetcher::Recipients {
                 store: prefetcher::StoreRecipients {
-                    claim: w.given("Prefetcher", STORE, &store.claim),
+                    claim: w.given("Prefetcher", STORE, &store.claim_and_report),
+                    route: w.given("Prefetcher", STORE, &store.route),
                     next_due: w.given("Prefetcher", STORE, &store.next_due),
                     release: w.given("Prefetcher", STORE, &store.release),
                 },

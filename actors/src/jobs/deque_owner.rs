@@ -19,7 +19,7 @@
 //!
 //! - `Insert`, `Retake`, `Release`, `HandlersOf` and `Unserved` to the store;
 //! - [`Run`] and [`PeersChanged`] to the executor;
-//! - [`Idle`], [`LeaveOut`], [`Defer`] and [`Nudged`] to the prefetcher;
+//! - [`Idle`], [`LeaveOut`], [`Defer`], [`RouterChanged`] and [`Nudged`] to the prefetcher;
 //! - [`JobEvent`] to the result collector;
 //! - [`RequestFailed`] to the lease keeper;
 //! - hints to peers.
@@ -39,13 +39,14 @@ use meshwork_protocol::job::Claim;
 use meshwork_protocol::jobs::deque::{
     Dispatcher, Effect, Input, InsertAnswer, InsertBatch, PendingInserts,
 };
-use meshwork_protocol::jobs::peers::Peers;
 use meshwork_protocol::jobs::placement::Refusal;
 use meshwork_protocol::limits::FAILED_INSERT_REPORTS_EVERY;
 use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::peers::Peers;
+use meshwork_protocol::router::Router;
 use meshwork_protocol::store::{
     HandlersOf, Insert, Inserted, Release, Retake, StoreError, StoreResult, Unserved,
     UnservedHandler,
@@ -57,8 +58,8 @@ use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::jobs::messages::{
     AcquirePermits, AcquireToClaim, AttemptsEnded, AuditClaims, ClearDeque, CloseDeque, Credit,
     Defer, Idle, Isolating, JobEvent, LeaveOut, LowWater, NextJob, PeersChanged, PushSorted,
-    ReadDepths, ReadQuarantined, ReadUnserved, ReleasePermits, RequestFailed, Room, Run, Settle,
-    SpillDrained, Surrender, TenantsWaiting,
+    ReadDepths, ReadQuarantined, ReadUnserved, ReleasePermits, RequestFailed, Room, RouterChanged,
+    Run, Settle, SpillDrained, Surrender, TenantsWaiting,
 };
 use crate::jobs::records;
 use crate::membership::hints::Hints;
@@ -109,6 +110,8 @@ pub struct Recipients {
     pub peers: Recipient<PeersChanged>,
     /// `Prefetcher`.
     pub defer: Recipient<Defer>,
+    /// `Prefetcher`.
+    pub router: Recipient<RouterChanged>,
     /// `Prefetcher`.
     pub idle: Recipient<Idle>,
     /// `Prefetcher`.
@@ -164,6 +167,8 @@ pub struct DequeOwner {
     table: Arc<MemberTable>,
     /// What the executor was sent last.
     peers: Arc<Peers>,
+    /// What the prefetcher was sent last.
+    router: Arc<Router>,
     stolen_out: u64,
     /// What one turn has accepted.
     inserts: PendingInserts<Caller>,
@@ -179,6 +184,7 @@ impl DequeOwner {
     pub fn new(dispatcher: Dispatcher, setup: Setup, recipients: Recipients) -> Self {
         Self {
             peers: dispatcher.peers().clone(),
+            router: dispatcher.router().clone(),
             driver: Driver::new(dispatcher),
             setup,
             ring: Arc::new(HashRing::new(1)),
@@ -285,10 +291,14 @@ impl Carrier for DequeOwner {
         match effect {
             Effect::Run { entry, waited } => {
                 self.setup.metrics.local_pops.increment();
+                if entry.job.spec.key.is_some() {
+                    self.setup.metrics.keyed_jobs.increment();
+                    self.setup.metrics.keyed_jobs_on_owner.add(usize::from(entry.owned));
+                }
                 self.next.push(NextJob { job: entry.job, waited, stolen: entry.stolen });
             }
             Effect::Idle { permits, starts } => {
-                let room = Room { permits, starts };
+                let room = Room { permits, starts, need: self.driver.machine().need(None) };
                 idle.do_send(Idle { room, pace: self.driver.machine().pace() });
             }
             Effect::AtLimit(at_limit) => leave_out.do_send(LeaveOut(at_limit)),
@@ -347,6 +357,10 @@ impl Carrier for DequeOwner {
         if !Arc::ptr_eq(&self.peers, self.driver.machine().peers()) {
             self.peers = self.driver.machine().peers().clone();
             self.recipients.peers.do_send(PeersChanged(self.peers.clone()));
+        }
+        if !Arc::ptr_eq(&self.router, self.driver.machine().router()) {
+            self.router = self.driver.machine().router().clone();
+            self.recipients.router.do_send(RouterChanged(self.router.clone()));
         }
         if !self.next.is_empty() {
             self.recipients.run.do_send(Run(std::mem::take(&mut self.next)));
@@ -436,7 +450,7 @@ impl Handler<AcquireToClaim> for DequeOwner {
     ) -> Self::Result {
         let (permits, starts) = self.driver.machine_mut().acquire_to_claim(above);
         self.dispatch(ctx);
-        MessageResult(Room { permits, starts })
+        MessageResult(Room { permits, starts, need: self.driver.machine().need(above) })
     }
 }
 

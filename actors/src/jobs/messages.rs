@@ -19,11 +19,12 @@ use meshwork_protocol::jobs::deque::EndedAttempt;
 use meshwork_protocol::jobs::deque::Source;
 use meshwork_protocol::jobs::executor::{Input, Serial};
 use meshwork_protocol::jobs::pace::Pace;
-use meshwork_protocol::jobs::peers::Peers;
 use meshwork_protocol::jobs::prefetch::Deference;
 use meshwork_protocol::limits::AWAITS_MAX;
 use meshwork_protocol::load::Load;
+use meshwork_protocol::peers::Peers;
 use meshwork_protocol::progress::Progress;
+use meshwork_protocol::router::Router;
 use meshwork_protocol::store::{StoreResult, UnservedHandler};
 use meshwork_protocol::survey::JobScope;
 use meshwork_protocol::wire::stream::Offer;
@@ -70,7 +71,14 @@ pub struct Room {
     pub permits: usize,
     /// The jobs that a claim may start as well. As many go back in [`PushSorted`], also where no job comes.
     pub starts: usize,
+    /// The jobs that the node needs to keep its slots busy.
+    pub need: usize,
 }
+
+/// The hash ring or the members' handlers have changed, for `Prefetcher`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct RouterChanged(pub Arc<Router>);
 
 /// None of this node's jobs waits in the store, for `DequeOwner`.
 #[derive(Message)]

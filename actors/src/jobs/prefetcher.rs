@@ -3,11 +3,12 @@
 //! It owns the schedule for polling the store, a [`prefetch::Prefetcher`]. If it dies, the node
 //! stops.
 //!
-//! It receives [`Idle`], [`LeaveOut`] and [`Defer`] from the deque owner, [`Nudged`] from the deque
-//! owner, the executor, the lease keeper and the gossip socket, notifications from the database,
+//! It receives [`Idle`], [`LeaveOut`], [`Defer`] and [`RouterChanged`] from the deque owner,
+//! [`Nudged`] from the deque owner,
+//! the executor, the lease keeper and the gossip socket, notifications from the database,
 //! [`MembershipChanged`], and its own timer.
 //!
-//! It sends `ClaimDue`, `NextDue` and `Release` to the store, and [`PushSorted`],
+//! It sends `ClaimAndReport`, `Route`, `NextDue` and `Release` to the store, and [`PushSorted`],
 //! [`AcquireToClaim`], [`ReleasePermits`], [`TenantsWaiting`] and [`SpillDrained`] to the deque
 //! owner. Permits that a claim did not use go to the stealer in [`FindWork`]. It also sends nudges
 //! to peers, and [`RequestFailed`] to the lease keeper.
@@ -18,16 +19,16 @@ use crate::runtime::fair::FairContext;
 use crate::store::health::log_if_gone;
 use actix::prelude::*;
 use meshwork_protocol::id::{Generation, Owner};
-use meshwork_protocol::job::ClaimedJob;
 use meshwork_protocol::jobs::deque::Source;
 use meshwork_protocol::jobs::nudge::Notice;
 use meshwork_protocol::jobs::prefetch::{self, ClaimFailed, Effect, Input};
 use meshwork_protocol::machine::Machine;
+use meshwork_protocol::store::affinity::{ClaimAndReport, Claimed, Route, Routed};
 use meshwork_protocol::store::{ClaimDue, NextDue, Release, StoreResult, Upcoming};
 
 use crate::jobs::messages::{
     AcquireToClaim, Defer, FindWork, Idle, LeaveOut, PushSorted, ReleasePermits, RequestFailed,
-    Room, SpillDrained, TenantsWaiting,
+    Room, RouterChanged, SpillDrained, TenantsWaiting,
 };
 use crate::membership::hints::Hints;
 use crate::membership::messages::{MembershipChanged, Nudged};
@@ -42,7 +43,8 @@ use crate::store::notices::Notices;
 #[derive(Message)]
 #[rtype(result = "()")]
 enum Answered {
-    Claimed { generation: Generation, answer: StoreResult<Vec<ClaimedJob>> },
+    Claimed { generation: Generation, answer: StoreResult<Claimed> },
+    Routed(Routed),
     NextDue(StoreResult<Upcoming>),
     Acquired(Room),
     Notice(Notice),
@@ -73,7 +75,9 @@ pub struct Recipients {
 /// The store, by what is asked of it here.
 pub struct StoreRecipients {
     /// Due jobs.
-    pub claim: Recipient<Call<ClaimDue>>,
+    pub claim: Recipient<Call<ClaimAndReport>>,
+    /// New affinities for jobs with a key.
+    pub route: Recipient<Call<Route>>,
     /// When to look again.
     pub next_due: Recipient<Call<NextDue>>,
     /// Claims that are given back.
@@ -132,7 +136,8 @@ impl Carrier for Prefetcher {
         match effect {
             Effect::Claim { generation, max, start, except } => {
                 let owner = self.owner(generation);
-                let claim = store.claim.call(ClaimDue { owner, max, start, except });
+                let claim =
+                    store.claim.call(ClaimAndReport(ClaimDue { owner, max, start, except }));
                 let (asked, metrics) = (Clock.now(), self.setup.metrics.clone());
                 actix_rt::spawn(async move {
                     let answer = claim.await;
@@ -166,6 +171,13 @@ impl Carrier for Prefetcher {
                 drained.do_send(SpillDrained { asked_at: self.driver.machine().asked_at() });
             }
             Effect::Nudge { node, nudge } => hints.send(&node, nudge.to_peer()),
+            Effect::Route(route) => {
+                let routed = store.route.call(route);
+                actix_rt::spawn(async move {
+                    // After a failure, the next claim reports the same jobs.
+                    me.do_send(Answered::Routed(routed.await.unwrap_or_default()));
+                });
+            }
             Effect::Look => {
                 let node = self.setup.identity.node.clone();
                 let next_due = store.next_due.call(NextDue { node });
@@ -192,15 +204,15 @@ impl Actor for Prefetcher {
     }
 }
 
-fn idle(Room { permits, starts }: Room) -> Input {
-    Input::Idle { permits, starts }
+fn idle(Room { permits, starts, need }: Room) -> [Input; 2] {
+    [Input::Need(need), Input::Idle { permits, starts }]
 }
 
 impl Handler<Idle> for Prefetcher {
     type Result = ();
 
     fn handle(&mut self, Idle { room, pace }: Idle, ctx: &mut Self::Context) {
-        self.inputs([Input::Pace(pace), idle(room)], ctx);
+        self.inputs([Input::Pace(pace)].into_iter().chain(idle(room)), ctx);
     }
 }
 
@@ -217,6 +229,14 @@ impl Handler<Defer> for Prefetcher {
 
     fn handle(&mut self, Defer(deference): Defer, ctx: &mut Self::Context) {
         self.input(Input::Defer(deference), ctx);
+    }
+}
+
+impl Handler<RouterChanged> for Prefetcher {
+    type Result = ();
+
+    fn handle(&mut self, RouterChanged(router): RouterChanged, ctx: &mut Self::Context) {
+        self.input(Input::Router(router), ctx);
     }
 }
 
@@ -253,12 +273,17 @@ impl Handler<Answered> for Prefetcher {
                     self.recipients.failed.do_send(RequestFailed);
                     ClaimFailed
                 });
+                let answer = answer.map(|Claimed { jobs, left }| {
+                    self.input(Input::Left(left), ctx);
+                    jobs
+                });
                 Input::Claimed { generation, answer }
             }
             // Without an answer, the next poll finds what is due.
             Answered::NextDue(Err(_)) => return,
             Answered::NextDue(Ok(upcoming)) => Input::NextDue(upcoming),
-            Answered::Acquired(room) => idle(room),
+            Answered::Routed(routed) => Input::Routed(routed),
+            Answered::Acquired(room) => return self.inputs(idle(room), ctx),
             Answered::Notice(notice) => {
                 // The store reports this whenever its connection is lost or restored.
                 if matches!(notice, Notice::Listening(_)) {

@@ -187,6 +187,7 @@ impl<J: Job> Enqueue<J> {
     /// Sets the routing key, at most 256 bytes, which selects the job's node on the hash ring.
     ///
     /// Jobs with the same key run on the same node as long as that node has capacity for them.
+    /// Otherwise they overflow to the next nodes on the ring, within the setting `affinity_wait`.
     #[doc(alias = "affinity")]
     #[must_use]
     pub fn key(self, key: impl AsRef<str>) -> Self {

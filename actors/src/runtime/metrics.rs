@@ -66,6 +66,10 @@ counters! {
     prefetch_jobs,
     /// Jobs taken from the local queue to run on this node.
     local_pops,
+    /// Jobs with a key that were taken from the local queue to run on this node.
+    keyed_jobs,
+    /// Those of the keyed jobs whose key this node owned. Their share is the affinity hit rate.
+    keyed_jobs_on_owner,
     /// Steal requests sent to other nodes.
     steals_initiated,
     /// Steal requests that obtained at least one job.

@@ -5,6 +5,7 @@ use actix::dev::{RecipientRequest, ToEnvelope};
 use actix::prelude::*;
 use futures_util::FutureExt;
 use futures_util::future::Map;
+use meshwork_protocol::store::affinity::{ClaimAndReport, Route};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::{
@@ -107,6 +108,8 @@ macro_rules! store_handle {
 store_handle! {
     insert: Insert,
     claim: ClaimDue,
+    claim_and_report: ClaimAndReport,
+    route: Route,
     start: Start,
     unstart: Unstart,
     finish: Finish,

@@ -1,6 +1,7 @@
 //! Runs the same scenarios on meshwork and on comparable libraries, in one process and one run.
 #![forbid(unsafe_code)]
 
+mod cache;
 mod faults;
 mod hash_ring;
 mod jobs;
@@ -49,6 +50,11 @@ enum Command {
     /// What `load` runs as a process for each measurement of graphile_worker and River.
     #[command(hide = true)]
     LoadSide(load::SideOptions),
+    /// Jobs that need a cached value per key, against River.
+    Cache(cache::Options),
+    /// What `cache` runs as a process to measure River.
+    #[command(hide = true)]
+    CacheSide(cache::SideOptions),
     /// Passes, against subetha-cxc 0.1.12 and `std::sync::mpsc::sync_channel`.
     Passes(passes::Options),
     /// What `passes` runs as its worker processes.
@@ -67,6 +73,8 @@ fn main() -> anyhow::Result<()> {
         Command::JobsSide(options) => jobs::run_side(&options),
         Command::Load(options) => load::run(&options),
         Command::LoadSide(options) => load::run_side(&options),
+        Command::Cache(options) => cache::run(&options),
+        Command::CacheSide(options) => cache::run_side(&options),
         Command::Passes(options) => passes::run(&options),
         Command::PassWorker(options) => passes::run_worker(&options),
         Command::Faults => faults::run(),

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::options::{Limits, Rate, Sharing, TenantOptions, Tenants};
+use super::reserve::Reserve;
 use crate::id::{HandlerName, QueueName, Tenant};
 use crate::limits::GATES_MAX;
 use crate::store::queues::QueueSet;
@@ -36,6 +37,8 @@ pub struct AtLimit {
     pub kinds: HeldUp,
     /// Whether jobs that are suspected of crashing a node are left out.
     pub suspects: bool,
+    /// When jobs whose keys belong to other nodes are taken. With `None`, they are like any others.
+    pub reserve: Option<Reserve>,
     /// The options that weights stand in; the default ones where all are equal.
     pub options: Arc<Tenants>,
 }
@@ -184,6 +187,7 @@ impl Gates {
                 queues: self.queues.leave_out(),
                 kinds: HeldUp::new(),
                 suspects: false,
+                reserve: None,
                 options,
             }
         })

@@ -4,6 +4,7 @@ mod gates;
 mod ledger;
 mod options;
 mod overload;
+mod reserve;
 mod round_robin;
 mod shares;
 
@@ -11,5 +12,6 @@ pub use gates::{AtLimit, Gates, HeldUp};
 pub use ledger::{Ledger, Usage};
 pub use options::{Limits, OptionsError, Rate, Sharing, TenantOptions, Tenants};
 pub use overload::Overload;
+pub use reserve::Reserve;
 pub use round_robin::RoundRobin;
 pub use shares::Shares;

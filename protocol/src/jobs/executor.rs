@@ -45,7 +45,6 @@ use self::solitude::{First, Solitude};
 use super::audit::Audit;
 use super::credit::CreditLine;
 use super::pace::Pace;
-use super::peers::Peers;
 use crate::fair::HeldUp;
 use crate::id::{Generation, HandlerName, JobId, NodeId};
 use crate::job::{
@@ -53,6 +52,7 @@ use crate::job::{
 };
 use crate::limits::{LAPSE_PAUSE, RECORD_AGAIN, REJECTION_CHARS_MAX};
 use crate::machine::Machine;
+use crate::peers::Peers;
 use crate::time::Instant;
 
 /// What an executor is built with.

@@ -11,7 +11,6 @@ pub mod lease;
 pub mod nudge;
 pub mod outcomes;
 pub mod pace;
-pub mod peers;
 pub mod placement;
 pub mod prefetch;
 pub mod quarantine;

@@ -33,6 +33,8 @@
 //! ([`adaptive_prefetch_size`]). After a full claim, the next one is sized by the node's throughput
 //! ([`Pace::claim`]), whatever the number of peers.
 //!
+//! Claims leave the jobs with a key to the key's owner for a while (`affinity.rs`).
+//!
 //! No wake-up is lost, because both sides remember their state regardless of the permits available.
 //! The prefetcher remembers that the store may have jobs until a claim comes back short, and a
 //! nudge that arrives during a claim stays pending after it. The deque remembers that permits are
@@ -42,6 +44,7 @@
 //! A claim belongs to the generation that requested it. If the lease was lost in the meantime, the
 //! claimed jobs are not run and go back to the store.
 
+mod affinity;
 mod effect;
 mod group;
 mod wakes;
@@ -52,6 +55,7 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::affinity::Affinity;
 pub use self::effect::{ClaimFailed, Deference, Effect, Input};
 use self::group::Group;
 use self::wakes::Wakes;
@@ -62,11 +66,12 @@ use crate::job::{ClaimedJob, Permit};
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::pace::Pace;
 use crate::limits::{
-    CLAIM_BACKOFF, CLAIM_BACKOFF_MAX, FALLBACK_POLL_INTERVALS, FAST_POLL, FAST_POLL_WINDOW,
-    RETRY_HEAD_START, SCARCE_FOR, UNANNOUNCED_POLL,
+    AFFINITY_WAIT, CLAIM_BACKOFF, CLAIM_BACKOFF_MAX, FALLBACK_POLL_INTERVALS, FAST_POLL,
+    FAST_POLL_WINDOW, RETRY_HEAD_START, SCARCE_FOR, UNANNOUNCED_POLL,
 };
 use crate::machine::Machine;
 use crate::store::Upcoming;
+use crate::store::affinity::Routed;
 use crate::time::Instant;
 
 /// The number of polls for which the answer to an [`Effect::Look`] is trusted. Jobs that are
@@ -98,6 +103,8 @@ pub struct PrefetchConfig {
     pub poll_interval: Duration,
     /// The protocol period, of which up to half is added as jitter.
     pub protocol_period: Duration,
+    /// How long a job with a key is left to the key's owner.
+    pub affinity_wait: Duration,
 }
 
 impl Default for PrefetchConfig {
@@ -106,6 +113,7 @@ impl Default for PrefetchConfig {
             capacity: 64,
             poll_interval: Duration::from_secs(1),
             protocol_period: Duration::from_millis(500),
+            affinity_wait: AFFINITY_WAIT,
         }
     }
 }
@@ -119,6 +127,7 @@ pub struct Prefetcher {
     generation: Generation,
     group: Group,
     wakes: Wakes,
+    affinity: Affinity,
     /// Whether announcements reach this node.
     is_listening: bool,
     /// The end of the window in which this node polls quickly.
@@ -192,6 +201,7 @@ impl Prefetcher {
             generation,
             group: Group::new(id),
             wakes: Wakes::default(),
+            affinity: Affinity::new(config.affinity_wait),
             is_listening: true,
             window: None,
             is_extra_poll: false,
@@ -427,6 +437,8 @@ impl Prefetcher {
                 }
                 self.was_full = got >= asked;
                 self.wake_for_excluded(now, got);
+                let may_overflow = got < asked && !self.deference.leaves_jobs;
+                self.effects.extend(self.affinity.claimed(now, got, may_overflow));
             }
             // The failure of an earlier generation does not predict that of the current one.
             Err(_) if generation != self.generation => {}
@@ -490,6 +502,25 @@ impl Prefetcher {
         }
     }
 
+    fn routed(&mut self, now: Instant, routed: Routed) {
+        self.affinity.routed(now, !routed.is_empty());
+        for (node, priority) in routed {
+            if node == *self.group.me() {
+                self.claim_soon(now, Some(priority));
+            } else {
+                self.effects.push_back(Effect::Nudge { node, nudge: Nudge::now(priority) });
+            }
+        }
+    }
+
+    /// Returns what the next claim leaves out.
+    fn except(&self) -> Arc<AtLimit> {
+        match self.affinity.reserve() {
+            None => self.except.clone(),
+            reserve => Arc::new(AtLimit { reserve, ..AtLimit::clone(&self.except) }),
+        }
+    }
+
     /// The size of a claim under a backlog. While a mesh-wide limit is reached, claims are smaller and
     /// more frequent, so that they take a rate's tokens before its bucket is full.
     fn backlog_claim(&self, now: Instant) -> usize {
@@ -525,7 +556,7 @@ impl Prefetcher {
             (self.asked, self.asked_at, self.drained_at) = (Some(max), now, None);
             self.nudged = false;
             self.expects_job = std::mem::take(&mut self.is_job_reported);
-            let (generation, except) = (self.generation, self.except.clone());
+            let (generation, except) = (self.generation, self.except());
             let start = self.starts.min(max);
             self.effects.push_back(Effect::Claim { generation, max, start, except });
         } else {
@@ -629,6 +660,14 @@ impl Machine for Prefetcher {
             Input::AtLimit(at_limit) => self.except = at_limit,
             Input::Defer(deference) => self.deference = deference,
             Input::Pace(pace) => self.pace = pace,
+            Input::Router(router) => self.affinity.set_router(router),
+            Input::Need(need) => {
+                if self.affinity.set_need(now, need) && self.asked.is_none() {
+                    self.drained_at = None;
+                }
+            }
+            Input::Left(left) => self.affinity.set_left(left),
+            Input::Routed(routed) => self.routed(now, routed),
             Input::Nudged(nudge) => self.nudged(now, nudge),
             Input::Notice(notice) => self.notice(now, notice),
             Input::Claimed { generation, answer } => self.claimed(now, generation, answer),
@@ -644,6 +683,10 @@ impl Machine for Prefetcher {
             self.reported(now, Nudge::now(priority));
         }
         self.acquire_if_due(now);
+        if self.affinity.take_check(now) && self.asked.is_none() && now >= self.acquiring_until {
+            (self.acquiring_until, self.is_extra_poll) = (now + self.interval, true);
+            self.effects.push_back(Effect::Acquire { above: None });
+        }
         // Unannounced jobs may have a delay, which only a look reveals.
         let has_window_ended = self.window.take_if(|end| *end <= now).is_some();
         if has_window_ended || self.next_look().is_some_and(|at| at <= now) {
@@ -660,10 +703,17 @@ impl Machine for Prefetcher {
     fn poll_timeout(&self) -> Option<Instant> {
         let expected = self.expected.map(|(at, _)| at);
         let wake = self.wakes.poll_timeout();
-        [self.acquire_at(), self.next_look(), self.window, expected, wake]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.acquire_at(),
+            self.next_look(),
+            self.window,
+            expected,
+            wake,
+            self.affinity.poll_timeout(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 }
 

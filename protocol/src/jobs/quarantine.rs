@@ -27,12 +27,12 @@ use crate::backoff::backoff;
 use crate::fair::AtLimit;
 use crate::id::{HandlerName, NodeId, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
-use crate::jobs::peers::Peers;
 use crate::limits::{
     ATTEMPTS_REMEMBERED, PROBE_BACKOFF, PROBE_BACKOFF_MAX, TRIAL_ASK_BACKOFF,
     TRIAL_ASK_BACKOFF_MAX, TRIAL_COOLDOWN, TRIAL_EVIDENCE_AGE_MAX, TRIAL_FAILURES, TRIAL_PEERS,
     TRIAL_PROBES, TRIAL_REPORT_AGE_MAX, TRIAL_SUCCESSES, TRIAL_WINDOW, TRIALS_MAX,
 };
+use crate::peers::Peers;
 use crate::survey::{JobScope, Survey, Tally};
 use crate::time::Instant;
 

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::NodeId;
 use crate::job::JobSpec;
-use crate::jobs::peers::Peers;
 use crate::limits::READ_HANDLERS_AGAIN;
+use crate::peers::Peers;
 use crate::store::HandlerQueue;
 use crate::time::Instant;
 

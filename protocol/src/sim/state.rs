@@ -238,6 +238,8 @@ pub struct Wanted {
     pub told: u32,
     /// When its handler was first polled.
     pub begun: Option<Instant>,
+    /// The host on which its handler was first polled.
+    pub begun_on: Option<HostIx>,
     pub(super) due: Due,
     pub(super) submitted: Option<Process>,
     pub(super) awaited: Option<(Process, WaiterId)>,

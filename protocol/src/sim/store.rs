@@ -8,13 +8,13 @@ use crate::id::{JobId, StoreId};
 use crate::job::{Claim, ClaimedJob, JobSpec};
 use crate::jobs::audit::Audit;
 use crate::jobs::executor;
-use crate::jobs::{deque, lease, outcomes};
+use crate::jobs::{deque, lease, outcomes, prefetch};
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{Call, Message, ToDeque, ToPrefetcher, ToStealer};
 use crate::store::mesh_limits::{LimitStatus, SetLimit};
 use crate::store::{
-    Apply, CrashRule, Inserted, JobTable, LeaseRow, Leases, Release, Request, Standing, StoreError,
-    StoreResult, StoreTime,
+    Apply, ClaimAndReport, CrashRule, Inserted, JobTable, LeaseRow, Leases, Release, Request,
+    Standing, StoreError, StoreResult, StoreTime,
 };
 
 /// The rise of the fencing tokens at a failover. No job changes hands this often in a run.
@@ -310,8 +310,12 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
             Message::Deque(ToDeque::Input(retaken))
         }
         Call::Claim(request) => {
-            let answer = store.ask(request);
+            let answer = store.ask(&ClaimAndReport(request.clone()));
             Message::Prefetcher(ToPrefetcher::Claimed(request.owner.generation, answer))
+        }
+        Call::Route(request) => {
+            let routed = prefetch::Input::Routed(store.ask(request).unwrap_or_default());
+            Message::Prefetcher(ToPrefetcher::Input(routed))
         }
         Call::NextDue(request) => Message::Prefetcher(ToPrefetcher::NextDue(store.ask(request))),
         Call::Transfer(offer, request) => {

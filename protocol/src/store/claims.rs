@@ -11,6 +11,9 @@
 //! job became due after the round began. Without this rule, a stream of new tenants with rising
 //! names would keep the round from ending.
 //!
+//! A claim with a [`Reserve`](super::affinity::Reserve) skips the young jobs whose keys belong to other
+//! nodes, and takes the older ones only as far as the node needs them.
+//!
 //! To prevent starvation, every eighth claim takes one job from the opposite end of this order.
 //! Tenants that the claiming node reports to be at a limit are skipped here, and the store skips
 //! such handlers.
@@ -18,9 +21,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::convert::Infallible;
 use std::ops::Bound::{Excluded, Unbounded};
+use std::time::Duration;
 
 use crate::fair::{AtLimit, HeldUp};
 use crate::id::{NodeId, Tenant};
+use crate::store::affinity::{LOOK_PAST, Left};
 use crate::store::limits::{LATE_PER_JOB, LATE_TENANTS_MAX};
 use crate::store::queues::HandlerQueue;
 
@@ -89,6 +94,12 @@ pub trait DueJobs {
         tenant: &Tenant,
         max: usize,
     ) -> Result<Vec<DueJob>, Self::Error>;
+
+    /// Returns the affinity of a due job, if the job has a key and the affinity is another node.
+    ///
+    /// # Errors
+    /// The store's.
+    fn reserved_for(&mut self, seq: u64) -> Result<Option<NodeId>, Self::Error>;
 }
 
 /// Every claim of this number takes one job from the other end of the order.
@@ -100,6 +111,8 @@ pub struct ClaimTurns {
     claims: u64,
     /// The unfinished round of each priority.
     rounds: BTreeMap<i16, Round>,
+    /// The reserved jobs that the last claim met.
+    left: Vec<Left>,
 }
 
 /// A round that a claim has cut short.
@@ -130,12 +143,13 @@ impl ClaimTurns {
         now_ms: u64,
     ) -> Result<Vec<u64>, D::Error> {
         self.claims += 1;
-        let mut claim =
-            Selection { due, tenants, now_ms, taken: Vec::new(), known: BTreeMap::new() };
+        let (taken, known, reserved) = (Vec::new(), BTreeMap::new(), Reserved::default());
+        let mut claim = Selection { due, tenants, now_ms, taken, known, reserved };
         if max > 0 && self.claims.is_multiple_of(AROUND_EVERY) {
             self.take_last_in_order(&mut claim, &handlers)?;
         }
         while claim.taken.len() < max
+            && !claim.reserved.has_enough
             && let Some(priority) = handlers.iter().map(|(_, level)| *level).max()
         {
             let here = handlers.iter().filter(|(_, highest)| *highest == priority);
@@ -154,7 +168,18 @@ impl ClaimTurns {
                 handlers = lower;
             }
         }
+        let left =
+            claim.reserved.oldest_ms.into_iter().map(|((node, priority, tenant), due_ms)| {
+                let due_for = Duration::from_millis(now_ms.saturating_sub(due_ms));
+                Left { node, priority, tenant, due_for }
+            });
+        self.left = left.collect();
         Ok(claim.taken)
+    }
+
+    /// Returns the reserved jobs that the last claim met.
+    pub fn take_left(&mut self) -> Vec<Left> {
+        std::mem::take(&mut self.left)
     }
 
     /// Makes the next claim continue the round of `priority` after `tenant`.
@@ -180,7 +205,11 @@ impl ClaimTurns {
             // New rounds are taken whole, as many as fill the claim if every tenant has enough jobs.
             let weights: usize = tenants.keys().map(|tenant| claim.tenants.weight(tenant)).sum();
             let rounds = if resumed.is_some() { 1 } else { room.div_ceil(weights.max(1)) };
-            let (last, has_more) = claim.take_rounds(level, &tenants, rounds, room)?;
+            let is_alone = resumed.is_none() && tenants.len() == 1 && level.affinities.len() > 1;
+            let (last, has_more) = claim.take_rounds(level, &tenants, rounds, room, is_alone)?;
+            if claim.reserved.has_enough {
+                return Ok(());
+            }
             let is_full = claim.taken.len() == max;
             resumed = match (resumed, last) {
                 (Some(round), last) => last.map(|last| Round { last, ..round }),
@@ -244,6 +273,17 @@ struct Selection<'a, D> {
     taken: Vec<u64>,
     /// The taken jobs by tenant. The store still lists them as due.
     known: BTreeMap<Tenant, HashSet<u64>>,
+    reserved: Reserved,
+}
+
+/// The reserved jobs that a claim has met.
+#[derive(Default)]
+struct Reserved {
+    seqs: HashSet<u64>,
+    /// The earliest due time, by affinity, priority and tenant.
+    oldest_ms: BTreeMap<(NodeId, i16, Tenant), u64>,
+    /// Whether the claim has ended because the node needs no more of them.
+    has_enough: bool,
 }
 
 impl<D: DueJobs> Selection<'_, D> {
@@ -263,7 +303,9 @@ impl<D: DueJobs> Selection<'_, D> {
             {
                 let tenant = after.insert(head.tenant);
                 if self.tenants.tenants.contains(tenant)
-                    || ((self.known.contains_key(tenant) || self.tenants.suspects)
+                    || ((self.known.contains_key(tenant)
+                        || self.tenants.suspects
+                        || self.is_skipped(level, tenant, head.seq, head.due_ms)?)
                         && self.jobs(Affinity::Any, &[handler], level, tenant, 1)?.is_empty())
                 {
                     continue;
@@ -281,13 +323,14 @@ impl<D: DueJobs> Selection<'_, D> {
     }
 
     /// Takes up to `room` jobs in `rounds` rounds. Returns the tenant of the last job, and whether
-    /// any tenant may have more jobs.
+    /// any tenant may have more jobs. `is_alone` is whether no other tenant is waiting for a turn.
     fn take_rounds(
         &mut self,
         level: &Level<D::Handler>,
         tenants: &Waiting<D::Handler>,
         rounds: usize,
         room: usize,
+        is_alone: bool,
     ) -> Result<(Option<Tenant>, bool), D::Error> {
         let (mut turns, mut has_more) = (Vec::new(), false);
         for (tenant, handlers) in tenants.iter().take(room) {
@@ -308,6 +351,13 @@ impl<D: DueJobs> Selection<'_, D> {
         }
         turns.sort_by_key(|(round, ..)| *round);
         turns.truncate(room);
+        if let Some(reserve) = self.tenants.reserve.filter(|_| is_alone) {
+            while self.taken.len() + turns.len() > reserve.need
+                && turns.pop_if(|(.., seq)| self.reserved.seqs.contains(seq)).is_some()
+            {
+                self.reserved.has_enough = true;
+            }
+        }
         let is_full = turns.len() == room;
         for &(_, tenant, seq) in &turns {
             self.taken.push(seq);
@@ -319,8 +369,56 @@ impl<D: DueJobs> Selection<'_, D> {
         Ok((turns.last().map(|&(_, tenant, _)| tenant.clone()), has_more))
     }
 
-    /// Returns up to `max` of a tenant's oldest jobs that are not taken yet.
+    /// Notes a job if it is reserved, and returns `true` if it is also too young to be taken.
+    fn is_skipped(
+        &mut self,
+        level: &Level<D::Handler>,
+        tenant: &Tenant,
+        seq: u64,
+        due_ms: u64,
+    ) -> Result<bool, D::Error> {
+        let Some(reserve) = self.tenants.reserve else { return Ok(false) };
+        if !self.reserved.seqs.contains(&seq) {
+            let Some(node) = self.due.reserved_for(seq)? else { return Ok(false) };
+            self.reserved.seqs.insert(seq);
+            let range = (node, level.priority, tenant.clone());
+            let oldest_ms = self.reserved.oldest_ms.entry(range).or_insert(due_ms);
+            *oldest_ms = due_ms.min(*oldest_ms);
+        }
+        Ok(Duration::from_millis(self.now_ms.saturating_sub(due_ms)) < reserve.age)
+    }
+
+    /// Returns up to `max` of a tenant's oldest jobs that the claim may take and has not taken yet.
     fn jobs(
+        &mut self,
+        affinity: Affinity,
+        handlers: &[D::Handler],
+        level: &Level<D::Handler>,
+        tenant: &Tenant,
+        max: usize,
+    ) -> Result<Vec<DueJob>, D::Error> {
+        if affinity == Affinity::Own || self.tenants.reserve.is_none() {
+            return self.oldest(affinity, handlers, level, tenant, max);
+        }
+        let mut jobs = Vec::new();
+        for window in [max, max + LOOK_PAST] {
+            let oldest = self.oldest(affinity, handlers, level, tenant, window)?;
+            let is_all = oldest.len() < window;
+            jobs.clear();
+            for job in oldest {
+                if jobs.len() < max && !self.is_skipped(level, tenant, job.seq, job.due_ms)? {
+                    jobs.push(job);
+                }
+            }
+            if is_all || jobs.len() == max {
+                break;
+            }
+        }
+        Ok(jobs)
+    }
+
+    /// Returns up to `max` of a tenant's oldest jobs that are not taken yet.
+    fn oldest(
         &mut self,
         affinity: Affinity,
         handlers: &[D::Handler],
@@ -346,6 +444,8 @@ impl<D: DueJobs> Selection<'_, D> {
 pub(super) struct InMemory<'a> {
     pub(super) own: &'a BTreeMap<(NodeId, HandlerQueue), DueSet>,
     pub(super) any: &'a BTreeMap<HandlerQueue, DueSet>,
+    /// The affinity of each job that has a key.
+    pub(super) keyed: &'a BTreeMap<u64, NodeId>,
     pub(super) node: &'a NodeId,
     /// Handlers of one tenant each, whose jobs are left out.
     pub(super) except: &'a HeldUp,
@@ -403,6 +503,10 @@ impl<'a> DueJobs for InMemory<'a> {
     ) -> Result<Vec<DueJob>, Infallible> {
         let due = self.of(affinity, of).filter(|_| !self.leaves_out(tenant, of));
         Ok(due.map(|due| due.jobs(level, tenant, max, self.skipped)).unwrap_or_default())
+    }
+
+    fn reserved_for(&mut self, seq: u64) -> Result<Option<NodeId>, Infallible> {
+        Ok(self.keyed.get(&seq).filter(|node| *node != self.node).cloned())
     }
 }
 
@@ -534,7 +638,8 @@ mod tests {
             let except = AtLimit { tenants, ..AtLimit::default() };
             let none = HeldUp::new();
             let (own, any, node) = (&self.own, &self.any, &self.node);
-            let mut due = InMemory { own, any, node, except: &none, skipped: &BTreeSet::new() };
+            let (keyed, skipped) = (&BTreeMap::new(), &BTreeSet::new());
+            let mut due = InMemory { own, any, keyed, node, except: &none, skipped };
             let highest = self.any.get(&self.handler).and_then(DueSet::highest);
             let handlers = highest.map(|highest| (&self.handler, highest));
             let handlers = handlers.into_iter().collect();
@@ -655,7 +760,7 @@ mod tests {
         let late = names.iter().zip(10..).map(|(name, seq)| (seq, name.as_str(), 0, false));
         let due = Due::new(&late.chain([(1, "a", 0, false)]).collect::<Vec<_>>());
         let round = Round { last: tenant("b"), began_ms: 5 };
-        let mut turns = ClaimTurns { claims: 0, rounds: [(0, round)].into() };
+        let mut turns = ClaimTurns { rounds: [(0, round)].into(), ..ClaimTurns::default() };
         let taken: Vec<_> = (0..3).flat_map(|_| due.take(&mut turns, 1)).collect();
         let skipped = LATE_TENANTS_MAX as u64;
         assert_eq!(taken, [10 + skipped, 11 + 2 * skipped, 1]);
@@ -699,7 +804,7 @@ mod tests {
                 .map(|((of, priority, own), seq)| (seq, names[of], priority, own))
                 .collect();
             let rounds = (-1..2).map(|level| (level, Round { last: tenant("c"), began_ms: 60 }));
-            let mut turns = ClaimTurns { claims, rounds: rounds.collect() };
+            let mut turns = ClaimTurns { claims, rounds: rounds.collect(), left: Vec::new() };
             let taken = Due::new(&jobs).take_except(&mut turns, &except, max);
             let jobs: Vec<_> = jobs.into_iter().filter(|(_, of, ..)| !except.contains(of)).collect();
             prop_assert_eq!(taken.len(), max.min(jobs.len()));

@@ -12,6 +12,7 @@
 //! changes nothing, and the response says so. All requests are idempotent or fenced, so it is safe
 //! to repeat one after a lost response.
 
+pub mod affinity;
 pub mod batch;
 pub mod claims;
 pub mod clock;
@@ -34,6 +35,7 @@ pub mod steps;
 mod table;
 pub mod waits;
 
+pub use affinity::{ClaimAndReport, Route};
 pub use clock::StoreTime;
 pub use error::{StoreError, StoreResult};
 pub use mesh_limits::{ListLimits, SetLimit};

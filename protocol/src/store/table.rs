@@ -3,6 +3,7 @@
 //! Invariant: only [`JobTable::put`] changes a row's state or owner, so each row is in exactly the
 //! indexes that its state requires.
 
+mod affinity;
 mod claims;
 mod debounce;
 mod defaults;
@@ -84,6 +85,8 @@ pub struct JobTable {
     due: BTreeMap<HandlerQueue, DueSet>,
     /// Queued, and suspected of crashing a node.
     suspects: BTreeSet<u64>,
+    /// The affinity of each queued job that has a key.
+    keyed: BTreeMap<u64, NodeId>,
     /// Whose turn it is at claims.
     turns: ClaimTurns,
     /// Scheduled and failed, by handler and queue, and by when they become due.
@@ -388,6 +391,7 @@ impl JobTable {
             }
             JobState::Queued => {
                 self.suspects.remove(&seq);
+                self.keyed.remove(&seq);
                 let (of, job) = (HandlerQueue::of(&row.spec), row.due_job(seq));
                 remove_due(&mut self.due, &of, row.spec.priority, &job);
                 let of = (row.affinity.clone(), of);
@@ -431,6 +435,7 @@ impl JobTable {
             }
             JobState::Queued => {
                 self.suspects.extend(row.is_suspect.then_some(seq));
+                self.keyed.extend(row.spec.key.as_ref().map(|_| (seq, row.affinity.clone())));
                 let (of, priority) = (HandlerQueue::of(&row.spec), row.spec.priority);
                 let due = self.due.entry(of.clone()).or_default();
                 due.insert(priority, row.due_job(seq));

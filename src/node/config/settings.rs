@@ -654,6 +654,13 @@ static SETTINGS: &[Setting] = &[
          be cached, until the oldest has waited this long.",
     ),
     Setting::new(
+        "affinity_wait",
+        Field::Time(|c| &mut c.affinity_wait, Duration::ZERO..=Duration::from_secs(60)),
+        "How long a job with a key waits for the key's owner while another node has a free slot. \
+         The next two nodes on the ring may take the job after half of this time. Choose about \
+         the time that a cache miss costs. With 0s, any node takes any job at once.",
+    ),
+    Setting::new(
         "stealing",
         Field::Switch(|c| &mut c.stealing),
         "Enables work stealing, both by this node and from it. Without it, the load is only as \

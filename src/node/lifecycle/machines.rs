@@ -1,6 +1,7 @@
 //! Builds the protocol state machines that a node's actors drive, from the node's configuration.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_protocol::fair::Sharing;
@@ -51,12 +52,18 @@ pub(crate) fn jobs(
     leases: LeaseHolder,
     sharing: &Sharing,
 ) -> JobMachines {
+    // Timers run at half of the wait, so a shorter one would keep them spinning.
+    let affinity_wait = match config.affinity_wait {
+        Duration::ZERO => Duration::ZERO,
+        wait => wait.max(Duration::from_millis(2)),
+    };
     let deque = DequeConfig {
         capacity: config.buffer,
         steal_threshold: config.steal_threshold,
         max_steal_batch: config.max_steal_batch,
         front_every: config.front_every,
         front_age_max: config.front_age_max,
+        affinity_wait,
         ..DequeConfig::default()
     };
     let steal = StealConfig {
@@ -68,6 +75,7 @@ pub(crate) fn jobs(
         // A node without slots has nothing to claim.
         capacity: if config.slots == 0 { 0 } else { config.buffer },
         poll_interval: config.poll_interval,
+        affinity_wait,
         protocol_period: config.swim.protocol_period,
     };
     let (node, seed) = (&identity.node, || fastrand::u64(..));

@@ -15,6 +15,7 @@
 //! server's settings promise, even if the connection breaks during that commit.
 
 mod admin;
+mod affinity;
 mod connect;
 mod database;
 mod exchange;
@@ -52,6 +53,7 @@ use actix::prelude::*;
 use actix_rt::time::Instant;
 use futures_util::future::join_all;
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::store::affinity::{ClaimAndReport, Route};
 use meshwork_protocol::store::batch::Lane as Turn;
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
@@ -166,7 +168,6 @@ macro_rules! changes {
 }
 
 changes! {
-    ClaimDue: |m| m.max.min(CLAIM_MAX),
     Start: |m| m.claims.len(),
     Unstart: |m| m.claims.len(),
     Finish: |m| m.ended.iter().map(|ended| 1 + ended.disposition.text().len() / 1_024).sum(),
@@ -174,6 +175,27 @@ changes! {
     Retake: |m| m.claims.len(),
     Release: |m| m.claims.len(),
     Readopt: |m| m.claims.len(),
+}
+
+impl Operation for ClaimAndReport {
+    fn enter(lanes: &Lanes, asked: Pending<Self>) {
+        let units = asked.request.0.max.min(CLAIM_MAX);
+        lanes.of(Role::Jobs).push(Turn::Write, units, Work::Change(Change::ClaimDue(asked)));
+    }
+}
+
+/// A plain claim is one whose report is dropped.
+impl Operation for ClaimDue {
+    fn enter(lanes: &Lanes, Pending { request, deadline, caller }: Pending<Self>) {
+        let (sender, claimed) = oneshot::channel();
+        let asked = Pending { request: ClaimAndReport(request), deadline, caller: Some(sender) };
+        ClaimAndReport::enter(lanes, asked);
+        actix_rt::spawn(async move {
+            if let (Ok(answer), Some(caller)) = (claimed.await, caller) {
+                let _ = caller.send(answer.map(|claimed| claimed.jobs));
+            }
+        });
+    }
 }
 
 impl Operation for Insert {
@@ -197,7 +219,7 @@ tasks! {
     Jobs, Write: ReadSchedules;
     Bulk, Write: SwapSchedule;
     // These follow the changes that the node sent before them.
-    Jobs, Write: Cancel, NoteProgress, SetPaused, SetLimit, Retire;
+    Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;
     // A read of steps uses the connection that started the job, so it cannot reach a lagging standby.
     Jobs, Write: SaveStep, ReadSteps;
     Leases, Lease: Renew;

@@ -135,8 +135,8 @@ fn expects_company(batch: &[Work]) -> bool {
     let (mut claimed, mut starts, mut has_results) = (0, 0, false);
     for work in batch {
         match work {
-            Work::Change(Change::ClaimDue(asked)) if asked.request.start == 0 => {
-                claimed += asked.request.max;
+            Work::Change(Change::ClaimDue(asked)) if asked.request.0.start == 0 => {
+                claimed += asked.request.0.max;
             }
             Work::Change(Change::Start(asked)) => starts += asked.request.claims.len(),
             Work::Change(Change::Finish(_)) => has_results = true,

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use meshwork_protocol::fair::HeldUp;
-use meshwork_protocol::id::{HandlerName, Tenant};
+use meshwork_protocol::id::{HandlerName, NodeId, Tenant};
 use meshwork_protocol::store::ClaimDue;
 use meshwork_protocol::store::claims::{Affinity, DueJob, DueJobs};
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use rusqlite::{OptionalExtension, Params};
 
+use super::affinity::RESERVED_FOR;
 use super::columns::{name, number, unsigned};
 use super::database::Tx;
 use super::ends::rows_may_have_ended;
@@ -200,6 +201,12 @@ impl DueJobs for DueRows<'_> {
         };
         let of = (of.seq, self.owner, level, tenant.as_str(), max as i64);
         jobs.query_map(of, job)?.collect()
+    }
+
+    fn reserved_for(&mut self, seq: u64) -> rusqlite::Result<Option<NodeId>> {
+        let mut read = self.tx.connection.prepare_cached(RESERVED_FOR)?;
+        let node = |row: &rusqlite::Row<'_>| Ok(name(row, 0, NodeId::new).ok());
+        Ok(read.query_row((number(seq), self.owner), node).optional()?.flatten())
     }
 }
 

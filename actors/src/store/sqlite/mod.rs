@@ -8,6 +8,7 @@
 //! commit that it depends on. Processes that share the file take turns writing.
 
 mod admission;
+mod affinity;
 mod announcements;
 mod claims;
 mod clock;

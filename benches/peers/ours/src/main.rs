@@ -1,6 +1,7 @@
 //! Runs one measurement of meshwork for `meshwork-peers`.
 #![forbid(unsafe_code)]
 
+mod cache;
 mod jobs;
 mod load;
 
@@ -18,11 +19,14 @@ enum Command {
     },
     /// Runs one workload of the `load` scenario, and prints its figures as a line of JSON.
     Load(Plan),
+    /// Runs the `cache` scenario, and prints its figures as a line of JSON.
+    Cache(meshwork_peers_driver::cache::Plan),
 }
 
 fn main() -> anyhow::Result<()> {
     match Command::parse() {
         Command::Jobs { database, jobs } => jobs::run(&database, jobs),
+        Command::Cache(plan) => actix::System::new().block_on(cache::run(&plan)),
         Command::Load(plan) => {
             actix::System::new().block_on(measure(&plan, load::Meshwork::default()))
         }

@@ -34,6 +34,7 @@ use super::capacity::Capacity;
 use super::handover::Handover;
 use super::insert_time::InsertTime;
 use super::isolation::Isolation;
+use super::keyed::{KeyedSteals, need_of};
 use super::lifelines::Lifelines;
 use super::nudges::Nudges;
 use super::offers::{InTransit, Settled};
@@ -47,15 +48,17 @@ use crate::job::{Claim, ClaimedJob, Due, JobSpec};
 use crate::jobs::audit::Audit;
 use crate::jobs::nudge::Nudge;
 use crate::jobs::pace::Pace;
-use crate::jobs::peers::Peers;
 use crate::jobs::placement::{KnownHandlers, Placement, Refusal};
 use crate::jobs::prefetch::Deference;
 use crate::jobs::quarantine::{self, Quarantine};
 use crate::limits::{
-    DEQUE_CAPACITY_MAX, LIFELINES_MAX, OFFER_EXPIRY, RETAKE_RETRY, STEAL_BATCH_MAX,
+    AFFINITY_WAIT, DEQUE_CAPACITY_MAX, LIFELINES_MAX, OFFER_EXPIRY, RETAKE_RETRY, STEAL_BATCH_MAX,
 };
 use crate::load::Load;
 use crate::machine::Machine;
+use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
+use crate::peers::Peers;
+use crate::router::Router;
 use crate::store::{HandlerQueue, Inserted};
 use crate::survey::JobScope;
 use crate::time::Instant;
@@ -77,6 +80,8 @@ pub struct DequeConfig {
     pub front_every: u32,
     /// A job this old is the next of its priority.
     pub front_age_max: Duration,
+    /// How long a queued job with a key is kept from thieves.
+    pub affinity_wait: Duration,
     /// How long an offer stands before it is retaken.
     pub offer_expiry: Duration,
     /// Most idle peers remembered, at most [`LIFELINES_MAX`].
@@ -91,6 +96,7 @@ impl Default for DequeConfig {
             max_steal_batch: 16,
             front_every: 8,
             front_age_max: Duration::ZERO,
+            affinity_wait: AFFINITY_WAIT,
             offer_expiry: OFFER_EXPIRY,
             lifelines_max: LIFELINES_MAX,
         }
@@ -146,6 +152,9 @@ pub struct Dispatcher {
     /// The tenants and handlers that are at a configured limit.
     limits: AtLimit,
     peers: Arc<Peers>,
+    router: Arc<Router>,
+    /// When to tell thieves of the jobs with a key that have become available to them.
+    hint_keyed_at: Option<Instant>,
     quarantine: Quarantine,
     isolation: Isolation,
     /// What the prefetcher was sent last.
@@ -181,8 +190,11 @@ impl Dispatcher {
             lifelines_max: config.lifelines_max.min(LIFELINES_MAX),
             ..config
         };
+        let peers = Arc::new(Peers::new(me.clone(), here.clone(), []));
         let mut this = Self {
-            peers: Arc::new(Peers::new(me.clone(), here.clone(), [])),
+            router: Arc::new(Router::new(Arc::new(HashRing::new(VIRTUAL_NODES)), peers.clone())),
+            hint_keyed_at: None,
+            peers,
             placement: Placement::new(me.clone(), here, handlers, seed),
             me,
             config,
@@ -300,6 +312,23 @@ impl Dispatcher {
         &self.peers
     }
 
+    /// Returns the ring and the members' handlers. The prefetcher needs each new snapshot.
+    pub fn router(&self) -> &Arc<Router> {
+        &self.router
+    }
+
+    /// Returns the number of jobs that the node needs to keep its slots busy. A claim takes no more
+    /// than these from the owners of their keys. There is no bound if the claim makes way for
+    /// another tenant, or for a job whose priority `above` outranks a queued job.
+    pub fn need(&self, above: Option<i16>) -> usize {
+        let outranks = self.deque.lowest().is_some_and(|lowest| Some(lowest) < above);
+        if outranks || self.deque.is_holding() {
+            return DEQUE_CAPACITY_MAX;
+        }
+        let wanted = self.credits + self.reserved_starts + self.pace.capacity / 2;
+        wanted.saturating_sub(self.deque.may_begin())
+    }
+
     /// Returns the jobs for which this node is quarantined.
     pub fn quarantined(&self) -> Vec<JobScope> {
         self.quarantine.reported()
@@ -410,7 +439,7 @@ impl Dispatcher {
         theirs: &Load,
     ) -> OfferPlan {
         let even = usize::try_from(mine.surplus_over(theirs)).unwrap_or(usize::MAX);
-        self.offer(now, thief, max.min(even))
+        self.offer_up_to(now, thief, max.min(even), need_of(theirs))
     }
 
     /// Closes the deque and returns what is left, to be released. Nothing is handed out afterwards, and nothing
@@ -969,7 +998,19 @@ impl Dispatcher {
 
     // Offers and hints to thieves.
 
+    #[cfg(test)]
     fn offer(&mut self, now: Instant, thief: &Owner, max: usize) -> OfferPlan {
+        self.offer_up_to(now, thief, max, max)
+    }
+
+    /// Offers up to `max` jobs, of which up to `keyed_max` have a key.
+    fn offer_up_to(
+        &mut self,
+        now: Instant,
+        thief: &Owner,
+        max: usize,
+        keyed_max: usize,
+    ) -> OfferPlan {
         let expires_after = self.config.offer_expiry;
         let empty = OfferPlan { offer: 0, jobs: Vec::new(), expires_after };
         if self.closed || thief.node == self.me {
@@ -979,7 +1020,12 @@ impl Dispatcher {
         let runs = |of: &HandlerQueue| runners.runs_in(&thief.node, of);
         let half = self.deque.stealable_where(runs).div_ceil(2);
         let max = half.min(max).min(self.config.max_steal_batch);
-        let entries = self.deque.steal_where(max, runs);
+        let entries = if self.keeps_keyed() {
+            let keyed = KeyedSteals { router: &self.router, wait: self.config.affinity_wait, now };
+            keyed.steal(&mut self.deque, &thief.node, max, keyed_max)
+        } else {
+            self.deque.steal_where(max, runs)
+        };
         if entries.is_empty() {
             self.lifelines.remember(&thief.node);
             return empty;
@@ -1003,11 +1049,42 @@ impl Dispatcher {
     fn hint(&mut self, now: Instant) {
         let count = |jobs| u32::try_from(jobs).unwrap_or(u32::MAX);
         let (deque, runners) = (&self.deque, self.placement.runners());
-        let stealable =
-            |thief: &NodeId| count(deque.stealable_where(|of| runners.runs_in(thief, of)));
+        let kept = if self.keeps_keyed() { deque.keyed() } else { 0 };
+        if kept > 0 {
+            self.hint_keyed_at.get_or_insert(now + self.config.affinity_wait / 2);
+        }
+        let stealable = |thief: &NodeId| {
+            count(deque.stealable_where(|of| runners.runs_in(thief, of)).saturating_sub(kept))
+        };
         for (thief, stealable) in self.lifelines.hints(now, count(deque.stealable()), stealable) {
             self.effects.push_back(Effect::Hint { thief, stealable });
         }
+    }
+
+    /// Whether the deque has jobs that thieves have to wait for.
+    fn keeps_keyed(&self) -> bool {
+        self.deque.keyed() > 0 && !self.config.affinity_wait.is_zero() && !self.peers.is_empty()
+    }
+
+    /// Tells the next nodes on the ring, and lifelines, of the jobs with a key that they may have by now.
+    fn hint_keyed(&mut self, now: Instant) {
+        if !self.keeps_keyed() {
+            return;
+        }
+        let (deque, wait) = (&self.deque, self.config.affinity_wait);
+        let keyed = KeyedSteals { router: &self.router, wait, now };
+        let runners = self.placement.runners();
+        let available = |thief: &NodeId| {
+            let jobs = deque.stealable_entries().filter(|entry| {
+                runners.runs(thief, &entry.job.spec) && keyed.rank(entry, thief).is_some()
+            });
+            jobs.take(STEAL_BATCH_MAX).count() as u32
+        };
+        let mut hints = keyed.newly_available(deque);
+        hints.extend(self.lifelines.hints(now, deque.keyed() as u32, available));
+        let hint = |(thief, stealable)| Effect::Hint { thief, stealable };
+        self.effects.extend(hints.into_iter().map(hint));
+        self.hint_keyed_at = Some(now + wait / 2);
     }
 
     // Tracking which members run which handlers.
@@ -1026,6 +1103,7 @@ impl Dispatcher {
 
     fn update_peers(&mut self, now: Instant) {
         self.peers = Arc::new(self.placement.runners().peers());
+        self.router = Arc::new(Router::new(self.router.ring().clone(), self.peers.clone()));
         self.review_isolation(now);
     }
 
@@ -1061,7 +1139,10 @@ impl Machine for Dispatcher {
 
     fn handle(&mut self, now: Instant, input: Input) {
         match input {
-            Input::Ring(ring) => self.placement.set_ring(ring),
+            Input::Ring(ring) => {
+                self.router = Arc::new(Router::new(ring.clone(), self.peers.clone()));
+                self.placement.set_ring(ring);
+            }
             Input::Members(others) => {
                 self.members(now, others);
                 self.ask_of_handlers(now);
@@ -1151,6 +1232,9 @@ impl Machine for Dispatcher {
             self.effects.push_back(Effect::Nudge { node, nudge });
         }
         self.ask_of_handlers(now);
+        if self.hint_keyed_at.take_if(|at| *at <= now).is_some() {
+            self.hint_keyed(now);
+        }
         self.review_isolation(now);
         self.quarantine.handle_timeout(now, &self.peers);
         self.drive_quarantine(now);
@@ -1172,7 +1256,12 @@ impl Machine for Dispatcher {
         let limits = self.deque.next_deadline().filter(|_| !self.closed);
         let deadlines = [self.transit.next_deadline(), self.nudges.next_deadline(), limits];
         let peers = [self.quarantine.poll_timeout(), self.isolation.next_deadline()];
-        deadlines.into_iter().chain([unserved, handlers]).chain(peers).flatten().min()
+        deadlines
+            .into_iter()
+            .chain([unserved, handlers, self.hint_keyed_at])
+            .chain(peers)
+            .flatten()
+            .min()
     }
 }
 

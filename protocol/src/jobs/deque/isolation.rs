@@ -10,8 +10,8 @@
 //! the isolator cannot take them.
 
 use crate::id::NodeId;
-use crate::jobs::peers::Peers;
 use crate::limits::{SUSPECTS_ACCEPTED, SUSPECTS_DEFERRED};
+use crate::peers::Peers;
 use crate::time::Instant;
 
 /// A node's part in rerunning suspects.

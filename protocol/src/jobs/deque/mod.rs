@@ -16,6 +16,7 @@ mod hold;
 mod insert_batch;
 mod insert_time;
 mod isolation;
+mod keyed;
 mod lifelines;
 mod nudges;
 mod offers;

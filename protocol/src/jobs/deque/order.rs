@@ -70,6 +70,8 @@ pub struct Deque {
     by_id: HashMap<JobId, Position>,
     /// Jobs that may be stolen, by handler and queue: never 0.
     stealable: BTreeMap<HandlerQueue, usize>,
+    /// The number of those that have a key.
+    keyed: usize,
     /// The number of jobs whose permits are scarce.
     scarce: usize,
     /// Jobs that were popped, and have not left.
@@ -95,6 +97,7 @@ impl Deque {
             classes: Default::default(),
             by_id: HashMap::new(),
             stealable: BTreeMap::new(),
+            keyed: 0,
             scarce: 0,
             popped: HashSet::new(),
             tenants: Tenants::default(),
@@ -130,6 +133,16 @@ impl Deque {
     pub fn stealable_where(&self, runs: impl Fn(&HandlerQueue) -> bool) -> usize {
         let jobs = self.stealable.iter().filter(|(handler, _)| runs(handler));
         jobs.map(|(_, count)| count).sum()
+    }
+
+    /// Returns the number of stealable jobs that have a key.
+    pub fn keyed(&self) -> usize {
+        self.keyed
+    }
+
+    /// Iterates over the stealable jobs.
+    pub fn stealable_entries(&self) -> impl Iterator<Item = &Entry> {
+        self.classes[0].values().chain(self.classes[OWNED].values())
     }
 
     /// Whether the job is in it.
@@ -169,6 +182,7 @@ impl Deque {
         let slot = Position { class: class_of(&entry), place };
         self.by_id.insert(entry.job.spec.id, slot);
         if slot.class & PINNED == 0 {
+            self.keyed += usize::from(entry.job.spec.key.is_some());
             *self.stealable.entry(HandlerQueue::of(&entry.job.spec)).or_default() += 1;
         }
         let (tenant, limited) = (&entry.job.spec.tenant, self.limited(&entry.job.spec));
@@ -434,12 +448,15 @@ impl Deque {
 
     /// Takes up to `max` jobs for a thief, of the handlers that it `runs`.
     pub fn steal_where(&mut self, max: usize, runs: impl Fn(&HandlerQueue) -> bool) -> Vec<Entry> {
+        self.steal_if(max, |entry| runs(&HandlerQueue::of(&entry.job.spec)))
+    }
+
+    /// Takes up to `max` jobs for a thief, of those that it may have.
+    pub fn steal_if(&mut self, max: usize, may_have: impl Fn(&Entry) -> bool) -> Vec<Entry> {
         let mut jobs = Vec::new();
         for class in [0, OWNED] {
             let of_class = &self.classes[class];
-            let wanted = |place: &Place| {
-                of_class.get(place).is_some_and(|entry| runs(&HandlerQueue::of(&entry.job.spec)))
-            };
+            let wanted = |place: &Place| of_class.get(place).is_some_and(&may_have);
             jobs.extend(self.tenants.in_turns(class, wanted).take(max - jobs.len()));
         }
         jobs.into_iter().map(|slot| self.remove(slot)).collect()
@@ -535,6 +552,7 @@ impl Deque {
         if slot.class & PINNED == 0
             && let Some(count) = self.stealable.get_mut(&of)
         {
+            self.keyed -= usize::from(entry.job.spec.key.is_some());
             *count -= 1;
             if *count == 0 {
                 self.stealable.remove(&of);

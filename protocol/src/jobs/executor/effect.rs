@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::fair::HeldUp;
 use crate::id::{Generation, NodeId};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Recorded};
-use crate::jobs::peers::Peers;
+use crate::peers::Peers;
 use crate::store::{StoreError, StoreResult};
 
 /// The number of a job in one executor: in the order of arrival, never used again.

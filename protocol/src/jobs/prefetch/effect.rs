@@ -8,7 +8,9 @@ use crate::job::{Claim, ClaimedJob};
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::pace::Pace;
 use crate::membership::MembershipEvent;
+use crate::router::Router;
 use crate::store::Upcoming;
+use crate::store::affinity::{Left, Route, Routed};
 use crate::time::Instant;
 
 /// The store did not respond to a claim, or reported an error.
@@ -46,6 +48,14 @@ pub enum Input {
     Defer(Deference),
     /// The executor's current pace.
     Pace(Pace),
+    /// The ring or the members' handlers have changed.
+    Router(Arc<Router>),
+    /// The number of jobs that the node needs to keep its slots busy. It precedes [`Input::Idle`].
+    Need(usize),
+    /// The reserved jobs that a claim met. It precedes that claim's [`Input::Claimed`].
+    Left(Vec<Left>),
+    /// The answer to [`Effect::Route`], which is empty if the request failed.
+    Routed(Routed),
     /// The store has jobs for this node, or will have.
     Nudged(Nudge),
     /// The store has sent a notification.
@@ -99,6 +109,8 @@ pub enum Effect {
         /// The priority of a job that waits in the store, where one is known to.
         above: Option<i16>,
     },
+    /// Change the affinity of queued jobs; [`Input::Routed`] is the answer.
+    Route(Route),
     /// See what waits in the store; [`Input::NextDue`] is the answer.
     Look,
     /// Report to the deque which tenants a poll has found.

@@ -611,7 +611,7 @@ proptest! {
                     Effect::Release { .. } | Effect::ReleaseClaims { .. } => {
                         prop_assert!(false, "the generation has not changed");
                     }
-                    Effect::Nudge { .. } => {
+                    Effect::Nudge { .. } | Effect::Route(_) => {
                         prop_assert!(false, "no peer has the same handlers");
                     }
                 }

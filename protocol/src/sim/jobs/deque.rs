@@ -33,6 +33,9 @@ impl Jobs {
                     Part::Stealer => (self.dispatcher.acquire_to_steal(), 0),
                     _ => self.dispatcher.acquire_to_claim(above),
                 };
+                if to != Part::Stealer {
+                    self.tell_need(self.dispatcher.need(above));
+                }
                 self.post(
                     Part::Deque,
                     match to {
@@ -85,7 +88,17 @@ impl Jobs {
         self.post(Part::Outside, Message::Deque(message));
     }
 
+    fn tell_need(&mut self, need: usize) {
+        let need = ToPrefetcher::Input(prefetch::Input::Need(need));
+        self.post(Part::Deque, Message::Prefetcher(need));
+    }
+
     pub(super) fn carry_deque(&mut self, now: Instant) {
+        let router = self.dispatcher.router().clone();
+        if self.router.replace(router.clone()).is_none_or(|sent| !Arc::ptr_eq(&sent, &router)) {
+            let router = ToPrefetcher::Input(prefetch::Input::Router(router));
+            self.post(Part::Deque, Message::Prefetcher(router));
+        }
         let mut runs = Vec::new();
         if !Arc::ptr_eq(&self.peers, self.dispatcher.peers()) {
             self.peers = self.dispatcher.peers().clone();
@@ -99,6 +112,7 @@ impl Jobs {
                     runs.push(executor::Input::Run { job, generation, waited, stolen });
                 }
                 Effect::Idle { permits, starts } => {
+                    self.tell_need(self.dispatcher.need(None));
                     let pace = prefetch::Input::Pace(self.dispatcher.pace());
                     self.post(Part::Deque, Message::Prefetcher(ToPrefetcher::Input(pace)));
                     let idle = ToPrefetcher::Input(prefetch::Input::Idle { permits, starts });

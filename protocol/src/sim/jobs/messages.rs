@@ -4,7 +4,7 @@
 //! from one part to another are delayed but stay in order.
 
 use crate::id::{Generation, JobId, Owner};
-use crate::job::{ClaimedJob, JobSpec};
+use crate::job::JobSpec;
 use crate::jobs::audit::Audit;
 use crate::jobs::deque::InsertBatch;
 use crate::jobs::executor::{self, Serial};
@@ -12,6 +12,7 @@ use crate::jobs::nudge::Nudge;
 use crate::jobs::{deque, lease, outcomes, prefetch, steal};
 use crate::load::Load;
 use crate::membership::MembershipEvent;
+use crate::store::affinity::{Claimed, Route};
 use crate::store::{
     Cancel, ClaimDue, ClaimsOf, Finish, HandlersOf, Holdings, Insert, Inserted, Leases, Lookup,
     NextDue, Readopt, Reap, Register, Release, Renew, Retake, Retire, Start, StoreResult, Transfer,
@@ -123,7 +124,7 @@ pub enum ToPrefetcher {
     /// An input of its machine.
     Input(prefetch::Input),
     /// What a claim for this generation brought.
-    Claimed(Generation, StoreResult<Vec<ClaimedJob>>),
+    Claimed(Generation, StoreResult<Claimed>),
     /// What waits in the store.
     NextDue(StoreResult<Upcoming>),
 }
@@ -152,6 +153,8 @@ pub enum Call {
     Claim(ClaimDue),
     /// By the prefetcher.
     NextDue(NextDue),
+    /// By the prefetcher.
+    Route(Route),
     /// By the stealer.
     Transfer(u64, Transfer),
     /// By the stealer, of a transfer from this victim.
@@ -201,7 +204,7 @@ impl Call {
             Self::Insert(..) | Self::Retake(..) | Self::HandlersOf(_) | Self::Unserved(_) => {
                 Part::Deque
             }
-            Self::Claim(_) | Self::NextDue(_) => Part::Prefetcher,
+            Self::Claim(_) | Self::NextDue(_) | Self::Route(_) => Part::Prefetcher,
             Self::Transfer(..) | Self::ReadBack(..) => Part::Stealer,
             Self::Start(..) | Self::Finish(..) | Self::Unstart(..) => Part::Executor,
             Self::Release(_) => Part::Outside,

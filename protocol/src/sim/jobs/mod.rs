@@ -30,7 +30,6 @@ use crate::jobs::deque::{DequeConfig, Dispatcher, PendingInserts, ServiceChange}
 use crate::jobs::executor::{Executor, ExecutorConfig};
 use crate::jobs::lease::{self, LeaseConfig, LeaseHolder};
 use crate::jobs::outcomes::{Answer, Outcomes, WaiterId};
-use crate::jobs::peers::Peers;
 use crate::jobs::placement::RunsAt;
 use crate::jobs::prefetch::{PrefetchConfig, Prefetcher};
 use crate::jobs::quarantine::QuarantineChange;
@@ -41,6 +40,8 @@ use crate::machine::Machine;
 use crate::member::Member;
 use crate::membership::MembershipEvent;
 use crate::membership::hash_ring::HashRing;
+use crate::peers::Peers;
+use crate::router::Router;
 use crate::store::{QueueSet, Registered, StoreResult};
 use crate::time::Instant;
 use crate::wire::datagram::{Body, Sender};
@@ -148,6 +149,8 @@ pub struct Jobs {
     pub(super) quarantine_changes: Vec<QuarantineChange>,
     /// What the executor was sent last.
     peers: Arc<Peers>,
+    /// What the prefetcher was sent last.
+    router: Option<Arc<Router>>,
     outputs: VecDeque<Output>,
 }
 
@@ -232,6 +235,7 @@ impl Jobs {
             quarantine_changes: Vec::new(),
             peers: Arc::new(Peers::new(me.clone(), handlers.clone(), [])),
             handlers,
+            router: None,
             outputs: VecDeque::new(),
             config,
             me,

@@ -15,6 +15,10 @@ impl Jobs {
             ToPrefetcher::Input(input) => input,
             ToPrefetcher::Claimed(generation, answer) => {
                 self.report_failure(Part::Prefetcher, &answer);
+                let answer = answer.map(|claimed| {
+                    self.prefetcher.handle(now, Input::Left(claimed.left));
+                    claimed.jobs
+                });
                 Input::Claimed { generation, answer: answer.map_err(|_| ClaimFailed) }
             }
             ToPrefetcher::NextDue(Err(_)) => return,
@@ -55,6 +59,7 @@ impl Jobs {
                 Effect::Nudge { node, nudge } => {
                     self.outputs.push_back(Output::Hint(node, nudge.to_peer()));
                 }
+                Effect::Route(route) => self.ask(Call::Route(route)),
                 Effect::Look => {
                     let node = self.me.clone();
                     self.ask(Call::NextDue(NextDue { node }));

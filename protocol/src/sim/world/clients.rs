@@ -5,13 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::World;
-use crate::id::JobId;
+use crate::id::{Generation, JobId, NodeId, Owner};
 use crate::job::{Due, JobSpec};
+use crate::jobs::deque::PendingInserts;
+use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::outcomes::{Answer, Input, WaiterId};
+use crate::jobs::prefetch;
 use crate::sim::host::HostIx;
-use crate::sim::jobs::{Call, Message, Part, Refused, ToDeque};
+use crate::sim::jobs::{Call, Message, Part, Refused, ToDeque, ToPrefetcher};
 use crate::sim::state::{ClientEvent, JobsEvent, Order, Process, Wanted};
-use crate::store::Cancel;
+use crate::store::{Cancel, Insert, NewJob};
 
 /// How long a client waits for a ticket before it submits the job again, and how often it looks
 /// whether the node at which it awaits the outcome still lives.
@@ -29,6 +32,39 @@ impl World {
         let job = self.want(order, due);
         self.submit_at(host, job);
         job
+    }
+
+    /// Inserts a job directly into the store, as SQL and the command line do. No node learns of it
+    /// until it is [announced](Self::announce) or found by a poll.
+    pub fn import(&mut self, order: Order, affinity: NodeId) -> JobId {
+        let job = self.want(order, Due::AtOnce);
+        let spec = self.spec(0, job).map(Arc::new);
+        let new = spec.map(|spec| NewJob {
+            spec,
+            affinity: affinity.clone(),
+            claim: false,
+            start: false,
+        });
+        let owner = Owner { node: affinity, generation: Generation::default() };
+        let insert = Insert { owner, jobs: new.into_iter().collect() };
+        let mut pending = PendingInserts::default();
+        pending.push(Vec::new(), job);
+        for batch in pending.take() {
+            let (now, call) = (self.store_time(), Call::Insert(batch, insert.clone()));
+            let (_, applied) = self.with_jobs_mut().store.apply(now, call, None, None);
+            self.check_store(0, &applied);
+        }
+        self.accepted(0, job, Ok(job));
+        job
+    }
+
+    /// Announces imported jobs to every host, as a store does.
+    pub fn announce(&mut self, ticket: u64) {
+        for host in 0..self.hosts.len() {
+            let notice = Notice::Announced { node: None, nudge: Nudge::now(0), ticket };
+            let notice = ToPrefetcher::Input(prefetch::Input::Notice(notice));
+            self.mail(host, Part::Outside, Message::Prefetcher(notice));
+        }
     }
 
     /// Has every host submit the same job, as nodes do at a tick of a periodic one: each that is up when its own
@@ -56,6 +92,7 @@ impl World {
             unknown: false,
             told: 0,
             begun: None,
+            begun_on: None,
             due,
             submitted: None,
             awaited: None,
@@ -80,13 +117,20 @@ impl World {
     }
 
     fn enqueue_at(&mut self, host: HostIx, job: JobId) {
+        if let Some(spec) = self.spec(host, job) {
+            self.mail(host, Part::Outside, Message::Deque(ToDeque::Enqueue(spec)));
+        }
+    }
+
+    /// Notes that a job is submitted at `host`, and returns it.
+    fn spec(&mut self, host: HostIx, job: JobId) -> Option<JobSpec> {
         let process = (host, self.hosts[host].process);
         let (enqueued_ms, origin) = (self.time_of_day(host), self.hosts[host].id.clone());
-        let Some(wanted) = self.with_jobs_mut().clients.wanted.get_mut(&job) else { return };
+        let wanted = self.with_jobs_mut().clients.wanted.get_mut(&job)?;
         wanted.submitted = Some(process);
         let order = &wanted.order;
         let handler = order.kind.handler();
-        let spec = JobSpec {
+        Some(JobSpec {
             id: job,
             handler,
             arguments: order.play.arguments(),
@@ -100,8 +144,7 @@ impl World {
             enqueued_ms,
             overrides: Default::default(),
             terms: order.terms.clone(),
-        };
-        self.mail(host, Part::Outside, Message::Deque(ToDeque::Enqueue(spec)));
+        })
     }
 
     /// A host that is up, as a client finds one; none while all are down.
@@ -175,10 +218,11 @@ impl World {
         self.await_at(host, job);
     }
 
-    pub(super) fn polled(&mut self, job: &JobId) {
+    pub(super) fn polled(&mut self, host: HostIx, job: &JobId) {
         let now = self.now();
         if let Some(wanted) = self.with_jobs_mut().clients.wanted.get_mut(job) {
             wanted.begun.get_or_insert(now);
+            wanted.begun_on.get_or_insert(host);
         }
     }
 

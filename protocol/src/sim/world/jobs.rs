@@ -336,7 +336,7 @@ impl World {
             Output::Offer(request, offer) => self.offer(host, request, offer),
             Output::Settle(victim, offer, taken) => self.settle(host, &victim, offer, taken),
             Output::Disconnect => self.disconnect(host),
-            Output::Polled(turn) => self.polled(&turn.job.spec.id),
+            Output::Polled(turn) => self.polled(host, &turn.job.spec.id),
             Output::Accepted(job, accepted) => self.accepted(host, job, accepted),
             Output::Outcome(waiter, answer) => self.outcome(waiter, answer),
             Output::GenerationChanged(generation) => {

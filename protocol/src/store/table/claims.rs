@@ -43,7 +43,14 @@ impl JobTable {
         let mut turns = std::mem::take(&mut self.turns);
         let none = BTreeSet::new();
         let skipped = if m.except.suspects { &self.suspects } else { &none };
-        let mut due = InMemory { own: &self.due_of, any: &self.due, node, except, skipped };
+        let mut due = InMemory {
+            own: &self.due_of,
+            any: &self.due,
+            keyed: &self.keyed,
+            node,
+            except,
+            skipped,
+        };
         let mut levels = self.levels(handlers);
         levels.retain(|(of, _)| {
             !m.except.handlers.contains(&of.handler)

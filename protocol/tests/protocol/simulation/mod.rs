@@ -1,5 +1,6 @@
 //! Whole meshes in the simulator, on virtual time.
 
+mod affinity;
 mod bad_nodes;
 mod chaos;
 mod common;

@@ -118,7 +118,7 @@ impl<'a> Call<'a> {
                     let row = |job| JobRow::new(job, &insert.owner.node, is_fenced);
                     rows.extend(insert.jobs.iter().map(row));
                 }
-                Change::ClaimDue(asked) => claim = Some(ClaimRow::new(&asked.request)),
+                Change::ClaimDue(asked) => claim = Some(ClaimRow::new(&asked.request.0)),
                 Change::Start(asked) => asked.request.claims.iter().for_each(|it| starts.push(it)),
                 Change::Finish(asked) => {
                     asked.request.ended.iter().for_each(|it| ends.push(it));

@@ -2,7 +2,7 @@
 
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::store::{
-    ClaimDue, Finish, Insert, Readopt, Release, Retake, Start, StoreError, Transfer, Unstart,
+    ClaimAndReport, Finish, Insert, Readopt, Release, Retake, Start, StoreError, Transfer, Unstart,
 };
 
 use crate::store::postgres::lane::{Pending, Waits};
@@ -10,7 +10,7 @@ use crate::store::postgres::lane::{Pending, Waits};
 /// A request that inserts, claims or changes jobs.
 pub(in super::super) enum Change {
     Insert(Pending<Insert>),
-    ClaimDue(Pending<ClaimDue>),
+    ClaimDue(Pending<ClaimAndReport>),
     Start(Pending<Start>),
     Unstart(Pending<Unstart>),
     Finish(Pending<Finish>),
@@ -25,7 +25,7 @@ impl Change {
     pub(super) fn owner(&self) -> Option<&Owner> {
         match self {
             Self::Insert(asked) => Some(&asked.request.owner),
-            Self::ClaimDue(asked) => Some(&asked.request.owner),
+            Self::ClaimDue(asked) => Some(&asked.request.0.owner),
             Self::Start(asked) => Some(&asked.request.owner),
             Self::Unstart(asked) => Some(&asked.request.owner),
             Self::Finish(_) => None,

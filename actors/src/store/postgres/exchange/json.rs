@@ -255,6 +255,12 @@ pub(super) struct ClaimRow<'a> {
     /// Whether jobs that are suspected of crashing a node are skipped.
     #[serde(skip_serializing_if = "Not::not")]
     skips_suspects: bool,
+    /// How long a job with a key is left to the node that it has affinity to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reserved_ms: Option<i64>,
+    /// The size up to which older such jobs may fill the claim.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    need: Option<usize>,
     /// How long a job that SQL enqueued for another node is left to that node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) patience_ms: Option<i64>,
@@ -279,6 +285,8 @@ impl<'a> ClaimRow<'a> {
             queues: except.queues.iter().map(|queue| queue_name(queue.as_ref())).collect(),
             skipped: except.tenants.iter().map(ToString::to_string).chain(kinds).collect(),
             skips_suspects: except.suspects,
+            reserved_ms: except.reserve.map(|reserve| millis(reserve.age)),
+            need: except.reserve.map(|reserve| reserve.need.min(CLAIM_MAX)),
             patience_ms: None,
             has_tidied: false,
         }

@@ -68,8 +68,10 @@ pub(super) async fn exchange(
             }
             Err(error) => match (&error, &mut batch[..]) {
                 // The jobs together exceed the size of one reply.
-                (StoreError::Unusable(_), [Change::ClaimDue(asked)]) if asked.request.max > 256 => {
-                    asked.request.max = 256;
+                (StoreError::Unusable(_), [Change::ClaimDue(asked)])
+                    if asked.request.0.max > 256 =>
+                {
+                    asked.request.0.max = 256;
                     batches.push_back(batch);
                 }
                 _ => batch.into_iter().for_each(|change| change.fail(error.clone())),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use meshwork_protocol::id::{FencingToken, NodeId, Owner};
 use meshwork_protocol::job::{Claim, ClaimedJob, Permit};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
+use meshwork_protocol::store::affinity::{Claimed, Left};
 use meshwork_protocol::store::{Inserted, StoreError, StoreResult, Transferred};
 use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
@@ -12,6 +13,7 @@ use uuid::Uuid;
 
 use super::change::{Change, needs_lease};
 use super::permits::assign_permits;
+use crate::store::postgres::affinity;
 use crate::store::postgres::database::State;
 use crate::store::postgres::history::Reached;
 use crate::store::postgres::rows::{RowError, Whole, job_id, unsigned};
@@ -31,6 +33,7 @@ pub(super) struct Reply {
     pub(super) unreadable: Vec<(Uuid, String)>,
     /// The other nodes that have jobs waiting, with the highest priority of each.
     others: BTreeMap<NodeId, i16>,
+    left: Vec<Left>,
     is_untidy: bool,
     memory: Option<String>,
 }
@@ -86,8 +89,12 @@ impl Reply {
             let job = job.map(|job| ClaimedJob { permit, ..job });
             taken.insert(position, (FencingToken(unsigned(token)?), job));
         }
-        let mut others = BTreeMap::new();
+        let (mut others, mut left) = (BTreeMap::new(), Vec::new());
         for other in list::<&str>(row, "others")? {
+            if other.split(' ').count() > 2 {
+                left.extend(affinity::left(other));
+                continue;
+            }
             let (node, priority) = other.split_once(' ').ok_or("a node has no priority")?;
             let highest = others.entry(NodeId::new(node)?).or_insert(i16::MIN);
             *highest = priority.parse::<i16>()?.max(*highest);
@@ -103,6 +110,7 @@ impl Reply {
             claimed,
             unreadable,
             others,
+            left: distinct(left),
             is_untidy: row.try_get::<_, Option<bool>>("is_untidy")?.unwrap_or_default(),
             memory: row.try_get("next_memory")?,
         })
@@ -134,8 +142,9 @@ impl Reply {
                 claim @ Change::ClaimDue(_) if self.is_untidy => again = Some(claim),
                 Change::ClaimDue(asked) => {
                     let jobs = std::mem::take(&mut self.claimed);
+                    let left = std::mem::take(&mut self.left);
                     note(jobs.first().map(ClaimedJob::claim), Reached::Stored);
-                    let answer = self.if_live(&asked.request.owner, jobs);
+                    let answer = self.if_live(&asked.request.0.owner, Claimed { jobs, left });
                     asked.answer(answer);
                 }
                 Change::Start(asked) => {
@@ -205,6 +214,13 @@ impl Reply {
         };
         claims.iter().filter_map(taken).collect()
     }
+}
+
+/// Merges the reports of different lanes and rounds, keeping the oldest of each range.
+fn distinct(mut left: Vec<Left>) -> Vec<Left> {
+    left.sort_unstable_by(|a, b| b.cmp(a));
+    left.dedup_by(|a, b| (&a.node, a.priority, &a.tenant) == (&b.node, b.priority, &b.tenant));
+    left
 }
 
 fn inserted(row: &Row) -> Result<Vec<Inserted>, RowError> {

@@ -21,6 +21,7 @@ mod v1 {
 
 mod v2 {
     pub(super) mod admission;
+    pub(super) mod affinity;
     pub(super) mod changes;
     pub(super) mod claims;
     pub(super) mod debounce;
@@ -65,6 +66,7 @@ pub const MIGRATIONS: &[Migration] = &[
         v2::steps::STEPS,
         v2::limits::LIMITS,
         v2::served::SERVED,
+        v2::affinity::COLUMN,
         v2::tables::CALLER,
         v2::defaults::DEFAULTS,
         v2::inserts::INSERTS,
@@ -75,6 +77,7 @@ pub const MIGRATIONS: &[Migration] = &[
         v2::parking::PARKING,
         v2::claims::CLAIMS,
         v2::admission::ADMISSION,
+        v2::affinity::AFFINITY,
         v2::requests::REQUESTS,
         v2::debounce::DEBOUNCE,
         v2::enqueue::ENQUEUE,

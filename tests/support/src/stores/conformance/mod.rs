@@ -2,6 +2,7 @@
 //!
 //! [`conformance_tests!`](crate::conformance_tests) turns each case into a test of one store.
 
+mod affinity;
 mod cancellation;
 mod claims;
 mod crashes;
@@ -58,6 +59,11 @@ cases! {
         each_tenant_has_a_job_of_its_own_of_a_unique_key,
         a_job_is_inserted_claimed_only_when_asked_and_due,
         accepting_needs_no_lease_but_claiming_does,
+    }
+    affinity {
+        a_keyed_job_is_left_to_its_node_until_it_is_old_and_needed,
+        old_keyed_jobs_keep_their_tenants_turn,
+        a_route_gives_jobs_to_their_owners_and_overflow_to_the_sender,
     }
     claims {
         the_most_urgent_are_claimed_first_and_of_equals_own_ones,

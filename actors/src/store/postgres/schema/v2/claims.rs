@@ -39,21 +39,24 @@ BEGIN
 END $$;
 
 CREATE TYPE meshwork.candidate AS (
-    id uuid, place tid, due_ms bigint, seq bigint, is_own boolean, tenant text COLLATE "C", weight integer
+    id uuid, place tid, due_ms bigint, seq bigint, is_own boolean, tenant text COLLATE "C", weight integer,
+    -- Whether the job has a key and another node's affinity.
+    is_reserved boolean
 );
 
 -- Locks the oldest jobs of a range. If `own_from` is a position, as [due_ms, seq], the jobs from there on that have the
--- caller's affinity come first. A job that SQL enqueued for another node after `fresh_ms` is left to that node.
+-- caller's affinity come first. A job that SQL enqueued for another node after `fresh_ms` is left to that node,
+-- and so is a reserved job that became due after `reserved_ms`.
 CREATE FUNCTION meshwork.lock_oldest(
     me meshwork.caller, r meshwork.range, level smallint, own_from bigint[], weight integer, most integer, fresh_ms bigint,
-    skips_suspects boolean
+    reserved_ms bigint, skips_suspects boolean
 ) RETURNS meshwork.candidate[] LANGUAGE plpgsql AS $$
 DECLARE
     own meshwork.candidate[] := '{}';
 BEGIN
     IF own_from IS NOT NULL THEN
         own := ARRAY(
-            SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, true, r.tenant, weight)::meshwork.candidate
+            SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, true, r.tenant, weight, false)::meshwork.candidate
             FROM meshwork.job_states s
             WHERE s.state = 1 AND s.handler = r.lane AND s.affinity = me.node AND s.priority = level
                 AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (own_from[1], own_from[2]) AND NOT (s.suspect AND skips_suspects)
@@ -65,14 +68,15 @@ BEGIN
         END IF;
     END IF;
     RETURN own || ARRAY(
-        SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, false, r.tenant, weight)::meshwork.candidate
+        SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, false, r.tenant, weight, s.has_key AND s.affinity <> me.node)::meshwork.candidate
         FROM meshwork.job_states s
         WHERE s.state = 1 AND s.handler + 0 = r.lane AND s.priority = level
             AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq) AND NOT (s.suspect AND skips_suspects)
             AND meshwork.may_claim(s.queue, me.paused, me.queues)
             AND (s.affinity = me.node AND s.id IN (SELECT o.id FROM unnest(own) o)) IS NOT TRUE
             -- Node 1 is 'sql', which stands for any node.
-            AND (s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN (1, me.node)) IS NOT TRUE
+            AND CASE WHEN s.has_key THEN s.due_ms > reserved_ms AND s.affinity <> me.node
+                ELSE s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN (1, me.node) END IS NOT TRUE
         ORDER BY s.due_ms, s.seq LIMIT most - cardinality(own) FOR NO KEY UPDATE SKIP LOCKED
     );
 END $$;
@@ -110,8 +114,10 @@ CREATE TYPE meshwork.claim AS (
     -- Maps a priority to [last tenant served, began_ms], for each round that a claim cut short.
     cursors jsonb,
     jobs bytea[],
-    -- The nodes that have fresh jobs waiting, as 'NODE PRIORITY'.
+    -- The nodes that have fresh jobs waiting, as 'NODE PRIORITY', and the entries of `reserved`.
     others text[],
+    -- Whether the claim has ended because the node needs no more reserved jobs.
+    has_enough boolean,
     -- Null if there has never been a mesh-wide limit.
     gating meshwork.gating
 );
@@ -124,6 +130,7 @@ CREATE FUNCTION meshwork.claim_level(
 DECLARE
     resumed jsonb := claim.cursors -> level::text;
     fresh_ms bigint := me.steady_ms - (request ->> 'patience_ms')::bigint;
+    reserved_ms bigint := me.steady_ms - (request ->> 'reserved_ms')::bigint;
     search meshwork.search := claim.search;
     room integer := most - cardinality(claim.jobs);
     found_now record;
@@ -186,7 +193,7 @@ BEGIN
                 WHEN (own_floor ->> 2)::bigint = search.period THEN ARRAY[(own_floor ->> 0)::bigint, (own_floor ->> 1)::bigint]
             END) END;
             locked := meshwork.lock_oldest(
-                me, r, level, own_from, (weights ->> r.tenant)::integer, quota, fresh_ms, request ? 'skips_suspects'
+                me, r, level, own_from, (weights ->> r.tenant)::integer, quota, fresh_ms, reserved_ms, request ? 'skips_suspects'
             );
             IF is_own_first AND search.floors -> (r.lane || ' ' || level) ? r.tenant THEN
                 own_floor := jsonb_build_object(r.tenant, least(
@@ -200,23 +207,33 @@ BEGIN
             IF cardinality(locked) = 0 THEN
                 search.skipped := search.skipped || to_jsonb(' ' || r.lane || ' ' || r.tenant);
             END IF;
+            IF reserved_ms IS NOT NULL AND (cardinality(locked) < quota OR (locked[cardinality(locked)]).is_reserved) THEN
+                claim.others := claim.others || meshwork.reserved(me, r, level, quota + 64);
+            END IF;
             IF cardinality(locked) < quota AND fresh_ms IS NOT NULL THEN
                 claim.others := claim.others || ARRAY(
                     SELECT (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.affinity) || ' ' || level
                     FROM meshwork.job_states s
                     WHERE s.state = 1 AND s.handler + 0 = r.lane AND s.priority = level AND s.tenant = r.tenant
-                        AND s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN (1, me.node) LIMIT 64
+                        AND s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN (1, me.node)
+                        AND NOT s.has_key LIMIT 64
                 );
             END IF;
         END LOOP;
         total := cardinality(chosen);
         IF cardinality(found_now.ranges) > 1 THEN
             chosen := ARRAY(
-                SELECT ROW(c.id, c.place, c.due_ms, c.seq, c.is_own, c.tenant, c.weight)::meshwork.candidate FROM (
+                SELECT ROW(c.id, c.place, c.due_ms, c.seq, c.is_own, c.tenant, c.weight, c.is_reserved)::meshwork.candidate FROM (
                     SELECT *, (row_number() OVER (PARTITION BY tenant ORDER BY is_own DESC, due_ms, seq) - 1) / weight AS round
                     FROM unnest(chosen)
                 ) c WHERE c.round < rounds ORDER BY c.round, c.tenant, c.is_own DESC, c.due_ms, c.seq LIMIT room
             );
+        END IF;
+        IF (chosen[cardinality(chosen)]).is_reserved AND request ? 'need' AND is_own_first AND resumed IS NULL AND tenants = 1 THEN
+            locked := meshwork.needed(chosen, (request ->> 'need')::integer - cardinality(claim.jobs));
+            claim.has_enough := cardinality(locked) < cardinality(chosen);
+            chosen := locked;
+            EXIT WHEN cardinality(chosen) = 0;
         END IF;
         IF me.limit_scopes > 0 AND total > 0 THEN
             passed := meshwork.pass_gates(me, level, claim.gating, chosen);
@@ -239,7 +256,7 @@ BEGIN
             END IF;
             room := room - cardinality(taken);
         END IF;
-        EXIT WHEN is_drained AND cardinality(chosen) = total;
+        EXIT WHEN claim.has_enough OR is_drained AND cardinality(chosen) = total;
     END LOOP;
     claim.cursors := CASE WHEN resumed IS NULL THEN claim.cursors - level::text
         WHEN pg_column_size(claim.cursors) > 8192 THEN jsonb_build_object(level, resumed)
@@ -321,7 +338,7 @@ BEGIN
         highest := meshwork.next_level(search, 32768, true);
     END IF;
     search.skipped := coalesce(request -> 'skipped', '[]');
-    claim := ROW(search, coalesce(memory -> 'cursors', '{}'), jobs, NULL, gating);
+    claim := ROW(search, coalesce(memory -> 'cursors', '{}'), jobs, NULL, false, gating);
 
     -- Every eighth claim takes one job of the lowest priority, so that no job starves.
     IF is_locked AND highest.level IS NOT NULL AND most > 0 AND claims % 8 = 0 THEN
@@ -334,7 +351,7 @@ BEGIN
     END IF;
     WHILE is_locked AND highest.level IS NOT NULL AND cardinality(claim.jobs) < most LOOP
         claim := meshwork.claim_level(me, request, first_stamp, highest.nths, highest.level::smallint, true, most, claim);
-        EXIT WHEN cardinality(claim.jobs) = most;
+        EXIT WHEN cardinality(claim.jobs) = most OR claim.has_enough;
         highest := meshwork.next_level(claim.search, highest.level, true);
     END LOOP;
     jobs := claim.jobs;

@@ -146,10 +146,10 @@ BEGIN
     END IF;
     FOR tries IN 1..9 LOOP
         INSERT INTO meshwork.job_states AS s (
-            id, due_ms, token, affinity, inherits, handler, priority, state, due_by, waits_for, tenant, unique_of, unique_key,
+            id, has_key, due_ms, token, affinity, inherits, handler, priority, state, due_by, waits_for, tenant, unique_of, unique_key,
             serial_key, expires_by, expires_ms, queue, limit_key
         ) VALUES (
-            job,
+            job, enqueue.key IS NOT NULL,
             CASE WHEN at_ms > unix_ms THEN at_ms ELSE meshwork.after(steady_ms, coalesce(delay_ms, 0)) END,
             0,
             -- Node 1 is 'sql', which stands for any node.

@@ -31,10 +31,10 @@ BEGIN
     ),
     states AS (
         INSERT INTO meshwork.job_states AS s (
-            id, stamp, inherits, handler, queue, affinity, priority, tenant, state, due_by, due_ms, token, owner, started,
+            id, has_key, stamp, inherits, handler, queue, affinity, priority, tenant, state, due_by, due_ms, token, owner, started,
             attempts, expires_by, expires_ms, unique_of, unique_key, serial_key, waits_for, awaited, limit_key
         )
-        SELECT u.id, first_stamp + u.ordinality, u.inherits,
+        SELECT u.id, u.key IS NOT NULL, first_stamp + u.ordinality, u.inherits,
             coalesce(
                 CASE WHEN u.inherits IS NOT NULL THEN meshwork.lane(u.handler, ' ') END,
                 (SELECT h.seq FROM meshwork.handlers h WHERE h.name = u.handler AND h.queue = coalesce(u.queue, 'default')),

@@ -5,6 +5,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, NodeId};
 use crate::job::JobSpec;
+use crate::store::queues::HandlerQueue;
 
 /// A snapshot of the other present members that run any handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +38,27 @@ impl Peers {
         self.running(handler).next().is_some()
     }
 
+    /// Returns the node that the snapshot belongs to.
+    pub fn me(&self) -> &NodeId {
+        &self.me
+    }
+
+    /// Returns `true` if `node` is another member that runs any handler.
+    pub fn contains(&self, node: &NodeId) -> bool {
+        self.handlers_of(node).is_some()
+    }
+
+    /// Returns `true` if `node`, which may be this node, has the handler and serves the queue.
+    pub fn runs(&self, node: &NodeId, of: &HandlerQueue) -> bool {
+        let set = if *node == self.me { Some(&self.here) } else { self.handlers_of(node) };
+        set.is_some_and(|set| set.runs_in(of))
+    }
+
+    /// Returns `true` if another member has one of this node's handlers, in any queue.
+    pub fn share_a_handler(&self) -> bool {
+        self.others.iter().any(|(_, set)| self.here.names().any(|handler| set.contains(handler)))
+    }
+
     /// Returns the handlers of this node that another member runs too.
     pub fn shared_handlers(&self) -> impl Iterator<Item = &HandlerName> {
         self.here.names().filter(|handler| self.run(handler))
@@ -67,6 +89,11 @@ impl Peers {
     pub fn last_of_group(&self) -> Option<&NodeId> {
         let last = self.others.iter().rfind(|(_, set)| set.digest() == self.here.digest());
         last.map(|(node, _)| node).filter(|node| **node > self.me)
+    }
+
+    fn handlers_of(&self, node: &NodeId) -> Option<&HandlerSet> {
+        let at = self.others.binary_search_by(|(other, _)| other.cmp(node)).ok()?;
+        Some(&self.others[at].1)
     }
 
     /// Returns the members to which this node could leave all of its jobs of the handler.

@@ -1,0 +1,91 @@
+//! Decides which queued jobs with a key a thief may have.
+//!
+//! A thief that comes before this node on the key's ring may have a job at once. One of the key's
+//! other nodes may have it after half of `affinity_wait` in this deque, and any thief after all of it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::order::{Deque, Entry};
+use crate::id::NodeId;
+use crate::limits::{KEY_NODES, WORK_AHEAD};
+use crate::load::Load;
+use crate::router::{Router, rank};
+use crate::store::HandlerQueue;
+use crate::time::{Instant, micros};
+
+/// The rule at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KeyedSteals<'a> {
+    pub(super) router: &'a Router,
+    pub(super) wait: Duration,
+    pub(super) now: Instant,
+}
+
+impl KeyedSteals<'_> {
+    /// Takes up to `max` jobs for `thief`: first those without a key, then up to `keyed_max` with
+    /// one, by the thief's rank for their keys.
+    pub(super) fn steal(
+        &self,
+        deque: &mut Deque,
+        thief: &NodeId,
+        max: usize,
+        keyed_max: usize,
+    ) -> Vec<Entry> {
+        let runs =
+            |entry: &Entry| self.router.peers().runs(thief, &HandlerQueue::of(&entry.job.spec));
+        let mut entries = deque.steal_if(max, |entry| entry.job.spec.key.is_none() && runs(entry));
+        let max = max.min(entries.len().saturating_add(keyed_max));
+        for rank in 0..=KEY_NODES {
+            let is_next = |entry: &Entry| runs(entry) && self.rank(entry, thief) == Some(rank);
+            entries.extend(deque.steal_if(max - entries.len(), is_next));
+        }
+        entries
+    }
+
+    /// Returns the thief's rank for a job's key, if the job has one and the thief may have the job.
+    pub(super) fn rank(&self, entry: &Entry, thief: &NodeId) -> Option<usize> {
+        if entry.owned && self.now < entry.queued_at + self.wait / 2 {
+            // The common case needs no lookup on the ring.
+            return None;
+        }
+        let spec = &entry.job.spec;
+        let nodes = self.router.nodes(spec.key.as_deref()?, &HandlerQueue::of(spec));
+        let theirs = rank(&nodes, thief);
+        let wait = match theirs {
+            _ if theirs < rank(&nodes, self.router.peers().me()) => Duration::ZERO,
+            KEY_NODES => self.wait,
+            _ => self.wait / 2,
+        };
+        (self.now >= entry.queued_at + wait).then_some(theirs)
+    }
+
+    /// Counts the jobs that have become available within the last half of the wait, for the nodes
+    /// that follow on their rings. Those nodes need not be this node's lifelines.
+    pub(super) fn newly_available(&self, deque: &Deque) -> BTreeMap<NodeId, u32> {
+        let (half, peers, mut counts) = (self.wait / 2, self.router.peers(), BTreeMap::new());
+        for Entry { job, queued_at, .. } in deque.stealable_entries() {
+            let Some(key) = job.spec.key.as_deref() else { continue };
+            let of = HandlerQueue::of(&job.spec);
+            let nodes = match self.now.saturating_since(*queued_at) {
+                waited if waited < half || waited >= self.wait + half => continue,
+                waited if waited < self.wait => self.router.nodes(key, &of),
+                _ => self.router.ring().successors(key, 2 * KEY_NODES),
+            };
+            for node in nodes.into_iter().filter(|node| peers.runs(node, &of)) {
+                *counts.entry(node.clone()).or_default() += 1;
+            }
+        }
+        counts.remove(peers.me());
+        counts
+    }
+}
+
+/// Returns how many jobs with a key a thief may take at once: enough to keep its slots busy, but not
+/// to even out the queues. An empty offer would only make it ask again, so it is at least one.
+pub(super) fn need_of(thief: &Load) -> usize {
+    let slots = u64::from(thief.slots);
+    let ahead = (slots * micros(WORK_AHEAD)).checked_div(thief.service_us.into()).unwrap_or(0);
+    let need = (slots + ahead).saturating_sub(u64::from(thief.running) + u64::from(thief.queued));
+    usize::try_from(need).unwrap_or(usize::MAX).max(1)
+}

@@ -1,0 +1,52 @@
+//! Ranks the nodes for a key: its owner first, then the next nodes on the hash ring.
+
+use std::sync::Arc;
+
+use crate::id::NodeId;
+use crate::limits::KEY_NODES;
+use crate::membership::hash_ring::HashRing;
+use crate::peers::Peers;
+use crate::store::queues::HandlerQueue;
+
+/// A snapshot of the hash ring and of the handlers that each member runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Router {
+    ring: Arc<HashRing>,
+    peers: Arc<Peers>,
+}
+
+impl Router {
+    /// Creates the snapshot of the node that `peers` belongs to.
+    pub fn new(ring: Arc<HashRing>, peers: Arc<Peers>) -> Self {
+        Self { ring, peers }
+    }
+
+    /// Returns the hash ring.
+    pub fn ring(&self) -> &Arc<HashRing> {
+        &self.ring
+    }
+
+    /// Returns the members and their handlers.
+    pub fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    /// Returns the nodes that should run a key's jobs, best first: the first [`KEY_NODES`] on the
+    /// ring that have the handler and serve the queue.
+    pub fn nodes(&self, key: &str, of: &HandlerQueue) -> Vec<&NodeId> {
+        let mut nodes = Vec::with_capacity(KEY_NODES);
+        while nodes.len() < KEY_NODES
+            && let Some(next) = self
+                .ring
+                .owner_among(key, |node| !nodes.contains(&node) && self.peers.runs(node, of))
+        {
+            nodes.push(next);
+        }
+        nodes
+    }
+}
+
+/// Returns the position of `node` in the result of [`Router::nodes`], or [`KEY_NODES`] if it is absent.
+pub fn rank(nodes: &[&NodeId], node: &NodeId) -> usize {
+    nodes.iter().position(|it| *it == node).unwrap_or(KEY_NODES)
+}

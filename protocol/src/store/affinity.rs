@@ -1,0 +1,134 @@
+//! The requests that keep jobs with a key on the key's owner.
+//!
+//! Each job has an *affinity*, the node that should run it. A job is *reserved* if it has a key and
+//! its affinity is not the claiming node. A claim with a [`Reserve`] takes reserved jobs only as a
+//! last resort, and reports them as [`Left`]. The node then nudges their owners, or sends a
+//! [`Route`] to give them a better affinity.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::queues::HandlerQueue;
+use super::requests::{ClaimDue, Request};
+pub use crate::fair::Reserve;
+use crate::id::{NodeId, Tenant};
+use crate::job::ClaimedJob;
+use crate::limits::KEY_NODES;
+use crate::router::{Router, rank};
+
+/// How many reserved jobs of one tenant a claim looks past.
+pub const LOOK_PAST: usize = 64;
+
+/// The most ranges that a [`Route`] examines.
+pub const ROUTE_RANGES_MAX: usize = 64;
+
+/// The jobs that a [`Route`] examines for each handler, shared equally among its ranges.
+const ROUTE_JOBS_MAX: usize = 512;
+
+/// A range of the queue in which a claim has met reserved jobs.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Left {
+    /// The affinity of the jobs.
+    pub node: NodeId,
+    /// Their priority.
+    pub priority: i16,
+    /// Their tenant.
+    pub tenant: Tenant,
+    /// How long the oldest of them has been due.
+    pub due_for: Duration,
+}
+
+/// A [`ClaimDue`] whose response also lists the reserved jobs that it met.
+#[derive(Clone, Debug)]
+pub struct ClaimAndReport(pub ClaimDue);
+
+impl Request for ClaimAndReport {
+    type Response = Claimed;
+}
+
+/// The response to [`ClaimAndReport`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Claimed {
+    /// The claimed jobs.
+    pub jobs: Vec<ClaimedJob>,
+    /// The reserved jobs that the claim skipped or took, in no order. It is a sample, and is empty
+    /// without a [`Reserve`].
+    pub left: Vec<Left>,
+}
+
+/// Changes the affinity of the oldest queued jobs with a key in some ranges.
+///
+/// Only jobs of the sender's handlers are examined. The request needs no lease and is safe to
+/// repeat, because an affinity is only a preference.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// The sender's view of the mesh.
+    pub router: Arc<Router>,
+    /// The ranges, at most [`ROUTE_RANGES_MAX`].
+    pub ranges: Vec<Left>,
+    /// The most jobs that the sender takes over from busy nodes.
+    pub overflow: usize,
+}
+
+impl Request for Route {
+    type Response = Routed;
+}
+
+/// The nodes that a [`Route`] gave jobs to, each with the highest priority of those jobs.
+pub type Routed = BTreeMap<NodeId, i16>;
+
+/// A queued job with a key, which a store identifies by a `J`.
+#[derive(Clone, Debug)]
+pub struct KeyedJob<'a, J> {
+    /// The store's name for the job.
+    pub job: J,
+    /// The range that the job was found in.
+    pub range: &'a Left,
+    /// The job's handler and queue.
+    pub of: HandlerQueue,
+    /// The job's key.
+    pub key: Arc<str>,
+}
+
+impl Route {
+    /// Returns the sender.
+    pub fn node(&self) -> &NodeId {
+        self.router.peers().me()
+    }
+
+    /// Returns how many jobs a store reads for each range and handler.
+    pub fn jobs_per_range(&self) -> usize {
+        ROUTE_JOBS_MAX.div_ceil(self.ranges.len().max(1))
+    }
+
+    /// Returns the jobs whose affinity changes, each with its new node.
+    ///
+    /// A job whose affinity cannot run it goes to its key's owner. Of the other jobs, the sender
+    /// takes those for which it is earliest on the ring, and the oldest among equals.
+    pub fn decide<'a, J>(&self, jobs: Vec<KeyedJob<'a, J>>) -> Vec<(KeyedJob<'a, J>, &NodeId)> {
+        let (mut moves, mut overflow) = (Vec::new(), Vec::new());
+        for job in jobs {
+            let nodes = self.router.nodes(&job.key, &job.of);
+            if self.router.peers().runs(&job.range.node, &job.of) {
+                overflow.push((rank(&nodes, self.node()), job));
+            } else if let Some(owner) = nodes.first() {
+                moves.push((job, *owner));
+            }
+        }
+        overflow.retain(|(rank, _)| *rank < KEY_NODES);
+        overflow.sort_by_key(|(rank, _)| *rank);
+        moves.extend(overflow.into_iter().take(self.overflow).map(|(_, job)| (job, self.node())));
+        moves
+    }
+}
+
+/// Summarizes the result of [`Route::decide`].
+pub fn routed<J>(moves: &[(KeyedJob<'_, J>, &NodeId)]) -> Routed {
+    let mut routed = Routed::new();
+    for (job, node) in moves {
+        let highest = routed.entry((*node).clone()).or_insert(i16::MIN);
+        *highest = job.range.priority.max(*highest);
+    }
+    routed
+}

@@ -1,0 +1,87 @@
+//! Claims that leave jobs to the owners of their keys, and routes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_protocol::fair::AtLimit;
+use meshwork_protocol::id::{JobId, Owner, Tenant};
+use meshwork_protocol::job::JobSpec;
+use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::peers::Peers;
+use meshwork_protocol::router::Router;
+use meshwork_protocol::store::affinity::{Left, Reserve};
+use meshwork_protocol::store::*;
+
+use crate::stores::*;
+
+const WAIT: Duration = Duration::from_millis(50);
+
+fn keyed(n: u64, key: &str, affinity: &str) -> NewJob {
+    unclaimed(JobSpec { key: Some(key.into()), ..spec(n) }, affinity)
+}
+
+fn left(affinity: &str, due_for: Duration) -> Left {
+    Left { node: node(affinity), priority: 0, tenant: Tenant::default_tenant(), due_for }
+}
+
+async fn claim_needing(t: &Subject, owner: &Owner, need: usize) -> (Vec<JobId>, Vec<Left>) {
+    let except = AtLimit { reserve: Some(Reserve { age: WAIT, need }), ..AtLimit::default() };
+    let claim = ClaimDue { owner: owner.clone(), max: 20, start: 0, except: except.into() };
+    let mut claimed = ask(&t.store, ClaimAndReport(claim)).await.unwrap();
+    claimed.left.sort();
+    (claimed.jobs.iter().map(|job| job.spec.id).collect(), claimed.left)
+}
+
+pub(super) async fn a_keyed_job_is_left_to_its_node_until_it_is_old_and_needed(t: Subject) {
+    let [a, _] = register(&t.store, ["a", "b"]).await;
+    let mut jobs: Vec<_> = (1..=4).map(|n| keyed(n, "k", "b")).collect();
+    jobs.extend([unclaimed(spec(5), "b"), keyed(6, "l", "a")]);
+    insert(&t.store, &a, jobs).await;
+    let young = vec![left("b", Duration::ZERO)];
+    assert_eq!(claim_needing(&t, &a, 20).await, (vec![id(6), id(5)], young));
+
+    t.clock.advance(WAIT);
+    assert_eq!(claim_needing(&t, &a, 0).await, (vec![], vec![left("b", WAIT)]));
+    insert(&t.store, &a, vec![keyed(7, "l", "a")]).await;
+    assert_eq!(claim_needing(&t, &a, 3).await.0, [7, 1, 2].map(id));
+    assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [3, 4].map(|n| (id(n), 1, 1)));
+}
+
+pub(super) async fn old_keyed_jobs_keep_their_tenants_turn(t: Subject) {
+    let [a, _] = register(&t.store, ["a", "b"]).await;
+    let tenant = Tenant::new("other").unwrap();
+    let other = |n| unclaimed(JobSpec { tenant: tenant.clone(), ..spec(n) }, "a");
+    insert(&t.store, &a, vec![keyed(1, "k", "b"), keyed(2, "k", "b"), other(3), other(4)]).await;
+    t.clock.advance(WAIT);
+    assert_eq!(claim_needing(&t, &a, 0).await.0, [1, 3, 2, 4].map(id));
+}
+
+pub(super) async fn a_route_gives_jobs_to_their_owners_and_overflow_to_the_sender(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    let ring = Arc::new(HashRing::from_members([node("a"), node("b")], 150));
+    let key_of = |owner: &Owner| {
+        let mut keys = (0..).map(|n| format!("it's key {n}"));
+        keys.find(|key| ring.owner_of(key) == Some(&owner.node)).unwrap()
+    };
+    let (of_a, of_b) = (key_of(&a), key_of(&b));
+    let mut jobs = vec![keyed(1, &of_a, "gone")];
+    jobs.extend((2..=4).map(|n| keyed(n, &of_b, "gone")));
+    insert(&t.store, &a, jobs).await;
+    let peers = Peers::new(node("a"), handlers(), [(node("b"), handlers())]);
+    let router = Arc::new(Router::new(ring.clone(), peers.into()));
+    let route = async |ranges, overflow| {
+        let route = Route { router: router.clone(), ranges, overflow };
+        ask(&t.store, route).await.unwrap().into_keys().collect::<Vec<_>>()
+    };
+
+    let (claimed, ranges) = claim_needing(&t, &a, 9).await;
+    assert_eq!((claimed, &ranges), (vec![], &vec![left("gone", Duration::ZERO)]));
+    assert_eq!(route(ranges.clone(), 0).await, [node("a"), node("b")]);
+    assert_eq!(route(ranges, 0).await, [], "a repeat finds nothing");
+
+    let (claimed, ranges) = claim_needing(&t, &a, 9).await;
+    assert_eq!(claimed, [id(1)]);
+    assert_eq!(route(ranges, 1).await, [node("a")]);
+    assert_eq!(claim_needing(&t, &b, 9).await.0, [3, 4].map(id));
+    assert_eq!(claim_needing(&t, &a, 9).await, (vec![id(2)], vec![]));
+}
