@@ -144,6 +144,9 @@ pub struct Prefetcher {
     permits: usize,
     /// Starts in hand; 0 unless a claim is in flight.
     starts: usize,
+    /// Starts that came during that claim for the next jobs of a mesh-wide limit, and are kept for the
+    /// claim that follows it.
+    next_starts: usize,
     /// Who is at a limit.
     except: Arc<AtLimit>,
     deference: Deference,
@@ -210,6 +213,7 @@ impl Prefetcher {
             expects_job: false,
             permits: 0,
             starts: 0,
+            next_starts: 0,
             except: Arc::default(),
             deference: Deference::default(),
             pace: Pace::default(),
@@ -270,7 +274,11 @@ impl Prefetcher {
         }
         self.may_steal |= !is_extra_poll;
         self.permits += permits;
-        self.starts += starts;
+        if self.asked.is_some() && now < self.scarce_until {
+            self.next_starts += starts;
+        } else {
+            self.starts += starts;
+        }
         self.advance(now);
     }
 
@@ -423,6 +431,7 @@ impl Prefetcher {
         // Those that no job has used: of a claim that has failed, or of a generation that is over.
         self.push(Vec::new());
         let Some(asked) = self.asked.take() else { return };
+        self.starts = std::mem::take(&mut self.next_starts);
         match answer {
             Ok(got) => {
                 (self.failures, self.checked_at) = (0, Some(now));
@@ -545,6 +554,7 @@ impl Prefetcher {
         let empty_until = self.empty_until(self.period().min(self.interval));
         if self.permits == 0 {
             // All were used. The deque gives more when it runs low.
+            self.push(Vec::new());
             self.may_steal = false;
             self.is_content(now);
             if self.urgent.is_some() {
