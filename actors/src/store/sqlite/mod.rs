@@ -26,6 +26,7 @@ mod inbox_schema;
 mod jobs;
 mod layout;
 mod leases;
+mod limits_schema;
 mod mesh_limits;
 mod open;
 mod operation;

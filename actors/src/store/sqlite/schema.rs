@@ -17,7 +17,7 @@ pub(super) const MIGRATIONS: [&[&str]; 7] =
 
 /// The scripts of version 7, one for each subject.
 const VERSION_7: &[&str] = &[
-    super::mesh_limits::SCHEMA,
+    super::limits_schema::SCHEMA,
     super::steps_schema::SCHEMA,
     super::defaults::SCHEMA,
     super::debounce::SCHEMA,
