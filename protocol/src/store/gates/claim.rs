@@ -192,7 +192,7 @@ impl<S: GatedJobs> Claiming<'_, S> {
             // Looking further ahead after many refusals keeps the number of selections small.
             let wanted = (self.max - self.taken.len()).max(refused / 4);
             let seqs = self.store.select(&self.except, &self.closed, wanted)?;
-            let (is_last, refused_before) = (seqs.len() < wanted, refused);
+            let refused_before = refused;
             for seq in seqs {
                 let Some(mut job) = self.store.read(seq)? else { continue };
                 let gates = self.meter.read(self.store, Names::of(&job.spec))?;
@@ -203,9 +203,13 @@ impl<S: GatedJobs> Claiming<'_, S> {
                     self.store.take(seq, &mut job)?;
                     gates.iter().for_each(|at| self.meter.readings[*at].add(false));
                     self.taken.push(Taken { seq, job, gates });
+                    if let Some(reserve) = &mut self.except.reserve {
+                        reserve.need = reserve.need.saturating_sub(1);
+                    }
                 }
             }
-            if is_last || refused == refused_before {
+            // A short selection may have left reserved jobs, which can replace the refused ones.
+            if refused == refused_before {
                 break;
             }
         }

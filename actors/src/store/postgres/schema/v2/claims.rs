@@ -238,6 +238,7 @@ BEGIN
         IF me.limit_scopes > 0 AND total > 0 THEN
             passed := meshwork.pass_gates(me, level, claim.gating, chosen);
             claim.gating := passed.gating;
+            claim.has_enough := claim.has_enough AND cardinality(passed.chosen) = cardinality(chosen);
             chosen := passed.chosen;
             urgent_first := passed.urgent_first;
             CONTINUE WHEN chosen = '{}';
