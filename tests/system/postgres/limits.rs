@@ -368,3 +368,51 @@ async fn small_claims_use_the_room_of_more_keys_than_one_claim_checks() {
     }
     assert_eq!(claim_due(&t.store, &a, 4).await, []);
 }
+
+async fn due_in(store: &StoreHandle) -> Option<Duration> {
+    ask(store, NextDue { node: node("a") }).await.unwrap().due_in
+}
+
+#[actix::test]
+async fn permit_freed_while_a_claim_parks_is_noticed_without_a_poll() {
+    const FINISH: &str = "UPDATE meshwork.job_states SET state = 4 WHERE state = 2";
+    let during_the_claim = format!(
+        "CREATE FUNCTION finish() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN {FINISH}; RETURN NULL; END';
+         CREATE TRIGGER finish AFTER UPDATE ON meshwork.job_states FOR EACH ROW WHEN (NEW.state = 0)
+         EXECUTE FUNCTION finish()"
+    );
+    for (before, after) in [(format!("BEGIN; {FINISH}"), "COMMIT"), (during_the_claim, "SELECT")] {
+        let t = Subject::postgres().await;
+        let [a] = register(&t.store, ["a"]).await;
+        set_limit(&t.store, "k", Limit::new().concurrency(1)).await;
+        insert_all(&t.store, &a, [limited(1, "k")]).await;
+        claim_started(&t.store, &a, 9, 9).await;
+        insert_all(&t.store, &a, [limited(2, "k")]).await;
+        let other = client(&t).await;
+        other.batch_execute(&before).await.unwrap();
+        assert_eq!(claim_due(&t.store, &a, 9).await, []);
+        other.batch_execute(after).await.unwrap();
+        assert_eq!(due_in(&t.store).await, Some(Duration::ZERO), "{before}");
+        assert_eq!(ids(&claim_due(&t.store, &a, 9).await), [id(2)]);
+        assert_eq!(due_in(&t.store).await, None);
+    }
+}
+
+#[actix::test]
+async fn token_that_arrives_during_a_claim_leaves_a_timer() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    let ticking = "
+        CREATE SEQUENCE ticks START 1000000;
+        CREATE OR REPLACE FUNCTION meshwork.steady_ms(unix_ms bigint) RETURNS bigint LANGUAGE sql
+        AS 'SELECT nextval(''ticks'')'";
+    SERVER.ask(&t.database(), ticking);
+    insert_all(&t.store, &a, (0..99).map(|n| limited(n, "k"))).await;
+    for per_ms in 10..18 {
+        set_limit(&t.store, "k", Limit::new().rate(1, Duration::from_millis(per_ms))).await;
+        for _ in 0..6 {
+            claim_started(&t.store, &a, 9, 9).await;
+            assert!(due_in(&t.store).await.is_some(), "one token per {per_ms} ms");
+        }
+    }
+}

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_protocol::fair::{AtLimit, Reserve};
 use meshwork_protocol::id::{FencingToken, JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, Permit, Recorded};
 use meshwork_protocol::store::mesh_limits::{Limit, LimitScope, LimitTarget};
@@ -65,6 +66,11 @@ async fn take(t: &Subject, owner: &Owner) -> Vec<u64> {
 async fn run(t: &Subject, owner: &Owner, max: usize) -> Vec<ClaimedJob> {
     let request = ClaimDue { owner: owner.clone(), max, start: max, except: Arc::default() };
     ask(&t.store, request).await.unwrap()
+}
+
+async fn take_except(t: &Subject, owner: &Owner, except: AtLimit) -> Vec<u64> {
+    let request = ClaimDue { owner: owner.clone(), max: 16, start: 0, except: except.into() };
+    numbers(&ask(&t.store, request).await.unwrap())
 }
 
 async fn complete(t: &Subject, jobs: &[ClaimedJob]) {
@@ -234,4 +240,51 @@ pub(super) async fn tenants_take_turns_at_a_shared_limit(t: Subject) {
         complete(&t, &jobs).await;
     }
     assert_eq!(of_y, 5);
+}
+
+pub(super) async fn tenant_limits_are_used_fully_above_many_limit_keys(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, LimitTarget::tenant("*"), Some(at_once(1))).await;
+    set_limit(&t, "*", Some(at_once(2))).await;
+    let job = |n, name: &str| with_key(of_tenant(n, name), name);
+    store(&t, (0..300).map(|n| job(n, &format!("t{}", n % 50)))).await;
+    for round in 0..5 {
+        let mut jobs = Vec::new();
+        for _ in 0..6 {
+            jobs.extend(run(&t, &a, 16).await);
+        }
+        assert_eq!(jobs.len(), 50, "round {round}");
+        complete(&t, &jobs).await;
+    }
+}
+
+pub(super) async fn many_queues_at_their_limits_delay_no_other_queue(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    set_limit(&t, LimitTarget::queue("*"), Some(at_once(1))).await;
+    store(&t, (0..200).map(|n| in_queue(n, &format!("q{}", n / 2)))).await;
+    assert_eq!(run(&t, &a, 200).await.len(), 100);
+    store(&t, [in_queue(200, "last")]).await;
+    assert_eq!(numbers(&run(&t, &b, 1).await), [200]);
+}
+
+pub(super) async fn a_queue_at_its_cap_does_not_block_the_rest_of_a_limit_key(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    // PostgreSQL puts all further queues into a shared lane.
+    store(&t, (0..9).map(|n| in_queue(n, &format!("q{n}")))).await;
+    take(&t, &a).await;
+    set_limit(&t, "k", Some(at_once(1))).await;
+    let jobs = [(10, "capped"), (11, "capped"), (12, "free"), (13, "free")];
+    store(&t, jobs.map(|(n, queue)| with_key(in_queue(n, queue), "k"))).await;
+    let queues = [Some("capped".parse().unwrap())].into_iter().collect();
+    assert_eq!(take_except(&t, &a, AtLimit { queues, ..AtLimit::default() }).await, [12]);
+}
+
+pub(super) async fn jobs_at_a_limit_do_not_count_towards_the_need_for_reserved_jobs(t: Subject) {
+    let [_, b] = register(&t.store, ["a", "b"]).await;
+    let jobs = (1..=3).map(keyed).chain((4..=9).map(spec));
+    store(&t, jobs.map(|job| JobSpec { key: Some("document".into()), ..job })).await;
+    set_limit(&t, "k", Some(at_once(1))).await;
+    t.clock.advance(SECOND);
+    let reserve = Some(Reserve { age: SECOND, need: 3 });
+    assert_eq!(take_except(&t, &b, AtLimit { reserve, ..AtLimit::default() }).await, [1, 4, 5]);
 }

@@ -179,6 +179,10 @@ cases! {
         jobs_that_wait_for_a_limit_keep_their_order_and_can_end,
         a_paused_queue_does_not_block_the_rest_of_a_limit_key,
         tenants_take_turns_at_a_shared_limit,
+        tenant_limits_are_used_fully_above_many_limit_keys,
+        many_queues_at_their_limits_delay_no_other_queue,
+        a_queue_at_its_cap_does_not_block_the_rest_of_a_limit_key,
+        jobs_at_a_limit_do_not_count_towards_the_need_for_reserved_jobs,
     }
     queues {
         no_job_of_a_paused_queue_is_claimed_or_started,

@@ -26,6 +26,7 @@ DECLARE
     found_now record;
     turn record;
     first_floors jsonb := search.floors;
+    first_skipped jsonb := search.skipped;
 BEGIN
     is_partial := false;
     IF gating.moved >= 3072 OR gating.rejections >= 64 THEN
@@ -80,8 +81,11 @@ BEGIN
             SELECT g FROM jsonb_object_keys(gating.held) k, meshwork.gate_of(1, substr(k, 3)) g
             WHERE k LIKE '1 %' AND NOT gating.rooms ? k
         ));
-        search.skipped := search.skipped || (
-            SELECT jsonb_agg(substr(r.key, 3)) FROM jsonb_each(gating.rooms) r WHERE r.key LIKE '1 %' AND r.value = '0'
+        search.skipped := (
+            SELECT jsonb_object_agg(s.name, true) FROM (
+                SELECT jsonb_array_elements_text(first_skipped)
+                UNION ALL SELECT substr(r.key, 3) FROM jsonb_each(gating.rooms) r WHERE r.key LIKE '1 %' AND r.value = '0'
+            ) s(name)
         );
         search.floors := first_floors;
         wanted := 8 * wanted;
@@ -106,6 +110,18 @@ BEGIN
             )
         END
     );
+END $$;
+
+-- Finds all queues without room at once. A claim that met them one by one in a shared lane would run out of selections.
+CREATE FUNCTION meshwork.close_queues(me meshwork.caller, INOUT gating meshwork.gating) LANGUAGE plpgsql AS $$
+BEGIN
+    gating := meshwork.estimate_gates(me, gating, ARRAY(
+        SELECT g FROM (
+            SELECT b.name FROM meshwork.limit_buckets b WHERE b.scope = 2
+            UNION SELECT substr(k, 3) FROM jsonb_object_keys(gating.held) k WHERE k LIKE '2 %'
+        ) q, meshwork.gate_of(2, q.name) g WHERE NOT gating.rooms ? g.label
+    ));
+    gating.closed_queues := ARRAY(SELECT substr(r.key, 3) FROM jsonb_each(gating.rooms) r WHERE r.key LIKE '2 %' AND r.value = '0');
 END $$;
 
 -- Keeps those of the locked jobs `chosen` for which all their gates have room, in their order, and parks those whose
@@ -194,6 +210,9 @@ BEGIN
                 );
             END IF;
         END LOOP;
+    END IF;
+    IF gating.closed_queues <> '{}' AND gating.rejections > 0 AND cardinality(kept) < cardinality(chosen) THEN
+        gating := meshwork.close_queues(me, gating);
     END IF;
     IF rejected IS NOT NULL THEN
         gating := meshwork.park(me, gating, rejected, admitted);

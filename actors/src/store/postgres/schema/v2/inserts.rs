@@ -12,7 +12,8 @@ CREATE FUNCTION meshwork.insert_jobs(
 DECLARE
     count integer := cardinality(all_arguments);
     are_parked boolean[] := CASE
-        WHEN me.limit_scopes & 1 = 1 AND strpos(new_jobs::text, '"limit_key":') > 0 THEN meshwork.parks_new_jobs(me, new_jobs)
+        WHEN me.limit_scopes & 1 = 1 AND strpos(new_jobs::text, '"limit_key":') > 0
+        THEN meshwork.parks_new_jobs(me, new_jobs, count)
     END;
 BEGIN
     WITH u AS MATERIALIZED (

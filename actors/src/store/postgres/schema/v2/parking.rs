@@ -12,10 +12,15 @@
 pub(in super::super) const PARKING: &str = r#"
 -- Decides which new jobs of an exchange are inserted as parked: those of a key that has a backlog, or more new jobs
 -- than its limit. The result has a flag for each position.
-CREATE FUNCTION meshwork.parks_new_jobs(me meshwork.caller, new_jobs json) RETURNS boolean[] LANGUAGE plpgsql AS $$
+CREATE FUNCTION meshwork.parks_new_jobs(me meshwork.caller, new_jobs json, count integer) RETURNS boolean[]
+LANGUAGE plpgsql AS $$
 DECLARE
+    has_backlogs boolean := EXISTS (SELECT FROM meshwork.limit_wakes w WHERE w.seq > 0);
     flags boolean[];
 BEGIN
+    IF count = 1 AND NOT has_backlogs THEN
+        RETURN NULL;
+    END IF;
     WITH u AS MATERIALIZED (
         SELECT u.ordinality AS nth, u.handler, coalesce(u.queue, 'default') AS queue, CASE WHEN (
             u.run_at_ms > me.unix_ms OR u.delay_ms > 0 OR num_nonnulls(u.serial_key, u.waits_for, u.inherits) > 0
@@ -28,6 +33,7 @@ BEGIN
     floods AS MATERIALIZED (
         SELECT k.* FROM (
             SELECT key, handler, queue, array_agg(nth) AS nths FROM u WHERE key IS NOT NULL GROUP BY 1, 2, 3
+            HAVING count(*) > 1 OR has_backlogs
         ) k, meshwork.gate_of(0, k.key) g
         WHERE cardinality(k.nths) > least(g.concurrency, g.burst)
             OR EXISTS (SELECT FROM meshwork.limit_wakes w WHERE w.key = k.key OFFSET 0)
@@ -138,7 +144,8 @@ BEGIN
 END $$;
 
 -- Offers the first jobs of the backlogs that were found, as many as their keys have room for, and gives them the
--- caller's affinity. It passes over up to 256 jobs of a backlog that the claim could not take for another reason.
+-- caller's affinity. It passes over up to 256 jobs of a backlog that the claim could not take for another reason. Jobs
+-- whose tenant or queue has no room are offered last, so that they can be claimed as soon as it has.
 CREATE FUNCTION meshwork.unpark(
     me meshwork.caller, INOUT gating meshwork.gating, request jsonb, INOUT search meshwork.search
 ) LANGUAGE plpgsql AS $$
@@ -176,18 +183,22 @@ BEGIN
         ),
         firsts AS MATERIALIZED (
             SELECT s.*, b.is_gated FROM b CROSS JOIN LATERAL (
-                SELECT * FROM (
-                    SELECT s.id, s.state, s.handler, s.priority, s.tenant, s.due_ms, s.queue, s.suspect
-                    FROM meshwork.job_states s
-                    WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = 9 AND s.state + 0 IN (0, 1, 5)
-                    ORDER BY s.priority DESC, s.due_ms, s.seq LIMIT b.jobs + 256
-                ) s
-                WHERE NOT b.is_gated OR (
-                    skipped ?| ARRAY[s.tenant, b.handler || ' ' || s.tenant] OR s.suspect AND request ? 'skips_suspects'
-                    OR NOT meshwork.may_claim(s.queue, me.paused, me.queues) OR gating.rooms -> ('1 ' || s.tenant) = '0'
-                    OR gating.rooms -> ('2 ' || coalesce(s.queue, 'default')) = '0'
-                ) IS NOT TRUE
-                LIMIT b.jobs
+                WITH ahead AS MATERIALIZED (
+                    SELECT *, b.is_gated AND (
+                        gating.rooms -> ('1 ' || s.tenant) = '0' OR gating.rooms -> ('2 ' || s.queue) = '0'
+                    ) IS TRUE AS is_closed FROM (
+                        SELECT s.id, s.state, s.handler, s.priority, s.tenant, s.due_ms, s.suspect,
+                            coalesce(s.queue, 'default') AS queue
+                        FROM meshwork.job_states s
+                        WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = 9 AND s.state + 0 IN (0, 1, 5)
+                        ORDER BY s.priority DESC, s.due_ms, s.seq LIMIT b.jobs + 256
+                    ) s
+                    WHERE NOT b.is_gated OR (
+                        skipped ?| ARRAY[s.tenant, b.handler || ' ' || s.tenant] OR s.suspect AND request ? 'skips_suspects'
+                        OR NOT meshwork.may_claim(s.queue, me.paused, me.queues) OR (request -> 'queues') ? s.queue
+                    ) IS NOT TRUE
+                )
+                SELECT * FROM ahead WHERE NOT is_closed UNION ALL SELECT * FROM ahead WHERE is_closed LIMIT b.jobs
             ) s
         ),
         free AS MATERIALIZED (
@@ -220,14 +231,15 @@ END $$;
 -- A backlog is checked by every claim (`check_ms` is 0) if its room can change with any job's state. Finishing,
 -- cancelling or reaping a job therefore does not have to wake anything. Such keys are at most as many as the claimed
 -- jobs. So is a backlog that still has room, unless there are too many: it then rests for a second, or until its
--- offered jobs have been claimed.
+-- offered jobs have been claimed. If a key has gained room since the claim measured it, nodes claim again at once.
 CREATE FUNCTION meshwork.note_backlogs(me meshwork.caller, gating meshwork.gating) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    now_ms bigint := meshwork.steady_ms(meshwork.unix_ms());
+    -- Not the current time, so that a token which arrived during the claim waits for the rest of its batch.
+    now_ms CONSTANT bigint := me.steady_ms;
 BEGIN
     WITH wanted AS MATERIALIZED (
         SELECT b.*, CASE WHEN m.is_full THEN g.concurrency END AS full_at,
-            CASE WHEN g.label IS NULL OR m.is_full THEN 0
+            CASE WHEN g.label IS NULL OR m.is_full OR n.is_missed THEN 0
                 WHEN NOT gating.is_crowded AND (m.room > 0 OR m.unstarted > 0) THEN 0
                 WHEN m.room = 0 THEN m.token_ms
                 WHEN b.has_changed AND (
@@ -237,7 +249,9 @@ BEGIN
                 ) THEN now_ms
                 ELSE now_ms + 1000
             END AS check_ms,
-            CASE WHEN g.label IS NULL THEN 0 WHEN m.room = 0 AND m.is_full IS NOT TRUE THEN m.wake_ms END AS wake_ms,
+            CASE WHEN g.label IS NULL OR n.is_missed THEN 0
+                WHEN m.room = 0 AND m.is_full IS NOT TRUE THEN m.wake_ms
+            END AS wake_ms,
             EXISTS (
                 SELECT FROM meshwork.job_states s
                 WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = 9 AND s.state + 0 IN (0, 5) OFFSET 0
@@ -250,6 +264,7 @@ BEGIN
         ) b
         LEFT JOIN LATERAL meshwork.gate_of(0, b.key) g ON true
         CROSS JOIN LATERAL meshwork.measure(g, NULL, gating.pending, now_ms) m
+        CROSS JOIN LATERAL (SELECT m.room > 0 AND coalesce(gating.rooms -> g.label, '0') = '0' AS is_missed) n
     ),
     changed AS MATERIALIZED (
         SELECT * FROM wanted b WHERE b.has_grown OR NOT b.has_jobs OR (
@@ -272,6 +287,9 @@ BEGIN
 END $$;
 
 -- Returns the milliseconds until a claim can get further jobs past a gate, if that is a matter of time.
+--
+-- One node may park a job while another finishes the job that it waits for. Neither transaction sees the other, but
+-- both nodes ask afterwards, and the later one finds that the key is no longer full.
 CREATE FUNCTION meshwork.gates_due_in(me meshwork.caller, lanes integer[], memory jsonb) RETURNS bigint
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -281,6 +299,11 @@ BEGIN
             ORDER BY w.wake_ms LIMIT 1
         ), (
             SELECT 0 FROM meshwork.limit_wakes w WHERE w.lane = l.lane AND w.rules < me.limits_version LIMIT 1
+        ), (
+            SELECT 0 FROM meshwork.limit_wakes w
+            WHERE w.lane = l.lane AND w.rules = me.limits_version AND w.check_ms = 0 AND w.full_at IS NOT NULL AND NOT EXISTS (
+                SELECT FROM meshwork.job_states s WHERE s.limit_key = w.key AND s.state + 0 = 2 OFFSET w.full_at - 1
+            ) LIMIT 1
         ))) FROM unnest(lanes) l(lane)
     )) - me.steady_ms;
 END $$;

@@ -22,7 +22,8 @@ pub(in super::super) const SEARCH: &str = r#"
 CREATE TYPE meshwork.search AS (
     lanes integer[],
     handlers text[],
-    -- Tenants, and pairs of a handler or a lane and a tenant, whose jobs are skipped.
+    -- Tenants, and pairs of a handler or a lane and a tenant, whose jobs are skipped. Mesh-wide limits can add many
+    -- tenants, and then make this an object, which is faster to search. Its tenants get no floors.
     skipped jsonb,
     -- Maps 'LANE PRIORITY' and a tenant to [due_ms, seq, period]. A floor counts only in its own period. The floors
     -- of the jobs with the caller's affinity are under 'LANE PRIORITY own'.
@@ -146,6 +147,7 @@ DECLARE
     lane integer;
     area text;
     known jsonb;
+    known_tenants text[];
     noted jsonb;
     next_known text COLLATE "C";
     after text COLLATE "C";
@@ -163,10 +165,13 @@ BEGIN
         after := coalesce(resumed ->> 0, '');
         late := 0;
         found_here := 0;
+        IF known IS NOT NULL THEN
+            known_tenants := ARRAY(SELECT k FROM jsonb_object_keys(known) k ORDER BY k COLLATE "C");
+        END IF;
         WHILE found_here < most LOOP
             next_known := NULL;
             IF known IS NOT NULL THEN
-                next_known := (SELECT min(k COLLATE "C") FROM jsonb_object_keys(known) k WHERE k COLLATE "C" > after);
+                next_known := known_tenants[width_bucket(after, known_tenants) + 1];
             END IF;
             -- Names have no control characters, so no name lies between `after` and `after || chr(1)`.
             head := meshwork.first_queued(me, lane, level, after || chr(1), next_known, NULL);
@@ -179,7 +184,7 @@ BEGIN
             END IF;
             after := head.tenant;
             EXIT WHEN after IS NULL;
-            IF noted ? after OR pg_column_size(noted) + pg_column_size(floors) < 16384 THEN
+            IF search.skipped -> after IS NULL AND (noted ? after OR pg_column_size(noted) + pg_column_size(floors) < 16384) THEN
                 noted := noted || jsonb_build_object(
                     after, least(ARRAY[head.due_ms, head.seq, search.period], ARRAY[recent_ms, 0, search.period])
                 );
