@@ -2,21 +2,15 @@
 
 use std::time::Duration;
 
-use meshwork::{Due, parse_duration};
+use meshwork::Due;
 use meshwork_actors::jobs::detached::Placer;
-use meshwork_actors::request::json::{JobJson, Spellings};
+use meshwork_actors::request::json::JobJson;
 use meshwork_protocol::id::{HandlerName, Owner};
 use meshwork_protocol::job::Prerequisite;
 use meshwork_protocol::store::{LeaseRow, NewJob};
 use serde_json::value::RawValue;
 
-use crate::cli::jobs::args::{JobFlags, parse_time};
-
-/// A line may also spell its times in any way that the flags accept.
-const SPELLINGS: Spellings = Spellings {
-    duration: |text| parse_duration(text).ok().map(whole_ms),
-    time: |text| parse_time(text).ok(),
-};
+use crate::cli::jobs::args::JobFlags;
 
 /// Makes jobs for a store.
 pub(super) struct Maker {
@@ -44,7 +38,7 @@ impl Maker {
 
     /// The job of a line.
     pub(super) fn of_line(&self, line: &[u8]) -> Result<NewJob, String> {
-        let mut job = JobJson::parse(line, SPELLINGS).map_err(|e| e.to_string())?;
+        let mut job = JobJson::parse(line).map_err(|e| e.to_string())?;
         if let Some(json) = job.arguments.as_mut().filter(|json| json.get().contains('\n')) {
             *json = compact(json);
         }
@@ -118,6 +112,7 @@ mod tests {
     use meshwork::{HashRing, NodeId};
     use meshwork_protocol::job::Terms;
     use meshwork_protocol::store::defaults::Inherits;
+    use meshwork_test_support::stores::json_cases::{DURATIONS, TIMESTAMPS};
 
     use super::*;
 
@@ -175,6 +170,22 @@ mod tests {
         };
         assert_eq!((&spec.terms, spec.max_attempts), (&terms, 5));
         assert_eq!(spec.overrides.timeout, Some(Duration::from_secs(60)));
+    }
+
+    #[test]
+    fn a_line_reads_times_like_the_flags() {
+        let due = |field: &str, text: &str| {
+            let line = serde_json::json!({ field: text }).to_string();
+            JobJson::parse(line.as_bytes()).unwrap_or_else(|e| panic!("{e}")).due.unwrap()
+        };
+        for text in DURATIONS {
+            let ms = whole_ms(meshwork::parse_duration(text).expect(text));
+            assert_eq!(due("delay", text), Due::After { ms }, "{text}");
+        }
+        for text in TIMESTAMPS {
+            let unix_ms = crate::cli::jobs::args::parse_time(text).expect(text);
+            assert_eq!(due("at", text), Due::At { unix_ms }, "{text}");
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The job that is stored with a schedule, in the JSON form of jobs.
 
 use meshwork_actors::jobs::enqueue::UntypedEnqueue;
-use meshwork_actors::request::json::{JobJson, Spellings, write_job};
+use meshwork_actors::request::json::{JobJson, write_job};
 use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::job::Due;
 use meshwork_protocol::schedule::limits::STORED_JOB_BYTES_MAX;
@@ -51,7 +51,7 @@ pub(super) fn decode(json: &str) -> Result<UntypedEnqueue, String> {
 }
 
 fn read(json: &str) -> Result<JobJson, String> {
-    JobJson::parse(json.as_bytes(), Spellings::NONE).map_err(|error| {
+    JobJson::parse(json.as_bytes()).map_err(|error| {
         // The user wrote flags or TOML, so a position in the JSON would mislead.
         let text = error.to_string();
         text.rsplit_once(", at column ").map_or(text.as_str(), |(reason, _)| reason).to_owned()

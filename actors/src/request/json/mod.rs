@@ -8,5 +8,5 @@ mod read;
 mod times;
 mod write;
 
-pub use read::{JobJson, JsonError, Spellings, check_batch, read_jobs};
+pub use read::{JobJson, JsonError, check_batch, read_jobs};
 pub use write::write_job;

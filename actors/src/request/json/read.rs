@@ -46,36 +46,19 @@ impl From<serde_json::Error> for JsonError {
     }
 }
 
-/// Parsers for further spellings of durations and timestamps, which return milliseconds.
-#[derive(Clone, Copy, Debug)]
-pub struct Spellings {
-    /// Parses a duration.
-    pub duration: fn(&str) -> Option<u64>,
-    /// Parses a timestamp.
-    pub time: fn(&str) -> Option<u64>,
+fn duration_ms(field: &str, text: Option<&str>) -> Result<Option<u64>, JsonError> {
+    parsed(field, A_DURATION, text, parse_duration)
 }
 
-impl Spellings {
-    /// Only the spellings of the JSON form itself.
-    pub const NONE: Self = Self { duration: |_| None, time: |_| None };
-
-    fn duration(self, field: &str, text: Option<&str>) -> Result<Option<u64>, JsonError> {
-        parsed(field, A_DURATION, text, |text| {
-            parse_duration(text).or_else(|| (self.duration)(text))
-        })
-    }
-
-    /// Reads a pair of fields, a delay and a timestamp, that exclude each other.
-    fn due(self, [delay, at]: [(&str, Option<String>); 2]) -> Result<Option<Due>, JsonError> {
-        let time = |text: &str| parse_time(text).or_else(|| (self.time)(text));
-        let ms = self.duration(delay.0, delay.1.as_deref())?;
-        match (ms, parsed(at.0, A_TIME, at.1.as_deref(), time)?) {
-            (Some(_), Some(_)) => {
-                Err(JsonError(format!("{} and {} cannot be used together", delay.0, at.0)))
-            }
-            (Some(ms), None) => Ok(Some(Due::After { ms })),
-            (None, unix_ms) => Ok(unix_ms.map(|unix_ms| Due::At { unix_ms })),
+/// Reads a pair of fields, a delay and a timestamp, that exclude each other.
+fn due([delay, at]: [(&str, Option<String>); 2]) -> Result<Option<Due>, JsonError> {
+    let ms = duration_ms(delay.0, delay.1.as_deref())?;
+    match (ms, parsed(at.0, A_TIME, at.1.as_deref(), parse_time)?) {
+        (Some(_), Some(_)) => {
+            Err(JsonError(format!("{} and {} cannot be used together", delay.0, at.0)))
         }
+        (Some(ms), None) => Ok(Some(Due::After { ms })),
+        (None, unix_ms) => Ok(unix_ms.map(|unix_ms| Due::At { unix_ms })),
     }
 }
 
@@ -125,14 +108,14 @@ impl JobJson {
     /// # Errors
     ///
     /// Returns an error if `text` is not a JSON object, or a field is unknown or malformed.
-    pub fn parse(text: &[u8], spellings: Spellings) -> Result<Self, JsonError> {
+    pub fn parse(text: &[u8]) -> Result<Self, JsonError> {
         // serde would read an array as the fields in their order.
         if text.trim_ascii_start().starts_with(b"[") {
             return Err(JsonError("invalid type: array, expected an object".into()));
         }
         let it: Fields<'_> = serde_json::from_slice(text)?;
         let duration = |field, text: Option<String>| {
-            spellings.duration(field, text.as_deref()).map(|ms| ms.map(Duration::from_millis))
+            duration_ms(field, text.as_deref()).map(|ms| ms.map(Duration::from_millis))
         };
         let retry =
             match (duration("backoff", it.backoff)?, duration("backoff_max", it.backoff_max)?) {
@@ -151,9 +134,8 @@ impl JobJson {
             tenant: it.tenant,
             queue: it.queue,
             priority: it.priority,
-            due: spellings.due([("delay", it.delay), ("at", it.at)])?,
-            expires: spellings
-                .due([("expires_in", it.expires_in), ("expires_at", it.expires_at)])?,
+            due: due([("delay", it.delay), ("at", it.at)])?,
+            expires: due([("expires_in", it.expires_in), ("expires_at", it.expires_at)])?,
             max_attempts: it.max_attempts,
             timeout: duration("timeout", it.timeout)?,
             retry,
@@ -268,7 +250,7 @@ fn refuse_nul(field: &str, text: Option<&str>) -> Result<(), JsonError> {
 ///
 /// Returns the first reason why the jobs cannot be stored, with the number of its item in an array.
 pub fn read_jobs(text: &[u8]) -> Result<Vec<UntypedEnqueue>, JsonError> {
-    let read = |text| JobJson::parse(text, Spellings::NONE)?.into_request();
+    let read = |text| JobJson::parse(text)?.into_request();
     let jobs = if text.trim_ascii_start().starts_with(b"[") {
         let items: Vec<&RawValue> = serde_json::from_slice(text)?;
         if items.len() > INSERTS_MAX {

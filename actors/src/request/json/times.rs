@@ -1,6 +1,7 @@
 //! Reads and writes the durations and timestamps of the JSON form.
 //!
-//! The grammar is small, because `meshwork.enqueue_json` has to accept exactly the same texts.
+//! The grammar covers the spellings of the command line's flags, which jiff parses. It is spelled out
+//! here because `meshwork.enqueue_json` has to accept exactly the same texts.
 
 /// The longest duration, about 292 years. It is also the limit of the command line's options.
 const DURATION_MS_MAX: u64 = i64::MAX as u64 / 1_000_000;
@@ -8,24 +9,80 @@ const DURATION_MS_MAX: u64 = i64::MAX as u64 / 1_000_000;
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
 const DAY_MS: u64 = 86_400_000;
-/// In the order in which they are tried: `ms` comes before `m`.
+/// The units in which durations are written.
 const UNITS: [(&str, u64); 5] =
     [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", DAY_MS)];
+const BILLION: u128 = 1_000_000_000;
 
-/// Parses a duration such as `500ms`, `1.5s` or `1h 30m`. Each part is rounded down to milliseconds.
+/// Parses a duration such as `500ms`, `1.5s`, `2 hours, 30 min`, `01:30:00` or `PT90M`, and rounds it
+/// down to milliseconds.
 pub(super) fn parse_duration(text: &str) -> Option<u64> {
-    let (mut text, mut total) = (Text(text), 0_u128);
+    let text = text.strip_prefix('+').unwrap_or(text);
+    let parts = match text.strip_prefix(['P', 'p']) {
+        Some(rest) => iso_parts(Text(&rest.to_ascii_uppercase()))?,
+        None => parts(Text(&text.replace('\u{b5}', "u")))?,
+    };
+    let mut parts = parts.into_iter().map(|(billionths, unit_ns)| billionths.checked_mul(unit_ns));
+    let first = parts.next()??;
+    let total = parts.try_fold(first, |total, part| total.checked_add(part?))?;
+    u64::try_from(total / BILLION / 1_000_000).ok().filter(|ms| *ms <= DURATION_MS_MAX)
+}
+
+/// Returns the numbers of a duration in billionths, each with the length of its unit.
+fn parts(mut text: Text<'_>) -> Option<Vec<(u128, u128)>> {
+    let mut parts = Vec::new();
     loop {
-        let whole = text.digits(1, 18)?;
-        let nanos = whole * 1_000_000_000 + text.nanos()?;
-        let (_, unit_ms) = UNITS.into_iter().find(|(unit, _)| text.skip(unit))?;
-        total += nanos * u128::from(unit_ms) / 1_000_000_000;
-        let ms = u64::try_from(total).ok().filter(|ms| *ms <= DURATION_MS_MAX)?;
-        if text.0.is_empty() {
-            return Some(ms);
+        let number = text.number()?;
+        if text.skip(":") {
+            let minutes = text.number().filter(|_| text.skip(":"))?;
+            let seconds = text.number().filter(|_| text.0.is_empty())?;
+            parts.extend([(number, unit_ns("h")?), (minutes, unit_ns("m")?), (seconds, BILLION)]);
+        } else {
+            text.take(u8::is_ascii_whitespace);
+            parts.push((number, unit_ns(text.take(u8::is_ascii_lowercase))?));
         }
-        text.skip(" ");
+        if text.0.is_empty() {
+            return Some(parts);
+        }
+        text.skip(",");
+        text.take(u8::is_ascii_whitespace);
     }
+}
+
+/// Reads what follows the `P` of an ISO 8601 duration, like [`parts`].
+fn iso_parts(mut text: Text<'_>) -> Option<Vec<(u128, u128)>> {
+    let mut parts = Vec::new();
+    let mut read = |text: &mut Text<'_>, units: &[(&str, &str)]| {
+        for (letter, unit) in units {
+            let mut rest = Text(text.0);
+            if let Some(number) = rest.number().filter(|_| rest.skip(letter)) {
+                parts.extend(unit_ns(unit).map(|ns| (number, ns)));
+                *text = rest;
+            }
+        }
+    };
+    read(&mut text, &[("Y", "y"), ("M", "mo"), ("W", "w"), ("D", "d")]);
+    if text.skip("T") {
+        read(&mut text, &[("H", "h"), ("M", "m"), ("S", "s")]);
+    }
+    text.0.is_empty().then_some(parts)
+}
+
+/// Returns the length of a unit in nanoseconds.
+fn unit_ns(unit: &str) -> Option<u128> {
+    Some(match unit.strip_suffix('s').filter(|singular| singular.len() > 1).unwrap_or(unit) {
+        "ns" | "nsec" | "nano" | "nanosecond" => 1,
+        "us" | "usec" | "micro" | "microsecond" => 1_000,
+        "ms" | "msec" | "milli" | "millisecond" => 1_000_000,
+        "s" | "sec" | "second" => BILLION,
+        "m" | "min" | "minute" => 60 * BILLION,
+        "h" | "hr" | "hour" => 3_600 * BILLION,
+        "d" | "day" => 86_400 * BILLION,
+        "w" | "wk" | "week" => 604_800 * BILLION,
+        // These have no fixed length, so only zero is in range, as in `P0Y0M1D`.
+        "mo" | "month" | "y" | "yr" | "year" => u128::MAX,
+        _ => return None,
+    })
 }
 
 /// Writes a duration in the largest unit that is exact.
@@ -37,25 +94,25 @@ pub(super) fn write_duration(ms: u64) -> String {
     format!("{}{unit}", ms / unit_ms)
 }
 
-/// Parses an RFC 3339 timestamp, whose seconds are optional, into milliseconds since the Unix epoch.
+/// Parses an ISO 8601 timestamp with a UTC offset into milliseconds since the Unix epoch.
 pub(super) fn parse_time(text: &str) -> Option<u64> {
-    let mut text = Text(text);
-    let year = u64::try_from(text.digits(4, 4)?).ok().filter(|year| *year >= 1969)?;
-    let month = text.field(&["-"], 1, 12)?;
-    let day = text.field(&["-"], 1, days_of(year, month))?;
-    let minutes = text.field(&["T", "t", " "], 0, 23)? * 60 + text.field(&[":"], 0, 59)?;
-    let mut ms = minutes * 60_000;
-    if text.0.starts_with(':') {
-        ms += text.field(&[":"], 0, 59)? * 1_000 + u64::try_from(text.nanos()? / 1_000_000).ok()?;
+    let mut text = Text(text.strip_prefix("+00").unwrap_or(text));
+    let year = text.field("", 19, 99)? * 100 + text.field("", 0, 99)?;
+    let month = text.field("-", 1, 12)?;
+    let day = text.field("-", 1, days_of(year, month))?;
+    ["T", "t", " "].into_iter().find(|separator| text.skip(separator))?;
+    let days = days_before(year) + (1..month).map(|it| days_of(year, it)).sum::<u64>() + day - 1;
+    let mut ms = days * DAY_MS + text.clock_ms(23)?;
+    if text.skip("-") {
+        ms += text.clock_ms(25)?;
+    } else if text.skip("+") {
+        ms -= text.clock_ms(25)?;
+    } else if !(text.skip("Z") || text.skip("z")) {
+        return None;
     }
-    ms += (days_before(year) + (1..month).map(|it| days_of(year, it)).sum::<u64>() + day - 1)
-        * DAY_MS;
-    if !(text.skip("Z") || text.skip("z")) {
-        let is_behind = text.0.starts_with('-');
-        let offset = (text.field(&["+", "-"], 0, 23)? * 60 + text.field(&[":"], 0, 59)?) * 60_000;
-        ms = if is_behind { ms + offset } else { ms - offset };
-    }
-    ms.checked_sub(days_before(1970) * DAY_MS).filter(|ms| text.0.is_empty() && *ms <= TIME_MS_MAX)
+    // The offset decides, so a zone name such as `[Europe/Paris]` is ignored.
+    let is_read = text.0.is_empty() || text.0.starts_with('[') && text.0.ends_with(']');
+    ms.checked_sub(days_before(1970) * DAY_MS).filter(|ms| is_read && *ms <= TIME_MS_MAX)
 }
 
 /// Writes a timestamp in UTC.
@@ -92,32 +149,55 @@ fn days_of(year: u64, month: u64) -> u64 {
 /// The part of a text that has not been read yet.
 struct Text<'a>(&'a str);
 
-impl Text<'_> {
+impl<'a> Text<'a> {
     fn skip(&mut self, prefix: &str) -> bool {
         self.0.strip_prefix(prefix).map(|rest| self.0 = rest).is_some()
     }
 
-    fn digits(&mut self, fewest: usize, most: usize) -> Option<u128> {
-        let count = self.0.bytes().take_while(u8::is_ascii_digit).count();
-        let (digits, rest) = self.0.split_at(count);
+    /// Reads the ASCII characters for which `is_wanted` holds.
+    fn take(&mut self, is_wanted: fn(&u8) -> bool) -> &'a str {
+        let (taken, rest) = self.0.split_at(self.0.bytes().take_while(is_wanted).count());
         self.0 = rest;
-        digits.parse().ok().filter(|_| (fewest..=most).contains(&count))
+        taken
+    }
+
+    /// Reads up to 20 digits and an optional fraction, in billionths.
+    fn number(&mut self) -> Option<u128> {
+        let digits = Some(self.take(u8::is_ascii_digit)).filter(|digits| digits.len() <= 20)?;
+        Some(digits.parse::<u128>().ok()? * BILLION + self.fraction()?)
     }
 
     /// Reads an optional fraction of up to nine digits, in billionths.
-    fn nanos(&mut self) -> Option<u128> {
-        if !self.skip(".") {
+    fn fraction(&mut self) -> Option<u128> {
+        if !(self.skip(".") || self.skip(",")) {
             return Some(0);
         }
-        let before = self.0.len();
-        let digits = self.digits(1, 9)?;
-        Some((before - self.0.len()..9).fold(digits, |nanos, _| nanos * 10))
+        let digits = Some(self.take(u8::is_ascii_digit)).filter(|digits| digits.len() <= 9)?;
+        Some((digits.len()..9).fold(digits.parse::<u128>().ok()?, |it, _| it * 10))
     }
 
-    /// Reads one of `separators`, and two digits from `lowest` to `highest`.
-    fn field(&mut self, separators: &[&str], lowest: u64, highest: u64) -> Option<u64> {
-        separators.iter().find(|separator| self.skip(separator))?;
-        u64::try_from(self.digits(2, 2)?).ok().filter(|n| (lowest..=highest).contains(n))
+    /// Reads an optional `separator`, and two digits from `lowest` to `highest`. Reads nothing if they
+    /// are not there.
+    fn field(&mut self, separator: &str, lowest: u64, highest: u64) -> Option<u64> {
+        let (digits, rest) =
+            self.0.strip_prefix(separator).unwrap_or(self.0).split_at_checked(2)?;
+        let n = digits.parse().ok().filter(|n| (lowest..=highest).contains(n));
+        let n = n.filter(|_| !digits.starts_with('+'))?;
+        self.0 = rest;
+        Some(n)
+    }
+
+    /// Reads a time of day or an offset, whose minutes and seconds are optional. A leap second counts
+    /// as the second before it.
+    fn clock_ms(&mut self, hours_max: u64) -> Option<u64> {
+        let mut ms = self.field("", 0, hours_max)? * 3_600_000;
+        if let Some(minutes) = self.field(":", 0, 59) {
+            ms += minutes * 60_000;
+            if let Some(seconds) = self.field(":", 0, 60) {
+                ms += seconds.min(59) * 1_000 + u64::try_from(self.fraction()? / 1_000_000).ok()?;
+            }
+        }
+        Some(ms)
     }
 }
 

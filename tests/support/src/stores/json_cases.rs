@@ -11,6 +11,35 @@ use super::requests::{handler, handlers, node};
 
 const OTHER: &str = "01890a5d-ac96-774b-bcce-b302099a8057";
 
+/// Spellings of durations that the command line's flags accept too.
+pub const DURATIONS: [&str; 13] = [
+    "2 hours",
+    "+1 s",
+    "1w",
+    "1 day, 2hrs  3 mins 4,5secs",
+    "0y 0mos 2wks",
+    "1msec 500\u{b5}s 500000 nanos",
+    "7 millis 999us",
+    "01:30:00",
+    "2d 100:00:01.25",
+    "PT1H30M",
+    "p1w2dt0.5h",
+    "P0Y0M1DT0H0M2,5S",
+    "9223372036854775807ns",
+];
+
+/// Spellings of timestamps that the command line's flags accept too.
+pub const TIMESTAMPS: [&str; 8] = [
+    "2030-01-01 06:00:00.123456+02",
+    "2030-01-01T06:00:00-0230",
+    "20300101T060000,5Z",
+    "2030-01-01T06Z",
+    "2030-06-30T23:59:60Z",
+    "2030-01-01T06:00+25:00:30",
+    "+002030-01-01T06:00Z",
+    "2030-01-01T06:00+01:00[Europe/Paris]",
+];
+
 /// Returns a job with a new id and these further fields.
 fn job(fields: &str) -> String {
     format!(r#"{{"handler":"h","id":"{}",{fields}}}"#, JobId::new())
@@ -49,6 +78,8 @@ pub fn accepted() -> Vec<String> {
         "9999-12-31T23:59:59.999Z",
     ];
     cases.extend(times.map(|it| text("at", it)));
+    cases.extend(DURATIONS.map(|it| text("delay", it)));
+    cases.extend(TIMESTAMPS.map(|it| text("at", it)));
     cases.push(text("key", &"é".repeat(128)));
     cases.push(text("tenant", &"t".repeat(64)));
     cases.push(text("arguments", &"x".repeat((1 << 20) - 2)));
@@ -122,9 +153,27 @@ pub fn rejected() -> Vec<(String, &'static str)> {
     {
         cases.push((job(&format!(r#""after":[{item}]"#)), "after: expected"));
     }
-    for delay in
-        ["", "5", "s", "-1s", "1s ", " 1s", "1 s", "1S", "1.s", "1w", "1s\\n", "9223372036855ms"]
-    {
+    for delay in [
+        "",
+        "5",
+        "s",
+        "-1s",
+        "1s ",
+        " 1s",
+        "1S",
+        "1.s",
+        "1mo",
+        "2 hs",
+        "1h,",
+        "1:30",
+        "1h ago",
+        "P",
+        "P1M",
+        "PT1",
+        "P1H",
+        "1s\\n",
+        "9223372036855ms",
+    ] {
         cases.push((text("delay", delay), "delay: expected a length of time"));
     }
     for time in [
@@ -136,8 +185,10 @@ pub fn rejected() -> Vec<(String, &'static str)> {
         "2030-01-00T06:00Z",
         "2030-13-01T06:00Z",
         "2030-01-01T24:00Z",
-        "2030-01-01T06:00:60Z",
-        "2030-01-01T06:00+0200",
+        "2030-01-01T06:00:61Z",
+        "2030-01-01T06:00+2",
+        "2030-01-01T06:00[Europe/Paris]",
+        "2030-01-01T06:00Z x",
         "1969-12-31T23:59:59Z",
         "0000-01-01T00:00Z",
         "9999-12-31T23:59-01:00",

@@ -3,17 +3,36 @@
 /// These functions run with the caller's privileges and only call `meshwork.enqueue`, so a role that
 /// may not call that function cannot enqueue through them.
 pub(in super::super) const ENQUEUE_JSON: &str = r#"
--- Reads a duration such as '1h 30m', in milliseconds.
+-- Reads a duration such as '1h 30m', '2 hours', '01:30:00' or 'PT90M', in milliseconds.
 CREATE FUNCTION meshwork.json_duration(place text, field text, value text) RETURNS bigint
 LANGUAGE plpgsql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    part constant text := '([0-9]{1,18}(?:\.[0-9]{1,9})?)(ms|s|m|h|d)';
+    number constant text := '([0-9]{1,20}(?:[.,][0-9]{1,9})?)';
+    part constant text := number || '[ \t\n\f\r]*([a-z]+)';
+    rest text := regexp_replace(regexp_replace(value, '^\+', ''), '\u00b5', 'u', 'g');
+    iso text[];
     ms numeric;
 BEGIN
-    IF value ~ ('^' || part || '(?: ?' || part || ')*$') THEN
-        SELECT sum(floor(m[1]::numeric * CASE m[2]
-            WHEN 'ms' THEN 1 WHEN 's' THEN 1000 WHEN 'm' THEN 60000 WHEN 'h' THEN 3600000 ELSE 86400000
-        END)) INTO ms FROM regexp_matches(value, part, 'g') m;
+    IF rest ~ '^[Pp]' THEN
+        iso := regexp_match(rest, replace('^P(?:#Y)?(?:#M)?(?:#W)?(?:#D)?(?:T(?:#H)?(?:#M)?(?:#S)?)?$', '#', number), 'i');
+        rest := concat(iso[1] || 'y', iso[2] || 'mo', iso[3] || 'w', iso[4] || 'd', iso[5] || 'h', iso[6] || 'm', iso[7] || 's');
+    ELSIF strpos(rest, ':') > 0 THEN
+        rest := regexp_replace(rest, replace('#:#:#$', '#', number), '\1h\2m\3s');
+    END IF;
+    IF rest ~ ('^' || part || '(?:,?[ \t\n\f\r]*' || part || ')*$') THEN
+        SELECT div(sum(replace(m[1], ',', '.')::numeric * CASE
+            WHEN unit IN ('ns', 'nsec', 'nano', 'nanosecond') THEN 1
+            WHEN unit IN ('us', 'usec', 'micro', 'microsecond') THEN 1e3
+            WHEN unit IN ('ms', 'msec', 'milli', 'millisecond') THEN 1e6
+            WHEN unit IN ('s', 'sec', 'second') THEN 1e9
+            WHEN unit IN ('m', 'min', 'minute') THEN 60e9
+            WHEN unit IN ('h', 'hr', 'hour') THEN 3600e9
+            WHEN unit IN ('d', 'day') THEN 86400e9
+            WHEN unit IN ('w', 'wk', 'week') THEN 604800e9
+            -- These have no fixed length, so only zero is in range, as in 'P0Y0M1D'.
+            WHEN unit IN ('mo', 'month', 'y', 'yr', 'year') THEN 1e30
+            ELSE 'NaN'
+        END), 1e6) INTO ms FROM regexp_matches(rest, part, 'g') m, regexp_replace(m[2], '(..)s$', '\1') unit;
     END IF;
     IF ms <= 9223372036854 THEN
         RETURN ms;
@@ -29,15 +48,20 @@ CREATE FUNCTION meshwork.json_interval(ms bigint) RETURNS interval LANGUAGE sql 
     SELECT pg_catalog.make_interval(hours => (ms / 3600000)::integer, secs => ms % 3600000 / 1000.0)
 $$;
 
--- Reads an RFC 3339 timestamp, whose seconds are optional, and rounds it down to milliseconds.
+-- Reads an ISO 8601 timestamp with a UTC offset, and rounds it down to milliseconds.
 CREATE FUNCTION meshwork.json_time(place text, field text, value text) RETURNS timestamptz
 LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    m text[] := regexp_match(value, '^([1-9][0-9]{3})-(0[1-9]|1[0-2])-([0-9]{2})[Tt ]([01][0-9]|2[0-3]):([0-5][0-9])'
-        '(?::([0-5][0-9](?:\.[0-9]{1,9})?))?(?:[Zz]|([+-])([01][0-9]|2[0-3]):([0-5][0-9]))$');
+    minutes constant text := '(?::?([0-5][0-9])(?::?([0-5][0-9]|60)(?:[.,]([0-9]{1,9}))?)?)?';
+    m text[] := regexp_match(value, '^(?:\+00)?([1-9][0-9]{3})-?(0[1-9]|1[0-2])-?([0-9]{2})[Tt ]([01][0-9]|2[0-3])'
+        || minutes || '(?:[Zz]|([+-])([01][0-9]|2[0-5])' || minutes || ')(?:\[.*\])?$');
     day date := make_date(m[1]::integer, m[2]::integer, 1) + (m[3]::integer - 1);
-    ms bigint := (day - date '1970-01-01') * 86400000::bigint + floor(coalesce(m[6]::numeric, 0) * 1000) + 60000 * (
-        m[4]::integer * 60 + m[5]::integer - coalesce((m[7] || m[8])::integer * 60 + (m[7] || m[9])::integer, 0)
+    -- The time of day starts at m[4], and the offset at m[9]. A leap second counts as the second before it.
+    ms bigint := (day - date '1970-01-01') * 86400000::bigint + (
+        SELECT sum(c.sign * (
+            m[c.i]::integer * 3600000 + coalesce(m[c.i + 1]::integer, 0) * 60000
+                + least(coalesce(m[c.i + 2]::integer, 0), 59) * 1000 + coalesce(rpad(m[c.i + 3], 3, '0')::integer, 0)
+        )) FROM (VALUES (4, 1), (9, CASE m[8] WHEN '+' THEN -1 ELSE 1 END)) c(i, sign)
     );
 BEGIN
     IF extract(month FROM day) = m[2]::integer AND ms BETWEEN 0 AND 253402300799999 THEN
