@@ -102,6 +102,23 @@ async fn each_item_of_an_invalid_batch_is_kept_under_its_id_and_harms_no_other_j
 }
 
 #[actix::test]
+async fn a_row_that_the_database_refuses_becomes_dead_and_blocks_no_other() {
+    let t = Subject::sqlite();
+    let file = connect(&t);
+    let refuse = "CREATE TRIGGER refuse BEFORE INSERT ON job_states WHEN new.priority = 7
+        BEGIN SELECT raise(ABORT, 'unlucky'); END";
+    file.execute_batch(refuse).unwrap();
+    let refused = format!("[{},{}]", job(1, r#","queue":"q""#), job(2, r#","priority":7"#));
+    for text in [refused, job(3, r#","queue":"q""#)] {
+        file.execute(INSERT, [text]).unwrap();
+    }
+    let expected = [(id(1), JobState::Dead), (id(2), JobState::Dead), (id(3), JobState::Queued)];
+    assert_eq!(states(&t, &[1, 2, 3]).await, expected);
+    assert_eq!(count(&file, "job WHERE error LIKE '%the database refused it: unlucky'"), 2);
+    assert_stored(&t.store, &job(3, r#","queue":"q""#)).await;
+}
+
+#[actix::test]
 async fn requests_see_a_row_behind_a_backlog_and_each_row_is_admitted_once() {
     let t = Subject::sqlite();
     let (other, arbiter) = start_sqlite(&t.path(), &Default::default());

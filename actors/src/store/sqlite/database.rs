@@ -291,16 +291,9 @@ impl Database {
 
     fn each_in_a_savepoint(&self, tx: &Tx<'_>, batch: &mut Batch) -> rusqlite::Result<()> {
         for request in batch {
-            self.run("SAVEPOINT request")?;
-            if let Err(e) = request.execute(tx) {
-                if is_everyones(&e) || self.connection.is_autocommit() {
-                    return Err(e);
-                }
-                self.run("ROLLBACK TO request")?;
-                self.forget();
+            if let Err(e) = tx.in_savepoint(|| request.execute(tx))? {
                 request.fail(self.store_error(&e));
             }
-            self.run("RELEASE request")?;
         }
         Ok(())
     }
@@ -350,6 +343,26 @@ fn is_everyones(e: &rusqlite::Error) -> bool {
 }
 
 impl Tx<'_> {
+    /// Runs `work`, and undoes it if it fails. The outer error is one that ends the transaction.
+    pub(super) fn in_savepoint(
+        &self,
+        work: impl FnOnce() -> rusqlite::Result<()>,
+    ) -> rusqlite::Result<rusqlite::Result<()>> {
+        let run = |sql| self.connection.prepare_cached(sql)?.execute([]);
+        run("SAVEPOINT work")?;
+        let outcome = match work() {
+            Err(e) if is_everyones(&e) || self.connection.is_autocommit() => return Err(e),
+            outcome => outcome,
+        };
+        if outcome.is_err() {
+            run("ROLLBACK TO work")?;
+            self.seqs.borrow_mut().clear();
+            self.queues.take();
+        }
+        run("RELEASE work")?;
+        Ok(outcome)
+    }
+
     /// Returns this transaction with both clocks turned back by `ms`.
     pub(super) fn earlier_by(&self, ms: u64) -> Self {
         let [unix_ms, steady_ms] =

@@ -5,7 +5,7 @@
 
 use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
 use meshwork_protocol::limits::{ARGUMENT_BYTES_MAX, ERROR_BYTES_MAX, INSERTS_MAX};
-use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use meshwork_protocol::store::{Insert, Inserted, Leases, NewJob, Request, StoreError};
 use rusqlite::OptionalExtension;
 use serde::Deserialize;
@@ -23,8 +23,6 @@ const ORIGIN: &str = "(inbox)";
 /// The handler of the dead jobs that stand for an invalid row, so that a retry cannot run them without
 /// their options.
 const INVALID: &str = "(invalid)";
-/// The points of a node on the hash ring, unless its mesh has others.
-const VIRTUAL_NODES: u32 = 150;
 /// The amount of JSON after which a transaction admits no further row, so that other requests get
 /// their turn. It holds about a thousand small jobs.
 const STEP_BYTES: usize = 128 << 10;
@@ -64,9 +62,15 @@ impl Operation for Admit {
             // Delays and expiries count from the application's statement, even if no node was running.
             let waited =
                 u64::try_from(inserted_ms).map_or(0, |ms| tx.now.unix_ms.saturating_sub(ms));
-            match read_jobs(&text) {
-                Ok(jobs) => inbox.insert(&tx.earlier_by(waited), jobs).map(drop)?,
-                Err(error) => inbox.bury(tx, &text, &error.to_string())?,
+            let stored = match read_jobs(&text) {
+                // A row that the database refuses must not block the rows behind it.
+                Ok(jobs) => tx
+                    .in_savepoint(|| inbox.insert(&tx.earlier_by(waited), jobs).map(drop))?
+                    .map_err(|error| format!("the database refused it: {error}")),
+                Err(error) => Err(error.to_string()),
+            };
+            if let Err(error) = stored {
+                inbox.bury(tx, &text, &error)?;
             }
             tx.connection
                 .prepare_cached("DELETE FROM meshwork_inbox WHERE seq = ?1")?
