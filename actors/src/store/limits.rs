@@ -53,6 +53,10 @@ pub const FAILURES_EVERY: Duration = Duration::from_secs(1);
 /// [`LOG_BYTES_IDLE`].
 pub const CHECKPOINT_EVERY: Duration = Duration::from_secs(10);
 
+/// How often a store in an application's file looks for planner statistics of its tables. Each look
+/// scans the list of the file's tables and indexes.
+pub const STATISTICS_EVERY: Duration = Duration::from_secs(1);
+
 /// A log of this size is small: a thousand renewals of leases.
 pub const LOG_BYTES_IDLE: u64 = 1 << 20;
 

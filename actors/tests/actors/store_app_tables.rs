@@ -55,6 +55,30 @@ async fn the_application_and_the_store_share_a_file_whichever_comes_first() {
     }
 }
 
+#[actix::test]
+async fn the_applications_statistics_do_not_change_the_plans_of_the_store() {
+    let folder = tempfile::tempdir().unwrap();
+    let (path, options) = (folder.path().join("app.db"), SqliteOptions::default());
+    SqliteStore::open_shared(&path, &options).unwrap();
+    let (first, first_arbiter) = start_sqlite(&path, &options);
+    let [a] = register(&first, ["a"]).await;
+    insert(&first, &a, vec![unclaimed(spec(1), "a")]).await;
+    first.close().await;
+    let file = Connection::open(&path).unwrap();
+    file.execute_batch(&format!("{MIGRATION} ANALYZE")).unwrap();
+    let read = |sql| file.query_row(sql, [], |row| row.get::<_, i64>(0)).unwrap();
+    let ours = "SELECT count(*) FROM sqlite_stat1 WHERE tbl GLOB 'meshwork_*'";
+    assert!(read(ours) > 0);
+    let version = read("PRAGMA schema_version");
+
+    let (second, second_arbiter) = start_sqlite(&path, &options);
+    assert_eq!(claim_due(&second, &a, 1).await.len(), 1);
+    assert_eq!((read(ours), read("SELECT count(*) FROM sqlite_stat1 WHERE tbl = 'nodes'")), (0, 1));
+    assert_eq!(read("PRAGMA schema_version"), version + 1, "every connection plans again");
+    first_arbiter.stop();
+    second_arbiter.stop();
+}
+
 #[test]
 fn a_shared_file_is_changed_only_on_request_and_has_a_version_of_its_own() {
     let folder = tempfile::tempdir().unwrap();

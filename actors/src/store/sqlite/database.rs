@@ -19,13 +19,15 @@ use super::announcements;
 use super::clock::SteadyClock;
 use super::columns::number;
 use super::connection::Connection;
+use super::layout::Layout;
 use super::open::{self, OpenError, SqliteOptions};
 use super::place::Place;
 use super::remembered::Queues;
+use super::statistics::remove_statistics;
 use super::turns::Turns;
 use crate::runtime::clock::Clock;
 use crate::runtime::throttle::Throttle;
-use crate::store::limits::{CHECKPOINT_EVERY, FAILURES_EVERY, LOG_BYTES_IDLE};
+use crate::store::limits::{CHECKPOINT_EVERY, FAILURES_EVERY, LOG_BYTES_IDLE, STATISTICS_EVERY};
 use crate::store::notices::Notices;
 
 /// A request that waits for its turn, whatever its kind.
@@ -56,6 +58,8 @@ pub(super) struct Database {
     turns_of_tenants: RefCell<ClaimTurns>,
     last_start: Cell<i64>,
     last_checkpoint: Cell<Option<Instant>>,
+    /// When a shared file was last checked for planner statistics.
+    last_statistics: Cell<Option<Instant>>,
     /// Whether the file is waiting for a checkpoint to cut off the pages that were given up.
     has_shrunk: Cell<bool>,
     failures: Throttle,
@@ -111,6 +115,7 @@ impl Database {
             turns_of_tenants: RefCell::default(),
             last_start: Cell::default(),
             last_checkpoint: Cell::default(),
+            last_statistics: Cell::default(),
             has_shrunk: Cell::default(),
             failures: Throttle::new(FAILURES_EVERY),
             notices: None,
@@ -153,6 +158,12 @@ impl Database {
                     ffi::Error::new(ffi::SQLITE_SCHEMA),
                     None,
                 ));
+            }
+            if self.connection.layout() == Layout::Shared
+                && self.last_statistics.get().is_none_or(|last| last.elapsed() >= STATISTICS_EVERY)
+            {
+                self.last_statistics.set(Some(Instant::now()));
+                remove_statistics(self.connection.file())?;
             }
             Ok(())
         };

@@ -45,6 +45,7 @@ mod schedules;
 mod schema;
 mod served;
 mod space;
+mod statistics;
 mod steps;
 mod steps_schema;
 mod turns;
