@@ -16,10 +16,16 @@ use crate::cli::args::MigrateArgs;
 use crate::cli::database::Database;
 use crate::cli::{output, text};
 
+/// The variable of the setting `shared_file`. A store's names are final, so this command has to choose
+/// them as the nodes would.
+const SHARED_FILE_VARIABLE: &str = "MESHWORK_SHARED_FILE";
+
 pub(crate) fn run(args: &MigrateArgs) -> ExitCode {
     let done = Database::named(args.store.db.as_ref()).and_then(|database| {
         if !args.print {
-            return Ok(apply(&database.unwrap_or_default(), args.shared_file, args.store.json));
+            let shared_file = args.shared_file
+                || std::env::var_os(SHARED_FILE_VARIABLE).is_some_and(|value| value == "true");
+            return Ok(apply(&database.unwrap_or_default(), shared_file, args.store.json));
         }
         let schema = match &database {
             None => SCHEMA_DEFAULT,

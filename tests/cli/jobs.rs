@@ -169,6 +169,27 @@ fn an_unexpanded_variable_does_not_become_a_database() {
 }
 
 #[test]
+fn migrate_adds_a_store_to_an_applications_file_only_on_request() {
+    for (flag, variable) in [(&["--shared-file"][..], "false"), (&[][..], "true")] {
+        let temp = tempfile::tempdir().expect("a folder");
+        let temp = temp.path();
+        let file = rusqlite::Connection::open(temp.join("app.db")).expect("a file");
+        file.execute_batch("CREATE TABLE jobs (title)").expect("a table");
+        for command in ["jobs", "migrate"] {
+            let (_, stderr, status) = run(temp, &[command, "--db", "app.db"]);
+            assert!(status == Some(1) && stderr.contains("migrate --shared-file"), "{stderr}");
+        }
+        let mut migrate = meshwork(temp, &[&["migrate", "--db", "app.db"][..], flag].concat());
+        let output = migrate.env("MESHWORK_SHARED_FILE", variable).output();
+        let (stdout, stderr, _) = said(&output.expect("the binary runs"));
+        assert!(stdout.starts_with("created the tables in app.db"), "{stderr}");
+        let job = json!({"handler": "report", "id": ID}).to_string();
+        file.execute("INSERT INTO meshwork_inbox (job) VALUES (?1)", [job]).expect("a row");
+        assert_eq!(ids(temp, &["--db", "app.db"]), [ID]);
+    }
+}
+
+#[test]
 fn a_pruned_prerequisite_permits_a_retry_only_if_it_succeeded() {
     let temp = tempfile::tempdir().unwrap();
     let path = temp.path().join("jobs.db");
