@@ -12,7 +12,7 @@ use meshwork_protocol::store::limits::LIST_MAX;
 use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::{
     CheckReplay, CountJobs, Counts, JobFilter, JobPage, JobRecord, ListJobs, ListPlace, ReadJob,
-    ReadWaits,
+    ReadSteps, ReadWaits, StepRecord,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -67,13 +67,15 @@ pub(super) async fn counts(Viewer(page): Viewer) -> Result<Json<Counts>, Refusal
     Ok(Json(page.read(CountJobs).await?))
 }
 
-/// One job, with what it waits for.
+/// One job, with what it waits for and its steps.
 #[derive(Serialize)]
 pub(super) struct Detail {
     #[serde(flatten)]
     record: JobRecord,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waits_for: Vec<Wait>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    steps: Vec<StepRecord>,
 }
 
 pub(super) async fn read(Viewer(page): Viewer, id: Path<String>) -> Result<Json<Detail>, Refusal> {
@@ -81,8 +83,11 @@ pub(super) async fn read(Viewer(page): Viewer, id: Path<String>) -> Result<Json<
     let record = page.read(ReadJob { job }).await?;
     let record =
         record.ok_or_else(|| Refusal(StatusCode::NOT_FOUND, format!("job {id} was not found")))?;
+    // The id of a duplicate from the inbox stands for another job.
+    let job = record.spec.id;
     let waits = page.read(ReadWaits { jobs: vec![job] }).await?.pop();
-    Ok(Json(Detail { record, waits_for: waits.map(|(_, waits)| waits).unwrap_or_default() }))
+    let waits_for = waits.map(|(_, waits)| waits).unwrap_or_default();
+    Ok(Json(Detail { record, waits_for, steps: page.read(ReadSteps { job }).await? }))
 }
 
 /// Requeues a job. The answer counts the jobs that were cancelled because of it, if there are any.

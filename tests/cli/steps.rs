@@ -1,11 +1,12 @@
-//! Tests that `meshwork jobs ID` shows a job's steps.
+//! Tests that `meshwork jobs ID` and the dashboard show a job's steps.
 
 use std::time::Duration;
 
 use meshwork::prelude::*;
 use meshwork_test_support::cli::jobs::{lines, tell};
 use meshwork_test_support::wait::eventually;
-use serde_json::json;
+use meshwork_test_support::web::{Running, ask};
+use serde_json::{Value, json};
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Order;
@@ -38,4 +39,10 @@ async fn a_jobs_record_lists_its_steps() {
     let (at_ms, result) = (charge["at_ms"].as_u64().expect("a time"), json!({"cents": 7}));
     assert_eq!(*charge, json!({"name": "charge", "attempt": 1, "at_ms": at_ms, "result": result}));
     assert_eq!((&none["wakes_in_ms"], none.get("result")), (&json!(0), None));
+
+    let node = "node --id b --db meshwork.db --bind 127.0.0.1:0 --http 127.0.0.1:0";
+    let node = Running::start(temp.path(), node).await;
+    let (_, body) = ask(node.address, &format!("GET /api/jobs/{job}"), &[]).await;
+    let served: Value = serde_json::from_str(&body).expect("a record");
+    assert_eq!(served["steps"][0], *charge);
 }

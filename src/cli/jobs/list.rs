@@ -30,6 +30,8 @@ pub(crate) fn run(args: &JobsArgs) -> ExitCode {
 async fn one(store: &StoreHandle, job: JobId, json: bool) -> Result<ExitCode, String> {
     let record = store.call(ReadJob { job }).await.map_err(|e| e.to_string())?;
     let record = record.ok_or_else(|| format!("the store has no job {job}"))?;
+    // The id of a duplicate from the inbox stands for another job.
+    let job = record.spec.id;
     // The record does not say why a job was cancelled; another life may have begun since it was read.
     let row = store.call(Lookup { jobs: vec![job] }).await.map_err(|e| e.to_string())?.pop();
     let row = row.filter(|row| row.state == record.summary.state);

@@ -27,8 +27,9 @@ impl JobContext {
     /// bytes without control characters. A job can have 1,024 steps, with 4 MiB of results in total.
     /// The steps last as long as the job's record, even across [`Mesh::retry`](crate::Mesh::retry).
     ///
-    /// Do not write through a handler's `PgTransaction` argument in `work`. A failed attempt rolls
-    /// those writes back, but the step stays stored and is not repeated.
+    /// If the handler takes a `PgTransaction`, do not write through it or call
+    /// [`enqueue`](Self::enqueue) in `work`. A failed attempt or a sleep rolls both back, but the step
+    /// stays stored and is not repeated.
     ///
     /// # Errors
     /// Returns the error of `work` unchanged. Returns a retryable error if the store fails, or if this

@@ -108,6 +108,11 @@ function history(job) {
   return steps.filter(([at]) => at != null).map(([at, what]) => `${moment(at)}  ${what}`).join("\n");
 }
 
+function stepLine({ at_ms, name, result, wakes_in_ms }) {
+  const content = wakes_in_ms === undefined ? JSON.stringify(result).slice(0, 200) : "sleep";
+  return `${moment(at_ms)}  ${name}: ${content}`;
+}
+
 async function open(id) {
   const job = await get(`jobs/${id}`, {}, exactly).catch(({ message }) => notice(message));
   if (!job) return;
@@ -122,6 +127,7 @@ async function open(id) {
     element("dl", {}, ...facts(job).flatMap(([name, value]) => [element("dt", {}, name), element("dd", {}, value)])),
     ...block("Error", job.error),
     ...block("History", history(job)),
+    ...block("Steps", job.steps?.map(stepLine).join("\n")),
     ...block("Arguments", JSON.stringify(job.arguments, null, 2)),
     ...block("Result", job.state === "succeeded" && JSON.stringify(job.result, null, 2)),
   );
