@@ -43,3 +43,25 @@ async fn a_clients_job_waits_while_its_handlers_queue_is_paused() {
     client.close().await;
     assert_eq!(test.mesh().queues().await, Ok(vec![]), "the shared store is still open");
 }
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Misfiled;
+
+impl Job for Misfiled {
+    const NAME: &'static str = "misfiled";
+    const QUEUE: &'static str = "two words";
+    type Output = String;
+}
+
+#[tokio::test]
+async fn a_handler_with_an_invalid_queue_runs_untyped_jobs_in_the_default_queue() {
+    let run = async |_: Misfiled, cx: JobContext| Ok::<_, JobError>(cx.queue().to_owned());
+    let test = TestMesh::start(Mesh::builder("test").job(run)).await.unwrap();
+    let client = test.client().await;
+    let error = client.enqueue(Enqueue::new(&Misfiled)).await.unwrap_err();
+    assert!(matches!(error, EnqueueError::BadName { what: "queue", .. }), "{error}");
+    let job = UntypedEnqueue::new("misfiled", &Misfiled).unwrap();
+    let job = client.enqueue_untyped(job).await.unwrap();
+    assert_eq!(test.drain().await.succeeded, 1);
+    assert_eq!(client.outcome_of(job.id).await, Ok(Outcome::Succeeded("default".to_owned())));
+}

@@ -43,14 +43,6 @@ pub enum StartError {
         /// The reason why the name is invalid.
         error: NameError,
     },
-    /// The name of a job type's queue is invalid.
-    #[error("queue `{name}`: {error}")]
-    QueueName {
-        /// The rejected name.
-        name: String,
-        /// The reason why the name is invalid.
-        error: NameError,
-    },
     /// Two handlers have the same name.
     #[error("handler `{0}` is registered twice")]
     DuplicateHandler(String),

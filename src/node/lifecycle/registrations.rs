@@ -94,9 +94,8 @@ impl Registrations {
             if job.max_attempts == 0 {
                 return Err(StartError::NoAttempts(name()));
             }
-            let queue = QueueName::new(job.queue)
-                .map_err(|error| StartError::QueueName { name: job.queue.into(), error })?;
-            let queue = (job.queue != QueueName::DEFAULT).then_some(queue);
+            // An invalid name fails each typed enqueue. Jobs from elsewhere can still run.
+            let queue = QueueName::new(job.queue).ok().filter(|_| job.queue != QueueName::DEFAULT);
             defaults
                 .insert(handler.clone(), HandlerDefaults { queue, max_attempts: job.max_attempts });
             let wrong = |error| StartError::HandlerLimits { name: name(), error };
