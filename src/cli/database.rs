@@ -165,7 +165,7 @@ impl Database {
                 Store::postgres_with(options)
             }
         };
-        Client::connect(store).await.map_err(|e| format!("--db: {e}"))
+        Client::open(store, upgrade).await.map_err(|e| format!("--db: {e}"))
     }
 }
 

@@ -26,13 +26,13 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(store: Store) -> Result<Self, StoreError> {
+    pub(super) async fn open(store: Store, may_upgrade: bool) -> Result<Self, StoreError> {
         let (opened, handle) = oneshot::channel();
         let (awaits, awaited) = mpsc::channel(LOOKUP_TURNS_MAX);
         let (is_closing, mut closing) = watch::channel(false);
         let serve = async move || {
             let is_own = !matches!(store.0, StoreKind::Shared(_));
-            let store = match start(store.0).await {
+            let store = match start(store.0, may_upgrade).await {
                 Ok(store) => store,
                 Err(error) => return drop(opened.send(Err(error))),
             };
@@ -64,7 +64,12 @@ impl Connection {
     }
 }
 
-async fn start(store: StoreKind) -> Result<StoreHandle, StoreError> {
+/// Opens the store. Without `may_upgrade`, its option `upgrade` only permits creating a missing schema.
+#[cfg_attr(
+    not(any(feature = "sqlite", feature = "postgres")),
+    allow(unused_variables, reason = "only databases have a schema")
+)]
+async fn start(store: StoreKind, may_upgrade: bool) -> Result<StoreHandle, StoreError> {
     match store {
         StoreKind::Shared(handle) => Ok(*handle),
         StoreKind::Memory(_) => Err(StoreError::Unusable(
@@ -74,15 +79,30 @@ async fn start(store: StoreKind) -> Result<StoreHandle, StoreError> {
         )),
         #[cfg(feature = "sqlite")]
         StoreKind::Sqlite { path, options, shared_file } => {
-            use meshwork_actors::store::sqlite::SqliteStore;
+            use meshwork_actors::store::sqlite::{OpenError, SqliteOptions, SqliteStore};
             let open = if shared_file { SqliteStore::open_shared } else { SqliteStore::open };
+            let upgrade = options.upgrade && may_upgrade;
             let store =
-                open(path, &options).map_err(|error| StoreError::Unusable(error.to_string()))?;
+                match open(&path, &SqliteOptions { upgrade, ..SqliteOptions::clone(&options) }) {
+                    Err(OpenError::Older { found: 0, .. }) if options.upgrade => {
+                        open(&path, &options)
+                    }
+                    opened => opened,
+                };
+            let store = store.map_err(|error| StoreError::Unusable(error.to_string()))?;
             Ok(StoreHandle::of(&store.start_fair().into_addr()))
         }
         #[cfg(feature = "postgres")]
         StoreKind::Postgres(options) => {
-            let store = meshwork_actors::store::postgres::PostgresStore::open(*options).await;
+            use meshwork_actors::store::postgres::{ConnectError, PostgresStore};
+            let mut first = options.clone();
+            first.upgrade &= may_upgrade;
+            let store = match PostgresStore::open(*first).await {
+                Err(ConnectError::Older { found: 0, .. }) if options.upgrade => {
+                    PostgresStore::open(*options).await
+                }
+                opened => opened,
+            };
             let store = store.map_err(|error| StoreError::Unusable(error.to_string()))?;
             Ok(StoreHandle::of(&store.start_fair().into_addr()))
         }

@@ -65,15 +65,21 @@ struct Inner {
 impl Client {
     /// Opens the store that the mesh's nodes use.
     ///
-    /// Like a node, the client creates or upgrades the store's tables, unless `upgrade` is off in
-    /// the store's options.
+    /// The client creates the store's tables if there are none, unless `upgrade` is off in the
+    /// store's options. It never upgrades them, because that would lock older nodes out.
     ///
     /// # Errors
     ///
-    /// Returns [`StoreError::Unusable`] if the database cannot be opened, or if `store` is
-    /// [`Store::memory`], which no node could share.
+    /// Returns [`StoreError::Unusable`] if the database cannot be opened or has an older schema, or
+    /// if `store` is [`Store::memory`], which no node could share.
     pub async fn connect(store: Store) -> Result<Self, StoreError> {
-        let connection = Connection::open(store).await?;
+        Self::open(store, false).await
+    }
+
+    /// Connects, and with `may_upgrade` treats the schema as a node does. For the binary's commands.
+    #[doc(hidden)]
+    pub async fn open(store: Store, may_upgrade: bool) -> Result<Self, StoreError> {
+        let connection = Connection::open(store, may_upgrade).await?;
         let placer = Arc::new(Placer::new(connection.store.call(Leases).await?));
         Ok(Self(Arc::new(Inner { connection, placer: Mutex::new((placer, Instant::now())) })))
     }

@@ -65,3 +65,14 @@ async fn a_handler_with_an_invalid_queue_runs_untyped_jobs_in_the_default_queue(
     assert_eq!(test.drain().await.succeeded, 1);
     assert_eq!(client.outcome_of(job.id).await, Ok(Outcome::Succeeded("default".to_owned())));
 }
+
+#[tokio::test]
+async fn a_client_does_not_upgrade_a_sqlite_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    Client::connect(Store::sqlite(&path)).await.unwrap().close().await;
+    let file = rusqlite::Connection::open(&path).unwrap();
+    file.execute_batch("PRAGMA user_version = 6").unwrap();
+    let error = Client::connect(Store::sqlite(&path)).await.unwrap_err();
+    assert!(error.to_string().contains("has schema version 6, but"), "{error}");
+}

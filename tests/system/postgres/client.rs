@@ -1,7 +1,8 @@
 //! The client, and batches in a handler's transaction.
 
 use meshwork::prelude::*;
-use meshwork::{PgTransaction, PostgresOptions};
+use meshwork::{Client, PgTransaction, PostgresOptions};
+use meshwork_actors::store::postgres::{MIGRATIONS, migrate, migrate_to};
 use meshwork_test_support::stores::SERVER;
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,15 @@ use super::fixtures::database;
 fn a_client_works_on_plain_tokio() {
     let store = Store::postgres(&SERVER.url(&database(&SERVER))).unwrap();
     meshwork_test_support::client::check(&store);
+}
+
+#[actix::test]
+async fn a_client_does_not_upgrade_the_schema() {
+    let options = PostgresOptions::new(&SERVER.url(&database(&SERVER))).unwrap();
+    migrate_to(&options, &MIGRATIONS[..1]).await.unwrap();
+    let error = Client::connect(Store::postgres_with(options.clone())).await.unwrap_err();
+    assert!(error.to_string().contains("has the older schema version 1"), "{error}");
+    assert_eq!(migrate(&options).await.unwrap().from, 1);
 }
 
 /// Enqueues a batch, and then succeeds or fails.
