@@ -461,3 +461,17 @@ fn a_debounced_job_shows_its_key_and_its_replacement() {
         assert!(status != Some(0) && stderr.contains(says), "{stderr}");
     }
 }
+
+#[test]
+fn retrying_all_dead_jobs_skips_debounced_ones_with_old_arguments() {
+    let temp = database();
+    let temp = temp.path();
+    let enqueue = ["enqueue", "reindex", "--debounce", "doc/1", "--debounce-for", "1h"];
+    tell(temp, &enqueue);
+    let file = rusqlite::Connection::open(temp.join("meshwork.db")).expect("the database");
+    let die = "UPDATE job_states SET state = 6, error = 'no', finished_ms = 1";
+    assert_eq!(file.execute(die, []), Ok(1));
+    tell(temp, &enqueue);
+    let skipped = "debounced jobs that were skipped, because newer ones replaced them: 1\n";
+    assert_eq!(run(temp, &["retry", "--dead"]), ("queued: 0\n".into(), skipped.into(), Some(0)));
+}

@@ -5,13 +5,15 @@ use std::time::{Duration, SystemTime};
 use meshwork_actors::jobs::enqueue::{Enqueue, Job};
 use meshwork_actors::request::json::{read_jobs, write_job};
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::job::{JobSpec, JobState, Prerequisite, Recorded, Terms};
-use meshwork_protocol::store::{Cancel, Lookup, Prune, ReadJob, ReadPrerequisites};
+use meshwork_protocol::job::{Disposition, JobSpec, JobState, Prerequisite, Recorded, Terms};
+use meshwork_protocol::store::limits::SHARE_MAX;
+use meshwork_protocol::store::{Cancel, Ended, Lookup, Prune, ReadJob, ReadPrerequisites};
 use meshwork_test_support::stores::json_cases::{
     accepted, assert_defaults, assert_error, assert_stored, rejected,
 };
 use meshwork_test_support::stores::{START_MS, Subject, start_sqlite};
 use meshwork_test_support::stores::{ask, id, insert, register, spec, unclaimed};
+use meshwork_test_support::stores::{brief, claim, claim_due, finish, start};
 use rusqlite::Connection;
 
 const INSERT: &str = "INSERT INTO meshwork_inbox (job) VALUES (?1)";
@@ -183,4 +185,41 @@ async fn a_job_gets_the_defaults_of_its_handler() {
     let t = Subject::sqlite();
     assert_defaults(&t.store, async |text| assert_eq!(connect(&t).execute(INSERT, [text]), Ok(1)))
         .await;
+}
+
+#[actix::test]
+async fn a_debounced_backlog_in_the_inbox_runs_once_and_gets_its_outcome_in_steps() {
+    let t = Subject::sqlite_shared();
+    let [a] = register(&t.store, ["a"]).await;
+    let mut file = connect(&t);
+    let mut edit = |jobs: std::ops::RangeInclusive<u64>| {
+        let tx = file.transaction().unwrap();
+        let insert = "INSERT INTO meshwork_inbox (job, inserted_ms) VALUES (?1, ?2)";
+        for n in jobs {
+            let fields = r#""handler":"digest","debounce":"k","debounce_for":"1s""#;
+            let job = format!(r#"{{{fields},"id":"{}"}}"#, id(n));
+            tx.execute(insert, (job, START_MS as i64)).unwrap();
+        }
+        tx.commit().unwrap();
+    };
+    let last = SHARE_MAX as u64 + 3;
+    edit(1..=last);
+    assert_eq!(states(&t, &[last]).await, [(id(last), JobState::Scheduled)]);
+    t.clock.advance(Duration::from_secs(1));
+    assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(last), 1, 1)]);
+    start(&t.store, &a, vec![claim(last, 1)]).await;
+    edit(last + 1..=last + 1);
+    assert_eq!(states(&t, &[last + 1]).await, [(id(last + 1), JobState::Scheduled)]);
+    assert_eq!(claim_due(&t.store, &a, 9).await, []);
+    let disposition = Disposition::Dead("no".into());
+    finish(&t.store, vec![Ended { claim: claim(last, 1), disposition }]).await;
+    assert_eq!(count(&file, "meshwork_job WHERE state = 'dead'"), 1 + SHARE_MAX as i64);
+
+    // The leader is kept until the last two jobs have its outcome.
+    t.clock.advance(Duration::from_secs(9));
+    let prune = Prune { state: JobState::Dead, age: Duration::from_secs(1), max: usize::MAX };
+    while ask(&t.store, prune).await.unwrap() > 0 {}
+    assert_eq!(count(&file, "meshwork_job WHERE state = 'dead'"), 1);
+    assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(last + 1), 1, 1)]);
+    assert_eq!(count(&file, "meshwork_job WHERE state = 'dead'"), 3);
 }

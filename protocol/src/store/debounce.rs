@@ -15,6 +15,7 @@
 //! | A job arrives otherwise. | The job begins a burst. |
 //! | The front leader [waits for a retry](yields), and a burst is behind it. | The bursts merge under the newer leader. |
 //! | A leader finishes. | Its burst gets its outcome, and the burst behind moves to the front. |
+//! | A leader reaches the front. | It replaces the older dead leaders of its key. They stay dead, but a [replay](super::Replay) can no longer run their arguments. |
 //!
 //! Invariant: only the front leader can be claimed, so the runs of a key never overlap.
 

@@ -42,6 +42,10 @@ pub const EXPIRE_MAX: usize = CLAIM_MAX;
 /// milliseconds. Later claims and lease renewals process the rest.
 pub const SETTLE_MAX: usize = 512;
 
+/// The maximum number of replaced debounced jobs that get their outcome in one transaction. A job
+/// counts once more for each KiB of the result, because each gets a copy.
+pub const SHARE_MAX: usize = 8 * SETTLE_MAX;
+
 /// The maximum number of jobs that one claim passes over because of mesh-wide limits, which takes
 /// some tens of milliseconds. The next claim continues.
 pub const PARK_MAX: usize = 4 * CLAIM_MAX;

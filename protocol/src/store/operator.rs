@@ -162,7 +162,7 @@ pub struct JobRecord {
     /// an operator retried the job.
     pub errors: Vec<AttemptError>,
     /// The newer job of the same debounce key that has replaced this one. Once that job has finished,
-    /// it is the one whose outcome this job has.
+    /// it is the one whose outcome this job has, unless this job was already dead.
     pub replaced_by: Option<JobId>,
 }
 

@@ -92,7 +92,10 @@ impl fmt::Display for Refusal {
                  when that job has finished"
             ),
             Self::Replaced(job) => {
-                write!(f, "the newer job {job} of its debounce key replaced it; retry that job")
+                write!(
+                    f,
+                    "the newer job {job} of its debounce key replaced it; retry the newest job of the key"
+                )
             }
             Self::Settling => f.write_str(
                 "the jobs that depend on it are still being updated; try again while a node is \

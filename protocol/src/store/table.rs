@@ -372,6 +372,7 @@ impl JobTable {
     fn take(&mut self, seq: u64) -> Option<Row> {
         let row = self.rows.remove(&seq)?;
         self.counts.set(row.state, self.counts.of(row.state) - 1);
+        self.bursts.remove(seq, &row);
         if let Some(key) = row.unique_key() {
             self.unique.remove(&key);
         }
@@ -416,6 +417,7 @@ impl JobTable {
     fn put(&mut self, seq: u64, mut row: Row) {
         row.is_parked &= matches!(row.state, JobState::Scheduled | JobState::Failed);
         self.counts.set(row.state, self.counts.of(row.state) + 1);
+        self.bursts.add(seq, &row);
         if let Some(key) = row.unique_key() {
             self.unique.insert(key, seq);
         }
@@ -462,6 +464,7 @@ impl JobTable {
             && let Some(forgotten) = self.rows.remove(&oldest)
         {
             self.seqs.remove(&forgotten.spec.id);
+            self.bursts.remove(oldest, &forgotten);
             self.edges.forget(oldest, forgotten.state);
         }
     }

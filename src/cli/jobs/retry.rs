@@ -23,7 +23,7 @@ const OFFERED_MAX: usize = 1_000;
 
 pub(crate) fn run(args: &RetryArgs) -> ExitCode {
     database::ask(args.store.db.as_ref(), async |store| {
-        let (mut queued, mut complaints) = (Vec::new(), Vec::new());
+        let (mut queued, mut complaints, mut replaced) = (Vec::new(), Vec::new(), 0);
         for jobs in batches(store, args).await? {
             let replayed = store.call(Replay { jobs: jobs.clone() }).await.map_err(|error| {
                 match queued.len() {
@@ -33,13 +33,18 @@ pub(crate) fn run(args: &RetryArgs) -> ExitCode {
             })?;
             let done: HashSet<&JobId> = replayed.iter().collect();
             let left = jobs.into_iter().filter(|job| !done.contains(job)).collect();
-            complaints.extend(explain(store, args, left).await?);
+            complaints.extend(explain(store, args, left, &mut replaced).await?);
             queued.extend(replayed);
         }
         let of = if args.dependants { &[] } else { &queued[..] };
         let offered = cancelled_because_of(store, of, OFFERED_MAX).await;
         let offered = offered.map_err(|e| format!("{e}; {} jobs were requeued", queued.len()))?;
         report(args, &queued, &complaints, offered.len())?;
+        if replaced > 0 {
+            output::err(&format!(
+                "debounced jobs that were skipped, because newer ones replaced them: {replaced}"
+            ));
+        }
         Ok(if complaints.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     })
 }
@@ -84,17 +89,23 @@ async fn listed(store: &StoreHandle, args: &RetryArgs) -> Result<Vec<Vec<JobId>>
     Ok(batches)
 }
 
-/// Returns a line for each job of `left` that the user expected to be requeued.
+/// Returns a line for each job of `left` that the user expected to be requeued. Debounced jobs
+/// with outdated arguments are only counted in `replaced`, unless the user named them.
 async fn explain(
     store: &StoreHandle,
     args: &RetryArgs,
-    left: Vec<JobId>,
+    mut left: Vec<JobId>,
+    replaced: &mut usize,
 ) -> Result<Vec<String>, String> {
     if left.is_empty() {
         return Ok(Vec::new());
     }
     let refusals = store.call(CheckReplay { jobs: left.clone() }).await;
     let refusals: HashMap<_, _> = refusals.map_err(|e| e.to_string())?.into_iter().collect();
+    let is_outdated = |id: &mut JobId| {
+        matches!(refusals.get(id), Some(Refusal::Replaced(_))) && !args.ids.contains(id)
+    };
+    *replaced += left.extract_if(.., is_outdated).count();
     let rows = store.call(Lookup { jobs: left.clone() }).await.map_err(|e| e.to_string())?;
     let states: HashMap<_, _> = rows.into_iter().map(|row| (row.id, row.state)).collect();
     let is_sweep = args.ids.is_empty() && !args.dead;

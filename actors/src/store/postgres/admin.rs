@@ -48,7 +48,7 @@ const PRUNE: &str = "
                 SELECT FROM (SELECT job FROM meshwork.prerequisites WHERE other = s.id OFFSET 0) p
                 JOIN meshwork.job_states w ON w.id = p.job WHERE w.state + 0 NOT IN (4, 6, 7) OFFSET 0
             ))
-            AND NOT (s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id OFFSET 0))
+            AND NOT (s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id AND d.role <> 3 OFFSET 0))
         ORDER BY s.finished_ms LIMIT $3 FOR UPDATE OF s SKIP LOCKED
     ),
     next AS (
@@ -75,6 +75,7 @@ const PRUNE: &str = "
     ),
     errors AS (DELETE FROM meshwork.attempt_errors WHERE job = ANY (ARRAY(SELECT id FROM old))),
     steps AS (DELETE FROM meshwork.steps WHERE job = ANY (ARRAY(SELECT id FROM old WHERE has_steps))),
+    leaders AS (DELETE FROM meshwork.debounced WHERE $1 = 6 AND job = ANY (ARRAY(SELECT id FROM old))),
     bodies AS (DELETE FROM meshwork.jobs WHERE id = ANY (ARRAY(SELECT id FROM old)))
     DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM old)) RETURNING 1";
 /// Waits for the exchanges that may have missed a pause or a limit. Later ones see it.

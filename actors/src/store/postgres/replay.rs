@@ -37,7 +37,7 @@ const CANDIDATES: &str = "
             AND o.due_by & 2 = 2 AND o.seq > s.seq OFFSET 0
     ), EXISTS (
         SELECT FROM meshwork.prerequisites p WHERE p.other = s.id AND p.is_noted AND NOT p.has_ended OFFSET 0
-    ) OR s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id OFFSET 0), l.*, s.replaced_by
+    ) OR s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id AND d.role <> 3 OFFSET 0), l.*, s.replaced_by
     FROM unnest($1) WITH ORDINALITY u(id, nth)
     CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = u.id AND state + 0 IN (6, 7) OFFSET 0) s
     CROSS JOIN LATERAL (

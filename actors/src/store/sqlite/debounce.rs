@@ -5,18 +5,19 @@
 
 use meshwork_protocol::job::{JobSpec, JobState};
 use meshwork_protocol::store::debounce::{Leader, yields};
+use meshwork_protocol::store::limits::SHARE_MAX;
 use rusqlite::OptionalExtension;
 
 use super::columns::number;
 use super::database::Tx;
 use super::reads::state;
 
-/// The columns and the index of debounced jobs.
+/// The columns and the indexes of debounced jobs.
 pub(super) const SCHEMA: &str = "
 -- 'TENANT HANDLER KEY'. The quiet period is the job's delay.
 ALTER TABLE job_states ADD COLUMN debounce_key TEXT;
 ALTER TABLE job_states ADD COLUMN debounce_max_ms INTEGER;
--- A random number that a job shares with the jobs that it has replaced.
+-- A random number that a job shares with the jobs that it has replaced, until they have its outcome.
 ALTER TABLE job_states ADD COLUMN burst INTEGER;
 -- The time on the monotonic clock beyond which newer jobs cannot postpone the job.
 ALTER TABLE job_states ADD COLUMN deadline_ms INTEGER;
@@ -24,6 +25,8 @@ ALTER TABLE job_states ADD COLUMN deadline_ms INTEGER;
 ALTER TABLE job_states ADD COLUMN replaced_by BLOB;
 CREATE INDEX meshwork_bursts ON job_states (debounce_key, replaced_by IS NULL, burst)
     WHERE burst IS NOT NULL AND state IN (0, 1, 2, 3, 5);
+CREATE INDEX meshwork_dead_leaders ON job_states (debounce_key)
+    WHERE burst IS NOT NULL AND state = 6 AND replaced_by IS NULL;
 ";
 
 const ANY: &str = "
@@ -48,15 +51,29 @@ const REPLACE: &str = "
 const MOVE: &str = "
     UPDATE job_states INDEXED BY meshwork_bursts SET burst = ?3
     WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 0 AND burst = ?2 AND state IN (0, 1, 2, 3, 5)";
+/// The burst of a leader and the size of its result, if any replaced job still lacks that outcome.
+const UNSHARED: &str = "
+    SELECT l.burst, coalesce(length(CAST(l.result AS BLOB)), 0) FROM job_states l WHERE l.seq = ?1 AND EXISTS (
+        SELECT 1 FROM job_states INDEXED BY meshwork_bursts
+        WHERE debounce_key = l.debounce_key AND (replaced_by IS NULL) = 0 AND burst = l.burst
+            AND state IN (0, 1, 2, 3, 5)
+    )";
 const SHARE: &str = "
-    UPDATE job_states INDEXED BY meshwork_bursts SET finished_ms = ?3,
+    UPDATE job_states SET finished_ms = ?3, burst = NULL,
         (state, cause, result, error, attempts, replaced_by) = (
             SELECT l.state, l.cause, l.result, l.error, iif(l.state = 6, l.attempts, job_states.attempts), j.id
             FROM job_states l CROSS JOIN jobs j ON j.seq = l.seq WHERE l.seq = ?2
         )
-    WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 0 AND state IN (0, 1, 2, 3, 5)
-        AND burst = (SELECT l.burst FROM job_states l WHERE l.seq = ?2)
-    RETURNING seq";
+    WHERE seq IN (
+        SELECT seq FROM job_states INDEXED BY meshwork_bursts
+        WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 0 AND burst = ?4 AND state IN (0, 1, 2, 3, 5) LIMIT ?5
+    ) RETURNING seq";
+const SHARE_LATER: &str = "INSERT OR IGNORE INTO untold VALUES (?1)";
+const SHARING: &str =
+    "SELECT u.seq FROM untold u CROSS JOIN job_states s ON s.seq = u.seq WHERE s.burst IS NOT NULL";
+const REPLACE_DEAD: &str = "
+    UPDATE job_states INDEXED BY meshwork_dead_leaders SET replaced_by = (SELECT id FROM jobs WHERE seq = ?2)
+    WHERE debounce_key = ?1 AND burst IS NOT NULL AND state = 6 AND replaced_by IS NULL AND seq < ?2";
 const RELEASE: &str = "UPDATE job_states SET due_by = 1 WHERE seq = ?1 RETURNING priority";
 
 /// A burst, by its leader.
@@ -131,7 +148,7 @@ fn arrive(
         }
     };
     if is_in_front {
-        release(tx, seq)?;
+        release(tx, key, seq)?;
     }
     Ok(())
 }
@@ -147,7 +164,8 @@ fn succeed(tx: &Tx<'_>, burst: &Burst, seq: i64, deadline_ms: Option<u64>) -> ru
 }
 
 /// Lets a leader become due, and returns its priority.
-fn release(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<i16> {
+fn release(tx: &Tx<'_>, key: &str, seq: i64) -> rusqlite::Result<i16> {
+    tx.connection.prepare_cached(REPLACE_DEAD)?.execute((key, seq))?;
     tx.connection.prepare_cached(RELEASE)?.query_row([seq], |row| row.get(0))
 }
 
@@ -156,27 +174,56 @@ pub(super) fn is_in_use(tx: &Tx<'_>) -> rusqlite::Result<bool> {
     tx.connection.prepare_cached(ANY)?.exists([])
 }
 
+/// Gives the outcome of a finished leader to as many replaced jobs as there is `room` for, and
+/// returns them. Later claims and lease renewals continue with the rest.
+fn share(tx: &Tx<'_>, key: &str, leader: i64, room: &mut i64) -> rusqlite::Result<Vec<i64>> {
+    let mut unshared = tx.connection.prepare_cached(UNSHARED)?;
+    let found = unshared.query_row([leader], |row| Ok((row.get(0)?, row.get(1)?))).optional()?;
+    let Some((burst, bytes)): Option<(i64, i64)> = found else { return Ok(Vec::new()) };
+    let weight = (1 + bytes / 1_024).min(SHARE_MAX as i64);
+    let mut share = tx.connection.prepare_cached(SHARE)?;
+    let of = (key, leader, number(tx.now.unix_ms), burst, *room / weight);
+    let shared: Vec<i64> = share.query_map(of, |row| row.get(0))?.collect::<Result<_, _>>()?;
+    *room -= weight * shared.len() as i64;
+    if unshared.exists([leader])? {
+        tx.connection.prepare_cached(SHARE_LATER)?.execute([leader])?;
+        tx.released(i16::MIN);
+    }
+    Ok(shared)
+}
+
+/// Removes from `seqs` the leaders whose outcome is still needed, so that they are not pruned.
+pub(super) fn remove_sharing(tx: &Tx<'_>, seqs: &mut Vec<i64>) -> rusqlite::Result<()> {
+    let mut sharing = tx.connection.prepare_cached(SHARING)?;
+    for leader in sharing.query_map([], |row| row.get(0))? {
+        let leader: i64 = leader?;
+        seqs.retain(|seq| *seq != leader);
+    }
+    Ok(())
+}
+
 /// Updates the keys of jobs that may have finished or stopped running. Returns the replaced jobs
 /// that have finished with them.
 pub(super) fn settle(tx: &Tx<'_>, seqs: &[i64]) -> rusqlite::Result<Vec<i64>> {
-    let mut finished = Vec::new();
+    let (mut finished, mut room) = (Vec::new(), SHARE_MAX as i64);
     if !is_in_use(tx)? {
         return Ok(finished);
     }
     for &seq in seqs {
-        let Some((key, false, state)) = key_of(tx, seq)? else { continue };
+        let Some((key, was_replaced, state)) = key_of(tx, seq)? else { continue };
+        // A dead leader can be replaced before all of its burst has the outcome.
+        if was_replaced && state != JobState::Dead {
+            continue;
+        }
         if state.is_final() {
-            let mut share = tx.connection.prepare_cached(SHARE)?;
-            for seq in share.query_map((&key, seq, number(tx.now.unix_ms)), |row| row.get(0))? {
-                finished.push(seq?);
-            }
+            finished.extend(share(tx, &key, seq, &mut room)?);
         }
         match &bursts(tx, &key)?[..] {
-            [only] if only.is_behind => tx.released(release(tx, only.seq)?),
+            [only] if only.is_behind => tx.released(release(tx, &key, only.seq)?),
             [front, next] if yields(front.leader.state) => {
                 tx.connection.prepare_cached(MOVE)?.execute((&key, next.number, front.number))?;
                 succeed(tx, front, next.seq, next.leader.deadline_ms)?;
-                tx.released(release(tx, next.seq)?);
+                tx.released(release(tx, &key, next.seq)?);
             }
             _ => {}
         }

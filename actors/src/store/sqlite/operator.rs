@@ -14,6 +14,7 @@ use rusqlite::{Row, params};
 
 use super::columns::{name, number, unsigned};
 use super::database::Tx;
+use super::debounce::remove_sharing;
 use super::due::is_of_the_row;
 use super::duplicates::{forget_duplicates, holder_of};
 use super::ends::BEHIND;
@@ -201,11 +202,12 @@ impl Operation for Prune {
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let Some(until_ms) = tx.now.ended_until(self.age) else { return Ok(Ok(0)) };
         let max = self.max.min(PRUNE_MAX) as i64;
-        let old = tx
+        let mut old = tx
             .connection
             .prepare_cached(OLD)?
             .query_map((self.state.number(), number(until_ms), max), |row| row.get(0))?
             .collect::<rusqlite::Result<Vec<i64>>>()?;
+        remove_sharing(tx, &mut old)?;
         forget_prerequisites(tx, &old, self.state)?;
         forget_duplicates(tx, &old)?;
         for sql in REMOVE {

@@ -49,8 +49,12 @@ fn check_key(jobs: &[(JobId, Standing)]) -> Result<(), String> {
         let Some((_, newer)) = jobs[nth + 1..].iter().find(|(other, _)| *other == by) else {
             return Err(format!("{job} is replaced by {by}, which is not newer"));
         };
-        let has_outcome =
-            own.state.is_final() && own.state == newer.state && newer.replaced_by.is_none();
+        // A job that has died in its own run keeps that outcome when it is replaced.
+        let has_died = |it: &Standing| it.state == JobState::Dead && it.token.0 > 0;
+        let has_outcome = has_died(own)
+            || (own.state.is_final()
+                && own.state == newer.state
+                && (newer.replaced_by.is_none() || has_died(newer)));
         let is_waiting = own.state == JobState::Scheduled
             && jobs[nth + 1..]
                 .iter()

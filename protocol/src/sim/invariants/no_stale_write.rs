@@ -39,6 +39,8 @@ impl Invariant for NoStaleWrite {
                     let failed = Standing { state: JobState::Failed, ..after.clone() };
                     (before.state != JobState::Running && after.token == before.token)
                         || is_allowed(applied, job, before, &failed, floor)
+                        || (after.state == JobState::Dead
+                            && is_allowed(applied, job, before, after, floor))
                 }
                 Some(before) if is_parked(world, applied, before, after) => true,
                 Some(before) => is_allowed(applied, job, before, after, floor),

@@ -6,6 +6,7 @@
 use crate::sim::store::{Applied, Change};
 use crate::sim::world::Invariant;
 use crate::sim::world::World;
+use crate::store::Standing;
 
 #[derive(Debug)]
 pub(super) struct TokensGrow;
@@ -22,7 +23,10 @@ impl Invariant for TokensGrow {
             if after.token < before.token || (changes_hands && after.token == before.token) {
                 return Err(format!("{job} went from {before:?} to {after:?}"));
             }
-            if before.state.is_final() {
+            // A dead debounced job keeps its outcome when a newer one replaces it.
+            let is_only_replaced = before.replaced_by.is_none()
+                && *after == Standing { replaced_by: after.replaced_by, ..before.clone() };
+            if before.state.is_final() && !is_only_replaced {
                 return Err(format!("{job} was {before:?}, and is {after:?}"));
             }
         }

@@ -1,19 +1,21 @@
 //! Applies the rules of [debouncing](crate::store::debounce) in the in-memory table.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::JobTable;
 use super::row::{Row, UniqueKey};
+use super::{JobTable, remove_from};
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::debounce::{Leader, yields};
 
-/// The unfinished jobs that have a debounce key.
+/// The unfinished and the dead jobs that have a debounce key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Bursts {
     /// The one or two bursts of each key, the front one first.
     of: HashMap<UniqueKey, Vec<Burst>>,
+    /// The dead leaders of each key that no newer job has replaced.
+    dead: BTreeMap<UniqueKey, BTreeSet<u64>>,
     /// The jobs that have finished or stopped running since the table was last settled.
     pub(super) changed: Vec<u64>,
 }
@@ -28,6 +30,26 @@ struct Burst {
 fn key_of(row: &Row) -> Option<UniqueKey> {
     let key = row.spec.terms.debounce.as_ref()?.key.clone();
     Some((row.spec.handler.clone(), row.spec.tenant.clone(), key))
+}
+
+fn key_of_dead_leader(row: &Row) -> Option<UniqueKey> {
+    if row.state == JobState::Dead && row.replaced_by.is_none() { key_of(row) } else { None }
+}
+
+impl Bursts {
+    /// Notes a row that enters the table.
+    pub(super) fn add(&mut self, seq: u64, row: &Row) {
+        if let Some(key) = key_of_dead_leader(row) {
+            self.dead.entry(key).or_default().insert(seq);
+        }
+    }
+
+    /// Notes a row that leaves the table.
+    pub(super) fn remove(&mut self, seq: u64, row: &Row) {
+        if let Some(key) = key_of_dead_leader(row) {
+            remove_from(&mut self.dead, &key, &seq);
+        }
+    }
 }
 
 impl JobTable {
@@ -142,8 +164,14 @@ impl JobTable {
     /// if it was held back until now.
     fn release_front(&mut self, key: UniqueKey, bursts: Vec<Burst>) -> Option<i16> {
         let front = bursts.first()?.leader;
+        let dead = self.bursts.dead.get(&key).into_iter().flat_map(|dead| dead.range(..front));
+        let dead: Vec<u64> = dead.copied().collect();
         self.bursts.of.insert(key, bursts);
-        self.rows.get(&front).filter(|row| row.is_behind && !row.state.is_final())?;
+        let id =
+            self.rows.get(&front).filter(|row| row.is_behind && !row.state.is_final())?.spec.id;
+        for seq in dead {
+            self.change(seq, |row| row.replaced_by = Some(id));
+        }
         self.change(front, |row| {
             row.is_behind = false;
             row.spec.priority

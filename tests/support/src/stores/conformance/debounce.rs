@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::{Claim, Disposition, JobSpec, JobState, Recorded};
+use meshwork_protocol::store::mesh_limits::Limit;
 use meshwork_protocol::store::replay::Refusal;
 use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::*;
@@ -193,10 +194,97 @@ pub(super) async fn a_replayed_debounced_job_overrides_no_newer_arguments(t: Sub
     assert_eq!(replay(&[2, 1]).await, [id(2), id(1)]);
     end(&t, run(&t, &a, 2).await, dead()).await;
     assert_eq!(state(&t.store, 1).await, JobState::Dead);
+    assert_eq!(replay(&[1, 2]).await, [id(1), id(2)]);
+    cancel(&t, [2]).await;
     edit(&t, &a, [3], None).await;
     assert_eq!(replay(&[1, 2]).await, [id(1), id(2)]);
     assert_eq!(claim_due(&t.store, &a, 9).await, []);
     wait(&t, 10);
     end(&t, run(&t, &a, 3).await, Disposition::Succeeded("3".into())).await;
     assert_eq!(recorded(&t, [1, 2]).await, [result(3), result(3)]);
+}
+
+pub(super) async fn a_dead_debounced_job_is_not_replayed_after_a_newer_one(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let all = || [1, 2, 3, 4].map(id).to_vec();
+    let dead = || Disposition::Dead("no".into());
+    let prune =
+        async |state| ask(&t.store, Prune { state, age: Duration::from_millis(1), max: 9 }).await;
+    edit(&t, &a, [1], None).await;
+    wait(&t, 10);
+    end(&t, run(&t, &a, 1).await, dead()).await;
+    // The newer job arrives after the death of job 1, and before that of job 2.
+    edit(&t, &a, [2], None).await;
+    wait(&t, 10);
+    let claim = run(&t, &a, 2).await;
+    edit(&t, &a, [3], None).await;
+    assert_eq!(ask(&t.store, Replay { jobs: all() }).await, Ok(vec![]));
+    end(&t, claim, dead()).await;
+    wait(&t, 10);
+    end(&t, run(&t, &a, 3).await, Disposition::Succeeded("3".into())).await;
+    wait(&t, 10);
+    assert_eq!(prune(JobState::Succeeded).await, Ok(1));
+    let refused = ask(&t.store, CheckReplay { jobs: all() }).await.unwrap();
+    assert_eq!(refused, [(id(1), Refusal::Replaced(id(2))), (id(2), Refusal::Replaced(id(3)))]);
+    edit(&t, &a, [4], None).await;
+    wait(&t, 10);
+    end(&t, run(&t, &a, 4).await, dead()).await;
+    assert_eq!(ask(&t.store, Replay { jobs: all() }).await, Ok(vec![id(4)]));
+    end(&t, run(&t, &a, 4).await, dead()).await;
+    wait(&t, 10);
+    assert_eq!(prune(JobState::Dead).await, Ok(3));
+    // The key works as new.
+    edit(&t, &a, [4], None).await;
+    wait(&t, 10);
+    run(&t, &a, 4).await;
+}
+
+pub(super) async fn a_large_debounced_result_reaches_every_replaced_job(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    edit(&t, &a, [1, 2, 3, 4, 5, 6], None).await;
+    wait(&t, 10);
+    let text = format!("\"{}\"", "x".repeat((1 << 20) - 2));
+    end(&t, run(&t, &a, 6).await, Disposition::Succeeded(text.as_str().into())).await;
+    assert_eq!(claim_due(&t.store, &a, 9).await, []);
+    let outcome = Some(Recorded::Succeeded(text.into()));
+    assert!(recorded(&t, [1, 2, 3, 4, 5]).await.iter().all(|it| *it == outcome));
+}
+
+pub(super) async fn a_debounced_job_that_waits_for_a_limit_is_replaced(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let limit = Some(Limit::new().concurrency(1));
+    ask(&t.store, SetLimit { target: "l".into(), limit, is_default: false }).await.unwrap();
+    let enqueue = async |mut job: JobSpec| {
+        job.terms.limit = Some("l".into());
+        insert(&t.store, &a, vec![unclaimed(job, "a")]).await;
+        wait(&t, 10);
+    };
+    enqueue(spec(1)).await;
+    let holder = run(&t, &a, 1).await;
+    for n in [2, 3] {
+        enqueue(debounced(n, "k", 10, None)).await;
+        assert_eq!(claim_due(&t.store, &a, 9).await, []);
+    }
+    end(&t, holder, Disposition::Succeeded("1".into())).await;
+    assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(3), 1, 1)]);
+    // A claimed job loses its permit with its claim.
+    enqueue(debounced(4, "k", 10, None)).await;
+    end(&t, run(&t, &a, 4).await, Disposition::Succeeded("4".into())).await;
+    assert_eq!(recorded(&t, [2, 3]).await, [result(4), result(4)]);
+}
+
+pub(super) async fn a_debounced_job_gets_no_steps_from_the_one_it_replaces(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    edit(&t, &a, [1], None).await;
+    wait(&t, 10);
+    let claim = run(&t, &a, 1).await;
+    let step = || SaveStep { claim, name: "s".into(), value: StepValue::Result("1".into()) };
+    assert_eq!(ask(&t.store, step()).await, Ok(true));
+    let delay = Duration::from_secs(3_600);
+    end(&t, claim, Disposition::Snoozed { delay, reason: "r".into() }).await;
+    edit(&t, &a, [2], None).await;
+    assert_eq!(ask(&t.store, SaveStep { name: "late".into(), ..step() }).await, Ok(false));
+    wait(&t, 10);
+    run(&t, &a, 2).await;
+    assert_eq!(ask(&t.store, ReadSteps { job: id(2) }).await, Ok(vec![]));
 }

@@ -139,6 +139,10 @@ cases! {
         a_crashed_debounced_job_finishes_before_the_newer_one,
         cancelling_a_debounced_job_cancels_those_that_it_replaced,
         a_replayed_debounced_job_overrides_no_newer_arguments,
+        a_dead_debounced_job_is_not_replayed_after_a_newer_one,
+        a_large_debounced_result_reaches_every_replaced_job,
+        a_debounced_job_that_waits_for_a_limit_is_replaced,
+        a_debounced_job_gets_no_steps_from_the_one_it_replaces,
     }
     prerequisites {
         a_clock_that_is_ahead_when_a_prerequisite_ends_holds_no_job_back,
