@@ -125,6 +125,7 @@ fn a_reached_limit_is_used_to_90_percent() {
     let queue = Some("mail".parse().unwrap());
     let queue = Order { terms: Terms { queue, ..Terms::default() }, ..order(100) };
     let key = || LimitTarget::key("*");
+    let owned = |order: &Order| Order { key: Some("document".into()), ..order.clone() };
     // The last two numbers are the jobs per second at full use, and the length of unlimited jobs.
     let cases = [
         (key(), at_once(1), keyed(100), 10.0, None),
@@ -135,6 +136,8 @@ fn a_reached_limit_is_used_to_90_percent() {
         (key(), per_second(10).burst(1), keyed(10), 10.0, None),
         (LimitTarget::tenant("acme"), at_once(2), tenant.clone(), 20.0, None),
         (LimitTarget::queue("mail"), per_second(10).burst(1), queue, 10.0, None),
+        (key(), at_once(2), owned(&keyed(100)), 20.0, None),
+        (LimitTarget::tenant("acme"), at_once(2), owned(&tenant), 20.0, None),
         (key(), at_once(2), keyed(100), 20.0, Some(290)),
         (key(), at_once(2), keyed(100), 20.0, Some(2_000)),
         (key(), per_second(20), keyed(10), 20.0, Some(290)),
