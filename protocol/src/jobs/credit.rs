@@ -47,6 +47,8 @@ pub struct CreditLine {
     is_batching: bool,
     /// Whether the next grant refills the batch, however much of it is left.
     is_refill_due: bool,
+    /// Credits that came back and that the next grant gives out again, even above its target.
+    passed_on: usize,
 }
 
 impl CreditLine {
@@ -61,6 +63,7 @@ impl CreditLine {
             waited_us: 0,
             is_batching: false,
             is_refill_due: false,
+            passed_on: 0,
         }
     }
 
@@ -80,7 +83,7 @@ impl CreditLine {
             true => self.slots.saturating_add(self.batch()),
             false => self.unbatched(),
         };
-        let more = target.saturating_sub(self.granted);
+        let more = target.saturating_sub(self.granted).max(std::mem::take(&mut self.passed_on));
         self.granted += more;
         more
     }
@@ -88,6 +91,12 @@ impl CreditLine {
     /// Makes the next [`grant`](Self::grant) refill the batch early.
     pub fn refill(&mut self) {
         self.is_refill_due = true;
+    }
+
+    /// Makes the next [`grant`](Self::grant) include the credits of `jobs` that are leaving their slots.
+    pub fn pass_on(&mut self, jobs: usize) {
+        self.passed_on += jobs;
+        self.refill();
     }
 
     /// Returns `true` if credits are granted in batches, because there is a backlog.

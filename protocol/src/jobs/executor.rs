@@ -485,14 +485,14 @@ impl Executor {
             self.record(serial);
         }
         if is_scarce {
-            self.await_successor(now, ran);
+            self.await_successor(now, ran, owed);
         }
         self.take_back_credits(owed);
         self.fill_slots(now);
     }
 
     /// Provides a credit and a slot for the next job of a reached limit.
-    fn await_successor(&mut self, now: Instant, ran: Duration) {
+    fn await_successor(&mut self, now: Instant, ran: Duration, credits: usize) {
         self.credits.refill();
         let is_scarce = |held: &Held| {
             held.job.permit == Permit::Scarce
@@ -501,6 +501,7 @@ impl Executor {
         let favoured = self.jobs.values().filter(|held| is_scarce(held)).count() + self.kept.len();
         if favoured < self.config.slots / 2 && !self.closed {
             self.kept.keep(now, ran);
+            self.credits.pass_on(credits);
         }
     }
 
