@@ -7,11 +7,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::defaults::HandlerDefaults;
 use crate::id::{HandlerName, QueueName};
 use crate::job::JobSpec;
 use crate::limits::HANDLERS_MAX;
-use crate::store::defaults::HandlerDefaults;
-use crate::store::queues::{HandlerQueue, QueueSet, queue_name};
+use crate::queue::{HandlerQueue, QueueSet, queue_name};
 
 /// A fixed-size digest that identifies a [`HandlerSet`] in a member's record.
 ///

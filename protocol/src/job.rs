@@ -8,9 +8,9 @@ use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::backoff::{backoff, spread};
+use crate::defaults::Inherits;
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant};
 use crate::limits::ERROR_BYTES_MAX;
-use crate::store::defaults::Inherits;
 use crate::trace::TraceContext;
 
 /// The immutable description of a job, fixed when the job is accepted.

@@ -23,6 +23,7 @@
 
 pub mod activity;
 pub mod backoff;
+pub mod defaults;
 pub mod ewma;
 pub mod fair;
 pub mod handlers;
@@ -37,6 +38,7 @@ pub mod membership;
 pub mod passes;
 pub mod peers;
 pub mod progress;
+pub mod queue;
 pub mod released;
 pub mod router;
 pub mod schedule;

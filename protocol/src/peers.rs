@@ -5,7 +5,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, NodeId};
 use crate::job::JobSpec;
-use crate::store::queues::HandlerQueue;
+use crate::queue::HandlerQueue;
 
 /// A snapshot of the other present members that run any handler.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use crate::id::NodeId;
 use crate::limits::KEY_NODES;
 use crate::membership::hash_ring::HashRing;
 use crate::peers::Peers;
-use crate::store::queues::HandlerQueue;
+use crate::queue::HandlerQueue;
 
 /// A snapshot of the hash ring and of the handlers that each member runs.
 #[derive(Clone, Debug, PartialEq, Eq)]

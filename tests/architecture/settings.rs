@@ -12,7 +12,7 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/SETTINGS.md");
 const HEAD: &str = "|---|---|---|---|---|---|---|\n";
 
 /// Methods of the builder that set nothing which a text could say, or the same as another.
-const NO_SETTINGS: [(&str, &str); 25] = [
+const NO_SETTINGS: [(&str, &str); 26] = [
     ("data", "a value of the program"),
     ("wire_versions_ahead", "hidden, for upgrade tests"),
     ("data_later", "a type"),
@@ -27,6 +27,7 @@ const NO_SETTINGS: [(&str, &str); 25] = [
     ("job_in_workers", "a type"),
     ("job_with", "a handler"),
     ("keyring", "reads"),
+    ("limit", "kept in the store; the binary has `meshwork limits`"),
     ("links", "what stands between the node and its network"),
     ("node_id", "reads"),
     ("periodic", "jobs of the program"),

@@ -1,16 +1,12 @@
 //! Enqueues jobs from a process that is no node, such as a client or the command line.
 
-use std::time::Duration;
-
 use meshwork_protocol::id::{Generation, NodeId, Owner};
-use meshwork_protocol::job::JobSpec;
-use meshwork_protocol::jobs::placement::check_job;
 use meshwork_protocol::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use meshwork_protocol::store::{Insert, LeaseRow, NewJob};
 
 use super::batch::{Batch, Tickets};
 use super::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
-use crate::request::json::check_batch;
+use crate::request::checks::{checked_job, checked_requests};
 use crate::runtime::clock::unix_ms;
 use crate::store::messages::StoreHandle;
 
@@ -78,16 +74,4 @@ impl Placer {
             ids.into_iter().zip(inserted).map(|(id, it)| Accepted::of(id, it)).collect(),
         ))
     }
-}
-
-/// Returns the requests of a batch that is within the limits on its size.
-pub(crate) fn checked_requests(batch: Batch) -> Result<Vec<UntypedEnqueue>, EnqueueError> {
-    let requests = batch.into_jobs()?;
-    check_batch(&requests)?;
-    Ok(requests)
-}
-
-/// Returns the job if it passes the checks that a node makes when it accepts one.
-pub(crate) fn checked_job(job: JobSpec) -> Result<JobSpec, EnqueueError> {
-    check_job(job).map_err(|refusal| EnqueueError::refused(refusal, Duration::ZERO))
 }

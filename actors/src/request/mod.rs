@@ -3,6 +3,7 @@
 //! Both the job actors and the SQLite inbox accept these requests.
 
 pub mod batch;
+pub(crate) mod checks;
 pub mod enqueue;
 mod enqueue_error;
 pub mod json;

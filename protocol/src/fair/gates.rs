@@ -17,7 +17,7 @@ use super::options::{Limits, Rate, Sharing, TenantOptions, Tenants};
 use super::reserve::Reserve;
 use crate::id::{HandlerName, QueueName, Tenant};
 use crate::limits::GATES_MAX;
-use crate::store::queues::QueueSet;
+use crate::queue::QueueSet;
 use crate::time::{Instant, micros};
 
 /// Kinds of job that may not begin for now, by tenant and handler.

@@ -1,39 +1,10 @@
 //! Named queues, and the store requests that pause, resume and list them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::requests::Request;
 use crate::id::{HandlerName, QueueName};
-use crate::job::JobSpec;
-
-/// Some queues, each as [`Terms::queue`](crate::job::Terms::queue) has it.
-pub type QueueSet = BTreeSet<Option<QueueName>>;
-
-/// Returns a queue as [`Terms::queue`](crate::job::Terms::queue) has it: `None` for the default queue.
-pub fn unless_default(queue: QueueName) -> Option<QueueName> {
-    (queue.as_str() != QueueName::DEFAULT).then_some(queue)
-}
-
-/// Returns the name of a queue, which is the reverse of [`unless_default`].
-pub fn queue_name(queue: Option<&QueueName>) -> &str {
-    queue.map_or(QueueName::DEFAULT, QueueName::as_str)
-}
-
-/// The jobs of a handler in one queue: what a claim takes or leaves out as a whole, whatever waits there.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct HandlerQueue {
-    /// The handler.
-    pub handler: HandlerName,
-    /// The queue, as [`Terms::queue`](crate::job::Terms::queue) has it.
-    pub queue: Option<QueueName>,
-}
-
-impl HandlerQueue {
-    /// Where a job waits.
-    pub fn of(job: &JobSpec) -> Self {
-        Self { handler: job.handler.clone(), queue: job.terms.queue.clone() }
-    }
-}
+pub use crate::queue::{HandlerQueue, QueueSet, queue_name, unless_default};
 
 /// Pauses a queue, or resumes it; it need not have had a job. Of a queue that is paused no job is claimed or
 /// started: new ones are inserted unclaimed, and a claim of a node goes back to the queue at its

@@ -4,6 +4,7 @@
 //! indexes that its state requires.
 
 mod affinity;
+mod bursts;
 mod claims;
 mod debounce;
 mod defaults;
@@ -11,6 +12,7 @@ mod due;
 mod edges;
 mod gates;
 mod leases;
+mod limit_state;
 mod operator;
 mod prerequisites;
 mod progress;
@@ -20,6 +22,7 @@ mod replay;
 mod row;
 mod schedule_rows;
 mod schedules;
+mod sets;
 mod steps;
 mod waits;
 mod wakes;
@@ -27,10 +30,11 @@ mod wakes;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use self::debounce::Bursts;
+use self::bursts::Bursts;
 use self::edges::Edges;
-use self::gates::Gates;
+use self::limit_state::Gates;
 use self::row::{Row, SerialKey, UniqueKey};
+use self::sets::remove_from;
 use super::claims::{ClaimTurns, DueJob, DueSet};
 use super::clock::{DueTime, StoreTime};
 use super::error::{StoreError, StoreResult};
@@ -39,8 +43,9 @@ use super::prerequisites::waiting;
 use super::queues::HandlerQueue;
 use super::requests::*;
 use super::rules::{Charges, CrashRule, LeaseEnd};
+use crate::defaults::HandlerDefaults;
 use crate::handlers::{HandlerSet, HandlersDigest};
-use crate::id::{FencingToken, Generation, JobId, NodeId, Owner, QueueName, StoreId};
+use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, QueueName, StoreId};
 use crate::job::{Cause, Claim, ClaimedJob, Disposition, JobSpec, JobState};
 use crate::time::micros;
 
@@ -67,7 +72,8 @@ pub struct JobTable {
     counts: Counts,
     /// The sets of handlers that were registered.
     sets: BTreeMap<HandlersDigest, HandlerSet>,
-    defaults: defaults::Registrations,
+    /// The registrations of each handler, oldest first.
+    defaults: BTreeMap<HandlerName, Vec<(Owner, HandlerDefaults)>>,
     /// Of each node's newest generation.
     handlers: BTreeMap<NodeId, HandlerSet>,
     /// Handlers that the node's newest generation runs at once.
@@ -641,19 +647,10 @@ fn remove_due<K: Ord>(sets: &mut BTreeMap<K, DueSet>, key: &K, priority: i16, jo
     }
 }
 
-fn remove_from<K: Ord, T: Ord>(sets: &mut BTreeMap<K, BTreeSet<T>>, key: &K, item: &T) {
-    if let Some(set) = sets.get_mut(key) {
-        set.remove(item);
-        if set.is_empty() {
-            sets.remove(key);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{HandlerName, Tenant};
+    use crate::id::Tenant;
     use crate::job::Due;
 
     pub(super) fn job(n: u64) -> NewJob {

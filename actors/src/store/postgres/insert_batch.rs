@@ -10,8 +10,8 @@ use tokio_postgres::GenericClient;
 
 use super::insert::insert;
 use crate::jobs::batch::{Batch, Tickets};
-use crate::jobs::detached::{checked_job, checked_requests};
 use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
+use crate::request::checks::{checked_job, checked_requests};
 
 /// Inserts a batch as [`insert`] does one job. `place` converts each request, and chooses its affinity.
 ///

@@ -1,31 +1,15 @@
 //! Applies the rules of [debouncing](crate::store::debounce) in the in-memory table.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
+use super::JobTable;
+use super::bursts::Burst;
 use super::row::{Row, UniqueKey};
-use super::{JobTable, remove_from};
+use super::sets::remove_from;
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::debounce::{Leader, yields};
-
-/// The unfinished and the dead jobs that have a debounce key.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Bursts {
-    /// The one or two bursts of each key, the front one first.
-    of: HashMap<UniqueKey, Vec<Burst>>,
-    /// The dead leaders of each key that no newer job has replaced.
-    dead: BTreeMap<UniqueKey, BTreeSet<u64>>,
-    /// The jobs that have finished or stopped running since the table was last settled.
-    pub(super) changed: Vec<u64>,
-}
-
-#[derive(Clone, Debug)]
-struct Burst {
-    leader: u64,
-    deadline_ms: Option<u64>,
-    replaced: BTreeSet<u64>,
-}
 
 fn key_of(row: &Row) -> Option<UniqueKey> {
     let key = row.spec.terms.debounce.as_ref()?.key.clone();

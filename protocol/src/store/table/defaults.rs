@@ -9,9 +9,6 @@ use crate::id::{HandlerName, Owner};
 use crate::store::defaults::{HandlerDefaults, Inherits};
 use crate::store::requests::NewJob;
 
-/// The registrations of each handler, oldest first.
-pub(super) type Registrations = BTreeMap<HandlerName, Vec<(Owner, HandlerDefaults)>>;
-
 impl JobTable {
     fn holds_lease(&self, owner: &Owner) -> bool {
         self.nodes.get(&owner.node).is_some_and(|lease| lease.owner == *owner && !lease.reaped)

@@ -1,13 +1,10 @@
 //! Implements mesh-wide limits for the in-memory table.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use super::row::Row;
-use super::wakes::Wakes;
-use super::{Apply, JobTable, remove_from};
+use super::{Apply, JobTable};
 use crate::fair::AtLimit;
 use crate::handlers::HandlerSet;
 use crate::id::JobId;
@@ -17,65 +14,9 @@ use crate::store::error::StoreResult;
 use crate::store::gates::{
     self, Bucket, Gate, GateRows, GatedJobs, Names, ON_PERMIT, Rules, Starts, Wake,
 };
-use crate::store::limits::BUCKETS_FORGOTTEN_MAX;
 use crate::store::mesh_limits::{LimitScope, LimitStatus, ListLimits, SetLimit};
 use crate::store::queues::{HandlerQueue, of_handler};
 use crate::store::requests::ClaimDue;
-
-/// A lane and a limit key.
-type Lot = (HandlerQueue, Arc<str>);
-
-/// The priority, due time and number of a parked job.
-type Place = (Reverse<i16>, u64, u64);
-
-/// The table's state of mesh-wide limits.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Gates {
-    pub(super) rules: Arc<Rules>,
-    buckets: BTreeMap<Gate, Bucket>,
-    /// The buckets by the time at which they are full.
-    filling: BTreeSet<(u64, Gate)>,
-    parked: BTreeMap<Lot, BTreeSet<Place>>,
-    wakes: Wakes,
-}
-
-impl Gates {
-    /// Whether claims have anything to do for limits, including those that were removed.
-    pub(super) fn are_in_use(&self) -> bool {
-        !(self.rules.is_empty() && self.wakes.is_empty() && self.buckets.is_empty())
-    }
-
-    /// Whether a new job would join other parked jobs.
-    pub(super) fn parks(&self, job: &JobSpec) -> bool {
-        let key = job.terms.limit.as_deref();
-        key.is_some_and(|key| self.wakes.contains(&HandlerQueue::of(job), key))
-    }
-
-    pub(super) fn add_parked(&mut self, seq: u64, row: &Row) {
-        if let Some((lot, place)) = parking(seq, row) {
-            self.parked.entry(lot).or_default().insert(place);
-        }
-    }
-
-    pub(super) fn remove_parked(&mut self, seq: u64, row: &Row) {
-        if let Some((lot, place)) = parking(seq, row) {
-            remove_from(&mut self.parked, &lot, &place);
-        }
-    }
-
-    fn forget_full_buckets(&mut self, now: StoreTime) {
-        let is_full = |(at_us, _): &&(u64, Gate)| *at_us <= now.steady_ms.saturating_mul(1_000);
-        let full = self.filling.iter().take_while(is_full).take(BUCKETS_FORGOTTEN_MAX).count();
-        for (_, gate) in std::iter::from_fn(|| self.filling.pop_first()).take(full) {
-            self.buckets.remove(&gate);
-        }
-    }
-}
-
-fn parking(seq: u64, row: &Row) -> Option<(Lot, Place)> {
-    let lot = (HandlerQueue::of(&row.spec), row.spec.terms.limit.clone()?);
-    Some((lot, (Reverse(row.spec.priority), row.due.ms, seq)))
-}
 
 impl JobTable {
     /// Returns the rules of the mesh-wide limits.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::remove_from;
+use super::sets::remove_from;
 use crate::store::gates::{ON_PERMIT, Wake};
 use crate::store::queues::HandlerQueue;
 

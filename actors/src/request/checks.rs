@@ -1,0 +1,22 @@
+//! The checks on requests that reach the store without passing a node's deque.
+
+use std::time::Duration;
+
+use meshwork_protocol::job::JobSpec;
+use meshwork_protocol::jobs::placement::check_job;
+
+use super::batch::Batch;
+use super::enqueue::{EnqueueError, UntypedEnqueue};
+use super::json::check_batch;
+
+/// Returns the requests of a batch that is within the limits on its size.
+pub(crate) fn checked_requests(batch: Batch) -> Result<Vec<UntypedEnqueue>, EnqueueError> {
+    let requests = batch.into_jobs()?;
+    check_batch(&requests)?;
+    Ok(requests)
+}
+
+/// Returns the job if it passes the checks that a node makes when it accepts one.
+pub(crate) fn checked_job(job: JobSpec) -> Result<JobSpec, EnqueueError> {
+    check_job(job).map_err(|refusal| EnqueueError::refused(refusal, Duration::ZERO))
+}

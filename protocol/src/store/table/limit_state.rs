@@ -1,0 +1,69 @@
+//! The table's rules, buckets and parked jobs of mesh-wide limits.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::row::Row;
+use super::sets::remove_from;
+use super::wakes::Wakes;
+use crate::job::JobSpec;
+use crate::store::clock::StoreTime;
+use crate::store::gates::{Bucket, Gate, Rules};
+use crate::store::limits::BUCKETS_FORGOTTEN_MAX;
+use crate::store::queues::HandlerQueue;
+
+/// A lane and a limit key.
+pub(super) type Lot = (HandlerQueue, Arc<str>);
+
+/// The priority, due time and number of a parked job.
+pub(super) type Place = (Reverse<i16>, u64, u64);
+
+/// The table's state of mesh-wide limits.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Gates {
+    pub(super) rules: Arc<Rules>,
+    pub(super) buckets: BTreeMap<Gate, Bucket>,
+    /// The buckets by the time at which they are full.
+    pub(super) filling: BTreeSet<(u64, Gate)>,
+    pub(super) parked: BTreeMap<Lot, BTreeSet<Place>>,
+    pub(super) wakes: Wakes,
+}
+
+impl Gates {
+    /// Whether claims have anything to do for limits, including those that were removed.
+    pub(super) fn are_in_use(&self) -> bool {
+        !(self.rules.is_empty() && self.wakes.is_empty() && self.buckets.is_empty())
+    }
+
+    /// Whether a new job would join other parked jobs.
+    pub(super) fn parks(&self, job: &JobSpec) -> bool {
+        let key = job.terms.limit.as_deref();
+        key.is_some_and(|key| self.wakes.contains(&HandlerQueue::of(job), key))
+    }
+
+    pub(super) fn add_parked(&mut self, seq: u64, row: &Row) {
+        if let Some((lot, place)) = parking(seq, row) {
+            self.parked.entry(lot).or_default().insert(place);
+        }
+    }
+
+    pub(super) fn remove_parked(&mut self, seq: u64, row: &Row) {
+        if let Some((lot, place)) = parking(seq, row) {
+            remove_from(&mut self.parked, &lot, &place);
+        }
+    }
+
+    pub(super) fn forget_full_buckets(&mut self, now: StoreTime) {
+        let is_full = |(at_us, _): &&(u64, Gate)| *at_us <= now.steady_ms.saturating_mul(1_000);
+        let full = self.filling.iter().take_while(is_full).take(BUCKETS_FORGOTTEN_MAX).count();
+        for (_, gate) in std::iter::from_fn(|| self.filling.pop_first()).take(full) {
+            self.buckets.remove(&gate);
+        }
+    }
+}
+
+fn parking(seq: u64, row: &Row) -> Option<(Lot, Place)> {
+    let lot = (HandlerQueue::of(&row.spec), row.spec.terms.limit.clone()?);
+    Some((lot, (Reverse(row.spec.priority), row.due.ms, seq)))
+}
