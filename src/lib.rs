@@ -99,6 +99,8 @@ mod guide {
     struct Machines;
     #[doc = include_str!("../docs/guide/choosing.md")]
     struct Choosing;
+    #[doc = include_str!("../docs/guide/keys.md")]
+    struct Keys;
     #[doc = include_str!("../docs/guide/effects.md")]
     struct Effects;
     #[doc = include_str!("../docs/guide/workers.md")]
