@@ -20,6 +20,10 @@ use crate::router::{Router, rank};
 /// How many reserved jobs of one tenant a claim looks past.
 pub const LOOK_PAST: usize = 64;
 
+/// After a claim has skipped this many tenants because all their jobs are reserved, it takes reserved
+/// jobs of any age. Its cost would otherwise grow with the number of waiting tenants.
+pub const SKIPPED_TENANTS_MAX: usize = 64;
+
 /// The most ranges that a [`Route`] examines.
 pub const ROUTE_RANGES_MAX: usize = 64;
 

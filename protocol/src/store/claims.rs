@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use crate::fair::{AtLimit, HeldUp};
 use crate::id::{NodeId, Tenant};
-use crate::store::affinity::{LOOK_PAST, Left};
+use crate::store::affinity::{LOOK_PAST, Left, SKIPPED_TENANTS_MAX};
 use crate::store::limits::{LATE_PER_JOB, LATE_TENANTS_MAX};
 use crate::store::queues::HandlerQueue;
 
@@ -282,6 +282,8 @@ struct Reserved {
     seqs: HashSet<u64>,
     /// The earliest due time, by affinity, priority and tenant.
     oldest_ms: BTreeMap<(NodeId, i16, Tenant), u64>,
+    /// The tenants that were skipped because the claim could take none of their jobs.
+    skipped: BTreeSet<Tenant>,
     /// Whether the claim has ended because the node needs no more of them.
     has_enough: bool,
 }
@@ -302,12 +304,18 @@ impl<D: DueJobs> Selection<'_, D> {
                 && let Some(head) = self.due.head(handler, level.priority, after.as_ref())?
             {
                 let tenant = after.insert(head.tenant);
-                if self.tenants.tenants.contains(tenant)
-                    || ((self.known.contains_key(tenant)
-                        || self.tenants.suspects
-                        || self.is_skipped(level, tenant, head.seq, head.due_ms)?)
-                        && self.jobs(Affinity::Any, &[handler], level, tenant, 1)?.is_empty())
+                if self.tenants.tenants.contains(tenant) {
+                    continue;
+                }
+                let is_known = self.known.contains_key(tenant);
+                if (is_known
+                    || self.tenants.suspects
+                    || self.is_skipped(level, tenant, head.seq, head.due_ms)?)
+                    && self.jobs(Affinity::Any, &[handler], level, tenant, 1)?.is_empty()
                 {
+                    if !is_known {
+                        self.reserved.skipped.insert(tenant.clone());
+                    }
                     continue;
                 }
                 let is_late = resumed.is_some_and(|round| head.due_ms > round.began_ms);
@@ -385,7 +393,8 @@ impl<D: DueJobs> Selection<'_, D> {
             let oldest_ms = self.reserved.oldest_ms.entry(range).or_insert(due_ms);
             *oldest_ms = due_ms.min(*oldest_ms);
         }
-        Ok(Duration::from_millis(self.now_ms.saturating_sub(due_ms)) < reserve.age)
+        let is_young = Duration::from_millis(self.now_ms.saturating_sub(due_ms)) < reserve.age;
+        Ok(is_young && self.reserved.skipped.len() < SKIPPED_TENANTS_MAX)
     }
 
     /// Returns up to `max` of a tenant's oldest jobs that the claim may take and has not taken yet.
@@ -752,6 +761,23 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn claim_skips_a_bounded_number_of_tenants_with_reserved_jobs() {
+        let names: Vec<_> = (0..3 * SKIPPED_TENANTS_MAX).map(|n| format!("m{n:04}")).collect();
+        let jobs = names.iter().zip(0..).map(|(name, seq)| (seq, name.as_str(), 0, false));
+        let jobs: Vec<(u64, &str, i16, bool)> = jobs.collect();
+        let Due { own, any, node, handler, .. } = &Due::new(&jobs);
+        let owner = NodeId::new("b").unwrap();
+        let keyed: &BTreeMap<_, _> = &jobs.iter().map(|job| (job.0, owner.clone())).collect();
+        let (except, skipped) = (&HeldUp::new(), &BTreeSet::new());
+        let mut due = InMemory { own, any, keyed, node, except, skipped };
+        let reserve = Some(crate::fair::Reserve { age: Duration::from_secs(2), need: 2 });
+        let limits = AtLimit { reserve, ..AtLimit::default() };
+        let Ok(taken) = ClaimTurns::default().take(&mut due, vec![(handler, 0)], &limits, 2, 1_000);
+        let first = SKIPPED_TENANTS_MAX as u64;
+        assert_eq!(taken, [first, first + 1]);
     }
 
     #[test]

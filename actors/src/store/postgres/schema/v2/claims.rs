@@ -220,6 +220,10 @@ BEGIN
                 );
             END IF;
         END LOOP;
+        -- Each search steps over the skipped ranges again, so their number is bounded (`SKIPPED_TENANTS_MAX`).
+        IF jsonb_array_length(search.skipped) >= jsonb_array_length((claim.search).skipped) + 64 THEN
+            reserved_ms := NULL;
+        END IF;
         total := cardinality(chosen);
         IF cardinality(found_now.ranges) > 1 THEN
             chosen := ARRAY(
