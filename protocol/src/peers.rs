@@ -43,9 +43,9 @@ impl Peers {
         &self.me
     }
 
-    /// Returns `true` if `node` is another member that runs any handler.
-    pub fn contains(&self, node: &NodeId) -> bool {
-        self.handlers_of(node).is_some()
+    /// Returns `true` if `node` is another member that has one of this node's handlers.
+    pub fn shares_a_handler_with(&self, node: &NodeId) -> bool {
+        self.handlers_of(node).is_some_and(|set| self.here.names().any(|name| set.contains(name)))
     }
 
     /// Returns `true` if `node`, which may be this node, has the handler and serves the queue.

@@ -111,7 +111,7 @@ impl Affinity {
         let (mut ranges, mut nudges) = (Vec::new(), BTreeMap::<NodeId, i16>::new());
         let mut longest = Duration::ZERO;
         for range in left {
-            if !router.peers().contains(&range.node) {
+            if !router.peers().shares_a_handler_with(&range.node) {
                 ranges.push(range);
                 continue;
             }
@@ -172,5 +172,29 @@ impl Affinity {
 
     fn check_period(&self) -> Duration {
         NEED_CHECK.min(self.wait / 2)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::Tenant;
+    use crate::jobs::deque::fixtures::{at_ms, handlers, node};
+    use crate::membership::hash_ring::HashRing;
+    use crate::peers::Peers;
+
+    #[test]
+    fn jobs_placed_on_another_program_are_routed_at_once() {
+        let others = [(node("b"), handlers(&["digest"])), (node("z"), handlers(&["mail"]))];
+        let peers = Peers::new(node("a"), handlers(&["digest"]), others);
+        let ring = HashRing::from_members(["a", "b", "z"].map(node), 8);
+        let router = Arc::new(Router::new(Arc::new(ring), Arc::new(peers)));
+        let mut affinity = Affinity::new(Duration::from_secs(2));
+        affinity.set_router(router.clone());
+        let tenant = Tenant::default_tenant();
+        let ranges = vec![Left { node: node("z"), priority: 0, tenant, due_for: Duration::ZERO }];
+        affinity.set_left(ranges.clone());
+        let route = Route { router, ranges, overflow: 0 };
+        assert_eq!(affinity.claimed(at_ms(1), 0, true), [Effect::Route(route)]);
     }
 }
