@@ -1076,7 +1076,9 @@ impl Dispatcher {
         let runners = self.placement.runners();
         let available = |thief: &NodeId| {
             let jobs = deque.stealable_entries().filter(|entry| {
-                runners.runs(thief, &entry.job.spec) && keyed.rank(entry, thief).is_some()
+                // `hint` misses jobs without a key if the thief cannot run those with one.
+                runners.runs(thief, &entry.job.spec)
+                    && (entry.job.spec.key.is_none() || keyed.rank(entry, thief).is_some())
             });
             jobs.take(STEAL_BATCH_MAX).count() as u32
         };

@@ -511,6 +511,22 @@ fn a_thief_is_offered_and_hinted_only_what_it_runs() {
 }
 
 #[test]
+fn keyed_jobs_of_another_handler_do_not_hide_jobs_from_a_thief() {
+    let known = ["archive", "digest"].map(|name| (handler(name), RunsAt::Here)).into();
+    let (here, of_b) = (handlers(&["archive", "digest"]), handlers(&["archive"]));
+    let mut it = Dispatcher::new(node("a"), newest_first(9), here, known, Sharing::default(), 1);
+    it.handle(at_ms(0), Input::Ring(ring()));
+    members(&mut it, 0, [("b", of_b.digest())]);
+    it.handle(at_ms(0), Input::Handlers(of_b.digest(), Some(of_b)));
+    assert_eq!(it.offer(at_ms(0), &owner("b"), 9).jobs, []);
+    let specs = [keyed(1, "a"), JobSpec { handler: handler("archive"), ..spec(2) }];
+    let jobs = specs.into_iter().map(|spec| claimed(spec, 1)).collect();
+    it.handle(at_ms(0), Input::PushSorted { jobs, source: Source::Readopted });
+    it.handle_timeout(at_ms(0) + AFFINITY_WAIT / 2);
+    assert!(effects(&mut it).contains(&Effect::Hint { thief: node("b"), stealable: 1 }));
+}
+
+#[test]
 fn what_cannot_run_here_is_never_claimed_and_what_nobody_runs_is_asked_about_once() {
     let config = DequeConfig::default();
     let known = [("digest", RunsAt::Here), ("archive", RunsAt::Elsewhere)];
