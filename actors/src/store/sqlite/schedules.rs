@@ -39,6 +39,10 @@ impl Operation for SwapSchedule {
         1 + self.insert.as_ref().map_or(0, Operation::units)
     }
 
+    fn follows_inbox(&self) -> bool {
+        self.insert.as_ref().is_some_and(Operation::follows_inbox)
+    }
+
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let stored = find(tx, &self.key)?.map(|row| row.version);
         if stored != self.expected || stored.is_none() && self.record.is_none() {
