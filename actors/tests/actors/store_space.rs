@@ -66,7 +66,11 @@ async fn a_file_that_cannot_shrink_is_rewritten_only_while_nobody_has_it_open() 
     let path = folder.path().join("jobs.db");
     let released = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/released/stores/sqlite-6.db");
     std::fs::write(&path, std::fs::read(released).unwrap()).unwrap();
-    let (command, _first) = start_sqlite(&path, &SqliteOptions { upgrade: false, ..options() });
+    // With another connection open, the tables are upgraded but the file is not rewritten.
+    let other = Connection::open(&path).unwrap();
+    other.execute_batch("SELECT count(*) FROM jobs").unwrap();
+    let (command, _first) = start_sqlite(&path, &options());
+    drop(other);
     fill(&command, 8).await;
     let (node, _second) = start_sqlite(&path, &options());
     assert_eq!(prune(&node).await, 1);
