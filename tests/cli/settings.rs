@@ -16,6 +16,7 @@ busy_wait = "3s"
 connections = 9
 password_file = "db.password"
 auto_migrate = false
+shared_file = true
 bind = "127.0.0.1:0"
 steal_bind = "127.0.0.2:0"
 advertise = "127.0.0.1:0"
@@ -26,10 +27,13 @@ insecure = true
 seeds = ["127.0.0.1:1", "[::1]:1"]
 tags = ["role=db", "zone=eu"]
 slots = 3
+queues = ["default", "mail"]
+queue_slots = ["mail=2"]
 blocking_threads = 5
 buffer = 65
 front_every = 9
 front_age_max = "2s"
+affinity_wait = "70ms"
 stealing = false
 steal_threshold = 3
 max_steal_batch = 17

@@ -7,6 +7,8 @@
 //! partial indexes use these numbers as literals, so a statement must do the same in order to use
 //! them.
 
+use super::v7::VERSION_7;
+
 /// `PRAGMA application_id` of a meshwork database: "MESH".
 pub(super) const APPLICATION_ID: i32 = 0x4d45_5348;
 
@@ -14,17 +16,6 @@ pub(super) const APPLICATION_ID: i32 = 0x4d45_5348;
 /// is how many have run.
 pub(super) const MIGRATIONS: [&[&str]; 7] =
     [&[VERSION_1], &[VERSION_2], &[VERSION_3], &[VERSION_4], &[VERSION_5], &[VERSION_6], VERSION_7];
-
-/// The scripts of version 7, one for each subject.
-const VERSION_7: &[&str] = &[
-    super::limits_schema::SCHEMA,
-    super::steps_schema::SCHEMA,
-    super::defaults::SCHEMA,
-    super::debounce::SCHEMA,
-    super::inbox_schema::INBOX,
-    super::served::SCHEMA,
-    super::schedule_tables::TABLES,
-];
 
 const VERSION_1: &str = "
 -- A node, by name, with the lease of its newest generation. A node that was only named, as an affinity,

@@ -9,14 +9,6 @@ use super::columns::{name, number};
 use super::database::Tx;
 use super::remembered::InQueue;
 
-pub(super) const SCHEMA: &str = "
--- The sets of handlers that serve only some queues. `queues` has their names, each between two spaces.
-CREATE TABLE set_queues (
-    digest INTEGER PRIMARY KEY,
-    queues TEXT NOT NULL
-) STRICT;
-";
-
 /// The SQL condition that the set with a digest serves a queue.
 macro_rules! serves {
     ($digest:literal, $queue:literal) => {

@@ -2,7 +2,7 @@
 
 /// `meshwork_inbox` is a public interface, and has the same name in every file. Applications write
 /// to it with their own version of SQLite, so its default uses no recent function.
-pub(super) const INBOX: &str = "
+pub(super) const SCHEMA: &str = "
 CREATE TABLE meshwork_inbox (
     seq INTEGER PRIMARY KEY,
     job TEXT NOT NULL,

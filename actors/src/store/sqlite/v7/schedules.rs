@@ -1,7 +1,7 @@
 //! The tables of schedules.
 
 /// Part of schema version 7.
-pub(super) const TABLES: &str = "
+pub(super) const SCHEMA: &str = "
 -- `version` identifies the write that produced the row, and `record` is JSON.
 CREATE TABLE schedules (
     key TEXT PRIMARY KEY,
