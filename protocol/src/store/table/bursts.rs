@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::row::UniqueKey;
+use super::row::{Row, UniqueKey};
+use super::sets::remove_from;
+use crate::job::JobState;
 
 /// The unfinished and the dead jobs that have a debounce key.
 #[derive(Clone, Debug, Default)]
@@ -20,4 +22,29 @@ pub(super) struct Burst {
     pub(super) leader: u64,
     pub(super) deadline_ms: Option<u64>,
     pub(super) replaced: BTreeSet<u64>,
+}
+
+pub(super) fn key_of(row: &Row) -> Option<UniqueKey> {
+    let key = row.spec.terms.debounce.as_ref()?.key.clone();
+    Some((row.spec.handler.clone(), row.spec.tenant.clone(), key))
+}
+
+fn key_of_dead_leader(row: &Row) -> Option<UniqueKey> {
+    if row.state == JobState::Dead && row.replaced_by.is_none() { key_of(row) } else { None }
+}
+
+impl Bursts {
+    /// Notes a row that enters the table.
+    pub(super) fn add(&mut self, seq: u64, row: &Row) {
+        if let Some(key) = key_of_dead_leader(row) {
+            self.dead.entry(key).or_default().insert(seq);
+        }
+    }
+
+    /// Notes a row that leaves the table.
+    pub(super) fn remove(&mut self, seq: u64, row: &Row) {
+        if let Some(key) = key_of_dead_leader(row) {
+            remove_from(&mut self.dead, &key, &seq);
+        }
+    }
 }

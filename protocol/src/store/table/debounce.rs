@@ -3,38 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::JobTable;
-use super::bursts::Burst;
-use super::row::{Row, UniqueKey};
-use super::sets::remove_from;
+use super::bursts::{Burst, key_of};
+use super::row::UniqueKey;
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::debounce::{Leader, yields};
-
-fn key_of(row: &Row) -> Option<UniqueKey> {
-    let key = row.spec.terms.debounce.as_ref()?.key.clone();
-    Some((row.spec.handler.clone(), row.spec.tenant.clone(), key))
-}
-
-fn key_of_dead_leader(row: &Row) -> Option<UniqueKey> {
-    if row.state == JobState::Dead && row.replaced_by.is_none() { key_of(row) } else { None }
-}
-
-impl Bursts {
-    /// Notes a row that enters the table.
-    pub(super) fn add(&mut self, seq: u64, row: &Row) {
-        if let Some(key) = key_of_dead_leader(row) {
-            self.dead.entry(key).or_default().insert(seq);
-        }
-    }
-
-    /// Notes a row that leaves the table.
-    pub(super) fn remove(&mut self, seq: u64, row: &Row) {
-        if let Some(key) = key_of_dead_leader(row) {
-            remove_from(&mut self.dead, &key, &seq);
-        }
-    }
-}
 
 impl JobTable {
     /// Adds a job that was just inserted or replayed to its key, if it has one.

@@ -25,7 +25,7 @@ fn wait(t: &Subject, ms: u64) {
 
 /// Asserts that job `n` is the only one to be claimed, and starts it.
 async fn run(t: &Subject, by: &Owner, n: u64) -> Claim {
-    let claims: Vec<_> = claim_due(&t.store, by, 9).await.iter().map(|job| job.claim()).collect();
+    let claims: Vec<_> = claim_due(&t.store, by, 9).await.iter().map(meshwork_protocol::job::ClaimedJob::claim).collect();
     assert_eq!(claims.iter().map(|claim| claim.job).collect::<Vec<_>>(), [id(n)]);
     assert_eq!(start(&t.store, by, claims.clone()).await, [true]);
     claims[0]
