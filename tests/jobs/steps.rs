@@ -12,9 +12,11 @@ use serde::{Deserialize, Serialize};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
+type Failure = (&'static str, JobError);
+
 /// The steps that have run, and the one that fails next.
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<(Vec<&'static str>, Option<(&'static str, JobError)>)>>);
+struct Log(Arc<Mutex<(Vec<&'static str>, Option<Failure>)>>);
 
 impl Log {
     async fn run(&self, step: &'static str) -> Result<usize, JobError> {

@@ -238,8 +238,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::store::limits::BUCKETS_FORGOTTEN_MAX;
     use crate::id::{Generation, Owner};
+    use crate::store::limits::BUCKETS_FORGOTTEN_MAX;
     use crate::store::mesh_limits::Limit;
 
     #[test]

@@ -149,15 +149,17 @@ fn a_reached_limit_is_used_to_90_percent() {
             let mut world = mesh(seed, target.clone(), limit);
             // Unlimited jobs first fill the deques, which then claim nothing for a while.
             let warm_up = if unlimited_ms.is_some() { 3 } else { 1 };
-            flood(&mut world, full as usize * (warm_up + 6), &limited);
+            // Beside a backlog, starts come in bursts, which a short window would count or miss whole.
+            let window = if unlimited_ms.is_some() && limit.rate.is_some() { 20 } else { 4 };
+            flood(&mut world, full as usize * (warm_up + window + 2), &limited);
             world.run_for(ms(50));
             if let Some(length_ms) = unlimited_ms {
-                flood(&mut world, (24 * 10_000 / length_ms) as usize, &order(length_ms));
+                flood(&mut world, 24_000 * (window + 6) / length_ms as usize, &order(length_ms));
             }
             world.run_for(SECOND * warm_up as u32);
             claims(&mut world);
-            let used = throughput(&mut world, &limited, ms(4_000)) / full;
-            let claims = claims(&mut world) as f64 / (4.0 * full);
+            let used = throughput(&mut world, &limited, SECOND * window as u32) / full;
+            let claims = claims(&mut world) as f64 / (window as f64 * full);
             let case = format!(
                 "{target}, {limit:?}, beside {unlimited_ms:?}: {used:.2} used, {claims:.1} claims per job"
             );

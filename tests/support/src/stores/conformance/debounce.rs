@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::Owner;
-use meshwork_protocol::job::{Claim, Disposition, JobSpec, JobState, Recorded};
+use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Recorded};
 use meshwork_protocol::store::mesh_limits::Limit;
 use meshwork_protocol::store::replay::Refusal;
 use meshwork_protocol::store::waits::Wait;
@@ -25,7 +25,7 @@ fn wait(t: &Subject, ms: u64) {
 
 /// Asserts that job `n` is the only one to be claimed, and starts it.
 async fn run(t: &Subject, by: &Owner, n: u64) -> Claim {
-    let claims: Vec<_> = claim_due(&t.store, by, 9).await.iter().map(meshwork_protocol::job::ClaimedJob::claim).collect();
+    let claims: Vec<_> = claim_due(&t.store, by, 9).await.iter().map(ClaimedJob::claim).collect();
     assert_eq!(claims.iter().map(|claim| claim.job).collect::<Vec<_>>(), [id(n)]);
     assert_eq!(start(&t.store, by, claims.clone()).await, [true]);
     claims[0]

@@ -33,8 +33,10 @@ fn of_tenant(n: u64, tenant: &str) -> JobSpec {
     JobSpec { tenant: tenant.parse().unwrap(), ..spec(n) }
 }
 
+type Maker = fn(u64) -> JobSpec;
+
 /// A target in each scope, with a maker of jobs that it matches.
-fn scopes() -> [(LimitTarget, fn(u64) -> JobSpec); 3] {
+fn scopes() -> [(LimitTarget, Maker); 3] {
     [
         (LimitTarget::key("k"), keyed),
         (LimitTarget::tenant("acme"), |n| of_tenant(n, "acme")),
