@@ -59,7 +59,7 @@ struct SetArgs {
     target: TargetArgs,
 
     /// Maximum number of jobs that run at a time, 1 to 1000000
-    #[arg(long, value_name = "N", required_unless_present_any = ["rate", "unlimited"])]
+    #[arg(long, value_name = "N", required_unless_present_any = ["rate", "burst", "unlimited"])]
     concurrency: Option<u32>,
 
     /// Maximum number of starts per period, such as 10/1s or 5000/24h

@@ -52,7 +52,10 @@ impl Schedule {
     /// Returns [`ScheduleError`] if the expression is malformed or never matches any time.
     pub fn cron(expression: &str) -> Result<Self, ScheduleError> {
         let failed = |reason: String| ScheduleError { text: expression.to_owned(), reason };
-        let cron = Cron::from_str(expression).map_err(|e| failed(e.to_string()))?;
+        let cron = Cron::from_str(expression).map_err(|e| {
+            let fields = "minute (0-59), hour (0-23), day (1-31), month (1-12) and weekday (0-7)";
+            failed(format!("{}; the fields are {fields}", e.to_string().trim_end_matches('.')))
+        })?;
         let expression = expression.split_whitespace().collect::<Vec<_>>().join(" ");
         let schedule = Self { expression, cron, zone: TimeZone::UTC, catch_up: CatchUp::Skip };
         match schedule.after(0) {

@@ -1,5 +1,6 @@
 //! Reads and validates jobs in the JSON form.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,6 +45,28 @@ impl From<serde_json::Error> for JsonError {
             line => format!("{kind}{what}, in line {line} of the object"),
         })
     }
+}
+
+/// Adds the name of the field to serde's error for a value of the wrong type or range.
+fn with_field(error: serde_json::Error, text: &[u8]) -> JsonError {
+    let JsonError(message) = error.into();
+    let Ok(fields) = serde_json::from_slice::<BTreeMap<String, &RawValue>>(text) else {
+        return JsonError(message);
+    };
+    let is_cause = |(name, value): &(&String, &&RawValue)| {
+        let alone = format!("{{{name:?}:{value}}}");
+        let Err(error) = serde_json::from_str::<Fields<'_>>(&alone) else { return false };
+        let error = error.to_string();
+        let what = error.rsplit_once(" at line ").map_or(&*error, |(what, _)| what);
+        what.starts_with("invalid ") && message.starts_with(what)
+    };
+    JsonError(match fields.iter().find(is_cause) {
+        Some((name, _)) => {
+            let message = message.replace("expected i16", "expected -32768 to 32767");
+            format!("{message} (the field `{name}`)")
+        }
+        None => message,
+    })
 }
 
 fn duration_ms(field: &str, text: Option<&str>) -> Result<Option<u64>, JsonError> {
@@ -113,7 +136,7 @@ impl JobJson {
         if text.trim_ascii_start().starts_with(b"[") {
             return Err(JsonError("invalid type: array, expected an object".into()));
         }
-        let it: Fields<'_> = serde_json::from_slice(text)?;
+        let it: Fields<'_> = serde_json::from_slice(text).map_err(|e| with_field(e, text))?;
         let duration = |field, text: Option<String>| {
             duration_ms(field, text.as_deref()).map(|ms| ms.map(Duration::from_millis))
         };
@@ -280,5 +303,19 @@ pub fn check_batch(jobs: &[UntypedEnqueue]) -> Result<(), EnqueueError> {
         Err(EnqueueError::TooManyPrerequisites(prerequisites))
     } else {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::JobJson;
+
+    #[test]
+    fn a_value_of_the_wrong_type_or_range_names_its_field() {
+        for (field, value) in [("priority", "99999"), ("delay", "5"), ("pinned", "\"yes\"")] {
+            let text = format!(r#"{{"handler":"a","{field}":{value},"arguments":5}}"#);
+            let error = JobJson::parse(text.as_bytes()).expect_err("invalid").to_string();
+            assert!(error.ends_with(&format!("(the field `{field}`)")), "{error}");
+        }
     }
 }
