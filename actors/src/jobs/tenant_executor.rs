@@ -122,6 +122,9 @@ pub struct TenantExecutor {
     all_dropped: mpsc::Receiver<()>,
     /// Ends when the handlers are dropped that were cancelled so far: one that blocks its thread takes its time.
     cancelled: Shared<LocalBoxFuture<'static, ()>>,
+    /// The task that awaits the newest `Start`. Each such task waits for the one before it, because
+    /// replies from one commit could otherwise be delivered, and their jobs run, out of order.
+    last_start: Option<actix_rt::task::JoinHandle<()>>,
     is_looking: bool,
     long_polls: Throttle,
     failures: records::Failures,
@@ -150,6 +153,7 @@ impl TenantExecutor {
             alive,
             all_dropped,
             cancelled: FutureExt::boxed_local(ready(())).shared(),
+            last_start: None,
             is_looking: false,
             long_polls: Throttle::default(),
             failures: records::Failures::default(),
@@ -314,11 +318,15 @@ impl Carrier for TenantExecutor {
             Effect::Start { serials, generation, claims } => {
                 let start = Start { owner: self.owner(generation), claims };
                 let (start, me) = (self.recipients.store.start.call(start), ctx.address());
-                actix_rt::spawn(async move {
+                let previous = self.last_start.take();
+                self.last_start = Some(actix_rt::spawn(async move {
                     let answer = start.await;
+                    if let Some(previous) = previous {
+                        let _ = previous.await;
+                    }
                     log_starts(&answer);
                     me.do_send(Answered(Input::of_starts(&serials, &answer)));
-                });
+                }));
             }
             Effect::Begin { serial, job, generation, waited: in_deque, stolen, shard } => {
                 let node = self.setup.identity.node.clone();
