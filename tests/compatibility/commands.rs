@@ -21,6 +21,7 @@ pub(crate) fn job(number: u32) -> String {
 fn released_json_of_job_commands_exists() {
     let sandbox = Sandbox::default();
     fs::write(sandbox.path("meshwork.db"), fs::read(store_file("sqlite-6.db")).unwrap()).unwrap();
+    sandbox.json(&["migrate", "--json"]);
     let mut facts = Facts::new();
     let mut record = |source: &str, args: &[&str]| {
         for line in sandbox.json(&[args, &["--json"]].concat()) {
