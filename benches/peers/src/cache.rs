@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use meshwork_peers_driver::cache::{CACHE_SIZE, Figures, KEYS, Lookup, NODES, Plan, Queue, measure};
+use meshwork_peers_driver::cache::{
+    CACHE_SIZE, Figures, KEYS, Lookup, NODES, Plan, Queue, measure,
+};
 use meshwork_peers_driver::load::SLOTS;
 use meshwork_test_support::postgres::Server;
 use riverqueue::migrate::PostgresMigrator;
@@ -41,7 +43,8 @@ pub(crate) struct SideOptions {
 
 /// Measures both libraries and prints the comparison.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let (mut ours, mut river) = (Command::new(programs::ours()?), Command::new(std::env::current_exe()?));
+    let (mut ours, mut river) =
+        (Command::new(programs::ours()?), Command::new(std::env::current_exe()?));
     let server = Server::start(true);
     let side = |database: &str, command: &mut Command| -> Result<Figures> {
         server.create(database, None);
