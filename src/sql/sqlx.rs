@@ -1,4 +1,4 @@
-//! Enqueues jobs in a [sqlx](::sqlx) transaction with one call, for PostgreSQL and SQLite.
+//! Enqueues jobs in a sqlx transaction with one call, for PostgreSQL and SQLite.
 
 use ::sqlx::{AssertSqlSafe, ColumnIndex, Database, Decode, Encode, Executor, IntoArguments, Type};
 
