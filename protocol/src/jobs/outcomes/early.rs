@@ -97,6 +97,9 @@ mod tests {
     fn callers_share_their_lookups() {
         let later: Vec<u64> = lookups(500).into_iter().filter(|ms| *ms >= 500).collect();
         assert!(later.iter().all(|ms| ms % 25 == 0), "{later:?}");
-        assert!(later.len() <= 50, "{later:?}");
+        // One lookup per tick, and another when the regular poll falls on the same tick.
+        let is_shared = |pair: &[u64]| pair[0] < pair[1] || pair[0].is_multiple_of(1_000);
+        assert!(later.windows(2).all(is_shared), "{later:?}");
+        assert!(later.ends_with(&[2_050, 3_000, 4_000]), "{later:?}");
     }
 }
