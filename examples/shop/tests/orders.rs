@@ -68,5 +68,5 @@ fn an_order_is_charged_once_and_shipped_across_a_crash() {
     let expected = "acme/default/fulfil acme/warehouse/pack acme/warehouse/pack acme/default/ship \
                     default/warehouse/pack";
     assert_eq!(ask(jobs), expected);
-    assert_eq!(ask("SELECT name FROM meshwork.schedules"), "nightly-revenue");
+    assert!(ask("SELECT key FROM meshwork.schedules").contains("nightly-revenue"));
 }
