@@ -112,7 +112,13 @@ impl Bench {
         let [done, started, hits] = self.counters();
         let mut rng = fastrand::Rng::with_seed(done);
         let (mut at, mut commands) = (Instant::now(), Vec::new());
-        let batch = if share.is_some() { 1 } else { jobs };
+        let batch = match (way, share) {
+            (_, None) => jobs,
+            // A process and a connection per job would overload a small machine at this rate.
+            (Way::CommandLine, Some(0.5..)) => 10,
+            _ => 1,
+        };
+        let per_s = share.map(|share| share * CAPACITY / batch as f64);
         for _ in 0..jobs / batch {
             let job = |_| (format!("customer/{}", rng.u32(..10_000)), rng.u64(50..=150));
             let batch: Vec<_> = (0..batch).map(job).collect();
@@ -125,7 +131,7 @@ impl Bench {
                 Way::CommandLine => commands.push(self.command(&batch)),
                 Way::Sql => self.sql(batch).await,
             }
-            let gap_s = share.map_or(0.0, |share| -(1.0 - rng.f64()).ln() / (share * CAPACITY));
+            let gap_s = per_s.map_or(0.0, |per_s| -(1.0 - rng.f64()).ln() / per_s);
             at += Duration::from_secs_f64(gap_s);
             sleep_until(at).await;
         }
