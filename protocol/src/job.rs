@@ -336,7 +336,6 @@ pub struct Claim {
 /// assert!(JobState::Dead.is_final());
 /// assert_eq!(JobState::Dead.name(), "dead");
 /// ```
-#[doc(alias = "JobStatus")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[repr(u8)]
