@@ -238,6 +238,7 @@ pub use meshwork_protocol::store::debounce::DebounceError;
 pub use meshwork_protocol::store::mesh_limits::{
     InvalidLimit, Limit, LimitScope, LimitStatus, LimitTarget, LimitUse,
 };
+pub use meshwork_protocol::store::nodes::{NodeState, NodeStatus, QueueRates};
 pub use meshwork_protocol::store::retention::Retention;
 pub use meshwork_protocol::store::rules::Charges;
 pub use meshwork_protocol::store::steps::StepRecord;

@@ -40,6 +40,7 @@ pub mod peers;
 pub mod progress;
 pub mod queue;
 pub mod released;
+pub mod report;
 pub mod router;
 pub mod schedule;
 #[cfg(feature = "sim")]

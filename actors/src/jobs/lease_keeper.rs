@@ -249,10 +249,9 @@ impl Carrier for LeaseKeeper {
             }
             Effect::Renew { generation, sent_at } => {
                 let renew = store.renew.call(Renew { owner: self.owner(generation) });
-                Self::when(ctx, renew, move |answer| Input::Renewed {
-                    generation,
-                    sent_at,
-                    answer,
+                Self::when(ctx, renew, move |answer| {
+                    let answer = answer.map(|renewal| renewal.cancelled);
+                    Input::Renewed { generation, sent_at, answer }
                 });
             }
             Effect::Cancelled(claims) => self.recipients.cancelled.do_send(CancelClaims(claims)),

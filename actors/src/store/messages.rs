@@ -6,6 +6,7 @@ use actix::prelude::*;
 use futures_util::FutureExt;
 use futures_util::future::Map;
 use meshwork_protocol::store::affinity::{ClaimAndReport, Route};
+use meshwork_protocol::store::nodes::{ListNodes, RequestDrain, WriteReport};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::{
@@ -127,6 +128,9 @@ store_handle! {
     reap: Reap,
     foretell: Foretell,
     retire: Retire,
+    write_report: WriteReport,
+    list_nodes: ListNodes,
+    request_drain: RequestDrain,
     claims_of: ClaimsOf,
     readopt: Readopt,
     lookup: Lookup,

@@ -324,7 +324,7 @@ async fn a_flood_is_refused_at_a_bound_and_lease_operations_pass_it() {
     let inserts = join_all((0..200).map(|n| store.call(big(n))));
     let renew = store.call(Renew { owner: a.clone() });
     let (answers, renewed) = join(inserts, renew).await;
-    assert_eq!(renewed, Ok(vec![]));
+    assert_eq!(renewed, Ok(Renewal::default()));
     let (inserted, refused): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
     // Each is of 1,025 units. 64 of them fill the bound; then a batch of 4 is committed at once, and
     // makes room for 4.

@@ -349,7 +349,7 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
         }
         Call::Renew(sent_at, request) => {
             let (generation, sent_at) = (request.owner.generation, *sent_at);
-            let answer = store.ask(request);
+            let answer = store.ask(request).map(|renewal| renewal.cancelled);
             Message::Leases(lease::Input::Renewed { generation, sent_at, answer })
         }
         Call::Register(request) => Message::Leases(lease::Input::Registered(store.ask(request))),

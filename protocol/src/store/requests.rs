@@ -312,8 +312,16 @@ pub struct Renew {
 }
 
 impl Request for Renew {
-    /// The claims of these jobs, in no order.
-    type Response = Vec<Claim>;
+    type Response = Renewal;
+}
+
+/// The store's reply to a [`Renew`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Renewal {
+    /// The claims of the running jobs that have been cancelled, in no order.
+    pub cancelled: Vec<Claim>,
+    /// Whether [`RequestDrain`](super::RequestDrain) has marked the lease.
+    pub is_drain_requested: bool,
 }
 
 /// Reads all leases that are not reaped, by node.

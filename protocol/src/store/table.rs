@@ -13,6 +13,8 @@ mod edges;
 mod gates;
 mod leases;
 mod limit_state;
+mod node_notes;
+mod nodes;
 mod operator;
 mod prerequisites;
 mod progress;
@@ -80,6 +82,8 @@ pub struct JobTable {
     slots: BTreeMap<NodeId, u32>,
     /// How leases end of which that is known.
     foretold: BTreeMap<NodeId, LeaseEnd>,
+    /// One entry for each lease that has not ended.
+    notes: BTreeMap<NodeId, node_notes::NodeNotes>,
     schedules: schedule_rows::ScheduleTable,
     /// Counts starts.
     starts: u64,

@@ -48,7 +48,7 @@ async fn what_is_asked_while_the_server_is_away_is_done_when_it_is_back() {
         // The requests find the server down.
         actix_rt::time::sleep(Duration::from_millis(100)).await;
         server.restart();
-        assert_eq!((renew.await, claim.await), (Ok(vec![]), Ok(vec![])));
+        assert_eq!((renew.await, claim.await), (Ok(Renewal::default()), Ok(vec![])));
         assert_eq!(lookup.await.unwrap().len(), 1, "it was committed");
     }
 }
@@ -94,7 +94,7 @@ async fn a_renewal_does_not_wait_for_those_who_use_the_lease() {
     let client = client(&t).await;
     // As a batch of changes does that goes on for long.
     client.batch_execute("BEGIN; SELECT meshwork.lock_lease('a', false)").await.unwrap();
-    assert_eq!(ask(&t.store, Renew { owner: a.clone() }).await, Ok(vec![]));
+    assert_eq!(ask(&t.store, Renew { owner: a.clone() }).await, Ok(Renewal::default()));
     // The lease cannot be ended meanwhile: what the batch writes is written under it.
     let reap = t.store.call(Reap { owner: a.clone(), renewals: 1, ended: true });
     let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";

@@ -10,7 +10,7 @@ use meshwork_protocol::job::Claim;
 use meshwork_protocol::store::rules::{LeaseEnd, next_generation};
 use meshwork_protocol::store::{
     Foretell, Identify, LeaseOf, LeaseRow, Leases, Reap, Reaped, Register, Registered, Renew,
-    Retire, StoreError, StoreResult, queue_name,
+    Renewal, Retire, StoreError, StoreResult, queue_name,
 };
 use tokio::time::timeout_at;
 use tokio_postgres::Row;
@@ -55,8 +55,14 @@ const NOTE_QUEUES: &str = "
 const REGISTER: &str = "
     UPDATE meshwork.nodes SET generation = $2, renewals = 0, reaped = false, gossip = $3, handlers = $4, slots = $5,
         process = $6, foretold = 0, stamp = $7, epoch = (SELECT s.epoch FROM meshwork.store s),
-        queues = (SELECT q.queues FROM meshwork.set_queues q WHERE q.digest = $4)
+        queues = (SELECT q.queues FROM meshwork.set_queues q WHERE q.digest = $4),
+        must_drain = false, renewed_ms = meshwork.unix_ms()
     WHERE seq = $1";
+const END: &str = "UPDATE meshwork.nodes SET reaped = true WHERE seq = $1";
+/// Does not wait for a node that froze while it wrote its report.
+const DELETE_REPORT: &str = "
+    DELETE FROM meshwork.node_reports
+    WHERE node = (SELECT r.node FROM meshwork.node_reports r WHERE r.node = $1 FOR UPDATE SKIP LOCKED)";
 
 /// Waits until a node's store has its connection for jobs. A node without it can neither start nor
 /// finish its jobs, so it must not hold a lease.
@@ -138,26 +144,26 @@ async fn register(link: &Link, request: &Register, stamp: i64) -> Result<Registe
 }
 
 impl Task for Renew {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<Claim>> {
-        renew(session, deadline, &self.owner).await.map(|(cancelled, _)| cancelled)
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Renewal> {
+        renew(session, deadline, &self.owner).await.map(|(renewal, _)| renewal)
     }
 
     async fn serve(asked: Pending<Self>, session: &mut Session) {
         let renewed = renew(session, asked.deadline, &asked.request.owner).await;
         let is_untidy = matches!(renewed, Ok((_, true)));
-        asked.answer(renewed.map(|(cancelled, _)| cancelled));
+        asked.answer(renewed.map(|(renewal, _)| renewal));
         if is_untidy {
             tidy(session).await;
         }
     }
 }
 
-/// Returns the claims of the node's running jobs that have been cancelled, and whether to call `tidy`.
+/// Returns the reply to a renewal, and whether to call `tidy`.
 async fn renew(
     session: &mut Session,
     deadline: Instant,
     owner: &Owner,
-) -> StoreResult<(Vec<Claim>, bool)> {
+) -> StoreResult<(Renewal, bool)> {
     await_jobs_link(session, deadline).await?;
     let renew = async |link: &Link, _| {
         let database = &link.database;
@@ -174,12 +180,14 @@ async fn renew(
             job: job_id(id),
             token: FencingToken(token.unsigned_abs()),
         };
-        Ok((renewals, ids.zip(tokens).map(claim).collect(), row.try_get(4)?))
+        let cancelled = ids.zip(tokens).map(claim).collect();
+        let renewal = Renewal { cancelled, is_drain_requested: row.try_get(5)? };
+        Ok((renewals, renewal, row.try_get(4)?))
     };
     let mut tries = Tries::new(Access::Idempotent, deadline);
-    let (renewals, cancelled, is_untidy) = session.run(&mut tries, renew).await?;
+    let (renewals, renewal, is_untidy) = session.run(&mut tries, renew).await?;
     session.database.state().history.note_lease(owner, renewals);
-    Ok((cancelled, is_untidy))
+    Ok((renewal, is_untidy))
 }
 
 impl Task for Reap {
@@ -216,8 +224,7 @@ async fn end(
         let Some(row) = rows.first() else { return Ok(None) };
         let seq: i32 = row.try_get(0)?;
         let reaped = orphan(link, seq, how).await?;
-        link.commit(&[step!("UPDATE meshwork.nodes SET reaped = true WHERE seq = $1", seq)])
-            .await?;
+        link.commit(&[step!(END, seq), step!(DELETE_REPORT, seq)]).await?;
         Ok(Some(reaped))
     };
     let reaped = session.transact(Access::Idempotent, deadline, end).await?;

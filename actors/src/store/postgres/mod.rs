@@ -29,6 +29,7 @@ mod link;
 mod listings;
 mod mesh_limits;
 mod migrate;
+mod nodes;
 mod notices;
 mod options;
 mod orphans;
@@ -57,6 +58,7 @@ use meshwork_protocol::store::affinity::{ClaimAndReport, Route};
 use meshwork_protocol::store::batch::Lane as Turn;
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
+use meshwork_protocol::store::nodes::{ListNodes, RequestDrain, WriteReport};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::{
@@ -222,6 +224,9 @@ tasks! {
     Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;
     // A read of steps uses the connection that started the job, so it cannot reach a lagging standby.
     Jobs, Write: SaveStep, ReadSteps;
+    // A report never delays a renewal, and does not keep the bulk connection open.
+    Jobs, Write: WriteReport, RequestDrain;
+    Bulk, Write: ListNodes;
     Leases, Lease: Renew;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, Foretell;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites;

@@ -4,7 +4,7 @@ use meshwork_protocol::id::{FencingToken, JobId, StoreId};
 use meshwork_protocol::job::{Claim, JobState};
 use meshwork_protocol::store::rules::{Charges, HeldJob, LeaseEnd, Orphaned, next_generation};
 use meshwork_protocol::store::{
-    Foretell, Identify, Reap, Reaped, Register, Registered, Renew, Retire, StoreError,
+    Foretell, Identify, Reap, Reaped, Register, Registered, Renew, Renewal, Retire, StoreError,
 };
 use rusqlite::{OptionalExtension, params};
 
@@ -80,14 +80,23 @@ impl Operation for Register {
                 .execute((handlers, name.as_str()))?;
         }
         let gossip = self.gossip.map(|gossip| gossip.to_string());
+        let now_ms = number(tx.now.unix_ms);
         tx.connection
             .prepare_cached(
                 "UPDATE nodes
                  SET generation = ?2, renewals = 0, reaped = 0, gossip = ?3, handlers = ?4,
-                     slots = ?5, process = ?6, foretold = 0
+                     slots = ?5, process = ?6, foretold = 0, must_drain = 0, renewed_ms = ?7
                  WHERE seq = ?1",
             )?
-            .execute((seq, number(generation.0), gossip, handlers, self.slots, &self.process))?;
+            .execute((
+                seq,
+                number(generation.0),
+                gossip,
+                handlers,
+                self.slots,
+                &self.process,
+                now_ms,
+            ))?;
         record_queues(tx, &self.handlers)?;
         record_defaults(tx, seq, generation, &self.handlers)?;
         Ok(Ok(Registered { generation, requeued: [buffered, interrupted].concat(), dead }))
@@ -98,17 +107,16 @@ impl Operation for Renew {
     const LANE: Lane = Lane::Lease;
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let renewed = tx
+        let (name, generation) = (self.owner.node.as_str(), number(self.owner.generation.0));
+        let renewed: Option<(i64, bool)> = tx
             .connection
             .prepare_cached(
-                "UPDATE nodes SET renewals = renewals + 1
-                 WHERE id = ?1 AND generation = ?2 AND reaped = 0 RETURNING seq",
+                "UPDATE nodes SET renewals = renewals + 1, renewed_ms = ?3
+                 WHERE id = ?1 AND generation = ?2 AND reaped = 0 RETURNING seq, must_drain",
             )?
-            .query_row((self.owner.node.as_str(), number(self.owner.generation.0)), |row| {
-                row.get::<_, i64>(0)
-            })
+            .query_row((name, generation, number(tx.now.unix_ms)), |row| row.try_into())
             .optional()?;
-        let Some(owner) = renewed else {
+        let Some((owner, is_drain_requested)) = renewed else {
             return Ok(Err(StoreError::LeaseLost(self.owner.clone())));
         };
         expire(tx)?;
@@ -119,7 +127,7 @@ impl Operation for Renew {
                 Ok(Claim { job: JobId::from_bytes(row.get(0)?), token })
             })?
             .collect::<Result<_, _>>()
-            .map(Ok)
+            .map(|cancelled| Ok(Renewal { cancelled, is_drain_requested }))
     }
 }
 
@@ -172,8 +180,9 @@ impl Operation for Retire {
     }
 }
 
-/// Takes from the node everything that it holds.
+/// Takes from the node everything that it holds, and deletes its report.
 fn orphan(tx: &Tx<'_>, node: i64, end: LeaseEnd) -> rusqlite::Result<Reaped> {
+    tx.connection.prepare_cached("DELETE FROM node_reports WHERE node = ?1")?.execute([node])?;
     let rows = tx
         .connection
         .prepare_cached(HELD)?

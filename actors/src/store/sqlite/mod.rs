@@ -26,6 +26,7 @@ mod jobs;
 mod layout;
 mod leases;
 mod mesh_limits;
+mod nodes;
 mod open;
 mod operation;
 mod operator;

@@ -1,5 +1,6 @@
 //! Implements leases for the in-memory table, including the recovery of jobs when a lease ends.
 
+use super::node_notes::NodeNotes;
 use super::{Apply, JobTable};
 use crate::id::Generation;
 use crate::id::{NodeId, Owner, StoreId};
@@ -9,7 +10,7 @@ use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::requests::{
     Foretell, Identify, LeaseOf, LeaseRow, Leases, Reap, Reaped, Register, Registered, Renew,
-    Retire,
+    Renewal, Retire,
 };
 use crate::store::rules::{HeldJob, LeaseEnd, next_generation};
 
@@ -28,6 +29,7 @@ impl JobTable {
         let held: Vec<HeldJob> = held.collect();
         let slots = self.slots.get(node).copied().unwrap_or_default();
         let end = self.foretold.remove(node).unwrap_or(end);
+        self.notes.remove(node);
         let mut reaped = Reaped::default();
         for (seq, orphaned) in seqs.into_iter().zip(self.crash_rule.orphan(end, slots, &held)) {
             self.change(seq, |row| {
@@ -82,6 +84,8 @@ impl Apply<Register> for JobTable {
         }
         self.handlers.insert(m.node.clone(), m.handlers.clone());
         self.slots.insert(m.node.clone(), m.slots);
+        let notes = NodeNotes { renewed_ms: now.unix_ms, ..NodeNotes::default() };
+        self.notes.insert(m.node.clone(), notes);
         self.sets.insert(m.handlers.digest(), m.handlers.clone().with_defaults([].into()));
         self.record_defaults(&Owner { node: m.node.clone(), generation }, &m.handlers);
         Ok(Registered { generation, requeued: [buffered, interrupted].concat(), dead })
@@ -95,15 +99,19 @@ impl Apply<LeaseOf> for JobTable {
 }
 
 impl Apply<Renew> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &Renew) -> StoreResult<Vec<Claim>> {
+    fn apply(&mut self, now: StoreTime, m: &Renew) -> StoreResult<Renewal> {
         self.check_live(&m.owner)?;
         if let Some(lease) = self.live_mut(&m.owner) {
             lease.renewals += 1;
         }
+        let notes = self.notes.entry(m.owner.node.clone()).or_default();
+        notes.renewed_ms = now.unix_ms;
+        let is_drain_requested = notes.is_drain_requested;
         self.expire(now);
         let held = self.held.get(&m.owner.node).into_iter().flatten();
         let rows = held.filter_map(|seq| self.rows.get(seq)).filter(|row| row.is_cancelled);
-        Ok(rows.map(|row| Claim { job: row.spec.id, token: row.token }).collect())
+        let cancelled = rows.map(|row| Claim { job: row.spec.id, token: row.token }).collect();
+        Ok(Renewal { cancelled, is_drain_requested })
     }
 }
 

@@ -120,7 +120,7 @@ pub async fn register<const N: usize>(store: &StoreHandle, names: [&str; N]) -> 
 pub async fn renew(store: &StoreHandle, owner: &Owner) -> StoreResult<Vec<Claim>> {
     let renewed = ask(store, Renew { owner: owner.clone() }).await;
     ask(store, Leases).await?;
-    renewed
+    renewed.map(|renewal| renewal.cancelled)
 }
 
 pub async fn insert(store: &StoreHandle, owner: &Owner, jobs: Vec<NewJob>) -> Vec<Inserted> {

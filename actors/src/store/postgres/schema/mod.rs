@@ -31,6 +31,7 @@ mod v2 {
     pub(super) mod gates;
     pub(super) mod inserts;
     pub(super) mod limits;
+    pub(super) mod nodes;
     pub(super) mod parking;
     pub(super) mod requests;
     pub(super) mod schedules;
@@ -66,6 +67,7 @@ pub const MIGRATIONS: &[Migration] = &[
         v2::steps::STEPS,
         v2::limits::LIMITS,
         v2::served::SERVED,
+        v2::nodes::NODES,
         v2::affinity::COLUMN,
         v2::tables::CALLER,
         v2::defaults::DEFAULTS,

@@ -4,6 +4,7 @@ mod debounce;
 mod defaults;
 mod inbox;
 mod limits;
+mod nodes;
 mod schedules;
 mod served;
 mod steps;
@@ -15,5 +16,6 @@ pub(super) const VERSION_7: &[&str] = &[
     debounce::SCHEMA,
     inbox::SCHEMA,
     served::SCHEMA,
+    nodes::SCHEMA,
     schedules::SCHEMA,
 ];

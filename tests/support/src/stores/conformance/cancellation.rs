@@ -37,7 +37,7 @@ pub(super) async fn what_runs_is_marked_and_its_node_hears_of_it_until_it_has_en
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1), claim(3, 1)]).await;
     start(&t.store, &b, vec![claim(5, 1)]).await;
     let renew = async |owner: &Owner| {
-        let mut claims = ask(&t.store, Renew { owner: owner.clone() }).await.unwrap();
+        let mut claims = ask(&t.store, Renew { owner: owner.clone() }).await.unwrap().cancelled;
         claims.sort_unstable();
         claims
     };

@@ -214,16 +214,17 @@ END $$;
 -- Renews a lease, and lists the node's running jobs that have been cancelled. `renewed` is null if the lease is lost.
 CREATE FUNCTION meshwork.renew(
     epoch bigint, name text, of_generation bigint, memory text,
-    OUT renewed bigint, OUT oldest_version integer, OUT ids uuid[], OUT tokens bigint[], OUT is_untidy boolean
+    OUT renewed bigint, OUT oldest_version integer, OUT ids uuid[], OUT tokens bigint[], OUT is_untidy boolean,
+    OUT is_drain_requested boolean
 ) LANGUAGE plpgsql
 SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
     me meshwork.caller := meshwork.identify(epoch, name, of_generation);
 BEGIN
-    UPDATE meshwork.nodes n SET renewals = n.renewals + 1
+    UPDATE meshwork.nodes n SET renewals = n.renewals + 1, renewed_ms = me.unix_ms
         WHERE me.is_live AND n.seq = me.node AND n.generation = of_generation AND NOT n.reaped
-        RETURNING n.renewals INTO renewed;
+        RETURNING n.renewals, n.must_drain INTO renewed, is_drain_requested;
     oldest_version := (SELECT s.oldest FROM meshwork.store s);
     SELECT array_agg(s.id), array_agg(s.token) INTO ids, tokens FROM meshwork.job_states s
         WHERE s.state = 2 AND s.owner = me.node AND s.cancelled AND s.started IS NOT NULL;

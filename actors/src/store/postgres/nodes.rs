@@ -1,0 +1,77 @@
+//! Writes and lists the nodes' reports, and marks leases for a drain.
+
+use actix_rt::time::Instant;
+use meshwork_protocol::id::{Generation, NodeId, Owner};
+use meshwork_protocol::store::rules::LeaseEnd;
+use meshwork_protocol::store::{
+    ListNodes, NodeRow, NodeStatus, RequestDrain, StoreResult, WriteReport,
+};
+use tokio_postgres::Row;
+
+use super::link::Link;
+use super::reads::Read;
+use super::rows::{RowError, number, unsigned};
+use super::session::{Access, Session};
+use super::step::{Step, step};
+use super::task::Task;
+
+const WRITE: &str = "
+    INSERT INTO meshwork.node_reports (node, generation, reported_ms, report)
+    SELECT n.seq, n.generation, meshwork.unix_ms(), $3 FROM meshwork.nodes n
+    WHERE n.id = $1 AND n.generation = $2 AND NOT n.reaped
+    ON CONFLICT (node) DO UPDATE
+    SET generation = excluded.generation, reported_ms = excluded.reported_ms, report = excluded.report";
+const MARK: &str =
+    "UPDATE meshwork.nodes SET must_drain = true WHERE id = $1 AND NOT reaped RETURNING 1";
+const LIST: &str = "
+    SELECT n.id, n.generation, n.slots, n.renewed_ms, n.must_drain, n.foretold, r.reported_ms, r.report,
+        (SELECT meshwork.unix_ms())
+    FROM meshwork.nodes n LEFT JOIN LATERAL (
+        SELECT * FROM meshwork.node_reports r WHERE r.node = n.seq AND r.generation = n.generation OFFSET 0
+    ) r ON true
+    WHERE NOT n.reaped ORDER BY n.id";
+
+impl Task for WriteReport {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<()> {
+        let (name, generation) = (self.owner.node.as_str(), number(self.owner.generation.0));
+        let write = async |link: &Link| {
+            link.commit(&[step!(WRITE, name, generation, self.report.as_str())]).await.map(drop)
+        };
+        session.transact(Access::Idempotent, deadline, write).await
+    }
+}
+
+impl Task for RequestDrain {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<bool> {
+        let mark = async |link: &Link| {
+            let marked = link.commit(&[step!(MARK, self.node.as_str())]).await?;
+            Ok(marked.iter().any(|rows| !rows.is_empty()))
+        };
+        // A repeat could mark the lease of a node that has been restarted since.
+        session.transact(Access::Once, deadline, mark).await
+    }
+}
+
+impl Read for ListNodes {
+    fn query(&self) -> Step<'_> {
+        step!(LIST)
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Vec<NodeStatus>, RowError> {
+        rows.iter().map(status).collect()
+    }
+}
+
+fn status(row: &Row) -> Result<NodeStatus, RowError> {
+    let node = NodeId::new(row.try_get::<_, &str>(0)?)?;
+    let reported_ms = row.try_get::<_, Option<i64>>(6)?.map(unsigned).transpose()?;
+    let read = NodeRow {
+        owner: Owner { node, generation: Generation(unsigned(row.try_get(1)?)?) },
+        slots: u32::try_from(row.try_get::<_, i64>(2)?)?,
+        renewed_ms: unsigned(row.try_get(3)?)?,
+        is_drain_requested: row.try_get(4)?,
+        foretold: LeaseEnd::from_number(u8::try_from(row.try_get::<_, i16>(5)?)?),
+        report: reported_ms.zip(row.try_get(7)?),
+    };
+    Ok(read.status(unsigned(row.try_get(8)?)?))
+}

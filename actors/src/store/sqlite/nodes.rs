@@ -1,0 +1,61 @@
+//! Writes and lists the nodes' reports, and marks leases for a drain.
+
+use meshwork_protocol::id::{Generation, NodeId, Owner};
+use meshwork_protocol::store::rules::LeaseEnd;
+use meshwork_protocol::store::{ListNodes, NodeRow, RequestDrain, WriteReport};
+
+use super::columns::{name, number, unsigned};
+use super::database::Tx;
+use super::operation::{Lane, Operation, Reply};
+
+const LIST: &str = "
+    SELECT n.id, n.generation, n.slots, n.renewed_ms, n.must_drain, n.foretold, r.reported_ms, r.report
+    FROM nodes n LEFT JOIN node_reports r ON r.node = n.seq
+    WHERE n.reaped = 0 ORDER BY n.id";
+
+impl Operation for WriteReport {
+    const LANE: Lane = Lane::Write;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        if let Some(node) = tx.live(&self.owner)? {
+            tx.connection
+                .prepare_cached("REPLACE INTO node_reports VALUES (?1, ?2, ?3)")?
+                .execute((node, number(tx.now.unix_ms), &self.report))?;
+        }
+        Ok(Ok(()))
+    }
+}
+
+impl Operation for RequestDrain {
+    const LANE: Lane = Lane::Write;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let sql = "UPDATE nodes SET must_drain = 1 WHERE id = ?1 AND reaped = 0";
+        Ok(Ok(tx.connection.prepare_cached(sql)?.execute([self.node.as_str()])? > 0))
+    }
+}
+
+impl Operation for ListNodes {
+    const LANE: Lane = Lane::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut list = tx.connection.prepare_cached(LIST)?;
+        let nodes = list.query_map([], |row| {
+            let (node, generation) = (name(row, 0, NodeId::new)?, Generation(unsigned(row, 1)?));
+            let report = match row.get_ref(7)?.as_str_or_null()? {
+                Some(json) => Some((unsigned(row, 6)?, json)),
+                None => None,
+            };
+            let row = NodeRow {
+                owner: Owner { node, generation },
+                slots: row.get(2)?,
+                renewed_ms: unsigned(row, 3)?,
+                is_drain_requested: row.get(4)?,
+                foretold: LeaseEnd::from_number(row.get(5)?),
+                report,
+            };
+            Ok(row.status(tx.now.unix_ms))
+        })?;
+        nodes.collect::<Result<_, _>>().map(Ok)
+    }
+}

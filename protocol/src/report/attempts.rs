@@ -1,0 +1,74 @@
+//! Counts a node's finished attempts by queue, between two reports.
+
+use std::collections::BTreeMap;
+
+use super::{AttemptCounts, LastError, REPORT_ERROR_BYTES_MAX};
+use crate::id::{HandlerName, QueueName};
+
+/// The most queues that are counted separately between two reports. The table starts empty each
+/// time, so a queue that is no longer used does not keep its place.
+const QUEUES_MAX: usize = 1_024;
+
+/// The attempts that have finished since the [`Reporter`](super::Reporter) last took them.
+#[derive(Debug, Default)]
+pub struct Attempts {
+    pub(super) total: AttemptCounts,
+    /// `None` is the default queue.
+    pub(super) queues: BTreeMap<Option<QueueName>, AttemptCounts>,
+    pub(super) last_error: Option<LastError>,
+}
+
+impl Attempts {
+    /// Counts an attempt that succeeded.
+    pub fn succeeded(&mut self, queue: Option<&QueueName>) {
+        self.count(queue, AttemptCounts { succeeded: 1, failed: 0 });
+    }
+
+    /// Counts an attempt that failed at the wall-clock time `at_ms`.
+    pub fn failed(
+        &mut self,
+        queue: Option<&QueueName>,
+        handler: &HandlerName,
+        error: &str,
+        at_ms: u64,
+    ) {
+        self.count(queue, AttemptCounts { succeeded: 0, failed: 1 });
+        let beginning = &error[..error.floor_char_boundary(REPORT_ERROR_BYTES_MAX)];
+        let more = if beginning.len() < error.len() { "…" } else { "" };
+        self.last_error = Some(LastError { at_ms, text: format!("{handler}: {beginning}{more}") });
+    }
+
+    fn count(&mut self, queue: Option<&QueueName>, attempt: AttemptCounts) {
+        self.total.add(attempt);
+        let queue = queue.cloned();
+        if let Some(counts) = self.queues.get_mut(&queue) {
+            counts.add(attempt);
+        } else if self.queues.len() < QUEUES_MAX {
+            self.queues.insert(queue, attempt);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queues_beyond_the_limit_count_only_in_the_total() {
+        let mut attempts = Attempts::default();
+        let queue = |n: usize| QueueName::new(n.to_string()).unwrap();
+        for n in (0..2_000).chain([0]) {
+            attempts.succeeded(Some(&queue(n)));
+        }
+        assert_eq!((attempts.total.succeeded, attempts.queues.len()), (2_001, QUEUES_MAX));
+        assert_eq!(attempts.queues[&Some(queue(0))].succeeded, 2);
+    }
+
+    #[test]
+    fn a_long_error_is_truncated_between_characters() {
+        let mut attempts = Attempts::default();
+        attempts.failed(None, &"mail".parse().unwrap(), &format!("x{}", "é".repeat(500)), 7);
+        let text = format!("mail: x{}…", "é".repeat(149));
+        assert_eq!(attempts.last_error, Some(LastError { at_ms: 7, text }));
+    }
+}

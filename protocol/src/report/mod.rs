@@ -1,0 +1,88 @@
+//! The report that each node publishes in the store, so that any process can describe the mesh.
+//!
+//! The node counts its finished attempts in [`Attempts`], and the [`Reporter`] turns these counts
+//! into a [`NodeReport`] and decides when to write it.
+
+mod attempts;
+mod reporter;
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::attempts::Attempts;
+pub use self::reporter::{Observed, Reporter};
+use crate::id::QueueName;
+use crate::survey::JobScope;
+
+/// The time between two reports of a busy node.
+pub const REPORT_EVERY: Duration = Duration::from_secs(5);
+/// The period over which rates are averaged.
+pub const RATE_WINDOW: Duration = Duration::from_secs(60);
+/// The most queues that a report names. This and the next two limits keep it below about 10 KiB.
+pub const REPORT_QUEUES_MAX: usize = 64;
+/// The most quarantines that a report names.
+pub const REPORT_QUARANTINES_MAX: usize = 16;
+/// The length to which a report truncates an error, in bytes.
+pub const REPORT_ERROR_BYTES_MAX: usize = 300;
+
+/// What a node publishes about itself. It is stored as JSON.
+///
+/// Nodes of different versions read each other's reports, so every field has a default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeReport {
+    /// The version of meshwork.
+    pub version: String,
+    /// The lease term, which tells a reader when a renewal is overdue.
+    pub lease_term_ms: u64,
+    /// The number of jobs that are running.
+    pub running: u32,
+    /// The period that the counts cover. It is zero if they are all zero.
+    pub window_ms: u64,
+    /// The attempts of all queues.
+    pub total: AttemptCounts,
+    /// The attempts of the busiest queues, by name.
+    pub queues: Vec<(QueueName, AttemptCounts)>,
+    /// The jobs that the node leaves to its peers.
+    pub quarantined: Vec<JobScope>,
+    /// The latest failed attempt.
+    pub last_error: Option<LastError>,
+}
+
+impl NodeReport {
+    /// Returns the form in which the report is stored.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("a report has only strings, numbers and lists")
+    }
+}
+
+/// Numbers of finished attempts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AttemptCounts {
+    /// The attempts that succeeded.
+    pub succeeded: u64,
+    /// The attempts that failed, including those that will be retried.
+    pub failed: u64,
+}
+
+impl AttemptCounts {
+    fn add(&mut self, other: Self) {
+        self.succeeded += other.succeeded;
+        self.failed += other.failed;
+    }
+
+    fn sum(self) -> u64 {
+        self.succeeded + self.failed
+    }
+}
+
+/// The error of a failed attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastError {
+    /// When the attempt failed, by the node's wall clock.
+    pub at_ms: u64,
+    /// The name of the handler, a colon, and the beginning of the error.
+    pub text: String,
+}

@@ -1,0 +1,222 @@
+//! Sums a node's attempts over the last minute, and decides when its report is written.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use super::{
+    AttemptCounts, Attempts, LastError, NodeReport, RATE_WINDOW, REPORT_EVERY,
+    REPORT_QUARANTINES_MAX, REPORT_QUEUES_MAX,
+};
+use crate::id::{Generation, QueueName};
+use crate::queue::queue_name;
+use crate::survey::JobScope;
+use crate::time::{Instant, micros};
+
+/// The time between the reports of a node that has just started, so that its rates appear at once.
+const FIRST_REPORTS_EVERY: Duration = Duration::from_secs(1);
+
+/// The state of a node at one moment.
+#[derive(Debug, Default)]
+pub struct Observed {
+    /// The generation of its lease.
+    pub generation: Generation,
+    /// The attempts that have finished since the previous observation.
+    pub attempts: Attempts,
+    /// The number of jobs that are running.
+    pub running: u32,
+    /// The jobs that it leaves to its peers.
+    pub quarantined: Vec<JobScope>,
+}
+
+/// Builds the reports of one node.
+///
+/// The driver calls [`observe`](Self::observe), writes the report that it may return, confirms that
+/// with [`written`](Self::written), and sleeps for [`pause`](Self::pause).
+#[derive(Debug)]
+pub struct Reporter {
+    version: String,
+    lease_term: Duration,
+    started: Instant,
+    observed: Instant,
+    /// The periods between observations, each with its beginning, oldest first.
+    periods: VecDeque<(Instant, Attempts)>,
+    last_error: Option<LastError>,
+    /// What the store is known to have.
+    stored: Option<(Generation, NodeReport)>,
+}
+
+impl Reporter {
+    /// Creates the reporter of a node that starts at `now`.
+    pub fn new(version: &str, lease_term: Duration, now: Instant) -> Self {
+        Self {
+            version: version.into(),
+            lease_term,
+            started: now,
+            observed: now,
+            periods: VecDeque::new(),
+            last_error: None,
+            stored: None,
+        }
+    }
+
+    /// Returns the report to write, or `None` if the stored one is still right.
+    ///
+    /// A report with rates is written even if it is unchanged, because readers let the rates of an old
+    /// report decay.
+    pub fn observe(&mut self, now: Instant, observed: Observed) -> Option<NodeReport> {
+        let Observed { generation, mut attempts, running, mut quarantined } = observed;
+        self.last_error = attempts.last_error.take().or(self.last_error.take());
+        self.periods.push_back((std::mem::replace(&mut self.observed, now), attempts));
+        // Half a period of tolerance, because timers fire late.
+        let oldest = now - (RATE_WINDOW + REPORT_EVERY / 2);
+        while self.periods.len() > 1 && self.periods[0].0 < oldest {
+            self.periods.pop_front();
+        }
+        let mut total = AttemptCounts::default();
+        for (_, attempts) in &self.periods {
+            total.add(attempts.total);
+        }
+        let has_rates = total.sum() > 0;
+        // A few attempts in a node's first milliseconds do not make a high rate.
+        let window = now.saturating_since(self.periods[0].0).max(FIRST_REPORTS_EVERY);
+        quarantined.truncate(REPORT_QUARANTINES_MAX);
+        let report = NodeReport {
+            version: self.version.clone(),
+            lease_term_ms: micros(self.lease_term) / 1_000,
+            running,
+            window_ms: if has_rates { micros(window) / 1_000 } else { 0 },
+            total,
+            queues: self.busiest_queues(),
+            quarantined,
+            last_error: self.last_error.clone(),
+        };
+        let is_stored = self.stored.as_ref().is_some_and(|it| it.0 == generation && it.1 == report);
+        if is_stored && !has_rates {
+            return None;
+        }
+        // A write that fails may still have replaced the stored report.
+        self.stored = None;
+        Some(report)
+    }
+
+    /// Records that the store has accepted `report` for this generation.
+    pub fn written(&mut self, generation: Generation, report: NodeReport) {
+        self.stored = Some((generation, report));
+    }
+
+    /// Returns the time until the next observation.
+    pub fn pause(&self) -> Duration {
+        let is_young = self.observed.saturating_since(self.started) < REPORT_EVERY;
+        if is_young { FIRST_REPORTS_EVERY } else { REPORT_EVERY }
+    }
+
+    fn busiest_queues(&self) -> Vec<(QueueName, AttemptCounts)> {
+        let mut sums = BTreeMap::<&str, AttemptCounts>::new();
+        for (queue, counts) in self.periods.iter().flat_map(|(_, attempts)| &attempts.queues) {
+            sums.entry(queue_name(queue.as_ref())).or_default().add(*counts);
+        }
+        let mut sums: Vec<_> = sums.into_iter().collect();
+        sums.sort_by_key(|(_, counts)| Reverse(counts.sum()));
+        sums.truncate(REPORT_QUEUES_MAX);
+        sums.sort_by_key(|(queue, _)| *queue);
+        let named = |(queue, counts)| Some((QueueName::new(queue).ok()?, counts));
+        sums.into_iter().filter_map(named).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A reporter with its driver, on virtual time.
+    struct Node {
+        reporter: Reporter,
+        now: Instant,
+    }
+
+    impl Node {
+        fn new() -> Self {
+            let now = Instant::ZERO;
+            Self { reporter: Reporter::new("1.2.3", Duration::from_secs(15), now), now }
+        }
+
+        fn observe(&mut self, observed: Observed) -> Option<NodeReport> {
+            let generation = observed.generation;
+            let report = self.reporter.observe(self.now, observed);
+            if let Some(report) = &report {
+                self.reporter.written(generation, report.clone());
+            }
+            self.now = self.now + self.reporter.pause();
+            report
+        }
+
+        /// Runs `per_s` jobs per second up to second `until`. Returns the second, the successes and
+        /// the window of each report.
+        fn run(&mut self, per_s: u64, until: u64) -> Vec<(u64, u64, u64)> {
+            let mut written = Vec::new();
+            while let second = self.now.as_micros() / 1_000_000
+                && second <= until
+            {
+                let mut observed = Observed::default();
+                for _ in 0..per_s * self.now.saturating_since(self.reporter.observed).as_secs() {
+                    observed.attempts.succeeded(None);
+                }
+                let report = self.observe(observed);
+                written.extend(report.map(|it| (second, it.total.succeeded, it.window_ms)));
+            }
+            written
+        }
+    }
+
+    #[test]
+    fn an_idle_node_writes_one_report() {
+        assert_eq!(Node::new().run(0, 3_600), [(0, 0, 0)]);
+    }
+
+    #[test]
+    fn rates_are_right_from_the_first_second_and_stay_fresh() {
+        let seconds = (0..5).chain((5..=200).step_by(5));
+        let expected = seconds.map(|s: u64| (s, 10 * s.min(60), 1_000 * s.min(60)));
+        assert_eq!(Node::new().run(10, 200), expected.collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn rates_fall_to_zero_within_a_minute_and_then_writes_stop() {
+        let mut node = Node::new();
+        node.run(10, 100);
+        let falling = (1..12).map(|n| (100 + 5 * n, 600 - 50 * n, 60_000)).chain([(160, 0, 0)]);
+        assert_eq!(node.run(0, 3_600), falling.collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_report_is_repeated_for_a_new_lease_and_after_any_failed_write() {
+        let mut node = Node::new();
+        let idle = || Observed { generation: Generation(2), ..Observed::default() };
+        let first = node.observe(Observed::default());
+        assert_eq!((node.observe(idle()), node.observe(idle())), (first.clone(), None));
+        let unconfirmed = node.reporter.observe(node.now, Observed { running: 1, ..idle() });
+        assert_eq!(unconfirmed.map(|report| report.running), Some(1));
+        assert_eq!(node.observe(idle()), first);
+    }
+
+    #[test]
+    fn a_report_names_the_busiest_queues_and_keeps_the_last_error() {
+        let queue = |n: usize| QueueName::new(format!("{n:064}")).unwrap();
+        let handler = "h".repeat(64).parse().unwrap();
+        let scope = JobScope::new("h".repeat(64).parse().unwrap(), "t".repeat(64).parse().ok());
+        let mut observed = Observed { quarantined: vec![scope; 99], ..Observed::default() };
+        for n in (0..1_000).chain(900..964) {
+            observed.attempts.failed(Some(&queue(n)), &handler, &"x".repeat(4_096), 7);
+        }
+        let mut node = Node::new();
+        let report = node.observe(observed).unwrap();
+        let busiest = (900..964).map(|n| (queue(n), AttemptCounts { succeeded: 0, failed: 2 }));
+        assert_eq!(report.queues, busiest.collect::<Vec<_>>());
+        assert_eq!((report.total.failed, report.window_ms), (1_064, 1_000));
+        assert!(report.to_json().len() < 10 << 10);
+        node.run(0, 100);
+        let later = node.observe(Observed { running: 1, ..Observed::default() }).unwrap();
+        assert_eq!((later.queues, later.last_error), (vec![], report.last_error));
+    }
+}

@@ -1,0 +1,41 @@
+//! Implements node reports and drain requests for the in-memory table.
+
+use super::{Apply, JobTable};
+use crate::store::clock::StoreTime;
+use crate::store::error::StoreResult;
+use crate::store::nodes::{ListNodes, NodeRow, NodeStatus, RequestDrain, WriteReport};
+
+impl Apply<WriteReport> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &WriteReport) -> StoreResult<()> {
+        if self.live_mut(&m.owner).is_some()
+            && let Some(notes) = self.notes.get_mut(&m.owner.node)
+        {
+            notes.report = Some((now.unix_ms, m.report.clone()));
+        }
+        Ok(())
+    }
+}
+
+impl Apply<RequestDrain> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &RequestDrain) -> StoreResult<bool> {
+        let Some(notes) = self.notes.get_mut(&m.node) else { return Ok(false) };
+        notes.is_drain_requested = true;
+        Ok(true)
+    }
+}
+
+impl Apply<ListNodes> for JobTable {
+    fn apply(&mut self, now: StoreTime, ListNodes: &ListNodes) -> StoreResult<Vec<NodeStatus>> {
+        let rows = self.notes.iter().filter_map(|(node, notes)| {
+            Some(NodeRow {
+                owner: self.nodes.get(node)?.owner.clone(),
+                slots: *self.slots.get(node)?,
+                renewed_ms: notes.renewed_ms,
+                is_drain_requested: notes.is_drain_requested,
+                foretold: self.foretold.get(node).copied(),
+                report: notes.report.as_ref().map(|(at_ms, json)| (*at_ms, json.as_str())),
+            })
+        });
+        Ok(rows.map(|row| row.status(now.unix_ms)).collect())
+    }
+}
