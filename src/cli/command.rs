@@ -27,6 +27,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
 use crate::cli::run_settings::RunSettings;
+use crate::cli::systemd;
 
 /// `EX_DATAERR` of `sysexits.h`: no further attempt will help.
 const EXIT_PERMANENT: i32 = 65;
@@ -124,6 +125,9 @@ impl Drop for Group {
 fn shell(command: &str) -> Command {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", command]).env_remove("MESHWORK_KEYS");
+    for name in systemd::VARIABLES {
+        shell.env_remove(name);
+    }
     shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     shell
 }

@@ -24,6 +24,7 @@ pub(crate) mod settings;
 pub(crate) mod signals;
 pub(crate) mod sim;
 pub(crate) mod status;
+pub(crate) mod systemd;
 pub(crate) mod telemetry;
 pub(crate) mod text;
 

@@ -20,6 +20,7 @@ use crate::cli::reload::Reloader;
 use crate::cli::run_settings::RunSettings;
 use crate::cli::settings;
 use crate::cli::signals::{self, Signals};
+use crate::cli::systemd;
 use crate::cli::text;
 
 /// Runs the node.
@@ -28,6 +29,7 @@ pub(crate) fn run(args: &NodeArgs) -> ExitCode {
         Ok(configured) => configured,
         Err(error) => {
             output::err(&format!("error: {error}"));
+            systemd::failed(&error);
             return ExitCode::from(2);
         }
     };
@@ -42,6 +44,7 @@ pub(crate) fn run(args: &NodeArgs) -> ExitCode {
         Ok(code) => code,
         Err(error) => {
             output::err(&format!("error: {error}"));
+            systemd::failed(&error);
             ExitCode::FAILURE
         }
     }
@@ -92,6 +95,7 @@ async fn live(
             return Err(format!("--http: {error}"));
         }
     };
+    systemd::started(&mesh);
     actix_rt::spawn(tell_members(mesh.clone()));
     let reload: Reload = Rc::new({
         let mesh = mesh.clone();
@@ -174,6 +178,7 @@ async fn tell_members(mesh: Mesh) {
 
 async fn leave(mesh: &Mesh, commands: &Commands, signals: &mut Signals) -> ExitCode {
     let limit = mesh.drain_limit();
+    systemd::stopping(limit);
     output::out(&format!(
         "draining for up to {} s; send a second signal to stop immediately",
         limit.as_secs()

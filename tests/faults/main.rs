@@ -7,6 +7,7 @@ mod stepper;
 #[cfg(target_arch = "x86_64")]
 #[path = "../../benches/passes/transfers.rs"]
 mod transfers;
+mod watchdog;
 
 #[cfg(not(target_arch = "x86_64"))]
 mod stepper {
@@ -24,7 +25,7 @@ use meshwork_test_support::harness;
 
 fn main() -> ExitCode {
     harness::main(
-        &[stepper::TESTS, jobs_torture::TESTS].concat(),
+        &[stepper::TESTS, jobs_torture::TESTS, watchdog::TESTS].concat(),
         &[stepper::ROLES, jobs_torture::ROLES].concat(),
     )
 }

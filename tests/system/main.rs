@@ -1,4 +1,4 @@
-//! Tests that need another program: a PostgreSQL server, Chromium, `promtool` or `ip`.
+//! Tests that need another program: a PostgreSQL server, Chromium, `promtool`, `kubectl` or `ip`.
 //!
 //! The test of traces is here too, because its OTLP dependencies would slow the default build.
 #![cfg(target_os = "linux")]
@@ -8,4 +8,5 @@ mod browser;
 mod namespaces;
 mod postgres;
 mod promtool;
+mod systemd;
 mod traces;

@@ -22,6 +22,8 @@ pub mod schedules;
 pub mod specimens;
 #[cfg(feature = "actors")]
 pub mod stores;
+#[cfg(feature = "node")]
+pub mod systemd;
 pub mod wait;
 #[cfg(feature = "node")]
 pub mod web;

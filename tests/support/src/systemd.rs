@@ -1,0 +1,101 @@
+//! Runs `meshwork node` as systemd does, and receives its notifications.
+
+use std::fs::{self, File};
+use std::os::unix::net::UnixDatagram;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{self, Receiver};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::cli::place::Place;
+use crate::program::meshwork_path;
+use crate::wait::{LIMIT, until};
+
+/// The notification that feeds the watchdog.
+pub const FED: &str = "WATCHDOG=1\n";
+/// Sent by the test itself, behind everything that the node has sent so far.
+const MARK: &str = "mark";
+
+/// A node under supervision, with the id `a`. Killed when it is dropped.
+pub struct Service {
+    /// The node's working directory.
+    pub place: Place,
+    process: Child,
+    notifications: Receiver<String>,
+}
+
+impl Service {
+    /// Starts the node with these flags and a watchdog timeout of 100 ms.
+    pub fn start(flags: &[&str]) -> Self {
+        let place = Place::new();
+        let path = place.0.path().join("notify");
+        let (socket, (sender, notifications)) =
+            (UnixDatagram::bind(&path).unwrap(), mpsc::channel());
+        // The node would block if the socket's short queue were full.
+        std::thread::spawn(move || {
+            let mut bytes = [0; 4096];
+            while let Ok(length) = socket.recv(&mut bytes)
+                && sender.send(String::from_utf8_lossy(&bytes[..length]).into_owned()).is_ok()
+            {
+            }
+        });
+        let mut node = Command::new("/bin/sh");
+        node.args(["-c", r#"export WATCHDOG_PID=$$; exec "$0" "$@""#]).arg(meshwork_path());
+        node.args(["node", "--id", "a", "--bind", "127.0.0.1:0", "--poll-interval", "20ms"]);
+        node.args(flags).current_dir(&place.0).env_clear().env("PATH", "/usr/bin:/bin");
+        node.env("XDG_RUNTIME_DIR", place.0.path());
+        node.env("NOTIFY_SOCKET", path).env("WATCHDOG_USEC", "100000");
+        node.stdout(Stdio::null()).stderr(File::create(place.0.path().join("log")).unwrap());
+        Self { process: node.spawn().unwrap(), place, notifications }
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.process.id()
+    }
+
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.place.0.path().join("log")).unwrap()
+    }
+
+    /// Waits for the next notification.
+    #[track_caller]
+    pub fn receive(&self) -> String {
+        self.notifications.recv_timeout(LIMIT).unwrap_or_else(|e| panic!("{e}: {}", self.log()))
+    }
+
+    /// Returns the notifications that the node has sent and that were not yet received.
+    pub fn pending(&self) -> Vec<String> {
+        let path = self.place.0.path().join("notify");
+        UnixDatagram::unbound().unwrap().send_to(MARK.as_bytes(), path).unwrap();
+        std::iter::repeat_with(|| self.receive()).take_while(|text| text != MARK).collect()
+    }
+
+    /// Asserts that from now on the node only feeds the watchdog, for at least two of its timeouts.
+    #[track_caller]
+    pub fn assert_is_fed(&self) {
+        let pending = self.pending();
+        assert!(pending.iter().all(|text| text == FED), "{pending:?}");
+        for _ in 0..9 {
+            assert_eq!(self.receive(), FED);
+        }
+    }
+
+    /// Requests a graceful shutdown.
+    pub fn terminate(&self) {
+        kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
+    }
+
+    /// Waits until the node has exited, and returns its exit status.
+    pub fn wait(&mut self) -> Option<i32> {
+        until("the node exits", || self.process.try_wait().unwrap().is_some());
+        self.process.wait().unwrap().code()
+    }
+}
+
+impl Drop for Service {
+    fn drop(&mut self) {
+        // It may have exited already.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
