@@ -1,0 +1,86 @@
+//! Two nodes that each serve a dashboard, and a probe that times jobs on them.
+
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use meshwork::prelude::*;
+use meshwork::web::{Access, Dashboard, Listener, Serving, serve};
+use serde::{Deserialize, Serialize};
+
+use crate::http::TOKEN;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Call {
+    pub(crate) customer: String,
+}
+
+impl Job for Call {
+    const NAME: &'static str = "call";
+    type Output = ();
+}
+
+pub(crate) fn job() -> Enqueue<Call> {
+    Enqueue::new(&Call { customer: "probe".into() })
+}
+
+pub(crate) struct Cluster {
+    pub(crate) nodes: Vec<Mesh>,
+    pub(crate) pages: Vec<SocketAddr>,
+    servers: Vec<Serving>,
+}
+
+impl Cluster {
+    pub(crate) async fn start(store: Store) -> Self {
+        let mut cluster = Self { nodes: Vec::new(), pages: Vec::new(), servers: Vec::new() };
+        for name in ["a", "b"] {
+            let node = Mesh::builder(name)
+                .store(store.clone())
+                .seeds(cluster.nodes.first().map(|seed| seed.gossip_addr().to_string()))
+                .job(async |_: Call| Ok::<_, JobError>(()));
+            let node = node.start().await.expect("a node starts");
+            let access = Access::token(TOKEN).expect("a valid token");
+            let listener = Listener::bind("127.0.0.1:0", &access).expect("a free port");
+            let dashboard = Dashboard::new(&node, access).expect("a dashboard");
+            let server = serve(&dashboard, listener).expect("a server");
+            cluster.pages.push(server.address());
+            cluster.servers.push(server);
+            cluster.nodes.push(node);
+        }
+        cluster
+    }
+
+    /// Runs `work`, and meanwhile enqueues and awaits one job after another, on each node in turn.
+    /// Returns the output of `work` and the sorted milliseconds that those jobs took.
+    pub(crate) async fn probe<T>(&self, work: impl Future<Output = T>) -> (T, Vec<f64>) {
+        let is_done = Cell::new(false);
+        let working = async {
+            let output = work.await;
+            is_done.set(true);
+            output
+        };
+        let probing = async {
+            let mut times = Vec::new();
+            while !is_done.get() || times.is_empty() {
+                let (node, began) = (&self.nodes[times.len() % self.nodes.len()], Instant::now());
+                let ticket = node.enqueue(job()).await.expect("the job is accepted");
+                node.outcome(&ticket).await.expect("an outcome");
+                times.push(milliseconds(began));
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            times.sort_by(f64::total_cmp);
+            times
+        };
+        tokio::join!(working, probing)
+    }
+
+    pub(crate) async fn stop(self) {
+        drop(self.servers);
+        join_all(self.nodes.iter().map(|node| node.shutdown(Duration::from_secs(5)))).await;
+    }
+}
+
+pub(crate) fn milliseconds(since: Instant) -> f64 {
+    since.elapsed().as_secs_f64() * 1e3
+}

@@ -1,0 +1,80 @@
+//! Times the requests behind the overview and the job lists.
+
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::cluster::{Cluster, milliseconds};
+use crate::database::Database;
+use crate::http;
+use crate::median::median;
+
+const REQUESTS: &[&str] = &[
+    "overview",
+    "jobs",
+    "jobs?status=due&queue=exports",
+    "jobs?status=dead&tenant=tenant-42",
+    "jobs?status=dead&error=status%20502",
+    "jobs?status=dead&queue=imports",
+    "jobs?arguments=no-such-customer",
+    "jobs/count?status=due&queue=exports",
+    "jobs/groups",
+];
+const REPEATS: usize = 7;
+
+#[derive(Serialize)]
+pub(crate) struct Read {
+    request: &'static str,
+    median_ms: f64,
+    /// Includes the first request, which finds nothing cached.
+    slowest_ms: f64,
+    /// Whether the response says that it is an estimate or was cut short.
+    is_partial: bool,
+    /// The longest that a job took from its enqueue to its outcome meanwhile.
+    slowest_job_ms: f64,
+}
+
+fn is_partial(response: &Value) -> bool {
+    response["cut_short"] == true
+        || response["totals"]["estimated"].as_array().is_some_and(|it| !it.is_empty())
+        || response["count"].is_number() && !response["next"].is_null()
+}
+
+pub(crate) async fn run(database: &Database) -> Vec<Read> {
+    let cluster = Cluster::start(database.store()).await;
+    println!(
+        "{:<40}{:>11}{:>12}{:>9}{:>16}",
+        "GET", "median ms", "slowest ms", "partial", "slowest job ms"
+    );
+    let mut reads = Vec::new();
+    for request in REQUESTS {
+        let (mut times, mut response) = (Vec::new(), Value::Null);
+        let asking = async {
+            for _ in 0..REPEATS {
+                // As from a person. A node makes requests wait if they follow each other at once.
+                tokio::time::sleep(Duration::from_millis(400)).await;
+                let began = Instant::now();
+                response = http::get(cluster.pages[0], request).await;
+                times.push(milliseconds(began));
+            }
+        };
+        let ((), jobs) = cluster.probe(asking).await;
+        let read = Read {
+            request,
+            slowest_ms: times.iter().copied().fold(0.0, f64::max),
+            median_ms: median(times),
+            is_partial: is_partial(&response),
+            slowest_job_ms: jobs[jobs.len() - 1],
+        };
+        let Read { median_ms, slowest_ms, is_partial, slowest_job_ms, .. } = read;
+        println!(
+            "{request:<40}{median_ms:>11.1}{slowest_ms:>12.1}{is_partial:>9}{slowest_job_ms:>16.1}"
+        );
+        reads.push(read);
+    }
+    let overview = http::get(cluster.pages[0], "overview").await;
+    println!("the overview's totals: {}", overview["totals"]);
+    cluster.stop().await;
+    reads
+}
