@@ -6,8 +6,10 @@ use actix::prelude::*;
 use futures_util::FutureExt;
 use futures_util::future::Map;
 use meshwork_protocol::store::affinity::{ClaimAndReport, Route};
+use meshwork_protocol::store::bulk::{CancelUnstarted, Delete, RunNow};
 use meshwork_protocol::store::nodes::{ListNodes, RequestDrain, WriteReport};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
+use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
@@ -140,6 +142,12 @@ store_handle! {
     handlers_of: HandlersOf,
     unserved: Unserved,
     list: ListJobs,
+    scan: Scan,
+    horizon: ReadHorizon,
+    describe: Describe,
+    run_now: RunNow,
+    cancel_unstarted: CancelUnstarted,
+    delete: Delete,
     read: ReadJob,
     prerequisites: ReadPrerequisites,
     waits: ReadWaits,

@@ -3,6 +3,7 @@
 //! Every store handles the requests in [`meshwork_protocol::store`], each wrapped in a
 //! [`Call`](messages::Call) message, and passes the same conformance test suite.
 
+pub mod bulk;
 mod clock;
 pub mod dependants;
 pub(crate) mod health;
@@ -12,6 +13,7 @@ pub mod messages;
 pub mod notices;
 #[cfg(feature = "postgres")]
 pub mod postgres;
+pub mod search;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
 

@@ -478,7 +478,7 @@ async fn a_list_looks_at_a_bounded_number_of_jobs_a_request() {
     // Where jobs were removed there is nothing to look at.
     let gap = "DELETE FROM job_states WHERE seq BETWEEN 2 AND 30000";
     Connection::open(t.path()).unwrap().execute_batch(gap).unwrap();
-    assert_eq!(pages().await, [vec![], vec![id(0)]]);
+    assert_eq!(pages().await, [vec![id(0)]]);
 }
 
 #[actix::test]

@@ -87,6 +87,11 @@ impl StoreTime {
         due.ms.saturating_sub(self.by(due.clock))
     }
 
+    /// Converts a time on either clock to the wall clock.
+    pub fn wall_ms(self, due: DueTime) -> u64 {
+        due.ms.saturating_add(self.unix_ms).saturating_sub(self.by(due.clock)).min(NUMBER_MAX)
+    }
+
     /// Since when a job has been due that is due now, by the steady clock.
     pub fn due_since(self, due: DueTime) -> DueTime {
         let for_ms = self.by(due.clock).saturating_sub(due.ms);

@@ -76,6 +76,31 @@ pub const LIST_MAX: usize = 1_000;
 /// takes some tens of milliseconds, during which a lease operation may have to wait.
 pub const LIST_LOOK_MAX: u64 = 20_000;
 
+/// The maximum number of index entries that one step of a search reads, which takes about 10 ms.
+pub const SCAN_ROWS_MAX: u64 = 2_000;
+
+/// The amount of errors and arguments after which a step of a search ends, which takes about as
+/// long to search as its entries take to read.
+pub const SCAN_BYTES_MAX: u64 = 1 << 20;
+
+/// The time after which a search begins no further step, so that it answers within 200 ms.
+pub const SEARCH_TIME_MAX: Duration = Duration::from_millis(150);
+
+/// The length of the arguments that a search returns, which fills a line of a list.
+pub const PREVIEW_BYTES_MAX: usize = 200;
+
+/// The maximum number of groups of errors in an answer. With the longest errors, they are 400 KiB.
+pub const ERROR_GROUPS_MAX: usize = 100;
+
+/// The maximum number of jobs that one step of a bulk action changes, which takes about 10 ms.
+pub const BULK_STEP_MAX: usize = 200;
+
+/// The minimum pause between two steps of a bulk action.
+pub const BULK_PAUSE_MIN: Duration = Duration::from_millis(2);
+
+/// The time after which one call of a bulk action returns, so that its caller can show progress.
+pub const BULK_TIME_MAX: Duration = Duration::from_secs(1);
+
 /// The number of most recent attempt errors that are kept per job.
 pub const ATTEMPT_ERRORS_MAX: usize = 10;
 

@@ -14,6 +14,7 @@
 
 pub mod affinity;
 pub mod batch;
+pub mod bulk;
 pub mod claims;
 pub mod clock;
 pub mod debounce;
@@ -32,12 +33,14 @@ pub mod requests;
 pub mod retention;
 pub mod rules;
 pub mod schedules;
+pub mod search;
 pub mod status;
 pub mod steps;
 mod table;
 pub mod waits;
 
 pub use affinity::{ClaimAndReport, Route};
+pub use bulk::{BulkAction, CancelUnstarted, Delete, RunNow};
 pub use clock::StoreTime;
 pub use error::{StoreError, StoreResult};
 pub use mesh_limits::{ListLimits, SetLimit};
@@ -49,6 +52,10 @@ pub use replay::{CancelledDependants, CheckReplay, Replay};
 pub use requests::*;
 pub use rules::CrashRule;
 pub use schedules::{ReadSchedules, ScheduleRow, Schedules, SwapSchedule};
+pub use search::{
+    BadCursor, BulkProgress, Describe, ErrorGroup, ErrorGroups, FoundJob, JobCount, JobQuery,
+    ReadHorizon, Scan, SearchCursor, SearchPage,
+};
 pub use status::{JobStatus, Readiness, UnknownStatus};
 pub use steps::{ReadSteps, SaveStep, StepRecord, StepValue};
 pub use table::{Apply, JobTable, Standing};

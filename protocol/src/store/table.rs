@@ -4,6 +4,7 @@
 //! indexes that its state requires.
 
 mod affinity;
+mod bulk;
 mod bursts;
 mod claims;
 mod debounce;
@@ -24,6 +25,7 @@ mod replay;
 mod row;
 mod schedule_rows;
 mod schedules;
+mod search;
 mod sets;
 mod steps;
 mod waits;

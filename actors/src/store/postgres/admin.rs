@@ -18,6 +18,7 @@ use super::session::{Access, Session};
 use super::step::{Step, step};
 use super::task::Task;
 use super::upkeep::followed;
+use crate::store::limits::MARKS_KEPT;
 
 /// Cancels jobs that are not running, and marks those that are. Returns the node of each running job.
 const CANCEL: &str = "
@@ -36,20 +37,22 @@ const NOTE_PROGRESS: &str = "
         WHERE s.token = u.token AND s.state + 0 = 2 AND s.started IS NOT NULL FOR NO KEY UPDATE OF s SKIP LOCKED
     )
     UPDATE meshwork.job_states s SET progress = r.progress FROM runs r WHERE s.id = ANY (ARRAY[r.id]) RETURNING 1";
-/// Deletes up to `$3` jobs that finished in state `$1` at least `$2` ago, except those with unfinished dependants.
+/// Deletes some of the jobs that finished in state `$1`, except those with unfinished dependants.
 /// If the next job of a serial key has not been released yet, that job is left unsettled in its predecessor's place.
 /// A link to a job that had to succeed and did not is kept without its target, so that a replay is refused.
 /// If that job succeeded after it had cancelled its dependant, the link gets an unused id, which permits a replay.
-const PRUNE: &str = "
+macro_rules! delete {
+    ($which:literal, $limit:literal) => {
+        concat!("
     WITH old AS MATERIALIZED (
         SELECT s.id, s.has_steps FROM meshwork.job_states s
-        WHERE s.state = $1 AND s.finished_ms <= (SELECT least(unix_ms, steady_ms) - $2 FROM meshwork.clock())
+        WHERE ", $which, "
             AND NOT (s.awaited AND EXISTS (
                 SELECT FROM (SELECT job FROM meshwork.prerequisites WHERE other = s.id OFFSET 0) p
                 JOIN meshwork.job_states w ON w.id = p.job WHERE w.state + 0 NOT IN (4, 6, 7) OFFSET 0
             ))
             AND NOT (s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id AND d.role <> 3 OFFSET 0))
-        ORDER BY s.finished_ms LIMIT $3 FOR UPDATE OF s SKIP LOCKED
+        ", $limit, " FOR UPDATE OF s SKIP LOCKED
     ),
     next AS (
         INSERT INTO meshwork.unsettled (job)
@@ -77,7 +80,20 @@ const PRUNE: &str = "
     steps AS (DELETE FROM meshwork.steps WHERE job = ANY (ARRAY(SELECT id FROM old WHERE has_steps))),
     leaders AS (DELETE FROM meshwork.debounced WHERE $1 = 6 AND job = ANY (ARRAY(SELECT id FROM old))),
     bodies AS (DELETE FROM meshwork.jobs WHERE id = ANY (ARRAY(SELECT id FROM old)))
-    DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM old)) RETURNING 1";
+    DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM old)) RETURNING id")
+    };
+}
+/// Deletes up to `$3` jobs that finished at least `$2` ago.
+const PRUNE: &str = delete!(
+    "s.state = $1 AND s.finished_ms <= (SELECT least(unix_ms, steady_ms) - $2 FROM meshwork.clock())",
+    "ORDER BY s.finished_ms LIMIT $3"
+);
+/// Deletes the jobs `$2`.
+pub(super) const DELETE: &str = delete!("s.id = ANY ($2) AND s.state + 0 = $1", "");
+/// Keeps nodes from mistaking the absence of their last jobs for lost commits.
+pub(super) const NOTE_DELETION: &str = "
+    UPDATE meshwork.store SET deleted_ms = meshwork.server_ms()
+    WHERE abs(meshwork.server_ms() - deleted_ms) > 1000 RETURNING 1";
 /// Waits for the exchanges that may have missed a pause or a limit. Later ones see it.
 pub(super) const LOCK_LEASES: &str = "
     SELECT meshwork.lock_lease(id, true) FROM (SELECT id FROM meshwork.nodes WHERE NOT reaped ORDER BY seq) n";
@@ -89,7 +105,11 @@ const RESUME: &str = "DELETE FROM meshwork.paused WHERE queue = $1 RETURNING 1";
 pub(super) const NUDGE: &str = "SELECT 1 FROM pg_notify('meshwork', 'sql -32768 0')";
 
 /// Runs a statement that finishes `jobs`, settles them, and commits.
-async fn change(link: &Link, sql: &'static str, jobs: &[JobId]) -> Result<Vec<Row>, Trouble> {
+pub(super) async fn change(
+    link: &Link,
+    sql: &'static str,
+    jobs: &[JobId],
+) -> Result<Vec<Row>, Trouble> {
     let [rows] = link.run([step!(sql, jobs.iter().map(uuid).collect::<Vec<_>>())]).await?;
     let followed = followed(&rows)?;
     if !followed.is_empty() {
@@ -141,7 +161,10 @@ impl Task for Prune {
             return Ok(0);
         }
         let (state, max) = (i16::from(self.state.number()), self.max.min(PRUNE_MAX) as i64);
-        count(session, deadline, &[step!(PRUNE, state, millis(self.age), max)]).await
+        let note = (self.age < MARKS_KEPT).then(|| step!(NOTE_DELETION));
+        let steps: Vec<_> =
+            note.into_iter().chain([step!(PRUNE, state, millis(self.age), max)]).collect();
+        count(session, deadline, &steps).await
     }
 }
 

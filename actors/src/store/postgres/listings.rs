@@ -1,84 +1,29 @@
-//! The queries behind operator commands: listing jobs and reading the details of one job.
+//! Reads the summary and the details of one job.
 
 use std::time::Duration;
 
 use meshwork_protocol::id::{HandlerName, NodeId, Tenant};
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::limits::{LIST_LOOK_MAX, LIST_MAX};
 use meshwork_protocol::store::rules::{Charges, failure};
-use meshwork_protocol::store::{
-    AttemptError, JobFilter, JobPage, JobRecord, JobSummary, ListJobs, ListPlace, ReadJob,
-};
+use meshwork_protocol::store::{AttemptError, JobRecord, JobSummary, ReadJob};
 use tokio_postgres::Row;
 
 use super::reads::{Read, progress, state};
-use super::rows::{RowError, Whole, job_id, number, saturated, unsigned, uuid};
+use super::rows::{RowError, Whole, job_id, unsigned, uuid};
 use super::step::{Step, step};
 
 /// The columns of a [`summary`], of `j`, `s`, the owner `o` and the clock `c`.
-macro_rules! summary {
+macro_rules! summary_columns {
     () => {
         "s.id, j.handler, s.tenant, s.state, s.started IS NOT NULL, s.attempts, j.max_attempts,
          j.enqueued_ms, s.due_ms - CASE s.due_by % 2 WHEN 0 THEN c.unix_ms ELSE c.steady_ms END,
          s.finished_ms, o.id, s.error, j.key, j.priority"
     };
 }
-/// The two joins of jobs and states. `OFFSET 0` fixes the outer table, which stale statistics could swap.
-macro_rules! by_job {
-    () => {
-        "meshwork.jobs j CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = j.id OFFSET 0) s"
-    };
-}
-macro_rules! by_state {
-    () => {
-        "meshwork.job_states s CROSS JOIN LATERAL (SELECT * FROM meshwork.jobs WHERE id = s.id OFFSET 0) j"
-    };
-}
-/// A page, from an order of jobs (what runs has the next number after what is claimed): where that begins and ends, then the rows. `$1` is how far a page looks,
-/// where it looks at jobs that it does not list; `$2` the place that it comes before.
-macro_rules! listed {
-    ($order:literal, $from:literal, $look:literal, $tables:expr) => {
-        concat!(
-            "WITH around AS MATERIALIZED (
-                SELECT (SELECT min(seq) ", $order, ") AS first,
-                       (SELECT max(seq) ", $order, " AND seq < $2) AS last
-             )
-             SELECT around.first, around.last, page.* FROM around LEFT JOIN LATERAL (
-                SELECT ", $from, " AS place, ", summary!(), "
-                FROM ", $tables, "
-                LEFT JOIN meshwork.nodes o ON o.seq = s.owner CROSS JOIN meshwork.clock() c
-                WHERE ", $look, " AND ", $from, " < $2 AND $3::int >> (s.state + (s.state = 2 AND s.started IS NOT NULL)::int) & 1 = 1
-                    AND ($4::text IS NULL OR j.handler = $4) AND ($5::text IS NULL OR j.tenant = $5)
-                    AND j.enqueued_ms >= $6 AND j.enqueued_ms < $7 AND ($9::text IS NULL OR j.key = $9)
-                ORDER BY ", $from, " DESC LIMIT $8
-             ) page ON true ORDER BY page.place DESC"
-        )
-    };
-}
-/// Of all jobs; of those that failed, or ended otherwise than they should; of those that a node has.
-const LISTS: [&str; 3] = [
-    listed!(
-        "FROM meshwork.jobs WHERE true",
-        "j.seq",
-        "j.seq > around.last - $1::bigint",
-        by_job!()
-    ),
-    listed!(
-        "FROM meshwork.job_states WHERE state >= 5",
-        "s.seq",
-        "s.state >= 5 AND $1::bigint > 0",
-        by_state!()
-    ),
-    listed!(
-        "FROM meshwork.job_states WHERE state = 2",
-        "s.seq",
-        "s.state = 2 AND $1::bigint > 0",
-        by_state!()
-    ),
-];
+pub(super) use summary_columns;
 const RECORD: &str = concat!(
     "SELECT meshwork.whole(s, j, c.steady_ms), ",
-    summary!(),
+    summary_columns!(),
     ", a.id, s.crashes, s.lapses, s.result, s.progress, e.*, s.replaced_by
      FROM meshwork.jobs j JOIN meshwork.job_states s ON s.id = j.id
      JOIN meshwork.nodes a ON a.seq = s.affinity LEFT JOIN meshwork.nodes o ON o.seq = s.owner
@@ -90,71 +35,10 @@ const RECORD: &str = concat!(
      WHERE j.id = $1"
 );
 /// The number of columns of a [`summary`].
-const SUMMARY: usize = 14;
-
-/// Which of the lists a filter is looked up in.
-fn list(filter: &JobFilter) -> usize {
-    if filter.is_within(&[JobState::Failed, JobState::Dead, JobState::Cancelled]) {
-        1
-    } else if filter.is_within(&[JobState::Claimed, JobState::Running]) {
-        2
-    } else {
-        0
-    }
-}
-
-impl Read for ListJobs {
-    fn query(&self) -> Step<'_> {
-        let states = JobState::ALL.into_iter().filter(|state| self.filter.has_state(*state));
-        let states = states.fold(0_i32, |bits, state| bits | 1 << state.number());
-        step!(
-            LISTS[list(&self.filter)],
-            saturated(LIST_LOOK_MAX),
-            self.before.map_or(i64::MAX, |ListPlace(place)| number(place)),
-            states,
-            self.filter.handler.as_ref().map(HandlerName::as_str),
-            self.filter.tenant.as_ref().map(Tenant::as_str),
-            self.filter.accepted_from_ms.map_or(0, saturated),
-            self.filter.accepted_before_ms.map_or(i64::MAX, saturated),
-            self.max.clamp(1, LIST_MAX) as i64,
-            self.filter.key.as_deref(),
-        )
-    }
-
-    fn response(&self, rows: &[Row]) -> Result<JobPage, RowError> {
-        let Some(any) = rows.first() else { return Ok(JobPage::default()) };
-        let (first, last): (Option<i64>, Option<i64>) = (any.try_get(0)?, any.try_get(1)?);
-        let (mut jobs, mut read, mut lowest) = (Vec::new(), 0, None);
-        for row in rows {
-            let Some(place) = row.try_get::<_, Option<i64>>(2)? else { continue };
-            read += 1;
-            lowest = Some(place);
-            match summary(row, 3) {
-                Ok(job) => jobs.push(job),
-                // A claim says so of each that it meets, and sets it aside.
-                Err(error) => tracing::warn!(
-                    place,
-                    error,
-                    runbook = "docs/RUNBOOK.md#unreadable-job",
-                    "a job's row cannot be read; omitting the job from the listing",
-                ),
-            }
-        }
-        let looked_from =
-            last.map(|last| last.saturating_add(1).saturating_sub_unsigned(LIST_LOOK_MAX));
-        let next = if read == self.max.clamp(1, LIST_MAX) {
-            lowest
-        } else {
-            // It has stopped to look, and there are others.
-            looked_from
-                .filter(|from| list(&self.filter) == 0 && first.is_some_and(|first| first < *from))
-        };
-        Ok(JobPage { jobs, next: next.map(|place| ListPlace(place.unsigned_abs())) })
-    }
-}
+pub(super) const SUMMARY: usize = 14;
 
 /// A summary, from column `at` on.
-fn summary(row: &Row, at: usize) -> Result<JobSummary, RowError> {
+pub(super) fn summary(row: &Row, at: usize) -> Result<JobSummary, RowError> {
     let state = state(row.try_get(at + 3)?, row.try_get(at + 4)?)?;
     let due_in_ms: i64 = row.try_get(at + 8)?;
     let due_in = matches!(state, JobState::Scheduled | JobState::Failed)

@@ -16,6 +16,7 @@
 
 mod admin;
 mod affinity;
+mod bulk;
 mod connect;
 mod database;
 mod exchange;
@@ -36,6 +37,7 @@ mod orphans;
 mod reads;
 mod replay;
 mod rows;
+mod scan;
 mod schedules;
 mod schema;
 mod server;
@@ -56,10 +58,12 @@ use futures_util::future::join_all;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::affinity::{ClaimAndReport, Route};
 use meshwork_protocol::store::batch::Lane as Turn;
+use meshwork_protocol::store::bulk::{CancelUnstarted, Delete, RunNow};
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
 use meshwork_protocol::store::nodes::{ListNodes, RequestDrain, WriteReport};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
+use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
@@ -220,6 +224,7 @@ tasks! {
     // Polling on the bulk connection would keep it open.
     Jobs, Write: ReadSchedules;
     Bulk, Write: SwapSchedule;
+    Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete;
     // These follow the changes that the node sent before them.
     Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;
     // A read of steps uses the connection that started the job, so it cannot reach a lagging standby.

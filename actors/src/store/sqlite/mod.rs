@@ -10,6 +10,7 @@
 mod admission;
 mod affinity;
 mod announcements;
+mod bulk;
 mod claims;
 mod clock;
 mod columns;
@@ -39,6 +40,7 @@ mod queues;
 mod reads;
 mod remembered;
 mod replay;
+mod scan;
 mod schedules;
 mod schema;
 mod served;

@@ -1,21 +1,18 @@
-//! The requests behind operator commands: listing and inspecting jobs, and removing old ones.
+//! The requests behind operator commands: inspecting jobs, and removing old ones.
 
 use std::time::Duration;
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, Tenant};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
-use meshwork_protocol::store::limits::{LIST_LOOK_MAX, LIST_MAX, PRUNE_MAX};
+use meshwork_protocol::store::limits::PRUNE_MAX;
 use meshwork_protocol::store::rules::{Charges, failure};
-use meshwork_protocol::store::{
-    AttemptError, JobPage, JobRecord, JobSummary, ListJobs, ListPlace, Prune, ReadJob,
-};
-use rusqlite::{Row, params};
+use meshwork_protocol::store::{AttemptError, JobRecord, JobSummary, Prune, ReadJob};
+use rusqlite::Row;
 
 use super::columns::{name, number, unsigned};
 use super::database::Tx;
 use super::debounce::remove_sharing;
-use super::due::is_of_the_row;
 use super::duplicates::{forget_duplicates, holder_of};
 use super::ends::BEHIND;
 use super::jobs::whole;
@@ -23,30 +20,6 @@ use super::operation::{Lane, Operation, Reply};
 use super::prerequisites::forget_prerequisites;
 use super::reads::{progress, state};
 
-/// Rows for [`summary`]; with the index that leads to them, and what is true of all that it holds.
-macro_rules! listed {
-    ($index:literal, $of_index:literal) => {
-        concat!(
-            "SELECT s.seq, j.id, j.handler, s.tenant, s.state, s.attempts, j.max_attempts,
-                j.enqueued_ms, s.due_by, s.due_ms, s.finished_ms, o.id, s.error, j.key, j.priority
-            FROM job_states s ",
-            $index,
-            " CROSS JOIN jobs j ON j.seq = s.seq LEFT JOIN nodes o ON o.seq = s.owner
-            WHERE ",
-            $of_index,
-            " AND s.seq >= ?1 AND s.seq < ?2 AND (?3 >> s.state) & 1
-                AND (?4 IS NULL OR s.handler IN (SELECT seq FROM handlers WHERE name = ?4))
-                AND (?5 IS NULL OR s.tenant = ?5) AND (?9 IS NULL OR j.key = ?9)
-                AND j.enqueued_ms >= ?6 AND j.enqueued_ms < ?7
-            ORDER BY s.seq DESC LIMIT ?8"
-        )
-    };
-}
-
-pub(super) const LIST: &str = listed!("NOT INDEXED", "true");
-pub(super) const LIST_SET_ASIDE: &str = listed!("INDEXED BY set_aside", "s.state >= 5");
-pub(super) const LIST_HELD: &str = listed!("INDEXED BY held", "s.state IN (2, 3)");
-const LAST_BEFORE: &str = "SELECT max(seq) FROM job_states WHERE seq < ?1";
 const RECORD: &str = "
     SELECT s.seq, j.id, j.handler, s.tenant, s.state, s.attempts, j.max_attempts, j.enqueued_ms,
         s.due_by, s.due_ms, s.finished_ms, o.id, s.error, j.key, j.priority, a.id, s.crashes,
@@ -70,65 +43,8 @@ const REMOVE: [&str; 3] = [
     "DELETE FROM jobs WHERE seq = ?1",
 ];
 
-impl Operation for ListJobs {
-    const LANE: Lane = Lane::Read;
-
-    fn follows_inbox(&self) -> bool {
-        true
-    }
-
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let last_before = |seq: i64| -> rusqlite::Result<Option<i64>> {
-            tx.connection.prepare_cached(LAST_BEFORE)?.query_row([seq], |row| row.get(0))
-        };
-        let before = self.before.map_or(i64::MAX, |ListPlace(seq)| number(seq));
-        let Some(last) = last_before(before)? else { return Ok(Ok(JobPage::default())) };
-        let (sql, from) =
-            if self.filter.is_within(&[JobState::Failed, JobState::Dead, JobState::Cancelled]) {
-                (LIST_SET_ASIDE, 0)
-            } else if self.filter.is_within(&[JobState::Claimed, JobState::Running]) {
-                (LIST_HELD, 0)
-            } else {
-                (LIST, last.saturating_add(1).saturating_sub_unsigned(LIST_LOOK_MAX))
-            };
-        let states = JobState::ALL.into_iter().filter(|state| self.filter.has_state(*state));
-        let states = states.fold(0_i64, |bits, state| bits | 1 << state.number());
-        let max = self.max.clamp(1, LIST_MAX);
-        let mut list = tx.connection.prepare_cached(sql)?;
-        let mut rows = list.query(params![
-            from,
-            before,
-            states,
-            self.filter.handler.as_ref().map(HandlerName::as_str),
-            self.filter.tenant.as_ref().map(Tenant::as_str),
-            self.filter.accepted_from_ms.map_or(0, saturated),
-            self.filter.accepted_before_ms.map_or(i64::MAX, saturated),
-            max as i64,
-            self.filter.key,
-        ])?;
-        let (mut jobs, mut read, mut last) = (Vec::new(), 0, None);
-        while let Some(row) = rows.next()? {
-            read += 1;
-            last = Some(unsigned(row, 0)?);
-            match summary(tx, row) {
-                Ok(job) => jobs.push(job),
-                // A claim says so of each that it meets, and sets it aside.
-                Err(e) if is_of_the_row(&e) => tracing::warn!(
-                    seq = last,
-                    error = %e,
-                    runbook = "docs/RUNBOOK.md#unreadable-job",
-                    "a job's row cannot be read; omitting the job from the listing",
-                ),
-                Err(e) => return Err(e),
-            }
-        }
-        let next =
-            if read == max { last } else { last_before(from)?.map(|seq| seq.unsigned_abs() + 1) };
-        Ok(Ok(JobPage { jobs, next: next.map(ListPlace) }))
-    }
-}
-
-fn summary(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<JobSummary> {
+/// Reads a summary from the first columns of [`RECORD`].
+pub(super) fn summary(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<JobSummary> {
     let state = state(row, 4)?;
     let due_in = if matches!(state, JobState::Scheduled | JobState::Failed) {
         // Also of one that is behind another, or parked.
@@ -207,20 +123,21 @@ impl Operation for Prune {
             .prepare_cached(OLD)?
             .query_map((self.state.number(), number(until_ms), max), |row| row.get(0))?
             .collect::<rusqlite::Result<Vec<i64>>>()?;
-        remove_sharing(tx, &mut old)?;
-        forget_prerequisites(tx, &old, self.state)?;
-        forget_duplicates(tx, &old)?;
-        for sql in REMOVE {
-            let mut remove = tx.connection.prepare_cached(sql)?;
-            for seq in &old {
-                remove.execute([seq])?;
-            }
-        }
+        remove(tx, &mut old, self.state)?;
         Ok(Ok(old.len()))
     }
 }
 
-/// A time to compare with: one that no column can hold is later than all of them.
-fn saturated(ms: u64) -> i64 {
-    i64::try_from(ms).unwrap_or(i64::MAX)
+/// Deletes jobs that have finished in `state`. Those that have to be kept are removed from `seqs`.
+pub(super) fn remove(tx: &Tx<'_>, seqs: &mut Vec<i64>, state: JobState) -> rusqlite::Result<()> {
+    remove_sharing(tx, seqs)?;
+    forget_prerequisites(tx, seqs, state)?;
+    forget_duplicates(tx, seqs)?;
+    for sql in REMOVE {
+        let mut remove = tx.connection.prepare_cached(sql)?;
+        for seq in &*seqs {
+            remove.execute([seq])?;
+        }
+    }
+    Ok(())
 }

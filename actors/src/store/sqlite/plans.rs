@@ -12,11 +12,12 @@ use super::jobs::{
 };
 use super::leases::{CANCELLING, HELD, REQUEUE};
 use super::open::{SqliteOptions, open};
-use super::operator::{LIST, LIST_HELD, LIST_SET_ASIDE, OLD};
+use super::operator::OLD;
 use super::prerequisites::{AWAITED_BY, MAKE_DUE, NOTE_END, PREREQUISITES};
 use super::queues::OF_SET;
 use super::reads::{CLAIMS_OF, LOOKUP, NEXT_DUE, UNSERVED};
 use super::replay::{CANDIDATE, DEPENDANTS, LINKS};
+use super::scan;
 use super::waits::WAITS;
 use super::whole::{BY_ID, BY_SEQ};
 
@@ -47,11 +48,7 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
     let paused = "SEARCH p USING PRIMARY KEY (queue=?)";
     let served = "SEARCH r USING INTEGER PRIMARY KEY (rowid=?)";
     let next = "SEARCH s USING INDEX serial_keys (tenant=? AND serial_key=?)";
-    let listed = |first| {
-        let handler = "SEARCH handlers USING COVERING INDEX sqlite_autoindex_handlers_1 (name=?)";
-        let owner = "SEARCH o USING INTEGER PRIMARY KEY (rowid=?) LEFT-JOIN";
-        vec![first, "LIST SUBQUERY 1", handler, "CREATE BLOOM FILTER", body, owner]
-    };
+    let listed = |first| vec![first, "SEARCH h USING INTEGER PRIMARY KEY (rowid=?)"];
     let plans = [
         (NEXT_HANDLER, vec!["SEARCH job_states USING COVERING INDEX due (handler>?)"]),
         (LEVEL.1, vec!["SEARCH job_states USING COVERING INDEX due (handler=? AND priority<?)"]),
@@ -130,11 +127,35 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
         (DEAD_LETTER, by_id.to_vec()),
         (REQUEUE, vec![by_seq]),
         (RUNNING, by_id.to_vec()),
-        (LIST, listed("SEARCH s USING INTEGER PRIMARY KEY (rowid>? AND rowid<?)")),
-        (LIST_SET_ASIDE, listed("SEARCH s USING INDEX set_aside (seq>? AND seq<?)")),
+        (scan::ACCEPTED, listed("SEARCH s USING INTEGER PRIMARY KEY (rowid<?)")),
+        (scan::SET_ASIDE, listed("SEARCH s USING INDEX set_aside (seq<?)")),
+        (scan::SET_ASIDE_OLDEST_FIRST, listed("SEARCH s USING INDEX set_aside (seq>?)")),
+        (
+            scan::LATER[0],
+            listed("SEARCH s USING INDEX later (handler=? AND due_by=? AND due_ms=? AND rowid<?)"),
+        ),
+        (
+            scan::LATER[1],
+            listed("SEARCH s USING INDEX later (handler=? AND due_by=? AND due_ms>? AND due_ms<?)"),
+        ),
+        (
+            scan::QUEUED[0],
+            listed(
+                "SEARCH s USING INDEX due (handler=? AND priority=? AND tenant=? AND due_ms=? AND rowid<?)",
+            ),
+        ),
+        (
+            scan::QUEUED[1],
+            listed("SEARCH s USING INDEX due (handler=? AND priority=? AND tenant=? AND due_ms<?)"),
+        ),
+        (
+            scan::QUEUED[2],
+            listed("SEARCH s USING INDEX due (handler=? AND priority=? AND tenant<?)"),
+        ),
+        (scan::QUEUED[3], listed("SEARCH s USING INDEX due (handler=? AND priority>?)")),
         // Few, whatever waits: what the nodes hold.
         (
-            LIST_HELD,
+            scan::HELD,
             [listed("SCAN s USING INDEX held"), vec!["USE TEMP B-TREE FOR ORDER BY"]].concat(),
         ),
         (
@@ -231,6 +252,8 @@ fn explanations_and_polls_scan_only_the_tables_of_nodes_and_handlers() {
         (PARKED_JOBS, vec![]),
         (FORGET_BUCKETS, vec![]),
         (DEPENDANTS, vec![]),
+        (scan::BODY, vec![]),
+        (scan::DEPENDANTS, vec![]),
         (WAITS, vec!["n", "n"]),
         (UNSERVED, vec!["h", "json_each", "json_each"]),
     ] {

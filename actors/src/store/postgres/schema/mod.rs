@@ -32,6 +32,7 @@ mod v2 {
     pub(super) mod inserts;
     pub(super) mod limits;
     pub(super) mod nodes;
+    pub(super) mod operator;
     pub(super) mod parking;
     pub(super) mod requests;
     pub(super) mod schedules;
@@ -64,6 +65,7 @@ pub const MIGRATIONS: &[Migration] = &[
     Migration::Scripts(&[v1::tables::TABLES, v1::functions::SETTLE, v1::functions::ENQUEUE]),
     Migration::Scripts(&[
         v2::tables::TABLES,
+        v2::operator::OPERATOR,
         v2::steps::STEPS,
         v2::limits::LIMITS,
         v2::served::SERVED,

@@ -194,7 +194,8 @@ DECLARE
             SELECT FROM meshwork.nodes n
             WHERE n.id = name AND (n.generation, n.renewals) >= (known_generation, known_renewals)
         )
-        OR EXISTS (
+        -- A node keeps its jobs as evidence for less than a minute, in which an operator may have deleted them.
+        OR store.deleted_ms < meshwork.server_ms() - 60000 AND EXISTS (
             SELECT FROM unnest(ids, tokens, steps) u(id, token, step) WHERE NOT EXISTS (
                 SELECT FROM meshwork.job_states s WHERE s.id = u.id AND (s.token, CASE
                     WHEN s.state <> 2 THEN 2 WHEN s.started IS NOT NULL THEN 1 ELSE 0

@@ -1,0 +1,86 @@
+//! Runs jobs early and deletes them.
+//!
+//! These statements skip locked rows. Waiting for one could deadlock with a node's exchange, which
+//! would hold up that node's jobs.
+
+use std::collections::HashSet;
+
+use actix_rt::time::Instant;
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::store::{CancelUnstarted, Delete, RunNow, StoreResult};
+use tokio_postgres::Row;
+use uuid::Uuid;
+
+use super::admin::{DELETE, NOTE_DELETION, NUDGE, change};
+use super::link::{Link, Trouble};
+use super::rows::uuid;
+use super::session::{Access, Session};
+use super::step::step;
+use super::task::Task;
+use super::upkeep::settle_rest;
+
+const RUN_NOW: &str = "
+    WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock()),
+    early AS MATERIALIZED (
+        SELECT s.id, s.state = 0 AND s.has_steps AS may_sleep FROM meshwork.job_states s
+        WHERE s.id = ANY ($1) AND s.state + 0 IN (0, 5) AND s.due_by < 2
+            AND s.due_ms > (SELECT CASE s.due_by WHEN 0 THEN c.unix_ms ELSE c.steady_ms END FROM c)
+        FOR NO KEY UPDATE OF s SKIP LOCKED
+    ),
+    woken AS (
+        UPDATE meshwork.steps SET wake_ms = (SELECT steady_ms FROM c)
+        WHERE job = ANY (ARRAY(SELECT id FROM early WHERE may_sleep)) AND wake_ms > (SELECT steady_ms FROM c)
+    )
+    UPDATE meshwork.job_states SET due_by = 1, due_ms = (SELECT steady_ms FROM c)
+    WHERE id = ANY (ARRAY(SELECT id FROM early)) RETURNING id";
+const CANCEL_UNSTARTED: &str = "
+    UPDATE meshwork.job_states s SET
+        cancelled = true, error = CASE WHEN s.state <> 0 THEN s.error END, state = 7, owner = NULL,
+        finished_ms = (SELECT unix_ms FROM meshwork.clock())
+    WHERE s.id = ANY (ARRAY(
+        SELECT u.id FROM meshwork.job_states u
+        WHERE u.id = ANY ($1) AND (u.state + 0 IN (0, 1, 5) OR u.state + 0 = 2 AND u.started IS NULL)
+        FOR NO KEY UPDATE SKIP LOCKED
+    ))
+    RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited";
+
+/// Returns those of `jobs` that `rows` begin with, each once.
+fn changed(jobs: &[JobId], rows: &[Vec<Row>]) -> Result<Vec<JobId>, Trouble> {
+    let ids = rows.iter().flatten().map(|row| row.try_get(0));
+    let mut ids = ids.collect::<Result<HashSet<Uuid>, _>>()?;
+    Ok(jobs.iter().copied().filter(|job| ids.remove(&uuid(job))).collect())
+}
+
+impl Task for RunNow {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobId>> {
+        // A job from SQL may be hidden until it is settled.
+        settle_rest(session).await;
+        let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
+        let run_now = async |link: &Link| {
+            let rows = link.commit(&[step!(NUDGE), step!(RUN_NOW, &*ids)]).await?;
+            changed(&self.jobs, &rows[1..])
+        };
+        session.transact(Access::Once, deadline, run_now).await
+    }
+}
+
+impl Task for CancelUnstarted {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<()> {
+        let cancel = async |link: &Link| change(link, CANCEL_UNSTARTED, &self.jobs).await.map(drop);
+        session.transact(Access::Idempotent, deadline, cancel).await
+    }
+}
+
+impl Task for Delete {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobId>> {
+        // A dependant from SQL protects its prerequisites only once it is settled.
+        settle_rest(session).await;
+        let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
+        let delete = async |link: &Link| {
+            let [succeeded, dead, cancelled] = [4_i16, 6, 7].map(|it| step!(DELETE, it, &*ids));
+            let rows = link.commit(&[succeeded, dead, cancelled, step!(NOTE_DELETION)]).await?;
+            changed(&self.jobs, &rows[..3])
+        };
+        session.transact(Access::Once, deadline, delete).await
+    }
+}

@@ -1,0 +1,359 @@
+//! Searches jobs. The conditions are those of [`Scanner`](meshwork_protocol::store::search::Scanner),
+//! in SQL, so that the arguments of jobs stay on the server.
+//!
+//! | parameters | meaning |
+//! |---|---|
+//! | `$1` to `$3` | the limits on entries, bytes and jobs |
+//! | `$4` to `$8` | the place: lane, rank, tenant, due time and seq |
+//! | `$9`, `$10` | the states and the statuses, as bits |
+//! | `$11` to `$15` | handler, queue, tenant, key and node |
+//! | `$16`, `$17` | the times of acceptance |
+//! | `$18`, `$19` | patterns for the error and the arguments |
+//! | `$20`, `$21` | the horizon, and whether to return previews |
+
+use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
+use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::search::{Hit, Horizon, Needle, Place, Scanned, Source, preview};
+use meshwork_protocol::store::{
+    Describe, FoundJob, JobPage, JobStatus, ListJobs, ReadHorizon, Readiness, Scan,
+};
+use tokio_postgres::Row;
+
+use super::listings::{SUMMARY, summary, summary_columns};
+use super::reads::Read;
+use super::rows::{RowError, saturated, text, uuid};
+use super::step::{Step, step};
+
+/// The number of the node that ran the latest unsuccessful attempt of the job `s`.
+macro_rules! failed_on {
+    () => {
+        "(SELECT e.node FROM meshwork.attempt_errors e WHERE e.job = s.id ORDER BY e.token DESC LIMIT 1)"
+    };
+}
+
+/// The columns of a [`hit`]. The preview is bytes, because `left` can cut a character in two if the
+/// database's encoding is `SQL_ASCII`.
+macro_rules! hit_columns {
+    ($has_preview:literal) => {
+        concat!(
+            summary_columns!(),
+            ", coalesce(j.queue, 'default'), s.due_by, c.unix_ms,
+            (SELECT n.id FROM meshwork.nodes n WHERE n.seq = ", failed_on!(), "),
+            CASE WHEN ", $has_preview, "
+                THEN decode(replace(left(j.arguments, 200), chr(92), repeat(chr(92), 2)), 'escape') END"
+        )
+    };
+}
+
+/// Filters the entries of `$tables`, which are `s` and `j` in the order of the index. The window keeps
+/// running totals without reading ahead, so the statement ends as soon as it has `$3` rows. Besides the
+/// matches it returns the entry at which a limit is reached. `octet_length` does not read a long value.
+macro_rules! scan {
+    ($seq:literal, $lane:literal, $rank:literal, $tables:expr) => {
+        concat!(
+            "WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock()),
+            entries AS (
+                SELECT e.*, count(*) OVER so_far AS nth, sum(e.size) OVER so_far AS bytes FROM (
+                    SELECT ", $seq, " AS place, ", $lane, " AS lane, (", $rank, ")::integer AS rank, j.seq AS accepted,
+                        s.id, s.state, s.started, s.attempts, s.due_by, s.due_ms, s.finished_ms, s.owner, s.error,
+                        s.tenant, j.priority, j.handler, j.queue, j.key, j.max_attempts, j.enqueued_ms,
+                        CASE WHEN $21 OR $19 IS NOT NULL THEN j.arguments END AS arguments,
+                        coalesce(octet_length(s.error), 0)
+                            + CASE WHEN $19 IS NULL THEN 0 ELSE coalesce(octet_length(j.arguments), 0) END AS size
+                    FROM ", $tables, " LIMIT $1
+                ) e WINDOW so_far AS (ROWS UNBOUNDED PRECEDING)
+            ),
+            page AS (
+                SELECT * FROM (
+                    SELECT s.*, s.id IS NULL OR s.nth = $1 OR s.bytes >= $2 AS is_last, CASE WHEN s.accepted <= $20
+                        AND $9 >> (s.state + (s.state = 2 AND s.started IS NOT NULL)::integer) & 1 = 1
+                        AND $10 >> CASE
+                            WHEN s.state = 2 AND s.started IS NOT NULL THEN 2
+                            WHEN s.state = 4 THEN 4 WHEN s.state >= 6 THEN s.state - 1
+                            WHEN s.state IN (1, 2) OR s.due_by = 9 THEN 0
+                            WHEN s.due_by >= 2 THEN 1
+                            WHEN s.due_ms <= CASE s.due_by WHEN 0 THEN (SELECT unix_ms FROM c) ELSE (SELECT steady_ms FROM c) END THEN 0
+                            WHEN s.state = 0 THEN 1 ELSE 3
+                        END & 1 = 1
+                        AND ($11 IS NULL OR s.handler = $11) AND ($12 IS NULL OR coalesce(s.queue, 'default') = $12)
+                        AND ($13 IS NULL OR s.tenant = $13) AND ($14 IS NULL OR s.key = $14)
+                        AND s.enqueued_ms >= $16 AND s.enqueued_ms < $17
+                        AND ($15 IS NULL OR (SELECT n.seq FROM meshwork.nodes n WHERE n.id = $15) = ANY (ARRAY[s.owner, ", failed_on!(), "]))
+                        AND ($18 IS NULL OR s.state <> 0 AND lower(s.error COLLATE \"C\") ~ $18)
+                        AND ($19 IS NULL OR lower(s.arguments COLLATE \"C\") ~ $19)
+                    THEN true ELSE false END AS is_match
+                    FROM entries s WHERE s.bytes - s.size < $2 OFFSET 0
+                ) m WHERE m.is_match OR m.is_last LIMIT $3
+            )
+            SELECT s.is_match, s.is_last, s.place, s.lane, s.rank, s.due_ms, ", hit_columns!("$21"), "
+            FROM page s CROSS JOIN LATERAL (SELECT s.*) j LEFT JOIN meshwork.nodes o ON o.seq = s.owner CROSS JOIN c
+            ORDER BY s.nth"
+        )
+    };
+}
+
+/// Joins the jobs to the states that `$states` selects. `OFFSET 0` fixes the outer table, which stale
+/// statistics could swap.
+macro_rules! by_state {
+    ($($states:expr),*) => {
+        concat!($($states),*, " LEFT JOIN LATERAL (SELECT * FROM meshwork.jobs WHERE id = s.id OFFSET 0) j ON true")
+    };
+}
+
+/// Selects `$states` for each of up to 64 lanes that can hold the handler and the queue. A row of nulls
+/// follows the last of 64.
+macro_rules! by_lane {
+    ($states:literal) => {
+        by_state!(
+            "(
+                SELECT h.seq, count(*) OVER (ROWS UNBOUNDED PRECEDING) AS nth FROM (
+                    SELECT h.seq FROM meshwork.handlers h
+                    WHERE h.seq <= $4 AND ($11 IS NULL OR h.name = $11) AND ($12 IS NULL OR h.queue IN ($12, '', ' '))
+                    ORDER BY h.seq DESC LIMIT 64
+                ) h
+            ) h CROSS JOIN LATERAL (", $states, "
+                UNION ALL SELECT (NULL::meshwork.job_states).* WHERE h.nth = 64 OFFSET 0
+            ) s"
+        )
+    };
+}
+
+const ACCEPTED: &str = scan!(
+    "j.seq",
+    "0",
+    "0",
+    "(SELECT * FROM meshwork.jobs WHERE seq < $8 AND seq <= $20 ORDER BY seq DESC LIMIT $1) j
+     CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = j.id OFFSET 0) s"
+);
+const SET_ASIDE: &str = scan!(
+    "s.seq",
+    "0",
+    "0",
+    by_state!(
+        "(SELECT * FROM meshwork.job_states WHERE state >= 5 AND seq < $8 ORDER BY seq DESC LIMIT $1) s"
+    )
+);
+const SET_ASIDE_OLDEST_FIRST: &str = scan!(
+    "s.seq",
+    "0",
+    "0",
+    by_state!(
+        "(SELECT * FROM meshwork.job_states WHERE state >= 5 AND seq > $8 ORDER BY seq LIMIT $1) s"
+    )
+);
+const HELD: &str = scan!(
+    "s.seq",
+    "0",
+    "0",
+    by_state!(
+        "(SELECT * FROM meshwork.job_states WHERE state = 2 AND seq < $8 ORDER BY seq DESC LIMIT $1) s"
+    )
+);
+/// Reads only the ranges of due jobs (bit 0 of `$10`) or of scheduled ones (bit 1). A parked job is due
+/// at any time, and one that waits for others at none.
+const LATER: &str = scan!(
+    "s.seq",
+    "h.seq",
+    "s.due_by",
+    by_lane!(
+        "
+        SELECT s.* FROM (
+            SELECT k.due_by, CASE WHEN $10 & 1 = 1 THEN -1 ELSE k.now_ms END AS after_ms,
+                CASE WHEN $10 & 2 = 2 THEN 9223372036854775807 ELSE k.now_ms END AS until_ms
+            FROM (VALUES
+                (9, 9223372036854775807), (7, -1), (6, -1), (5, -1), (4, -1), (3, -1), (2, -1),
+                (1, (SELECT steady_ms FROM c)), (0, (SELECT unix_ms FROM c))
+            ) k(due_by, now_ms) WHERE h.seq < $4 OR k.due_by <= $5 OFFSET 0
+        ) k
+        CROSS JOIN LATERAL (SELECT h.seq = $4 AND k.due_by = $5 AND $7 <= k.until_ms AS is_begun) p
+        CROSS JOIN LATERAL (
+            SELECT * FROM meshwork.job_states s
+            WHERE s.state IN (0, 5) AND s.handler = h.seq AND s.due_by = k.due_by AND s.due_ms > k.after_ms
+                AND (s.due_ms, s.seq) < (
+                    CASE WHEN p.is_begun THEN $7 ELSE k.until_ms END,
+                    CASE WHEN p.is_begun THEN $8 ELSE 9223372036854775807 END
+                )
+            ORDER BY s.due_ms DESC, s.seq DESC LIMIT $1
+        ) s"
+    )
+);
+const QUEUED: &str = scan!(
+    "s.seq",
+    "h.seq",
+    "-s.priority::integer",
+    by_lane!(
+        "(
+            SELECT * FROM meshwork.job_states s
+            WHERE h.seq = $4 AND s.state = 1 AND s.handler + 0 = h.seq AND s.priority = -$5
+                AND (s.tenant, s.due_ms, s.seq) < ($6, $7, $8)
+            ORDER BY s.tenant DESC, s.due_ms DESC, s.seq DESC LIMIT $1
+        ) UNION ALL (
+            SELECT * FROM meshwork.job_states s
+            WHERE s.state = 1 AND s.handler + 0 = h.seq AND s.priority > CASE WHEN h.seq = $4 THEN -$5 ELSE -32769 END
+            ORDER BY s.priority, s.tenant DESC, s.due_ms DESC, s.seq DESC LIMIT $1
+        )"
+    )
+);
+
+/// Describes the jobs whose `id` is in `$ids`, which is `u`.
+macro_rules! describe {
+    ($ids:literal, $order:literal) => {
+        concat!(
+            "WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
+            SELECT ",
+            hit_columns!("true"),
+            " FROM ",
+            $ids,
+            "
+            CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = u.id OFFSET 0) s
+            CROSS JOIN LATERAL (SELECT * FROM meshwork.jobs WHERE id = u.id OFFSET 0) j
+            LEFT JOIN meshwork.nodes o ON o.seq = s.owner CROSS JOIN c ORDER BY ",
+            $order
+        )
+    };
+}
+
+const JOBS: &str = describe!("unnest($1) WITH ORDINALITY u(id, nth)", "u.nth");
+const PREREQUISITES: &str = describe!(
+    "(
+        SELECT p.other AS id, p.nth FROM meshwork.prerequisites p
+        WHERE p.job = $1 AND EXISTS (SELECT FROM meshwork.job_states WHERE id = p.other OFFSET 0) ORDER BY p.nth LIMIT $2
+    ) u",
+    "u.nth"
+);
+const DEPENDANTS: &str = describe!(
+    "(SELECT DISTINCT job AS id FROM (SELECT job FROM meshwork.prerequisites WHERE other = $1 LIMIT $2) p) u",
+    "s.seq"
+);
+
+/// Reads a hit from column `at` on.
+fn hit(row: &Row, at: usize) -> Result<Hit, RowError> {
+    let (due_in_ms, rest): (i64, _) = (row.try_get(at + 8)?, at + SUMMARY);
+    let readiness = match row.try_get::<_, i16>(rest + 1)? {
+        2..9 => Readiness::Blocked,
+        ..2 if due_in_ms > 0 => Readiness::Early,
+        _ => Readiness::Ready,
+    };
+    let due_ms = row.try_get::<_, i64>(rest + 2)?.saturating_add(due_in_ms);
+    Ok(Hit {
+        summary: summary(row, at)?,
+        queue: QueueName::new(row.try_get::<_, &str>(rest)?)?,
+        readiness,
+        due_ms: u64::try_from(due_ms).unwrap_or(0),
+        failed_on: row.try_get::<_, Option<&str>>(rest + 3)?.map(NodeId::new).transpose()?,
+        preview: row.try_get::<_, Option<&[u8]>>(rest + 4)?.map(preview),
+    })
+}
+
+/// Returns one bit for each of `flags`, the first one lowest.
+fn bits<const N: usize>(flags: [bool; N]) -> i32 {
+    flags.into_iter().rev().fold(0, |bits, is_set| bits << 1 | i32::from(is_set))
+}
+
+fn query(scan: &Scan) -> Step<'static> {
+    let Scan { query, from, .. } = scan;
+    let (sql, seq) = match from.source {
+        Source::Accepted => (ACCEPTED, from.seq),
+        Source::SetAside if scan.is_oldest_first => (SET_ASIDE_OLDEST_FIRST, from.seq_ascending()),
+        Source::SetAside => (SET_ASIDE, from.seq),
+        Source::Later => (LATER, from.seq),
+        Source::Queued => (QUEUED, from.seq),
+        Source::Held => (HELD, from.seq),
+    };
+    let pattern = |text: Option<&str>| Needle::new(text).map(|needle| needle.pattern());
+    step!(
+        sql,
+        saturated(scan.rows),
+        saturated(scan.bytes),
+        saturated(scan.max as u64),
+        from.lane,
+        i64::from(from.rank),
+        from.tenant.clone(),
+        from.due_ms,
+        seq,
+        bits(JobState::ALL.map(|state| scan.has_state(state))),
+        bits(JobStatus::ALL.map(|status| scan.has_status(status))),
+        query.handler.as_ref().map(HandlerName::to_string),
+        query.queue.as_ref().map(QueueName::to_string),
+        query.tenant.as_ref().map(Tenant::to_string),
+        query.key.as_deref().map(|key| text(key).into_owned()),
+        query.node.as_ref().map(NodeId::to_string),
+        query.accepted_from_ms.map_or(0, saturated),
+        query.accepted_before_ms.map_or(i64::MAX, saturated),
+        pattern(query.error.as_deref()),
+        pattern(query.arguments.as_deref()),
+        scan.horizon.seq,
+        scan.has_previews,
+    )
+}
+
+fn place(source: Source, row: &Row) -> Result<Place, RowError> {
+    let lane: i32 = row.try_get(3)?;
+    let Some(seq) = row.try_get(2)? else { return Ok(Place::start_of_lane(source, lane - 1)) };
+    let (rank, due_ms, tenant) = (row.try_get(4)?, row.try_get(5)?, row.try_get(8)?);
+    Ok(Place { source, lane, rank, tenant, due_ms, seq })
+}
+
+impl Read for Scan {
+    fn query(&self) -> Step<'_> {
+        query(self)
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Scanned, RowError> {
+        let mut scanned = Scanned::default();
+        for (nth, row) in (1..).zip(rows) {
+            let place = place(self.from.source, row)?;
+            if row.try_get(1)? || nth == self.max {
+                scanned.next = Some(place.clone());
+            }
+            match row.try_get::<_, bool>(0)?.then(|| hit(row, 6)).transpose() {
+                Ok(hit) => scanned.hits.extend(hit.map(|hit| (place, hit))),
+                // A claim reports each that it meets, and sets it aside.
+                Err(error) => tracing::warn!(
+                    place = place.seq,
+                    error,
+                    runbook = "docs/RUNBOOK.md#unreadable-job",
+                    "a job's row cannot be read; omitting the job from the listing",
+                ),
+            }
+        }
+        Ok(scanned)
+    }
+}
+
+impl Read for ListJobs {
+    fn query(&self) -> Step<'_> {
+        query(&self.into())
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<JobPage, RowError> {
+        Scan::from(self).response(rows).map(JobPage::from)
+    }
+}
+
+impl Read for ReadHorizon {
+    fn query(&self) -> Step<'_> {
+        step!("SELECT coalesce(max(seq), 0) FROM meshwork.jobs")
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Horizon, RowError> {
+        let seq = rows.first().map(|row| row.try_get(0)).transpose()?;
+        Ok(Horizon { seq: seq.unwrap_or(0), ..Horizon::NONE })
+    }
+}
+
+impl Read for Describe {
+    fn query(&self) -> Step<'_> {
+        match self {
+            Self::Jobs(jobs) => step!(JOBS, jobs.iter().map(uuid).collect::<Vec<_>>()),
+            Self::Prerequisites { of, max } => {
+                step!(PREREQUISITES, uuid(of), saturated(*max as u64))
+            }
+            Self::Dependants { of, max } => step!(DEPENDANTS, uuid(of), saturated(*max as u64)),
+        }
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Vec<FoundJob>, RowError> {
+        rows.iter().map(|row| hit(row, 0).map(FoundJob::from)).collect()
+    }
+}

@@ -1,0 +1,126 @@
+//! Runs jobs early and deletes them.
+
+use std::collections::HashSet;
+
+use meshwork_protocol::id::{JobId, NodeId};
+use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::{Cancel, CancelUnstarted, Delete, RunNow};
+use rusqlite::OptionalExtension;
+
+use super::announcements::announce;
+use super::columns::number;
+use super::database::Tx;
+use super::duplicates::{holder_of, or_holder};
+use super::operation::{Lane, Operation, Reply};
+use super::operator::remove;
+use super::reads::state;
+
+/// The name under which a job that runs now is announced to other processes.
+const ANNOUNCER: &str = "meshwork-run-now";
+
+const RUN_NOW: &str = "
+    UPDATE job_states SET due_by = 1, due_ms = ?3
+    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (0, 5)
+        AND (due_by = 0 AND due_ms > ?2 OR due_by = 1 AND due_ms > ?3)
+    RETURNING seq, priority, state = 0 AND has_steps";
+const WAKE: &str = "UPDATE meshwork_steps SET wake_ms = ?2 WHERE job = ?1 AND wake_ms > ?2";
+const UNSTARTED: &str = "
+    SELECT 1 FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (0, 1, 2, 5)";
+/// A job's seq and state, and whether an unfinished job waits or has waited for it.
+const FINISHED: &str = "
+    SELECT s.seq, s.state, EXISTS (
+        SELECT 1 FROM prerequisites p CROSS JOIN job_states w ON w.seq = p.job
+        WHERE p.awaited = s.seq AND w.state IN (0, 1, 2, 3, 5)
+    ) FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1";
+
+impl Operation for RunNow {
+    const LANE: Lane = Lane::Write;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
+    fn units(&self) -> usize {
+        self.jobs.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let (unix_ms, steady_ms) = (number(tx.now.unix_ms), number(tx.now.steady_ms));
+        let mut run_now = tx.connection.prepare_cached(RUN_NOW)?;
+        let mut run_now = |job: &JobId| {
+            let of = (job.as_bytes(), unix_ms, steady_ms);
+            run_now.query_row(of, |row| <(i64, i16, bool)>::try_from(row)).optional()
+        };
+        let (mut changed, mut highest) = (Vec::new(), None);
+        for job in &self.jobs {
+            let Some((seq, priority, may_sleep)) = or_holder(tx, job, &mut run_now)? else {
+                continue;
+            };
+            if may_sleep {
+                tx.connection.prepare_cached(WAKE)?.execute((seq, steady_ms))?;
+            }
+            changed.push(*job);
+            highest = highest.max(Some(priority));
+        }
+        if let (Some(priority), Ok(announcer)) = (highest, NodeId::new(ANNOUNCER)) {
+            tx.released(priority);
+            announce(tx.connection, tx.node(&announcer)?)?;
+        }
+        Ok(Ok(changed))
+    }
+}
+
+impl Operation for CancelUnstarted {
+    const LANE: Lane = Lane::Write;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
+    fn units(&self) -> usize {
+        self.jobs.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut unstarted = tx.connection.prepare_cached(UNSTARTED)?;
+        let mut jobs = Vec::new();
+        for job in &self.jobs {
+            let job = holder_of(tx, job)?.unwrap_or(*job);
+            jobs.extend(unstarted.exists([job.as_bytes()])?.then_some(job));
+        }
+        Ok(Cancel { jobs }.execute(tx)?.map(drop))
+    }
+}
+
+impl Operation for Delete {
+    const LANE: Lane = Lane::Write;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
+    fn units(&self) -> usize {
+        self.jobs.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut read = tx.connection.prepare_cached(FINISHED)?;
+        let mut read = |job: &JobId| -> rusqlite::Result<Option<(i64, JobState, bool)>> {
+            let columns = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, state(row, 1)?, row.get(2)?));
+            read.query_row([job.as_bytes()], columns).optional()
+        };
+        let mut unneeded = Vec::new();
+        for job in &self.jobs {
+            if let Some((seq, state, false)) = or_holder(tx, job, &mut read)? {
+                unneeded.push((*job, seq, state));
+            }
+        }
+        let mut deleted = HashSet::new();
+        for state in [JobState::Succeeded, JobState::Dead, JobState::Cancelled] {
+            let mut seqs = unneeded.iter().filter(|it| it.2 == state).map(|it| it.1).collect();
+            remove(tx, &mut seqs, state)?;
+            deleted.extend(seqs);
+        }
+        Ok(Ok(unneeded.into_iter().filter(|it| deleted.remove(&it.1)).map(|it| it.0).collect()))
+    }
+}

@@ -1,0 +1,358 @@
+//! Searches jobs by passing the entries of an index to a [`Scanner`].
+//!
+//! SQLite does not seek by a comparison of rows that includes the rowid. A scan therefore continues
+//! with one statement for each column of the index, from the last column to the first.
+
+use std::collections::BTreeSet;
+
+use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
+use meshwork_protocol::store::clock::{ClockKind, DueTime};
+use meshwork_protocol::store::limits::SCAN_ROWS_MAX;
+use meshwork_protocol::store::search::{Body, Head, Hit, Horizon, Place, Scanner, Source, preview};
+use meshwork_protocol::store::{
+    Describe, FoundJob, JobPage, JobStatus, ListJobs, ReadHorizon, Readiness, Scan,
+};
+use rusqlite::{OptionalExtension, Params, Row};
+
+use super::columns::{name, number, unsigned};
+use super::database::Tx;
+use super::due::is_of_the_row;
+use super::duplicates::or_holder;
+use super::operation::{Lane, Operation, Reply};
+use super::operator::summary;
+use super::reads::state;
+
+/// The values of `due_by`, highest first. The last one is that of a parked job.
+const DUE_BYS: [i32; 9] = [7, 6, 5, 4, 3, 2, 1, 0, -7];
+/// The number of entries that a scan could read instead of looking into a lane.
+const LANE_ROWS: u64 = 8;
+
+/// Selects entries in the order of an index.
+macro_rules! entries {
+    ($index:literal, $rest:literal) => {
+        concat!(
+            "SELECT s.seq, s.state, s.due_by, s.due_ms, s.priority, s.handler, s.tenant, h.name, h.queue, s.error
+            FROM job_states s ", $index, " CROSS JOIN handlers h ON h.seq = +s.handler WHERE ", $rest
+        )
+    };
+}
+
+pub(super) const ACCEPTED: &str = entries!("NOT INDEXED", "s.seq < ?1 ORDER BY s.seq DESC");
+pub(super) const SET_ASIDE: &str =
+    entries!("INDEXED BY set_aside", "s.state >= 5 AND s.seq < ?1 ORDER BY s.seq DESC");
+pub(super) const SET_ASIDE_OLDEST_FIRST: &str =
+    entries!("INDEXED BY set_aside", "s.state >= 5 AND s.seq > ?1 ORDER BY s.seq");
+pub(super) const HELD: &str =
+    entries!("INDEXED BY held", "s.state IN (2, 3) AND s.seq < ?1 ORDER BY s.seq DESC");
+pub(super) const LATER: [&str; 2] = [
+    entries!(
+        "INDEXED BY later",
+        "s.state IN (0, 5) AND s.handler = ?1 AND s.due_by = ?2 AND s.due_ms = ?3 AND s.seq < ?4
+        ORDER BY s.seq DESC"
+    ),
+    entries!(
+        "INDEXED BY later",
+        "s.state IN (0, 5) AND s.handler = ?1 AND s.due_by = ?2 AND s.due_ms > ?3 AND s.due_ms <= ?4
+        ORDER BY s.due_ms DESC, s.seq DESC"
+    ),
+];
+pub(super) const QUEUED: [&str; 4] = [
+    entries!(
+        "INDEXED BY due",
+        "s.state = 1 AND s.handler = ?1 AND s.priority = ?2 AND s.tenant = ?3 AND s.due_ms = ?4 AND s.seq < ?5
+        ORDER BY s.seq DESC"
+    ),
+    entries!(
+        "INDEXED BY due",
+        "s.state = 1 AND s.handler = ?1 AND s.priority = ?2 AND s.tenant = ?3 AND s.due_ms < ?4
+        ORDER BY s.due_ms DESC, s.seq DESC"
+    ),
+    entries!(
+        "INDEXED BY due",
+        "s.state = 1 AND s.handler = ?1 AND s.priority = ?2 AND s.tenant < ?3
+        ORDER BY s.tenant DESC, s.due_ms DESC, s.seq DESC"
+    ),
+    entries!(
+        "INDEXED BY due",
+        "s.state = 1 AND s.handler = ?1 AND s.priority > ?2
+        ORDER BY s.priority, s.tenant DESC, s.due_ms DESC, s.seq DESC"
+    ),
+];
+const LANES: &str = "
+    SELECT seq FROM handlers WHERE seq <= ?1 AND (?2 IS NULL OR name = ?2) AND (?3 IS NULL OR queue = ?3)
+    ORDER BY seq DESC";
+/// Begins with the columns of a [`summary`].
+pub(super) const BODY: &str = "
+    SELECT s.seq, j.id, j.handler, s.tenant, s.state, s.attempts, j.max_attempts, j.enqueued_ms,
+        s.due_by, s.due_ms, s.finished_ms, o.id, s.error, j.key, j.priority, h.queue, (
+            SELECT n.id FROM attempt_errors e CROSS JOIN nodes n ON n.seq = e.node
+            WHERE e.seq = s.seq ORDER BY e.token DESC LIMIT 1
+        ), j.arguments
+    FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN handlers h ON h.seq = s.handler
+    LEFT JOIN nodes o ON o.seq = s.owner WHERE s.seq = ?1";
+const NEWEST: &str = "SELECT seq, enqueued_ms FROM jobs ORDER BY seq DESC LIMIT 1";
+const SEQ: &str = "SELECT seq FROM jobs WHERE id = ?1";
+const PREREQUISITES: &str = "
+    SELECT p.awaited FROM jobs j CROSS JOIN prerequisites p ON p.job = j.seq
+    WHERE j.id = ?1 AND +p.awaited > 0 ORDER BY p.nth";
+pub(super) const DEPENDANTS: &str = "
+    SELECT p.job FROM jobs j CROSS JOIN prerequisites p INDEXED BY awaited_by ON p.awaited = j.seq
+    WHERE j.id = ?1";
+
+/// Returns the time up to which the jobs with `due_by` are due: all parked ones, and none that wait
+/// for other jobs.
+fn due_until(tx: &Tx<'_>, due_by: i32) -> i64 {
+    match due_by {
+        ..0 => i64::MAX,
+        0 => number(tx.now.unix_ms),
+        1 => number(tx.now.steady_ms),
+        2.. => -1,
+    }
+}
+
+fn readiness(tx: &Tx<'_>, due_by: i32, due_ms: i64) -> Readiness {
+    match due_by {
+        2.. => Readiness::Blocked,
+        _ if due_ms <= due_until(tx, due_by) => Readiness::Ready,
+        _ => Readiness::Early,
+    }
+}
+
+fn text<'r>(row: &'r Row<'_>, at: usize) -> rusqlite::Result<Option<&'r str>> {
+    Ok(row.get_ref(at)?.as_str_or_null()?)
+}
+
+/// Reads a row of [`BODY`].
+fn hit(tx: &Tx<'_>, row: &Row<'_>, has_preview: bool) -> rusqlite::Result<Hit> {
+    let due_by: i32 = row.get(8)?;
+    let clock = if due_by & 1 == 1 { ClockKind::Steady } else { ClockKind::TimeOfDay };
+    let arguments = row.get_ref(17)?.as_bytes()?;
+    Ok(Hit {
+        summary: summary(tx, row)?,
+        queue: name(row, 15, QueueName::new)?,
+        readiness: readiness(tx, due_by, row.get(9)?),
+        due_ms: tx.now.wall_ms(DueTime { clock, ms: unsigned(row, 9)? }),
+        failed_on: text(row, 16)?.map(|_| name(row, 16, NodeId::new)).transpose()?,
+        preview: has_preview.then(|| preview(arguments)),
+    })
+}
+
+/// A scan in progress. The methods that read entries return `true` if they have passed all of them.
+struct Reader<'a> {
+    tx: &'a Tx<'a>,
+    scan: &'a Scan,
+    scanner: Scanner<'a>,
+}
+
+impl Reader<'_> {
+    fn source(&mut self) -> rusqlite::Result<bool> {
+        let Scan { from, horizon, is_oldest_first, .. } = self.scan;
+        let below = [from.seq.min(horizon.seq.saturating_add(1))];
+        match from.source {
+            Source::Accepted => self.entries(ACCEPTED, below),
+            Source::SetAside if *is_oldest_first => {
+                self.entries(SET_ASIDE_OLDEST_FIRST, [from.seq_ascending()])
+            }
+            Source::SetAside => self.entries(SET_ASIDE, below),
+            Source::Held => self.entries(HELD, below),
+            Source::Later => self.lanes(Self::later),
+            Source::Queued => self.lanes(Self::queued),
+        }
+    }
+
+    fn lanes(
+        &mut self,
+        read: fn(&mut Self, &Place) -> rusqlite::Result<bool>,
+    ) -> rusqlite::Result<bool> {
+        let Scan { query, from, .. } = self.scan;
+        let handler = query.handler.as_ref().map(HandlerName::as_str);
+        let queue = query.queue.as_ref().map(QueueName::as_str);
+        let mut lanes = self.tx.connection.prepare_cached(LANES)?;
+        for lane in lanes.query_map((from.lane, handler, queue), |row| row.get(0))? {
+            let start = Place::start_of_lane(from.source, lane?);
+            let from = if start.lane == from.lane { from } else { &start };
+            if self.scanner.is_spent() || !read(self, from)? {
+                return Ok(false);
+            }
+            self.scanner.reach(Place::start_of_lane(from.source, from.lane - 1), LANE_ROWS);
+        }
+        Ok(true)
+    }
+
+    /// Reads only the ranges of due jobs or of scheduled ones, as the scan requires.
+    fn later(&mut self, from: &Place) -> rusqlite::Result<bool> {
+        for due_by in DUE_BYS.into_iter().filter(|due_by| *due_by <= from.rank) {
+            let now_ms = due_until(self.tx, due_by);
+            let after_ms = if self.scan.has_status(JobStatus::Due) { -1 } else { now_ms };
+            let mut until_ms =
+                if self.scan.has_status(JobStatus::Scheduled) { i64::MAX } else { now_ms };
+            if due_by == from.rank {
+                if !self.entries(LATER[0], (from.lane, due_by, from.due_ms, from.seq))? {
+                    return Ok(false);
+                }
+                until_ms = until_ms.min(from.due_ms.saturating_sub(1));
+            }
+            if after_ms < until_ms
+                && !self.entries(LATER[1], (from.lane, due_by, after_ms, until_ms))?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn queued(&mut self, from: &Place) -> rusqlite::Result<bool> {
+        let Place { lane, tenant, due_ms, seq, .. } = from;
+        let priority = -i64::from(from.rank);
+        Ok(self.entries(QUEUED[0], (lane, priority, tenant, due_ms, seq))?
+            && self.entries(QUEUED[1], (lane, priority, tenant, due_ms))?
+            && self.entries(QUEUED[2], (lane, priority, tenant))?
+            && self.entries(QUEUED[3], (lane, priority))?)
+    }
+
+    fn entries(&mut self, sql: &str, parameters: impl Params) -> rusqlite::Result<bool> {
+        let mut entries = self.tx.connection.prepare_cached(sql)?;
+        let mut bodies = self.tx.connection.prepare_cached(BODY)?;
+        let mut rows = entries.query(parameters)?;
+        while let Some(row) = rows.next()? {
+            if self.scanner.is_spent() {
+                return Ok(false);
+            }
+            let seq: i64 = row.get(0)?;
+            let read = self.head(row).and_then(|may_match| match may_match {
+                true => bodies.query_row([seq], |row| self.body(row)).optional().map(drop),
+                false => Ok(()),
+            });
+            match read {
+                // A claim reports each that it meets, and sets it aside.
+                Err(e) if is_of_the_row(&e) => tracing::warn!(
+                    seq,
+                    error = %e,
+                    runbook = "docs/RUNBOOK.md#unreadable-job",
+                    "a job's row cannot be read; omitting the job from the listing",
+                ),
+                read => read?,
+            }
+        }
+        Ok(true)
+    }
+
+    /// Moves to an entry, and returns `true` if its job may match.
+    fn head(&mut self, row: &Row<'_>) -> rusqlite::Result<bool> {
+        let (seq, due_by, due_ms) = (row.get(0)?, row.get(2)?, row.get(3)?);
+        let (source, tenant) = (self.scan.from.source, row.get_ref(6)?.as_str()?);
+        let mut place =
+            Place { source, lane: row.get(5)?, rank: due_by, tenant: String::new(), due_ms, seq };
+        if source == Source::Queued {
+            (place.rank, place.tenant) = (-i32::from(row.get::<_, i16>(4)?), tenant.into());
+        }
+        self.scanner.reach(place, 1);
+        Ok(self.scanner.matches_head(&Head {
+            seq,
+            state: state(row, 1)?,
+            readiness: readiness(self.tx, due_by, due_ms),
+            handler: row.get_ref(7)?.as_str()?,
+            queue: row.get_ref(8)?.as_str()?,
+            tenant,
+            error: text(row, 9)?,
+        }))
+    }
+
+    fn body(&mut self, row: &Row<'_>) -> rusqlite::Result<()> {
+        let body = Body {
+            key: text(row, 13)?,
+            accepted_ms: unsigned(row, 7)?,
+            owner: text(row, 11)?,
+            failed_on: text(row, 16)?,
+            arguments: row.get_ref(17)?.as_str()?,
+        };
+        if self.scanner.matches_body(&body) {
+            self.scanner.add(hit(self.tx, row, self.scan.has_previews)?);
+        }
+        Ok(())
+    }
+}
+
+impl Operation for Scan {
+    const LANE: Lane = Lane::Read;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
+    /// Keeps many scans from adding up between two commits. Reading a row costs half as much as
+    /// writing one, at most.
+    fn units(&self) -> usize {
+        self.rows.min(SCAN_ROWS_MAX).div_ceil(2) as usize
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut reader = Reader { tx, scan: self, scanner: Scanner::new(self) };
+        let is_at_end = reader.source()?;
+        Ok(Ok(reader.scanner.finish(is_at_end)))
+    }
+}
+
+impl Operation for ListJobs {
+    const LANE: Lane = Lane::Read;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        Ok(Scan::from(self).execute(tx)?.map(JobPage::from))
+    }
+}
+
+impl Operation for ReadHorizon {
+    const LANE: Lane = Lane::Read;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut newest = tx.connection.prepare_cached(NEWEST)?;
+        let newest = newest.query_row([], |row| <(i64, i64)>::try_from(row)).optional()?;
+        let (seq, newest_ms) = newest.unwrap_or_default();
+        // The newest job is later than now if the wall clock has been set back.
+        Ok(Ok(Horizon { seq, accepted_ms: newest_ms.max(number(tx.now.unix_ms)) }))
+    }
+}
+
+/// Returns the first `max` seqs that `sql` selects for `job`.
+fn related(tx: &Tx<'_>, sql: &str, job: &JobId, max: usize) -> rusqlite::Result<Vec<i64>> {
+    let mut related = tx.connection.prepare_cached(sql)?;
+    related.query_map([job.as_bytes()], |row| row.get(0))?.take(max).collect()
+}
+
+impl Operation for Describe {
+    const LANE: Lane = Lane::Read;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let seqs = match self {
+            Self::Jobs(jobs) => {
+                let seq = |job: &JobId| related(tx, SEQ, job, 1).map(|mut seqs| seqs.pop());
+                let seqs = jobs.iter().filter_map(|job| or_holder(tx, job, seq).transpose());
+                seqs.collect::<rusqlite::Result<_>>()?
+            }
+            Self::Prerequisites { of, max } => related(tx, PREREQUISITES, of, *max)?,
+            Self::Dependants { of, max } => {
+                BTreeSet::from_iter(related(tx, DEPENDANTS, of, *max)?).into_iter().collect()
+            }
+        };
+        let mut bodies = tx.connection.prepare_cached(BODY)?;
+        let found = |seq: i64| {
+            bodies
+                .query_row([seq], |row| hit(tx, row, true).map(FoundJob::from))
+                .optional()
+                .transpose()
+        };
+        seqs.into_iter().filter_map(found).collect::<rusqlite::Result<_>>().map(Ok)
+    }
+}

@@ -1,0 +1,95 @@
+//! The changes that an operator applies to many jobs at once, and the requests that run a job early
+//! or delete it.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::limits::{BULK_PAUSE_MIN, BULK_STEP_MAX};
+use super::requests::Request;
+use super::status::JobStatus;
+use crate::id::JobId;
+
+/// A change to jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BulkAction {
+    /// Requeues dead and cancelled jobs.
+    Retry,
+    /// Cancels unfinished jobs.
+    Cancel,
+    /// Cancels jobs that have not started, and deletes them and finished jobs.
+    Delete,
+    /// Makes delayed, snoozed and retrying jobs due.
+    RunNow,
+}
+
+impl BulkAction {
+    /// Returns `true` if the action can change jobs with `status`.
+    pub const fn applies_to(self, status: JobStatus) -> bool {
+        match self {
+            Self::Retry => matches!(status, JobStatus::Dead | JobStatus::Cancelled),
+            Self::Cancel => !status.is_final(),
+            Self::Delete => !matches!(status, JobStatus::Running),
+            Self::RunNow => matches!(status, JobStatus::Scheduled | JobStatus::Retrying),
+        }
+    }
+
+    /// Divides `jobs` into steps, without repetitions. Generated ids grow with time, so a retry takes
+    /// the oldest jobs first and the other actions the newest, as they do for a query.
+    pub fn steps(self, mut jobs: Vec<JobId>) -> Vec<Vec<JobId>> {
+        jobs.sort_unstable();
+        jobs.dedup();
+        let mut steps: Vec<_> = jobs.chunks(BULK_STEP_MAX).map(<[JobId]>::to_vec).collect();
+        if self != Self::Retry {
+            steps.reverse();
+        }
+        steps
+    }
+}
+
+/// Returns the pause after a step of a bulk action that has taken `step`. The action then uses at
+/// most half of the store's time, and slows down when the store is busy.
+pub fn pause_after(step: Duration) -> Duration {
+    step.max(BULK_PAUSE_MIN)
+}
+
+/// Ends the delay, snooze, backoff or quiet period of jobs. Their attempts, expiry and dependants
+/// stay as they are, and limits and paused queues still apply.
+///
+/// A job that sleeps in a step also gets that sleep ended, because it would otherwise go back to
+/// sleep. A job that waits for other jobs is left alone, and so is one that is due already.
+#[derive(Clone, Debug)]
+pub struct RunNow {
+    /// The ids of the jobs.
+    pub jobs: Vec<JobId>,
+}
+
+impl Request for RunNow {
+    /// The jobs that have become due, in the order of the request.
+    type Response = Vec<JobId>;
+}
+
+/// Cancels jobs like [`Cancel`](super::Cancel), but leaves running jobs alone.
+#[derive(Clone, Debug)]
+pub struct CancelUnstarted {
+    /// The ids of the jobs.
+    pub jobs: Vec<JobId>,
+}
+
+impl Request for CancelUnstarted {
+    type Response = ();
+}
+
+/// Deletes finished jobs like [`Prune`](super::Prune), whatever their age. A job is kept while an
+/// unfinished job may need its outcome.
+#[derive(Clone, Debug)]
+pub struct Delete {
+    /// The ids of the jobs.
+    pub jobs: Vec<JobId>,
+}
+
+impl Request for Delete {
+    /// The jobs that were deleted, in the order of the request.
+    type Response = Vec<JobId>;
+}

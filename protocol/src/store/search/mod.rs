@@ -1,0 +1,21 @@
+//! Finds jobs by their status, names and text.
+//!
+//! A [`JobQuery`] is answered by a series of [`Scan`] requests, each of which reads a bounded part
+//! of one index. A [`Walk`] decides which indexes to read, and its [`SearchCursor`] lets any process
+//! continue. Lists, counts, [`ErrorGroups`] and bulk actions are all built from scans.
+
+mod cursor;
+mod found;
+mod groups;
+mod query;
+mod scan;
+mod text;
+mod walk;
+
+pub use cursor::{BadCursor, Horizon, Place, ReadHorizon, SearchCursor, Source};
+pub use found::{BulkProgress, Describe, FoundJob, Hit, JobCount, SearchPage, preview};
+pub use groups::{ErrorGroup, ErrorGroups, Grouper};
+pub use query::JobQuery;
+pub use scan::{Body, Head, Scan, Scanned, Scanner};
+pub use text::Needle;
+pub use walk::Walk;

@@ -1,0 +1,75 @@
+//! The conditions of a search.
+
+use crate::id::{HandlerName, NodeId, QueueName, Tenant};
+use crate::job::JobState;
+use crate::store::operator::JobFilter;
+use crate::store::status::JobStatus;
+
+/// Selects the jobs of a search. A job must match every field that is set, so the default query
+/// matches all jobs.
+///
+/// `error` and `arguments` match literal substrings and ignore case. No character has a special
+/// meaning.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_protocol::store::{JobQuery, JobStatus};
+/// // One customer's jobs that failed permanently because of a timeout.
+/// let mut query = JobQuery::default();
+/// query.statuses = vec![JobStatus::Dead];
+/// query.error = Some("timed out".into());
+/// query.arguments = Some("ada@example.com".into());
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JobQuery {
+    /// Matches jobs with any of these statuses. An empty list matches every status.
+    pub statuses: Vec<JobStatus>,
+    /// Matches jobs in this queue.
+    pub queue: Option<QueueName>,
+    /// Matches jobs of this handler.
+    pub handler: Option<HandlerName>,
+    /// Matches jobs of this tenant.
+    pub tenant: Option<Tenant>,
+    /// Matches jobs with this routing key.
+    pub key: Option<String>,
+    /// Matches jobs that this node holds or has finished, or whose latest unsuccessful attempt ran
+    /// on this node.
+    pub node: Option<NodeId>,
+    /// Matches jobs whose current error contains this text. A job that has succeeded has no error.
+    pub error: Option<String>,
+    /// Matches jobs whose arguments contain this text. The arguments are searched as the JSON text
+    /// that is stored, with its quotes and escapes.
+    pub arguments: Option<String>,
+    /// Matches jobs accepted at or after this time, in milliseconds since the Unix epoch.
+    pub accepted_from_ms: Option<u64>,
+    /// Matches jobs accepted before this time, in milliseconds since the Unix epoch.
+    pub accepted_before_ms: Option<u64>,
+    /// Matches jobs in any of these stored states, and lists them newest first.
+    #[doc(hidden)]
+    pub states: Vec<JobState>,
+}
+
+impl JobQuery {
+    /// Returns `true` if the query allows jobs with `status`.
+    pub fn has_status(&self, status: JobStatus) -> bool {
+        self.statuses.is_empty() || self.statuses.contains(&status)
+    }
+}
+
+impl From<JobFilter> for JobQuery {
+    fn from(filter: JobFilter) -> Self {
+        let JobFilter { states, handler, tenant, key, accepted_from_ms, accepted_before_ms } =
+            filter;
+        Self {
+            states,
+            handler,
+            tenant,
+            key,
+            accepted_from_ms,
+            accepted_before_ms,
+            ..Self::default()
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! The request that reads a bounded part of one index, and the rules by which a job matches.
+
+use std::sync::Arc;
+
+use super::cursor::{Horizon, Place, Source};
+use super::found::Hit;
+use super::query::JobQuery;
+use super::text::Needle;
+use crate::job::JobState;
+use crate::store::limits::{LIST_LOOK_MAX, LIST_MAX};
+use crate::store::operator::{JobPage, ListJobs, ListPlace};
+use crate::store::requests::Request;
+use crate::store::status::{JobStatus, Readiness};
+
+/// Reads the entries of an index that follow a place, and returns the jobs that match a query.
+///
+/// It stops when it has `max` jobs, or has read `rows` entries or `bytes` of errors and arguments.
+#[derive(Clone, Debug)]
+pub struct Scan {
+    /// The conditions.
+    pub query: Arc<JobQuery>,
+    /// The index, and the last entry that has been read.
+    pub from: Place,
+    /// Excludes jobs that were accepted later.
+    pub horizon: Horizon,
+    /// Reverses the order of [`Source::SetAside`].
+    pub is_oldest_first: bool,
+    /// Whether to return the beginning of each job's arguments.
+    pub has_previews: bool,
+    /// The maximum number of jobs, at least 1.
+    pub max: usize,
+    /// The maximum number of entries to read, at least 1.
+    pub rows: u64,
+    /// The amount of text after which no further entry is read, at least 1.
+    pub bytes: u64,
+}
+
+impl Request for Scan {
+    type Response = Scanned;
+}
+
+/// The response to a [`Scan`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Scanned {
+    /// The jobs that match, each with its entry.
+    pub hits: Vec<(Place, Hit)>,
+    /// Where to continue, or `None` at the end of the index. It is set if `max` was reached.
+    pub next: Option<Place>,
+}
+
+impl Source {
+    /// Returns `true` if a search reads this source for jobs with `status`. A job that is in two
+    /// indexes is found in only one of them.
+    fn has(self, status: JobStatus) -> bool {
+        use JobStatus::{Cancelled, Dead, Due, Retrying, Running, Scheduled};
+        match self {
+            Self::Accepted => true,
+            Self::SetAside => matches!(status, Retrying | Dead | Cancelled),
+            Self::Later => matches!(status, Due | Scheduled),
+            Self::Queued => status == Due,
+            Self::Held => matches!(status, Due | Running),
+        }
+    }
+
+    /// Returns the sources that together hold each job of `query` once.
+    pub(super) fn of(query: &JobQuery) -> Vec<Self> {
+        let is_within = |states: &[JobState]| query.states.iter().all(|it| states.contains(it));
+        if query.states.is_empty() && !query.has_status(JobStatus::Succeeded) {
+            let is_needed = |source: &Self| query.statuses.iter().any(|it| source.has(*it));
+            Self::ALL.into_iter().skip(1).filter(is_needed).collect()
+        } else if query.states.is_empty() {
+            vec![Self::Accepted]
+        } else if is_within(&[JobState::Failed, JobState::Dead, JobState::Cancelled]) {
+            vec![Self::SetAside]
+        } else if is_within(&[JobState::Claimed, JobState::Running]) {
+            vec![Self::Held]
+        } else {
+            vec![Self::Accepted]
+        }
+    }
+}
+
+impl Scan {
+    /// Returns `true` if the scan may return jobs with `status`.
+    pub fn has_status(&self, status: JobStatus) -> bool {
+        let is_only_source = !self.query.states.is_empty();
+        self.query.has_status(status) && (is_only_source || self.from.source.has(status))
+    }
+
+    /// Returns `true` if the scan may return jobs in `state`.
+    pub fn has_state(&self, state: JobState) -> bool {
+        self.query.states.is_empty() || self.query.states.contains(&state)
+    }
+}
+
+impl From<&ListJobs> for Scan {
+    fn from(list: &ListJobs) -> Self {
+        let query = JobQuery::from(list.filter.clone());
+        let source = Source::of(&query)[0];
+        let seq = list.before.map_or(i64::MAX, |ListPlace(seq)| i64::try_from(seq).unwrap_or(-1));
+        Self {
+            query: query.into(),
+            from: Place { seq, ..Place::start(source) },
+            horizon: Horizon::NONE,
+            is_oldest_first: false,
+            has_previews: false,
+            max: list.max.clamp(1, LIST_MAX),
+            rows: if source == Source::Accepted { LIST_LOOK_MAX } else { u64::MAX },
+            bytes: u64::MAX,
+        }
+    }
+}
+
+impl From<Scanned> for JobPage {
+    fn from(Scanned { hits, next }: Scanned) -> Self {
+        let jobs = hits.into_iter().map(|(_, hit)| hit.summary).collect();
+        Self { jobs, next: next.map(|place| ListPlace(place.seq.unsigned_abs())) }
+    }
+}
+
+/// The properties of a job that a store can read cheaply.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "described by the fields of `JobQuery`")]
+pub struct Head<'a> {
+    pub seq: i64,
+    pub state: JobState,
+    pub readiness: Readiness,
+    pub handler: &'a str,
+    pub queue: &'a str,
+    pub tenant: &'a str,
+    /// The stored error, which is the reason for the snooze of a scheduled job.
+    pub error: Option<&'a str>,
+}
+
+/// The properties of a job that a store reads only if its [`Head`] matches.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "described by the fields of `JobQuery` and `Hit`")]
+pub struct Body<'a> {
+    pub key: Option<&'a str>,
+    pub accepted_ms: u64,
+    pub owner: Option<&'a str>,
+    pub failed_on: Option<&'a str>,
+    pub arguments: &'a str,
+}
+
+/// Executes a [`Scan`] for a store that passes it the entries of the index one by one.
+#[derive(Debug)]
+pub struct Scanner<'a> {
+    scan: &'a Scan,
+    error: Option<Needle>,
+    arguments: Option<Needle>,
+    hits: Vec<(Place, Hit)>,
+    place: Place,
+    rows: u64,
+    bytes: u64,
+}
+
+impl<'a> Scanner<'a> {
+    /// Begins `scan`.
+    pub fn new(scan: &'a Scan) -> Self {
+        Self {
+            scan,
+            error: Needle::new(scan.query.error.as_deref()),
+            arguments: Needle::new(scan.query.arguments.as_deref()),
+            hits: Vec::new(),
+            place: scan.from.clone(),
+            rows: 0,
+            bytes: 0,
+        }
+    }
+
+    /// Returns `true` if the scan must not read another entry.
+    pub fn is_spent(&self) -> bool {
+        self.is_full() || self.rows >= self.scan.rows || self.bytes >= self.scan.bytes
+    }
+
+    fn is_full(&self) -> bool {
+        self.hits.len() >= self.scan.max
+    }
+
+    /// Notes that the store has reached `place`, at the cost of reading `rows` entries.
+    pub fn reach(&mut self, place: Place, rows: u64) {
+        self.place = place;
+        self.rows += rows;
+    }
+
+    /// Returns `true` if the job at the current place may match.
+    pub fn matches_head(&mut self, job: &Head<'_>) -> bool {
+        let (scan, query) = (self.scan, &*self.scan.query);
+        let error = job.error.filter(|_| job.state != JobState::Scheduled);
+        self.bytes += job.error.map_or(0, str::len) as u64;
+        job.seq <= scan.horizon.seq
+            && scan.has_state(job.state)
+            && scan.has_status(JobStatus::of(job.state, job.readiness))
+            && query.handler.as_ref().is_none_or(|it| it.as_str() == job.handler)
+            && query.queue.as_ref().is_none_or(|it| it.as_str() == job.queue)
+            && query.tenant.as_ref().is_none_or(|it| it.as_str() == job.tenant)
+            && self.error.as_ref().is_none_or(|it| error.is_some_and(|error| it.is_in(error)))
+    }
+
+    /// Returns `true` if the job at the current place matches, given that its head does.
+    pub fn matches_body(&mut self, job: &Body<'_>) -> bool {
+        let (scan, query) = (self.scan, &*self.scan.query);
+        let nodes = [job.owner, job.failed_on];
+        self.bytes += job.arguments.len() as u64;
+        i64::try_from(job.accepted_ms).unwrap_or(i64::MAX) <= scan.horizon.accepted_ms
+            && query.accepted_from_ms.is_none_or(|from| job.accepted_ms >= from)
+            && query.accepted_before_ms.is_none_or(|before| job.accepted_ms < before)
+            && query.key.as_deref().is_none_or(|key| Some(key) == job.key)
+            && query.node.as_ref().is_none_or(|it| nodes.contains(&Some(it.as_str())))
+            && self.arguments.as_ref().is_none_or(|it| it.is_in(job.arguments))
+    }
+
+    /// Adds the job at the current place to the response.
+    pub fn add(&mut self, hit: Hit) {
+        self.hits.push((self.place.clone(), hit));
+    }
+
+    /// Returns the response. `is_at_end` is whether the store has passed every entry.
+    pub fn finish(self, is_at_end: bool) -> Scanned {
+        let next = (!is_at_end || self.is_full()).then_some(self.place);
+        Scanned { hits: self.hits, next }
+    }
+}

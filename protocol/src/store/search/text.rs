@@ -1,0 +1,68 @@
+//! Matches text regardless of case, in the same way on every store and in every locale.
+
+/// PostgreSQL cannot store NUL, and keeps this symbol in its place.
+const NUL_SYMBOL: char = '\u{2400}';
+
+/// A text to search for.
+#[derive(Clone, Debug)]
+pub struct Needle(String);
+
+impl Needle {
+    /// Prepares a search for `text`. Returns `None` if there is no text, which restricts nothing.
+    pub fn new(text: Option<&str>) -> Option<Self> {
+        text.filter(|text| !text.is_empty()).map(|text| Self(folded(text)))
+    }
+
+    /// Returns `true` if `text` contains the needle.
+    pub fn is_in(&self, text: &str) -> bool {
+        folded(text).contains(&self.0)
+    }
+
+    /// Returns a POSIX regular expression that finds the needle in a text whose ASCII letters are
+    /// in lower case. It has no character classes, so it also works on a text of bytes.
+    pub fn pattern(&self) -> String {
+        let mut pattern = String::new();
+        for c in self.0.chars() {
+            match capital(c).filter(|_| !c.is_ascii()) {
+                Some(capital) => pattern.extend(['(', '?', ':', c, '|', capital, ')']),
+                None if c.is_ascii_punctuation() => pattern.extend(['\\', c]),
+                None => pattern.push(c),
+            }
+        }
+        pattern
+    }
+}
+
+fn only(mut chars: impl Iterator<Item = char>) -> Option<char> {
+    chars.next().filter(|_| chars.next().is_none())
+}
+
+/// Returns the capital of a small letter, if each of the two is the other's only counterpart.
+fn capital(small: char) -> Option<char> {
+    only(small.to_uppercase()).filter(|it| *it != small && only(it.to_lowercase()) == Some(small))
+}
+
+fn folded(text: &str) -> String {
+    if text.is_ascii() && !text.contains('\0') {
+        return text.to_ascii_lowercase();
+    }
+    let fold = |c: char| match c {
+        '\0' => NUL_SYMBOL,
+        _ if c.is_ascii() => c.to_ascii_lowercase(),
+        _ => only(c.to_lowercase()).filter(|it| *it == c || capital(*it) == Some(c)).unwrap_or(c),
+    };
+    text.chars().map(fold).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn letters_match_their_only_counterpart() {
+        let is_in = |needle, text| Needle::new(Some(needle)).unwrap().is_in(text);
+        assert!(is_in("éCOLE", "l'École") && is_in("ЖУК", "жук") && is_in("a\0", "A\0"));
+        assert!(!is_in("ss", "ß") && !is_in("k", "\u{212a}") && !is_in("e", "é"));
+        assert_eq!(Needle::new(Some("É.ß a\0")).unwrap().pattern(), "(?:é|É)\\.ß a\u{2400}");
+    }
+}

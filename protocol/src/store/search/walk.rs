@@ -1,0 +1,76 @@
+//! Turns a query into a series of scans.
+
+use std::sync::Arc;
+
+use super::cursor::{Horizon, Place, SearchCursor, Source};
+use super::query::JobQuery;
+use super::scan::Scan;
+use crate::store::bulk::BulkAction;
+use crate::store::limits::{SCAN_BYTES_MAX, SCAN_ROWS_MAX};
+use crate::store::status::JobStatus;
+
+/// The progress of a search through the indexes that hold its jobs.
+///
+/// Invariant: the place only advances, so a search ends however jobs change meanwhile.
+#[derive(Clone, Debug)]
+pub struct Walk {
+    query: Arc<JobQuery>,
+    sources: Vec<Source>,
+    horizon: Horizon,
+    is_oldest_first: bool,
+    /// `None` at the end.
+    place: Option<Place>,
+}
+
+impl Walk {
+    /// Begins a search, or continues it at `cursor`.
+    pub fn new(query: JobQuery, cursor: Option<SearchCursor>) -> Self {
+        let SearchCursor { horizon, place } = cursor.unwrap_or(SearchCursor::start(Horizon::NONE));
+        let sources = Source::of(&query);
+        let source = sources.iter().copied().find(|source| *source >= place.source);
+        let place = source.map(|it| if it == place.source { place } else { Place::start(it) });
+        Self { query: query.into(), sources, horizon, is_oldest_first: false, place }
+    }
+
+    /// Searches the jobs of `query` that `action` applies to.
+    ///
+    /// A retry takes the oldest job first, which requeues prerequisites before their dependants and
+    /// keeps the order of serial keys. A deletion takes dependants first, which frees their
+    /// prerequisites.
+    pub fn for_action(action: BulkAction, query: &JobQuery, cursor: SearchCursor) -> Self {
+        let applies = |status: &JobStatus| query.has_status(*status) && action.applies_to(*status);
+        let statuses: Vec<JobStatus> = JobStatus::ALL.into_iter().filter(applies).collect();
+        let has_jobs = !statuses.is_empty();
+        let walk = Self::new(JobQuery { statuses, ..query.clone() }, Some(cursor));
+        let is_oldest_first = action == BulkAction::Retry;
+        Self { is_oldest_first, place: walk.place.filter(|_| has_jobs), ..walk }
+    }
+
+    /// Returns the next request, for up to `max` jobs, or `None` at the end of the search.
+    pub fn scan(&self, max: usize) -> Option<Scan> {
+        Some(Scan {
+            query: self.query.clone(),
+            from: self.place.clone()?,
+            horizon: self.horizon,
+            is_oldest_first: self.is_oldest_first,
+            has_previews: false,
+            max: max.max(1),
+            rows: SCAN_ROWS_MAX,
+            bytes: SCAN_BYTES_MAX,
+        })
+    }
+
+    /// Moves to the `next` of a response.
+    pub fn advance(&mut self, next: Option<Place>) {
+        let current = self.place.take();
+        self.place = next.or_else(|| {
+            let current = current?.source;
+            self.sources.iter().copied().find(|source| *source > current).map(Place::start)
+        });
+    }
+
+    /// Returns the cursor that continues the search, or `None` at its end.
+    pub fn cursor(&self) -> Option<SearchCursor> {
+        self.place.clone().map(|place| SearchCursor { horizon: self.horizon, place })
+    }
+}

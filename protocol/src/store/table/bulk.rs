@@ -1,0 +1,58 @@
+//! Runs jobs early and deletes them in the in-memory table.
+
+use super::{Apply, JobTable, Row};
+use crate::id::JobId;
+use crate::job::JobState;
+use crate::store::bulk::{CancelUnstarted, Delete, RunNow};
+use crate::store::clock::StoreTime;
+use crate::store::error::StoreResult;
+use crate::store::requests::Cancel;
+use crate::store::status::Readiness;
+
+impl JobTable {
+    fn run_now(&mut self, now: StoreTime, job: &JobId) -> bool {
+        let is_early = |row: &Row| {
+            matches!(row.state, JobState::Scheduled | JobState::Failed)
+                && row.readiness(now) == Readiness::Early
+        };
+        let priority = self.change_if(job, is_early, |row| {
+            row.due = now.after(0);
+            if row.state == JobState::Scheduled {
+                let sleeps = row.steps.iter_mut().filter_map(|step| step.wakes.as_mut());
+                sleeps.for_each(|wakes| *wakes = now.after(0).min(*wakes));
+            }
+            row.spec.priority
+        });
+        self.edges.released = self.edges.released.max(priority);
+        priority.is_some()
+    }
+
+    fn delete(&mut self, job: &JobId) -> bool {
+        let is_unneeded = |seq: &u64| {
+            self.rows.get(seq).is_some_and(|row| self.finished.contains(&(row.finished_ms, *seq)))
+        };
+        let Some(seq) = self.seqs.get(job).copied().filter(is_unneeded) else { return false };
+        self.remove(seq);
+        true
+    }
+}
+
+impl Apply<RunNow> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &RunNow) -> StoreResult<Vec<JobId>> {
+        Ok(m.jobs.iter().copied().filter(|job| self.run_now(now, job)).collect())
+    }
+}
+
+impl Apply<CancelUnstarted> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &CancelUnstarted) -> StoreResult<()> {
+        let mut jobs = m.jobs.clone();
+        jobs.retain(|job| self.standing_of(job).is_some_and(|it| it.state != JobState::Running));
+        self.apply(now, &Cancel { jobs }).map(drop)
+    }
+}
+
+impl Apply<Delete> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &Delete) -> StoreResult<Vec<JobId>> {
+        Ok(m.jobs.iter().copied().filter(|job| self.delete(job)).collect())
+    }
+}

@@ -1,0 +1,138 @@
+//! Searches the in-memory table.
+
+use std::collections::BTreeSet;
+
+use super::{Apply, JobTable, Row};
+use crate::id::{NodeId, QueueName};
+use crate::job::JobState;
+use crate::store::clock::StoreTime;
+use crate::store::error::StoreResult;
+use crate::store::operator::{JobPage, ListJobs};
+use crate::store::search::{
+    Body, Describe, FoundJob, Head, Hit, Horizon, Place, ReadHorizon, Scan, Scanned, Scanner,
+    Source, preview,
+};
+use crate::store::status::{JobStatus, Readiness};
+
+impl Row {
+    pub(super) fn readiness(&self, now: StoreTime) -> Readiness {
+        if self.waits_for_others() {
+            Readiness::Blocked
+        } else if self.is_parked || now.until(self.due) == 0 {
+            Readiness::Ready
+        } else {
+            Readiness::Early
+        }
+    }
+
+    fn is_in(&self, source: Source) -> bool {
+        use JobState::{Cancelled, Claimed, Dead, Failed, Queued, Running, Scheduled};
+        match source {
+            Source::Accepted => true,
+            Source::SetAside => matches!(self.state, Failed | Dead | Cancelled),
+            Source::Later => matches!(self.state, Scheduled | Failed),
+            Source::Queued => self.state == Queued,
+            Source::Held => matches!(self.state, Claimed | Running),
+        }
+    }
+
+    fn hit(&self, now: StoreTime, has_preview: bool) -> Hit {
+        Hit {
+            summary: self.summary(now),
+            queue: self.spec.terms.queue.clone().unwrap_or_else(QueueName::default_queue),
+            readiness: self.readiness(now),
+            due_ms: now.wall_ms(self.due),
+            failed_on: self.errors.last().map(|error| error.node.clone()),
+            preview: has_preview.then(|| preview(self.spec.arguments.as_bytes())),
+        }
+    }
+
+    fn matches(&self, now: StoreTime, seq: i64, scanner: &mut Scanner<'_>) -> bool {
+        let spec = &self.spec;
+        let head = Head {
+            seq,
+            state: self.state,
+            readiness: self.readiness(now),
+            handler: spec.handler.as_str(),
+            queue: spec.terms.queue.as_ref().map_or("default", QueueName::as_str),
+            tenant: spec.tenant.as_str(),
+            error: self.error.as_deref(),
+        };
+        let body = Body {
+            key: spec.key.as_deref(),
+            accepted_ms: spec.enqueued_ms,
+            owner: self.owner.as_ref().map(NodeId::as_str),
+            failed_on: self.errors.last().map(|error| error.node.as_str()),
+            arguments: &spec.arguments,
+        };
+        scanner.matches_head(&head) && scanner.matches_body(&body)
+    }
+}
+
+/// Every source is in the order of acceptance. The table has no such index, so each scan passes over
+/// all rows to find its entries, and only the work on those entries is bounded.
+impl Apply<Scan> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &Scan) -> StoreResult<Scanned> {
+        let source = m.from.source;
+        let is_ascending = m.is_oldest_first && source == Source::SetAside;
+        let follows =
+            |seq| if is_ascending { seq > m.from.seq_ascending() } else { seq < m.from.seq };
+        let has_status = |row: &Row| m.has_status(JobStatus::of(row.state, row.readiness(now)));
+        let entries = self.rows.iter().map(|(seq, row)| (seq.cast_signed(), row));
+        let mut entries: Vec<(i64, &Row)> = entries
+            .filter(|(seq, row)| follows(*seq) && row.is_in(source) && has_status(row))
+            .collect();
+        let order = |(seq, _): &(i64, &Row)| if is_ascending { *seq } else { -*seq };
+        if let Some(rows) = usize::try_from(m.rows).ok().filter(|rows| *rows < entries.len()) {
+            entries.select_nth_unstable_by_key(rows, order);
+            entries.truncate(rows + 1);
+        }
+        entries.sort_unstable_by_key(order);
+        let mut scanner = Scanner::new(m);
+        for (seq, row) in entries {
+            if scanner.is_spent() {
+                return Ok(scanner.finish(false));
+            }
+            scanner.reach(Place { seq, ..Place::start(source) }, 1);
+            if row.matches(now, seq, &mut scanner) {
+                scanner.add(row.hit(now, m.has_previews));
+            }
+        }
+        Ok(scanner.finish(true))
+    }
+}
+
+impl Apply<ListJobs> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &ListJobs) -> StoreResult<JobPage> {
+        // A scan costs a pass over the table however few entries it reads.
+        self.apply(now, &Scan { rows: u64::MAX, ..Scan::from(m) }).map(JobPage::from)
+    }
+}
+
+impl Apply<ReadHorizon> for JobTable {
+    fn apply(&mut self, _: StoreTime, ReadHorizon: &ReadHorizon) -> StoreResult<Horizon> {
+        Ok(Horizon { seq: self.next_seq.cast_signed() - 1, ..Horizon::NONE })
+    }
+}
+
+impl Apply<Describe> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &Describe) -> StoreResult<Vec<FoundJob>> {
+        let seqs: Vec<u64> = match m {
+            Describe::Jobs(jobs) => {
+                jobs.iter().filter_map(|job| self.seqs.get(job)).copied().collect()
+            }
+            Describe::Prerequisites { of, max } => {
+                let waits = self.seqs.get(of).and_then(|seq| self.edges.of.get(seq));
+                let edges = waits.into_iter().flat_map(|waits| waits.edges.values());
+                edges.map(|edge| edge.job).take(*max).collect()
+            }
+            Describe::Dependants { of, max } => {
+                let links = self.seqs.get(of).and_then(|seq| self.edges.awaited_by.get(seq));
+                let seqs = links.into_iter().flatten().map(|(seq, _)| *seq).take(*max);
+                seqs.collect::<BTreeSet<_>>().into_iter().collect()
+            }
+        };
+        let rows = seqs.iter().filter_map(|seq| self.rows.get(seq));
+        Ok(rows.map(|row| row.hit(now, true).into()).collect())
+    }
+}
