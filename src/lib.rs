@@ -230,6 +230,10 @@ pub use meshwork_protocol::member::{Accusers, Member, MemberState};
 pub use meshwork_protocol::membership::config::SwimConfig;
 pub use meshwork_protocol::membership::hash_ring::HashRing;
 pub use meshwork_protocol::membership::{Change, LocalHealth, MembershipEvent, MembershipSnapshot};
+pub use meshwork_protocol::overview::{
+    Attention, AttentionKind, NodeOverview, Overview, QueueOverview, StoreOverview, Urgency,
+    Workload,
+};
 pub use meshwork_protocol::progress::Progress;
 pub use meshwork_protocol::released::{JobRecord, JobSpec, Terms};
 #[cfg(feature = "periodic")]
@@ -251,6 +255,8 @@ pub use meshwork_protocol::tags::{Tags, TagsError};
 pub use meshwork_protocol::trace::TraceContext;
 pub use meshwork_protocol::transport::keyring::{Encryption, Key, KeyError, Keyring, KeyringError};
 pub use meshwork_protocol::wire::datagram::Addressee;
+#[doc(hidden)]
+pub use node::Overviews;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use node::commands;

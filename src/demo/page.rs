@@ -1,12 +1,13 @@
 //! Connects the demo to the live web page. The page reads the nodes' latest figures from here, and button
 //! presses are forwarded to the run.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::LocalBoxFuture;
 use meshwork::web::source::{Observation, Source};
-use meshwork::{HealthCheck, HealthReport, JobId, Sample, StoreError};
+use meshwork::{HealthCheck, HealthReport, JobId, Overviews, Sample, StoreError};
 use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::overview::compose::Viewpoint;
 use meshwork_protocol::store::StoreResult;
 use tokio::sync::{mpsc, oneshot};
 
@@ -21,7 +22,8 @@ pub(crate) enum Pressed {
 }
 
 pub(crate) struct Page {
-    seen: Mutex<Observation>,
+    seen: Arc<Mutex<Observation>>,
+    overviews: Overviews,
     store: StoreHandle,
     run: mpsc::Sender<Pressed>,
 }
@@ -29,7 +31,14 @@ pub(crate) struct Page {
 impl Page {
     pub(crate) fn new(store: StoreHandle) -> (Self, mpsc::Receiver<Pressed>) {
         let (run, pressed) = mpsc::channel(PRESSED_MAX);
-        (Self { seen: Mutex::default(), store, run }, pressed)
+        let seen = Arc::<Mutex<Observation>>::default();
+        let observed = seen.clone();
+        let overviews = Overviews::new(store.clone(), move || {
+            let seen = observed.lock().unwrap_or_else(PoisonError::into_inner);
+            let members = seen.members.iter().map(|(node, it)| (node.clone(), it.state));
+            Viewpoint { node: seen.observer.clone(), members: members.collect() }
+        });
+        (Self { seen, overviews, store, run }, pressed)
     }
 
     pub(crate) fn seen(&self) -> MutexGuard<'_, Observation> {
@@ -54,6 +63,10 @@ impl Source for Page {
 
     fn samples(&self) -> Vec<Sample> {
         self.seen().readings.values().map(|reading| reading.sample.clone()).collect()
+    }
+
+    fn overviews(&self) -> &Overviews {
+        &self.overviews
     }
 
     fn liveness(&self) -> LocalBoxFuture<'_, HealthReport> {

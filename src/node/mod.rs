@@ -3,6 +3,7 @@
 //! Each module depends only on those above it in this list:
 //!
 //! - `schedules`: periodic jobs, and the task that enqueues them.
+//! - `overview`: the cached overview of the whole mesh.
 //! - `config`: the settings, their sources and their validation.
 //! - `tasks`: background tasks that run beside the actors.
 //! - `lifecycle`: startup, graceful shutdown, and teardown after a fault.
@@ -19,6 +20,7 @@ pub mod control;
 mod diagnose;
 mod handle;
 mod lifecycle;
+mod overview;
 #[cfg(feature = "periodic")]
 mod schedules;
 mod tasks;
@@ -47,6 +49,7 @@ pub use handle::sample::Sample;
 pub use lifecycle::error::StartError;
 pub(crate) use lifecycle::launch::Runners;
 pub use lifecycle::shutdown::ShutdownReport;
+pub use overview::Overviews;
 #[cfg(feature = "periodic")]
 pub use schedules::{
     cron::{Schedule, ScheduleError},

@@ -101,7 +101,9 @@ impl Dashboard {
     #[doc(hidden)]
     pub fn of_source(source: Arc<dyn Source>, access: Access) -> Result<Self, WebError> {
         let (mut registry, sampled) = (Registry::default(), source.clone());
-        register_samples(&mut registry, move || sampled.samples());
+        register_samples(&mut registry, vec![source.overviews().clone()], move || {
+            sampled.samples()
+        });
         let started = Feed::start_on_thread(source.clone())?;
         let (liveness, readiness, is_closed) = Default::default();
         Ok(Self(Arc::new(Shared {

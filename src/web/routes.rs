@@ -81,6 +81,7 @@ async fn unknown() -> Result<HttpResponse, Refusal> {
 
 /// OpenMetrics where that is accepted, as by Prometheus; else its older text format.
 async fn metrics(Viewer(page): Viewer, request: HttpRequest) -> Result<HttpResponse, Refusal> {
+    page.source.overviews().prepare_scrape().await;
     let mut body = String::new();
     let (kind, encoded) =
         if access::header(&request, "accept").is_some_and(|it| it.contains("openmetrics-text")) {

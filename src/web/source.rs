@@ -21,7 +21,7 @@ use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::StoreResult;
 use serde_json::Value;
 
-use crate::node::{HealthReport, Mesh, Sample};
+use crate::node::{HealthReport, Mesh, Overviews, Sample};
 pub use crate::node::{MemberView, Reading};
 
 /// Provides the data that a dashboard displays, and performs the actions that it offers.
@@ -30,6 +30,9 @@ pub trait Source: Send + Sync + 'static {
     fn observe(&self) -> LocalBoxFuture<'_, Observation>;
     /// Returns one sample of statistics per node, for the `/metrics` endpoint.
     fn samples(&self) -> Vec<Sample>;
+    /// Returns the source of overviews.
+    fn overviews(&self) -> &Overviews;
+
     /// Runs the liveness checks. See [`Mesh::liveness`].
     fn liveness(&self) -> LocalBoxFuture<'_, HealthReport>;
     /// Runs the readiness checks. See [`Mesh::readiness`].
@@ -128,6 +131,10 @@ impl Source for OfNode {
 
     fn samples(&self) -> Vec<Sample> {
         vec![self.mesh.sample()]
+    }
+
+    fn overviews(&self) -> &Overviews {
+        self.mesh.overviews()
     }
 
     fn liveness(&self) -> LocalBoxFuture<'_, HealthReport> {

@@ -7,6 +7,10 @@ use futures_util::FutureExt;
 use futures_util::future::Map;
 use meshwork_protocol::store::affinity::{ClaimAndReport, Route};
 use meshwork_protocol::store::bulk::{CancelUnstarted, Delete, RunNow};
+use meshwork_protocol::store::census::{
+    ClaimCensus, ListLanes, ReadBasis, ReadCensus, SampleArrivals, SampleJobs, ScanJobs,
+    WriteCensus,
+};
 use meshwork_protocol::store::nodes::{ListNodes, RequestDrain, WriteReport};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
@@ -138,6 +142,14 @@ store_handle! {
     lookup: Lookup,
     cancel: Cancel,
     count: CountJobs,
+    read_census: ReadCensus,
+    claim_census: ClaimCensus,
+    write_census: WriteCensus,
+    basis: ReadBasis,
+    lanes: ListLanes,
+    scan_jobs: ScanJobs,
+    sample_jobs: SampleJobs,
+    sample_arrivals: SampleArrivals,
     next_due: NextDue,
     handlers_of: HandlersOf,
     unserved: Unserved,

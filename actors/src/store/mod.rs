@@ -4,6 +4,7 @@
 //! [`Call`](messages::Call) message, and passes the same conformance test suite.
 
 pub mod bulk;
+pub mod census;
 mod clock;
 pub mod dependants;
 pub(crate) mod health;

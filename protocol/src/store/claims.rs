@@ -572,6 +572,11 @@ impl DueSet {
         self.levels.range((from, Unbounded)).next().map(|(level, _)| *level)
     }
 
+    /// Iterates over the due times and numbers of each priority and tenant, the lowest priority first.
+    pub fn lines(&self) -> impl Iterator<Item = &BTreeSet<(u64, u64)>> {
+        self.levels.values().flat_map(BTreeMap::values)
+    }
+
     /// Iterates over the oldest job of each tenant after `after`, by name.
     pub fn heads(&self, level: i16, after: Option<&Tenant>) -> impl Iterator<Item = DueJob> {
         let from = after.map_or(Unbounded, Excluded);

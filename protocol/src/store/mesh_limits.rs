@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::ser::SerializeMap;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::requests::Request;
 use crate::id::{QueueName, Tenant};
@@ -19,7 +19,7 @@ use crate::limits::{KEY_BYTES_MAX, LIMIT_COUNT_MAX, LIMIT_PERIOD_MAX};
 /// The property of a job that a mesh-wide limit applies to.
 ///
 /// The discriminants are the numbers stored in the database.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[repr(u8)]
 #[non_exhaustive]
@@ -77,7 +77,7 @@ impl LimitScope {
 /// assert_eq!(LimitTarget::from("partner/*"), LimitTarget::key("partner/*"));
 /// assert_eq!(LimitTarget::tenant("*").to_string(), "tenant *");
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LimitTarget {
     /// The property of a job that the pattern is compared with.

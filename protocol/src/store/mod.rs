@@ -15,6 +15,7 @@
 pub mod affinity;
 pub mod batch;
 pub mod bulk;
+pub mod census;
 pub mod claims;
 pub mod clock;
 pub mod debounce;

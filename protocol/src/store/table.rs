@@ -6,6 +6,7 @@
 mod affinity;
 mod bulk;
 mod bursts;
+mod census;
 mod claims;
 mod debounce;
 mod defaults;
@@ -107,6 +108,10 @@ pub struct JobTable {
     held: BTreeMap<NodeId, BTreeSet<u64>>,
     /// Final, by the time of their end.
     finished: BTreeSet<(u64, u64)>,
+    /// Dead, in the same order, including those that others still wait for.
+    dead: BTreeSet<(u64, u64)>,
+    /// The shared row of the overview.
+    census: super::census::CensusRow,
     /// Those that expire, for they have not begun, by when they do.
     expiring: BTreeSet<(DueTime, u64)>,
     /// Those with a unique key that are not final.
@@ -385,6 +390,9 @@ impl JobTable {
         let row = self.rows.remove(&seq)?;
         self.counts.set(row.state, self.counts.of(row.state) - 1);
         self.bursts.remove(seq, &row);
+        if row.state == JobState::Dead {
+            self.dead.remove(&(row.finished_ms, seq));
+        }
         if let Some(key) = row.unique_key() {
             self.unique.remove(&key);
         }
@@ -430,6 +438,7 @@ impl JobTable {
         row.is_parked &= matches!(row.state, JobState::Scheduled | JobState::Failed);
         self.counts.set(row.state, self.counts.of(row.state) + 1);
         self.bursts.add(seq, &row);
+        self.dead.extend((row.state == JobState::Dead).then_some((row.finished_ms, seq)));
         if let Some(key) = row.unique_key() {
             self.unique.insert(key, seq);
         }
@@ -476,6 +485,7 @@ impl JobTable {
             && let Some(forgotten) = self.rows.remove(&oldest)
         {
             self.seqs.remove(&forgotten.spec.id);
+            self.dead.remove(&(forgotten.finished_ms, oldest));
             self.bursts.remove(oldest, &forgotten);
             self.edges.forget(oldest, forgotten.state);
         }

@@ -85,6 +85,10 @@ impl Mesh {
         limit: Option<Limit>,
     ) -> Result<bool, LimitError> {
         target.check()?;
-        Ok(self.store().call(SetLimit { target, limit, is_default: false }).await?)
+        let has_changed = self.store().call(SetLimit { target, limit, is_default: false }).await?;
+        if has_changed {
+            self.overviews().invalidate();
+        }
+        Ok(has_changed)
     }
 }

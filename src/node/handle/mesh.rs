@@ -36,6 +36,7 @@ use meshwork_protocol::id::{Generation, JobId, NodeId, QueueName};
 use meshwork_protocol::load::Load;
 use meshwork_protocol::membership::LocalHealth;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::overview::compose::Viewpoint;
 use meshwork_protocol::released::JobRecord;
 use meshwork_protocol::store::{
     CountJobs, Counts, JobFilter, JobPage, JobRow, ListJobs, ListPlace, ListQueues, Lookup,
@@ -59,6 +60,7 @@ use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::launch::Started;
 use crate::node::lifecycle::shutdown::{Shutdown, ShutdownReport};
 use crate::node::lifecycle::{join, serve};
+use crate::node::overview::Overviews;
 #[cfg(feature = "periodic")]
 use crate::node::schedules::{
     declaration::Declaration,
@@ -107,6 +109,7 @@ struct Inner {
     gossip: SocketAddr,
     steal: SocketAddr,
     store: StoreHandle,
+    overviews: Overviews,
     enqueuer: Enqueuer,
     seeds: usize,
     /// Weak, for a value may hold this handle.
@@ -201,6 +204,11 @@ impl Mesh {
             joining: wired.joining,
             faults: wired.stop,
         };
+        let (me, table) = (identity.node.clone(), wired.table.clone());
+        let overviews = Overviews::new(store.clone(), move || Viewpoint {
+            node: Some(me.clone()),
+            members: table.load().members.iter().map(|it| (it.id.clone(), it.state)).collect(),
+        });
         Self(Arc::new(Inner {
             #[cfg(target_os = "linux")]
             passes,
@@ -208,6 +216,7 @@ impl Mesh {
             gossip,
             steal,
             store,
+            overviews,
             enqueuer,
             seeds,
             late: started.late,
@@ -261,6 +270,10 @@ impl Mesh {
     /// For what asks it beside the node.
     pub(crate) fn store(&self) -> &StoreHandle {
         &self.0.store
+    }
+
+    pub(crate) fn overviews(&self) -> &Overviews {
+        &self.0.overviews
     }
 
     // Identity and settings.
@@ -601,7 +614,11 @@ impl Mesh {
 
     async fn set_paused(&self, queue: &str, is_paused: bool) -> Result<bool, QueueError> {
         let queue = QueueName::new(queue)?;
-        Ok(self.store().call(SetPaused { queue, is_paused }).await?)
+        let has_changed = self.store().call(SetPaused { queue, is_paused }).await?;
+        if has_changed {
+            self.overviews().invalidate();
+        }
+        Ok(has_changed)
     }
 
     /// Lists the queues that are paused or have waiting jobs, sorted by name.

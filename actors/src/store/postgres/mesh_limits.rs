@@ -111,7 +111,7 @@ pub(super) fn scope(number: i32) -> Result<LimitScope, RowError> {
     Ok(*LimitScope::ALL.get(usize::try_from(number)?).ok_or("a limit has an unknown scope")?)
 }
 
-fn rule(row: &Row) -> Result<LimitStatus, RowError> {
+pub(super) fn rule(row: &Row) -> Result<LimitStatus, RowError> {
     let count = |column| {
         let count: Option<i32> = row.try_get(column)?;
         Ok::<_, RowError>(count.map(u32::try_from).transpose()?)

@@ -17,6 +17,7 @@
 mod admin;
 mod affinity;
 mod bulk;
+mod census;
 mod connect;
 mod database;
 mod exchange;
@@ -59,6 +60,10 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::affinity::{ClaimAndReport, Route};
 use meshwork_protocol::store::batch::Lane as Turn;
 use meshwork_protocol::store::bulk::{CancelUnstarted, Delete, RunNow};
+use meshwork_protocol::store::census::{
+    ClaimCensus, ListLanes, ReadBasis, ReadCensus, SampleArrivals, SampleJobs, ScanJobs,
+    WriteCensus,
+};
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
 use meshwork_protocol::store::nodes::{ListNodes, RequestDrain, WriteReport};
@@ -225,6 +230,8 @@ tasks! {
     Jobs, Write: ReadSchedules;
     Bulk, Write: SwapSchedule;
     Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete;
+    Leases, Write: ReadCensus;
+    Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;
     // These follow the changes that the node sent before them.
     Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;
     // A read of steps uses the connection that started the job, so it cannot reach a lagging standby.

@@ -35,7 +35,7 @@ const USES: &str = "
     ) s CROSS JOIN handlers h ON h.seq = s.handler
     WHERE named IS NOT NULL GROUP BY named";
 
-fn rule(row: &Row<'_>) -> rusqlite::Result<SetLimit> {
+pub(super) fn rule(row: &Row<'_>) -> rusqlite::Result<SetLimit> {
     let number: u8 = row.get(0)?;
     let scope = LimitScope::ALL.get(usize::from(number));
     let scope = *scope.ok_or(rusqlite::Error::IntegralValueOutOfRange(0, number.into()))?;

@@ -11,6 +11,7 @@ mod admission;
 mod affinity;
 mod announcements;
 mod bulk;
+mod census;
 mod claims;
 mod clock;
 mod columns;

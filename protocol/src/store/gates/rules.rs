@@ -105,6 +105,11 @@ impl Rules {
         (limit.concurrency.is_some() || limit.rate.is_some()).then_some(limit)
     }
 
+    /// Returns the target of the rule that applies to a name.
+    pub fn target(&self, scope: LimitScope, name: &str) -> Option<&LimitTarget> {
+        self.scopes[scope as usize].matching(name).map(|rule| &rule.target)
+    }
+
     /// Iterates over the gates that a job has to pass, in the order of their scopes.
     pub fn gates<'a>(
         &self,

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::LocalBoxFuture;
 use meshwork::web::source::{MemberView, Observation, Reading, Source};
 use meshwork::web::{Access, Dashboard, Listener, Serving};
-use meshwork::{HashRing, HealthReport, JobId, MemberState, Mesh, NodeId, Sample};
+use meshwork::{HashRing, HealthReport, JobId, MemberState, Mesh, NodeId, Overviews, Sample};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::StoreResult;
 
-struct Crowd(Mesh, Mutex<Vec<Sample>>, Arc<HashRing>);
+struct Crowd(Mesh, Mutex<Vec<Sample>>, Arc<HashRing>, Overviews);
 
 impl Source for Crowd {
     fn observe(&self) -> LocalBoxFuture<'_, Observation> {
@@ -38,6 +38,10 @@ impl Source for Crowd {
 
     fn samples(&self) -> Vec<Sample> {
         self.1.lock().unwrap().clone()
+    }
+
+    fn overviews(&self) -> &Overviews {
+        &self.3
     }
 
     fn liveness(&self) -> LocalBoxFuture<'_, HealthReport> {
@@ -69,7 +73,9 @@ pub async fn serve() -> Serving {
         sample.node = NodeId::new(format!("node-{n:02}")).unwrap();
     }
     let ring = HashRing::from_members(samples.iter().map(|it| it.node.clone()), 150);
-    let crowd = Arc::new(Crowd(mesh, Mutex::new(samples), Arc::new(ring)));
+    let overviews =
+        Overviews::new(crate::stores::Subject::memory().store.clone(), Default::default);
+    let crowd = Arc::new(Crowd(mesh, Mutex::new(samples), Arc::new(ring), overviews));
     let listener = Listener::bind("127.0.0.1:0", &Access::local()).unwrap();
     meshwork::web::serve(&Dashboard::of_source(crowd, Access::local()).unwrap(), listener).unwrap()
 }

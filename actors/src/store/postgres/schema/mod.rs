@@ -22,6 +22,7 @@ mod v1 {
 mod v2 {
     pub(super) mod admission;
     pub(super) mod affinity;
+    pub(super) mod census;
     pub(super) mod changes;
     pub(super) mod claims;
     pub(super) mod debounce;
@@ -76,6 +77,7 @@ pub const MIGRATIONS: &[Migration] = &[
         v2::inserts::INSERTS,
         v2::changes::CHANGES,
         v2::schedules::SCHEDULES,
+        v2::census::CENSUS,
         v2::search::SEARCH,
         v2::gates::GATES,
         v2::parking::PARKING,

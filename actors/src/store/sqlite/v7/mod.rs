@@ -1,5 +1,6 @@
 //! The migration to version 7 of the schema, with one script for each subject.
 
+mod census;
 mod debounce;
 mod defaults;
 mod inbox;
@@ -15,6 +16,7 @@ pub(super) const VERSION_7: &[&str] = &[
     defaults::SCHEMA,
     debounce::SCHEMA,
     inbox::SCHEMA,
+    census::SCHEMA,
     served::SCHEMA,
     nodes::SCHEMA,
     schedules::SCHEMA,

@@ -3,9 +3,13 @@
 //! [`register`] adds a node's metrics to a [`prometheus_client`] registry, next to your program's own
 //! metrics. With the `web` feature, the `/metrics` endpoint serves the same node metrics.
 //!
-//! Every series has a `node` label. The first 64 tenants and the first 64 handlers that a node sees get
+//! A node's own series have a `node` label. The first 64 tenants and the first 64 handlers that a node sees get
 //! their own label values, and later ones are aggregated under `other`. Values are computed only when
 //! the registry is encoded.
+//!
+//! The series of queues describe the whole mesh and have no `node` label. They come from the cached
+//! [overview](crate::Mesh::overview), so encoding never waits for the store. The first encoding starts
+//! the counting, and these series appear from the second on.
 //!
 //! # Examples
 //!
@@ -23,6 +27,8 @@
 //! # Ok(()) }
 //! ```
 
+mod queues;
+
 use std::fmt;
 use std::time::Duration;
 
@@ -34,7 +40,8 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::node::{Mesh, Sample};
+use self::queues::QueueMetrics;
+use crate::node::{Mesh, Overviews, Sample};
 
 /// Upper bounds of buckets, in microseconds: those at which a [`Histogram`] is exact.
 const BUCKETS_US: [u64; 20] = [
@@ -63,18 +70,22 @@ const BUCKETS_US: [u64; 20] = [
 /// Adds the metrics of `nodes` to `registry`.
 ///
 /// Call this only once per registry, passing all nodes. A second call would register the same metric
-/// names twice.
+/// names twice. The nodes should belong to one mesh, because only one set of queues is exported.
 pub fn register(registry: &mut Registry, nodes: impl IntoIterator<Item = Mesh>) {
     let nodes: Vec<Mesh> = nodes.into_iter().collect();
-    register_samples(registry, move || nodes.iter().map(Mesh::sample).collect());
+    let overviews = nodes.iter().map(|mesh| mesh.overviews().clone()).collect();
+    register_samples(registry, overviews, move || nodes.iter().map(Mesh::sample).collect());
 }
 
 pub(crate) fn register_samples(
     registry: &mut Registry,
+    overviews: Vec<Overviews>,
     samples: impl Fn() -> Vec<Sample> + Send + Sync + 'static,
 ) {
     let collector = Box::new(Sampler(Box::new(samples)));
-    registry.sub_registry_with_prefix("meshwork").register_collector(collector);
+    let registry = registry.sub_registry_with_prefix("meshwork");
+    registry.register_collector(collector);
+    registry.register_collector(Box::new(QueueMetrics(overviews)));
 }
 
 struct Sampler(Box<dyn Fn() -> Vec<Sample> + Send + Sync>);

@@ -1,0 +1,83 @@
+//! Takes a census of a store, in the bounded requests that [`Count`] plans.
+//!
+//! The requests are sent one at a time, so job traffic gets its turn between any two of them. They
+//! only read, and do not share a snapshot: a job that changes its status meanwhile may be missed or
+//! counted twice.
+
+use meshwork_protocol::id::QueueName;
+use meshwork_protocol::overview::count::{Budget, Count, Findings};
+use meshwork_protocol::overview::sample::{cells, landmarks, recent};
+use meshwork_protocol::store::census::{
+    Lane, ListLanes, ReadBasis, SampleArrivals, SampleJobs, Sampled,
+};
+use meshwork_protocol::store::{HandlersOf, StoreResult};
+
+use super::messages::{StoreHandle, StoreRequest};
+
+/// The most jobs that one request samples. Each may have to be read from disk.
+const SAMPLE_STEP: usize = 200;
+
+/// Counts the jobs of `store`. The queues in `paused` and `known` are listed even if they are empty.
+///
+/// # Errors
+///
+/// Returns the error of the first request that fails.
+pub async fn take_census(
+    store: &StoreHandle,
+    budget: Budget,
+    paused: &[(QueueName, u64)],
+    known: &[QueueName],
+) -> StoreResult<Findings> {
+    // This goes first, because it waits for the jobs in SQLite's inbox.
+    let lanes = lanes(store).await?;
+    let basis = store.call(ReadBasis).await?;
+    let mut sets = Vec::new();
+    for &digest in &basis.sets {
+        sets.extend(store.call(HandlersOf { digest }).await?);
+    }
+    let all = basis.seqs.clone();
+    let mut count = Count::new(budget, basis, lanes);
+    while let Some(scan) = count.next_scan() {
+        let tallies = store.call(scan.clone()).await?;
+        count.scanned(&scan, tallies);
+    }
+    let sample = count.cells();
+    count.sampled(&sample, read(store, SampleJobs, sample.keys().copied().collect()).await?);
+
+    if let Some(all) = all {
+        let marks = read(store, SampleArrivals, landmarks(&all)).await?;
+        let marks = marks.into_iter().filter(|(_, (_, accepted_ms))| count.is_recent(*accepted_ms));
+        if let Some(oldest) = marks.map(|(seq, _)| seq).min() {
+            let sample = cells(&recent(&all, oldest), &[], budget.arrivals);
+            let found = read(store, SampleArrivals, sample.keys().copied().collect()).await?;
+            count.arrived(&sample, found);
+        }
+    }
+    Ok(count.finish(&sets, paused, known))
+}
+
+async fn lanes(store: &StoreHandle) -> StoreResult<Vec<Lane>> {
+    let mut lanes: Vec<Lane> = Vec::new();
+    loop {
+        let page = store.call(ListLanes { after: lanes.last().map(|lane| lane.id) }).await?;
+        if page.is_empty() {
+            return Ok(lanes);
+        }
+        lanes.extend(page);
+    }
+}
+
+async fn read<T: Send, R: StoreRequest<Response = Sampled<T>>>(
+    store: &StoreHandle,
+    request: fn(Vec<u64>) -> R,
+    seqs: Vec<u64>,
+) -> StoreResult<Vec<(u64, T)>> {
+    let (mut rest, mut all) = (&seqs[..], Vec::new());
+    while !rest.is_empty() {
+        let step = &rest[..rest.len().min(SAMPLE_STEP)];
+        let Sampled { tried, found } = store.call(request(step.to_vec())).await?;
+        rest = &rest[tried.clamp(1, step.len())..];
+        all.extend(found);
+    }
+    Ok(all)
+}

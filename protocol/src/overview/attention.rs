@@ -1,0 +1,242 @@
+//! Decides what needs an operator's attention, and describes it.
+
+use serde::{Deserialize, Serialize};
+
+use super::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
+use super::words::{counted, number, span};
+use crate::id::{HandlerName, NodeId, QueueName};
+use crate::store::JobStatus;
+use crate::store::mesh_limits::LimitTarget;
+use crate::store::nodes::NodeState;
+
+/// The most items of one kind in an overview.
+pub const ITEMS_MAX: usize = 100;
+
+/// A pause with a backlog becomes critical after this long, because it may have been forgotten.
+const PAUSE_FORGOTTEN_MS: u64 = 3_600_000;
+
+/// A node is failing if this share of its attempts fail, while at most half of the others' do.
+const FAILING_SHARE: f64 = 0.9;
+
+/// Fewer failures than about five per minute can be one bad job.
+const FAILING_PER_S_MIN: f64 = 0.08;
+
+/// A store is slow if a small read takes this long.
+const ROUND_TRIP_SLOW_MS: f64 = 1_000.0;
+
+/// A snapshot is reported at the same age as by `meshwork doctor`.
+const SNAPSHOT_OLD_MS: u64 = 600_000;
+
+/// A skipped tick is reported for this long, unless the schedule runs again first.
+const SKIP_REPORTED_MS: u64 = 24 * 3_600_000;
+
+/// The kind of problem that an [`Attention`] describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum AttentionKind {
+    /// The store fails or is slow, or an old snapshot keeps PostgreSQL from vacuuming.
+    Store,
+    /// No node is taking jobs.
+    NoNodes,
+    /// A node has quarantined itself, or fails nearly every attempt while the others do not.
+    FailingNode,
+    /// A node has stopped responding without leaving the mesh.
+    UnreachableNode,
+    /// No node has the handler of some waiting jobs, or serves their queue.
+    Unserved,
+    /// A paused queue has due jobs.
+    PausedQueue,
+    /// A schedule's job was not enqueued at its time.
+    MissedSchedule,
+    /// A mesh-wide limit holds due jobs back.
+    Limit,
+}
+
+impl AttentionKind {
+    /// All kinds.
+    #[doc(hidden)]
+    pub const ALL: [Self; 8] = [
+        Self::Store,
+        Self::NoNodes,
+        Self::FailingNode,
+        Self::UnreachableNode,
+        Self::Unserved,
+        Self::PausedQueue,
+        Self::MissedSchedule,
+        Self::Limit,
+    ];
+
+    /// Returns the name of the kind, as shown in JSON and metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Store => "store",
+            Self::NoNodes => "no_nodes",
+            Self::FailingNode => "failing_node",
+            Self::UnreachableNode => "unreachable_node",
+            Self::Unserved => "unserved",
+            Self::PausedQueue => "paused_queue",
+            Self::MissedSchedule => "missed_schedule",
+            Self::Limit => "limit",
+        }
+    }
+}
+
+/// How serious an [`Attention`] is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Urgency {
+    /// Jobs are failing or will not run until somebody acts.
+    Critical,
+    /// The situation may be intended, or may resolve itself.
+    Warning,
+}
+
+/// Something that needs an operator's attention. The optional fields name what it concerns.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Attention {
+    /// The kind of problem.
+    pub kind: AttentionKind,
+    /// How serious it is.
+    pub severity: Urgency,
+    /// A description for people, with the figures. Its wording may change between releases.
+    pub message: String,
+    /// The queue concerned.
+    pub queue: Option<QueueName>,
+    /// The handler concerned.
+    pub handler: Option<HandlerName>,
+    /// The node concerned.
+    pub node: Option<NodeId>,
+    /// The name of the schedule concerned.
+    pub schedule: Option<String>,
+    /// The limit concerned.
+    pub limit: Option<LimitTarget>,
+}
+
+impl Attention {
+    pub(super) fn new(kind: AttentionKind, severity: Urgency, message: String) -> Self {
+        let (queue, handler, node, schedule, limit) = Default::default();
+        Self { kind, severity, message, queue, handler, node, schedule, limit }
+    }
+}
+
+fn due_jobs(jobs: &Workload) -> String {
+    counted(jobs.due, jobs.estimated.contains(&JobStatus::Due), "due job")
+}
+
+pub(super) fn paused_queue(row: &QueueOverview, now_ms: u64) -> Option<Attention> {
+    let for_ms = now_ms.saturating_sub(row.paused_ms.filter(|_| row.jobs.due > 0)?);
+    let urgency = if for_ms >= PAUSE_FORGOTTEN_MS { Urgency::Critical } else { Urgency::Warning };
+    let (queue, time, jobs) = (&row.queue, span(for_ms), due_jobs(&row.jobs));
+    let message = format!("Queue {queue} has been paused for {time} and has {jobs}.");
+    let queue = Some(queue.clone());
+    Some(Attention { queue, ..Attention::new(AttentionKind::PausedQueue, urgency, message) })
+}
+
+pub(super) fn no_nodes(nodes: &[NodeOverview], totals: &Workload) -> Option<Attention> {
+    if nodes.iter().any(|it| matches!(it.state, NodeState::Alive | NodeState::Suspect)) {
+        return None;
+    }
+    let urgency = if totals.due > 0 { Urgency::Critical } else { Urgency::Warning };
+    let message = format!("No node is taking jobs, and the store has {}.", due_jobs(totals));
+    Some(Attention::new(AttentionKind::NoNodes, urgency, message))
+}
+
+/// Reports the nodes that are unreachable or failing.
+pub(super) fn of_nodes(nodes: &[NodeOverview]) -> impl Iterator<Item = Attention> {
+    // Several nodes may be broken alike, so each is compared with those that are not.
+    let fails_all = |it: &NodeOverview| {
+        it.failed_per_s >= FAILING_PER_S_MIN
+            && it.failed_per_s >= FAILING_SHARE * (it.failed_per_s + it.succeeded_per_s)
+    };
+    let healthy = nodes.iter().filter(|it| !fails_all(it));
+    let (good, bad) = healthy
+        .fold((0.0, 0.0), |(good, bad), it| (good + it.succeeded_per_s, bad + it.failed_per_s));
+    let others_succeed = good > 0.0 && good >= bad;
+    nodes.iter().filter_map(move |it| {
+        let node = &it.node;
+        let error = it.last_error.as_deref().and_then(|error| error.lines().next());
+        let error = error.map(|error| format!(" Its last error: {error}")).unwrap_or_default();
+        let (kind, urgency, message) = if it.state == NodeState::Unreachable {
+            let message = format!(
+                "Node {node} is not responding. Other nodes take over its jobs once its lease has expired."
+            );
+            (AttentionKind::UnreachableNode, Urgency::Warning, message)
+        } else if fails_all(it) && others_succeed {
+            let share = |bad: f64, good: f64| (100.0 * bad / (bad + good)).round();
+            let message = format!(
+                "Node {node} fails {}% of its attempts ({} per minute), while other nodes fail {}%.{error}",
+                share(it.failed_per_s, it.succeeded_per_s),
+                number((it.failed_per_s * 60.0).round() as u64, false),
+                share(bad, good),
+            );
+            (AttentionKind::FailingNode, Urgency::Critical, message)
+        } else if it.quarantined.is_empty() {
+            return None;
+        } else {
+            let message = format!(
+                "Node {node} is in quarantine for {}, because these jobs fail there and not on other nodes.{error}",
+                it.quarantined.join(", "),
+            );
+            (AttentionKind::FailingNode, Urgency::Warning, message)
+        };
+        Some(Attention { node: Some(node.clone()), ..Attention::new(kind, urgency, message) })
+    })
+}
+
+/// Reports a store in trouble. `counts_age_ms` is the age of the census, if there is one.
+pub(super) fn of_store(store: &StoreOverview, counts_age_ms: Option<u64>) -> Vec<Attention> {
+    let item = |urgency, message| Attention::new(AttentionKind::Store, urgency, message);
+    if let Some(error) = &store.error {
+        let counts = counts_age_ms.map(|ms| format!(", so the counts are {} old", span(ms)));
+        let message = format!("The store is unavailable{}: {error}", counts.unwrap_or_default());
+        return vec![item(Urgency::Critical, message)];
+    }
+    let slow = store.round_trip_ms.filter(|ms| *ms >= ROUND_TRIP_SLOW_MS);
+    let slow =
+        slow.map(|ms| format!("The store is slow: a small read took {:.1} seconds.", ms / 1e3));
+    let old = store.oldest_snapshot_ms.filter(|ms| *ms >= SNAPSHOT_OLD_MS).map(|ms| {
+        format!(
+            "A PostgreSQL transaction has been open for {}. Until it ends, vacuum cannot clean the \
+             job tables and claims get slower; `meshwork doctor` names it.",
+            span(ms),
+        )
+    });
+    slow.into_iter().chain(old).map(|message| item(Urgency::Warning, message)).collect()
+}
+
+/// The recent ticks of a schedule that is not paused. The fields are those of `ScheduleStatus`.
+#[derive(Clone, Debug)]
+#[allow(missing_docs, reason = "described by `ScheduleStatus`")]
+pub struct Ticks {
+    pub name: String,
+    pub handler: HandlerName,
+    pub undeclared: bool,
+    pub overdue_ms: Option<u64>,
+    pub last_skipped_ms: Option<u64>,
+    pub last_run_ms: Option<u64>,
+}
+
+/// Reports a schedule whose latest tick is overdue or was skipped.
+pub fn missed_schedule(ticks: Ticks, now_ms: u64) -> Option<Attention> {
+    let (name, ago) = (ticks.name, |ms: u64| now_ms.saturating_sub(ms));
+    let message = if let Some(ms) = ticks.overdue_ms {
+        let reason = if ticks.undeclared {
+            "no running node declares it. Start such a node, or remove the schedule"
+        } else {
+            "no node has enqueued its job"
+        };
+        format!("Schedule {name} was due {} ago, but {reason}.", span(ago(ms)))
+    } else {
+        let is_latest = |ms: &u64| Some(*ms) > ticks.last_run_ms && ago(*ms) < SKIP_REPORTED_MS;
+        let ms = ticks.last_skipped_ms.filter(is_latest)?;
+        format!("Schedule {name} skipped a run {} ago, and has not run since.", span(ago(ms)))
+    };
+    Some(Attention {
+        schedule: Some(name),
+        handler: Some(ticks.handler),
+        ..Attention::new(AttentionKind::MissedSchedule, Urgency::Warning, message)
+    })
+}

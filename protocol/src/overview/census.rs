@@ -1,0 +1,127 @@
+//! The census that the nodes share, and the rules for who counts and when.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::attention::Attention;
+use super::count::Findings;
+use super::figures::{QueueOverview, Workload};
+use crate::id::QueueName;
+use crate::store::census::{CensusRow, ClaimCensus};
+
+/// The most queues in a census. This keeps the shared row to about 200 KB.
+pub const QUEUES_MAX: usize = 1_000;
+
+/// The most queues that have a label of their own in metrics.
+pub const LABELS_MAX: usize = 64;
+
+/// The label of all further queues. A queue of this name is one of them.
+pub const OTHER_LABEL: &str = crate::activity::OTHER;
+
+/// A census lasts this many times as long as it took, so counting uses under 1 % of the store's time.
+const LIFETIME_PER_COST: u32 = 150;
+
+/// A cheaper census still lasts this long, because each one costs two commits.
+const LIFETIME_MIN: Duration = Duration::from_secs(2);
+
+/// Older counts would be of little use to an alert or an autoscaler.
+const LIFETIME_MAX: Duration = Duration::from_secs(120);
+
+/// How long others wait for a counter before they assume that it has died.
+pub const CLAIM_MS: u64 = 10_000;
+
+/// Once a census has been expired for this long, a caller waits for the next one.
+const OUTDATED_MS: u64 = 5_000;
+
+/// One count of the store, as the shared row holds it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Census {
+    /// When the count began, by the store's wall clock.
+    pub counted_ms: u64,
+    /// When the next count is due.
+    pub expires_ms: u64,
+    /// Up to [`QUEUES_MAX`] queues, by name.
+    pub queues: Vec<QueueOverview>,
+    /// The number of further queues.
+    pub queues_omitted: usize,
+    /// The sum of all queues, including the omitted ones.
+    pub totals: Workload,
+    /// The queues that have a label in metrics. Sharing them makes all nodes export the same series.
+    pub labels: Vec<QueueName>,
+    /// The items that need attention and were found by the count.
+    pub attention: Vec<Attention>,
+    /// The size of the store.
+    pub size_bytes: Option<u64>,
+    /// The age of the oldest snapshot.
+    pub oldest_snapshot_ms: Option<u64>,
+}
+
+/// Orders queues by their interest to an operator, the most interesting first.
+fn rank(row: &QueueOverview) -> Reverse<(bool, u64, u64, bool)> {
+    let Workload { due, scheduled, running, retrying, dead, enqueued_per_s, .. } = row.jobs;
+    let is_paused = row.paused_ms.is_some();
+    let is_used = is_paused || enqueued_per_s > 0.0;
+    Reverse((is_paused && due > 0, due, scheduled + running + retrying + dead, is_used))
+}
+
+/// Chooses the labels among `ranked`. A queue loses its label only to a paused queue with a backlog,
+/// which alerts and autoscalers must tell apart, or if it is idle and a busy queue needs one.
+fn labels(ranked: &[QueueOverview], previous: &[QueueName]) -> Vec<QueueName> {
+    let is_idle = |row: &QueueOverview| rank(row) == Reverse(Default::default());
+    let mut rows: Vec<_> = ranked.iter().filter(|row| row.queue.as_str() != OTHER_LABEL).collect();
+    rows.sort_by_cached_key(|row| {
+        let is_held = row.paused_ms.is_some() && row.jobs.due > 0;
+        (!is_held, is_idle(row), !previous.contains(&row.queue))
+    });
+    let labels = rows.into_iter().take(LABELS_MAX).map(|row| row.queue.clone());
+    labels.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+impl Census {
+    /// Prepares the findings of a count that `took` this long for sharing.
+    pub fn new(findings: Findings, took: Duration, previous_labels: &[QueueName]) -> Self {
+        let Findings { counted_ms, mut queues, totals, attention, cost_max, .. } = findings;
+        let lifetime = (took.min(cost_max) * LIFETIME_PER_COST).clamp(LIFETIME_MIN, LIFETIME_MAX);
+        queues.sort_by_key(rank);
+        let labels = labels(&queues, previous_labels);
+        queues.sort_by_cached_key(|row| labels.binary_search(&row.queue).is_err());
+        let queues_omitted = queues.len().saturating_sub(QUEUES_MAX);
+        queues.truncate(QUEUES_MAX);
+        queues.sort_by(|a, b| a.queue.cmp(&b.queue));
+        Self {
+            counted_ms,
+            expires_ms: counted_ms.saturating_add((took + lifetime).as_millis() as u64),
+            queues,
+            queues_omitted,
+            totals,
+            labels,
+            attention,
+            size_bytes: findings.size_bytes,
+            oldest_snapshot_ms: findings.oldest_snapshot_ms,
+        }
+    }
+
+    /// Returns `true` if the census is too old to show without first trying for a newer one.
+    pub fn is_outdated(&self, now_ms: u64) -> bool {
+        now_ms >= self.expires_ms.saturating_add(OUTDATED_MS)
+    }
+
+    /// Returns `true` if this census should replace `held`. A slow counter may have overwritten a
+    /// newer census, but one from the future means that the clock was set back.
+    pub fn replaces(&self, held: &Self, now_ms: u64) -> bool {
+        self.counted_ms > held.counted_ms || held.counted_ms > now_ms
+    }
+}
+
+/// Returns the claim to send if `census` has to be replaced and nobody else is counting.
+pub fn claim(row: &CensusRow, census: Option<&Census>) -> Option<ClaimCensus> {
+    let CensusRow { now_ms, version, claimed_until_ms, .. } = *row;
+    let until_ms = now_ms + CLAIM_MS;
+    let is_valid = census.is_some_and(|it| (it.counted_ms..it.expires_ms).contains(&now_ms));
+    // A claim that ends later than a new one would was made before the clock was set back.
+    let is_claimed = now_ms < claimed_until_ms && claimed_until_ms <= until_ms;
+    (!is_valid && !is_claimed).then_some(ClaimCensus { version, claimed_until_ms, until_ms })
+}

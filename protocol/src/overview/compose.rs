@@ -1,0 +1,217 @@
+//! Combines a census with paused queues, node reports and gossip into an [`Overview`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use super::attention::{self, Attention, ITEMS_MAX};
+use super::census::Census;
+use super::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
+use crate::id::{NodeId, QueueName};
+use crate::member::MemberState;
+use crate::store::nodes::{NodeState, NodeStatus};
+
+/// How long a crashed node is listed. Gossip remembers it for hours, but it may have been replaced
+/// under another name.
+const CRASH_LISTED_MS: u64 = 600_000;
+
+/// The work of the whole mesh, and what needs attention.
+///
+/// It serializes to the body of `GET /api/v1/overview`. Times are in milliseconds since the Unix
+/// epoch, by the store's clock.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_protocol::overview::Overview;
+/// fn report(overview: &Overview) {
+///     for item in &overview.attention {
+///         println!("{}", item.message);
+///     }
+///     for queue in &overview.queues {
+///         println!("{}: {} due, {} dead", queue.queue, queue.jobs.due, queue.jobs.dead);
+///     }
+/// }
+/// ```
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Overview {
+    /// When the overview was made.
+    pub now_ms: u64,
+    /// When the jobs were counted. If this is `None`, no count has finished yet, and the numbers of
+    /// jobs are zero.
+    pub counted_ms: Option<u64>,
+    /// The node that made the overview.
+    pub served_by: Option<NodeId>,
+    /// What needs attention, with critical items first and at most 100 of each kind.
+    pub attention: Vec<Attention>,
+    /// The queues, by name. Of more than 1,000, those with the fewest jobs are omitted.
+    pub queues: Vec<QueueOverview>,
+    /// The number of omitted queues.
+    pub queues_omitted: usize,
+    /// The sum of all queues, including the omitted ones.
+    pub totals: Workload,
+    /// The nodes that hold a lease or have recently stopped responding, by name.
+    pub nodes: Vec<NodeOverview>,
+    /// The health of the store.
+    pub store: StoreOverview,
+    /// The queues that have a label of their own in metrics, by name.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub labels: Vec<QueueName>,
+}
+
+impl Overview {
+    /// Returns the queue called `name`, if it is listed.
+    pub fn queue(&self, name: &str) -> Option<&QueueOverview> {
+        self.queues.iter().find(|row| row.queue.as_str() == name)
+    }
+}
+
+/// A node and its gossip view of the members.
+#[derive(Clone, Debug, Default)]
+pub struct Viewpoint {
+    /// The node, if there is one.
+    pub node: Option<NodeId>,
+    /// The states of the members that it knows.
+    pub members: BTreeMap<NodeId, MemberState>,
+}
+
+/// The latest that a node has read from the store.
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// The store's wall-clock time.
+    pub now_ms: u64,
+    /// The newest census.
+    pub census: Option<Arc<Census>>,
+    /// The paused queues, with the times at which they were paused.
+    pub paused: Vec<(QueueName, u64)>,
+    /// The nodes that hold a lease, or `None` if they have never been read.
+    pub nodes: Option<Vec<NodeStatus>>,
+    /// The kind of the store.
+    pub kind: Option<&'static str>,
+    /// The duration of the latest small read.
+    pub round_trip_ms: Option<f64>,
+    /// Why the latest request failed.
+    pub error: Option<String>,
+    /// The members that gossip has declared dead, with the time at which this was first noticed.
+    pub dead: BTreeMap<NodeId, u64>,
+}
+
+impl Facts {
+    /// Updates [`dead`](Self::dead).
+    pub fn observe(&mut self, view: &Viewpoint) {
+        let dead = view.members.iter().filter(|(_, state)| **state == MemberState::Dead);
+        let since = |node| self.dead.get(node).copied().unwrap_or(self.now_ms);
+        self.dead = dead.map(|(node, _)| (node.clone(), since(node))).collect();
+    }
+}
+
+fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
+    let reported = facts.nodes.iter().flatten().map(|it| NodeOverview {
+        node: it.node.clone(),
+        state: match (it.state, view.members.get(&it.node)) {
+            (NodeState::Alive, Some(MemberState::Suspect)) => NodeState::Suspect,
+            (NodeState::Alive, Some(MemberState::Dead)) => NodeState::Unreachable,
+            (state, _) => state,
+        },
+        version: it.version.clone(),
+        slots: it.slots,
+        running: it.running,
+        succeeded_per_s: it.succeeded_per_s,
+        failed_per_s: it.failed_per_s,
+        quarantined: it.quarantined.clone(),
+        last_error: it.last_error.clone(),
+        reported_ms: it.reported_ms,
+    });
+    // A crashed node's lease is gone within seconds, before an operator would have seen it.
+    let dead = facts.dead.iter().filter(|(_, ms)| facts.now_ms < *ms + CRASH_LISTED_MS);
+    let dead = dead.map(|(node, _)| NodeOverview {
+        node: node.clone(),
+        state: NodeState::Unreachable,
+        version: None,
+        slots: 0,
+        running: 0,
+        succeeded_per_s: 0.0,
+        failed_per_s: 0.0,
+        quarantined: Vec::new(),
+        last_error: None,
+        reported_ms: None,
+    });
+    let by_name: BTreeMap<_, _> = dead.chain(reported).map(|it| (it.node.clone(), it)).collect();
+    by_name.into_values().collect()
+}
+
+/// Returns `counted` with the current pauses, and with the rates that the nodes have reported.
+pub fn queues(
+    counted: &[QueueOverview],
+    paused: &[(QueueName, u64)],
+    reports: &[NodeStatus],
+    adds_queues: bool,
+) -> Vec<QueueOverview> {
+    let unpaused = |row: &QueueOverview| QueueOverview { paused_ms: None, ..row.clone() };
+    let mut rows: BTreeMap<_, _> = counted.iter().map(|row| (&row.queue, unpaused(row))).collect();
+    let rates = || reports.iter().flat_map(|node| &node.queues);
+    let named = paused.iter().map(|(queue, _)| queue).chain(rates().map(|it| &it.queue));
+    for queue in named.filter(|_| adds_queues) {
+        rows.entry(queue).or_insert_with(|| QueueOverview::empty(queue.clone()));
+    }
+    for (queue, since_ms) in paused {
+        rows.entry(queue).and_modify(|row| row.paused_ms = Some(*since_ms));
+    }
+    for rates in rates() {
+        rows.entry(&rates.queue).and_modify(|row| {
+            row.jobs.succeeded_per_s += rates.succeeded_per_s;
+            row.jobs.failed_per_s += rates.failed_per_s;
+        });
+    }
+    rows.into_values().collect()
+}
+
+/// Makes the overview that a node serves.
+pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
+    let none = Census::default();
+    let census = facts.census.as_deref().unwrap_or(&none);
+    let counted_ms = facts.census.as_ref().map(|census| census.counted_ms);
+    let reports = facts.nodes.as_deref().unwrap_or_default();
+    // An omitted queue may have jobs, so it must not be added as empty.
+    let queues = queues(&census.queues, &facts.paused, reports, census.queues_omitted == 0);
+    let nodes = nodes(facts, view);
+    let totals = Workload {
+        succeeded_per_s: nodes.iter().fold(0.0, |sum, node| sum + node.succeeded_per_s),
+        failed_per_s: nodes.iter().fold(0.0, |sum, node| sum + node.failed_per_s),
+        ..census.totals.clone()
+    };
+    let store = StoreOverview {
+        kind: facts.kind,
+        ok: facts.error.is_none(),
+        error: facts.error.clone(),
+        round_trip_ms: facts.round_trip_ms,
+        size_bytes: census.size_bytes,
+        oldest_snapshot_ms: census.oldest_snapshot_ms,
+    };
+
+    let mut items =
+        attention::of_store(&store, counted_ms.map(|ms| facts.now_ms.saturating_sub(ms)));
+    items.extend(attention::no_nodes(&nodes, &totals).filter(|_| facts.nodes.is_some()));
+    items.extend(attention::of_nodes(&nodes));
+    items.extend(queues.iter().filter_map(|row| attention::paused_queue(row, facts.now_ms)));
+    items.extend(census.attention.iter().cloned());
+    items.sort_by_key(|item| (item.severity, item.kind));
+    let mut listed = BTreeMap::new();
+    items.retain(|item| *listed.entry(item.kind).and_modify(|n| *n += 1).or_insert(1) <= ITEMS_MAX);
+
+    Overview {
+        now_ms: facts.now_ms,
+        counted_ms,
+        served_by: view.node.clone(),
+        attention: items,
+        queues,
+        queues_omitted: census.queues_omitted,
+        totals,
+        nodes,
+        store,
+        labels: census.labels.clone(),
+    }
+}

@@ -1,0 +1,311 @@
+//! Plans the requests of one census, and adds up their responses.
+//!
+//! A *range* is one [`Part`] of one lane. All ranges are first read to a small depth. Those that
+//! have more jobs are read again, deeper, for as long as the budget lasts. A small queue is
+//! therefore counted exactly, however large the others are. The ranges that remain incomplete are
+//! estimated from a [sample](super::sample).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use super::attention::Attention;
+use super::figures::{QueueOverview, Workload};
+use super::holds::Holds;
+use super::sample::{Cells, RATE_WINDOW_MS, cells};
+use super::sum::{Evidence, Sum};
+use crate::handlers::HandlerSet;
+use crate::id::QueueName;
+use crate::store::JobStatus;
+use crate::store::census::{Basis, LANES_MAX, Lane, Part, ScanJobs, Tally};
+use crate::store::mesh_limits::LimitScope;
+
+/// The depth to which every range is read first.
+const FIRST_DEPTH: usize = 16;
+
+/// The most lookups of [`Part::Fronts`] in a census, and in one request.
+const FRONTS_MAX: usize = 2 * LANES_MAX;
+
+/// How much a census may read.
+#[derive(Clone, Copy, Debug)]
+pub struct Budget {
+    /// The most jobs that are read of one range, and by one request.
+    pub range: usize,
+    /// The most jobs that are read of all ranges, apart from the first few of each.
+    pub total: usize,
+    /// The size of the sample that estimates larger ranges.
+    pub samples: usize,
+    /// The size of the sample that estimates the rate of new jobs.
+    pub arrivals: usize,
+}
+
+impl Default for Budget {
+    /// Keeps a request to about 10 ms, and the error of a large queue's estimate to a few percent.
+    fn default() -> Self {
+        Self { range: 10_000, total: 60_000, samples: 3_000, arrivals: 600 }
+    }
+}
+
+/// A part, and the id of a lane if the part has lanes.
+type RangeId = (Part, Option<i64>);
+
+fn range_of(part: Part, lane: i64) -> RangeId {
+    (part, part.has_lanes().then_some(lane))
+}
+
+/// What a census found.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Findings {
+    /// When the count began, by the store's wall clock.
+    pub counted_ms: u64,
+    /// All queues that the store knows, by name. They have no rates of attempts yet.
+    pub queues: Vec<QueueOverview>,
+    /// The sum of all queues.
+    pub totals: Workload,
+    /// The jobs that no node can run, and the limits that hold jobs back.
+    pub attention: Vec<Attention>,
+    /// The size of the store.
+    pub size_bytes: Option<u64>,
+    /// The age of the oldest snapshot.
+    pub oldest_snapshot_ms: Option<u64>,
+    /// How long the count can plausibly have kept the store busy. Any further time was spent waiting.
+    pub cost_max: Duration,
+}
+
+/// A census in progress.
+#[derive(Debug)]
+pub struct Count {
+    budget: Budget,
+    basis: Basis,
+    by_tenant: bool,
+    lanes: BTreeMap<i64, Lane>,
+    /// The latest reading of each range.
+    read: BTreeMap<RangeId, Vec<Tally>>,
+    /// The ranges that have not been read to their end.
+    open: BTreeSet<RangeId>,
+    /// The depth of the current round, or `None` after the last.
+    depth: Option<usize>,
+    round: VecDeque<ScanJobs>,
+    fronts: Vec<Tally>,
+    sampled: Vec<Tally>,
+    arrivals: BTreeMap<QueueName, u64>,
+    rows: usize,
+    lookups: usize,
+}
+
+impl Count {
+    /// Begins a census of `lanes`.
+    pub fn new(budget: Budget, basis: Basis, lanes: Vec<Lane>) -> Self {
+        let mut open = BTreeSet::from([(Part::Held, None), (Part::Dead, None)]);
+        for lane in &lanes {
+            let later = [Part::Overdue, Part::Parked, Part::Later].map(|it| (it, lane.has_later));
+            let parts = later.into_iter().chain([(Part::Queued, lane.has_queued)]);
+            open.extend(parts.filter(|(_, has)| *has).map(|(part, _)| (part, Some(lane.id))));
+        }
+        Self {
+            budget,
+            by_tenant: basis.rules.iter().any(|rule| rule.target.scope == LimitScope::Tenant),
+            basis,
+            lookups: lanes.len() + open.len(),
+            lanes: lanes.into_iter().map(|lane| (lane.id, lane)).collect(),
+            read: BTreeMap::new(),
+            open,
+            depth: Some(0),
+            round: VecDeque::new(),
+            fronts: Vec::new(),
+            sampled: Vec::new(),
+            arrivals: BTreeMap::new(),
+            rows: 0,
+        }
+    }
+
+    /// Returns the next request. Pass its response to [`scanned`](Self::scanned) before calling again.
+    pub fn next_scan(&mut self) -> Option<ScanJobs> {
+        if self.round.is_empty() && !self.open.is_empty() {
+            self.plan_round(self.depth?);
+        }
+        self.round.pop_front()
+    }
+
+    fn plan_round(&mut self, previous: usize) {
+        let Budget { range, total, .. } = self.budget;
+        let share = total.saturating_sub(self.rows) / self.open.len();
+        // While many ranges compete, a shallow round lets the small ones drop out cheaply.
+        let depth = match previous {
+            0 => FIRST_DEPTH.min(range),
+            _ if share >= range => range,
+            _ if share >= 32 * previous => 8 * previous,
+            _ => share,
+        };
+        let is_deeper = depth > previous && (depth == range || depth >= 2 * previous);
+        self.depth = is_deeper.then_some(depth);
+        if is_deeper {
+            for part in [Part::Queued, Part::Overdue, Part::Parked, Part::Later] {
+                self.plan(part, &self.open_lanes(part), depth, range);
+            }
+            // These two serve all queues, so they are not cut short in favour of a single lane.
+            for part in [Part::Held, Part::Dead].into_iter().filter(|_| previous == 0) {
+                let by_tenant = self.by_tenant && part == Part::Held;
+                self.round.push_back(ScanJobs { part, lanes: Vec::new(), max: range, by_tenant });
+            }
+        }
+        if self.round.is_empty() {
+            // The index is ordered by priority and tenant, so the oldest job may not have been read.
+            self.depth = None;
+            let lanes = self.open_lanes(Part::Queued);
+            self.plan(Part::Fronts, &lanes, (FRONTS_MAX / lanes.len().max(1)).max(1), FRONTS_MAX);
+        }
+    }
+
+    fn open_lanes(&self, part: Part) -> Vec<Lane> {
+        let ids = self.open.iter().filter(|(of, _)| *of == part).filter_map(|(_, id)| *id);
+        ids.map(|id| self.lanes[&id].clone()).collect()
+    }
+
+    fn plan(&mut self, part: Part, lanes: &[Lane], max: usize, per_request: usize) {
+        let by_tenant = self.by_tenant && part != Part::Later;
+        for lanes in lanes.chunks((per_request / max).clamp(1, LANES_MAX)) {
+            self.round.push_back(ScanJobs { part, lanes: lanes.to_vec(), max, by_tenant });
+        }
+    }
+
+    /// Records the response to a request from [`next_scan`](Self::next_scan).
+    pub fn scanned(&mut self, scan: &ScanJobs, tallies: Vec<Tally>) {
+        if scan.part == Part::Fronts {
+            self.lookups += tallies.len();
+            self.fronts.extend(tallies);
+            return;
+        }
+        let lanes = scan.lanes.iter().map(|lane| Some(lane.id));
+        let lanes = lanes.chain((!scan.part.has_lanes()).then_some(None));
+        let mut read: BTreeMap<_, _> = lanes.map(|id| ((scan.part, id), Vec::new())).collect();
+        for tally in tallies {
+            read.entry(range_of(scan.part, tally.lane)).or_default().push(tally);
+        }
+        for (range, tallies) in read {
+            let jobs = tallies.iter().map(|tally| tally.jobs as usize).sum::<usize>();
+            self.rows += jobs;
+            if jobs < scan.max {
+                self.open.remove(&range);
+            }
+            self.read.insert(range, tallies);
+        }
+    }
+
+    /// Returns the jobs to sample once the scans are done. There are none if the count is exact.
+    pub fn cells(&self) -> Cells {
+        let Some(all) = self.basis.seqs.as_ref().filter(|_| !self.open.is_empty()) else {
+            return Cells::new();
+        };
+        let span = |range| {
+            let seqs = self.read.get(range)?.iter().filter_map(|tally| tally.seqs.clone());
+            seqs.reduce(|a, b| *a.start().min(b.start())..=*a.end().max(b.end()))
+        };
+        cells(all, &self.open.iter().filter_map(span).collect::<Vec<_>>(), self.budget.samples)
+    }
+
+    /// Records the jobs that were found in `cells`.
+    pub fn sampled(&mut self, cells: &Cells, found: Vec<(u64, Tally)>) {
+        self.lookups += cells.len();
+        for (seq, tally) in found {
+            if self.open.contains(&range_of(tally.part, tally.lane)) {
+                self.sampled.extend(cells.get(&seq).map(|&jobs| Tally { jobs, ..tally }));
+            }
+        }
+    }
+
+    /// Returns `true` if a job that was accepted at this time counts towards the rate of new jobs.
+    pub fn is_recent(&self, accepted_ms: u64) -> bool {
+        accepted_ms.abs_diff(self.basis.now_ms) < RATE_WINDOW_MS
+    }
+
+    /// Records the queues and times of the newest jobs that were found in `cells`.
+    pub fn arrived(&mut self, cells: &Cells, found: Vec<(u64, (QueueName, u64))>) {
+        self.lookups += cells.len() / 4;
+        for (seq, (queue, accepted_ms)) in found {
+            if self.is_recent(accepted_ms) {
+                *self.arrivals.entry(queue).or_default() += cells.get(&seq).unwrap_or(&0);
+            }
+        }
+    }
+
+    fn evidence(&self) -> impl Iterator<Item = (Evidence, &Tally)> {
+        let read = self.read.iter().flat_map(|(range, tallies)| {
+            let is_open = self.open.contains(range);
+            let evidence = if is_open { Evidence::Partial } else { Evidence::Exact };
+            tallies.iter().map(move |tally| (evidence, tally))
+        });
+        read.chain(self.sampled.iter().map(|tally| (Evidence::Sampled, tally)))
+    }
+
+    /// Marks every number that an incomplete range may contribute to, even if no such job was seen.
+    fn mark_estimates(&self, queues: &mut BTreeMap<QueueName, QueueOverview>) {
+        for (part, lane) in &self.open {
+            let statuses: &[JobStatus] = match part {
+                Part::Later => &[JobStatus::Scheduled, JobStatus::Retrying],
+                Part::Held => &[JobStatus::Due, JobStatus::Running],
+                Part::Dead => &[JobStatus::Dead],
+                _ => &[JobStatus::Due],
+            };
+            let mark = |row: &mut QueueOverview| {
+                statuses.iter().for_each(|status| row.jobs.add(*status, 0, true));
+            };
+            match lane.and_then(|id| self.lanes[&id].queue.as_ref()) {
+                Some(queue) => queues.get_mut(queue).into_iter().for_each(mark),
+                None => queues.values_mut().for_each(mark),
+            }
+        }
+    }
+
+    /// Ends the census. `sets` are the handlers of the live nodes, and `known` are further queues
+    /// to list even if they have no jobs.
+    pub fn finish(
+        self,
+        sets: &[HandlerSet],
+        paused: &[(QueueName, u64)],
+        known: &[QueueName],
+    ) -> Findings {
+        let mut holds = Holds::new(&self.basis.rules, sets, paused);
+        let mut sums = BTreeMap::<(&QueueName, JobStatus), Sum>::new();
+        for (evidence, tally) in self.evidence() {
+            sums.entry((&tally.queue, tally.status)).or_default().add(evidence, tally.jobs);
+            holds.add(evidence, tally);
+        }
+
+        let default = QueueName::default_queue();
+        let names = self.lanes.values().filter_map(|lane| lane.queue.as_ref());
+        let names = names.chain(known).chain([&default]).chain(self.arrivals.keys());
+        let names = names.chain(paused.iter().map(|(queue, _)| queue));
+        let names = names.chain(sums.keys().map(|(queue, _)| *queue));
+        let mut queues: BTreeMap<_, _> =
+            names.map(|name| (name.clone(), QueueOverview::empty(name.clone()))).collect();
+        self.mark_estimates(&mut queues);
+        for tally in self.evidence().map(|(_, tally)| tally).chain(&self.fronts) {
+            if let (JobStatus::Due, Some(row)) = (tally.status, queues.get_mut(&tally.queue)) {
+                let age_ms = u64::try_from(tally.due_for.as_millis()).ok();
+                row.oldest_due_age_ms = row.oldest_due_age_ms.max(age_ms);
+            }
+        }
+        let paused: BTreeMap<_, _> = paused.iter().map(|(queue, ms)| (queue, *ms)).collect();
+        let per_s = |jobs: u64| jobs as f64 * 1_000.0 / RATE_WINDOW_MS as f64;
+        let mut totals = Workload::default();
+        for (name, row) in &mut queues {
+            for status in Workload::STATUSES {
+                let jobs = sums.get(&(name, status)).map_or(0, |sum| sum.jobs());
+                row.jobs.add(status, jobs, false);
+                totals.add(status, jobs, row.jobs.estimated.contains(&status));
+            }
+            row.jobs.enqueued_per_s = per_s(self.arrivals.get(name).copied().unwrap_or(0));
+            row.paused_ms = paused.get(name).copied();
+        }
+        totals.enqueued_per_s = per_s(self.arrivals.values().sum());
+        Findings {
+            counted_ms: self.basis.now_ms,
+            queues: queues.into_values().collect(),
+            totals,
+            attention: holds.attention(),
+            size_bytes: self.basis.size_bytes,
+            oldest_snapshot_ms: self.basis.oldest_snapshot_ms,
+            cost_max: Duration::from_micros(4 * self.rows as u64 + 100 * self.lookups as u64),
+        }
+    }
+}

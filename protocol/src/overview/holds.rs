@@ -1,0 +1,172 @@
+//! Finds the waiting jobs that no node can run, and those that a mesh-wide limit holds back.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::attention::{Attention, AttentionKind, ITEMS_MAX, Urgency};
+use super::sum::{Evidence, Sum};
+use super::words::{counted, number, period};
+use crate::handlers::HandlerSet;
+use crate::id::{HandlerName, QueueName};
+use crate::store::JobStatus;
+use crate::store::census::{Part, Tally};
+use crate::store::gates::{Names, Rules};
+use crate::store::mesh_limits::{Limit, LimitScope, LimitTarget, SetLimit};
+use crate::store::queues::{HandlerQueue, unless_default};
+
+/// A rate holds jobs back if it needs this long to admit those that are waiting.
+const RATE_DELAY_MS: u128 = 10_000;
+
+/// The jobs of one limit key, tenant, queue or handler.
+#[derive(Clone, Copy, Debug, Default)]
+struct Gate {
+    in_use: Sum,
+    waiting: Sum,
+    has_parked: bool,
+}
+
+impl Gate {
+    /// Describes the part of `limit` that the waiting jobs are held back by, if any.
+    fn reached(&self, limit: Limit) -> Option<String> {
+        let (in_use, waiting) = (self.in_use.certain_jobs(), self.waiting.certain_jobs());
+        let is_full = |max: &u32| {
+            // Between two jobs a permit is briefly free, but the parked jobs still prove the limit.
+            let is_proven = self.has_parked && in_use + waiting > u64::from(*max);
+            waiting > 0 && (in_use >= u64::from(*max) || is_proven && limit.rate.is_none())
+        };
+        if let Some(max) = limit.concurrency.filter(is_full) {
+            return Some(format!("{} at a time", counted(max.into(), false, "job")));
+        }
+        let (starts, per) = limit.rate?;
+        let beyond_burst = waiting.saturating_sub(limit.burst.unwrap_or(starts).into());
+        // Jobs are parked only once the burst is used up.
+        let delayed = if self.has_parked { waiting } else { beyond_burst };
+        let is_slow = u128::from(delayed) * per.as_millis() >= RATE_DELAY_MS * u128::from(starts);
+        let starts = counted(starts.into(), false, "job");
+        is_slow.then(|| format!("{starts} per {}", period(per.as_millis() as u64)))
+    }
+}
+
+/// Collects the tallies of a census.
+pub(super) struct Holds<'a> {
+    rules: Rules,
+    sets: &'a [HandlerSet],
+    paused: BTreeSet<&'a QueueName>,
+    is_served: BTreeMap<(&'a HandlerName, &'a QueueName), bool>,
+    /// The waiting jobs, and whether any is due.
+    unserved: BTreeMap<(&'a HandlerName, &'a QueueName), (Sum, bool)>,
+    gates: BTreeMap<(LimitScope, &'a str), (Limit, Gate)>,
+}
+
+impl<'a> Holds<'a> {
+    pub(super) fn new(
+        stored: &[SetLimit],
+        sets: &'a [HandlerSet],
+        paused: &'a [(QueueName, u64)],
+    ) -> Self {
+        let mut rules = Rules::default();
+        for rule in stored {
+            rules.set(rule);
+        }
+        let paused = paused.iter().map(|(queue, _)| queue).collect();
+        let (is_served, unserved, gates) = Default::default();
+        Self { rules, sets, paused, is_served, unserved, gates }
+    }
+
+    pub(super) fn add(&mut self, evidence: Evidence, tally: &'a Tally) {
+        let (Some(handler), queue) = (&tally.handler, &tally.queue) else { return };
+        let is_held = tally.part == Part::Held;
+        if tally.part == Part::Dead {
+            return;
+        }
+        let is_served = *self.is_served.entry((handler, queue)).or_insert_with(|| {
+            let of =
+                HandlerQueue { handler: handler.clone(), queue: unless_default(queue.clone()) };
+            self.sets.iter().any(|set| set.runs_in(&of))
+        });
+        if !is_held && !is_served {
+            let (jobs, has_due) = self.unserved.entry((handler, queue)).or_default();
+            jobs.add(evidence, tally.jobs);
+            *has_due |= tally.status == JobStatus::Due;
+        } else if is_held || tally.status == JobStatus::Due && !self.paused.contains(queue) {
+            let is_parked = tally.part == Part::Parked;
+            let key = tally.limit_key.as_deref().filter(|_| is_held || is_parked);
+            let names =
+                [key, tally.tenant.as_deref(), Some(queue.as_str()), Some(handler.as_str())];
+            for (scope, name, limit) in self.rules.gates(Names(names)) {
+                let (_, gate) = self.gates.entry((scope, name)).or_insert((limit, Gate::default()));
+                if is_held {
+                    gate.in_use.add(evidence, tally.jobs);
+                } else if is_parked == (scope == LimitScope::Key) {
+                    gate.waiting.add(evidence, tally.jobs);
+                    gate.has_parked |= is_parked;
+                }
+            }
+        }
+    }
+
+    /// Returns the findings of each kind, with the most jobs first.
+    pub(super) fn attention(&self) -> Vec<Attention> {
+        let largest = |mut items: Vec<(u64, Attention)>| {
+            items.sort_by_key(|(jobs, _)| Reverse(*jobs));
+            items.into_iter().take(ITEMS_MAX).map(|(_, item)| item)
+        };
+        largest(self.unserved()).chain(largest(self.limits())).collect()
+    }
+
+    fn unserved(&self) -> Vec<(u64, Attention)> {
+        let mut items = Vec::new();
+        // Without any node, one item says so for all jobs.
+        for (&(handler, queue), (sum, has_due)) in
+            self.unserved.iter().filter(|_| !self.sets.is_empty())
+        {
+            let reason = if self.sets.iter().any(|set| set.contains(handler)) {
+                format!("the nodes that have the handler {handler} do not serve this queue")
+            } else {
+                format!("no node has the handler {handler}")
+            };
+            let jobs = counted(sum.jobs(), sum.is_estimate(), "job");
+            let message = format!("No node can run {jobs} in queue {queue}: {reason}.");
+            let urgency = if *has_due { Urgency::Critical } else { Urgency::Warning };
+            let item = Attention {
+                queue: Some(queue.clone()),
+                handler: Some(handler.clone()),
+                ..Attention::new(AttentionKind::Unserved, urgency, message)
+            };
+            items.push((sum.jobs(), item));
+        }
+        items
+    }
+
+    fn limits(&self) -> Vec<(u64, Attention)> {
+        let mut reached = BTreeMap::<&LimitTarget, Vec<_>>::new();
+        for (&(scope, name), (limit, gate)) in &self.gates {
+            if let (Some(what), Some(target)) =
+                (gate.reached(*limit), self.rules.target(scope, name))
+            {
+                reached.entry(target).or_default().push((gate.waiting, name, what));
+            }
+        }
+        let item = |(target, gates): (&LimitTarget, Vec<(Sum, &str, String)>)| {
+            let (sum, name, what) =
+                gates.iter().min_by_key(|(sum, ..)| Reverse(sum.certain_jobs()))?;
+            let (scope, jobs) = (target.scope.name(), sum.certain_jobs());
+            let held = counted(jobs, sum.is_estimate(), "due job");
+            let others = match gates.len() as u64 - 1 {
+                0 => String::new(),
+                n => format!(", and jobs of {} more under {}", number(n, false), target.pattern),
+            };
+            let message =
+                format!("The limit of {what} holds back {held} of {scope} {name}{others}.");
+            let named = |of: LimitScope| Some(*name).filter(|_| target.scope == of);
+            let item = Attention {
+                queue: named(LimitScope::Queue).and_then(|name| name.parse().ok()),
+                handler: named(LimitScope::Handler).and_then(|name| name.parse().ok()),
+                limit: Some(target.clone()),
+                ..Attention::new(AttentionKind::Limit, Urgency::Warning, message)
+            };
+            Some((jobs, item))
+        };
+        reached.into_iter().filter_map(item).collect()
+    }
+}

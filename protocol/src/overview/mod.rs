@@ -1,0 +1,21 @@
+//! The rules of the overview, which shows the work of the whole mesh and what needs attention.
+//!
+//! A *census* is one bounded count of the store. [`count`] plans its requests, [`sample`] chooses
+//! the jobs from which larger numbers are estimated, and [`census`] decides who counts and when.
+//! [`compose`] combines a census with the facts that are cheap to read afresh.
+
+pub mod attention;
+pub mod census;
+pub mod compose;
+pub mod count;
+mod figures;
+mod holds;
+pub mod sample;
+mod sum;
+#[cfg(test)]
+mod tests;
+mod words;
+
+pub use attention::{Attention, AttentionKind, Urgency};
+pub use compose::Overview;
+pub use figures::{NodeOverview, QueueOverview, StoreOverview, Workload};

@@ -1,0 +1,46 @@
+//! Adds up exact counts, incomplete counts and samples.
+
+/// Where a number of jobs comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Evidence {
+    /// A range that was read to its end.
+    Exact,
+    /// The beginning of a range that has more jobs.
+    Partial,
+    /// One sampled job of such a range, which stands for this many.
+    Sampled,
+}
+
+/// The number of jobs of some kind.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Sum {
+    exact: u64,
+    partial: u64,
+    sampled: u64,
+    hits: u32,
+}
+
+impl Sum {
+    pub(super) fn add(&mut self, evidence: Evidence, jobs: u64) {
+        match evidence {
+            Evidence::Exact => self.exact += jobs,
+            Evidence::Partial => self.partial += jobs,
+            Evidence::Sampled => (self.sampled, self.hits) = (self.sampled + jobs, self.hits + 1),
+        }
+    }
+
+    /// Returns the best guess, which is never less than the number of jobs that were seen.
+    pub(super) fn jobs(self) -> u64 {
+        self.exact + self.partial.max(self.sampled)
+    }
+
+    /// Like [`jobs`](Self::jobs), but ignores a few hits. Among thousands of limit keys, the one
+    /// that happens to be sampled would otherwise appear to have the largest backlog.
+    pub(super) fn certain_jobs(self) -> u64 {
+        if self.hits >= 8 { self.jobs() } else { self.exact + self.partial + u64::from(self.hits) }
+    }
+
+    pub(super) fn is_estimate(self) -> bool {
+        self.partial + self.sampled > 0
+    }
+}

@@ -1,0 +1,86 @@
+//! Keeps a node's copy of the [`Overview`], for all of its viewers and scrapes.
+//!
+//! While anybody is watching, a thread reads the shared census once per second and takes its turn at
+//! counting. Callers only read the thread's latest result, so their number does not affect the
+//! store. A node that nobody watches has no such thread.
+
+mod refresh;
+mod shared;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_rt::time::timeout;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::overview::Overview;
+use meshwork_protocol::overview::compose::{Facts, Viewpoint, compose};
+
+use self::shared::{Published, Shared, Watcher};
+
+/// How long a caller waits for a current overview. It exceeds the time after which a silent store
+/// counts as unavailable, so that the caller learns of that.
+const WAIT_MAX: Duration = Duration::from_millis(2_500);
+
+/// A node's source of overviews. Clones share one cache. This type is not part of the stable API.
+#[derive(Clone)]
+pub struct Overviews(Arc<Shared>);
+
+impl Overviews {
+    /// Creates a source that reads `store`. `view` returns the serving node's view of the members.
+    pub fn new(store: StoreHandle, view: impl Fn() -> Viewpoint + Send + Sync + 'static) -> Self {
+        Self(Arc::new(Shared::new(store, Box::new(view))))
+    }
+
+    /// Returns the cached overview. If that is outdated or was [invalidated](Self::invalidate),
+    /// waits up to 2.5 seconds for a new one.
+    pub async fn get(&self) -> Arc<Overview> {
+        self.current(Watcher::Viewer).await
+    }
+
+    /// Prepares a scrape: waits like [`get`](Self::get), so that [`latest`](Self::latest) is current.
+    pub async fn prepare_scrape(&self) {
+        self.current(Watcher::Scraper).await;
+    }
+
+    /// Returns the cached overview and its age without waiting, and keeps it fresh for the next scrape.
+    pub fn latest(&self) -> Option<(Arc<Overview>, Duration)> {
+        self.watch(Watcher::Scraper);
+        self.0.published.borrow().as_ref().map(|it| (it.overview.clone(), it.at.elapsed()))
+    }
+
+    /// Makes the next overview count the jobs again. Call this after an operator's change.
+    pub fn invalidate(&self) {
+        self.0.invalidate();
+    }
+
+    fn watch(&self, watcher: Watcher) {
+        if self.0.watch(watcher) {
+            refresh::spawn(&self.0);
+        }
+    }
+
+    async fn current(&self, watcher: Watcher) -> Arc<Overview> {
+        self.watch(watcher);
+        let (changes, mut published) = (self.0.changes(), self.0.published.subscribe());
+        let is_current =
+            |it: &Option<Published>| it.as_ref().is_some_and(|it| it.is_current(changes));
+        if !is_current(&published.borrow()) {
+            self.0.wake.notify_one();
+            // After a timeout, an old overview is better than none. It shows its age.
+            let _ = timeout(WAIT_MAX, published.wait_for(is_current)).await;
+        }
+        let latest = published.borrow().as_ref().map(|it| it.overview.clone());
+        latest.unwrap_or_else(|| {
+            let error = Some("the store has not responded yet".into());
+            let now_ms = meshwork_actors::runtime::clock::unix_ms();
+            Arc::new(compose(&Facts { now_ms, error, ..Facts::default() }, &(self.0.view)()))
+        })
+    }
+}
+
+impl fmt::Debug for Overviews {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Overviews").finish_non_exhaustive()
+    }
+}

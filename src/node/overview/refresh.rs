@@ -1,0 +1,233 @@
+//! The thread that reads the shared census, counts when it is this node's turn, and publishes overviews.
+//!
+//! It is a thread of its own because a scrape may come from outside any runtime, and because adding
+//! up a census should not delay the node's actors.
+
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_actors::store::census::take_census;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::id::QueueName;
+use meshwork_protocol::overview::census::{Census, claim};
+use meshwork_protocol::overview::compose::{Facts, compose};
+use meshwork_protocol::overview::count::Budget;
+use meshwork_protocol::store::StoreResult;
+use meshwork_protocol::store::census::{CensusRow, ClaimCensus, ReadCensus, WriteCensus};
+use meshwork_protocol::store::nodes::ListNodes;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::shared::{Published, Shared, Watcher};
+
+/// The pause between two reads of the shared row, which also has the paused queues.
+const READ_EVERY: Duration = Duration::from_secs(1);
+
+/// The pause while callers may be waiting for another node's count.
+const AWAIT_EVERY: Duration = Duration::from_millis(100);
+
+/// How often the nodes are read if there is no viewer. Their reports change no more often.
+const NODES_EVERY: Duration = Duration::from_secs(5);
+
+/// A store that takes longer for a small read counts as unavailable, as in the readiness check.
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+
+/// The pause after a count that failed, which may have been expensive.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+
+/// Starts the thread. It ends when nobody watches any more, or when `shared` is dropped.
+pub(super) fn spawn(shared: &Arc<Shared>) {
+    let (weak, changes) = (Arc::downgrade(shared), shared.counted_changes());
+    let refresher = Refresher { facts: shared.kept().clone(), changes, ..Refresher::default() };
+    let thread = std::thread::Builder::new().name("overview".into()).spawn(move || {
+        match tokio::runtime::Builder::new_current_thread().enable_time().build() {
+            Ok(runtime) => runtime.block_on(refresher.run(&weak)),
+            Err(_) => weak.upgrade().iter().for_each(|shared| shared.thread_failed()),
+        }
+    });
+    if thread.is_err() {
+        shared.thread_failed();
+    }
+}
+
+/// A census and the result of sharing it, or `None` if another node won the claim.
+type Counted = StoreResult<Option<(Census, StoreResult<()>)>>;
+
+#[derive(Default)]
+struct Refresher {
+    facts: Facts,
+    /// The number of invalidations that the census reflects.
+    changes: u64,
+    /// The version of the shared row that was read last.
+    version: i64,
+    /// When `facts.now_ms` was last correct.
+    clock_read: Option<Instant>,
+    nodes_read: Option<Instant>,
+    read_error: Option<String>,
+    count_error: Option<(String, Instant)>,
+    /// The count in progress, with the number of invalidations before it began.
+    counting: JoinSet<(u64, Counted)>,
+}
+
+impl Refresher {
+    async fn run(mut self, shared: &Weak<Shared>) {
+        while let Some(shared) = shared.upgrade()
+            && let Some(watcher) = shared.watcher()
+        {
+            let changes = shared.changes();
+            let is_forced = changes > self.changes;
+            let row = self.read(&shared.store, watcher == Watcher::Viewer || is_forced).await;
+            if let Some(row) = &row {
+                self.count_if_due(&shared.store, row, changes, is_forced);
+            }
+            let is_outdated = self.publish(&shared);
+            let is_awaited = is_outdated && self.facts.error.is_none() && self.counting.is_empty();
+            let wake = shared.wake.clone();
+            drop(shared);
+            tokio::select! {
+                () = sleep(if is_awaited { AWAIT_EVERY } else { READ_EVERY }) => {}
+                () = wake.notified() => {}
+                Some(Ok((changes, counted))) = self.counting.join_next() => {
+                    if self.counted(counted) {
+                        self.changes = changes;
+                    }
+                }
+            }
+        }
+        // Other nodes would have to wait for the claim of an abandoned count to expire.
+        self.counting.join_next().await;
+    }
+
+    /// Reads the shared row, and the nodes if they are wanted or old.
+    async fn read(&mut self, store: &StoreHandle, wants_nodes: bool) -> Option<CensusRow> {
+        let wants_nodes =
+            wants_nodes || self.nodes_read.is_none_or(|at| at.elapsed() >= NODES_EVERY);
+        let read = timeout(ANSWER_LIMIT, async {
+            let asked = Instant::now();
+            let mut row = store.call(ReadCensus { known: self.version }).await?;
+            self.facts.round_trip_ms = Some(asked.elapsed().as_micros() as f64 / 1e3);
+            self.adopt(&mut row);
+            if wants_nodes {
+                self.facts.nodes = Some(store.call(ListNodes).await?);
+                self.nodes_read = Some(Instant::now());
+            }
+            StoreResult::Ok(row)
+        });
+        let read = match read.await {
+            Ok(read) => read.map_err(|error| error.to_string()),
+            Err(_) => Err(format!("no response within {} seconds", ANSWER_LIMIT.as_secs())),
+        };
+        self.read_error = read.as_ref().err().cloned();
+        read.ok()
+    }
+
+    fn adopt(&mut self, row: &mut CensusRow) {
+        (self.version, self.clock_read) = (row.version, Some(Instant::now()));
+        (self.facts.now_ms, self.facts.kind) = (row.now_ms, Some(row.kind));
+        self.facts.paused = std::mem::take(&mut row.paused);
+        // A record that this release cannot read is replaced like a missing one.
+        let census = row.record.take().and_then(|json| serde_json::from_str::<Census>(&json).ok());
+        if let Some(census) = census
+            && self.facts.census.as_ref().is_none_or(|held| census.replaces(held, row.now_ms))
+        {
+            self.facts.census = Some(census.into());
+            self.count_error = None;
+        }
+    }
+
+    /// Starts a count if the census has expired, or if `is_forced` by a change on this node.
+    fn count_if_due(
+        &mut self,
+        store: &StoreHandle,
+        row: &CensusRow,
+        changes: u64,
+        is_forced: bool,
+    ) {
+        let claim = claim(row, self.facts.census.as_deref()).filter(|_| !is_forced);
+        let has_failed =
+            self.count_error.as_ref().is_some_and(|(_, at)| at.elapsed() < RETRY_AFTER);
+        if self.counting.is_empty() && !has_failed && (is_forced || claim.is_some()) {
+            let labels = self.facts.census.as_ref().map(|it| it.labels.clone()).unwrap_or_default();
+            let count = count(store.clone(), claim, self.facts.paused.clone(), labels);
+            self.counting.spawn(async move { (changes, count.await) });
+        }
+    }
+
+    /// Records the end of a count, and returns `true` if it produced a census.
+    fn counted(&mut self, counted: Counted) -> bool {
+        let (census, shared) = match counted {
+            Ok(None) => return false,
+            Ok(Some((census, shared))) => (Some(census), shared),
+            Err(error) => (None, Err(error)),
+        };
+        self.count_error = shared.err().map(|error| (error.to_string(), Instant::now()));
+        census.map(|census| self.facts.census = Some(census.into())).is_some()
+    }
+
+    /// Publishes an overview, and returns `true` if its counts are missing or outdated.
+    fn publish(&mut self, shared: &Shared) -> bool {
+        let facts = &mut self.facts;
+        facts.now_ms = match &mut self.clock_read {
+            Some(at) => {
+                facts.now_ms + std::mem::replace(at, Instant::now()).elapsed().as_millis() as u64
+            }
+            None => unix_ms(),
+        };
+        let count_error = self.count_error.as_ref().map(|(error, _)| error);
+        facts.error = self.read_error.as_ref().or(count_error).cloned();
+        let is_outdated = facts.census.as_ref().is_none_or(|it| it.is_outdated(facts.now_ms));
+        let view = (shared.view)();
+        facts.observe(&view);
+        let overview = Arc::new(compose(facts, &view));
+        let published =
+            Published { overview, at: Instant::now(), changes: self.changes, is_outdated };
+        shared.kept().clone_from(facts);
+        shared.published.send_replace(Some(published));
+        is_outdated
+    }
+}
+
+async fn count(
+    store: StoreHandle,
+    claim: Option<ClaimCensus>,
+    paused: Vec<(QueueName, u64)>,
+    labels: Vec<QueueName>,
+) -> Counted {
+    if let Some(claim) = claim
+        && !store.call(claim).await?
+    {
+        return Ok(None);
+    }
+    let began = Instant::now();
+    let findings = take_census(&store, Budget::default(), &paused, &labels).await?;
+    #[cfg(feature = "periodic")]
+    let findings = with_schedules(&store, findings).await?;
+    let census = Census::new(findings, began.elapsed(), &labels);
+    let record = serde_json::to_string(&census).expect("a census has only JSON types");
+    let shared = store.call(WriteCensus { version: fastrand::i64(1..), record }).await;
+    Ok(Some((census, shared)))
+}
+
+/// Adds the schedules that have missed a tick. A store has at most 1,000 schedules.
+#[cfg(feature = "periodic")]
+async fn with_schedules(
+    store: &StoreHandle,
+    mut findings: meshwork_protocol::overview::count::Findings,
+) -> StoreResult<meshwork_protocol::overview::count::Findings> {
+    use meshwork_protocol::overview::attention::{ITEMS_MAX, Ticks, missed_schedule};
+
+    let schedules = crate::node::schedules::admin::ScheduleAdmin(store).list().await?;
+    findings.cost_max += Duration::from_micros(100) * schedules.len() as u32;
+    let ticks = schedules.into_iter().filter(|it| it.paused_ms.is_none()).map(|it| Ticks {
+        name: it.name,
+        handler: it.handler,
+        undeclared: it.undeclared,
+        overdue_ms: it.overdue_ms,
+        last_skipped_ms: it.last_skipped_ms,
+        last_run_ms: it.last_run_ms,
+    });
+    let now_ms = findings.counted_ms;
+    findings.attention.extend(ticks.filter_map(|it| missed_schedule(it, now_ms)).take(ITEMS_MAX));
+    Ok(findings)
+}

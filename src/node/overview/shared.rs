@@ -1,0 +1,117 @@
+//! The state that callers share with the thread that refreshes the overview.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::overview::Overview;
+use meshwork_protocol::overview::compose::{Facts, Viewpoint};
+use tokio::sync::{Notify, watch};
+
+/// How long the overview is kept fresh after a viewer's request. Pages poll more often than this.
+const VIEWED_FOR: Duration = Duration::from_secs(6);
+
+/// How long it is kept fresh after a scrape. A registry is encoded synchronously, so the next
+/// scrape cannot wait for a count.
+const SCRAPED_FOR: Duration = Duration::from_secs(330);
+
+/// An older overview means that the thread had stopped, so callers wait for the next.
+const CURRENT_FOR: Duration = Duration::from_secs(4);
+
+/// The kind of caller that wants overviews.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Watcher {
+    Viewer,
+    Scraper,
+}
+
+/// An overview in the cache.
+pub(super) struct Published {
+    pub(super) overview: Arc<Overview>,
+    pub(super) at: Instant,
+    /// The number of invalidations that the counts reflect.
+    pub(super) changes: u64,
+    /// Whether the counts are missing or long expired.
+    pub(super) is_outdated: bool,
+}
+
+impl Published {
+    /// Returns `true` if waiting would gain nothing for a caller that knows of `changes` invalidations.
+    pub(super) fn is_current(&self, changes: u64) -> bool {
+        let is_counted = self.changes >= changes && !self.is_outdated;
+        self.at.elapsed() < CURRENT_FOR && (is_counted || !self.overview.store.ok)
+    }
+}
+
+#[derive(Default)]
+struct Demand {
+    viewed: Option<Instant>,
+    scraped: Option<Instant>,
+    has_thread: bool,
+    changes: u64,
+}
+
+pub(super) struct Shared {
+    pub(super) store: StoreHandle,
+    pub(super) view: Box<dyn Fn() -> Viewpoint + Send + Sync>,
+    pub(super) published: watch::Sender<Option<Published>>,
+    /// Ends the thread's pause between two refreshes.
+    pub(super) wake: Arc<Notify>,
+    /// The facts that were published last, so that the next thread can show them if the store is down.
+    kept: Mutex<Facts>,
+    demand: Mutex<Demand>,
+}
+
+impl Shared {
+    pub(super) fn new(store: StoreHandle, view: Box<dyn Fn() -> Viewpoint + Send + Sync>) -> Self {
+        let (published, wake, kept, demand) = Default::default();
+        Self { store, view, published, wake, kept, demand }
+    }
+
+    fn demand(&self) -> MutexGuard<'_, Demand> {
+        self.demand.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a request, and returns `true` if the caller has to start the thread.
+    pub(super) fn watch(&self, watcher: Watcher) -> bool {
+        let mut demand = self.demand();
+        match watcher {
+            Watcher::Viewer => demand.viewed = Some(Instant::now()),
+            Watcher::Scraper => demand.scraped = Some(Instant::now()),
+        }
+        !std::mem::replace(&mut demand.has_thread, true)
+    }
+
+    /// Returns the most demanding current watcher. After `None`, the thread has to end.
+    pub(super) fn watcher(&self) -> Option<Watcher> {
+        let mut demand = self.demand();
+        let is_within = |at: Option<Instant>, time| at.is_some_and(|at| at.elapsed() < time);
+        let viewer = is_within(demand.viewed, VIEWED_FOR).then_some(Watcher::Viewer);
+        let watcher = viewer.or(is_within(demand.scraped, SCRAPED_FOR).then_some(Watcher::Scraper));
+        demand.has_thread = watcher.is_some();
+        watcher
+    }
+
+    pub(super) fn kept(&self) -> MutexGuard<'_, Facts> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lets the next request try again to start the thread.
+    pub(super) fn thread_failed(&self) {
+        self.demand().has_thread = false;
+    }
+
+    pub(super) fn invalidate(&self) {
+        self.demand().changes += 1;
+    }
+
+    /// Returns the number of invalidations that the cached overview reflects.
+    pub(super) fn counted_changes(&self) -> u64 {
+        self.published.borrow().as_ref().map_or(0, |it| it.changes)
+    }
+
+    /// Returns the number of invalidations so far.
+    pub(super) fn changes(&self) -> u64 {
+        self.demand().changes
+    }
+}
