@@ -149,6 +149,11 @@ mod job_pages {
 #[doc = include_str!("../docs/WATCHING.md")]
 struct WatchingPage;
 
+/// Compiles the example on the access control page.
+#[cfg(all(doctest, feature = "web"))]
+#[doc = include_str!("../docs/ACCESS.md")]
+struct AccessPage;
+
 /// Compiles and runs the examples on the fair scheduling page.
 #[cfg(all(doctest, feature = "web"))]
 #[doc = include_str!("../docs/FAIR.md")]

@@ -8,7 +8,7 @@ use meshwork::web::{Access, Listener, WebError};
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct HttpArgs {
-    /// Serve the live web page, /metrics, /healthz and /readyz on this address; port 0 picks a free port
+    /// Serve the live web page, /api/v1, /metrics, /healthz and /readyz on this address; port 0 picks a free port
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) http: Option<String>,
 
@@ -16,6 +16,24 @@ pub(crate) struct HttpArgs {
     /// address
     #[arg(long, value_name = "FILE", requires = "http")]
     http_token_file: Option<PathBuf>,
+
+    /// Also accept the token in this file, for viewing and /metrics only
+    #[arg(long, value_name = "FILE", requires = "http_token_file")]
+    http_read_token_file: Option<PathBuf>,
+
+    /// Hide the JSON fields with these names, at any depth, in the arguments and results sent over HTTP
+    #[arg(
+        long,
+        value_name = "FIELD,..",
+        requires = "http",
+        value_delimiter = ',',
+        value_parser = parse_field
+    )]
+    http_redact: Vec<String>,
+
+    /// Hide all arguments and results in what is sent over HTTP
+    #[arg(long, requires = "http")]
+    http_redact_all: bool,
 
     /// Accept requests for this host name, in addition to localhost and IP addresses; may be repeated
     #[arg(long, value_name = "NAME", requires = "http", value_parser = parse_host)]
@@ -28,6 +46,17 @@ fn parse_host(text: &str) -> Result<String, String> {
         .map_err(|_| "expected a host name without a scheme or path, such as mesh.example".into())
 }
 
+/// Rejects wildcards, which would silently hide nothing.
+fn parse_field(text: &str) -> Result<String, String> {
+    let name = text.trim();
+    if name.is_empty() || name.contains('*') {
+        return Err("expected a field's name, such as password; to hide everything, use \
+                    --http-redact-all"
+            .into());
+    }
+    Ok(name.into())
+}
+
 impl HttpArgs {
     /// Binds the address of `--http`, or a free port of loopback. An error names the flag.
     pub(crate) fn bind(&self) -> Result<(Access, Listener), String> {
@@ -37,6 +66,14 @@ impl HttpArgs {
             }
             None => Access::local(),
         };
+        let access = match &self.http_read_token_file {
+            Some(path) => {
+                access.read_token_file(path).map_err(|e| format!("--http-read-token-file: {e}"))?
+            }
+            None => access,
+        };
+        let access = access.redact_fields(&self.http_redact);
+        let access = if self.http_redact_all { access.redact_all() } else { access };
         let access = self.http_host.iter().fold(access, |access, name| access.host(name));
         match Listener::bind(self.http.as_deref().unwrap_or("127.0.0.1:0"), &access) {
             Ok(listener) => Ok((access, listener)),

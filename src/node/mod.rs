@@ -50,6 +50,8 @@ pub use lifecycle::error::StartError;
 pub(crate) use lifecycle::launch::Runners;
 pub use lifecycle::shutdown::ShutdownReport;
 pub use overview::Overviews;
+#[cfg(all(feature = "periodic", feature = "web"))]
+pub(crate) use schedules::admin::ScheduleAdmin;
 #[cfg(feature = "periodic")]
 pub use schedules::{
     cron::{Schedule, ScheduleError},

@@ -1,7 +1,8 @@
-//! Access control for the dashboard: token authentication, and the checks against CSRF and DNS
-//! rebinding.
+//! Access control for the dashboard: tokens, the application's login, and the checks against CSRF and
+//! DNS rebinding.
 
 use std::net::{IpAddr, Ipv6Addr};
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::{fmt, io};
@@ -9,20 +10,29 @@ use std::{fmt, io};
 use actix_web::HttpRequest;
 use actix_web::http::StatusCode;
 use actix_web::http::uri::Authority;
+use futures_util::future::LocalBoxFuture;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::transport::entropy::random;
 use meshwork_protocol::transport::rates::Rates;
+use serde_json::Value;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use crate::node::read_secret;
+use crate::web::audit;
+use crate::web::redaction::{JobPart, REDACTED, Redaction, hide_fields};
 use crate::web::refusal::Refusal;
+use crate::web::user::{Caller, Role, User};
 
 /// Wrong tokens a second that are compared for one machine. Past it no token of that machine is, a right one neither:
 /// the answer would tell them apart.
 const WRONG_TOKENS_MAX: u32 = 5;
 /// Headers by which a proxy says that a request is not its own.
 const OF_PROXIES: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
+
+type Login = Box<
+    dyn Fn(HttpRequest) -> LocalBoxFuture<'static, actix_web::Result<Option<User>>> + Send + Sync,
+>;
 
 /// The error returned when the dashboard cannot be configured or started. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
@@ -59,22 +69,30 @@ pub enum WebError {
     /// An operating system call failed, for example to spawn a thread.
     #[error("failed to start the dashboard: {0}")]
     Io(#[from] io::Error),
+    /// The read-only token equals the token that allows changes.
+    #[error(
+        "the read-only token is the same as the token that allows changes; generate another one \
+         with `meshwork keygen`"
+    )]
+    SameToken,
 }
 
-/// The access policy of a [`Dashboard`](crate::web::Dashboard): who may view it, and who may modify
-/// jobs.
+/// The access policy of a [`Dashboard`](crate::web::Dashboard) and its HTTP API: who may view data, who
+/// may make changes, and what is [redacted](Self::redact).
 ///
-/// | Request | [`local`](Self::local) | [`token`](Self::token) |
-/// |---|---|---|
-/// | `/healthz`, `/readyz` | anyone | anyone |
-/// | viewing data, `/metrics` | clients on this machine | requires the token |
-/// | retrying or cancelling jobs | requires the generated token | requires the token |
+/// | Request | [`local`](Self::local) | [`token`](Self::token) | [`login`](Self::login) |
+/// |---|---|---|---|
+/// | `/healthz`, `/readyz` | anyone | anyone | anyone |
+/// | viewing data, `/metrics` | clients on this machine | requires the token | any [`User`] |
+/// | making changes | requires the generated token | requires the token | a [`Role::Operator`] |
 ///
-/// Clients send the token in the header `Authorization: Bearer TOKEN`.
+/// Each policy can also accept a [read-only token](Self::read_token). Clients send a token in the header
+/// `Authorization: Bearer TOKEN`. Changes are logged at level `info`, with the target `meshwork::audit`.
 ///
-/// To prevent cross-site request forgery (CSRF), a request that modifies jobs must also have the header
-/// `Sec-Fetch-Site: same-origin`, or an `Origin` that matches its `Host`. To prevent DNS rebinding,
-/// `Host` must be an IP address, `localhost`, or a name allowed with [`host`](Self::host).
+/// To prevent cross-site request forgery (CSRF), a request for a change must have the header
+/// `Sec-Fetch-Site: same-origin`, or an `Origin` that matches its `Host`. Under `/api/v1`, a request with
+/// a token may have neither header. To prevent DNS rebinding, `Host` must be an IP address, `localhost`,
+/// or a name allowed with [`host`](Self::host).
 ///
 /// # Examples
 ///
@@ -87,6 +105,10 @@ pub enum WebError {
 #[doc(alias = "auth")]
 pub struct Access {
     token: Zeroizing<String>,
+    read_token: Option<Zeroizing<String>>,
+    // A closure's panic leaves no state of the policy half changed.
+    login: AssertUnwindSafe<Option<Login>>,
+    redaction: AssertUnwindSafe<Redaction>,
     is_local: bool,
     hosts: Vec<String>,
     wrong_tokens: Mutex<Rates<Option<IpAddr>>>,
@@ -96,7 +118,7 @@ impl Access {
     /// Returns a policy that lets every user of this machine view the dashboard, including job
     /// arguments.
     ///
-    /// Modifying jobs requires a randomly generated token; see [`fragment`](Self::fragment). Do not use
+    /// Making changes requires a randomly generated token; see [`fragment`](Self::fragment). Do not use
     /// this policy behind a reverse proxy on the same machine, because proxied requests may appear to be
     /// local.
     pub fn local() -> Self {
@@ -111,9 +133,7 @@ impl Access {
     /// # Errors
     /// Returns [`WebError::Token`] unless the token is 16 to 256 visible ASCII characters.
     pub fn token(token: &str) -> Result<Self, WebError> {
-        let is_usable =
-            (16..=256).contains(&token.len()) && token.bytes().all(|b| b.is_ascii_graphic());
-        is_usable.then(|| Self::new(token.into(), false)).ok_or(WebError::Token)
+        Ok(Self::new(checked(token)?.into(), false))
     }
 
     /// Returns the same policy as [`token`](Self::token), with the token read from a file. The file is
@@ -123,16 +143,151 @@ impl Access {
     /// Returns [`WebError::TokenFile`] if the file cannot be read, is readable by other users, or
     /// contains an invalid token.
     pub fn token_file(path: impl AsRef<Path>) -> Result<Self, WebError> {
-        let path = path.as_ref();
-        let wrong = |reason| WebError::TokenFile { path: path.into(), reason };
-        let text =
-            read_secret(path, "create one with `meshwork keygen --out FILE`").map_err(wrong)?;
-        Self::token(text.trim()).map_err(|error| wrong(error.to_string()))
+        with_token_of(path.as_ref(), Self::token)
+    }
+
+    /// Returns a policy that leaves authentication to your application.
+    ///
+    /// `hook` is called for each request that reads or changes data. It can use the request's cookies,
+    /// headers and app data, and the extensions that your middleware has inserted. It returns:
+    ///
+    /// - `Ok(Some(user))` to admit the request with the user's role.
+    /// - `Ok(None)` if nobody is signed in. The response has status 401.
+    /// - An error to refuse the request with that error's status. Its message is not sent.
+    ///
+    /// The dashboard's static files and the health checks are served without the hook. An open event
+    /// stream is not checked again. To accept tokens as well, use [`or_login`](Self::or_login).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use actix_web::{HttpMessage, HttpRequest, error};
+    /// use meshwork::web::{Access, Role, User};
+    ///
+    /// /// Inserted by the application's session middleware.
+    /// #[derive(Clone)]
+    /// struct Account {
+    ///     email: String,
+    ///     team: String,
+    /// }
+    ///
+    /// let access = Access::login(|request: HttpRequest| async move {
+    ///     let Some(account) = request.extensions().get::<Account>().cloned() else {
+    ///         return Ok(None);
+    ///     };
+    ///     let role = match account.team.as_str() {
+    ///         "on-call" => Role::Operator,
+    ///         "support" => Role::Viewer,
+    ///         _ => return Err(error::ErrorForbidden("not staff")),
+    ///     };
+    ///     Ok(Some(User::new(account.email, role)))
+    /// })
+    /// .host("shop.example");
+    /// ```
+    pub fn login<F>(hook: impl Fn(HttpRequest) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = actix_web::Result<Option<User>>> + 'static,
+    {
+        Self::local().or_login(hook)
+    }
+
+    /// Accepts the users of your application's [login](Self::login) in addition to this policy's tokens.
+    ///
+    /// The hook is called first, and tokens are checked if it admits nobody. A [`local`](Self::local)
+    /// policy stops admitting anonymous clients of this machine.
+    #[must_use]
+    pub fn or_login<F>(mut self, hook: impl Fn(HttpRequest) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = actix_web::Result<Option<User>>> + 'static,
+    {
+        *self.login = Some(Box::new(move |request| Box::pin(hook(request))));
+        Self { is_local: false, ..self }
+    }
+
+    /// Also accepts `token`, for viewing only. Give it to Prometheus, and to people who must not make
+    /// changes.
+    ///
+    /// # Errors
+    /// Returns [`WebError::Token`] unless the token is 16 to 256 visible ASCII characters, and
+    /// [`WebError::SameToken`] if it is the token that allows changes.
+    pub fn read_token(self, token: &str) -> Result<Self, WebError> {
+        if checked(token)? == *self.token {
+            return Err(WebError::SameToken);
+        }
+        Ok(Self { read_token: Some(Zeroizing::new(token.into())), ..self })
+    }
+
+    /// Like [`read_token`](Self::read_token), with the token read from a file. The file is read only once.
+    ///
+    /// # Errors
+    /// Returns [`WebError::TokenFile`] if the file cannot be read, is readable by other users, or
+    /// contains a token that `read_token` rejects.
+    pub fn read_token_file(self, path: impl AsRef<Path>) -> Result<Self, WebError> {
+        with_token_of(path.as_ref(), |token| self.read_token(token))
+    }
+
+    /// Lets `rule` edit jobs' arguments, results and step results before any route sends them, to any role.
+    ///
+    /// The closure receives the name of the job's handler, the part of the job, and the value. Several
+    /// rules are applied in order. Stored jobs are not changed.
+    ///
+    /// With any rule, searching by arguments is refused, because a search would reveal hidden values.
+    /// Error messages, progress notes and keys are not redacted.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use meshwork::web::{Access, JobPart};
+    ///
+    /// let access = Access::local().redact(|handler, part, value| {
+    ///     if handler == "reset-password" && part == JobPart::Arguments {
+    ///         *value = "[redacted]".into();
+    ///     }
+    /// });
+    /// ```
+    #[must_use]
+    pub fn redact(
+        mut self,
+        rule: impl Fn(&str, JobPart, &mut Value) + Send + Sync + 'static,
+    ) -> Self {
+        self.redaction.0.0.push(Box::new(rule));
+        self
+    }
+
+    /// [Redacts](Self::redact) the JSON fields with these names, at any depth and in any letter case.
+    /// Their values become `"[redacted]"`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// let access = meshwork::web::Access::local().redact_fields(["password", "card_number"]);
+    /// ```
+    #[must_use]
+    pub fn redact_fields(self, names: impl IntoIterator<Item: AsRef<str>>) -> Self {
+        let names: Vec<_> = names.into_iter().map(|name| name.as_ref().to_lowercase()).collect();
+        if names.is_empty() {
+            return self;
+        }
+        self.redact(move |_, _, value| hide_fields(&names, value))
+    }
+
+    /// [Redacts](Self::redact) all arguments, results and step results. Each becomes `"[redacted]"`, also
+    /// for a client that awaits the outcome of its own job.
+    #[must_use]
+    pub fn redact_all(self) -> Self {
+        self.redact(|_, _, value| *value = REDACTED.into())
     }
 
     fn new(token: String, is_local: bool) -> Self {
-        let wrong_tokens = Mutex::new(Rates::new(WRONG_TOKENS_MAX));
-        Self { token: token.into(), is_local, hosts: Vec::new(), wrong_tokens }
+        Self {
+            token: token.into(),
+            read_token: None,
+            login: AssertUnwindSafe(None),
+            redaction: AssertUnwindSafe::default(),
+            is_local,
+            hosts: Vec::new(),
+            wrong_tokens: Mutex::new(Rates::new(WRONG_TOKENS_MAX)),
+        }
     }
 
     /// Allows requests whose `Host` header is `name`, on any port. IP addresses and `localhost` are
@@ -145,7 +300,7 @@ impl Access {
     }
 
     /// Returns the URL fragment that gives the dashboard page the generated access token. The page
-    /// needs the token to retry or cancel jobs.
+    /// needs the token to make changes.
     ///
     /// For a [`local`](Self::local) policy this is `#token=..`, to be appended to the dashboard's URL.
     /// Browsers do not send fragments to servers. For other policies the string is empty, and the
@@ -158,6 +313,10 @@ impl Access {
         self.is_local
     }
 
+    pub(super) fn redaction(&self) -> &Redaction {
+        &self.redaction
+    }
+
     pub(super) fn check_host(&self, request: &HttpRequest) -> Result<(), Refusal> {
         let authority = authority(request);
         let name = authority.as_ref().map_or("", Authority::host);
@@ -168,58 +327,126 @@ impl Access {
             return Ok(());
         }
         let reason = "this Host is not allowed; add it with --http-host or Access::host";
-        Err(Refusal(StatusCode::MISDIRECTED_REQUEST, reason.into()))
+        Err(Refusal::new(StatusCode::MISDIRECTED_REQUEST, reason))
     }
 
-    pub(super) fn may_look(&self, request: &HttpRequest) -> Result<(), Refusal> {
+    pub(super) async fn may_look(&self, request: &HttpRequest) -> Result<Caller, Refusal> {
         self.check_host(request)?;
         // Another page could not read the answer, but could take up the places of readers.
         if matches!(header(request, "sec-fetch-site"), Some("cross-site" | "same-site"))
             && header(request, "sec-fetch-dest") != Some("document")
         {
-            return Err(Refusal(
-                StatusCode::FORBIDDEN,
-                "cross-origin requests are not allowed".into(),
-            ));
+            return Err(Refusal::forbidden("cross-origin requests are not allowed"));
         }
         let is_of_this_machine = peer(request).is_some_and(|peer| peer.is_loopback())
             && !OF_PROXIES.iter().any(|name| request.headers().contains_key(*name));
-        if self.is_local && is_of_this_machine { Ok(()) } else { self.check_token(request) }
-    }
-
-    pub(super) fn may_change(&self, request: &HttpRequest) -> Result<(), Refusal> {
-        self.check_host(request)?;
-        let origin = header(request, "origin").and_then(|origin| origin.split_once("://"));
-        let is_same_origin = match header(request, "sec-fetch-site") {
-            Some(site) => site == "same-origin",
-            None => origin.zip(authority(request)).is_some_and(|((_, from), to)| to == from),
-        };
-        if !is_same_origin {
-            let reason = "this request requires the header `Sec-Fetch-Site: same-origin`, or an Origin that matches its Host";
-            return Err(Refusal(StatusCode::FORBIDDEN, reason.into()));
+        if self.is_local && is_of_this_machine {
+            return Ok(Caller::Local);
         }
-        self.check_token(request)
+        self.authenticate(request).await
     }
 
-    fn check_token(&self, request: &HttpRequest) -> Result<(), Refusal> {
+    pub(super) async fn may_change(
+        &self,
+        request: &HttpRequest,
+        origin: OriginHeader,
+    ) -> Result<Caller, Refusal> {
+        self.check_host(request)?;
+        let forgery = || {
+            Refusal::forbidden(
+                "this request requires the header `Sec-Fetch-Site: same-origin`, or an Origin that \
+                 matches its Host",
+            )
+        };
+        let is_same_origin = is_same_origin(request);
+        if !is_same_origin.unwrap_or(origin == OriginHeader::OptionalWithToken) {
+            return Err(forgery());
+        }
+        let caller = self.authenticate(request).await?;
+        audit::identify(request, &caller);
+        // A browser adds cookies to a forged request by itself, but never a token.
+        if is_same_origin.is_none() && matches!(caller, Caller::Login(_)) {
+            return Err(forgery());
+        }
+        if caller.role() != Role::Operator {
+            let reason = "this token or user may only view; changes require the role `operator`";
+            return Err(Refusal::forbidden(reason));
+        }
+        Ok(caller)
+    }
+
+    /// The hook comes first, so that the application's own bearer tokens do not count as wrong guesses.
+    async fn authenticate(&self, request: &HttpRequest) -> Result<Caller, Refusal> {
+        let Some(login) = &*self.login else { return self.check_token(request) };
+        let refusal = match login(request.clone()).await {
+            Ok(Some(user)) => return Ok(Caller::Login(user)),
+            Ok(None) => Refusal::new(
+                StatusCode::UNAUTHORIZED,
+                "sign in to the application, or send a valid token",
+            ),
+            Err(error) => Refusal::new(
+                error.as_response_error().status_code(),
+                "the application's login did not admit this request",
+            ),
+        };
+        self.check_token(request)
+            .map_err(|wrong| if wrong.status == StatusCode::UNAUTHORIZED { refusal } else { wrong })
+    }
+
+    pub(super) fn check_token(&self, request: &HttpRequest) -> Result<Caller, Refusal> {
         let given = header(request, "authorization").and_then(|value| value.split_once(' '));
         let Some((_, given)) = given.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
         else {
             let reason = "a token is required; send it as `Authorization: Bearer TOKEN`";
-            return Err(Refusal(StatusCode::UNAUTHORIZED, reason.into()));
+            return Err(Refusal::no_token(reason));
         };
         let (now, machine) = (Clock.now(), peer(request).map(machine));
         let mut wrong = self.wrong_tokens.lock().unwrap_or_else(PoisonError::into_inner);
         if wrong.is_spent(now, &machine) {
             let reason = "too many invalid tokens from this address; retry in one second";
-            return Err(Refusal(StatusCode::TOO_MANY_REQUESTS, reason.into()));
+            return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, reason));
         }
-        if given.as_bytes().ct_eq(self.token.as_bytes()).into() {
-            return Ok(());
+        let is_given = |token: &Zeroizing<String>| given.as_bytes().ct_eq(token.as_bytes()).into();
+        if is_given(&self.token) {
+            return Ok(Caller::Token(Role::Operator));
+        }
+        if self.read_token.as_ref().is_some_and(is_given) {
+            return Ok(Caller::Token(Role::Viewer));
         }
         wrong.admit(now, machine);
-        Err(Refusal(StatusCode::UNAUTHORIZED, "the token is invalid".into()))
+        Err(Refusal::no_token("the token is invalid"))
     }
+}
+
+/// Whether a request for a change has to state its origin.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OriginHeader {
+    Required,
+    OptionalWithToken,
+}
+
+fn checked(token: &str) -> Result<&str, WebError> {
+    let is_usable =
+        (16..=256).contains(&token.len()) && token.bytes().all(|b| b.is_ascii_graphic());
+    is_usable.then_some(token).ok_or(WebError::Token)
+}
+
+fn with_token_of(
+    path: &Path,
+    make: impl FnOnce(&str) -> Result<Access, WebError>,
+) -> Result<Access, WebError> {
+    let wrong = |reason| WebError::TokenFile { path: path.into(), reason };
+    let text = read_secret(path, "create one with `meshwork keygen --out FILE`").map_err(wrong)?;
+    make(text.trim()).map_err(|error| wrong(error.to_string()))
+}
+
+/// Returns `None` if the request does not state its origin, as is usual for clients other than browsers.
+fn is_same_origin(request: &HttpRequest) -> Option<bool> {
+    if let Some(site) = header(request, "sec-fetch-site") {
+        return Some(site == "same-origin");
+    }
+    let origin = header(request, "origin")?.split_once("://");
+    Some(origin.zip(authority(request)).is_some_and(|((_, from), to)| to == from))
 }
 
 impl fmt::Debug for Access {
@@ -256,6 +483,7 @@ fn machine(address: IpAddr) -> IpAddr {
 #[cfg(test)]
 mod tests {
     use actix_web::test::TestRequest;
+    use futures_util::FutureExt;
 
     use super::*;
 
@@ -267,19 +495,24 @@ mod tests {
             .to_http_request()
     }
 
+    fn look(access: &Access, request: &HttpRequest) -> Result<Caller, Refusal> {
+        access.may_look(request).now_or_never().unwrap()
+    }
+
     #[test]
     fn in_an_app_that_others_reach_only_this_machine_looks_without_the_token() {
         let access = Access::local();
         let peers = ["127.0.0.9", "::1", "::ffff:127.0.0.1", "192.0.2.1", "2001:db8::1"];
-        let may = peers.map(|peer| access.may_look(&from(peer, "")).is_ok());
+        let may = peers.map(|peer| look(&access, &from(peer, "")).is_ok());
         assert_eq!(may, [true, true, true, false, false]);
     }
 
     #[test]
     fn a_machine_that_guesses_locks_out_its_own_addresses_and_no_others() {
         let access = Access::token("0123456789abcdef").unwrap();
-        let guess = |n| access.may_look(&from(&format!("2001:db8::{n}"), "guess")).unwrap_err().0;
+        let guess =
+            |n| look(&access, &from(&format!("2001:db8::{n}"), "guess")).unwrap_err().status;
         assert!((1..100).map(guess).any(|status| status == StatusCode::TOO_MANY_REQUESTS));
-        assert!(access.may_look(&from("2001:db8:0:1::1", "0123456789abcdef")).is_ok());
+        assert!(look(&access, &from("2001:db8:0:1::1", "0123456789abcdef")).is_ok());
     }
 }

@@ -1,28 +1,33 @@
 //! The state shared by all requests to a dashboard, and the extractors that enforce its access policy.
 
-use std::future::{Ready, ready};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix_web::dev::Payload;
 use actix_web::{FromRequest, HttpRequest};
-use meshwork_actors::store::messages::StoreRequest;
-use meshwork_protocol::store::StoreError;
+use futures_util::future::LocalBoxFuture;
+use meshwork_actors::store::messages::{StoreHandle, StoreRequest};
 use prometheus_client::registry::Registry;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit, watch};
 
 use crate::metrics::register_samples;
 use crate::node::{HealthReport, Mesh};
-use crate::web::access::{Access, WebError};
+use crate::web::access::{Access, OriginHeader, WebError};
 use crate::web::feed::{Feed, Started};
+use crate::web::ration::Ration;
 use crate::web::refusal::Refusal;
 use crate::web::source::{OfNode, Source};
 
 /// How long a report of health is answered again. Anybody may ask, and must not be able to keep the store busy.
 const HEALTH_KEPT: Duration = Duration::from_millis(100);
+/// The most requests that wait for a job's outcome. Each holds a connection for up to a minute.
+pub(super) const WAITERS_MAX: usize = 64;
+/// The most searches and bulk actions of the API that run or wait for their turn: three for each of ten
+/// pages.
+pub(super) const SEARCHERS_MAX: usize = 32;
 
-/// A node's web dashboard, together with its metrics and health endpoints.
+/// A node's web dashboard, together with its HTTP API, metrics and health endpoints.
 ///
 /// Create one `Dashboard` before the HTTP server, and clone it into each server worker. Mount it in your
 /// own app with [`scope`](crate::web::scope), or run it standalone with [`serve`](crate::web::serve). A
@@ -52,26 +57,79 @@ pub(super) struct Shared {
     pub(super) liveness: Recent,
     pub(super) readiness: Recent,
     pub(super) is_closed: watch::Sender<bool>,
-    /// When the store may be read next.
-    store_turn: Arc<Mutex<Instant>>,
+    /// Reads whose cost grows with the number of jobs.
+    scans: Ration,
+    /// Reads of single jobs and small tables, which do not queue behind the scans.
+    lookups: Ration,
+    /// Held by the one bulk action that runs. A bulk action paces itself.
+    pub(super) bulk: Mutex<()>,
+    waiters: Semaphore,
+    searchers: Semaphore,
 }
 
 impl Shared {
-    /// Reads the store: one request at a time, and after each it rests for twice as long as that took, so that the node keeps
-    /// two thirds of it whatever viewers do. In a task of its own, for one who hangs up must not end the turn.
-    pub(super) async fn read<R: StoreRequest<Response: Send>>(
+    /// Runs reads whose cost grows with the number of jobs, when their turn has come.
+    pub(super) async fn scan<T: 'static>(
+        &self,
+        read: impl AsyncFnOnce(&StoreHandle) -> Result<T, Refusal> + 'static,
+    ) -> Result<T, Refusal> {
+        let source = self.source.clone();
+        self.scans.run(async move { read(source.store()).await }).await
+    }
+
+    /// Runs cheap reads, when their turn has come.
+    pub(super) async fn look_up<T: 'static>(
+        &self,
+        read: impl AsyncFnOnce(&StoreHandle) -> Result<T, Refusal> + 'static,
+    ) -> Result<T, Refusal> {
+        let source = self.source.clone();
+        self.lookups.run(async move { read(source.store()).await }).await
+    }
+
+    /// Runs one request as a [scan](Self::scan).
+    pub(super) async fn scan_by<R: StoreRequest<Response: Send>>(
         &self,
         request: R,
     ) -> Result<R::Response, Refusal> {
-        let mut turn = self.store_turn.clone().lock_owned().await;
-        actix_rt::time::sleep_until((*turn).into()).await;
-        let (asked, answer) = (Instant::now(), self.source.store().call(request));
-        let answered = actix_rt::spawn(async move {
-            let answer = answer.await;
-            *turn = asked + 3 * asked.elapsed();
-            answer
-        });
-        Ok(answered.await.unwrap_or(Err(StoreError::Stopped))?)
+        self.scan(async move |store| Ok(store.call(request).await?)).await
+    }
+
+    pub(super) fn admit_waiter(&self) -> Result<SemaphorePermit<'_>, Refusal> {
+        self.waiters.try_acquire().map_err(|_| {
+            let reason = format!(
+                "{WAITERS_MAX} requests are waiting for outcomes, which is this node's limit; \
+                 nothing was done; retry, or leave out wait_s"
+            );
+            Refusal::unavailable(reason).of_field("wait_s")
+        })
+    }
+
+    pub(super) fn admit_searcher(&self) -> Result<SemaphorePermit<'_>, Refusal> {
+        self.searchers.try_acquire().map_err(|_| {
+            Refusal::unavailable(format!(
+                "{SEARCHERS_MAX} searches are waiting, which is this node's limit; retry later"
+            ))
+        })
+    }
+
+    /// Returns the node, for what the demo cannot do. `action` completes "the demo cannot".
+    pub(super) fn node(&self, action: &str) -> Result<&Mesh, Refusal> {
+        self.source.node().ok_or_else(|| {
+            Refusal::conflict(format!(
+                "the demo cannot {action}; start a node with `meshwork node`"
+            ))
+        })
+    }
+
+    /// Makes the next overview show an operator's change.
+    pub(super) fn changed(&self) {
+        self.source.overviews().invalidate();
+    }
+
+    /// Completes once [`Dashboard::close`] has been called.
+    pub(super) fn closed(&self) -> impl Future<Output = ()> + use<> {
+        let mut is_closed = self.is_closed.subscribe();
+        async move { drop(is_closed.wait_for(|is_closed| *is_closed).await) }
     }
 }
 
@@ -107,7 +165,6 @@ impl Dashboard {
         let started = Feed::start_on_thread(source.clone())?;
         let (liveness, readiness, is_closed) = Default::default();
         Ok(Self(Arc::new(Shared {
-            store_turn: Arc::new(Mutex::new(Instant::now())),
             source,
             access,
             started,
@@ -115,13 +172,19 @@ impl Dashboard {
             liveness,
             readiness,
             is_closed,
+            scans: Ration::default(),
+            lookups: Ration::default(),
+            bulk: Mutex::default(),
+            waiters: Semaphore::new(WAITERS_MAX),
+            searchers: Semaphore::new(SEARCHERS_MAX),
         })))
     }
 
-    /// Closes the event streams of all connected browsers.
+    /// Closes the event streams of all connected browsers, and answers the requests that wait for a
+    /// job's outcome.
     ///
     /// Call this before stopping the HTTP server gracefully. Otherwise the server waits for these
-    /// streams until its shutdown timeout.
+    /// connections until its shutdown timeout.
     pub fn close(&self) {
         self.0.is_closed.send_replace(true);
     }
@@ -157,11 +220,15 @@ macro_rules! proof {
 
         impl FromRequest for $name {
             type Error = Refusal;
-            type Future = Ready<Result<Self, Refusal>>;
+            type Future = LocalBoxFuture<'static, Result<Self, Refusal>>;
 
             fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
                 let Dashboard(shared) = request.app_data().expect("the scope has its dashboard");
-                ready($check(&shared.access, request).map(|()| Self(shared.clone())))
+                let (shared, request) = (shared.clone(), request.clone());
+                Box::pin(async move {
+                    let checked: Result<_, Refusal> = $check(&shared.access, &request).await;
+                    checked.map(|_| Self(shared))
+                })
             }
         }
     };
@@ -169,7 +236,7 @@ macro_rules! proof {
 
 proof!(
     /// Nothing was checked.
-    Anybody, |_, _| Ok(())
+    Anybody, async |_, _| Ok(())
 );
 proof!(
     /// The request may look.
@@ -177,5 +244,5 @@ proof!(
 );
 proof!(
     /// The request may change.
-    Operator, Access::may_change
+    Operator, |access, request| Access::may_change(access, request, OriginHeader::Required)
 );

@@ -1,7 +1,8 @@
-//! A node's HTTP interface: the live dashboard, `/metrics`, `/healthz` and `/readyz`.
+//! A node's HTTP interface: the live dashboard, the API under `/api/v1`, `/metrics`, `/healthz` and `/readyz`.
 //!
 //! Use [`scope`] to mount a [`Dashboard`] in an existing actix-web app, or [`serve`] if your program has
-//! no HTTP server. [`Access`] controls who may view the dashboard and who may modify jobs.
+//! no HTTP server. [`Access`] controls who may view the dashboard, who may make changes, and what is
+//! redacted. The API is described by the OpenAPI file at `/api/v1/openapi.json`.
 //!
 //! The [`fair`] module isolates the tenants of your own actix-web app from each other.
 //!
@@ -22,20 +23,28 @@
 //! ```
 
 mod access;
+mod api;
 mod assets;
+mod audit;
+mod connection;
 mod dashboard;
 pub mod fair;
 mod feed;
 mod history;
 mod jobs;
 mod model;
+mod ration;
+mod redaction;
 mod refusal;
 mod routes;
 mod server;
 #[doc(hidden)]
 pub mod source;
+mod user;
 
 pub use access::{Access, WebError};
 pub use dashboard::Dashboard;
+pub use redaction::JobPart;
 pub use routes::scope;
 pub use server::{Listener, Serving, serve};
+pub use user::{Role, User};

@@ -1,20 +1,53 @@
-//! The error response of the HTTP API: a status code and a human-readable message.
+//! The error response of the HTTP API: a status code, a human-readable message and the field at fault.
+
+use std::fmt::Display;
 
 use actix_web::http::{StatusCode, header};
 use actix_web::{HttpResponse, ResponseError};
 use meshwork_protocol::store::StoreError;
 
 #[derive(Debug, thiserror::Error)]
-#[error("{1}")]
-pub(super) struct Refusal(pub(super) StatusCode, pub(super) String);
+#[error("{message}")]
+pub(super) struct Refusal {
+    pub(super) status: StatusCode,
+    message: String,
+    field: Option<String>,
+    /// Whether the response invites the client to send a bearer token.
+    asks_for_token: bool,
+}
 
 impl Refusal {
-    pub(super) fn bad(what: &str, error: impl std::fmt::Display) -> Self {
-        Self(StatusCode::BAD_REQUEST, format!("{what}: {error}"))
+    pub(super) fn new(status: StatusCode, message: impl Into<String>) -> Self {
+        Self { status, message: message.into(), field: None, asks_for_token: false }
     }
 
-    pub(super) fn unavailable(reason: impl Into<String>) -> Self {
-        Self(StatusCode::SERVICE_UNAVAILABLE, reason.into())
+    /// Refuses the value of a parameter or body field.
+    pub(super) fn bad(field: &str, error: impl Display) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, format!("{field}: {error}")).of_field(field)
+    }
+
+    pub(super) fn no_token(message: &str) -> Self {
+        Self { asks_for_token: true, ..Self::new(StatusCode::UNAUTHORIZED, message) }
+    }
+
+    pub(super) fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, message)
+    }
+
+    pub(super) fn not_found(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, message)
+    }
+
+    pub(super) fn conflict(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, message)
+    }
+
+    pub(super) fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    }
+
+    pub(super) fn of_field(self, field: &str) -> Self {
+        Self { field: Some(field.into()), ..self }
     }
 }
 
@@ -32,20 +65,17 @@ impl From<actix::MailboxError> for Refusal {
 
 impl ResponseError for Refusal {
     fn status_code(&self) -> StatusCode {
-        self.0
+        self.status
     }
 
     fn error_response(&self) -> HttpResponse {
-        let mut response = HttpResponse::build(self.0);
-        match self.0 {
-            StatusCode::UNAUTHORIZED => {
-                response.insert_header((header::WWW_AUTHENTICATE, "Bearer"))
-            }
-            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
-                response.insert_header((header::RETRY_AFTER, "1"))
-            }
-            _ => &mut response,
+        let mut response = HttpResponse::build(self.status);
+        if self.asks_for_token {
+            response.insert_header((header::WWW_AUTHENTICATE, "Bearer"));
         }
-        .json(serde_json::json!({ "error": self.1 }))
+        if matches!(self.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
+            response.insert_header((header::RETRY_AFTER, "1"));
+        }
+        response.json(serde_json::json!({ "error": self.message, "field": self.field }))
     }
 }

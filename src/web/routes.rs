@@ -2,8 +2,8 @@
 //! events.
 
 use actix_web::dev::HttpServiceFactory;
-use actix_web::http::{StatusCode, header};
-use actix_web::middleware::DefaultHeaders;
+use actix_web::http::header;
+use actix_web::middleware::{DefaultHeaders, from_fn};
 use actix_web::web::{self, Json, Path, Query, QueryConfig, resource};
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::StreamExt;
@@ -18,13 +18,13 @@ use crate::web::dashboard::{Anybody, Dashboard, Operator, Viewer};
 use crate::web::feed::{FindOwner, READERS_MAX, ReadPoints, Watch};
 use crate::web::history::Point;
 use crate::web::refusal::Refusal;
-use crate::web::{access, jobs};
+use crate::web::{access, api, audit, jobs};
 
 /// Returns an actix-web service that serves the dashboard at `path`, such as `/mesh`. Pass it to
 /// `App::service`.
 ///
-/// The service handles every request under `path`, including the `metrics`, `healthz` and `readyz`
-/// endpoints. See the [module documentation](crate::web) for an example.
+/// The service handles every request under `path`, including `api/v1` and the `metrics`, `healthz` and
+/// `readyz` endpoints. See the [module documentation](crate::web) for an example.
 pub fn scope(path: &str, dashboard: &Dashboard) -> impl HttpServiceFactory + use<> {
     let headers = DefaultHeaders::new()
         .add((header::CONTENT_SECURITY_POLICY, POLICY))
@@ -42,6 +42,7 @@ pub fn scope(path: &str, dashboard: &Dashboard) -> impl HttpServiceFactory + use
         .service(resource("/metrics").get(metrics))
         .service(resource("/healthz").get(liveness).head(liveness))
         .service(resource("/readyz").get(readiness).head(readiness))
+        .service(api::scope())
         .service(resource("/api/events").get(events))
         .service(resource("/api/flow").get(flow))
         .service(resource("/api/owner").get(owner))
@@ -54,6 +55,7 @@ pub fn scope(path: &str, dashboard: &Dashboard) -> impl HttpServiceFactory + use
         .service(resource("/api/replay").post(jobs::replay))
         .service(resource("/api/demo/{action}/{of}").post(control))
         .default_service(web::to(unknown))
+        .wrap(from_fn(audit::log_changes))
         .wrap(headers)
 }
 
@@ -73,9 +75,8 @@ async fn to_the_folder(request: HttpRequest) -> HttpResponse {
 }
 
 async fn unknown() -> Result<HttpResponse, Refusal> {
-    Err(Refusal(
-        StatusCode::NOT_FOUND,
-        "path not found; try /, /metrics, /healthz or /readyz".into(),
+    Err(Refusal::not_found(
+        "path not found; try /, /api/v1/overview, /metrics, /healthz or /readyz",
     ))
 }
 
@@ -112,14 +113,12 @@ async fn events(Viewer(page): Viewer) -> Result<HttpResponse, Refusal> {
         ))
     };
     let reader = page.started.feed.send(Watch).await?.ok_or_else(full)?;
-    let mut is_closed = page.is_closed.subscribe();
-    let closed = async move { is_closed.wait_for(|is_closed| *is_closed).await.is_ok() };
     Ok(HttpResponse::Ok()
         .content_type("text/event-stream")
         // Neither the app's compression nor a proxy may hold events back.
         .insert_header(header::ContentEncoding::Identity)
         .insert_header(("x-accel-buffering", "no"))
-        .streaming(reader.events().take_until(closed)))
+        .streaming(reader.events().take_until(page.closed())))
 }
 
 #[derive(Deserialize)]

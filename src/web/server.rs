@@ -3,34 +3,27 @@
 //! The server uses one thread and a bounded number of file descriptors, so its clients cannot exhaust
 //! the node's resources.
 
-use std::any::Any;
-use std::cell::Cell;
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
-use std::os::fd::{AsFd, OwnedFd};
-use std::rc::Rc;
-use std::time::Duration;
 
-use actix_web::body::MessageBody;
-use actix_web::dev::{Extensions, ServerHandle, ServiceRequest, ServiceResponse};
+use actix_web::dev::ServerHandle;
 use actix_web::http::KeepAlive;
-use actix_web::middleware::{Next, from_fn};
+use actix_web::middleware::from_fn;
 use actix_web::{App, HttpServer};
-use rustix::net::{Shutdown, sockopt};
-use tokio::net::TcpStream;
+use rustix::net::sockopt;
 
 use crate::web::access::{Access, WebError};
-use crate::web::dashboard::Dashboard;
+use crate::web::connection::{HEAD_LIMIT, answer_once, stop_reading_soon};
+use crate::web::dashboard::{Dashboard, SEARCHERS_MAX, WAITERS_MAX};
 use crate::web::feed::READERS_MAX;
 use crate::web::routes::scope;
 
-/// Connections at a time, each with two of the 1,024 files that a process usually may have.
-/// Others wait in the kernel.
-const CONNECTIONS_MAX: usize = READERS_MAX + 64;
+/// The most open connections. Each takes two of the 1,024 files that a process usually may have, and
+/// others wait in the kernel. Long requests have their own limits, so 64 remain for health checks and
+/// other short requests.
+const CONNECTIONS_MAX: usize = READERS_MAX + WAITERS_MAX + SEARCHERS_MAX + 64;
 /// Those that wait there.
 const BACKLOG: i32 = 1_024;
-/// Time for a client to send its request. It has one for each connection, for a second one would have no such limit.
-const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 /// What the kernel keeps for a slow reader: it would grow to megabytes, which is minutes of events.
 const SEND_BUFFER_BYTES: usize = 32 << 10;
 /// Time after which a client that takes nothing is dropped.
@@ -117,52 +110,10 @@ pub fn serve(dashboard: &Dashboard, Listener(listener): Listener) -> Result<Serv
             .disable_signals()
             .max_connections(CONNECTIONS_MAX)
             .keep_alive(KeepAlive::Disabled)
-            .client_request_timeout(REQUEST_LIMIT)
+            .client_request_timeout(HEAD_LIMIT)
             .listen(listener)?
             .run();
     let serving = Serving { address, dashboard: dashboard.clone(), server: server.handle() };
     actix_rt::spawn(server);
     Ok(serving)
-}
-
-/// A second handle of a socket, for limits that the server does not have.
-struct Connection {
-    socket: OwnedFd,
-    has_asked: Cell<bool>,
-}
-
-impl Connection {
-    fn shut(&self, how: Shutdown) {
-        // The client may have gone.
-        let _ = rustix::net::shutdown(&self.socket, how);
-    }
-}
-
-/// The server's own limit is for the head of a request alone: it would wait for the rest of a chunked body as long as
-/// the client likes. So the socket is closed for reading soon after; an answer goes on.
-fn stop_reading_soon(stream: &dyn Any, data: &mut Extensions) {
-    let stream = stream.downcast_ref::<TcpStream>();
-    let Some(Ok(socket)) = stream.map(|it| it.as_fd().try_clone_to_owned()) else { return };
-    let connection = Rc::new(Connection { socket, has_asked: Cell::new(false) });
-    let open = Rc::downgrade(&connection);
-    data.insert(connection);
-    actix_rt::spawn(async move {
-        actix_rt::time::sleep(REQUEST_LIMIT * 3 / 2).await;
-        open.upgrade().inspect(|it| it.shut(Shutdown::Read));
-    });
-}
-
-/// Even without keep-alive the server answers all requests that came in one piece, and keeps the answers for a client
-/// that reads slowly. A second request ends its connection.
-async fn answer_once(
-    request: ServiceRequest,
-    next: Next<impl MessageBody>,
-) -> actix_web::Result<ServiceResponse<impl MessageBody>> {
-    if let Some(connection) = request.conn_data::<Rc<Connection>>()
-        && connection.has_asked.replace(true)
-    {
-        connection.shut(Shutdown::Both);
-        return Err(actix_web::error::ErrorBadRequest(""));
-    }
-    next.call(request).await
 }

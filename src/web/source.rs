@@ -37,12 +37,17 @@ pub trait Source: Send + Sync + 'static {
     fn liveness(&self) -> LocalBoxFuture<'_, HealthReport>;
     /// Runs the readiness checks. See [`Mesh::readiness`].
     fn readiness(&self) -> LocalBoxFuture<'_, HealthReport>;
-    /// Returns the store, for read-only job queries.
+    /// Returns the store, for queries and for the changes that need no node.
     fn store(&self) -> &StoreHandle;
     /// Requeues dead or cancelled jobs. See [`Mesh::retry_all`].
     fn retry(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>>;
     /// Cancels jobs. See [`Mesh::cancel_all`].
     fn cancel(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>>;
+    /// Returns the node that serves the dashboard. The demo has none, so it refuses to enqueue, await or
+    /// delete jobs and to drain nodes, which would upset its final verification.
+    fn node(&self) -> Option<&Mesh> {
+        None
+    }
     /// Performs the action of a button on the dashboard of `meshwork demo`. Returns a message that
     /// describes the result or the failure.
     fn control(&self, _action: String, _of: String) -> LocalBoxFuture<'_, Result<String, String>> {
@@ -155,5 +160,9 @@ impl Source for OfNode {
 
     fn cancel(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>> {
         Box::pin(self.mesh.cancel_all(jobs))
+    }
+
+    fn node(&self) -> Option<&Mesh> {
+        Some(&self.mesh)
     }
 }

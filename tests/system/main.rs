@@ -1,9 +1,11 @@
 //! Tests that need another program: a PostgreSQL server, Chromium, `promtool`, `kubectl` or `ip`.
 //!
-//! The test of traces is here too, because its OTLP dependencies would slow the default build.
+//! The test of traces is here too, and so are those of the HTTP API, because their dependencies
+//! would slow the default build.
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+mod api;
 mod browser;
 mod namespaces;
 mod postgres;

@@ -38,7 +38,11 @@ pub struct Running {
 
 impl Running {
     pub async fn start(folder: &Path, args: &str) -> Self {
-        let mut process = meshwork(folder, args).stdout(Stdio::piped()).spawn().unwrap();
+        Self::of(&mut meshwork(folder, args)).await
+    }
+
+    pub async fn of(command: &mut Command) -> Self {
+        let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
         let (mut stdout, mut said) =
             (BufReader::new(process.stdout.take().unwrap()), String::new());
         while !said.contains("http://") {

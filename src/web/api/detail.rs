@@ -1,0 +1,139 @@
+//! The route that shows one job with its options, history and relations.
+
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::JobSpec;
+use meshwork_protocol::progress::Progress;
+use meshwork_protocol::store::waits::Wait;
+use meshwork_protocol::store::{
+    AttemptError, BulkAction, CancelledDependants, Describe, FoundJob, JobStatus, StepRecord,
+};
+use meshwork_protocol::trace::TraceContext;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use super::call::{Call, Reply, ok};
+use super::changes::ACTIONS;
+use super::search::redact_preview;
+use super::timeline::{self, Event};
+use crate::web::jobs::{Detail, not_found};
+use crate::web::refusal::Refusal;
+
+/// The most prerequisites, and the most dependants, that are listed.
+const RELATED_MAX: usize = 100;
+
+#[derive(Serialize)]
+struct Body<'a> {
+    #[serde(flatten)]
+    job: &'a FoundJob,
+    arguments: Option<&'a RawValue>,
+    result: Option<&'a RawValue>,
+    redacted: bool,
+    progress: Option<&'a Progress>,
+    options: Value,
+    errors: &'a [AttemptError],
+    steps: &'a [StepRecord],
+    waits_for: Vec<Value>,
+    prerequisites: Vec<Value>,
+    more_prerequisites: bool,
+    dependants: Vec<Value>,
+    more_dependants: bool,
+    replaced_by: Option<JobId>,
+    timeline: Vec<Event<'a>>,
+    actions: Vec<Value>,
+}
+
+/// What the store knows of a job.
+struct Stored {
+    job: FoundJob,
+    detail: Detail,
+    prerequisites: Vec<FoundJob>,
+    dependants: Vec<FoundJob>,
+    has_cancelled_dependants: bool,
+}
+
+impl Stored {
+    async fn read(store: &StoreHandle, id: JobId) -> Result<Self, Refusal> {
+        let detail = Detail::read(store, id).await?;
+        let (of, max) = (detail.record.spec.id, RELATED_MAX + 1);
+        let (mut job, prerequisites, dependants, cancelled) = tokio::try_join!(
+            store.call(Describe::Jobs(vec![of])),
+            store.call(Describe::Prerequisites { of, max }),
+            store.call(Describe::Dependants { of, max }),
+            store.call(CancelledDependants { jobs: vec![of], max: 1 }),
+        )?;
+        let job = job.pop().ok_or_else(|| not_found(id))?;
+        let has_cancelled_dependants = !cancelled.is_empty();
+        Ok(Self { job, detail, prerequisites, dependants, has_cancelled_dependants })
+    }
+}
+
+pub(super) async fn read(call: Call) -> Reply {
+    let (id, redaction) = (call.job()?, call.page.access.redaction());
+    let Stored { mut job, detail, prerequisites, dependants, has_cancelled_dependants } =
+        call.page.look_up(async move |store| Stored::read(store, id).await).await?;
+    let Detail { mut record, waits_for, mut steps } = detail;
+    let redacted = redaction.apply_to_job(&mut record, &mut steps);
+    redact_preview(&mut job, redaction);
+    // Lists may shorten the error.
+    job.error = record.summary.error.clone().or(job.error);
+
+    let is_demo = call.page.source.node().is_none();
+    let is_offered = |it: &BulkAction| job.allows(*it) && !(is_demo && *it == BulkAction::Delete);
+    let mut actions: Vec<_> = ACTIONS.into_iter().filter(is_offered).map(|it| json!(it)).collect();
+    // Dependants cannot be retried while this job is dead or cancelled.
+    if has_cancelled_dependants && !matches!(job.status, JobStatus::Dead | JobStatus::Cancelled) {
+        actions.push("retry-dependants".into());
+    }
+    ok(Body {
+        job: &job,
+        arguments: serde_json::from_str(&record.spec.arguments).ok(),
+        result: record.result.as_deref().and_then(|result| serde_json::from_str(result).ok()),
+        redacted,
+        progress: record.progress.as_ref(),
+        options: options(&record.spec),
+        errors: &record.errors,
+        steps: &steps,
+        waits_for: waits_for.iter().map(wait).collect(),
+        prerequisites: related(&prerequisites),
+        more_prerequisites: prerequisites.len() > RELATED_MAX,
+        dependants: related(&dependants),
+        more_dependants: dependants.len() > RELATED_MAX,
+        replaced_by: record.replaced_by,
+        timeline: timeline::of(&job, &record.errors, &steps),
+        actions,
+    })
+}
+
+fn options(JobSpec { terms, overrides, pinned, origin, .. }: &JobSpec) -> Value {
+    json!({
+        "unique": terms.unique,
+        "serial": terms.serial,
+        "limit": terms.limit,
+        "debounce": terms.debounce.as_ref().map(|debounce| &debounce.key),
+        "at_most_once": terms.at_most_once,
+        "pinned": pinned,
+        "timeout_ms": overrides.timeout.map(milliseconds),
+        "backoff_ms": overrides.retry.map(|retry| milliseconds(retry.backoff)),
+        "backoff_max_ms": overrides.retry.map(|retry| milliseconds(retry.backoff_max)),
+        "traceparent": terms.trace.as_ref().map(TraceContext::traceparent),
+        "origin": origin,
+    })
+}
+
+fn milliseconds(duration: std::time::Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn wait(wait: &Wait) -> Value {
+    let mut object = json!(wait);
+    object["text"] = wait.to_string().into();
+    object
+}
+
+fn related(jobs: &[FoundJob]) -> Vec<Value> {
+    let brief =
+        |job: &FoundJob| json!({ "id": job.id, "handler": job.handler, "status": job.status });
+    jobs.iter().take(RELATED_MAX).map(brief).collect()
+}

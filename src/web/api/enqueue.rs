@@ -1,0 +1,87 @@
+//! The route that enqueues a job, and optionally awaits its outcome.
+
+use actix_web::HttpResponse;
+use actix_web::http::StatusCode;
+use meshwork_actors::jobs::batch::Batch;
+use meshwork_actors::jobs::detached::Placer;
+use meshwork_actors::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
+use meshwork_protocol::job::Due;
+use meshwork_protocol::store::{JobStatus, Leases};
+use serde::Serialize;
+
+use super::call::{Call, Reply};
+use super::new_job;
+use super::outcome::{Outcome, Waiter};
+use crate::node::Mesh;
+use crate::web::audit;
+use crate::web::refusal::Refusal;
+
+#[derive(Serialize)]
+struct Enqueued {
+    #[serde(flatten)]
+    outcome: Outcome,
+    duplicate: bool,
+}
+
+pub(super) async fn enqueue(call: Call) -> Reply {
+    let node = call.page.node("enqueue jobs over HTTP")?;
+    let job = new_job::read(&call.body)?;
+    let handler = job.handler.clone();
+    audit::describe(&call.request, format!("handler: {handler}, tenant: {}", job.tenant));
+    let is_due = job.due == Due::AtOnce
+        && job.debounce.is_none()
+        && job.terms.serial.is_none()
+        && job.terms.after.is_none();
+    // First, so that a refusal means that nothing was stored.
+    let waiter = Waiter::admit(&call)?;
+    let Accepted { id, duplicate, .. } = store(node, job).await.map_err(refusal)?;
+    let (code, verb) = match duplicate {
+        true => (StatusCode::OK, "exists already"),
+        false => (StatusCode::CREATED, "was enqueued"),
+    };
+    audit::enqueued(&call.request, code, &format!("job {id} {verb}"));
+
+    let status = if is_due { JobStatus::Due } else { JobStatus::Scheduled };
+    let mut outcome = Outcome::unfinished(id, handler, status);
+    // Only the store knows the status of these. The job is stored, so the client gets its id even if
+    // this read fails.
+    if duplicate || !is_due {
+        outcome = match Outcome::read(node.store(), id).await {
+            Ok(stored) => stored,
+            // The existing job may have another handler, by which its result has to be redacted.
+            Err(refusal) if duplicate => return Err(refusal),
+            Err(_) => outcome,
+        };
+    }
+    if let Some(waiter) = waiter {
+        outcome = waiter.wait(outcome).await;
+    }
+    let outcome = outcome.redacted(call.page.access.redaction());
+    Ok(HttpResponse::build(code).json(Enqueued { outcome, duplicate }))
+}
+
+async fn store(node: &Mesh, job: UntypedEnqueue) -> Result<Accepted, EnqueueError> {
+    let mut batch = Batch::new();
+    batch.push_untyped(job);
+    let tickets = match node.enqueue_batch(batch.clone()).await {
+        // A client behind a load balancer cannot choose a node that knows the handler. The job is stored
+        // as the command line would store it.
+        Err(EnqueueError::UnknownHandler(_)) => {
+            Placer::new(node.store().call(Leases).await?).enqueue(node.store(), batch).await?
+        }
+        tickets => tickets?,
+    };
+    Ok(tickets.accepted()[0])
+}
+
+fn refusal(error: EnqueueError) -> Refusal {
+    let status = match error {
+        EnqueueError::TenantBusy { .. } | EnqueueError::Overloaded { .. } => {
+            StatusCode::TOO_MANY_REQUESTS
+        }
+        EnqueueError::Store(error) => return error.into(),
+        EnqueueError::Busy { .. } | EnqueueError::Stopping => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::BAD_REQUEST,
+    };
+    Refusal::new(status, error.to_string())
+}

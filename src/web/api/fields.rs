@@ -1,0 +1,182 @@
+//! Reads query parameters and JSON objects field by field, so that every error names its field.
+
+use std::fmt::{self, Display};
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+
+use actix_web::http::StatusCode;
+use actix_web::web::Query;
+use meshwork_protocol::store::mesh_limits::excerpt;
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use crate::web::refusal::Refusal;
+
+/// The members of a JSON object, in their order and with any repetitions.
+pub(super) struct Members<'a>(pub(super) Vec<(String, &'a RawValue)>);
+
+impl<'de> Deserialize<'de> for Members<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self(Vec::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Members<'de> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(member) = map.next_entry()? {
+            self.0.push(member);
+        }
+        Ok(self)
+    }
+}
+
+/// Named values, none of which is unknown or repeated. A JSON `null` counts as absent.
+pub(super) struct Fields {
+    /// Precedes the names in errors, such as `filter.`.
+    prefix: String,
+    /// A query's values as they were given, or an object's values as JSON text.
+    values: Vec<(String, String)>,
+    is_json: bool,
+}
+
+impl Fields {
+    pub(super) fn of_query(query: &str, known: &[&str]) -> Result<Self, Refusal> {
+        let Query(values) = Query::from_query(query).map_err(|e| Refusal::bad("query", e))?;
+        Self { prefix: String::new(), values, is_json: false }.checked(known)
+    }
+
+    pub(super) fn of_body(body: &[u8], known: &[&str]) -> Result<Self, Refusal> {
+        let members = serde_json::from_slice(body).map_err(|error| {
+            let reason = format!("the body must be a JSON object: {error}");
+            Refusal::new(StatusCode::BAD_REQUEST, reason)
+        })?;
+        Self::of_members(String::new(), members).checked(known)
+    }
+
+    fn of_members(prefix: String, Members(members): Members<'_>) -> Self {
+        let values = members.into_iter().map(|(name, value)| (name, value.get().into())).collect();
+        Self { prefix, values, is_json: true }
+    }
+
+    fn checked(self, known: &[&str]) -> Result<Self, Refusal> {
+        for (nth, (name, _)) in self.values.iter().enumerate() {
+            if !known.contains(&name.as_str()) {
+                let known = if known.is_empty() { "none".into() } else { known.join(", ") };
+                return Err(self.bad(&excerpt(name), format!("unknown name; expected {known}")));
+            }
+            if self.values[..nth].iter().any(|(earlier, _)| earlier == name) {
+                return Err(self.bad(name, "given more than once"));
+            }
+        }
+        Ok(self)
+    }
+
+    pub(super) fn path(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    pub(super) fn bad(&self, name: &str, error: impl Display) -> Refusal {
+        Refusal::bad(&self.path(name), error)
+    }
+
+    fn given(&self, name: &str) -> Option<&str> {
+        let (_, value) = self.values.iter().find(|(it, _)| it == name)?;
+        (!self.is_json || value != "null").then_some(value)
+    }
+
+    fn expected(&self, name: &str, expected: impl Display) -> Refusal {
+        let given = excerpt(self.given(name).unwrap_or("nothing"));
+        self.bad(name, format!("expected {expected}, not `{given}`"))
+    }
+
+    fn parse<T: FromStr<Err: Display>>(&self, name: &str, text: &str) -> Result<T, Refusal> {
+        if text.is_empty() {
+            return Err(self.bad(name, "must not be empty"));
+        }
+        text.parse().map_err(|error| self.bad(name, error))
+    }
+
+    /// Parses a string.
+    pub(super) fn text<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Refusal> {
+        let Some(given) = self.given(name) else { return Ok(None) };
+        if !self.is_json {
+            return self.parse(name, given).map(Some);
+        }
+        let text: String =
+            serde_json::from_str(given).map_err(|_| self.expected(name, "a string"))?;
+        self.parse(name, &text).map(Some)
+    }
+
+    /// Reads a required string that has to be the name of one of `choices`.
+    pub(super) fn choice<T: Copy + serde::Serialize>(
+        &self,
+        name: &str,
+        choices: &[T],
+    ) -> Result<T, Refusal> {
+        let given = Value::from(self.text::<String>(name)?);
+        let names: Vec<_> = choices.iter().map(|choice| serde_json::json!(choice)).collect();
+        let chosen = names.iter().position(|name| *name == given).map(|nth| choices[nth]);
+        let names: Vec<_> = names.iter().filter_map(Value::as_str).collect();
+        chosen.ok_or_else(|| self.expected(name, format!("one of {}", names.join(", "))))
+    }
+
+    /// Reads an integer.
+    pub(super) fn number<T: FromStr + PartialOrd + Display>(
+        &self,
+        name: &str,
+        range: RangeInclusive<T>,
+    ) -> Result<Option<T>, Refusal> {
+        let Some(given) = self.given(name) else { return Ok(None) };
+        let number = given.parse().ok().filter(|number| range.contains(number));
+        let (min, max) = range.into_inner();
+        number
+            .map(Some)
+            .ok_or_else(|| self.expected(name, format!("an integer from {min} to {max}")))
+    }
+
+    /// Parses the strings of a JSON array, or of a query's comma-separated list.
+    pub(super) fn list<T: FromStr<Err: Display>>(
+        &self,
+        name: &str,
+        items_max: usize,
+    ) -> Result<Option<Vec<T>>, Refusal> {
+        let Some(given) = self.given(name) else { return Ok(None) };
+        let items: Vec<String> = if self.is_json {
+            serde_json::from_str(given).map_err(|_| self.expected(name, "an array of strings"))?
+        } else {
+            given.split(',').map(Into::into).collect()
+        };
+        if !(1..=items_max).contains(&items.len()) {
+            return Err(self.bad(name, format!("has {} items; give 1 to {items_max}", items.len())));
+        }
+        items.iter().map(|item| self.parse(name, item)).collect::<Result<_, _>>().map(Some)
+    }
+
+    /// Reads a nested JSON object. A `null` in it is refused, because a client's unset variable must not
+    /// widen a filter.
+    pub(super) fn object(&self, name: &str, known: &[&str]) -> Result<Option<Self>, Refusal> {
+        let Some(given) = self.given(name) else { return Ok(None) };
+        let members = serde_json::from_str(given).map_err(|_| self.expected(name, "an object"))?;
+        let object = Self::of_members(self.path(name) + ".", members).checked(known)?;
+        if let Some((name, _)) = object.values.iter().find(|(_, value)| value == "null") {
+            return Err(object.bad(name, "must not be null; leave it out to match all jobs"));
+        }
+        Ok(Some(object))
+    }
+}
+
+/// Lists the values for the log.
+impl Display for Fields {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let values: Vec<_> = self.values.iter().map(|(name, it)| format!("{name}: {it}")).collect();
+        f.write_str(&values.join(", "))
+    }
+}

@@ -1,0 +1,54 @@
+//! Reads the filter that lists, counts, groups and bulk actions share.
+
+use meshwork_protocol::limits::KEY_BYTES_MAX;
+use meshwork_protocol::store::limits::NUMBER_MAX;
+use meshwork_protocol::store::{JobQuery, JobStatus};
+
+use super::fields::Fields;
+use crate::web::redaction::Redaction;
+use crate::web::refusal::Refusal;
+
+pub(super) const FILTER: &[&str] = &[
+    "status",
+    "queue",
+    "handler",
+    "tenant",
+    "key",
+    "node",
+    "error",
+    "arguments",
+    "accepted_from_ms",
+    "accepted_before_ms",
+];
+
+pub(super) fn read(fields: &Fields, redaction: &Redaction) -> Result<JobQuery, Refusal> {
+    let mut query = JobQuery::default();
+    query.statuses = fields.list("status", JobStatus::ALL.len())?.unwrap_or_default();
+    query.queue = fields.text("queue")?;
+    query.handler = fields.text("handler")?;
+    query.tenant = fields.text("tenant")?;
+    query.key = short_text(fields, "key")?;
+    query.node = fields.text("node")?;
+    query.error = short_text(fields, "error")?;
+    query.arguments = short_text(fields, "arguments")?;
+    query.accepted_from_ms = fields.number("accepted_from_ms", 0..=NUMBER_MAX)?;
+    query.accepted_before_ms = fields.number("accepted_before_ms", 0..=NUMBER_MAX)?;
+    if query.arguments.is_some() && redaction.is_active() {
+        let reason = "this server redacts arguments, and a search would reveal them; filter by \
+                      tenant, key or error instead";
+        return Err(Refusal::forbidden(reason).of_field(&fields.path("arguments")));
+    }
+    Ok(query)
+}
+
+fn short_text(fields: &Fields, name: &str) -> Result<Option<String>, Refusal> {
+    match fields.text::<String>(name)? {
+        Some(text) if text.len() > KEY_BYTES_MAX => Err(fields
+            .bad(name, format!("has {} bytes, at most {KEY_BYTES_MAX} are allowed", text.len()))),
+        // PostgreSQL would reject the statement.
+        Some(text) if text.contains('\0') => {
+            Err(fields.bad(name, "contains a NUL character; remove it"))
+        }
+        text => Ok(text),
+    }
+}

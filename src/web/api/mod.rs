@@ -1,0 +1,21 @@
+//! The stable HTTP API under `/api/v1`, which `openapi.json` describes.
+//!
+//! `routes` holds the table of routes. It authenticates each request and reads its input, so a handler
+//! receives a `Call` that has passed those checks.
+
+mod call;
+mod changes;
+mod controls;
+mod detail;
+mod enqueue;
+mod fields;
+mod filter;
+mod new_job;
+mod outcome;
+mod overview;
+mod routes;
+mod schedules;
+mod search;
+mod timeline;
+
+pub(super) use routes::scope;

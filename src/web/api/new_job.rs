@@ -1,0 +1,51 @@
+//! Reads the JSON form of a job from a request's body, and finds the field at fault if it is invalid.
+
+use actix_web::http::StatusCode;
+use meshwork_actors::jobs::enqueue::UntypedEnqueue;
+use meshwork_actors::request::json::{JobJson, JsonError};
+use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::limits::ARGUMENT_BYTES_MAX;
+use meshwork_protocol::store::mesh_limits::excerpt;
+use serde_json::Value;
+
+use super::fields::Members;
+use crate::web::refusal::Refusal;
+
+/// More than the JSON form has, so a longer object has an unknown or repeated field among these.
+const MEMBERS_MAX: usize = 32;
+
+pub(super) fn read(body: &[u8]) -> Result<UntypedEnqueue, Refusal> {
+    JobJson::parse(body).and_then(JobJson::into_request).map_err(|error| {
+        let refusal = |status| Refusal::new(status, error.to_string());
+        let Ok(Members(members)) = serde_json::from_slice(body) else {
+            return refusal(StatusCode::BAD_REQUEST);
+        };
+        // The field at fault is the one with which the start of the object first has the same error.
+        let mut start = Vec::new();
+        for (name, value) in members.into_iter().take(MEMBERS_MAX) {
+            start.push(format!("{}:{value}", Value::from(name.as_str())));
+            if error_of(&start).is_some_and(|it| gist(&it) == gist(&error)) {
+                let is_large = name == "arguments" && value.get().len() > ARGUMENT_BYTES_MAX;
+                let status =
+                    if is_large { StatusCode::PAYLOAD_TOO_LARGE } else { StatusCode::BAD_REQUEST };
+                return refusal(status).of_field(&excerpt(&name));
+            }
+        }
+        // No given field is at fault, and only one is required.
+        refusal(StatusCode::BAD_REQUEST).of_field("handler")
+    })
+}
+
+/// Checks the object of these members, which need not name a handler yet.
+fn error_of(members: &[String]) -> Option<JsonError> {
+    let job = JobJson::parse(format!("{{{}}}", members.join(",")).as_bytes());
+    let handler = |job: &JobJson| job.handler.clone().or_else(|| HandlerName::new("any").ok());
+    job.and_then(|job| JobJson { handler: handler(&job), ..job }.into_request()).err()
+}
+
+/// Returns an error's message without the position, which depends on the layout of the text.
+fn gist(error: &JsonError) -> String {
+    let message = error.to_string();
+    let ends = [", at column ", ", in line ", " (the field `"].map(|mark| message.find(mark));
+    message[..ends.into_iter().flatten().min().unwrap_or(message.len())].into()
+}

@@ -1,0 +1,132 @@
+//! Reads and awaits the outcome of a job.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_actors::jobs::messages::Await;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::id::{HandlerName, JobId};
+use meshwork_protocol::job::Recorded;
+use meshwork_protocol::store::{Describe, JobStatus, Lookup, ReadJob};
+use serde::{Serialize, Serializer};
+use serde_json::value::RawValue;
+use tokio::sync::SemaphorePermit;
+
+use super::call::{Call, Reply, ok};
+use crate::node::Mesh;
+use crate::web::dashboard::Shared;
+use crate::web::jobs::not_found;
+use crate::web::redaction::{JobPart, Redaction};
+use crate::web::refusal::Refusal;
+
+/// Many proxies and clients give up on a response after a minute.
+const WAIT_S_MAX: u64 = 60;
+
+#[derive(Serialize)]
+pub(super) struct Outcome {
+    id: JobId,
+    status: JobStatus,
+    finished: bool,
+    #[serde(serialize_with = "embedded")]
+    result: Option<Arc<str>>,
+    error: Option<String>,
+    #[serde(skip)]
+    handler: HandlerName,
+}
+
+fn embedded<S: Serializer>(json: &Option<Arc<str>>, to: S) -> Result<S::Ok, S::Error> {
+    json.as_deref().and_then(|json| serde_json::from_str::<&RawValue>(json).ok()).serialize(to)
+}
+
+impl Outcome {
+    pub(super) fn unfinished(id: JobId, handler: HandlerName, status: JobStatus) -> Self {
+        Self { id, status, finished: false, result: None, error: None, handler }
+    }
+
+    pub(super) async fn read(store: &StoreHandle, id: JobId) -> Result<Self, Refusal> {
+        let mut job = store.call(Describe::Jobs(vec![id])).await?.pop();
+        // The id of a duplicate from the inbox stands for another job.
+        if job.is_none()
+            && let Some(record) = store.call(ReadJob { job: id }).await?
+        {
+            job = store.call(Describe::Jobs(vec![record.spec.id])).await?.pop();
+        }
+        let job = job.ok_or_else(|| not_found(id))?;
+        if !job.status.is_final() {
+            return Ok(Self {
+                error: job.error,
+                ..Self::unfinished(job.id, job.handler, job.status)
+            });
+        }
+        let row = store.call(Lookup { jobs: vec![job.id] }).await?.pop();
+        // Without an outcome, the job was retried between the two reads.
+        let recorded = row.ok_or_else(|| not_found(id))?.recorded;
+        Ok(Self::unfinished(job.id, job.handler, JobStatus::Due).with(recorded))
+    }
+
+    fn with(self, recorded: Option<Recorded>) -> Self {
+        let cancelled = |why: &str| (JobStatus::Cancelled, None, Some(why.to_owned()));
+        let (status, result, error) = match recorded {
+            None => return self,
+            Some(Recorded::Succeeded(result)) => (JobStatus::Succeeded, Some(result), None),
+            Some(Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. }) => {
+                (JobStatus::Dead, None, Some(error))
+            }
+            Some(Recorded::Expired) => cancelled("the job expired before it started"),
+            Some(Recorded::DependencyFailed) => cancelled("a prerequisite did not succeed"),
+            Some(_) => cancelled("the job was cancelled"),
+        };
+        Self { status, finished: true, result, error, ..self }
+    }
+
+    pub(super) fn redacted(mut self, redaction: &Redaction) -> Self {
+        if let Some(result) = &mut self.result {
+            redaction.apply(self.handler.as_str(), JobPart::Result, result);
+        }
+        self
+    }
+}
+
+/// A request's place among those that wait for outcomes.
+pub(super) struct Waiter<'a> {
+    page: &'a Shared,
+    node: &'a Mesh,
+    limit: Duration,
+    _admitted: SemaphorePermit<'a>,
+}
+
+impl<'a> Waiter<'a> {
+    /// Returns `None` if the request does not ask to wait.
+    pub(super) fn admit(Call { page, query, .. }: &'a Call) -> Result<Option<Self>, Refusal> {
+        let Some(seconds @ 1..) = query.number("wait_s", 0..=WAIT_S_MAX)? else { return Ok(None) };
+        let (node, limit) = (page.node("wait for outcomes")?, Duration::from_secs(seconds));
+        Ok(Some(Self { page, node, limit, _admitted: page.admit_waiter()? }))
+    }
+
+    /// Waits until the job finishes, the time is up, or the node or the dashboard stops. Returns the
+    /// latest that is known of the job.
+    pub(super) async fn wait(self, known: Outcome) -> Outcome {
+        if known.finished {
+            return known;
+        }
+        tokio::select! {
+            Ok(Ok(recorded)) = self.node.outcomes().send(Await(known.id)) => {
+                return known.with(Some(recorded));
+            }
+            _ = self.node.stopped() => {}
+            () = self.page.closed() => {}
+            () = actix_rt::time::sleep(self.limit) => {}
+        }
+        // Each waiter reads at most once per second, so this needs no ration.
+        Outcome::read(self.node.store(), known.id).await.unwrap_or(known)
+    }
+}
+
+pub(super) async fn read(call: Call) -> Reply {
+    let (id, waiter) = (call.job()?, Waiter::admit(&call)?);
+    let mut outcome = call.page.look_up(async move |store| Outcome::read(store, id).await).await?;
+    if let Some(waiter) = waiter {
+        outcome = waiter.wait(outcome).await;
+    }
+    ok(outcome.redacted(call.page.access.redaction()))
+}

@@ -1,0 +1,51 @@
+//! Arranges what the store has recorded about a job in order of time.
+
+use meshwork_protocol::id::NodeId;
+use meshwork_protocol::store::{AttemptError, FoundJob, JobStatus, StepRecord};
+use serde::Serialize;
+
+#[derive(Default, Serialize)]
+pub(super) struct Event<'a> {
+    at_ms: u64,
+    event: &'static str,
+    node: Option<&'a NodeId>,
+    attempt: Option<u32>,
+    text: Option<&'a str>,
+}
+
+pub(super) fn of<'a>(
+    job: &'a FoundJob,
+    errors: &'a [AttemptError],
+    steps: &'a [StepRecord],
+) -> Vec<Event<'a>> {
+    let steps = steps.iter().map(|step| Event {
+        at_ms: step.at_ms,
+        event: if step.wakes_in.is_some() { "sleep" } else { "step" },
+        node: None,
+        attempt: Some(step.attempt),
+        text: Some(&step.name),
+    });
+    let failures = errors.iter().map(|failure| Event {
+        at_ms: failure.at_ms,
+        event: "failed",
+        node: Some(&failure.node),
+        attempt: Some(failure.attempt),
+        text: Some(&failure.error),
+    });
+    let mut history: Vec<_> = steps.chain(failures).collect();
+    history.sort_by_key(|event| event.at_ms);
+
+    let due = job.due_ms.filter(|_| !job.status.is_final() && job.status != JobStatus::Running);
+    let due = due.map(|at_ms| Event { at_ms, event: "due", ..Event::default() });
+    let end = job.finished_ms.filter(|_| job.status.is_final()).map(|at_ms| Event {
+        at_ms,
+        event: job.status.name(),
+        node: job.node.as_ref(),
+        attempt: Some(job.attempts).filter(|attempts| *attempts > 0),
+        // A dead job's error is usually that of its last failure.
+        text: job.error.as_deref().filter(|it| errors.last().is_none_or(|last| last.error != *it)),
+    });
+    // The first and last events keep their places, even if the clocks that timed them disagree.
+    let accepted = Event { at_ms: job.accepted_ms, event: "accepted", ..Event::default() };
+    [accepted].into_iter().chain(history).chain(due).chain(end).collect()
+}

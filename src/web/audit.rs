@@ -1,0 +1,128 @@
+//! Logs each request for a change once: who sent it, from where, what it asked for, and the result.
+//!
+//! A middleware writes the entries, so no route can forget to. Requests that were not authenticated are
+//! not logged, because anybody could fill the log with them.
+
+use std::cell::{Cell, OnceCell};
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use actix_web::body::{BoxBody, MessageBody};
+use actix_web::dev::{ServiceRequest, ServiceResponse};
+use actix_web::http::StatusCode;
+use actix_web::middleware::Next;
+use actix_web::{HttpMessage, HttpRequest};
+use serde_json::Value;
+
+use crate::web::user::Caller;
+
+/// The most bytes of one text in an entry. It has room for about 100 job ids.
+const TEXT_BYTES_MAX: usize = 4 << 10;
+
+struct Entry {
+    request: String,
+    peer: Option<SocketAddr>,
+    forwarded_for: Option<String>,
+    caller: OnceCell<Caller>,
+    detail: OnceCell<String>,
+    is_written: Cell<bool>,
+}
+
+/// Writes an entry unless it was written before. A macro, because a target has to be a constant.
+///
+/// Every text is a field of type `str`, which subscribers quote and escape.
+macro_rules! write_entry {
+    ($target:literal, $entry:expr, $status:expr, $result:expr) => {
+        if let Some(caller) = $entry.caller.get()
+            && !$entry.is_written.replace(true)
+        {
+            tracing::info!(
+                target: $target,
+                user = caller.name().map(shortened),
+                via = caller.via(),
+                peer = $entry.peer.map(tracing::field::display),
+                forwarded_for = $entry.forwarded_for.as_deref().map(shortened),
+                request = shortened(&$entry.request),
+                detail = $entry.detail.get().map(|detail| shortened(detail)),
+                status = $status.map(|status: StatusCode| status.as_u16()),
+                result = shortened($result),
+                "change requested over HTTP",
+            );
+        }
+    };
+}
+
+fn shortened(text: &str) -> &str {
+    &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        let result = "unknown, because the connection was closed; the change may have been made";
+        write_entry!("meshwork::audit", self, None, result);
+    }
+}
+
+fn entry_of(request: &HttpRequest) -> Option<Rc<Entry>> {
+    request.extensions().get().cloned()
+}
+
+/// Notes who sent the request.
+pub(super) fn identify(request: &HttpRequest, caller: &Caller) {
+    if let Some(entry) = entry_of(request) {
+        entry.caller.get_or_init(|| caller.clone());
+    }
+}
+
+/// Notes what the request's body asks for. `detail` must not contain a job's arguments.
+pub(super) fn describe(request: &HttpRequest, detail: String) {
+    if let Some(entry) = entry_of(request) {
+        entry.detail.get_or_init(|| detail);
+    }
+}
+
+/// Writes the entry of an enqueued job now, because the response may wait for the job and contain its
+/// result. These entries have their own target, so that a busy service can turn them off.
+pub(super) fn enqueued(request: &HttpRequest, status: StatusCode, result: &str) {
+    if let Some(entry) = entry_of(request) {
+        write_entry!("meshwork::audit::enqueue", entry, Some(status), result);
+    }
+}
+
+/// The middleware.
+pub(super) async fn log_changes(
+    request: ServiceRequest,
+    next: Next<BoxBody>,
+) -> actix_web::Result<ServiceResponse> {
+    if request.method().is_safe() {
+        return next.call(request).await;
+    }
+    let forwarded_for = ["x-forwarded-for", "forwarded", "x-real-ip"]
+        .into_iter()
+        .find_map(|name| request.headers().get(name));
+    let entry = Rc::new(Entry {
+        request: format!("{} {}", request.method(), request.uri()),
+        peer: request.peer_addr(),
+        forwarded_for: forwarded_for.map(|it| String::from_utf8_lossy(it.as_bytes()).into()),
+        caller: OnceCell::new(),
+        detail: OnceCell::new(),
+        is_written: Cell::new(false),
+    });
+    request.extensions_mut().insert(entry.clone());
+    let response = next.call(request).await?;
+    if entry.is_written.get() {
+        return Ok(response);
+    }
+    Ok(response.map_body(|head, body| {
+        let body = body.try_into_bytes();
+        let result = body.as_deref().map(result_of).unwrap_or_default();
+        write_entry!("meshwork::audit", entry, Some(head.status), &result);
+        body.map_or_else(|stream| stream, BoxBody::new)
+    }))
+}
+
+/// Returns the sentence of a response, or else its whole JSON text.
+fn result_of(body: &[u8]) -> String {
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
+    body["done"].as_str().or(body["error"].as_str()).map_or_else(|| body.to_string(), Into::into)
+}

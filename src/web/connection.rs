@@ -1,0 +1,78 @@
+//! Limits on each connection of the standalone server that actix-web does not have.
+
+use std::any::Any;
+use std::cell::Cell;
+use std::os::fd::{AsFd, OwnedFd};
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix_rt::time::sleep;
+use actix_web::HttpRequest;
+use actix_web::body::MessageBody;
+use actix_web::dev::{Extensions, ServiceRequest, ServiceResponse};
+use actix_web::middleware::Next;
+use rustix::net::Shutdown;
+use tokio::net::TcpStream;
+
+/// The time for a client to send the head of its request.
+pub(super) const HEAD_LIMIT: Duration = Duration::from_secs(2);
+/// The time for an authenticated client to send a body. It suffices for 1 MiB at 1 Mbit/s.
+pub(super) const BODY_LIMIT: Duration = Duration::from_secs(10);
+
+/// A second handle of a socket.
+struct Connection {
+    socket: OwnedFd,
+    has_asked: Cell<bool>,
+    awaits_body: Cell<bool>,
+}
+
+impl Connection {
+    fn shut(&self, how: Shutdown) {
+        // The client may have gone.
+        let _ = rustix::net::shutdown(&self.socket, how);
+    }
+}
+
+/// Closes the socket for reading soon after it was accepted. The response is not affected.
+///
+/// actix-web limits only the time for a request's head. It would wait forever for the rest of a chunked
+/// body, even one that no handler reads.
+pub(super) fn stop_reading_soon(stream: &dyn Any, data: &mut Extensions) {
+    let stream = stream.downcast_ref::<TcpStream>();
+    let Some(Ok(socket)) = stream.map(|it| it.as_fd().try_clone_to_owned()) else { return };
+    let (has_asked, awaits_body) = Default::default();
+    let connection = Rc::new(Connection { socket, has_asked, awaits_body });
+    let open = Rc::downgrade(&connection);
+    data.insert(connection);
+    actix_rt::spawn(async move {
+        sleep(HEAD_LIMIT * 3 / 2).await;
+        if open.upgrade().is_some_and(|it| it.awaits_body.get()) {
+            sleep(BODY_LIMIT).await;
+        }
+        open.upgrade().inspect(|it| it.shut(Shutdown::Read));
+    });
+}
+
+/// Keeps the request's socket open for reading for another [`BODY_LIMIT`]. Does nothing in other servers.
+pub(super) fn await_body(request: &HttpRequest) {
+    if let Some(connection) = request.conn_data::<Rc<Connection>>() {
+        connection.awaits_body.set(true);
+    }
+}
+
+/// Ends a connection at its second request.
+///
+/// Even without keep-alive, actix-web answers all pipelined requests, and buffers the responses for a
+/// client that reads slowly.
+pub(super) async fn answer_once(
+    request: ServiceRequest,
+    next: Next<impl MessageBody>,
+) -> actix_web::Result<ServiceResponse<impl MessageBody>> {
+    if let Some(connection) = request.conn_data::<Rc<Connection>>()
+        && connection.has_asked.replace(true)
+    {
+        connection.shut(Shutdown::Both);
+        return Err(actix_web::error::ErrorBadRequest(""));
+    }
+    next.call(request).await
+}

@@ -1,0 +1,124 @@
+//! Hides parts of jobs' arguments and results before they leave the server.
+
+use std::sync::Arc;
+
+use meshwork_protocol::job::JobSpec;
+use meshwork_protocol::store::{JobRecord, StepRecord};
+use serde_json::Value;
+
+/// The value that stands for a hidden one.
+pub(super) const REDACTED: &str = "[redacted]";
+
+/// The part of a job that the closure of [`Access::redact`](crate::web::Access::redact) is given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobPart {
+    /// The arguments that the job was enqueued with.
+    Arguments,
+    /// The result that the handler returned.
+    Result,
+    /// The result of one of the job's [steps](crate::JobContext::step).
+    Step,
+}
+
+pub(super) type Rule = Box<dyn Fn(&str, JobPart, &mut Value) + Send + Sync>;
+
+/// The rules of a dashboard, which are applied in order.
+#[derive(Default)]
+pub(super) struct Redaction(pub(super) Vec<Rule>);
+
+impl Redaction {
+    pub(super) fn is_active(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    /// Redacts a JSON text in place. Returns whether anything was hidden.
+    pub(super) fn apply(&self, handler: &str, part: JobPart, json: &mut Arc<str>) -> bool {
+        if !self.is_active() {
+            return false;
+        }
+        // The rules cannot inspect a text that is nested too deeply to parse.
+        let Ok(original) = serde_json::from_str::<Value>(json) else {
+            *json = Value::from(REDACTED).to_string().into();
+            return true;
+        };
+        let mut value = original.clone();
+        self.0.iter().for_each(|rule| rule(handler, part, &mut value));
+        // Even an unchanged value is written anew, because the rules saw only the last of repeated keys.
+        *json = value.to_string().into();
+        value != original
+    }
+
+    /// Redacts a job and its steps in place. Returns whether anything was hidden.
+    pub(super) fn apply_to_job(&self, record: &mut JobRecord, steps: &mut [StepRecord]) -> bool {
+        if !self.is_active() {
+            return false;
+        }
+        let JobSpec { handler, arguments, .. } = Arc::make_mut(&mut record.spec);
+        let steps = steps.iter_mut().filter_map(|step| step.result.as_mut());
+        let parts = [(JobPart::Arguments, arguments)]
+            .into_iter()
+            .chain(record.result.as_mut().map(|result| (JobPart::Result, result)))
+            .chain(steps.map(|result| (JobPart::Step, result)));
+        parts.fold(false, |hidden, (part, json)| self.apply(handler.as_str(), part, json) | hidden)
+    }
+
+    /// Redacts the start of a job's arguments. Returns `None` if the preview is only a fragment, which the
+    /// rules cannot inspect.
+    pub(super) fn preview(&self, handler: &str, preview: &str) -> Option<Arc<str>> {
+        if self.is_active() && serde_json::from_str::<Value>(preview).is_err() {
+            return None;
+        }
+        let mut preview = preview.into();
+        self.apply(handler, JobPart::Arguments, &mut preview);
+        Some(preview)
+    }
+}
+
+/// Hides the values of the fields with these lowercase names, at any depth.
+pub(super) fn hide_fields(names: &[String], value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| hide_fields(names, item)),
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                if names.contains(&name.to_lowercase()) {
+                    *value = REDACTED.into();
+                } else {
+                    hide_fields(names, value);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hiding_pins() -> Redaction {
+        Redaction(vec![Box::new(|_, _, value| hide_fields(&["pin".into()], value))])
+    }
+
+    #[test]
+    fn no_spelling_of_a_field_escapes() {
+        let deep = format!("{}{{\"pin\":1}}{}", "[".repeat(200), "]".repeat(200));
+        for (json, expected, is_hidden) in [
+            (r#"[{"a":{"PIN":[1]}},2]"#, r#"[{"a":{"PIN":"[redacted]"}},2]"#, true),
+            (r#"{"\u0070in":1}"#, r#"{"pin":"[redacted]"}"#, true),
+            (r#"{"a":{"pin":1},"a":2}"#, r#"{"a":2}"#, false),
+            (&deep, r#""[redacted]""#, true),
+            (r#"{"pins":"pin"}"#, r#"{"pins":"pin"}"#, false),
+        ] {
+            let mut json = json.into();
+            assert_eq!(hiding_pins().apply("h", JobPart::Arguments, &mut json), is_hidden);
+            assert_eq!(&*json, expected);
+        }
+    }
+
+    #[test]
+    fn a_fragment_is_shown_only_without_rules() {
+        assert_eq!(hiding_pins().preview("h", r#"{"pin":"12"#), None);
+        assert_eq!(Redaction::default().preview("h", "{\"pin").as_deref(), Some("{\"pin"));
+    }
+}

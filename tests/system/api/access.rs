@@ -1,0 +1,110 @@
+//! Every route with every role, and the checks against forged requests.
+
+use actix_web::{HttpMessage, HttpRequest, error};
+use meshwork::web::{Access, Role, User, WebError};
+use meshwork_test_support::web::TOKEN;
+use serde_json::json;
+
+use super::client::NO_JOB;
+use super::contract::CONTRACT;
+use super::shop::{Account, Shop};
+
+const READ_TOKEN: &str = "look-but-do-not-touch";
+const SAME_ORIGIN: &str = "Sec-Fetch-Site: same-origin";
+const PAUSE: &str = "POST /queues/q/pause";
+const RELEASED: [&str; 11] = [
+    "GET /metrics",
+    "GET /api/flow?of=all",
+    "GET /api/owner?of=k",
+    "GET /api/counts",
+    "GET /api/jobs",
+    "GET /api/jobs/{id}",
+    "POST /api/jobs/{id}/retry",
+    "POST /api/jobs/{id}/retry-dependants",
+    "POST /api/jobs/{id}/cancel",
+    "POST /api/replay",
+    "POST /api/demo/kill/a",
+];
+
+async fn login(request: HttpRequest) -> actix_web::Result<Option<User>> {
+    actix_rt::task::yield_now().await;
+    let Some(Account(name)) = request.extensions().get().cloned() else { return Ok(None) };
+    match name.as_str() {
+        "ada" => Ok(Some(User::new(name, Role::Operator))),
+        "bob" => Ok(Some(User::new(name, Role::Viewer))),
+        _ => Err(error::ErrorForbidden("an internal reason")),
+    }
+}
+
+#[actix::test]
+async fn each_route_admits_exactly_the_roles_that_it_should() {
+    let shop = Shop::start(None, |it| it.read_token(READ_TOKEN).unwrap().or_login(login)).await;
+    let browser = shop.anonymous.with(SAME_ORIGIN);
+    // The refusals of a read and of a change.
+    for (who, api, refusals) in [
+        ("nobody", browser.clone(), [Some(401), Some(401)]),
+        ("a customer", browser.with("Cookie: account=eve"), [Some(403), Some(403)]),
+        ("the read token", browser.with_token(READ_TOKEN), [None, Some(403)]),
+        ("a viewer", browser.with("Cookie: account=bob"), [None, Some(403)]),
+        ("the token", browser.with_token(TOKEN), [None, None]),
+        ("an operator", browser.with("Cookie: account=ada"), [None, None]),
+    ] {
+        let current = CONTRACT.routes.iter().map(|route| (route.as_str(), true));
+        for (route, is_current) in current.chain(RELEASED.map(|route| (route, false))) {
+            let request = route.replace("{id}", NO_JOB).replace("{name}", "none");
+            let response = match is_current {
+                true => api.send(&request, "").await,
+                false => api.released(&request).await,
+            };
+            let refusal = Some(response.status).filter(|status| matches!(status, 401 | 403));
+            let expected = refusals[usize::from(!route.starts_with("GET"))];
+            assert_eq!(refusal, expected, "{who}, {route}: {response:?}");
+            assert!(response.status < 500, "{who}, {route}: {response:?}");
+            assert!(!response.body.to_string().contains("an internal reason"));
+        }
+        assert_eq!(api.released("GET /healthz").await.status, 200, "{who}");
+    }
+
+    for (api, role, user) in [
+        (browser.with_token(READ_TOKEN), "viewer", None),
+        (browser.with_token(TOKEN), "operator", None),
+        (browser.with("Cookie: account=bob"), "viewer", Some("bob")),
+        // The application's own bearer token is not a wrong guess.
+        (browser.with("Cookie: account=ada").with_token("a-jwt"), "operator", Some("ada")),
+    ] {
+        let session = api.ok("GET /session").await;
+        assert_eq!(json!([session["role"], session["user"]]), json!([role, user]));
+    }
+    let refused = browser.with_token("a-guess").send("GET /session", "").await;
+    assert!(refused.status == 401 && !refused.head.contains("www-authenticate"), "{refused:?}");
+}
+
+#[actix::test]
+async fn only_a_token_may_change_without_stating_its_origin() {
+    let shop = Shop::start(None, |access| access.or_login(login)).await;
+    let ada = shop.anonymous.with("Cookie: account=ada");
+    for (header, with_token, with_cookie) in [
+        ("Accept: */*", 200, 403),
+        (SAME_ORIGIN, 200, 200),
+        ("Origin: http://localhost", 200, 200),
+        ("Origin: http://localhost:81", 403, 403),
+        ("Origin: null", 403, 403),
+        ("Sec-Fetch-Site: same-site", 403, 403),
+        ("Sec-Fetch-Site: cross-site", 403, 403),
+        ("Host: other.example", 421, 421),
+    ] {
+        shop.api.with(header).expect(with_token, PAUSE, "").await;
+        ada.with(header).expect(with_cookie, PAUSE, "").await;
+    }
+    assert_eq!(shop.api.released("POST /api/replay").await.status, 403);
+}
+
+#[actix::test]
+async fn a_login_alone_admits_no_local_client_and_tokens_must_differ() {
+    let shop = Shop::start(None, |_| Access::login(login)).await;
+    shop.anonymous.expect(401, "GET /overview", "").await;
+    shop.anonymous.with("Cookie: account=bob").ok("GET /overview").await;
+
+    let with = |read_token| Access::token(TOKEN).unwrap().read_token(read_token).unwrap_err();
+    assert!(matches!((with(TOKEN), with("short")), (WebError::SameToken, WebError::Token)));
+}

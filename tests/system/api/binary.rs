@@ -1,0 +1,154 @@
+//! The API of the `meshwork` binary: its flags, its log, the limits of its server, and the demo.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use meshwork_test_support::web::{Running, meshwork};
+use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt;
+
+use super::client::{Api, NO_JOB, Response, column, text};
+use super::contract::CONTRACT;
+
+const NODE: &str = "node --id a --bind 127.0.0.1:0 --http 127.0.0.1:0";
+
+/// Starts the binary with its log in the file `log`, and returns a client with the printed token, if any.
+async fn start(folder: &Path, args: &str) -> (Running, Api) {
+    let log = File::create(folder.join("log")).unwrap();
+    let node = Running::of(meshwork(folder, args).stderr(log)).await;
+    let api = Api::new(node.address, "");
+    let api = node.url.split_once("#token=").map_or(api.clone(), |(_, it)| api.with_token(it));
+    (node, api)
+}
+
+fn audit_lines(folder: &Path) -> Vec<String> {
+    let log = fs::read_to_string(folder.join("log")).unwrap();
+    log.lines().filter(|line| line.contains("meshwork::audit")).map(Into::into).collect()
+}
+
+#[actix::test]
+async fn the_flags_set_roles_and_redaction_and_each_change_is_logged_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    for name in ["write", "read"] {
+        meshwork(folder, &format!("keygen --out {name}")).output().await.unwrap();
+    }
+    for (flags, words) in [
+        ("--http-read-token-file read", "--http-token-file"),
+        ("--http-token-file read --http-read-token-file read", "--http-read-token-file: read: "),
+        ("--http-redact *", "--http-redact-all"),
+    ] {
+        let output = meshwork(folder, &format!("{NODE} {flags}")).output().await.unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains(words), "{output:?}");
+    }
+    let flags = "--http-token-file write --http-read-token-file read --http-redact pin,card";
+    let (node, nobody) = start(folder, &format!("{NODE} {flags} --log-format json")).await;
+    let with = |file| nobody.with_token(fs::read_to_string(folder.join(file)).unwrap().trim());
+    let (operator, viewer) = (with("write").with("X-Forwarded-For: 192.0.2.7"), with("read"));
+
+    let id = operator.enqueue(json!({ "handler": "pay", "arguments": { "card": "s3cret" } })).await;
+    let job = viewer.ok(&format!("GET /jobs/{id}")).await;
+    assert_eq!(job["arguments"], json!({ "card": "[redacted]" }));
+    let refused = nobody.send("POST /queues/q/pause", "").await;
+    assert!(refused.status == 401 && refused.head.contains("www-authenticate: bearer"));
+    viewer.expect(403, "POST /queues/q/pause", "").await;
+    operator.expect(200, "PUT /limits", r#"{"scope":"queue","pattern":"q","concurrency":1}"#).await;
+    let browser = operator.with("Sec-Fetch-Site: same-origin");
+    assert_eq!(browser.released(&format!("POST /api/jobs/{id}/cancel")).await.status, 200);
+    node.interrupt().await;
+
+    let lines = audit_lines(folder);
+    assert!(!lines.concat().contains("s3cret"));
+    let entries: Value =
+        lines.iter().map(|it| serde_json::from_str::<Value>(it).unwrap()).collect();
+    let cancel = format!("POST /api/jobs/{id}/cancel");
+    let requests =
+        ["POST /api/v1/jobs", "POST /api/v1/queues/q/pause", "PUT /api/v1/limits", &cancel];
+    assert_eq!(column(&entries, "request"), json!(requests));
+    assert_eq!(column(&entries, "via"), json!(["token", "read token", "token", "token"]));
+    assert_eq!(column(&entries, "status"), json!([201, 403, 200, 200]));
+    assert_eq!(entries[0]["result"], format!("job {id} was enqueued"));
+    assert_eq!(entries[2]["detail"], r#"scope: "queue", pattern: "q", concurrency: 1"#);
+    assert_eq!(entries[2]["result"], "the limit of queue q is set");
+    assert_eq!(entries[2]["forwarded_for"], "192.0.2.7");
+    assert!(text(&entries[2]["peer"]).starts_with("127.0.0.1:"));
+}
+
+#[actix::test]
+async fn a_local_client_views_and_its_text_cannot_forge_a_log_line() {
+    let folder = tempfile::tempdir().unwrap();
+    let (node, api) = start(folder.path(), &format!("{NODE} --http-redact-all")).await;
+    let (local, mut roles) = (Api::new(node.address, ""), Vec::new());
+    for api in [&api, &local, &local.with_token("that-of-the-last-start")] {
+        roles.push(api.ok("GET /session").await["role"].take());
+    }
+    assert_eq!(roles, ["operator", "viewer", "viewer"]);
+    assert_eq!(api.ok("GET /session").await["redacts"], true);
+    api.expect(404, "POST /schedules/a%0Ameshwork::audit%1B%5B2J/pause", "").await;
+    node.interrupt().await;
+    let lines = audit_lines(folder.path());
+    assert!(lines.len() == 1 && lines[0].contains(r"a\nmeshwork::audit\u{1b}[2J"), "{lines:?}");
+}
+
+#[actix::test]
+async fn waiting_requests_and_slow_bodies_leave_room_for_probes_and_pages() {
+    let folder = tempfile::tempdir().unwrap();
+    let (node, api) = start(folder.path(), NODE).await;
+    let job = api.enqueue(json!({ "handler": "later" })).await;
+    let wait = format!("GET /jobs/{job}/outcome?wait_s=60");
+    let mut waiters: FuturesUnordered<_> = (0..70).map(|_| api.send(&wait, "")).collect();
+    for _ in 64..70 {
+        let refused = waiters.next().await.unwrap();
+        assert_eq!((refused.status, &refused.body["field"]), (503, &json!("wait_s")));
+    }
+    api.expect(503, "POST /jobs?wait_s=1", r#"{"handler":"later"}"#).await;
+    assert_eq!(api.ok("GET /jobs/count").await["count"], 1);
+
+    // Both the waiters and this body outlast the time that the server allows for a request's head.
+    let upload = async {
+        let body = json!({ "handler": "later", "arguments": "x".repeat(1_000_000) }).to_string();
+        let mut stream = api.open("POST /api/v1/jobs", body.len()).await;
+        for part in body.as_bytes().chunks(body.len().div_ceil(4)) {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            stream.write_all(part).await.unwrap();
+        }
+        assert_eq!(Response::read(stream).await.status, 201);
+    };
+    let page = async |_| {
+        for _ in 0..3 {
+            tokio::join!(api.ok("GET /overview"), api.ok("GET /jobs"), api.ok("GET /jobs/count"));
+            assert_eq!(api.released("GET /healthz").await.status, 200);
+        }
+    };
+    tokio::join!(upload, join_all((0..10).map(page)));
+
+    api.ok(&format!("POST /jobs/{job}/cancel")).await;
+    let outcomes: Vec<_> = waiters.map(|it| it.body["status"].clone()).collect().await;
+    assert_eq!(outcomes, ["cancelled"; 64]);
+    node.interrupt().await;
+}
+
+#[actix::test]
+async fn the_demo_serves_the_api_and_refuses_what_would_upset_its_verification() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("file"), "text\n").unwrap();
+    let args = "demo file --nodes=2 --work-ms=0 --page --http=127.0.0.1:0";
+    let (demo, api) = start(folder.path(), args).await;
+    assert_eq!(api.ok("GET /session").await["demo"], true);
+    api.until("GET /jobs?limit=1", "/jobs/0/status", "succeeded").await;
+    let job = text(&api.ok("GET /jobs?limit=1").await["jobs"][0]["id"]);
+    for route in CONTRACT.routes.iter().filter(|route| route.starts_with("GET")) {
+        api.ok(&route.replace("{id}", &job)).await;
+    }
+    api.expect(409, "POST /jobs", r#"{"handler":"digest"}"#).await;
+    api.expect(409, "POST /jobs/bulk", r#"{"action":"delete","filter":{}}"#).await;
+    api.expect(409, &format!("DELETE /jobs/{job}"), "").await;
+    api.expect(409, "POST /nodes/any/drain", "").await;
+    api.expect(404, &format!("POST /jobs/{NO_JOB}/retry"), "").await;
+    demo.interrupt().await;
+}

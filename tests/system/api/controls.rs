@@ -1,0 +1,60 @@
+//! Pausing queues, editing limits, triggering schedules and draining nodes.
+
+use meshwork_test_support::wait::LIMIT;
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::client::{Api, column, text};
+use super::shop::Shop;
+
+#[actix::test]
+async fn the_mesh_is_controlled_and_finally_drained() {
+    let shop = Shop::open().await;
+    queues_limits_and_schedules(&shop.api).await;
+
+    assert_eq!(column(&shop.api.ok("GET /nodes").await["nodes"], "node"), json!(["a"]));
+    shop.api.expect(404, "POST /nodes/b/drain", "").await;
+    shop.api.ok("POST /nodes/a/drain").await;
+    timeout(LIMIT, shop.mesh.stopped()).await.unwrap();
+    shop.api.expect(503, "POST /jobs", r#"{"handler": "echo"}"#).await;
+}
+
+pub(super) async fn queues_limits_and_schedules(api: &Api) {
+    let (queue, encoded) = ("é/<b>%41+?", "%C3%A9%2F%3Cb%3E%2541%2B%3F");
+    let pause = format!("POST /queues/{encoded}/pause");
+    assert_eq!(api.ok(&pause).await["changed"], true);
+    let job = api.enqueue(json!({ "handler": "echo", "queue": queue })).await;
+    assert_eq!(api.ok(&pause).await["changed"], false);
+    let queues = api.ok("GET /queues").await;
+    let row = queues["queues"].as_array().unwrap().iter().find(|it| it["queue"] == queue).unwrap();
+    assert!(row["paused_ms"].is_u64() && row["due"] == 1, "{row}");
+    let attention = &api.ok("GET /overview").await["attention"][0];
+    assert_eq!(json!([attention["kind"], attention["queue"]]), json!(["paused_queue", queue]));
+    assert_eq!(api.ok(&format!("POST /queues/{encoded}/resume")).await["changed"], true);
+    assert_eq!(api.outcome(&job).await["status"], "succeeded");
+
+    let limit = json!({
+        "scope": "key", "pattern": "partner/*", "concurrency": 2, "rate": 10, "per_ms": 1_000, "burst": 3,
+    });
+    for has_changed in [true, false] {
+        assert_eq!(
+            api.expect(200, "PUT /limits", &limit.to_string()).await["changed"],
+            has_changed
+        );
+    }
+    let listed = api.ok("GET /limits").await;
+    for (field, value) in limit.as_object().unwrap() {
+        assert_eq!(column(&listed["limits"], field), json!([value]));
+    }
+    for status in [200, 404] {
+        api.expect(status, "DELETE /limits?scope=key&pattern=partner/*", "").await;
+    }
+
+    api.until("GET /schedules", "/schedules/0/name", "new/year").await;
+    assert_eq!(api.ok("POST /schedules/new%2Fyear/pause").await["changed"], true);
+    assert!(api.ok("GET /schedules").await["schedules"][0]["paused_ms"].is_u64());
+    let run = text(&api.ok("POST /schedules/new%2Fyear/trigger").await["job"]);
+    assert_eq!(api.outcome(&run).await["result"], "tick");
+    assert_eq!(api.ok("POST /schedules/new%2Fyear/resume").await["changed"], true);
+    api.expect(404, "POST /schedules/old/pause", "").await;
+}

@@ -1,0 +1,11 @@
+//! Tests of `/api/v1` over real sockets. Every response is validated against the OpenAPI file.
+
+mod access;
+mod binary;
+mod client;
+mod contract;
+mod controls;
+mod input;
+mod jobs;
+mod redaction;
+mod shop;

@@ -1,0 +1,76 @@
+//! No route reveals what is redacted.
+
+use meshwork::web::{Access, JobPart};
+use serde_json::{Value, json};
+
+use super::client::text;
+use super::contract::CONTRACT;
+use super::shop::Shop;
+
+const SECRET: &str = "hunter2";
+
+/// Runs a short and a long job that hold the secret, and checks every route that reads. Returns the detail
+/// of the short job.
+async fn nothing_leaks(policy: impl FnOnce(Access) -> Access) -> Value {
+    let shop = Shop::start(None, policy).await;
+    let (api, mut shown, mut detail) = (&shop.api, Vec::new(), Value::Null);
+    for padding in [5_000, 0] {
+        let arguments = json!({ "a": [{ "PassWord": SECRET }], "z": "x".repeat(padding) });
+        let outcome = api.run(json!({ "handler": "echo", "arguments": arguments })).await;
+        let id = text(&outcome["id"]);
+        let again = json!({ "handler": "other", "id": id }).to_string();
+        shown.extend([outcome, api.expect(200, "POST /jobs", &again).await]);
+        for route in CONTRACT.routes.iter().filter(|route| route.starts_with("GET")) {
+            shown.push(api.ok(&route.replace("{id}", &id)).await);
+        }
+        for route in ["GET /api/jobs".into(), format!("GET /api/jobs/{id}")] {
+            let response = api.released(&route).await;
+            assert_eq!(response.status, 200);
+            shown.push(response.body);
+        }
+        detail = api.ok(&format!("GET /jobs/{id}")).await;
+        let stored = shop.mesh.job(id.parse().unwrap()).await.unwrap().unwrap();
+        assert!(stored.spec.arguments.contains(SECRET), "the handler gets the real value");
+    }
+    for body in shown {
+        assert!(!body.to_string().contains(SECRET), "{body}");
+    }
+
+    for path in ["/jobs", "/jobs/count", "/jobs/groups"] {
+        let refused = api.expect(403, &format!("GET {path}?arguments=hunt"), "").await;
+        assert_eq!(refused["field"], "arguments");
+    }
+    let bulk = json!({ "action": "retry", "filter": { "arguments": "hunt" } }).to_string();
+    assert_eq!(api.expect(403, "POST /jobs/bulk", &bulk).await["field"], "filter.arguments");
+    assert_eq!(api.ok("GET /session").await["redacts"], true);
+    assert_eq!(detail["redacted"], true);
+    detail
+}
+
+fn parts(job: &Value) -> [&Value; 3] {
+    [&job["arguments"], &job["result"], &job["steps"][0]["result"]]
+}
+
+#[actix::test]
+async fn fields_are_hidden_at_any_depth() {
+    let job = nothing_leaks(|access| access.redact_fields(["Password"])).await;
+    let expected = json!({ "a": [{ "PassWord": "[redacted]" }], "z": "" });
+    assert_eq!(parts(&job), [&expected; 3]);
+    assert_eq!(job["arguments_preview"], expected.to_string());
+}
+
+#[actix::test]
+async fn everything_is_hidden() {
+    assert_eq!(parts(&nothing_leaks(Access::redact_all).await), ["[redacted]"; 3]);
+}
+
+#[actix::test]
+async fn a_closure_is_given_the_handler_and_the_part() {
+    let rule = |handler: &str, part: JobPart, value: &mut Value| {
+        if handler == "echo" {
+            *value = format!("{part:?}").into();
+        }
+    };
+    let job = nothing_leaks(|access| access.redact(rule)).await;
+    assert_eq!(parts(&job), ["Arguments", "Result", "Step"]);
+}
