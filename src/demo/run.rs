@@ -275,7 +275,10 @@ impl Run {
                 self.progress = Instant::now();
             }
             if self.progress.elapsed() > STUCK_AFTER + 2 * self.parts.work {
-                return Err(self.stuck(what).await);
+                if !self.is_held_back().await {
+                    return Err(self.stuck(what).await);
+                }
+                self.progress = Instant::now();
             }
         }
         Ok(())

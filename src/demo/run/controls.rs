@@ -1,11 +1,12 @@
 //! Applies interventions to a running demo: `--kill`, and the buttons on the web page.
 
+use actix_rt::time::timeout;
 use meshwork::JobId;
 use meshwork::control::protocol::{Arrangement, Peer, Request};
 use meshwork::control::service::now_us;
-use meshwork_protocol::store::{Cancel, Replay, StoreResult};
+use meshwork_protocol::store::{Cancel, ListLimits, ListQueues, Replay, StoreResult};
 
-use super::{KillAt, Life, Node, Run, Stop};
+use super::{KillAt, Life, Node, Run, STORE_LIMIT, Stop};
 use crate::cli::args::JOBS_MAX;
 use crate::demo::page::Pressed;
 use crate::demo::plan;
@@ -25,6 +26,15 @@ impl Run {
             Pressed::Cancel(jobs, answer) => drop(answer.send(self.cancel(jobs).await)),
         }
         Ok(())
+    }
+
+    /// Returns whether a person who still has the page may have stopped the jobs with a pause or a limit.
+    pub(super) async fn is_held_back(&self) -> bool {
+        let store = &self.parts.store;
+        let read = async { tokio::try_join!(store.call(ListQueues), store.call(ListLimits)) };
+        self.parts.lingers
+            && matches!(timeout(STORE_LIMIT, read).await, Ok(Ok((queues, limits)))
+                if !limits.is_empty() || queues.iter().any(|queue| queue.paused_ms.is_some()))
     }
 
     fn control(&mut self, action: &str, of: &str) -> Result<String, String> {
