@@ -80,6 +80,8 @@ fn run(command: Command) -> ExitCode {
         Command::Man(args) => cli::manuals::man(&args),
         Command::Node(args) => cli::node::run(&args),
         Command::Status(args) => cli::status::run(&args),
+        Command::Nodes(args) => cli::jobs::nodes::run_nodes(&args),
+        Command::Drain(args) => cli::jobs::nodes::run_drain(&args),
         Command::Keygen(args) => cli::keygen::run(&args),
         Command::Reload(args) => cli::reload::run(&args),
         Command::Enqueue(args) => cli::jobs::enqueue::run(&args),

@@ -21,6 +21,7 @@ use crate::cli::jobs::args::{
     RetryArgs, StoreArgs,
 };
 use crate::cli::jobs::limits::LimitsArgs;
+use crate::cli::jobs::nodes::{DrainArgs, NodesArgs};
 use crate::cli::run_settings::{RunSettings, RunSpec, parse_timeout};
 use crate::cli::schedules::args::SchedulesArgs;
 use crate::cli::settings::{self, SettingFlags};
@@ -79,6 +80,8 @@ pub(crate) enum Command {
     Demo(DemoArgs),
     Node(NodeArgs),
     Status(StatusArgs),
+    Nodes(NodesArgs),
+    Drain(DrainArgs),
     Doctor(DoctorArgs),
     Migrate(MigrateArgs),
     Keygen(KeygenArgs),

@@ -76,9 +76,10 @@ async fn live(
                 mesh = &mut start => mesh.map_err(not_started)?,
                 signal = signals.next() => return Ok(ExitCode::from(signals::exit_status(signal))),
             };
-            return Ok(leave(&mesh, &commands, &mut signals).await);
+            return Ok(leave(&mesh, &commands, &mut signals, Cause::Signal).await);
         }
     };
+    let mut drain = meshwork::commands::watch_drain(&mesh);
     output::out(&format!(
         "{}: generation {}, gossip {}, steal {}, socket {}",
         mesh.id(),
@@ -91,7 +92,7 @@ async fn live(
     let _page = match http.map(|http| serve_page(&mesh, args, http)).transpose() {
         Ok(page) => page.inspect(|page| output::out(&format!("page {}", page.url()))),
         Err(error) => {
-            leave(&mesh, &commands, &mut signals).await;
+            leave(&mesh, &commands, &mut signals, Cause::Signal).await;
             return Err(format!("--http: {error}"));
         }
     };
@@ -111,7 +112,9 @@ async fn live(
     let serve = socket::serve(socket, Service::new(mesh.clone(), Some(reload)));
     let ended = async {
         tokio::select! {
-            signal = signals.next() => Ok(signal),
+            biased;
+            _ = signals.next() => Ok(Cause::Signal),
+            () = drain.requested() => Ok(Cause::Operator),
             reason = mesh.stopped() => Err(reason),
         }
     };
@@ -119,7 +122,7 @@ async fn live(
         () = serve => Err("the control socket stopped accepting connections".into()),
         ended = ended => match ended {
             Err(reason) => Err(format!("the node has stopped: {reason}")),
-            Ok(_) => Ok(leave(&mesh, &commands, &mut signals).await),
+            Ok(cause) => Ok(leave(&mesh, &commands, &mut signals, cause).await),
         },
     }
 }
@@ -176,19 +179,35 @@ async fn tell_members(mesh: Mesh) {
     }
 }
 
-async fn leave(mesh: &Mesh, commands: &Commands, signals: &mut Signals) -> ExitCode {
+/// Why the node leaves the mesh.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    /// A signal or an error. The next signal stops the node immediately.
+    Signal,
+    /// A drain request. A service manager may send its SIGTERM afterwards, which must not abort jobs.
+    Operator,
+}
+
+async fn leave(mesh: &Mesh, commands: &Commands, signals: &mut Signals, cause: Cause) -> ExitCode {
     let limit = mesh.drain_limit();
     systemd::stopping(limit);
+    let to_abort = if cause == Cause::Signal { "a second signal" } else { "two signals" };
     output::out(&format!(
-        "draining for up to {} s; send a second signal to stop immediately",
+        "draining for up to {} s; send {to_abort} to stop immediately",
         limit.as_secs()
     ));
+    let abort = async {
+        if cause == Cause::Operator {
+            signals.next().await;
+        }
+        signals.next().await
+    };
     tokio::select! {
         report = commands.drain(mesh, limit) => {
             let jobs = if report.finished { "all running jobs finished" } else { "unfinished jobs were aborted" };
             output::out(&format!("left the mesh: {jobs}, {} queued jobs were released", report.released));
             ExitCode::SUCCESS
         }
-        signal = signals.next() => ExitCode::from(signals::exit_status(signal)),
+        signal = abort => ExitCode::from(signals::exit_status(signal)),
     }
 }

@@ -10,6 +10,7 @@ use crate::node::builder::MeshBuilder;
 use crate::node::config::schedules::ScheduleSetting;
 use crate::node::config::sources::{self, SettingError};
 use crate::node::handle::mesh::Mesh;
+pub use crate::node::lifecycle::remote_drain::DrainWatch;
 pub use crate::node::schedules::{admin::ScheduleAdmin, template::Template};
 
 /// Applies a settings file that may contain the keys `run` and `run_timeout`.
@@ -34,6 +35,11 @@ pub fn settings_file(
 pub async fn reload_schedules(mesh: &Mesh, builder: &MeshBuilder) {
     let schedules = builder.config.schedules.iter().map(ScheduleSetting::declaration);
     mesh.sweep_schedules(Some(schedules.collect())).await;
+}
+
+/// Leaves the shutdown after an operator's drain request to the caller, while it holds the result.
+pub fn watch_drain(mesh: &Mesh) -> DrainWatch {
+    mesh.watch_drain()
 }
 
 /// Returns the value of the setting `cancel_grace`.

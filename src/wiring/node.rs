@@ -7,7 +7,7 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::messages::{
-    AwaitIdle, CancelAll, CloseDeque, CloseStealer, JobEvent, PauseStealer,
+    AwaitIdle, CancelAll, CloseDeque, CloseStealer, JobEvent, PauseStealer, ReadQuarantined,
 };
 use meshwork_actors::jobs::result_collector::ResultCollector;
 use meshwork_actors::membership::gossip_socket::Bound;
@@ -22,7 +22,9 @@ use meshwork_actors::runtime::overseer::{Joining, Overseer, StopReason};
 use meshwork_actors::runtime::start::{Death, Deaths, Running};
 use meshwork_actors::store::messages::{Call, Close, StoreHandle};
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::store::{Foretell, NoteProgress, Prune, Release, Retire, Shrink};
+use meshwork_protocol::store::{
+    Foretell, NoteProgress, Prune, Release, Retire, Shrink, WriteReport,
+};
 use meshwork_protocol::transport::keyring::Keyring;
 use tokio::sync::{mpsc, watch};
 
@@ -76,6 +78,7 @@ pub(crate) struct Wired {
     pub(crate) drain: DrainRecipients,
     pub(crate) retention: RetentionRecipients,
     pub(crate) progress: ProgressRecipients,
+    pub(crate) report: ReportRecipients,
     pub(crate) members: Addr<MembershipStore>,
     pub(crate) round_trips: Recipient<ReadRoundTrips>,
     pub(crate) pause_stealer: Recipient<PauseStealer>,
@@ -91,6 +94,8 @@ pub(crate) struct Wired {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) stop: watch::Receiver<Option<StopReason>>,
     pub(crate) joining: watch::Receiver<Joining>,
+    /// Whether an operator has asked the node to drain.
+    pub(crate) drain_requested: watch::Receiver<bool>,
     #[cfg(target_os = "linux")]
     pub(crate) passes: Option<WiredPasses>,
 }
@@ -124,6 +129,15 @@ pub(crate) struct RetentionRecipients {
 pub(crate) struct ProgressRecipients {
     pub(crate) note: Recipient<Call<NoteProgress>>,
     pub(crate) events: Recipient<JobEvent>,
+}
+
+/// The sources and the recipient of the node's report.
+pub(crate) struct ReportRecipients {
+    pub(crate) write: Recipient<Call<WriteReport>>,
+    pub(crate) quarantined: Recipient<ReadQuarantined>,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) load: Arc<LoadCell>,
+    pub(crate) metrics: Arc<Metrics>,
 }
 
 /// Why a node was not wired. Nothing was started.
@@ -187,6 +201,13 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         note: w.given("Progress", STORE, &store.progress),
         events: w.recipient("Progress", &unstarted.jobs.collector),
     };
+    let report = ReportRecipients {
+        write: w.given("Report", STORE, &store.write_report),
+        quarantined: w.recipient("Report", &unstarted.jobs.deque),
+        identity: w.reads("Report", &shared.identity),
+        load: w.reads("Report", &shared.load),
+        metrics: w.writes("Report", &shared.metrics),
+    };
 
     let (members, ring_keeper) =
         (unstarted.membership.members.addr(), unstarted.membership.ring_keeper.addr());
@@ -210,9 +231,10 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     let extensions = parts.setup.extensions.with(enqueuer.clone()).with(StepStore::of(&store));
     let (stop_sender, stop) = watch::channel(None);
     let (joining_sender, joining) = watch::channel(Joining::default());
+    let (drain_sender, drain_requested) = watch::channel(false);
     let mut running = Vec::new();
     running.push(unstarted.overseer.start(&arbiters.control, &deaths, move |_| {
-        Overseer::new(stop_sender, joining_sender, reports, register_again)
+        Overseer::new(stop_sender, joining_sender, drain_sender, reports, register_again)
     }));
     let jobs = Jobs {
         unstarted: unstarted.jobs,
@@ -244,6 +266,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         drain,
         retention,
         progress,
+        report,
         members,
         round_trips,
         pause_stealer,
@@ -259,6 +282,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         metrics,
         stop,
         joining,
+        drain_requested,
         #[cfg(target_os = "linux")]
         passes,
     })

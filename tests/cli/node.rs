@@ -479,3 +479,8 @@ fn a_key_that_is_given_wrongly_is_refused_with_what_to_do_and_is_not_shown() {
         assert!(!error.contains(&key[..16]), "{args:?}: {error}");
     }
 }
+
+#[test]
+fn a_node_is_listed_and_drained_through_the_database() {
+    meshwork_test_support::cli::nodes::list_and_drain("jobs.db");
+}

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod hostile;
+mod nodes;
 mod outlive;
 mod spans;
 mod web;

@@ -249,7 +249,11 @@ impl Carrier for LeaseKeeper {
             }
             Effect::Renew { generation, sent_at } => {
                 let renew = store.renew.call(Renew { owner: self.owner(generation) });
+                let notices = self.recipients.notices.clone();
                 Self::when(ctx, renew, move |answer| {
+                    if answer.as_ref().is_ok_and(|renewal| renewal.is_drain_requested) {
+                        notices.do_send(NodeNotice::DrainRequested);
+                    }
                     let answer = answer.map(|renewal| renewal.cancelled);
                     Input::Renewed { generation, sent_at, answer }
                 });

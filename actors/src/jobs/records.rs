@@ -12,7 +12,7 @@ use meshwork_protocol::store::Inserted;
 use crate::jobs::enqueue::UntypedEnqueue;
 use crate::jobs::messages::JobEvent;
 use crate::jobs::runner::Attempt;
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock, unix_ms};
 use crate::runtime::metrics::Metrics;
 use crate::runtime::throttle::Throttle;
 use crate::runtime::traces::{self, OpenSpan};
@@ -87,6 +87,12 @@ pub(super) fn ended(
         Some(Recorded::Cancelled | Recorded::Expired | Recorded::DependencyFailed) => {}
         Some(_) => metrics.jobs_failed.increment(),
         None => metrics.jobs_retried.add(usize::from(error.is_some())),
+    }
+    let queue = job.terms.queue.as_ref();
+    if matches!(recorded, Some(Recorded::Succeeded(_))) {
+        metrics.attempts().succeeded(queue);
+    } else if has_failed {
+        metrics.attempts().failed(queue, &job.handler, error.unwrap_or_default(), unix_ms());
     }
     let mut activity = metrics.jobs();
     let flow = activity.tenants.row(job.tenant.as_str());

@@ -44,6 +44,8 @@ pub enum NodeNotice {
     },
     /// The store is gone, for this reason: this node must stop.
     StoreGone(String),
+    /// An operator has asked this node to shut down. Each renewal of the lease repeats this.
+    DrainRequested,
     /// A seed answered.
     Joined,
 }

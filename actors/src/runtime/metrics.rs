@@ -9,6 +9,7 @@ use std::time::Duration;
 use meshwork_protocol::activity::{Activity, GossipActivity, JobActivity};
 use meshwork_protocol::fair::{Ledger, Usage};
 use meshwork_protocol::id::Tenant;
+use meshwork_protocol::report::Attempts;
 use serde::{Deserialize, Serialize};
 
 use super::tenant_metrics::TenantMetrics;
@@ -22,6 +23,7 @@ macro_rules! counters {
             /// What each tenant uses.
             pub tenants: Arc<Mutex<Ledger<Tenant>>>,
             jobs: Mutex<JobActivity>,
+            attempts: Mutex<Attempts>,
             gossip: Mutex<GossipActivity>,
         }
 
@@ -169,6 +171,11 @@ impl Metrics {
     /// The tables of the actors of jobs, which all run on the arbiter `work`.
     pub fn jobs(&self) -> MutexGuard<'_, JobActivity> {
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The attempts that have finished since the node's last report.
+    pub fn attempts(&self) -> MutexGuard<'_, Attempts> {
+        self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The tables of the failure detector.

@@ -1,8 +1,9 @@
 //! `Overseer` decides when a node must stop, and why.
 //!
 //! It turns notices and actor failures into a single decision, so that no other actor needs to know
-//! how a node is stopped. It owns the node's join status and stop reason, and publishes both on
-//! watch channels. If it dies, those channels close and the node stops.
+//! how a node is stopped. It owns the node's join status, its stop reason and whether an operator has
+//! requested a drain, and publishes them on watch channels. If it dies, those channels close and the
+//! node stops.
 //!
 //! It receives [`NodeNotice`] from the membership store and the lease keeper, and reports of actors
 //! that died. It sends [`RegisterAgain`] to the lease keeper.
@@ -55,6 +56,9 @@ pub enum StopReason {
     },
     /// The actix `System` that the node ran in has stopped.
     SystemEnded,
+    /// The node shut down gracefully because an operator asked for that, with `Mesh::drain_node`,
+    /// `meshwork drain` or the dashboard. This is not a failure.
+    Drained,
 }
 
 impl std::fmt::Display for StopReason {
@@ -84,6 +88,7 @@ impl std::fmt::Display for StopReason {
                 )
             }
             Self::SystemEnded => f.write_str("the actix System stopped"),
+            Self::Drained => f.write_str("an operator drained the node"),
         }
     }
 }
@@ -104,19 +109,21 @@ pub struct Joining {
 pub struct Overseer {
     stop: watch::Sender<Option<StopReason>>,
     joining: watch::Sender<Joining>,
+    drain: watch::Sender<bool>,
     deaths: Option<mpsc::UnboundedReceiver<Death>>,
     register: Recipient<RegisterAgain>,
 }
 
 impl Overseer {
-    /// Publishes in `stop` and `joining` what it learns from `deaths` and from notices.
+    /// Publishes in `stop`, `joining` and `drain` what it learns from `deaths` and from notices.
     pub fn new(
         stop: watch::Sender<Option<StopReason>>,
         joining: watch::Sender<Joining>,
+        drain: watch::Sender<bool>,
         deaths: mpsc::UnboundedReceiver<Death>,
         register: Recipient<RegisterAgain>,
     ) -> Self {
-        Self { stop, joining, deaths: Some(deaths), register }
+        Self { stop, joining, drain, deaths: Some(deaths), register }
     }
 
     /// The first reason counts.
@@ -158,6 +165,9 @@ impl Handler<NodeNotice> for Overseer {
                 self.register.do_send(RegisterAgain { at_least });
             }
             NodeNotice::StoreGone(reason) => self.stop(StopReason::StoreGone { reason }),
+            NodeNotice::DrainRequested => {
+                self.drain.send_replace(true);
+            }
             NodeNotice::Fenced { by } => self.stop(StopReason::Fenced { by }),
             NodeNotice::Refused { holder } => self.stop(StopReason::IdInUse { holder }),
             NodeNotice::Joined => self.joining.send_modify(|joining| {

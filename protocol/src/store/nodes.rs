@@ -215,3 +215,48 @@ fn describe(JobScope { handler, tenant }: &JobScope) -> String {
         None => handler.to_string(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gossip_refines_the_state_of_the_same_generation() {
+        use NodeState::{Alive, Draining, Suspect, Unreachable};
+        let node = NodeId::new("a").unwrap();
+        let row = NodeRow {
+            owner: Owner { node: node.clone(), generation: Generation(2) },
+            slots: 1,
+            renewed_ms: 0,
+            is_drain_requested: false,
+            foretold: None,
+            report: None,
+        };
+        for (stored, generation, gossip, expected) in [
+            (Alive, 2, MemberState::Alive, Alive),
+            (Alive, 2, MemberState::Suspect, Suspect),
+            (Alive, 2, MemberState::Dead, Unreachable),
+            (Alive, 2, MemberState::Left, Draining),
+            (Alive, 1, MemberState::Dead, Alive),
+            (Draining, 2, MemberState::Suspect, Draining),
+            (Draining, 2, MemberState::Dead, Unreachable),
+            (Unreachable, 2, MemberState::Alive, Unreachable),
+        ] {
+            let address = ([127, 0, 0, 1], 1).into();
+            let member = Member {
+                id: node.clone(),
+                generation: Generation(generation),
+                incarnation: Default::default(),
+                state: gossip,
+                accusers: Default::default(),
+                gossip: address,
+                steal: address,
+                handlers: Default::default(),
+                tags: Default::default(),
+            };
+            let mut status = NodeStatus { state: stored, ..row.clone().status(0) };
+            status.apply_gossip(&member);
+            assert_eq!(status.state, expected, "{stored:?} with {member:?}");
+        }
+    }
+}

@@ -15,6 +15,7 @@ pub(crate) mod enqueue;
 mod import;
 pub(crate) mod limits;
 pub(crate) mod list;
+pub(crate) mod nodes;
 pub(crate) mod queues;
 pub(crate) mod retry;
 mod show;

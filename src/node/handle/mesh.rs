@@ -58,6 +58,7 @@ use crate::node::handle::sample::Sample;
 use crate::node::lifecycle::drain::End;
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::launch::Started;
+use crate::node::lifecycle::remote_drain::{DrainWatch, RemoteDrain};
 use crate::node::lifecycle::shutdown::{Shutdown, ShutdownReport};
 use crate::node::lifecycle::{join, serve};
 use crate::node::overview::Overviews;
@@ -66,7 +67,7 @@ use crate::node::schedules::{
     declaration::Declaration,
     scheduler::{SchedulerHandle, Surroundings},
 };
-use crate::node::tasks::{progress, retention};
+use crate::node::tasks::{progress, report, retention};
 use crate::outcome::Outcome;
 use crate::wiring::record::WiringRecord;
 
@@ -77,8 +78,9 @@ const EVENTS_WAITING: usize = 256;
 /// A handle to a running node, used to enqueue jobs, await their outcomes and observe the mesh.
 ///
 /// The handle is cheap to clone and can be used from any thread. Dropping it does not stop the
-/// node. The node runs until [`shutdown`](Self::shutdown) is called, its actix `System` stops, or
-/// it hits a fatal error (see [`stopped`](Self::stopped)).
+/// node. The node runs until [`shutdown`](Self::shutdown) is called, an operator
+/// [drains](Self::drain_node) it, its actix `System` stops, or it hits a fatal error (see
+/// [`stopped`](Self::stopped)).
 ///
 /// # Examples
 ///
@@ -124,6 +126,7 @@ struct Inner {
     scheduler: std::sync::OnceLock<SchedulerHandle>,
     wired: Handles,
     shutdown: Shutdown,
+    remote_drain: RemoteDrain,
 }
 
 struct Handles {
@@ -169,6 +172,7 @@ impl Mesh {
             store: own_store,
             faults: wired.stop.clone(),
             requested,
+            drain_requested: wired.drain_requested.clone(),
             stopped: stopped_sender,
             reason: started.reason,
         };
@@ -176,13 +180,17 @@ impl Mesh {
         let mut ended = stopped.clone();
         let prune = retention::prune(retention, identity.node.clone(), wired.retention);
         let progress = progress::write(started.progress, wired.progress);
+        let report = report::publish(started.lease_term, wired.report);
         actix_rt::spawn(async move {
             tokio::select! {
-                _ = futures_util::future::join(prune, progress) => {}
+                _ = futures_util::future::join3(prune, progress, report) => {}
                 // A store that others share lives on.
                 _ = ended.wait_for(Option::is_some) => {}
             }
         });
+        let shutdown = Shutdown { requested: shutdown, stopped };
+        let remote_drain = RemoteDrain::new(wired.drain_requested);
+        actix_rt::spawn(remote_drain.clone().obey(shutdown.clone(), drain_limit));
         let enqueuer = wired.enqueuer;
         let wired = Handles {
             pause_stealer: wired.pause_stealer,
@@ -227,7 +235,8 @@ impl Mesh {
             #[cfg(feature = "periodic")]
             scheduler: std::sync::OnceLock::new(),
             wired,
-            shutdown: Shutdown { requested: shutdown, stopped },
+            shutdown,
+            remote_drain,
         }))
     }
 
@@ -879,6 +888,9 @@ impl Mesh {
     /// most half of it, so that running jobs have time to finish even if a client never
     /// disconnects. A second signal stops the server and the node immediately.
     ///
+    /// An operator's request to [drain](Self::drain_node) the node has the same effect as the first
+    /// signal, and it still takes two signals to stop immediately.
+    ///
     /// Disable the server's own signal handling. Otherwise the server may stop the actix `System`
     /// first, which aborts every running handler.
     ///
@@ -913,7 +925,11 @@ impl Mesh {
         S: Future,
         F: Future,
     {
-        serve::serve(&self.0.shutdown, server, stop, deadline).await
+        serve::serve(&self.0.shutdown, self.watch_drain(), server, stop, deadline).await
+    }
+
+    pub(crate) fn watch_drain(&self) -> DrainWatch {
+        self.0.remote_drain.watch()
     }
 
     /// Shuts the node down gracefully, giving running handlers up to `deadline` to finish.

@@ -4,6 +4,7 @@ pub(super) mod context;
 pub(super) mod health;
 pub(super) mod limits;
 pub(super) mod mesh;
+mod nodes;
 mod overview;
 pub(super) mod queues;
 #[cfg(feature = "web")]

@@ -48,6 +48,8 @@ pub(crate) struct End {
     pub(crate) faults: watch::Receiver<Option<StopReason>>,
     /// Until when handlers may return, once a shutdown is asked for.
     pub(crate) requested: watch::Receiver<Option<Instant>>,
+    /// Whether an operator has asked the node to drain.
+    pub(crate) drain_requested: watch::Receiver<bool>,
     pub(crate) stopped: watch::Sender<Option<Stopped>>,
     /// The same for those who know nothing of shutdowns.
     pub(crate) reason: watch::Sender<Option<StopReason>>,
@@ -80,17 +82,21 @@ impl End {
         let mut fault = std::pin::pin!(fault);
         let (reason, shutdown) = tokio::select! {
             reason = &mut fault => (reason, None),
-            _ = request => tokio::select! {
-                report = self.shut_down() => (StopReason::ShutDown, Some(report.into())),
-                reason = &mut fault => (reason, None),
-            },
+            _ = request => {
+                let is_drained = *self.drain_requested.borrow();
+                let cause = if is_drained { StopReason::Drained } else { StopReason::ShutDown };
+                tokio::select! {
+                    report = self.shut_down() => (cause, Some(report.into())),
+                    reason = &mut fault => (reason, None),
+                }
+            }
         };
         self.deaths.expect();
         // It took every actor with it, and one of them was the first to be missed; or a shutdown found
         // nobody to ask.
         let system_ended = system::system_thread().await.is_none();
         let reason = if system_ended { StopReason::SystemEnded } else { reason };
-        if reason != StopReason::ShutDown {
+        if !matches!(reason, StopReason::ShutDown | StopReason::Drained) {
             tracing::error!(
                 %reason,
                 runbook = "docs/RUNBOOK.md#node-stops",

@@ -117,6 +117,7 @@ pub(crate) struct Started {
     pub(crate) arbiters: Arbiters,
     /// How long an arbiter may be blocked.
     pub(crate) stall_limit: Duration,
+    pub(crate) lease_term: Duration,
     /// How long ended jobs are kept.
     pub(crate) retention: Retention,
     /// What users of the handle are told.
@@ -308,6 +309,7 @@ pub(crate) async fn start_actors(
         wired,
         arbiters,
         stall_limit: config.stall_limit,
+        lease_term: config.lease_term,
         retention: config.retention,
         drain_limit: config.drain_limit,
     };

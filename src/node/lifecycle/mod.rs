@@ -6,6 +6,7 @@ pub(super) mod join;
 pub(super) mod launch;
 mod machines;
 pub(super) mod registrations;
+pub(super) mod remote_drain;
 pub(super) mod serve;
 pub(super) mod shutdown;
 pub(super) mod start;

@@ -1,5 +1,5 @@
-//! Runs the user's server alongside a node. On a signal, stops the server first and the node
-//! second.
+//! Runs the user's server alongside a node. On a signal or a drain request, stops the server first
+//! and the node second.
 
 use std::future::Future;
 use std::io;
@@ -7,29 +7,43 @@ use std::time::Duration;
 
 use meshwork_actors::runtime::clock::Clock;
 
+use crate::node::lifecycle::remote_drain::DrainWatch;
 use crate::node::lifecycle::shutdown::{Shutdown, ShutdownReport};
 
 /// Implements [`Mesh::serve`](crate::Mesh::serve).
 pub(crate) async fn serve<S: Future, F: Future>(
     shutdown: &Shutdown,
+    mut drain: DrainWatch,
     server: S,
     stop: impl FnOnce() -> F,
     deadline: Duration,
 ) -> io::Result<(Option<S::Output>, ShutdownReport)> {
     let mut signals = Signals::new()?;
     let mut server = std::pin::pin!(server);
+    let mut awaits_first_signal = false;
     let served = tokio::select! {
         served = &mut server => Some(served),
         () = signals.next() => None,
+        () = drain.requested() => {
+            awaits_first_signal = true;
+            None
+        }
         _ = shutdown.wait() => None,
     };
+    let second_signal = async {
+        if awaits_first_signal {
+            signals.next().await;
+        }
+        signals.next().await;
+    };
+    let mut second_signal = std::pin::pin!(second_signal);
     let until = Clock.now() + deadline;
     let served = match served {
         Some(served) => Some(served),
         None => tokio::select! {
             (_, served) = futures_util::future::join(stop(), &mut server) => Some(served),
             () = actix_rt::time::sleep(deadline / 2) => None,
-            () = signals.next() => {
+            () = &mut second_signal => {
                 return Ok((None, shutdown.run(Duration::ZERO).await));
             }
         },
@@ -37,7 +51,7 @@ pub(crate) async fn serve<S: Future, F: Future>(
     let left = until.saturating_since(Clock.now());
     let report = tokio::select! {
         report = shutdown.run(left) => report,
-        () = signals.next() => shutdown.run(Duration::ZERO).await,
+        () = second_signal => shutdown.run(Duration::ZERO).await,
     };
     Ok((served, report))
 }

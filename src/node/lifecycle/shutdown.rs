@@ -38,6 +38,7 @@ pub(crate) struct Stopped {
 }
 
 /// The channels to the task that stops the node.
+#[derive(Clone)]
 pub(crate) struct Shutdown {
     /// The earliest deadline that any caller has requested for running handlers.
     pub(crate) requested: watch::Sender<Option<Instant>>,
@@ -50,7 +51,7 @@ impl Shutdown {
         self.request(deadline);
         let Stopped { reason, shutdown } = self.wait().await;
         match reason {
-            StopReason::ShutDown => {}
+            StopReason::ShutDown | StopReason::Drained => {}
             StopReason::SystemEnded => tracing::error!(
                 runbook = "docs/RUNBOOK.md#no-shutdown",
                 "the actix System stopped before the node was shut down; running handlers were \

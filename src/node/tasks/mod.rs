@@ -2,4 +2,5 @@
 
 pub(super) mod progress;
 pub(super) mod pulse;
+pub(super) mod report;
 pub(super) mod retention;

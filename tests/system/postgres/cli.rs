@@ -6,6 +6,7 @@ use std::time::Duration;
 use meshwork_test_support::cli::import::{self, import_dependencies};
 use meshwork_test_support::cli::jobs::{enqueue_wakes_a_node, manage_jobs};
 use meshwork_test_support::cli::limits::manage_limits;
+use meshwork_test_support::cli::nodes::list_and_drain;
 use meshwork_test_support::cli::place::Place;
 use meshwork_test_support::cli::retry::retry_without_prerequisites;
 use meshwork_test_support::cli::secrets::{Running, SECRET, mode, run};
@@ -25,6 +26,12 @@ fn jobs_are_stored_listed_cancelled_retried_and_removed() {
 fn limits_are_set_listed_and_removed() {
     let server = Server::start(false);
     manage_limits(&["--db", &server.url("postgres")]);
+}
+
+#[test]
+fn a_node_is_listed_and_drained_in_a_custom_schema() {
+    let server = Server::start(false);
+    list_and_drain(&format!("{}&schema=work", server.url("postgres")));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 pub mod import;
 pub mod jobs;
 pub mod limits;
+pub mod nodes;
 pub mod place;
 pub mod retry;
 pub mod schedules;

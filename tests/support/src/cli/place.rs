@@ -1,6 +1,6 @@
 //! A folder in which tests run shell commands, with the binary on the `PATH`.
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -16,6 +16,12 @@ impl Node {
     /// Requests a graceful shutdown.
     pub fn terminate(&self) {
         kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
+    }
+
+    /// Waits until the process has exited.
+    pub fn wait(&mut self) -> ExitStatus {
+        until("the node exits", || self.0.try_wait().unwrap().is_some());
+        self.0.wait().unwrap()
     }
 }
 

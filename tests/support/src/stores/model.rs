@@ -474,6 +474,7 @@ type Overview = (
     Vec<(Option<JobRecord>, PrerequisitePage)>,
     Vec<QueueStatus>,
     Vec<LimitStatus>,
+    Vec<NodeStatus>,
 );
 
 /// What a store says of itself as a whole.
@@ -493,6 +494,7 @@ async fn overview(t: &Subject) -> Overview {
         records,
         ask(&t.store, ListQueues).await.unwrap(),
         ask(&t.store, ListLimits).await.unwrap(),
+        ask(&t.store, ListNodes).await.unwrap(),
     )
 }
 

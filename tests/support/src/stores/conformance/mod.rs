@@ -12,6 +12,7 @@ mod fixtures;
 mod inserts;
 mod leases;
 mod mesh_limits;
+mod nodes;
 mod periodic;
 mod prerequisites;
 mod queues;
@@ -104,6 +105,12 @@ cases! {
         retiring_requeues_without_a_charge,
         hidden_claims_are_listed_and_readopted,
         of_two_processes_started_at_once_one_is_told_of_the_other,
+    }
+    nodes {
+        a_node_is_listed_with_its_latest_report,
+        a_report_ends_with_its_lease,
+        a_silent_node_becomes_unreachable_and_its_rates_decay,
+        a_drain_request_reaches_only_the_current_lease,
     }
     schedules {
         scheduled_jobs_become_due,

@@ -1,0 +1,169 @@
+//! Implements `meshwork nodes` and `drain`, which reach the nodes of all machines through the store.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use meshwork::{NodeId, NodeState, NodeStatus};
+use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::store::{ListNodes, RequestDrain};
+use serde_json::json;
+
+use crate::cli::database;
+use crate::cli::jobs::args::StoreArgs;
+use crate::cli::jobs::show;
+use crate::cli::output;
+use crate::cli::text::{align, new_table, print, push};
+
+/// The time between two checks of `--wait`.
+const WAIT_POLL: Duration = Duration::from_millis(250);
+
+#[derive(Args, Clone, Debug)]
+#[command(
+    about = "List the nodes of the mesh, with their rates and errors",
+    long_about = "Lists the nodes on all machines, from the reports that they write to the \
+                  database about every 5 s. Rates count attempts, averaged over the last \
+                  minute.\n\n\
+                  A node is alive, draining, or unreachable if it has not renewed its lease in \
+                  time. It is listed until it has shut down or another node has taken over its \
+                  jobs.",
+    after_help = "Examples:\n  \
+                  meshwork nodes --db jobs.db\n  \
+                  meshwork nodes --json  also shows the rates of each queue"
+)]
+pub(crate) struct NodesArgs {
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(
+    about = "Ask a node on any machine to shut down gracefully",
+    long_about = "Asks a node to finish its running jobs and stop, as SIGTERM does. The node \
+                  receives the request through the database when it next renews its lease, by \
+                  default within 5 s. `meshwork node` then exits with status 0.\n\n\
+                  The request cannot be withdrawn. It does not affect the node after a restart.\n\n\
+                  The exit status is 1 if there is no such node, or if the node is unreachable \
+                  during --wait.",
+    after_help = "Examples:\n  \
+                  meshwork drain worker-3 --db jobs.db\n  \
+                  meshwork drain worker-3 --wait  return once the node has stopped"
+)]
+pub(crate) struct DrainArgs {
+    /// Name of the node, as listed by `meshwork nodes`
+    node: NodeId,
+
+    /// Wait until the node has stopped
+    #[arg(long)]
+    wait: bool,
+
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+/// Lists the nodes.
+pub(crate) fn run_nodes(args: &NodesArgs) -> ExitCode {
+    database::ask(args.store.db.as_ref(), async |store| {
+        let nodes = store.call(ListNodes).await.map_err(|e| e.to_string())?;
+        let text = if args.store.json {
+            nodes.iter().map(|node| show::to_json(node) + "\n").collect()
+        } else if nodes.is_empty() {
+            "no node is running\n".into()
+        } else {
+            table(&nodes, unix_ms())
+        };
+        print(text.as_bytes())?;
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+/// Drains a node.
+pub(crate) fn run_drain(args: &DrainArgs) -> ExitCode {
+    let node = &args.node;
+    database::ask(args.store.db.as_ref(), async |store| {
+        let unknown = || format!("no node named `{node}` is running; see `meshwork nodes`");
+        let before = find(store, node).await?.ok_or_else(unknown)?;
+        if !store.call(RequestDrain { node: node.clone() }).await.map_err(|e| e.to_string())? {
+            return Err(unknown());
+        }
+        let say = |text: &str| {
+            if !args.store.json {
+                output::out(text);
+            }
+        };
+        say(&format!("{node} was asked to drain"));
+        if args.wait {
+            say(&wait(store, &before).await?);
+        } else if before.state == NodeState::Unreachable {
+            output::err(&format!("warning: {}", unreachable(node)));
+        }
+        if args.store.json {
+            output::out(&json!({ "node": node, "generation": before.generation }).to_string());
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+async fn find(store: &StoreHandle, node: &NodeId) -> Result<Option<NodeStatus>, String> {
+    let nodes = store.call(ListNodes).await.map_err(|e| e.to_string())?;
+    Ok(nodes.into_iter().find(|it| it.node == *node))
+}
+
+/// Waits until the lease of `drained` has ended, and describes the result.
+async fn wait(store: &StoreHandle, drained: &NodeStatus) -> Result<String, String> {
+    let node = &drained.node;
+    loop {
+        match find(store, node).await? {
+            None => return Ok(format!("{node} has stopped")),
+            Some(NodeStatus { generation, .. }) if generation != drained.generation => {
+                return Ok(format!("{node} is running again, as generation {generation}"));
+            }
+            Some(NodeStatus { state: NodeState::Unreachable, .. }) => {
+                return Err(unreachable(node));
+            }
+            Some(_) => actix_rt::time::sleep(WAIT_POLL).await,
+        }
+    }
+}
+
+fn unreachable(node: &NodeId) -> String {
+    format!(
+        "{node} no longer renews its lease, so it may never receive the request; check its process \
+         on its machine"
+    )
+}
+
+fn table(nodes: &[NodeStatus], now_ms: u64) -> String {
+    let mut table = new_table();
+    table.set_header([
+        "node",
+        "state",
+        "version",
+        "running",
+        "succeeded/s",
+        "failed/s",
+        "last error",
+    ]);
+    for node in nodes {
+        let error = node.last_error.as_deref().zip(node.last_error_ms).map(|(error, at_ms)| {
+            format!("{} ago, {}", show::age(now_ms, at_ms), show::in_a_line(error))
+        });
+        table.add_row([
+            node.node.to_string(),
+            node.state.name().into(),
+            show::in_a_line(node.version.as_deref().unwrap_or_default()),
+            format!("{}/{}", node.running, node.slots),
+            format!("{:.2}", node.succeeded_per_s),
+            format!("{:.2}", node.failed_per_s),
+            error.unwrap_or_default(),
+        ]);
+    }
+    align(&mut table, &[3, 4, 5]);
+    let mut text = String::new();
+    push(&mut text, &table);
+    for node in nodes.iter().filter(|node| !node.quarantined.is_empty()) {
+        text += &format!("{} is quarantined for {}\n", node.node, node.quarantined.join(", "));
+    }
+    text
+}

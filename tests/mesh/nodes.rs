@@ -1,0 +1,157 @@
+//! Tests that nodes see each other's reports, and drain each other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use meshwork::prelude::*;
+use meshwork::{MeshBuilder, NodeState, NodeStatus};
+use meshwork_test_support::wait::eventually;
+use serde::{Deserialize, Serialize};
+use tempfile::TempDir;
+use tokio::sync::{oneshot, watch};
+
+#[derive(Serialize, Deserialize)]
+struct Save;
+
+impl Job for Save {
+    const NAME: &'static str = "save";
+    type Output = ();
+}
+
+/// Fails on the node `broken`.
+async fn save(_: Save, cx: JobContext) -> Result<(), JobError> {
+    if cx.node().as_str() == "broken" {
+        return Err(JobError::retry("no space left on device"));
+    }
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    Ok(())
+}
+
+#[derive(Serialize, Deserialize)]
+struct Hold;
+
+impl Job for Hold {
+    const NAME: &'static str = "hold";
+    type Output = u32;
+}
+
+type Gate = Arc<watch::Sender<bool>>;
+
+/// Runs until the gate opens, and returns the number of its attempt.
+async fn hold(_: Hold, gate: Data<Gate>, cx: JobContext) -> Result<u32, JobError> {
+    gate.subscribe().wait_for(|is_open| *is_open).await?;
+    Ok(cx.attempt())
+}
+
+fn node(id: &str, folder: &TempDir) -> MeshBuilder {
+    let store = Store::sqlite(folder.path().join("jobs.db"));
+    Mesh::builder(id).store(store).slots(2).lease_term(Duration::from_secs(3)).job(save)
+}
+
+async fn status(seen_by: &Mesh, of: &Mesh) -> NodeStatus {
+    seen_by.nodes().await.unwrap().into_iter().find(|it| it.node == *of.id()).unwrap()
+}
+
+#[actix::test]
+async fn rates_and_a_quarantine_are_visible_from_another_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let good = node("good", &folder).start().await.unwrap();
+    let seeds = [good.gossip_addr().to_string()];
+    let broken = node("broken", &folder).seeds(seeds).start().await.unwrap();
+    eventually("the quarantine is reported", async || {
+        let jobs = (0..20).map(|_| Enqueue::new(&Save).queue("files"));
+        for ticket in broken.enqueue_all(jobs).await.unwrap() {
+            broken.outcome(&ticket).await.unwrap();
+        }
+        !status(&good, &broken).await.quarantined.is_empty()
+            && status(&broken, &good).await.succeeded_per_s > 0.0
+    })
+    .await;
+
+    let failing = status(&good, &broken).await;
+    assert_eq!(failing.quarantined, ["save (tenant default)"]);
+    assert_eq!(failing.last_error.as_deref(), Some("save: no space left on device"));
+    assert_eq!((failing.succeeded_per_s, failing.failed_per_s > 0.0), (0.0, true));
+    let working = status(&broken, &good).await;
+    assert_eq!((working.failed_per_s, &working.last_error), (0.0, &None));
+    for node in [failing, working] {
+        assert_eq!((node.version.as_deref(), node.slots), (Some(env!("CARGO_PKG_VERSION")), 2));
+        let [queue] = &node.queues[..] else { panic!("{node:?}") };
+        assert_eq!(
+            (queue.queue.as_str(), queue.succeeded_per_s, queue.failed_per_s),
+            ("files", node.succeeded_per_s, node.failed_per_s)
+        );
+    }
+    for node in [good, broken] {
+        node.shutdown(Duration::ZERO).await;
+    }
+}
+
+#[actix::test]
+async fn a_drained_node_finishes_its_job_and_is_not_drained_after_a_restart() {
+    let (folder, gate) = (tempfile::tempdir().unwrap(), Gate::default());
+    let a = node("a", &folder).start().await.unwrap();
+    let start_b = async || {
+        let b = node("b", &folder).seeds([a.gossip_addr().to_string()]);
+        b.data(gate.clone()).job(hold).start().await.unwrap()
+    };
+    let b = start_b().await;
+    let ticket = b.enqueue(Enqueue::new(&Hold)).await.unwrap();
+    eventually("the job runs", async || status(&a, &b).await.running == 1).await;
+
+    assert_eq!(a.drain_node(&"c".parse().unwrap()).await, Ok(false));
+    assert_eq!(a.drain_node(b.id()).await, Ok(true));
+    assert_eq!(status(&a, &b).await.state, NodeState::Draining);
+    eventually("b refuses jobs", async || b.enqueue(Enqueue::new(&Save)).await.is_err()).await;
+    assert_eq!(b.stopped().now_or_never(), None);
+    gate.send_replace(true);
+    assert_eq!(b.stopped().await, StopReason::Drained);
+    assert_eq!(a.outcome(&ticket).await.unwrap().succeeded(), Some(1));
+    let report = b.shutdown(Duration::ZERO).await;
+    assert!(report.finished && report.retired, "{report:?}");
+    assert_eq!(a.drain_node(b.id()).await, Ok(false));
+
+    let b = start_b().await;
+    let file = rusqlite::Connection::open(folder.path().join("jobs.db")).unwrap();
+    let renewed = "SELECT renewals >= 2 FROM nodes WHERE id = 'b'";
+    eventually("b renews", async || file.query_row(renewed, [], |row| row.get(0)).unwrap()).await;
+    for node in [a, b] {
+        node.shutdown(Duration::ZERO).await;
+        assert_eq!(node.stopped().await, StopReason::ShutDown);
+    }
+}
+
+#[actix::test]
+async fn serve_stops_its_server_before_the_drained_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let mesh = node("a", &folder).start().await.unwrap();
+    let (stop, stopping) = oneshot::channel();
+    let server = async {
+        assert_eq!(mesh.drain_node(mesh.id()).await, Ok(true));
+        stopping.await.unwrap();
+        // A request that was in progress can still use the node.
+        let ticket = mesh.enqueue(Enqueue::new(&Save)).await.unwrap();
+        mesh.outcome(&ticket).await.unwrap().succeeded()
+    };
+    let stop = async move || stop.send(()).unwrap();
+    let (served, report) = mesh.serve(server, stop, Duration::from_secs(120)).await.unwrap();
+    assert_eq!((served, report.retired), (Some(Some(())), true));
+    assert_eq!(mesh.stopped().await, StopReason::Drained);
+}
+
+#[actix::test]
+async fn an_idle_node_writes_only_its_first_report() {
+    let folder = tempfile::tempdir().unwrap();
+    let mesh = node("a", &folder).start().await.unwrap();
+    eventually("a report", async || status(&mesh, &mesh).await.reported_ms.is_some()).await;
+    let first = status(&mesh, &mesh).await;
+    // Three renewals span several of a young node's observations.
+    let file = rusqlite::Connection::open(folder.path().join("jobs.db")).unwrap();
+    let renewed = "SELECT renewals >= 3 FROM nodes WHERE id = 'a'";
+    eventually("a renews", async || file.query_row(renewed, [], |row| row.get(0)).unwrap()).await;
+    assert_eq!(status(&mesh, &mesh).await, first);
+    mesh.shutdown(Duration::ZERO).await;
+    let reports = file.query_row("SELECT count(*) FROM node_reports", [], |row| row.get(0));
+    assert_eq!(reports, Ok(0));
+}
