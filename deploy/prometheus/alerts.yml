@@ -75,12 +75,12 @@ groups:
           action: Run `meshwork status` on that node to find the handler, and read the errors in its log. The node resumes by itself once the cause is fixed.
 
       - alert: MeshworkHandlerUnserved
-        expr: max(meshwork_handlers_unserved) > 0
+        expr: max(meshwork_handlers_unserved or meshwork_attention{kind="unserved"}) > 0
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: Jobs are waiting for a handler that no node has registered
-          action: "Run `meshwork status` to find the handler's name. Deploy a version that registers the handler, or cancel its jobs."
+          summary: Jobs are waiting that no node can run
+          action: Find the handler on the dashboard's overview or with `meshwork status`. Start a node that has the handler and serves its queue, or cancel its jobs.
 
       - alert: MeshworkHandlerFails
         expr: >
@@ -128,3 +128,83 @@ groups:
         annotations:
           summary: "Tenant {{ $labels.tenant }} is delaying other tenants on {{ $labels.node }}"
           action: Set the tenant's concurrency limit below the node's number of slots. If the log reports that one of its handlers blocks a thread, register that handler with job_blocking.
+
+  # Every node exports the same queue and attention gauges for the whole mesh. Combine them with `max`, never
+  # with `sum`.
+  - name: meshwork-queues
+    rules:
+      - alert: MeshworkQueuePaused
+        expr: >
+          max by (queue) (meshwork_queue_jobs{state="due"}) > 0
+          and on (queue) meshwork_queue_paused == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.queue }} is paused, and {{ $value }} jobs are due"
+          action: If the pause was forgotten, resume the queue on the dashboard or with `meshwork resume`. If it is intended, silence this alert for the queue.
+
+      - alert: MeshworkBacklogOld
+        expr: >
+          max by (queue) (meshwork_queue_oldest_due_seconds) > 600
+          unless on (queue) meshwork_queue_paused == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The oldest job of queue {{ $labels.queue }} has been due for {{ $value | humanizeDuration }}"
+          action: Look on the dashboard's overview for a limit or a missing handler that holds the jobs back. If there is none and all slots are in use, add slots or nodes.
+
+      # An estimated count fluctuates, so it must also have grown by a quarter.
+      - alert: MeshworkDeadJobsGrowing
+        expr: >
+          max by (queue) (meshwork_queue_jobs{state="dead"}) - max by (queue) (meshwork_queue_jobs{state="dead"} offset 1h) > 100
+          unless on (queue) (
+            max by (queue) (meshwork_queue_jobs{state="dead"}) < 1.25 * max by (queue) (meshwork_queue_jobs{state="dead"} offset 1h)
+            and on (queue) max_over_time(meshwork_queue_estimated[65m]) == 1
+          )
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Queue {{ $labels.queue }} has {{ $value }} more dead jobs than an hour ago"
+          action: Run `meshwork dead` to see the jobs grouped by error. Pause the queue with `meshwork pause` while you fix the cause, then retry the jobs.
+
+      # MeshworkNodeQuarantined is more specific, because it names the node.
+      - alert: MeshworkNodeFailing
+        expr: max(meshwork_attention{kind="failing_node"}) > 0 unless on () meshwork_quarantines > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A node is failing far more jobs than its peers
+          action: Run `meshwork nodes` to find the node and its latest error. Fix its machine, or take it out of service with `meshwork drain`.
+
+      - alert: MeshworkScheduleMissed
+        expr: max(meshwork_attention{kind="missed_schedule"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A schedule has missed a tick
+          action: Run `meshwork schedules` to find it, and check that a running node declares it. If you need the run, use `meshwork schedules trigger`.
+
+      - alert: MeshworkStoreDown
+        expr: max(meshwork_store_up) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No node can reach the store
+          action: Do not stop the nodes; they resume by themselves. Bring the database back or promote a standby, as `meshwork runbook store-unavailable` explains.
+
+      - alert: MeshworkStoreUnreachable
+        expr: meshwork_store_up == 0 and on () max(meshwork_store_up) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} cannot reach the store, but other nodes can"
+          action: Read the error in the node's log. Check its network, its password and the database's limit on connections.
+
+      # The alerts above cover nodes that cannot reach the store.
+      - alert: MeshworkCountsStale
+        expr: max(meshwork_queue_counts_age_seconds unless on (instance) meshwork_store_up == 0) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The queue counts are {{ $value | humanizeDuration }} old"
+          action: Alerts and autoscaling are using outdated counts. Look on the dashboard's overview for the store's error, and check whether the database is overloaded.
