@@ -55,3 +55,22 @@ unpack_promtool() (
   download || { as_root 'apt-get update -q' && download; }
   dpkg -x prom*.deb .
 )
+
+# Unpacks Debian's kubectl into target/tools, where it cannot conflict with another one. It is preferred to the one on
+# the PATH, because some vendors' builds contact a cluster even to read local files.
+unpack_kubectl() (
+  [ ! -x target/tools/usr/bin/kubectl ] || return 0
+  mkdir -p target/tools
+  cd target/tools || exit
+  download() { apt-get download -q kubernetes-client && dpkg -x kubernetes-client_*.deb .; }
+  download || command -v kubectl >/dev/null || { as_root 'apt-get update -q' && download; }
+  # From Debian 13 on, that package only points to this one.
+  [ -x usr/bin/kubectl ] || command -v kubectl >/dev/null || { apt-get download -q kubectl && dpkg -x kubectl_*.deb .; }
+)
+
+# Installs kubernetes-validate into target/tools. It contains the schemas of Kubernetes, so it works offline.
+install_kubernetes_validate() {
+  [ ! -x target/tools/venv/bin/kubernetes-validate ] || return 0
+  python3 -m venv target/tools/venv
+  target/tools/venv/bin/pip install --quiet --disable-pip-version-check kubernetes-validate==1.37.0
+}

@@ -7,6 +7,7 @@
 
 mod api;
 mod browser;
+mod kubernetes;
 mod namespaces;
 mod postgres;
 mod promtool;
