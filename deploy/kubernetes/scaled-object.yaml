@@ -22,14 +22,15 @@ spec:
       metadata:
         serverAddress: http://prometheus-operated.monitoring:9090
         # The due and running jobs of the queues that are not paused. Every node exports the same counts,
-        # hence `max`. Running jobs count so that busy pods are kept. The last line covers an empty store.
+        # hence `max`. Running jobs count so that busy pods are kept. The last line covers an empty backlog.
         query: |
-          sum(
-            max by (queue, state) (meshwork_queue_jobs{job="meshwork", state=~"due|running"})
-            unless on (queue) meshwork_queue_paused{job="meshwork"} == 1
-          )
-          or 0 * max(meshwork_queue_counts_age_seconds{job="meshwork"})
+          sum(max by (queue, state) (
+            meshwork_queue_jobs{job="meshwork", state=~"due|running"}
+            unless on (instance, queue) meshwork_queue_paused == 1
+            unless on (instance) meshwork_store_up == 0
+          ))
+          or 0 * max(meshwork_queue_counts_age_seconds{job="meshwork"} unless on (instance) meshwork_store_up == 0)
         # Jobs per pod. This equals `slots`, so that every job gets a slot. Raise it to tolerate a backlog.
         threshold: "8"
-        # If no node is scraped, keep the number of pods.
+        # If no node is scraped or none reaches the store, keep the number of pods.
         ignoreNullValues: "false"

@@ -130,13 +130,15 @@ groups:
           action: Set the tenant's concurrency limit below the node's number of slots. If the log reports that one of its handlers blocks a thread, register that handler with job_blocking.
 
   # Every node exports the same queue and attention gauges for the whole mesh. Combine them with `max`, never
-  # with `sum`.
+  # with `sum`. A node that cannot reach the store keeps exporting its last values.
   - name: meshwork-queues
     rules:
       - alert: MeshworkQueuePaused
         expr: >
-          max by (queue) (meshwork_queue_jobs{state="due"}) > 0
-          and on (queue) meshwork_queue_paused == 1
+          max by (queue) (
+            meshwork_queue_jobs{state="due"} and on (instance, queue) meshwork_queue_paused == 1
+            unless on (instance) meshwork_store_up == 0
+          ) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -145,8 +147,10 @@ groups:
 
       - alert: MeshworkBacklogOld
         expr: >
-          max by (queue) (meshwork_queue_oldest_due_seconds) > 600
-          unless on (queue) meshwork_queue_paused == 1
+          max by (queue) (
+            meshwork_queue_oldest_due_seconds unless on (instance, queue) meshwork_queue_paused == 1
+            unless on (instance) meshwork_store_up == 0
+          ) > 600
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -3,8 +3,13 @@
 rule_files: [alerts.yml]
 tests:
   # `mail` is paused with a backlog, `empty` is paused without one, `slow` falls behind, and `busy` keeps up.
+  # The instance `c` cannot reach the store, so its values are outdated.
   - interval: 1m
     input_series:
+      - {series: 'meshwork_store_up{instance="c",node="c"}', values: 0+0x40}
+      - {series: 'meshwork_queue_jobs{instance="c",queue="slow",state="due"}', values: 7+0x40}
+      - {series: 'meshwork_queue_paused{instance="c",queue="slow"}', values: 1+0x40}
+      - {series: 'meshwork_queue_oldest_due_seconds{instance="c",queue="busy"}', values: 900+0x40}
       - {series: 'meshwork_queue_jobs{instance="a",queue="mail",state="due"}', values: 1009+0x40}
       - {series: 'meshwork_queue_jobs{instance="b",queue="mail",state="due"}', values: 1009+0x40}
       - {series: 'meshwork_queue_paused{instance="a",queue="mail"}', values: 1+0x40}

@@ -2,8 +2,11 @@
 rule_files: [scaling.yml]
 tests:
   # Two nodes export the same counts. Only the due and running jobs of `mail` and `video` count.
+  # The instance `c` cannot reach the store, so its values are outdated.
   - interval: 1m
     input_series:
+      - {series: 'meshwork_store_up{instance="c",job="meshwork"}', values: 0 0}
+      - {series: 'meshwork_queue_jobs{instance="c",job="meshwork",queue="mail",state="due"}', values: 900 900}
       - {series: 'meshwork_queue_jobs{instance="a",job="meshwork",queue="mail",state="due"}', values: 30 30}
       - {series: 'meshwork_queue_jobs{instance="b",job="meshwork",queue="mail",state="due"}', values: 30 30}
       - {series: 'meshwork_queue_jobs{instance="a",job="meshwork",queue="mail",state="running"}', values: 8 8}
@@ -40,9 +43,11 @@ tests:
     promql_expr_test:
       - {expr: backlog, eval_time: 1m, exp_samples: [{labels: backlog, value: 0}]}
 
-  # No node answers, which must not look like an empty backlog.
+  # One node is down and the other cannot reach the store, which must not look like an empty backlog.
   - interval: 1m
     input_series:
+      - {series: 'meshwork_store_up{instance="c",job="meshwork"}', values: 0 0}
+      - {series: 'meshwork_queue_counts_age_seconds{instance="c",job="meshwork"}', values: 90 150}
       - {series: 'up{instance="a",job="meshwork"}', values: 0 0}
     promql_expr_test:
       - {expr: backlog, eval_time: 1m, exp_samples: []}
