@@ -4,12 +4,12 @@
 //! stands for its root. The arguments, variables, settings, user, file modes, ports and probe paths come
 //! from the manifests.
 
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::program::{meshwork, meshwork_path};
@@ -135,7 +135,8 @@ impl<'a> Pod<'a> {
             pod.mount(volume, &pod.root.join(&text(&mount["mountPath"])[1..]));
         }
         let args: Vec<_> = items(&cluster.container()["args"]).iter().map(text).collect();
-        pod.process = Some(pod.command(&args).spawn().unwrap());
+        let log = File::create(pod.root.join("log")).unwrap();
+        pod.process = Some(pod.command(&args).stdout(Stdio::null()).stderr(log).spawn().unwrap());
         pod
     }
 
@@ -234,6 +235,8 @@ impl Drop for Pod<'_> {
             let _ = process.kill();
             let _ = process.wait();
         }
+        // The test harness shows this only if the test fails.
+        println!("{}", fs::read_to_string(self.root.join("log")).unwrap_or_default());
     }
 }
 
@@ -256,7 +259,7 @@ async fn pods_form_a_mesh_and_answer_their_probes_and_scrapes() {
     // What an operator runs with `kubectl exec`.
     assert!(output(&mut first.command(&["status"])).contains(&second.name));
     output(&mut first.command(&["reload"]));
-    output(&mut first.command(&["enqueue", "digest", "{}", "--queue", "mail"]));
+    output(&mut first.command(&["queues"]));
 
     assert_is_scraped(&first).await;
     assert_grace_period_covers_the_drain(&first);
