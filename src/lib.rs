@@ -144,10 +144,10 @@ mod job_pages {
     struct Periodic;
 }
 
-/// Compiles the example on the monitoring page.
+/// Compiles the example on the dashboard's page.
 #[cfg(all(doctest, feature = "web"))]
-#[doc = include_str!("../docs/WATCHING.md")]
-struct WatchingPage;
+#[doc = include_str!("../docs/DASHBOARD.md")]
+struct DashboardPage;
 
 /// Compiles the example on the access control page.
 #[cfg(all(doctest, feature = "web"))]

@@ -1,40 +1,14 @@
 // Requests to the node, and its stream of events. EventSource cannot send a token, so the stream is read by fetch.
 
-import { byId } from "./dom.js";
+import { request } from "./app/client.js";
 
 /** The node sends four events a second. */
 const SILENCE_MS = 5000;
 const RETRY_MS = { first: 500, most: 5000 };
 
-let wake = () => {};
-
-/** Kept for this tab alone. */
-export function useToken(token) {
-  sessionStorage.setItem("meshwork-token", token);
-  byId("sign-in").hidden = true;
-  wake();
-}
-
-async function request(path, { method = "GET", signal = AbortSignal.timeout(30_000) } = {}) {
-  const token = sessionStorage.getItem("meshwork-token");
-  const headers = token ? { Authorization: `Bearer ${token}` } : {};
-  const response = await fetch(`api/${path}`, { method, headers, signal }).catch(() => {
-    throw new Error("the node is not responding");
-  });
-  if (response.ok) return response;
-  if (response.status === 401) {
-    sessionStorage.removeItem("meshwork-token");
-    byId("sign-in").hidden = false;
-    byId("sign-in").elements.token.focus();
-    throw Object.assign(new Error(token ? "the token is invalid" : "a token is required"), { needsToken: true });
-  }
-  const body = await response.json().catch(() => ({}));
-  throw new Error(body.error ?? `the request failed with HTTP status ${response.status}`);
-}
-
-export async function get(path, query = {}, reviver = undefined) {
+export async function get(path, query = {}) {
   const response = await request(`${path}?${new URLSearchParams(query)}`);
-  return JSON.parse(await response.text(), reviver);
+  return response.json();
 }
 
 export async function post(path, query = {}) {
@@ -54,11 +28,11 @@ function merge(target, patch) {
   return merged;
 }
 
-async function* events() {
+async function* events(stop) {
   const abort = new AbortController();
   let silence = setTimeout(() => abort.abort(), SILENCE_MS);
   try {
-    const response = await request("events", { signal: abort.signal });
+    const response = await request("events", { signal: AbortSignal.any([abort.signal, stop]) });
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let rest = ""; ; ) {
       const { done, value } = await reader.read().catch(() => ({ done: true }));
@@ -75,21 +49,20 @@ async function* events() {
   }
 }
 
-/** Calls `onState(state, event)` for each event, and `onCut(error)` before each further try. */
-export async function follow(onState, onCut) {
-  for (let pause = RETRY_MS.first, state; ; pause = Math.min(2 * pause, RETRY_MS.most)) {
+/** Calls `onState(state, event)` for each event, and `onCut(error)` before each further try, until `stop` aborts. */
+export async function follow(onState, onCut, stop) {
+  for (let pause = RETRY_MS.first, state; !stop.aborted; pause = Math.min(2 * pause, RETRY_MS.most)) {
     try {
-      for await (const event of events()) {
+      for await (const event of events(stop)) {
+        if (stop.aborted) return;
         state = event.state ? merge(undefined, event.state) : merge(state, event.patch);
         onState(state, event);
         pause = RETRY_MS.first;
       }
     } catch (error) {
+      if (stop.aborted) return;
       onCut(error);
-      await new Promise((resolve) => {
-        wake = resolve;
-        if (!error.needsToken) setTimeout(resolve, pause);
-      });
+      await new Promise((resolve) => setTimeout(resolve, pause));
     }
   }
 }

@@ -17,13 +17,7 @@ export function set(target, properties) {
 
 export const say = (id, text) => set(byId(id), { textContent: text });
 
-let noticeTimer;
-
-export function notice(text) {
-  say("notice", text);
-  clearTimeout(noticeTimer);
-  noticeTimer = setTimeout(() => say("notice", ""), 6000);
-}
+export { notice } from "./app/notice.js";
 
 /** Keeps a child for each item, by its key: what stays is not made again, and keeps the focus. */
 export function reconcile(parent, items, key, make, update = () => {}) {

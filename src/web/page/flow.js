@@ -1,8 +1,9 @@
 // The view of the flow: the last ten minutes of one series, and the last second of each.
 
 import { get } from "./api.js";
+import { href, replace, route } from "./app/route.js";
 import { chart } from "./chart.js";
-import { byId, notice, reconcile, table } from "./dom.js";
+import { byId, notice, reconcile, set, table } from "./dom.js";
 import { count, duration } from "./format.js";
 
 const POINTS_MAX = 600;
@@ -18,21 +19,23 @@ const alarming = (name) => (it) => (["failed", "shed"].includes(name) && it[name
 const COLUMNS = [
   { title: "Name", text: (it) => it.name + (it.shed > 0 ? " (shedding load)" : ""), style: alarming("shed") },
   ...Object.keys(RATES).map((name) => ({ title: `${name} /s`, number: true, text: (it) => count(it[name]), style: alarming(name) })),
-  { title: "waiting", number: true, text: (it) => count(it.queued) },
+  { title: "local queue", number: true, text: (it) => count(it.queued) },
   { title: "wait p50", number: true, text: (it) => duration(it.wait_p50_ms) },
   { title: "wait p99", number: true, text: (it) => duration(it.wait_p99_ms) },
 ];
 const [showTenants, showNodes] = ["tenants", "nodes"].map((id) => table(id, (it) => it.name, COLUMNS));
 
-const chosen = () => byId("series").value || "all";
+const chosen = () => route.value.params.series || "all";
+const seconds = () => (route.value.params.span === "60" ? "60" : "600");
 let points = [];
+let loadedOf;
 
 function paint() {
-  for (const show of charts) show(points.slice(-byId("span").value));
+  for (const show of charts) show(points.slice(-seconds()));
 }
 
 export async function load() {
-  const of = chosen();
+  const of = (loadedOf = chosen());
   const loaded = await get("flow", { of }).catch(({ message }) => notice(`Failed to load the history: ${message}.`));
   if (of === chosen()) points = loaded ?? [];
   paint();
@@ -41,6 +44,9 @@ export async function load() {
 export function draw({ flow }) {
   const names = Object.keys(flow).sort();
   reconcile(byId("series"), names, String, (name) => new Option(name.replace(":", " "), name));
+  set(byId("series"), { value: chosen() });
+  set(byId("span"), { value: seconds() });
+  if (loadedOf !== chosen()) load();
   const newest = flow[chosen()];
   if (newest && newest.at_ms !== points.at(-1)?.at_ms) points = [...points, newest].slice(-POINTS_MAX);
   paint();
@@ -49,5 +55,7 @@ export function draw({ flow }) {
   showNodes(rows("node:"), "No node has reported statistics yet.");
 }
 
-byId("series").onchange = load;
-byId("span").onchange = paint;
+byId("series").onchange = byId("span").onchange = () => {
+  replace(href("flow", { series: byId("series").value, span: byId("span").value }));
+  load();
+};

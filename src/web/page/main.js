@@ -1,28 +1,30 @@
-// The frame of the page: the connection, the totals, and which view is shown. Only that one is drawn.
+// The live views: their stream, the totals, and which view is shown. Only that one is drawn.
 
-import { follow, useToken } from "./api.js";
+import { follow } from "./api.js";
+import { start, streamCut } from "./app/shell.js";
 import { byId, element, reconcile, say, set } from "./dom.js";
 import * as flow from "./flow.js";
-import { clock, count } from "./format.js";
-import * as jobs from "./jobs.js";
+import { count } from "./format.js";
 import * as mesh from "./mesh.js";
 import * as passes from "./passes.js";
 
 /** A view may have `load()`, for what it asks for itself, and `draw(state, moved)`. */
-const VIEWS = new Map(Object.entries({ mesh, flow, jobs, passes }));
+const VIEWS = new Map(Object.entries({ mesh, flow, passes }));
 const TOTALS = ["enqueued", "started", "done", "stolen", "failed", "shed"];
 
-let view, state, heard;
+let view, state, heard, following;
 let missed = 0;
 
 function draw(moved) {
   if (!state || document.hidden) return;
   const scope = state.demo
     ? `Job totals cover all regions. Membership is shown as seen by ${state.observer}.`
-    : `Job and steal totals cover ${state.observer} since it started. Other members are shown as seen by that node.`;
-  say("scope", state.observer ? scope : "The nodes are starting.");
+    : `Node ${state.observer} only, since it started. Other members are shown as seen by that node. The Overview covers the whole mesh.`;
+  document.body.classList.toggle("demo", Boolean(state.demo));
+  byId("figures").hidden = view === passes;
+  say("scope", (state.observer ? scope : "The nodes are starting.") + (missed ? ` ${count(missed)} updates skipped.` : ""));
   const tile = (name) =>
-    element("div", { className: "card" }, element("dt", {}, name), element("dd", {}, element("b"), element("small")));
+    element("div", { className: "card" }, element("dt", {}, name, element("span", { className: "of-node" }, " here")), element("dd", {}, element("b"), element("small")));
   reconcile(byId("totals"), TOTALS, String, tile, (tile, name) => {
     set(tile.querySelector("b"), { textContent: count(state.demo?.totals[name] ?? state.totals[name]) });
     set(tile.querySelector("small"), { textContent: `${count(state.flow.all?.[name])} /s` });
@@ -30,19 +32,19 @@ function draw(moved) {
   view.draw?.(state, moved);
 }
 
-function route() {
-  const token = location.hash.match(/^#token=(.+)/)?.[1];
-  if (token) {
-    useToken(token);
-    history.replaceState(null, "", location.pathname);
-  }
-  view = VIEWS.get(location.hash.slice(1)) ?? mesh;
-  for (const [name, other] of VIEWS) {
-    byId(`view-${name}`).hidden = other !== view;
-    document.querySelector(`nav a[href="#${name}"]`).ariaCurrent = other === view ? "page" : null;
-  }
-  if (state) view.load?.();
-  draw();
+/** The stream is open only while a live view can be seen. */
+function watch() {
+  following?.abort();
+  following = state = undefined;
+  streamCut.set(null);
+  if (view && !document.hidden) follow(onState, onCut, (following = new AbortController()).signal);
+}
+
+function show(shown) {
+  view = VIEWS.get(shown);
+  byId("live").hidden = !view;
+  for (const [name, other] of VIEWS) byId(`view-${name}`).hidden = other !== view;
+  watch();
 }
 
 /** Points of the flow that went by unseen. */
@@ -54,28 +56,18 @@ function onState(newest, event) {
   const isFirst = !state;
   [state, heard] = [newest, Date.now()];
   missed += event.missed ?? 0;
-  document.body.classList.toggle("cut-off", false);
-  say("connection", missed ? `Live; ${count(missed)} updates skipped` : "Live");
+  if (streamCut.value) streamCut.set(null);
   if (isFirst) view.load?.();
   else if (event.state) catchUp();
   draw(event.moved);
   if (isFirst) requestAnimationFrame(() => performance.mark("drawn"));
 }
 
-function onCut({ message, needsToken }) {
-  document.body.classList.add("cut-off");
-  const since = heard ? `Disconnected since ${clock(heard)}` : "Not connected";
-  say("connection", `${since}: ${message}.${needsToken ? "" : " Reconnecting."}`);
+function onCut({ message }) {
+  streamCut.set({ reason: message, heardMs: state && heard });
 }
 
-byId("sign-in").onsubmit = (event) => {
-  event.preventDefault();
-  useToken(event.target.elements.token.value.trim());
-  event.target.reset();
-};
-addEventListener("hashchange", route);
 addEventListener("resize", () => draw());
-document.addEventListener("visibilitychange", catchUp);
+document.addEventListener("visibilitychange", watch);
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => draw());
-route();
-follow(onState, onCut);
+start(show);

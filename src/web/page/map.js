@@ -87,7 +87,7 @@ function drawNode({ pen, colours, line }, { x, y, radius, state, load }) {
 
 function caption({ state, load }) {
   if (state !== "alive" || !load) return state;
-  return load.queued > 0 ? `${count(load.queued)} waiting` : load.running > 0 ? "busy" : "idle";
+  return load.queued > 0 ? `${count(load.queued)} in local queue` : load.running > 0 ? "busy" : "idle";
 }
 
 function drawStill(members, steals, demo) {

@@ -17,7 +17,7 @@ const MEMBER = [
   { title: "Member", text: (it) => it.name },
   { title: "State", text: (it) => it.state, style: (it) => `state ${it.state}` },
   { title: "Slots in use", number: true, text: ({ load }) => (load ? `${Math.min(load.running, load.slots)} of ${load.slots}` : "–") },
-  { title: "Waiting", number: true, text: (it) => count(it.load?.queued) },
+  { title: "Local queue", number: true, text: (it) => count(it.load?.queued) },
   { title: "Round trip", number: true, text: (it) => duration(it.round_trip_ms) },
   { title: "Key share", number: true, text: (it) => percent(it.share) },
 ];

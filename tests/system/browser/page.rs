@@ -69,6 +69,9 @@ async fn the_demo_is_watched_and_played_with_and_still_verifies() {
     tab.view("flow").await;
     tab.shows("#tenants", "default").await;
     tab.screenshot("demo-flow").await;
+    tab.go("flow?series=tenant:default&span=60").await;
+    tab.reload().await;
+    tab.until("$('#series').value == 'tenant:default' && $('#span').value == '60'").await;
     tab.fits_a_phone("demo").await;
     tab.resize(3_840, 2_160).await;
     tab.screenshot("demo-4k").await;
@@ -114,7 +117,10 @@ async fn in_an_app_it_asks_for_the_token_shows_names_as_text_and_reconnects() {
     tab.write("#sign-in input", "a-guess").await;
     tab.shows("#connection", "the token is invalid").await;
     tab.write("#sign-in input", TOKEN).await;
+    tab.shows("#node-summary", "__proto__").await;
+    tab.view("mesh").await;
     tab.until("all('#members .alive').length == 2").await;
+    tab.shows("#scope", "Node __proto__ only").await;
     let refusals = tab.complaints();
     assert!(refusals.iter().any(|it| it.contains("401")), "the console is heard: {refusals:?}");
     tab.write("#key", "ada").await;
@@ -127,28 +133,34 @@ async fn in_an_app_it_asks_for_the_token_shows_names_as_text_and_reconnects() {
     let dead = mesh.enqueue(dead).await.unwrap();
     mesh.outcome(&dead).await.unwrap();
     mesh.enqueue(Enqueue::new(&Script(None, 0)).run_after(Duration::from_secs(999))).await.unwrap();
-    tab.press("#filter button").await;
-    tab.until("all('#listed tbody tr').length == 2").await;
-    tab.press("#listed button").await;
+    tab.press(".list-bar .link").await;
+    tab.lists(2).await;
+    tab.press("#listed tr:has(.badge.muted) .id").await;
     tab.press("#cancel").await;
-    tab.shows("#counts", "1 cancelled").await;
+    tab.confirm("Cancel <script>").await;
+    tab.shows("#job h2", "cancelled").await;
+    tab.view("jobs").await;
+    tab.press("#filter [aria-expanded]").await;
     tab.write("#filter [name=key]", "k").await;
-    tab.until("all('#listed tbody tr').length == 1").await;
-    tab.shows("#listed", "dead<script><i>k").await;
-    tab.press("#listed button").await;
-    tab.shows("#job", &format!("attempt 1 on __proto__: {ERROR}")).await;
+    tab.lists(1).await;
+    tab.shows("#listed", "dead<script>default<i>").await;
+    tab.press("#listed .id").await;
+    tab.shows("#timeline", "Attempt 1 failed on __proto__").await;
+    tab.shows("#timeline", ERROR).await;
     tab.shows("#job", &u64::MAX.to_string()).await;
     tab.screenshot("job").await;
     assert_eq!(
         tab.value("all('script, img, i').length").await,
-        2,
-        "the page's own script and icon"
+        4,
+        "the page's own three scripts and its icon"
     );
     tab.press("#retry").await;
+    tab.confirm("Retry <script>").await;
+    tab.view("mesh").await;
     tab.until("total('failed') == 2").await;
-    tab.value("(window.confirm = () => true, $('#filter').state.value = 'dead')").await;
-    tab.press("#filter button").await;
-    tab.press("#replay").await;
+    tab.go("jobs?status=dead").await;
+    tab.press("#all-retry").await;
+    tab.confirm_bulk("Retry 1 job?", "1 job retried.").await;
     eventually("a third life", async || {
         mesh.job(dead.id()).await.unwrap().unwrap().errors.len() == 3
     })

@@ -1,10 +1,12 @@
 //! Controls headless Chromium through the DevTools protocol.
 
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::path::Path;
 
 use chromiumoxide::cdp::browser_protocol::emulation::{
     MediaFeature, SetDeviceMetricsOverrideParams,
 };
+use chromiumoxide::cdp::browser_protocol::input::{DispatchKeyEventParams, DispatchKeyEventType};
 use chromiumoxide::cdp::browser_protocol::log::EventEntryAdded;
 use chromiumoxide::cdp::browser_protocol::network::EventRequestWillBeSent;
 use chromiumoxide::cdp::js_protocol::runtime::{
@@ -17,6 +19,10 @@ use futures_util::{FutureExt, StreamExt};
 use meshwork_test_support::wait::{LIMIT, eventually};
 use serde_json::Value;
 use tokio::sync::{Mutex, MutexGuard};
+
+/// The views in the header, which end with the demo's first.
+const VIEWS: [&str; 8] =
+    ["overview", "jobs", "limits", "schedules", "nodes", "flow", "passes", "mesh"];
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
 
@@ -70,13 +76,24 @@ impl Tab {
         self.page.goto(url).await.unwrap();
     }
 
-    /// An expression, which has `$(selector)`, `all(selector)`, `text(selector)` and `total(name)`.
+    /// Changes the URL's fragment, as editing the address does.
+    pub(crate) async fn go(&self, fragment: &str) {
+        self.value(&format!("location.hash = {fragment:?}")).await;
+    }
+
+    pub(crate) async fn reload(&self) {
+        self.page.reload().await.unwrap();
+    }
+
+    /// Evaluates an expression, which can use `$(selector)`, `all(selector)`, `text(selector)`,
+    /// `total(name)` and `focused(selector)`.
     pub(crate) async fn value(&self, expression: &str) -> Value {
         let mut script = EvaluateParams::new(format!(
             "(async () => {{
                 const $ = (it) => document.querySelector(it), all = (it) => [...document.querySelectorAll(it)];
                 const text = (it) => $(it)?.textContent ?? '';
                 const total = (name) => Number(text(`#totals [data-key=${{name}}] b`).replace(/\\D/g, ''));
+                const focused = (it) => document.activeElement.matches(it);
                 return {expression};
             }})()"
         ));
@@ -85,8 +102,13 @@ impl Tab {
     }
 
     pub(crate) async fn until(&self, condition: &str) {
-        eventually(condition, async || self.value(&format!("Boolean({condition})")).await == true)
-            .await;
+        let wait = eventually(condition, async || {
+            self.value(&format!("Boolean({condition})")).await == true
+        });
+        if let Err(panic) = AssertUnwindSafe(wait).catch_unwind().await {
+            println!("The page shows: {}", self.value("document.body.innerText").await);
+            resume_unwind(panic);
+        }
     }
 
     pub(crate) async fn shows(&self, selector: &str, text: &str) {
@@ -114,9 +136,61 @@ impl Tab {
             .unwrap();
     }
 
+    /// Presses `Tab`, `Shift+Tab`, `Enter`, `Escape` or `Space` wherever the focus is.
+    pub(crate) async fn key(&self, name: &str) {
+        let (key, code, text) = match name {
+            "Tab" | "Shift+Tab" => ("Tab", 9, None),
+            "Enter" => ("Enter", 13, Some("\r")),
+            "Escape" => ("Escape", 27, None),
+            "Space" => (" ", 32, Some(" ")),
+            _ => panic!("unknown key {name}"),
+        };
+        for kind in [DispatchKeyEventType::KeyDown, DispatchKeyEventType::KeyUp] {
+            let mut event = DispatchKeyEventParams::new(kind);
+            (event.key, event.text) = (Some(key.into()), text.map(Into::into));
+            event.windows_virtual_key_code = Some(code);
+            event.modifiers = name.starts_with("Shift").then_some(8);
+            self.page.execute(event).await.unwrap();
+        }
+    }
+
+    /// Presses Tab until the element has the focus. Panics if Tab does not reach it.
+    pub(crate) async fn tab_to(&self, selector: &str) {
+        self.until(&format!("$({selector:?})")).await;
+        for _ in 0..100 {
+            if self.value(&format!("focused({selector:?})")).await == true {
+                return;
+            }
+            self.key("Tab").await;
+        }
+        panic!("Tab does not reach {selector}");
+    }
+
+    /// Confirms the dialog that has this title, and waits until it has closed.
+    pub(crate) async fn confirm(&self, title: &str) {
+        self.shows("dialog h2", title).await;
+        self.press("#confirm").await;
+        self.until("!$('dialog')").await;
+    }
+
+    /// Confirms a bulk action, waits for its result, and closes its dialog.
+    pub(crate) async fn confirm_bulk(&self, title: &str, result: &str) {
+        self.shows("dialog h2", title).await;
+        self.press("#confirm").await;
+        self.shows("#bulk-state", &format!("Done. {result}")).await;
+        self.press("#dismiss").await;
+        self.until("!$('dialog')").await;
+    }
+
+    /// Waits until the list of jobs has this many rows.
+    pub(crate) async fn lists(&self, jobs: usize) {
+        self.until(&format!("$('#summary') && all('#listed tbody tr').length == {jobs}")).await;
+    }
+
     pub(crate) async fn view(&self, name: &str) {
-        self.press(&format!("nav a[href='#{name}']")).await;
-        self.until(&format!("!$('#view-{name}').hidden")).await;
+        let link = format!("header nav a[href='#{name}']");
+        self.press(&link).await;
+        self.until(&format!("$({link:?}).ariaCurrent && !$('.loading')")).await;
     }
 
     pub(crate) async fn resize(&self, width: i64, height: i64) {
@@ -142,15 +216,23 @@ impl Tab {
         self.page.save_screenshot(ScreenshotParams::default(), path).await.unwrap();
     }
 
-    /// Each view at 360 px. Only tables may be wider: they scroll by themselves.
+    /// Asserts that nothing is beyond the right edge of the window. Only the tables of the live
+    /// views may be wider: they scroll by themselves.
+    pub(crate) async fn fits(&self, name: &str) {
+        self.screenshot(name).await;
+        let wider = "all('body *:not(.table *)').filter((it) => it.getBoundingClientRect().right > innerWidth)";
+        let wider = self.value(&format!("{wider}.map((it) => it.outerHTML).join()")).await;
+        assert_eq!(wider, "", "{name}");
+        let overflow = "(({ scrollWidth, clientWidth }) => scrollWidth - clientWidth)(document.documentElement)";
+        assert_eq!(self.value(overflow).await, 0, "{name}");
+    }
+
+    /// Checks each view at 360 px.
     pub(crate) async fn fits_a_phone(&self, name: &str) {
         self.resize(360, 1_400).await;
-        for view in ["flow", "jobs", "passes", "mesh"] {
+        for view in VIEWS {
             self.view(view).await;
-            self.screenshot(&format!("{name}-360-{view}")).await;
-            let wider = "all('body *:not(.table *)').filter((it) => it.getBoundingClientRect().right > 360)";
-            assert_eq!(self.value(&format!("{wider}.map((it) => it.outerHTML).join()")).await, "");
-            assert_eq!(self.value("document.documentElement.scrollWidth").await, 360, "{view}");
+            self.fits(&format!("{name}-360-{view}")).await;
         }
         self.resize(1_440, 900).await;
     }

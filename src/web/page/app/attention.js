@@ -1,0 +1,56 @@
+// The list of problems at the top of the overview, each with a link and, where one exists, the remedy.
+
+import { drainNode, resumeQueue, triggerSchedule } from "./controls.js";
+import { editLimit } from "./limit-form.js";
+import { h } from "./preact.js";
+import { href } from "./route.js";
+import { capital } from "./text.js";
+
+/** @import { ComponentChildren } from "preact" */
+/** @import { Attention, Overview } from "./model.js" */
+
+/** More problems than this are folded away, so that the queues stay in view. */
+const UNFOLDED_MAX = 6;
+
+/**
+ * @param {Attention} item
+ * @param {Overview} overview
+ * @returns {ComponentChildren[]}
+ */
+function remedies({ kind, queue, handler, node, schedule, limit }, overview) {
+  /** @type {(text: string, ...to: Parameters<typeof href>) => ComponentChildren} */
+  const link = (text, view, params) => h("a", { href: href(view, params) }, text);
+  switch (kind) {
+    case "paused_queue":
+      return [link("Show jobs", "jobs", { status: "due", queue }), queue && resumeQueue(queue, overview.queues.find((it) => it.queue === queue))];
+    case "unserved":
+      return [link("Show jobs", "jobs", { status: "due", queue, handler })];
+    case "failing_node":
+      return [link("Show node", "nodes", { node }), node && drainNode(node, overview.served_by)];
+    case "limit":
+      return [link("Show limit", "limits", { ...limit }), limit && editLimit(limit)];
+    case "missed_schedule":
+      return [link("Show schedule", "schedules", { schedule }), schedule && triggerSchedule(schedule)];
+    case "store":
+      return [link("Show store", "nodes", { show: "store" })];
+    default:
+      return [link(node ? "Show node" : "Show nodes", "nodes", { node })];
+  }
+}
+
+/** @param {{ overview: Overview }} props */
+export function AttentionList({ overview }) {
+  const items = overview.attention.map((item) => {
+    const { kind, severity, queue, handler, node, schedule, limit } = item;
+    return h("li", { key: JSON.stringify([kind, queue, handler, node, schedule, limit]), class: severity, "data-kind": kind },
+      h("b", null, capital(severity)),
+      h("p", { class: "error", title: item.message }, item.message),
+      h("div", { class: "tools" }, ...remedies(item, overview)));
+  });
+  const folded = items.slice(UNFOLDED_MAX);
+  const allClear = overview.counted_ms == null ? h("p", { class: "callout muted" }, "The jobs have not been counted yet.")
+    : h("p", { class: "callout green" }, "Nothing needs attention.");
+  return h("section", { id: "attention", tabIndex: -1, "aria-label": "Needs attention" },
+    items.length === 0 ? allClear : h("ul", null, items.slice(0, UNFOLDED_MAX)),
+    folded.length > 0 && h("details", null, h("summary", null, `${folded.length} more`), h("ul", null, folded)));
+}

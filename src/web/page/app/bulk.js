@@ -1,0 +1,178 @@
+// The dialog of an action on many jobs: it counts them, asks, and then shows the progress.
+
+import { ACTIONS, phrase } from "./actions.js";
+import { Failure, call, refresh } from "./client.js";
+import { Dialog, closeDialog, dialog } from "./dialog.js";
+import { conditions, statusesOf } from "./filter.js";
+import { notice } from "./notice.js";
+import { facts } from "./parts.js";
+import { h, useEffect, useRef, useState } from "./preact.js";
+import { withQuery } from "./route.js";
+import { plural, sentence, whole } from "./text.js";
+
+/** @import { Action, BulkStep, Filter, Job, JobCount } from "./model.js" */
+
+/** The most ids that one request takes. */
+const IDS_MAX = 1000;
+
+/**
+ * The jobs to change, in two forms: `count` yields the running total, and `steps` the result of each request.
+ * @typedef {object} Target
+ * @property {Record<string, string | undefined>} description
+ * @property {() => AsyncIterable<{ count: number, isExact: boolean }>} count
+ * @property {() => AsyncIterable<BulkStep & { isLast: boolean }>} steps
+ */
+
+/**
+ * @param {Action} action
+ * @param {Filter} filter
+ * @returns {Target}
+ */
+function matching(action, filter) {
+  const status = ACTIONS[action].statuses.filter((it) => statusesOf(filter).includes(it));
+  const times = Object.entries(filter).filter(([name]) => name.endsWith("_ms")).map(([name, ms]) => [name, Number(ms)]);
+  /** @type {string | undefined} */
+  let start;
+  return {
+    description: { Status: status.join(", "), ...Object.fromEntries(conditions(filter).map(({ label, text }) => [label, text])) },
+    async *count() {
+      for (let count = 0, cursor = null, isExact = false; !isExact; ) {
+        /** @type {JobCount} */
+        const part = await call("GET", withQuery("jobs/count", { ...filter, status: status.join(","), cursor }));
+        start ??= part.start;
+        [count, cursor, isExact] = [count + part.count, part.next, part.next === null];
+        yield { count, isExact };
+      }
+    },
+    async *steps() {
+      for (let cursor = start ?? null; cursor !== null; ) {
+        /** @type {BulkStep} */
+        const step = await call("POST", "jobs/bulk", { action, filter: { ...filter, status, ...Object.fromEntries(times) }, cursor });
+        // If this step's successor fails, a new attempt continues from here.
+        start = step.next ?? start;
+        cursor = step.next;
+        yield { ...step, isLast: cursor === null };
+      }
+    },
+  };
+}
+
+/**
+ * @param {Action} action
+ * @param {Job[]} jobs
+ * @returns {Target}
+ */
+function selected(action, jobs) {
+  const ids = jobs.filter((job) => ACTIONS[action].statuses.includes(job.status)).map((job) => job.id);
+  const others = jobs.length - ids.length;
+  return {
+    description: { Selected: plural(jobs.length, "job"), "Left alone": others ? `${whole(others)}, because of their status` : undefined },
+    async *count() {
+      yield { count: ids.length, isExact: true };
+    },
+    async *steps() {
+      while (ids.length > 0) {
+        /** @type {BulkStep} */
+        const step = await call("POST", "jobs/bulk", { action, ids: ids.slice(0, IDS_MAX) });
+        ids.splice(0, IDS_MAX);
+        yield { ...step, isLast: ids.length === 0 };
+      }
+    },
+  };
+}
+
+/** @param {{ action: Action, target: Target, groupSize?: number, onStart?: () => void }} props */
+function Bulk({ action, target, groupSize, onStart }) {
+  const { past, effect, isDangerous } = ACTIONS[action];
+  const [total, setTotal] = useState(/** @type {{ count: number, isExact: boolean } | undefined} */ (undefined));
+  const [phase, setPhase] = useState(/** @type {"asking" | "running" | "stopping" | "stopped" | "done"} */ ("asking"));
+  const [{ changed, skipped }, setProgress] = useState({ changed: 0, skipped: 0 });
+  const [error, setError] = useState("");
+  const wish = useRef({ isCounting: true, isRunning: false, isOpen: true }).current;
+  const dismiss = useRef(/** @type {HTMLButtonElement | null} */ (null));
+
+  useEffect(() => {
+    (async () => {
+      for await (const sum of target.count()) {
+        if (!wish.isCounting) return;
+        setTotal(sum);
+      }
+    })().catch((thrown) => wish.isCounting && setError(Failure.of(thrown).message));
+    return () => Object.assign(wish, { isCounting: false, isRunning: false, isOpen: false });
+  }, []);
+
+  /** @type {(changed: number, skipped: number) => string} */
+  const summary = (changed, skipped) => `${plural(changed, "job")} ${past}${skipped ? `, ${whole(skipped)} skipped` : ""}.`;
+
+  async function run() {
+    if (!total?.count || wish.isRunning) return;
+    Object.assign(wish, { isCounting: false, isRunning: true });
+    setPhase("running");
+    setError("");
+    onStart?.();
+    dismiss.current?.focus();
+    let [sum, isDone] = [{ changed, skipped }, false];
+    try {
+      for await (const step of target.steps()) {
+        [sum, isDone] = [{ changed: sum.changed + step.changed, skipped: sum.skipped + step.skipped }, step.isLast];
+        setProgress(sum);
+        if (!wish.isRunning) break;
+      }
+    } catch (thrown) {
+      setError(Failure.of(thrown).message);
+    }
+    wish.isRunning = false;
+    setPhase(isDone ? "done" : "stopped");
+    if (!wish.isOpen) notice(`${isDone ? "" : "Stopped. "}${summary(sum.changed, sum.skipped)}`);
+    refresh();
+  }
+
+  /** @param {MouseEvent} event */
+  function stop({ detail: clicks }) {
+    // Stop takes the place of the confirming button, so it gets the second click of a double click.
+    if (clicks > 1) return;
+    wish.isRunning = false;
+    setPhase("stopping");
+  }
+
+  const jobs = total ? `${total.isExact ? "" : "at least "}${plural(total.count, "job")}` : "jobs";
+  const isActive = phase === "running" || phase === "stopping";
+  const state = {
+    asking: !total?.isExact ? (error ? "" : "Counting…") : total.count === 0 ? "No such jobs." : "",
+    running: `${summary(changed, skipped)} Keep this page open.`,
+    stopping: `Stopping. ${summary(changed, skipped)}`,
+    stopped: `Stopped. ${summary(changed, skipped)}`,
+    done: `Done. ${summary(changed, skipped)}`,
+  }[phase];
+  const share = phase === "done" ? { max: 1, value: 1 } : total?.isExact || !isActive ? { max: total?.count, value: changed + skipped } : {};
+
+  return h(Dialog, { title: `${phrase(action, jobs)}${phase === "asking" ? "?" : ""}` },
+    facts(target.description),
+    phase === "asking" && h("p", null, effect),
+    phase === "asking" && groupSize !== undefined && total && total.count > groupSize &&
+      h("p", { class: "callout yellow" }, `The group lists ${plural(groupSize, "job")}. This filter also matches similar errors, and jobs that were not grouped.`),
+    phase !== "asking" && h("progress", { "aria-label": "Progress", ...share }),
+    h("p", { id: "bulk-state", role: "status" }, state),
+    error && h("p", { class: "callout red", role: "alert" }, sentence(error)),
+    h("div", { class: "buttons" },
+      h("button", { id: "dismiss", ref: dismiss, autofocus: true, onClick: isActive ? stop : closeDialog },
+        phase === "asking" ? "Go back" : isActive ? "Stop" : "Close"),
+      (phase === "asking" || phase === "stopped") &&
+        h("button", { id: "confirm", class: isDangerous ? "danger" : "primary", "aria-disabled": !total?.count, onClick: run },
+          phase === "asking" ? phrase(action, jobs) : "Continue")));
+}
+
+/**
+ * Opens the dialog for all jobs that match a filter. Jobs accepted after the count are left alone.
+ * @param {Action} action
+ * @param {Filter} filter
+ * @param {number} [groupSize] The size of the group of dead jobs that the filter stands for.
+ */
+export const changeMatching = (action, filter, groupSize) => dialog.set(h(Bulk, { action, target: matching(action, filter), groupSize }));
+
+/**
+ * @param {Action} action
+ * @param {Job[]} jobs
+ * @param {() => void} onStart
+ */
+export const changeSelected = (action, jobs, onStart) => dialog.set(h(Bulk, { action, target: selected(action, jobs), onStart }));

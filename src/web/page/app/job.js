@@ -1,0 +1,152 @@
+// The view of one job.
+
+import { jobButtons } from "./actions.js";
+import { resumeQueue } from "./controls.js";
+import { Card, facts, jobLink, loaded, statusBadge } from "./parts.js";
+import { Fragment, h, useEffect, useState } from "./preact.js";
+import { REFRESH_MS, useResource } from "./resource.js";
+import { href, jobHref, replace } from "./route.js";
+import { table } from "./table.js";
+import { date, exactSpan, relative, span, whole } from "./text.js";
+
+/** @import { Event, JobDetail, RelatedJob, Wait } from "./model.js" */
+
+/** A finished job changes only if somebody retries it. */
+const FINISHED_EVERY_MS = 15_000;
+
+/** @typedef {JobDetail & { exact: JobDetail }} Parsed `exact` is for showing the job's JSON values. */
+
+/**
+ * Parses a job twice. The second copy keeps the digits of numbers that JavaScript would round, such as 64-bit ids.
+ * @param {string} json
+ * @returns {Parsed}
+ */
+function parse(json) {
+  const { rawJSON } = /** @type {{ rawJSON?: (text: string) => unknown }} */ (JSON);
+  /** @type {(key: string, value: unknown, context?: { source: string }) => unknown} */
+  const keepDigits = (_, value, context) => (typeof value === "number" && context && rawJSON ? rawJSON(context.source) : value);
+  return { ...JSON.parse(json), exact: JSON.parse(json, keepDigits) };
+}
+
+/** @param {unknown} value */
+const jsonBlock = (value) => h("pre", { tabIndex: 0 }, JSON.stringify(value, null, 2));
+
+/** @param {Wait} wait */
+function waitLine({ kind, text, job, queue, scope }) {
+  const [label, url] = job ? ["Show job", jobHref(job)]
+    : kind === "limit" ? ["Show limits", href("limits", { scope })]
+    : kind === "handler" || kind === "unserved_queue" ? ["Show nodes", href("nodes")] : [];
+  return h("div", { key: kind, class: "callout yellow more" },
+    h("p", null, `Waits for ${text}.`),
+    url && h("a", { href: url }, label),
+    kind === "paused_queue" && queue && resumeQueue(queue));
+}
+
+/** @param {Event} event */
+function eventLine({ at_ms, event, node, attempt, text }) {
+  const [title, colour] = {
+    accepted: ["Enqueued", "muted"],
+    due: ["Due", "purple"],
+    failed: [`Attempt ${attempt} failed`, "red"],
+    step: [`Finished step ${text}`, "blue"],
+    sleep: [`Began sleep ${text}`, "blue"],
+    succeeded: ["Succeeded", "green"],
+    dead: ["Failed permanently", "red"],
+    cancelled: ["Cancelled", "muted"],
+  }[event] ?? [event, "muted"];
+  return h("li", { class: colour },
+    h("p", null, h("b", null, title), node && ` on ${node}`),
+    h("small", null, `${relative(at_ms)} · ${date(at_ms)}`),
+    text && event !== "step" && event !== "sleep" && h("pre", null, text));
+}
+
+/**
+ * @param {string} id
+ * @param {string} title
+ * @param {RelatedJob[]} rows
+ * @param {boolean} hasMore
+ */
+function related(id, title, rows, hasMore) {
+  return rows.length > 0 && h(Card, { id, title },
+    h("ul", { class: "related" }, rows.map((it) => h("li", { key: it.id }, jobLink(it.id), statusBadge(it.status), it.handler))),
+    hasMore && h("p", { class: "muted" }, `Only the first ${whole(rows.length)} are listed.`));
+}
+
+/** @param {Parsed} job */
+function steps({ steps, exact }) {
+  return steps.length > 0 && h(Card, { id: "steps", title: "Steps" }, table({
+    label: "Steps",
+    rows: steps.map((step, at) => ({ ...step, result: exact.steps[at].result })),
+    key: (it) => it.name,
+    empty: null,
+    columns: [
+      { title: "Step", class: "name", cell: (it) => h("span", null, it.name) },
+      { title: "Attempt", class: "number", cell: (it) => it.attempt },
+      {
+        title: "Result",
+        class: "wide",
+        cell: ({ result, wakes_in_ms: left }) =>
+          left === undefined ? h("pre", null, JSON.stringify(result)) : left > 0 ? `Sleeps for another ${span(left)}` : "Has slept",
+      },
+    ],
+  }));
+}
+
+/** @param {JobDetail} job */
+function details(job) {
+  const { options } = job;
+  /** @param {"queue" | "handler" | "tenant" | "key"} field */
+  const others = (field) => job[field] && h("a", { href: href("jobs", { [field]: job[field] }) }, job[field]);
+  return facts({
+    Queue: others("queue"),
+    Handler: others("handler"),
+    Tenant: others("tenant"),
+    Key: others("key"),
+    Attempts: `${whole(job.attempts)} of ${whole(job.max_attempts)}`,
+    Node: job.node && h("a", { href: href("nodes", { node: job.node }) }, job.node),
+    Priority: job.priority,
+    "Stored state": job.state !== job.status && job.state,
+    "Replaced by": job.replaced_by && jobLink(job.replaced_by),
+    "Unique key": options.unique,
+    "Serial key": options.serial,
+    "Limit key": options.limit,
+    "Debounce key": options.debounce,
+    Timeout: options.timeout_ms != null && exactSpan(options.timeout_ms),
+    Backoff: options.backoff_ms != null && `${exactSpan(options.backoff_ms)} to ${exactSpan(options.backoff_max_ms)}`,
+    "At most once": options.at_most_once && "yes",
+    Pinned: options.pinned && "yes",
+    Trace: options.traceparent,
+  });
+}
+
+/** @param {NonNullable<JobDetail["progress"]>} progress */
+const progressLine = ({ done, total, note }) => h("p", { class: "more" },
+  total > 0 && h("progress", { max: total, value: done, "aria-label": "Progress" }),
+  `${whole(done)}${total > 0 ? ` of ${whole(total)}` : ""} ${note}`);
+
+/** @param {{ id: string, listUrl: string }} props */
+export function JobView({ id, listUrl }) {
+  const [isFinished, setFinished] = useState(false);
+  const resource = useResource(`jobs/${encodeURIComponent(id)}`, isFinished ? FINISHED_EVERY_MS : REFRESH_MS, parse);
+  useEffect(() => setFinished(resource.data?.finished_ms != null), [resource.data?.finished_ms]);
+
+  return h("div", { id: "job", class: "stack", tabIndex: -1 },
+    h("a", { class: "back", href: listUrl }, "← Jobs"),
+    loaded(resource, (job) => h(Fragment, null,
+      h(Card, { title: [job.handler, " ", statusBadge(job.status)], tools: h("div", { class: "tools" }, jobButtons(job, () => replace(listUrl))) },
+        h("code", { class: "whole-id" }, job.id),
+        job.error && job.status !== "succeeded" &&
+          h("pre", { id: "error", tabIndex: 0, class: `callout ${job.status === "cancelled" ? "muted" : "red"}` }, job.error),
+        job.waits_for.map(waitLine),
+        job.progress && progressLine(job.progress)),
+      h("div", { class: "columns" },
+        h("div", { class: "stack" },
+          h(Card, { id: "arguments", title: "Arguments", tools: job.redacted && h("span", { class: "badge muted" }, "redacted") }, jsonBlock(job.exact.arguments)),
+          job.status === "succeeded" && h(Card, { id: "result", title: "Result" }, jsonBlock(job.exact.result)),
+          h(Card, { id: "timeline", title: "Timeline and attempts" }, h("ol", null, job.timeline.map(eventLine))),
+          steps(job)),
+        h("div", { class: "stack" },
+          h(Card, { id: "details", title: "Details" }, details(job)),
+          related("prerequisites", "Prerequisites", job.prerequisites, job.more_prerequisites),
+          related("dependants", "Dependants", job.dependants, job.more_dependants))))));
+}

@@ -1,0 +1,74 @@
+// The frame of the views of jobs: the search by id, the status tabs and the filter, above a list or the groups.
+
+import { FilterForm, STATUSES, filterOf } from "./filter.js";
+import { DeadGroups } from "./groups.js";
+import { JobList } from "./job-list.js";
+import { JobView } from "./job.js";
+import { COUNTED, Card, countText } from "./parts.js";
+import { Fragment, h, useEffect, useRef } from "./preact.js";
+import { useResource } from "./resource.js";
+import { href, jobHref } from "./route.js";
+import { capital } from "./text.js";
+
+/** @import { Filter, Overview } from "./model.js" */
+/** @import { Route } from "./route.js" */
+
+/** @param {SubmitEvent & { currentTarget: HTMLFormElement }} event */
+function openById(event) {
+  event.preventDefault();
+  location.hash = jobHref(String(new FormData(event.currentTarget).get("id")).trim());
+}
+
+const idForm = () => h("form", { id: "by-id", role: "search", onSubmit: openById },
+  h("input", { name: "id", required: true, pattern: ".*\\S.*", "aria-label": "Job id", placeholder: "Job id", autocomplete: "off" }),
+  h("button", null, "Open"));
+
+/**
+ * The tabs show counts if the overview has them, which is for all jobs and for whole queues.
+ * @param {string} view
+ * @param {Filter} filter
+ * @param {Overview} [overview]
+ */
+function tabs(view, { status: current = "", ...rest }, overview) {
+  const { queue, ...narrower } = rest;
+  const isCounted = overview?.counted_ms != null && Object.keys(narrower).length === 0;
+  const counts = isCounted && (queue ? overview.queues.find((it) => it.queue === queue) : overview.totals);
+  const statuses = [...new Set(["", ...STATUSES, current])];
+  return h("nav", { class: "tabs", "aria-label": "Status" },
+    statuses.map((status) => {
+      const counted = COUNTED.find((it) => it === status);
+      return h("a", { key: status, href: href("jobs", { status, ...rest }), "aria-current": view === "jobs" && status === current ? "page" : undefined },
+        capital(status.replaceAll(",", " or ")) || "All",
+        counts && counted && h("small", null, countText(counts, counted)));
+    }),
+    h("a", { href: href("dead", rest), "aria-current": view === "dead" ? "page" : undefined }, "Dead by error"));
+}
+
+/** @param {{ route: Route, isShown: boolean }} props */
+function Browser({ route: { view, params }, isShown }) {
+  const { data: overview } = /** @type {{ data?: Overview }} */ (useResource("overview"));
+  const filter = filterOf(params);
+  return h("div", { hidden: !isShown },
+    h(Card, { id: "job-browser", title: "Jobs", tools: idForm() },
+      tabs(view, filter, overview),
+      h(FilterForm, { view, filter, overview }),
+      view === "dead" ? h(DeadGroups, { filter: { ...filter, status: "dead" } }) : h(JobList, { filter, isShown })));
+}
+
+/**
+ * While a job is open, the list that led to it is only hidden. Going back finds the same pages, selection and row.
+ * @param {{ route: Route }} props
+ */
+export function JobsView({ route }) {
+  const last = useRef(/** @type {{ list?: Route, id: string }} */ ({ id: "" })).current;
+  if (!route.id) last.list = route;
+  useEffect(() => {
+    /** @type {HTMLElement | null} */
+    const row = route.id ? null : document.querySelector(`#job-browser a[href="${jobHref(last.id)}"]`);
+    row?.focus();
+    last.id = route.id;
+  }, [route.id]);
+  return h(Fragment, null,
+    last.list && h(Browser, { route: last.list, isShown: !route.id }),
+    route.id && h(JobView, { key: route.id, id: route.id, listUrl: href(last.list?.view ?? "jobs", last.list?.params) }));
+}

@@ -1,0 +1,70 @@
+// The view of mesh-wide limits.
+
+import { addLimit, editLimit, period, removeLimit } from "./limit-form.js";
+import { Card, loaded } from "./parts.js";
+import { h } from "./preact.js";
+import { useResource } from "./resource.js";
+import { href } from "./route.js";
+import { useIsOperator } from "./session.js";
+import { table } from "./table.js";
+import { whole } from "./text.js";
+
+/** @import { Limit } from "./model.js" */
+/** @import { Route } from "./route.js" */
+/** @import { Column } from "./table.js" */
+
+/** Listing limits counts their jobs in the store, so it is repeated less often than other requests. */
+const EVERY_MS = 5000;
+
+/** @param {Limit} limit */
+function rateText({ rate, per_ms, burst }) {
+  if (rate == null || per_ms == null) return "–";
+  const { amount, unit } = period(per_ms);
+  const per = amount === 1 && unit !== "ms" ? unit.slice(0, -1) : `${whole(amount)} ${unit}`;
+  return `${whole(rate)} per ${per}${burst === rate ? "" : `, burst ${whole(burst)}`}`;
+}
+
+/**
+ * Links to the due jobs of a name. Jobs cannot be filtered by their limit key, or by a pattern.
+ * @param {Limit["scope"]} scope
+ * @param {string} name
+ * @param {string} text
+ */
+const dueLink = (scope, name, text) =>
+  scope === "key" || name.endsWith("*") ? text : h("a", { href: href("jobs", { status: "due", [scope]: name }) }, text);
+
+/** @param {Limit} limit */
+function busiest({ scope, pattern, busiest }) {
+  if (!pattern.endsWith("*") || busiest.length === 0) return null;
+  return busiest.map(({ name, in_use, waiting }) =>
+    h("p", { key: name }, dueLink(scope, name, name), h("small", null, ` ${whole(in_use)} in use, ${whole(waiting)} waiting`)));
+}
+
+/** @type {Column<Limit>[]} */
+const COLUMNS = [
+  {
+    title: "Applies to",
+    class: "name",
+    cell: (it) => [h("small", null, it.scope), h("span", null, it.pattern), it.is_default && h("span", { class: "badge muted" }, "default")],
+  },
+  { title: "At a time", class: "number", cell: (it) => whole(it.concurrency) },
+  { title: "In use", class: "number", cell: (it) => whole(it.in_use) },
+  { title: "Waiting", class: "number", cell: (it) => dueLink(it.scope, it.pattern, whole(it.waiting)) },
+  { title: "Rate", class: "double", cell: rateText },
+  { title: "Busiest names", class: "wide", cell: busiest },
+];
+
+/** @param {{ route: Route }} props */
+export function LimitsView({ route: { params } }) {
+  /** @type {Column<Limit> | false} */
+  const tools = useIsOperator() && { title: "Actions", class: "tools", cell: (it) => [editLimit(it), removeLimit(it)] };
+  return h(Card, { id: "limit-list", title: "Limits", tools: addLimit() },
+    loaded(useResource("limits", EVERY_MS), (/** @type {{ limits: Limit[] }} */ { limits }) => table({
+      label: "Limits",
+      columns: [...COLUMNS, tools],
+      rows: limits,
+      key: (it) => `${it.scope} ${it.pattern}`,
+      isMarked: (it) => it.scope === params.scope && it.pattern === params.pattern,
+      empty: "No limits. A limit caps how many jobs of a queue, handler, tenant or key run or start, over all nodes together.",
+    })));
+}
