@@ -1,5 +1,12 @@
-//! The live page in headless Chromium. Screenshots are kept in `target/tmp/screenshots`.
+//! The dashboard in headless Chromium. Screenshots are kept in `target/tmp/screenshots`.
 
+mod access;
+mod controls;
 mod crowd;
+mod hostile;
+mod incidents;
+mod jobs;
+mod keyboard;
 mod page;
+mod shop;
 mod tab;

@@ -1,0 +1,95 @@
+//! Tests what the page offers to users who may only view, and to users of an application's login.
+
+use std::future::ready;
+
+use meshwork::web::{Access, Dashboard, Listener, Role, Serving, User};
+use meshwork::{JobState, Mesh};
+use meshwork_test_support::web::{TOKEN, serve};
+
+use super::shop::{LATER, charge, failing, node, until_stored};
+use super::tab::Tab;
+
+fn serve_with(mesh: &Mesh, access: Access) -> Serving {
+    let listener = Listener::bind("127.0.0.1:0", &access).unwrap();
+    meshwork::web::serve(&Dashboard::new(mesh, access).unwrap(), listener).unwrap()
+}
+
+#[actix::test]
+async fn viewer_gets_no_buttons_until_signing_in() {
+    const CHANGING: &str =
+        "all('#app :is(td button, td input, .tools button):not(#filter *)').length";
+    let mesh = node("a").start().await.unwrap();
+    let dead = mesh.enqueue(failing("ada", "declined")).await.unwrap();
+    until_stored(&mesh, 1, JobState::Dead).await;
+    let (tab, page) = (Tab::new().await, serve(&mesh));
+    tab.open(&format!("http://{}/", page.address())).await;
+    tab.shows("#account", "Read-only").await;
+    let job = format!("jobs/{}", dead.id());
+    for (view, part) in [
+        ("overview", "#queues td"),
+        ("nodes", "#node-list td"),
+        ("dead", "#groups td"),
+        ("jobs?status=dead", "#listed td"),
+        (&job, "#timeline"),
+    ] {
+        tab.go(view).await;
+        tab.until(&format!("$('{part}')")).await;
+        assert_eq!(tab.value(CHANGING).await, 0, "{view}");
+    }
+
+    tab.press("#account button").await;
+    tab.write("dialog input", "a-guess").await;
+    tab.shows("dialog [role=alert]", "This token does not allow changes").await;
+    tab.value("$('dialog input').value = ''").await;
+    tab.write("dialog input", page.url().rsplit('=').next().unwrap()).await;
+    tab.until("$('#retry') && !$('dialog') && text('#account') == 'Sign out'").await;
+    tab.press("#account button").await;
+    tab.until("!$('#retry') && text('#account').includes('Read-only')").await;
+    tab.close().await;
+}
+
+#[actix::test]
+async fn read_token_opens_a_linked_job_with_redacted_arguments() {
+    const READ_TOKEN: &str = "only-for-looking-at";
+    let mesh = node("a").start().await.unwrap();
+    let job = mesh.enqueue(charge("ada").run_after(LATER)).await.unwrap();
+    let access = Access::token(TOKEN).unwrap().read_token(READ_TOKEN).unwrap();
+    let (mut tab, page) = (Tab::new().await, serve_with(&mesh, access.redact_fields(["customer"])));
+
+    tab.open(&format!("{}#jobs/{}", page.url(), job.id())).await;
+    tab.write("#sign-in input", READ_TOKEN).await;
+    tab.shows("#arguments", r#""customer": "[redacted]""#).await;
+    tab.shows("#account", "Read-only").await;
+    tab.view("jobs").await;
+    tab.lists(1).await;
+    assert_eq!(tab.value("all('#filter [name=arguments]').length").await, 0);
+    assert!(tab.complaints().iter().all(|it| it.contains("401")));
+    tab.close().await;
+}
+
+#[actix::test]
+async fn application_login_replaces_the_token_form() {
+    let mesh = node("a").start().await.unwrap();
+    mesh.enqueue(charge("ada").run_after(LATER)).await.unwrap();
+    let access = Access::login(|request| {
+        let is_known = request.headers().get("cookie").is_some_and(|it| it == "user=grace");
+        ready(Ok(is_known.then(|| User::new("<i>grace", Role::Operator))))
+    });
+    let (mut tab, page) = (Tab::new().await, serve_with(&mesh, access));
+
+    tab.open(&page.url()).await;
+    tab.shows("#locked", "Sign in to the application").await;
+    assert_eq!(tab.value("all('#app input').length").await, 0);
+    tab.value("document.cookie = 'user=grace'").await;
+    tab.reload().await;
+    tab.until("text('#account') == '<i>grace'").await;
+    tab.press("[aria-label='Pause queue default']").await;
+    tab.confirm("Pause queue default?").await;
+    tab.shows("#queues", "paused").await;
+
+    // The login expires.
+    tab.value("document.cookie = 'user=nobody'").await;
+    tab.until("$('#locked') && !$('#queues')").await;
+    assert!(tab.complaints().iter().all(|it| it.contains("401")));
+    tab.close().await;
+}

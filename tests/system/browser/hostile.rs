@@ -1,0 +1,85 @@
+//! Puts long markup into every field that users control, and looks at each view on a phone and on
+//! a small laptop.
+
+use meshwork::prelude::*;
+use meshwork::{JobState, Limit, LimitTarget, Schedule};
+use serde::{Deserialize, Serialize};
+
+use super::shop::{LATER, open, until_stored};
+
+/// Markup, the delimiters of URLs, and no place to break the line, in the 64 bytes of a name.
+const NAME: &str = "<img/src=x/onerror=alert(1)>\"'&amp;#?%2F../WWWWWWWWWWWWWWWWWWWWW";
+
+#[derive(Serialize, Deserialize)]
+struct Hostile(String);
+
+impl Job for Hostile {
+    const NAME: &'static str = NAME;
+    type Output = ();
+}
+
+async fn hostile(Hostile(text): Hostile, cx: JobContext) -> Result<(), JobError> {
+    cx.step(NAME, async { Ok(text.clone()) }).await?;
+    Err(JobError::permanent(text))
+}
+
+#[actix::test]
+async fn hostile_text_stays_text_and_on_the_screen() {
+    let mesh = Mesh::builder(NAME).job(hostile).start().await.unwrap();
+    let job = || {
+        let job = Enqueue::new(&Hostile(NAME.repeat(8)));
+        job.queue(NAME).tenant(NAME).key(NAME).limit(NAME)
+    };
+    let dead = mesh.enqueue(job().unique(NAME).serial(NAME)).await.unwrap();
+    until_stored(&mesh, 1, JobState::Dead).await;
+    mesh.pause_queue(NAME).await.unwrap();
+    mesh.enqueue_all([job(), job().after_end_of([dead.id()]).run_after(LATER)]).await.unwrap();
+    mesh.set_limit(LimitTarget::key(NAME), Limit::new().concurrency(1)).await.unwrap();
+    mesh.set_limit(LimitTarget::tenant("*"), Limit::new().concurrency(1)).await.unwrap();
+    mesh.add_schedule(NAME, Schedule::cron("0 0 29 2 *").unwrap(), job()).await.unwrap();
+    let (tab, _page) = open(&mesh).await;
+
+    let of_job = format!("jobs/{}", dead.id());
+    let views: [(&str, &str, &[&str]); 7] = [
+        ("overview", "overview", &["#attention", "#queues", "#node-summary"]),
+        ("jobs", "jobs", &["#listed .name", "#listed .error", "[data-title=Tenant]"]),
+        ("dead", "dead", &["#groups .name"]),
+        ("job", &of_job, &["#job h2", "#error", "#timeline", "#steps", "#details", "#dependants"]),
+        ("limits", "limits", &["#limit-list"]),
+        ("schedules", "schedules", &["#schedule-list .name"]),
+        ("nodes", "nodes", &["#node-list .name", "#node-list td.wide"]),
+    ];
+    for (width, scheme) in [(390, "dark"), (1_024, "light")] {
+        tab.resize(width, 844).await;
+        tab.prefers("color-scheme", scheme).await;
+        for (name, view, parts) in views {
+            tab.go(view).await;
+            for part in parts {
+                tab.until(&format!(
+                    "all({part:?}).some((it) => it.textContent.includes({NAME:?}))"
+                ))
+                .await;
+            }
+            assert_eq!(tab.value("all('img').length").await, 1, "the page's own icon");
+            tab.fits(&format!("hostile-{width}-{name}")).await;
+        }
+    }
+
+    // The name also survives links, the filter's form and the path of a request.
+    tab.resize(390, 844).await;
+    tab.go("overview").await;
+    tab.press("#queues [data-title=Dead] a:not(.zero)").await;
+    tab.lists(1).await;
+    assert_eq!(tab.value("$('#filter [name=queue]').value").await, NAME);
+    tab.fits("hostile-390-filter").await;
+    let error = "(({ top, width }) => top < innerHeight && width > 300)($('#listed .error').getBoundingClientRect())";
+    assert_eq!(tab.value(error).await, true, "the error is on a phone's first screen");
+    tab.press("#all-delete").await;
+    tab.shows("dialog", NAME).await;
+    tab.fits("hostile-390-dialog").await;
+    tab.go("overview").await;
+    tab.press("[data-kind=paused_queue] button").await;
+    tab.confirm(NAME).await;
+    until_stored(&mesh, 2, JobState::Dead).await;
+    tab.close().await;
+}

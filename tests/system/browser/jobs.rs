@@ -1,0 +1,159 @@
+//! Tests finding jobs, their URLs, and the actions on one job or many.
+
+use meshwork::JobState;
+
+use super::shop::{LATER, charge, failing, node, open, until_stored};
+
+#[actix::test]
+async fn filters_and_jobs_survive_a_reload_and_the_back_button() {
+    let mesh = node("a").start().await.unwrap();
+    mesh.enqueue_all((0..60).map(|_| charge("ada").queue("q&a").run_after(LATER))).await.unwrap();
+    let dead = mesh.enqueue(failing("bob", "100% #1 a+b?")).await.unwrap();
+    until_stored(&mesh, 1, JobState::Dead).await;
+    let (mut tab, _page) = open(&mesh).await;
+
+    tab.press("[aria-label='60 scheduled in q&a']").await;
+    tab.lists(50).await;
+    tab.reload().await;
+    tab.lists(50).await;
+    assert_eq!(tab.value("$('#filter [name=queue]').value").await, "q&a");
+    tab.shows(".tabs [aria-current]", "Scheduled60").await;
+
+    // Going back from a job finds the second page, with the focus on the job's row.
+    tab.press("#more").await;
+    tab.lists(60).await;
+    tab.press("#listed tbody tr:last-child .id").await;
+    tab.shows("#arguments", "ada").await;
+    tab.value("history.back()").await;
+    tab.until("focused('#listed tbody tr:nth-child(60) .id')").await;
+
+    tab.view("jobs").await;
+    tab.until("$('#filter [name=queue]').value == ''").await;
+    tab.write("#filter [name=error]", "0% #1 A+b?").await;
+    tab.lists(1).await;
+    tab.reload().await;
+    tab.lists(1).await;
+    tab.write("#by-id input", &format!(" {} ", dead.id())).await;
+    tab.shows("#error", "100% #1 a+b?").await;
+    tab.reload().await;
+    tab.shows("#job", &dead.id().to_string()).await;
+    tab.value("history.back()").await;
+    tab.until("$('#filter [name=error]')?.value == '0% #1 A+b?'").await;
+    tab.lists(1).await;
+
+    // A misspelled filter must not offer to change more jobs than were meant.
+    assert_eq!(tab.complaints(), [""; 0]);
+    tab.go("jobs?status=dead&tennant=acme").await;
+    tab.shows("#listed [role=alert]", "tennant").await;
+    assert_eq!(tab.value("all('#listed button').length").await, 0);
+    tab.go("jobs/01890000-0000-7000-8000-000000000000").await;
+    tab.shows("#job [role=alert]", "01890000").await;
+    assert!(tab.complaints().iter().all(|it| it.contains("400") || it.contains("404")));
+    tab.close().await;
+}
+
+#[actix::test]
+async fn job_shows_its_relatives_and_runs_now_with_its_dependant() {
+    let mesh = node("a").start().await.unwrap();
+    let first = mesh.enqueue(charge("ada").run_after(LATER)).await.unwrap();
+    let second = mesh.enqueue(charge("bob").after(first.id())).await.unwrap();
+    let (tab, _page) = open(&mesh).await;
+
+    tab.go(&format!("jobs/{}", second.id())).await;
+    tab.shows("#job", &format!("Waits for prerequisite {}", first.id())).await;
+    tab.press("#prerequisites a").await;
+    tab.until(&format!("$('#dependants a')?.title == '{}'", second.id())).await;
+
+    // Retrying a job offers to retry the jobs that were cancelled with it.
+    let third = mesh.enqueue(failing("eve", "declined").after(second.id())).await.unwrap();
+    mesh.enqueue(charge("joe").after(third.id())).await.unwrap();
+    tab.press("#run-now").await;
+    tab.confirm("Run charge").await;
+    until_stored(&mesh, 2, JobState::Succeeded).await;
+    until_stored(&mesh, 1, JobState::Cancelled).await;
+    tab.go(&format!("jobs/{}", third.id())).await;
+    tab.shows("#error", "declined").await;
+    tab.press("#retry").await;
+    tab.press("#confirm").await;
+    tab.confirm("Retry the jobs that were cancelled").await;
+    until_stored(&mesh, 4, JobState::Succeeded).await;
+
+    let unwanted = mesh.enqueue(charge("max").run_after(LATER)).await.unwrap();
+    tab.go(&format!("jobs/{}", unwanted.id())).await;
+    tab.shows("#arguments", "max").await;
+    tab.press("#delete").await;
+    tab.confirm("Delete charge").await;
+    tab.lists(4).await;
+    assert!(mesh.job(unwanted.id()).await.unwrap().is_none());
+    tab.close().await;
+}
+
+#[actix::test]
+async fn bulk_actions_change_only_the_jobs_that_were_counted() {
+    let mesh = node("a").start().await.unwrap();
+    let later = |tenant| charge("ada").tenant(tenant).run_after(LATER);
+    mesh.enqueue_all([later("x"), later("x"), later("y"), charge("bob").tenant("x")])
+        .await
+        .unwrap();
+    until_stored(&mesh, 1, JobState::Succeeded).await;
+    let (tab, _page) = open(&mesh).await;
+
+    tab.view("jobs").await;
+    tab.lists(4).await;
+    assert_eq!(tab.value("all('.list-bar .tools button').length").await, 0, "there is no filter");
+    tab.write("#filter [name=tenant]", "x").await;
+    tab.lists(3).await;
+    tab.tab_to("#listed thead input").await;
+    tab.key("Space").await;
+    tab.shows("#summary", "3 selected").await;
+    tab.press("#selected-cancel").await;
+    tab.confirm_bulk("Cancel 2 jobs?", "2 jobs cancelled.").await;
+    until_stored(&mesh, 2, JobState::Cancelled).await;
+
+    tab.press("#all-delete").await;
+    tab.shows("dialog h2", "Delete 3 jobs?").await;
+    let newer = mesh.enqueue(later("x")).await.unwrap();
+    tab.confirm_bulk("Delete 3 jobs?", "3 jobs deleted.").await;
+    tab.lists(1).await;
+    assert!(mesh.job(newer.id()).await.unwrap().is_some());
+    assert_eq!(mesh.counts().await.unwrap().total(), 2);
+    tab.close().await;
+}
+
+/// A node cuts work short only on a large store. Here the tab gets the same responses from a small
+/// one: it asks for two jobs at a time, and ends the first bulk step early, once `release` is called.
+const AS_IF_LARGE: &str = "((real) => window.fetch = async (url, options) => {
+    if (url.endsWith('/bulk') && !window.release) {
+        await new Promise((resolve) => window.release = resolve);
+        return Response.json({ changed: 0, skipped: 0, next: JSON.parse(options.body).cursor });
+    }
+    if (!url.includes('/jobs?')) return real(url, options);
+    const page = await (await real(url.replace(/limit=\\d+/, 'limit=2'), options)).json();
+    return Response.json({ ...page, cut_short: page.next !== null });
+})(fetch)";
+
+#[actix::test]
+async fn short_search_and_stopped_bulk_action_can_be_continued() {
+    let mesh = node("a").start().await.unwrap();
+    mesh.enqueue_all((0..7).map(|_| charge("ada").run_after(LATER))).await.unwrap();
+    let (tab, _page) = open(&mesh).await;
+    tab.value(AS_IF_LARGE).await;
+
+    tab.go("jobs?arguments=ada").await;
+    tab.shows("#listed", "The search was cut short").await;
+    tab.lists(2).await;
+    tab.press("#more").await;
+    tab.until("text('#summary') == '7 jobs' && !$('#more')").await;
+
+    tab.press("#all-run-now").await;
+    tab.shows("dialog h2", "Run 7 jobs now?").await;
+    tab.press("#confirm").await;
+    tab.until("$('dialog progress') && text('#dismiss') == 'Stop' && focused('#dismiss')").await;
+    tab.key("Enter").await;
+    tab.value("release()").await;
+    tab.shows("#bulk-state", "Stopped. 0 jobs").await;
+    assert_eq!(mesh.counts().await.unwrap().of(JobState::Scheduled), 7);
+    tab.confirm_bulk("Run 7 jobs now", "7 jobs made due.").await;
+    until_stored(&mesh, 7, JobState::Succeeded).await;
+    tab.close().await;
+}

@@ -1,0 +1,65 @@
+//! A small shop whose jobs the browser tests look at.
+
+use std::time::Duration;
+
+use meshwork::prelude::*;
+use meshwork::web::Serving;
+use meshwork::{JobState, MeshBuilder};
+use meshwork_test_support::wait::eventually;
+use meshwork_test_support::web::serve;
+use serde::{Deserialize, Serialize};
+
+use super::tab::Tab;
+
+pub(crate) const LATER: Duration = Duration::from_secs(3_600);
+
+/// Fails permanently with `error` until the job is retried by an operator.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Charge {
+    customer: String,
+    error: Option<String>,
+}
+
+impl Job for Charge {
+    const NAME: &'static str = "charge";
+    type Output = ();
+}
+
+async fn handle(job: Charge, cx: JobContext) -> Result<(), JobError> {
+    if cx.node().as_str() == "broken" {
+        return Err(JobError::retry("no space left on device"));
+    }
+    let Some(error) = job.error else { return Ok(()) };
+    let record = cx.mesh()?.job(cx.id()).await.map_err(JobError::retry)?;
+    let has_failed = record.is_some_and(|it| !it.errors.is_empty());
+    if has_failed { Ok(()) } else { Err(JobError::permanent(error)) }
+}
+
+pub(crate) fn charge(customer: &str) -> Enqueue<Charge> {
+    Enqueue::new(&Charge { customer: customer.into(), error: None })
+}
+
+pub(crate) fn failing(customer: &str, error: &str) -> Enqueue<Charge> {
+    Enqueue::new(&Charge { customer: customer.into(), error: Some(error.into()) })
+}
+
+/// Returns a node of the shop. Every attempt fails on the node named `broken`.
+pub(crate) fn node(id: &str) -> MeshBuilder {
+    Mesh::builder(id).slots(2).job(handle)
+}
+
+/// Opens the node's page as an operator, and waits for the overview.
+pub(crate) async fn open(mesh: &Mesh) -> (Tab, Serving) {
+    let (tab, page) = (Tab::new().await, serve(mesh));
+    tab.open(&page.url()).await;
+    tab.until("$('#tiles')").await;
+    (tab, page)
+}
+
+/// Waits until the store has exactly this many jobs in the state.
+pub(crate) async fn until_stored(mesh: &Mesh, jobs: u64, state: JobState) {
+    eventually(&format!("{jobs} jobs are {state:?}"), async || {
+        mesh.counts().await.unwrap().of(state) == jobs
+    })
+    .await;
+}
