@@ -126,3 +126,43 @@ fn result_of(body: &[u8]) -> String {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     body["done"].as_str().or(body["error"].as_str()).map_or_else(|| body.to_string(), Into::into)
 }
+
+#[cfg(all(test, feature = "cli"))]
+mod tests {
+    use std::io::{Read, Seek};
+    use std::sync::Arc;
+
+    use actix_web::dev::Service;
+    use actix_web::middleware::from_fn;
+    use actix_web::{App, HttpResponse, test, web};
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::web::user::{Role, User};
+
+    async fn stall(request: HttpRequest) -> HttpResponse {
+        identify(&request, &Caller::Login(User::new("ada\nbob", Role::Operator)));
+        std::future::pending().await
+    }
+
+    #[actix::test]
+    async fn an_abandoned_change_is_logged_with_its_user() {
+        let file = Arc::new(tempfile::tempfile().unwrap());
+        let log = tracing_subscriber::fmt().with_writer(file.clone()).with_ansi(false);
+        let _default = tracing::subscriber::set_default(log.without_time().finish());
+        let app = App::new().default_service(web::to(stall)).wrap(from_fn(log_changes));
+        let app = test::init_service(app).await;
+        assert!(
+            app.call(test::TestRequest::post().uri("/x").to_request()).now_or_never().is_none()
+        );
+
+        let (mut file, mut logged) = (&*file, String::new());
+        file.rewind().and_then(|()| file.read_to_string(&mut logged)).unwrap();
+        assert_eq!(
+            logged,
+            " INFO meshwork::audit: change requested over HTTP user=\"ada\\nbob\" via=\"login\" \
+             request=\"POST /x\" result=\"unknown, because the connection was closed; the change \
+             may have been made\"\n"
+        );
+    }
+}

@@ -114,3 +114,10 @@ fn close(value: &mut Value, file: &Value) {
         _ => {}
     }
 }
+
+#[test]
+#[should_panic(expected = "additionalProperties")]
+fn an_undescribed_field_breaks_the_contract() {
+    let body = json!({ "done": "", "changed": true, "extra": 1 });
+    CONTRACT.check("POST /queues/q/pause", "", 200, &body);
+}
