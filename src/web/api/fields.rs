@@ -93,8 +93,10 @@ impl Fields {
     }
 
     fn expected(&self, name: &str, expected: impl Display) -> Refusal {
-        let given = excerpt(self.given(name).unwrap_or("nothing"));
-        self.bad(name, format!("expected {expected}, not `{given}`"))
+        match self.given(name) {
+            Some(given) => self.bad(name, format!("expected {expected}, not `{}`", excerpt(given))),
+            None => self.bad(name, format!("missing; expected {expected}")),
+        }
     }
 
     fn parse<T: FromStr<Err: Display>>(&self, name: &str, text: &str) -> Result<T, Refusal> {
