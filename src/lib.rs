@@ -250,6 +250,10 @@ pub use meshwork_protocol::store::mesh_limits::{
 pub use meshwork_protocol::store::nodes::{NodeState, NodeStatus, QueueRates};
 pub use meshwork_protocol::store::retention::Retention;
 pub use meshwork_protocol::store::rules::Charges;
+pub use meshwork_protocol::store::search::{
+    BadCursor, FoundJob, JobQuery, SearchCursor, SearchPage,
+};
+pub use meshwork_protocol::store::status::{JobStatus, UnknownStatus};
 pub use meshwork_protocol::store::steps::StepRecord;
 pub use meshwork_protocol::store::{
     AttemptError, Counts, CrashRule, JobFilter, JobPage, JobRow, JobSummary, ListPlace,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use meshwork_test_support::cli::jobs::*;
 use meshwork_test_support::cli::retry::retry_without_prerequisites;
+use meshwork_test_support::cli::search::search_and_run_now;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -187,6 +188,12 @@ fn migrate_adds_a_store_to_an_applications_file_only_on_request() {
         file.execute("INSERT INTO meshwork_inbox (job) VALUES (?1)", [job]).expect("a row");
         assert_eq!(ids(temp, &["--db", "app.db"]), [ID]);
     }
+}
+
+#[test]
+fn jobs_are_found_by_their_text_and_run_now() {
+    let temp = tempfile::tempdir().unwrap();
+    search_and_run_now(temp.path().join("jobs.db").to_str().unwrap());
 }
 
 #[test]

@@ -16,6 +16,7 @@ mod node;
 mod passes;
 mod periodic;
 mod queues;
+mod search;
 mod steps;
 mod tenants;
 mod terms;

@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum, value_parser};
 use encoding_rs::Encoding;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
-use meshwork::{JobId, JobState, QueueName, Tenant, parse_duration};
+use meshwork::{JobId, JobQuery, JobState, JobStatus, QueueName, Tenant, parse_duration};
 use meshwork_protocol::id::HandlerName;
 
 use crate::cli::database::Database;
@@ -193,12 +194,14 @@ pub(crate) struct JobFlags {
                   meshwork jobs --db jobs.db                          list the newest 20\n  \
                   meshwork jobs --state running                       list running jobs\n  \
                   meshwork jobs --state failed,dead --since 1h        list recent failures\n  \
+                  meshwork jobs --status due --queue mail             list a queue's backlog\n  \
+                  meshwork jobs --arguments ada@example.com           find a customer's jobs\n  \
                   meshwork jobs 019b2a5e-3c1f-7000-8000-0123456789ab  show one job\n  \
                   meshwork jobs --handler resize --limit 0 --json     export resize jobs"
 )]
 pub(crate) struct JobsArgs {
     /// Id of the job to show
-    #[arg(conflicts_with_all = ["state", "handler", "tenant", "key", "since", "older_than", "limit"])]
+    #[arg(conflicts_with_all = ["state", "handler", "tenant", "key", "status", "queue", "error", "arguments", "since", "older_than", "limit"])]
     pub(crate) id: Option<JobId>,
 
     /// Only jobs with this routing key
@@ -209,6 +212,12 @@ pub(crate) struct JobsArgs {
     /// dead (failed permanently), cancelled
     #[arg(long, value_name = "STATE", value_delimiter = ',', value_parser = parse_state)]
     pub(crate) state: Vec<JobState>,
+
+    /// Only jobs with these statuses, as `meshwork queues` counts them: due, scheduled, running, retrying,
+    /// succeeded, dead, cancelled. Faster than --state in a large database, but waiting jobs are listed by
+    /// handler and queue
+    #[arg(long, value_name = "STATUS", value_delimiter = ',', conflicts_with = "state")]
+    pub(crate) status: Vec<JobStatus>,
 
     #[command(flatten)]
     pub(crate) of: OfArgs,
@@ -240,6 +249,34 @@ pub(crate) struct OfArgs {
     /// Only jobs of this tenant
     #[arg(long, value_name = "NAME")]
     pub(crate) tenant: Option<Tenant>,
+
+    /// Only jobs in this queue
+    #[arg(long, value_name = "NAME")]
+    pub(crate) queue: Option<QueueName>,
+
+    /// Only jobs whose error contains this text, ignoring case
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) error: Option<String>,
+
+    /// Only jobs whose arguments, as JSON, contain this text, ignoring case
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) arguments: Option<String>,
+}
+
+impl OfArgs {
+    /// Returns the query for these jobs in any of `states`.
+    pub(crate) fn query(&self, states: &[JobState]) -> JobQuery {
+        let mut query = JobQuery::default();
+        query.states = states.to_vec();
+        Self {
+            handler: query.handler,
+            tenant: query.tenant,
+            queue: query.queue,
+            error: query.error,
+            arguments: query.arguments,
+        } = self.clone();
+        query
+    }
 }
 
 #[derive(Args, Clone, Debug)]
@@ -249,12 +286,18 @@ pub(crate) struct OfArgs {
                   for its unfinished prerequisites. It is not requeued if a prerequisite that must \
                   succeed is dead, cancelled or missing, or while another unfinished job holds its \
                   uniqueness key.\n\n\
+                  With --now, makes delayed, snoozed or retrying jobs due at once. They keep their \
+                  attempt count and their dependants, and do not overtake a prerequisite or an \
+                  earlier job of their serial key.\n\n\
                   The exit status is 1 when a job could not be requeued or does not exist.",
     after_help = "Examples:\n  \
                   meshwork retry 019b2a5e-3c1f-7000-8000-0123456789ab\n  \
+                  meshwork retry --now 019b2a5e-3c1f-7000-8000-0123456789ab\n  \
+                  meshwork retry --dead --error timeout   requeue those that timed out\n  \
                   meshwork retry --dead --handler resize  requeue all dead resize jobs\n  \
                   meshwork retry --dead --dependants      also the jobs that they cancelled"
 )]
+#[command(mut_group("OfArgs", |group| group.requires("dead").conflicts_with("ids")))]
 pub(crate) struct RetryArgs {
     /// Ids of the jobs to requeue
     #[arg(required_unless_present_any = ["dead", "dependants"], conflicts_with = "dead")]
@@ -265,17 +308,16 @@ pub(crate) struct RetryArgs {
     #[arg(long, alias = "dependents")]
     pub(crate) dependants: bool,
 
-    /// Requeue all dead jobs, optionally filtered by --handler and --tenant
+    /// End the delay, snooze or backoff of unfinished jobs, so that they run now
+    #[arg(long, requires = "ids", conflicts_with_all = ["dead", "dependants"])]
+    pub(crate) now: bool,
+
+    /// Requeue all dead jobs, or those that match the following options
     #[arg(long)]
     pub(crate) dead: bool,
 
-    /// With --dead, requeue only jobs of this handler
-    #[arg(long, value_name = "NAME", requires = "dead", conflicts_with = "ids")]
-    pub(crate) handler: Option<HandlerName>,
-
-    /// With --dead, requeue only jobs of this tenant
-    #[arg(long, value_name = "NAME", requires = "dead", conflicts_with = "ids")]
-    pub(crate) tenant: Option<Tenant>,
+    #[command(flatten)]
+    pub(crate) of: OfArgs,
 
     #[command(flatten)]
     pub(crate) store: StoreArgs,

@@ -6,8 +6,9 @@ use meshwork::{JobId, JobState};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::limits::{LIST_MAX, PREREQUISITES_PAGE_MAX};
+use meshwork_protocol::store::search::Walk;
 use meshwork_protocol::store::{
-    JobFilter, JobSummary, ListJobs, ListPlace, Lookup, ReadJob, ReadPrerequisites, ReadSteps,
+    JobQuery, JobSummary, Lookup, ReadJob, ReadPrerequisites, ReadSteps,
 };
 
 use crate::cli::database;
@@ -18,6 +19,8 @@ use crate::cli::text::print;
 
 /// Most jobs that people are shown of those that one waits for.
 const AWAITED_SHOWN: usize = 20;
+/// Bounds the search for one more job than `--limit`, which only decides about a hint.
+const SCANS_PER_PAGE: usize = 50;
 
 /// Lists jobs, or shows one.
 pub(crate) fn run(args: &JobsArgs) -> ExitCode {
@@ -67,16 +70,13 @@ async fn awaited(
 
 async fn list(store: &StoreHandle, args: &JobsArgs) -> Result<ExitCode, String> {
     let now_ms = unix_ms();
-    let filter = JobFilter {
-        states: args.state.clone(),
-        handler: args.of.handler.clone(),
-        tenant: args.of.tenant.clone(),
-        key: args.key.clone(),
-        accepted_from_ms: args.since.map(|past| past.unix_ms(now_ms)),
-        accepted_before_ms: args.older_than.map(|past| past.unix_ms(now_ms)),
-    };
+    let mut query = args.of.query(&args.state);
+    query.statuses.clone_from(&args.status);
+    query.key.clone_from(&args.key);
+    query.accepted_from_ms = args.since.map(|past| past.unix_ms(now_ms));
+    query.accepted_before_ms = args.older_than.map(|past| past.unix_ms(now_ms));
     let limit = if args.limit == 0 { usize::MAX } else { args.limit };
-    let mut pages = Pages::new(store, filter);
+    let mut pages = Pages::new(store, query);
     let (mut listed, mut is_first) = (Vec::new(), true);
     let mut left = limit;
     while left > 0
@@ -119,27 +119,29 @@ fn table_part(jobs: &[waits::Listed], is_first: bool, now_ms: u64) -> String {
     }
 }
 
-/// The jobs of a filter, page by page.
+/// The jobs of a query, page by page.
 pub(super) struct Pages<'a> {
     store: &'a StoreHandle,
-    filter: JobFilter,
-    before: Option<ListPlace>,
-    is_last: bool,
+    walk: Walk,
 }
 
 impl<'a> Pages<'a> {
-    pub(super) fn new(store: &'a StoreHandle, filter: JobFilter) -> Self {
-        Self { store, filter, before: None, is_last: false }
+    pub(super) fn new(store: &'a StoreHandle, query: JobQuery) -> Self {
+        Self { store, walk: Walk::new(query, None) }
     }
 
-    /// The next page, of `max` jobs at most: an empty one may be followed by others.
+    /// Returns the next page, of at most `max` jobs. A short or empty one may be followed by others.
     pub(super) async fn next(&mut self, max: usize) -> Result<Option<Vec<JobSummary>>, String> {
-        if self.is_last {
-            return Ok(None);
+        let (mut jobs, mut scans) = (Vec::new(), 0);
+        while jobs.len() < max
+            && scans < SCANS_PER_PAGE
+            && let Some(scan) = self.walk.scan(max - jobs.len())
+        {
+            let scanned = self.store.call(scan).await.map_err(|e| e.to_string())?;
+            jobs.extend(scanned.hits.into_iter().map(|(_, hit)| hit.summary));
+            self.walk.advance(scanned.next);
+            scans += 1;
         }
-        let list = ListJobs { filter: self.filter.clone(), before: self.before, max };
-        let page = self.store.call(list).await.map_err(|e| e.to_string())?;
-        (self.before, self.is_last) = (page.next, page.next.is_none());
-        Ok(Some(page.jobs))
+        Ok((scans > 0).then_some(jobs))
     }
 }

@@ -18,6 +18,7 @@ pub(crate) mod list;
 pub(crate) mod nodes;
 pub(crate) mod queues;
 pub(crate) mod retry;
+mod run_now;
 mod show;
 mod spec;
 mod waits;

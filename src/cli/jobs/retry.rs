@@ -8,11 +8,12 @@ use meshwork_actors::store::dependants::cancelled_because_of;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::limits::LIST_MAX;
 use meshwork_protocol::store::replay::Refusal;
-use meshwork_protocol::store::{CheckReplay, JobFilter, Lookup, Replay};
+use meshwork_protocol::store::{CheckReplay, Lookup, Replay};
 use serde_json::json;
 
 use crate::cli::jobs::args::RetryArgs;
 use crate::cli::jobs::list::Pages;
+use crate::cli::jobs::run_now;
 use crate::cli::text::print;
 use crate::cli::{database, output};
 
@@ -23,6 +24,9 @@ const OFFERED_MAX: usize = 1_000;
 
 pub(crate) fn run(args: &RetryArgs) -> ExitCode {
     database::ask(args.store.db.as_ref(), async |store| {
+        if args.now {
+            return run_now::run(store, &args.ids, args.store.json).await;
+        }
         let (mut queued, mut complaints, mut replaced) = (Vec::new(), Vec::new(), 0);
         for jobs in batches(store, args).await? {
             let replayed = store.call(Replay { jobs: jobs.clone() }).await.map_err(|error| {
@@ -69,13 +73,8 @@ async fn batches(store: &StoreHandle, args: &RetryArgs) -> Result<Vec<Vec<JobId>
 
 /// Lists the dead jobs, or else the jobs that a prerequisite cancelled, with the oldest page first.
 async fn listed(store: &StoreHandle, args: &RetryArgs) -> Result<Vec<Vec<JobId>>, String> {
-    let filter = JobFilter {
-        states: vec![if args.dead { JobState::Dead } else { JobState::Cancelled }],
-        handler: args.handler.clone(),
-        tenant: args.tenant.clone(),
-        ..JobFilter::default()
-    };
-    let (mut pages, mut batches) = (Pages::new(store, filter), Vec::new());
+    let query = args.of.query(&[if args.dead { JobState::Dead } else { JobState::Cancelled }]);
+    let (mut pages, mut batches) = (Pages::new(store, query), Vec::new());
     while let Some(page) = pages.next(LIST_MAX).await? {
         let mut jobs: Vec<JobId> = page.into_iter().map(|job| job.id).collect();
         if !args.dead {

@@ -12,4 +12,5 @@ pub(super) mod reading;
 pub(super) mod sample;
 #[cfg(feature = "periodic")]
 mod schedules;
+mod search;
 mod steps;

@@ -9,6 +9,7 @@ use meshwork_test_support::cli::limits::manage_limits;
 use meshwork_test_support::cli::nodes::list_and_drain;
 use meshwork_test_support::cli::place::Place;
 use meshwork_test_support::cli::retry::retry_without_prerequisites;
+use meshwork_test_support::cli::search::search_and_run_now;
 use meshwork_test_support::cli::secrets::{Running, SECRET, mode, run};
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::workspace;
@@ -32,6 +33,12 @@ fn limits_are_set_listed_and_removed() {
 fn a_node_is_listed_and_drained_in_a_custom_schema() {
     let server = Server::start(false);
     list_and_drain(&format!("{}&schema=work", server.url("postgres")));
+}
+
+#[test]
+fn jobs_are_found_by_their_text_and_run_now_in_a_custom_schema() {
+    let server = Server::start(false);
+    search_and_run_now(&format!("{}&schema=work", server.url("postgres")));
 }
 
 #[test]

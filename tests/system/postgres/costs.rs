@@ -137,6 +137,18 @@ async fn do_everything(t: &Subject, first: u64) {
         let filter = JobFilter { states, ..JobFilter::default() };
         ask(store, ListJobs { filter, before: None, max: 9 }).await.unwrap();
     }
+    let mut query = JobQuery::default();
+    query.node = Some(node("b"));
+    for source in search::Source::ALL {
+        let scan = search::Walk::new(query.clone(), None).scan(9).unwrap();
+        ask(store, Scan { from: search::Place::start(source), rows: 9, ..scan }).await.unwrap();
+    }
+    ask(store, ReadHorizon).await.unwrap();
+    ask(store, Describe::Prerequisites { of: id(n5), max: 9 }).await.unwrap();
+    ask(store, Describe::Dependants { of: id(n1), max: 9 }).await.unwrap();
+    ask(store, RunNow { jobs: vec![id(n4)] }).await.unwrap();
+    ask(store, CancelUnstarted { jobs: vec![id(n4)] }).await.unwrap();
+    assert_eq!(ask(store, Delete { jobs: vec![id(n4)] }).await, Ok(vec![id(n4)]));
     assert!(ask(store, ReadJob { job: id(n2) }).await.unwrap().is_some());
     ask(store, ReadPrerequisites { job: id(n5), from: 0, max: 9 }).await.unwrap();
     let old = Prune { state: JobState::Succeeded, age: Duration::ZERO, max: 9 };

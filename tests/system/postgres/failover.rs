@@ -54,6 +54,19 @@ async fn lossless_failover_keeps_leases_and_running_jobs() {
     assert_eq!(ask(&store, CountJobs).await.unwrap().of(JobState::Succeeded), 2);
 }
 
+#[actix::test]
+async fn a_deleted_job_is_not_mistaken_for_a_lost_commit() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, vec![claimed(1, &a)]).await;
+    let operator = open(&SERVER.url(&t.database())).await;
+    ask(&operator, CancelUnstarted { jobs: vec![id(1)] }).await.unwrap();
+    assert_eq!(ask(&operator, Delete { jobs: vec![id(1)] }).await, Ok(vec![id(1)]));
+    // This opens another connection, which checks the store's history.
+    assert_eq!(ask(&t.store, Replay { jobs: vec![id(1)] }).await, Ok(vec![]));
+    assert_eq!(renew(&t.store, &a).await, Ok(vec![]));
+}
+
 /// Each case loses one kind of write. Behind the pooler, the store's connections do not even break.
 #[actix::test]
 async fn lost_commit_voids_all_leases_and_no_token_is_issued_twice() {

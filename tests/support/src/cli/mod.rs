@@ -7,4 +7,5 @@ pub mod nodes;
 pub mod place;
 pub mod retry;
 pub mod schedules;
+pub mod search;
 pub mod secrets;

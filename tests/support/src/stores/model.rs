@@ -46,6 +46,10 @@ enum Step {
     Cancel(Cancel),
     Replay(Replay),
     Prune(Prune),
+    RunNow(RunNow),
+    CancelUnstarted(CancelUnstarted),
+    Delete(Delete),
+    Search(Vec<JobStatus>),
     SetPaused(SetPaused),
     SetLimit(SetLimit),
     List(ListJobs),
@@ -286,6 +290,10 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(owner, claims)| Step::Readopt(Readopt { owner, claims })),
         1 => some_jobs().prop_map(|jobs| Step::Cancel(Cancel { jobs })),
         1 => some_jobs().prop_map(|jobs| Step::Replay(Replay { jobs })),
+        1 => some_jobs().prop_map(|jobs| Step::RunNow(RunNow { jobs })),
+        1 => some_jobs().prop_map(|jobs| Step::CancelUnstarted(CancelUnstarted { jobs })),
+        1 => some_jobs().prop_map(|jobs| Step::Delete(Delete { jobs })),
+        1 => subsequence(JobStatus::ALL.to_vec(), 0..4).prop_map(Step::Search),
         2 => subsequence((0..JOBS).map(id).collect::<Vec<_>>(), 4..=JOBS as usize)
             .prop_shuffle()
             .prop_map(|jobs| Step::Replay(Replay { jobs })),
@@ -447,6 +455,13 @@ async fn take(model: &Subject, subject: &Subject, step: Step) -> Given {
         Step::Cancel(m) => gives_nothing!(m),
         Step::Replay(m) => gives_nothing!(m),
         Step::Prune(m) => gives_nothing!(m),
+        Step::RunNow(m) => gives_nothing!(m),
+        Step::CancelUnstarted(m) => gives_nothing!(m),
+        Step::Delete(m) => gives_nothing!(m),
+        Step::Search(statuses) => {
+            assert_eq!(found(subject, &statuses).await, found(model, &statuses).await);
+            vec![]
+        }
         Step::SetPaused(m) => gives_nothing!(m),
         Step::SetLimit(m) => gives_nothing!(m),
         Step::List(m) => {
@@ -464,6 +479,20 @@ async fn take(model: &Subject, subject: &Subject, step: Step) -> Given {
             gives_nothing!(by)
         }
     }
+}
+
+/// Searches in small steps. The order of waiting jobs is the store's own.
+async fn found(t: &Subject, statuses: &[JobStatus]) -> Vec<FoundJob> {
+    let mut query = JobQuery::default();
+    query.statuses = statuses.to_vec();
+    let (mut walk, mut jobs) = (search::Walk::new(query, None), Vec::<FoundJob>::new());
+    while let Some(scan) = walk.scan(3) {
+        let scanned = ask(&t.store, scan).await.unwrap();
+        jobs.extend(scanned.hits.into_iter().map(|(_, hit)| FoundJob::from(hit)));
+        walk.advance(scanned.next);
+    }
+    jobs.sort_by_key(|job| job.id);
+    jobs
 }
 
 type Overview = (

@@ -3,6 +3,7 @@
 //! [`conformance_tests!`](crate::conformance_tests) turns each case into a test of one store.
 
 mod affinity;
+mod bulk;
 mod cancellation;
 mod claims;
 mod crashes;
@@ -19,6 +20,7 @@ mod queues;
 mod reads;
 mod replay;
 mod schedules;
+mod search;
 mod serial;
 mod served;
 mod steps;
@@ -175,6 +177,22 @@ cases! {
         claims_and_transfers_report_whether_a_job_has_steps,
         a_sleep_keeps_its_first_deadline_on_the_monotonic_clock,
         steps_survive_a_replay_and_are_pruned_with_their_job,
+    }
+    search {
+        a_search_finds_each_job_under_one_status,
+        a_search_has_what_its_query_names,
+        search_text_is_literal_and_ignores_case,
+        search_pages_miss_and_repeat_nothing,
+        a_scan_reads_a_bounded_part_of_the_right_index,
+        dead_jobs_are_grouped_by_handler_and_masked_error,
+    }
+    bulk {
+        run_now_keeps_attempts_and_dependants_and_jumps_no_other_job,
+        run_now_ends_a_sleep_but_no_pause_limit_or_expiry,
+        delete_spares_running_jobs_and_needed_outcomes,
+        delete_frees_serial_unique_and_debounce_keys,
+        a_bulk_action_changes_each_job_once_although_it_fails_again,
+        a_bulk_action_spares_jobs_accepted_after_the_count,
     }
     waits {
         a_job_lists_everything_that_it_waits_for,

@@ -1,0 +1,234 @@
+//! Running jobs early, deleting them, and changing all jobs of a query.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use meshwork_actors::store::bulk;
+use meshwork_protocol::id::{JobId, Owner};
+use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, JobState, Recorded};
+use meshwork_protocol::store::limits::BULK_STEP_MAX;
+use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
+use meshwork_protocol::store::*;
+
+use crate::stores::*;
+
+use super::fixtures::*;
+use super::search::{add, add_run, backoff, count, delayed, finds, with_status};
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// Applies `action` to `jobs`, and asserts that it changes exactly `changed`.
+async fn changes(t: &Subject, action: BulkAction, jobs: &[u64], changed: &[u64]) {
+    let ids = |jobs: &[u64]| Vec::from_iter(jobs.iter().copied().map(id));
+    assert_eq!(bulk::apply(&t.store, action, ids(jobs)).await, Ok(ids(changed)), "{action:?}");
+}
+
+async fn why(t: &Subject, action: BulkAction, n: u64) -> String {
+    bulk::explain(&t.store, action, id(n)).await.unwrap().unwrap()
+}
+
+/// Claims all due jobs, and asserts that they are these.
+async fn claims(t: &Subject, owner: &Owner, jobs: &[u64]) -> Vec<ClaimedJob> {
+    let mut claimed = claim_due(&t.store, owner, 99).await;
+    claimed.sort_by_key(|job| job.spec.id);
+    let ids: Vec<JobId> = claimed.iter().map(|job| job.spec.id).collect();
+    assert_eq!(ids, Vec::from_iter(jobs.iter().copied().map(id)));
+    claimed
+}
+
+async fn run(t: &Subject, owner: &Owner, jobs: &[ClaimedJob], disposition: &Disposition) {
+    start(&t.store, owner, jobs.iter().map(ClaimedJob::claim).collect()).await;
+    let ended =
+        jobs.iter().map(|job| Ended { claim: job.claim(), disposition: disposition.clone() });
+    finish(&t.store, ended.collect()).await;
+}
+
+/// Applies `action` to all jobs of `query`. Returns the numbers of changed and skipped jobs.
+async fn to_the_end(
+    t: &Subject,
+    action: BulkAction,
+    query: &JobQuery,
+    mut cursor: Option<SearchCursor>,
+    after_step: impl AsyncFn(&[JobId]),
+) -> (u64, u64) {
+    let change = async |jobs| {
+        let changed = bulk::apply(&t.store, action, jobs).await?;
+        after_step(&changed).await;
+        Ok(changed)
+    };
+    let mut sums = (0, 0);
+    loop {
+        let progress = bulk::by_query(&t.store, action, query, cursor, &change).await.unwrap();
+        (sums, cursor) = ((sums.0 + progress.changed, sums.1 + progress.skipped), progress.next);
+        if cursor.is_none() {
+            return sums;
+        }
+    }
+}
+
+pub(super) async fn run_now_keeps_attempts_and_dependants_and_jumps_no_other_job(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    add_run(&t, &a, [(spec(1), backoff(HOUR_MS)), (spec(2), Disposition::Dead("no".into()))]).await;
+    let later = |job| JobSpec { due: at(HOUR_MS), ..job };
+    add(&t, &a, [later(serial(3, "k")), later(serial(4, "k")), later(after(5, &[(1, true)]))])
+        .await;
+    add(&t, &a, [6, 7].map(|n| debounced(n, "k", HOUR_MS, None))).await;
+    add(&t, &a, [later(unique(8, "u")), after(9, &[(1, true)])]).await;
+    changes(&t, BulkAction::RunNow, &[8, 1, 1, 2, 3, 4, 5, 6, 7, 9, 99], &[8, 1, 3, 7]).await;
+    changes(&t, BulkAction::RunNow, &[1], &[]).await;
+    assert_eq!(why(&t, BulkAction::RunNow, 1).await, "it is due already");
+    assert_eq!(why(&t, BulkAction::RunNow, 2).await, "it is dead; retry it instead");
+    assert_eq!(
+        why(&t, BulkAction::RunNow, 5).await,
+        format!("it waits for prerequisite {}", id(1))
+    );
+    assert_eq!(bulk::explain(&t.store, BulkAction::RunNow, id(99)).await, Ok(None));
+    let second = insert(&t.store, &a, vec![unclaimed(unique(10, "u"), "a")]).await;
+    assert_eq!(second, [Inserted::Another(id(8))]);
+
+    let jobs = claims(&t, &a, &[1, 3, 7, 8]).await;
+    assert_eq!(jobs[0].attempt, 2);
+    run(&t, &a, &jobs, &Disposition::Succeeded("1".into())).await;
+    assert_eq!(state(&t.store, 6).await, JobState::Succeeded);
+    claims(&t, &a, &[9]).await;
+    changes(&t, BulkAction::RunNow, &[4, 5, 9], &[4, 5]).await;
+    claims(&t, &a, &[4, 5]).await;
+}
+
+pub(super) async fn run_now_ends_a_sleep_but_no_pause_limit_or_expiry(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, vec![claimed(1, &a)]).await;
+    start(&t.store, &a, vec![claim(1, 1)]).await;
+    let value = StepValue::SleepMs(HOUR_MS);
+    ask(&t.store, SaveStep { claim: claim(1, 1), name: "nap".into(), value }).await.unwrap();
+    let delay = Duration::from_millis(HOUR_MS);
+    finish(&t.store, vec![ended(1, Disposition::Snoozed { delay, reason: "nap".into() })]).await;
+    let (target, limit) = (LimitTarget::key("k"), Some(Limit::new().concurrency(1)));
+    ask(&t.store, SetLimit { target, limit, is_default: false }).await.unwrap();
+    set_paused(&t, "mail", true).await;
+    let limited = [4, 5].map(|n| {
+        let mut job = spec(n);
+        job.terms.limit = Some("k".into());
+        job
+    });
+    let jobs = [in_queue(2, "mail"), expiring(3, Due::After { ms: 5 })].into_iter().chain(limited);
+    add(&t, &a, jobs.map(|job| JobSpec { due: at(HOUR_MS), ..job })).await;
+
+    changes(&t, BulkAction::RunNow, &[1, 2, 3, 4], &[1, 2, 3, 4]).await;
+    t.clock.advance(Duration::from_millis(5));
+    changes(&t, BulkAction::RunNow, &[5], &[5]).await;
+    renew(&t.store, &a).await.unwrap();
+    claims(&t, &a, &[1, 4]).await;
+    let woken = StepRecord::new("nap".into(), 1, START_MS, None, Some(0));
+    assert_eq!(ask(&t.store, ReadSteps { job: id(1) }).await, Ok(vec![woken]));
+    assert_eq!(recorded(&t, [3]).await, [Some(Recorded::Expired)]);
+    finds(&t, &with_status(&[JobStatus::Due]), &[1, 2, 4, 5]).await;
+    changes(&t, BulkAction::RunNow, &[2, 5], &[]).await;
+    let paused = "it is due already, and waits for paused queue mail";
+    assert_eq!(why(&t, BulkAction::RunNow, 2).await, paused);
+
+    // Deleting the job that holds the limit's only permit lets the other one run.
+    changes(&t, BulkAction::Delete, &[1, 2, 4], &[1, 2, 4]).await;
+    assert_eq!(ask(&t.store, ReadSteps { job: id(1) }).await, Ok(vec![]));
+    claims(&t, &a, &[5]).await;
+}
+
+pub(super) async fn delete_spares_running_jobs_and_needed_outcomes(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let success = || Disposition::Succeeded("1".into());
+    let ends = [success(), success(), Disposition::Dead("no".into()), backoff(HOUR_MS)];
+    add_run(&t, &a, (1..).map(spec).zip(ends)).await;
+    insert(&t.store, &a, vec![claimed(5, &a), claimed(6, &a)]).await;
+    start(&t.store, &a, vec![claim(6, 1)]).await;
+    let reader = JobSpec { due: at(HOUR_MS), ..after(7, &[(2, true)]) };
+    add(&t, &a, [reader, spec(8), after(9, &[(8, true)]), spec(10), after(11, &[(10, false)])])
+        .await;
+
+    changes(&t, BulkAction::Delete, &[8, 1, 1, 2, 3, 4, 5, 6, 10, 99], &[8, 1, 3, 4, 5]).await;
+    assert_eq!(start(&t.store, &a, vec![claim(5, 1)]).await, [false]);
+    assert_eq!(renew(&t.store, &a).await, Ok(vec![]), "the running job is not cancelled");
+    assert_eq!(why(&t, BulkAction::Delete, 6).await, "it is running; cancel it first");
+    assert!(why(&t, BulkAction::Delete, 2).await.contains("still needs its outcome"));
+    let outcomes = [Some(Recorded::DependencyFailed), Some(Recorded::Cancelled)];
+    assert_eq!(recorded(&t, [9, 10]).await, outcomes);
+    let refused = ask(&t.store, CheckReplay { jobs: vec![id(9)] }).await;
+    assert_eq!(refused, Ok(vec![(id(9), replay::Refusal::PrerequisiteMissing)]));
+    claims(&t, &a, &[11]).await;
+
+    changes(&t, BulkAction::Delete, &[2, 7, 9, 10, 11], &[2, 7, 9, 10, 11]).await;
+    finds(&t, &JobQuery::default(), &[6]).await;
+    add(&t, &a, [spec(3)]).await;
+    assert_eq!(ask(&t.store, ReadJob { job: id(3) }).await.unwrap().unwrap().errors, []);
+}
+
+pub(super) async fn delete_frees_serial_unique_and_debounce_keys(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    add(&t, &a, [serial(1, "k"), serial(2, "k"), serial(3, "k"), unique(4, "u")]).await;
+    add(&t, &a, [5, 6].map(|n| debounced(n, "leader", 1, None))).await;
+    add(&t, &a, [7, 8].map(|n| debounced(n, "replaced", 1, None))).await;
+    changes(&t, BulkAction::Delete, &[1, 4, 6, 7], &[1, 4, 6, 7]).await;
+    assert_eq!(state(&t.store, 5).await, JobState::Cancelled);
+    add(&t, &a, [unique(9, "u"), debounced(10, "leader", 1, None)]).await;
+    t.clock.advance(Duration::from_millis(1));
+    let jobs = claims(&t, &a, &[2, 8, 9, 10]).await;
+    run(&t, &a, &jobs, &Disposition::Succeeded("1".into())).await;
+    claims(&t, &a, &[3]).await;
+}
+
+pub(super) async fn a_bulk_action_changes_each_job_once_although_it_fails_again(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let (all, dead) = (BULK_STEP_MAX as u64 + 20, Disposition::Dead("no".into()));
+    add_run(&t, &a, (0..all).map(|n| (spec(n), dead.clone()))).await;
+    let seen = RefCell::new(Vec::new());
+    let fail_again = async |jobs: &[JobId], disposition: &Disposition| {
+        seen.borrow_mut().extend_from_slice(jobs);
+        let claimed = claim_due(&t.store, &a, 1_000).await;
+        assert_eq!(claimed.len(), jobs.len());
+        run(&t, &a, &claimed, disposition).await;
+    };
+    let everything = JobQuery::default();
+    let retried = to_the_end(&t, BulkAction::Retry, &everything, None, async |jobs| {
+        fail_again(jobs, &dead).await
+    });
+    assert_eq!(retried.await, (all, 0));
+    assert_eq!(seen.take(), Vec::from_iter((0..all).map(id)), "the oldest job is first");
+
+    let soon = backoff(10);
+    to_the_end(&t, BulkAction::Retry, &everything, None, async |jobs| {
+        fail_again(jobs, &soon).await
+    })
+    .await;
+    add(&t, &a, [delayed(all, HOUR_MS), after(all + 1, &[(0, true)])]).await;
+    let early = to_the_end(&t, BulkAction::RunNow, &everything, None, async |jobs| {
+        fail_again(jobs, &soon).await
+    });
+    assert_eq!(early.await, (all + 1, 1));
+}
+
+pub(super) async fn a_bulk_action_spares_jobs_accepted_after_the_count(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    add(&t, &a, [delayed(1, HOUR_MS), spec(2), spec(3)]).await;
+    let waiting = with_status(&[JobStatus::Due, JobStatus::Scheduled]);
+    let (counted, start) = count(&t, &waiting).await;
+    assert_eq!(counted, 3);
+    // In SQLite, the next job takes the position of the deleted one.
+    changes(&t, BulkAction::Delete, &[3], &[3]).await;
+    t.clock.advance(Duration::from_millis(1));
+    add(
+        &t,
+        &a,
+        [spec(4), delayed(5, HOUR_MS)].map(|job| JobSpec { enqueued_ms: START_MS + 1, ..job }),
+    )
+    .await;
+    let all = JobQuery::default();
+    for (action, query, changed) in [
+        (BulkAction::Retry, &waiting, 0),
+        (BulkAction::Cancel, &waiting, 2),
+        (BulkAction::Retry, &all, 2),
+        (BulkAction::Delete, &all, 2),
+    ] {
+        let done = to_the_end(&t, action, query, Some(start.clone()), async |_| {}).await;
+        assert_eq!(done, (changed, 0), "{action:?}");
+    }
+    finds(&t, &all, &[4, 5]).await;
+}

@@ -1,0 +1,295 @@
+//! Searches, counts and groups.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use meshwork_actors::store::search;
+use meshwork_protocol::id::{JobId, Owner};
+use meshwork_protocol::job::{Claim, Disposition, Due, JobSpec, JobState};
+use meshwork_protocol::store::limits::{SCAN_BYTES_MAX, SCAN_ROWS_MAX};
+use meshwork_protocol::store::search::Walk;
+use meshwork_protocol::store::*;
+
+use crate::stores::*;
+
+use super::fixtures::*;
+
+pub(super) fn query(change: impl FnOnce(&mut JobQuery)) -> JobQuery {
+    let mut query = JobQuery::default();
+    change(&mut query);
+    query
+}
+
+pub(super) fn with_status(statuses: &[JobStatus]) -> JobQuery {
+    query(|it| it.statuses = statuses.to_vec())
+}
+
+pub(super) fn delayed(n: u64, ms: u64) -> JobSpec {
+    JobSpec { due: Due::After { ms }, ..spec(n) }
+}
+
+pub(super) fn backoff(ms: u64) -> Disposition {
+    Disposition::RetryAfter { delay: Duration::from_millis(ms), error: "busy".into() }
+}
+
+pub(super) async fn add(t: &Subject, owner: &Owner, jobs: impl IntoIterator<Item = JobSpec>) {
+    insert(&t.store, owner, jobs.into_iter().map(|job| unclaimed(job, "a")).collect()).await;
+}
+
+/// Inserts jobs, and runs each of them once.
+pub(super) async fn add_run(
+    t: &Subject,
+    owner: &Owner,
+    jobs: impl IntoIterator<Item = (JobSpec, Disposition)>,
+) {
+    let (specs, ends): (Vec<_>, Vec<_>) = jobs.into_iter().unzip();
+    let claims: Vec<_> = specs.iter().map(|job| Claim { job: job.id, ..claim(0, 1) }).collect();
+    let jobs = specs.into_iter().map(|job| NewJob { claim: true, ..unclaimed(job, "a") });
+    insert(&t.store, owner, jobs.collect()).await;
+    start(&t.store, owner, claims.clone()).await;
+    let ended =
+        claims.into_iter().zip(ends).map(|(claim, disposition)| Ended { claim, disposition });
+    assert!(finish(&t.store, ended.collect()).await.into_iter().all(|is_done| is_done));
+}
+
+/// Reads all pages, and passes each cursor as text.
+async fn pages(t: &Subject, query: &JobQuery, max: usize) -> Vec<JobId> {
+    let (mut jobs, mut cursor) = (Vec::new(), None);
+    loop {
+        let page = search::page(&t.store, query, cursor, max).await.unwrap();
+        assert_eq!(page.cut_short, page.next.is_some() && page.jobs.len() < max);
+        jobs.extend(page.jobs.iter().map(|job| job.id));
+        let Some(next) = page.next else { return jobs };
+        cursor = Some(next.to_string().parse().unwrap());
+    }
+}
+
+/// Asserts that the query finds exactly these jobs, in any order.
+pub(super) async fn finds(t: &Subject, query: &JobQuery, jobs: &[u64]) {
+    let mut found = pages(t, query, 1_000).await;
+    found.sort();
+    assert_eq!(found, jobs.iter().copied().map(id).collect::<Vec<_>>(), "{query:?}");
+}
+
+pub(super) async fn count(t: &Subject, query: &JobQuery) -> (u64, SearchCursor) {
+    let mut count = search::count(&t.store, query, None).await.unwrap();
+    let (mut sum, start) = (count.count, count.start);
+    while let Some(next) = count.next {
+        count = search::count(&t.store, query, Some(next)).await.unwrap();
+        assert_eq!(count.start, start);
+        sum += count.count;
+    }
+    (sum, start)
+}
+
+/// Returns the jobs of each scan of a search that has these limits.
+async fn scans(t: &Subject, query: &JobQuery, rows: u64, bytes: u64) -> Vec<Vec<JobId>> {
+    let (mut walk, mut scans) = (Walk::new(query.clone(), None), Vec::new());
+    while let Some(scan) = walk.scan(1_000) {
+        let scanned = ask(&t.store, Scan { rows, bytes, ..scan }).await.unwrap();
+        scans.push(scanned.hits.iter().map(|(_, hit)| hit.summary.id).collect());
+        walk.advance(scanned.next);
+    }
+    scans
+}
+
+pub(super) async fn a_search_finds_each_job_under_one_status(t: Subject) {
+    use JobStatus::*;
+    let [a] = register(&t.store, ["a"]).await;
+    let snooze = Disposition::Snoozed { delay: Duration::from_secs(9), reason: "later".into() };
+    let success = Disposition::Succeeded("1".into());
+    let ends = [backoff(10), backoff(9_000), snooze, success, Disposition::Dead("no".into())];
+    add_run(&t, &a, (1..).map(spec).zip(ends)).await;
+    insert(&t.store, &a, vec![claimed(6, &a), claimed(7, &a)]).await;
+    start(&t.store, &a, vec![claim(7, 1)]).await;
+    let timed = |n, ms| JobSpec { due: at(ms), ..spec(n) };
+    add(&t, &a, [spec(8), delayed(9, 10), delayed(10, 11), timed(11, 10), timed(12, 11)]).await;
+    add(&t, &a, [serial(13, "k"), serial(14, "k"), after(15, &[(8, true)]), spec(16)]).await;
+    add(&t, &a, [17, 18].map(|n| debounced(n, "k", 10, None))).await;
+    cancel(&t, [16]).await;
+    t.clock.advance(Duration::from_millis(10));
+    let expected: [(JobStatus, &[u64]); 7] = [
+        (Due, &[1, 6, 8, 9, 11, 13, 18]),
+        (Scheduled, &[3, 10, 12, 14, 15, 17]),
+        (Running, &[7]),
+        (Retrying, &[2]),
+        (Succeeded, &[4]),
+        (Dead, &[5]),
+        (Cancelled, &[16]),
+    ];
+    for (at, (status, jobs)) in expected.into_iter().enumerate() {
+        let described = Describe::Jobs(jobs.iter().copied().map(id).collect());
+        assert!(ask(&t.store, described).await.unwrap().iter().all(|job| job.status == status));
+        for (other, more) in &expected[at..] {
+            let both: Vec<u64> = BTreeSet::from_iter([jobs, more].concat()).into_iter().collect();
+            finds(&t, &with_status(&[status, *other]), &both).await;
+        }
+        assert_eq!(count(&t, &with_status(&[status])).await.0, jobs.len() as u64);
+    }
+    assert_eq!(pages(&t, &JobQuery::default(), 9).await, Vec::from_iter((1..=18).rev().map(id)));
+    finds(&t, &query(|it| it.error = Some("later".into())), &[]).await;
+}
+
+pub(super) async fn a_search_has_what_its_query_names(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    let (tenant, key) = ("acme".parse().unwrap(), Some("k".into()));
+    let arguments = format!("\"\\\\{}\"", "é".repeat(200)).into();
+    let first = JobSpec { tenant, key, arguments, priority: -3, ..in_queue(1, "mail") };
+    add_run(&t, &b, [(first, backoff(500))]).await;
+    add_run(&t, &a, [(spec(2), Disposition::Succeeded("1".into()))]).await;
+    let other = JobSpec { handler: handler("other"), enqueued_ms: START_MS + 5, ..spec(3) };
+    add(&t, &a, [other, after(4, &[(3, true), (99, false), (1, true)]), after(5, &[(1, false)])])
+        .await;
+    let queries: [(JobQuery, &[u64]); 11] = [
+        (query(|it| it.queue = "mail".parse().ok()), &[1]),
+        (query(|it| it.queue = "default".parse().ok()), &[2, 3, 4, 5]),
+        (query(|it| it.handler = "other".parse().ok()), &[3]),
+        (query(|it| it.tenant = "acme".parse().ok()), &[1]),
+        (query(|it| it.key = Some("k".into())), &[1]),
+        (query(|it| it.key = Some("k\0".into())), &[]),
+        (query(|it| it.node = Some(node("b"))), &[1]),
+        (query(|it| it.node = Some(node("a"))), &[2]),
+        (query(|it| it.node = Some(node("c"))), &[]),
+        (query(|it| it.accepted_from_ms = Some(START_MS + 5)), &[3]),
+        (query(|it| it.accepted_before_ms = Some(START_MS + 5)), &[1, 2, 4, 5]),
+    ];
+    for (mut query, jobs) in queries {
+        finds(&t, &query, jobs).await;
+        query.statuses = vec![JobStatus::Due, JobStatus::Scheduled, JobStatus::Retrying];
+        finds(&t, &query, &Vec::from_iter(jobs.iter().copied().filter(|n| *n != 2))).await;
+    }
+
+    t.clock.set_time_of_day(7);
+    let page = search::page(&t.store, &with_status(&[JobStatus::Retrying]), None, 1).await.unwrap();
+    let job = &page.jobs[0];
+    assert_eq!((job.queue.as_str(), job.state, job.priority), ("mail", JobState::Failed, -3));
+    assert_eq!((job.due_ms, &job.node), (Some(START_MS + 507), &Some(node("b"))));
+    assert_eq!(job.arguments_preview, Some(format!("\"\\\\{}", "é".repeat(98))));
+    assert_eq!(ask(&t.store, Describe::Jobs(vec![id(99), id(1)])).await, Ok(page.jobs));
+    let related: [(Describe, &[u64]); 4] = [
+        (Describe::Prerequisites { of: id(4), max: 2 }, &[3, 1]),
+        (Describe::Prerequisites { of: id(4), max: 1 }, &[3]),
+        (Describe::Dependants { of: id(1), max: 9 }, &[4, 5]),
+        (Describe::Dependants { of: id(4), max: 9 }, &[]),
+    ];
+    for (request, jobs) in related {
+        let found = ask(&t.store, request).await.unwrap().into_iter().map(|job| job.id);
+        assert_eq!(Vec::from_iter(found), Vec::from_iter(jobs.iter().copied().map(id)));
+    }
+}
+
+pub(super) async fn search_text_is_literal_and_ignores_case(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let texts = [
+        "100% Sure",
+        "100 a_b",
+        "a-b it's \"x\" \\d",
+        "ÉCOLE Жук 猫",
+        "(a|b)* ***=[x] meshwork.jobs",
+    ];
+    let job = |(n, text): (u64, &str)| {
+        let arguments = serde_json::to_string(text).unwrap().into();
+        (JobSpec { arguments, ..spec(n) }, Disposition::Dead(text.into()))
+    };
+    add_run(&t, &a, (1..).zip(texts).map(job)).await;
+    add_run(&t, &a, [(spec(6), Disposition::Dead("nul\0here\nand there".into()))]).await;
+    let needles: [(&str, &[u64]); 15] = [
+        ("%", &[1]),
+        ("0% sURE", &[1]),
+        ("_", &[2]),
+        ("a_b", &[2]),
+        ("a.b", &[]),
+        ("IT'S", &[3]),
+        ("\\d", &[3]),
+        ("'; DROP TABLE jobs; --", &[]),
+        ("école жУК 猫", &[4]),
+        ("ecole", &[]),
+        ("(a|b)*", &[5]),
+        ("***=[", &[5]),
+        ("meshwork.jobs", &[5]),
+        ("\0\0", &[]),
+        ("", &[1, 2, 3, 4, 5, 6]),
+    ];
+    for (needle, jobs) in needles {
+        finds(&t, &query(|it| it.error = Some(needle.into())), jobs).await;
+        finds(&t, &query(|it| it.arguments = Some(needle.into())), jobs).await;
+    }
+    finds(&t, &query(|it| it.error = Some("L\0Here\nand".into())), &[6]).await;
+    finds(&t, &query(|it| it.error = Some("\"x\"".into())), &[3]).await;
+    finds(&t, &query(|it| it.arguments = Some("\"n\":6".into())), &[6]).await;
+}
+
+pub(super) async fn search_pages_miss_and_repeat_nothing(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    // Many jobs share a due time, and there are more lanes than one scan looks into.
+    let job = |n: u64| {
+        let mut job = in_queue(n, &format!("q{}", n % 11));
+        if n < 70 {
+            job.handler = handler(&format!("h{n}"));
+        } else if n >= 100 {
+            job.terms.queue = None;
+        }
+        job.priority = [i16::MIN, 0, i16::MAX][(n % 3) as usize];
+        job.tenant = ["Z", "é"][(n / 3 % 2) as usize].parse().unwrap();
+        job.due = [Due::AtOnce, Due::AtOnce, Due::After { ms: 1 }, at(1), at(99)][(n % 5) as usize];
+        job
+    };
+    for jobs in [0..130, 130..160] {
+        add(&t, &a, jobs.map(job)).await;
+        t.clock.advance(Duration::from_millis(1));
+    }
+    for queue in [None, Some(10)] {
+        let mut query = with_status(&[JobStatus::Due, JobStatus::Scheduled]);
+        query.queue = queue.map(|n| format!("q{n}").parse().unwrap());
+        let jobs = (0..160).filter(|n| queue.is_none_or(|queue| *n < 100 && n % 11 == queue));
+        finds(&t, &query, &Vec::from_iter(jobs)).await;
+        let all = pages(&t, &query, 1_000).await;
+        assert_eq!(pages(&t, &query, 7).await, all);
+        assert_eq!(scans(&t, &query, 3, SCAN_BYTES_MAX).await.concat(), all);
+    }
+}
+
+pub(super) async fn a_scan_reads_a_bounded_part_of_the_right_index(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    add(&t, &a, [in_queue(1, "mail"), delayed(2, 1)]).await;
+    add_run(&t, &a, [(spec(3), Disposition::Dead("no".into()))]).await;
+    let large = |n| JobSpec { arguments: format!("\"{}\"", "x".repeat(998)).into(), ..spec(n) };
+    add_run(&t, &a, (10..40).map(|n| (large(n), Disposition::Succeeded("1".into())))).await;
+    add(&t, &a, (40..70).map(|n| delayed(n, 9_000))).await;
+    t.clock.advance(Duration::from_millis(1));
+
+    // Neither the succeeded jobs nor those for later are read.
+    let due = scans(&t, &with_status(&[JobStatus::Due]), 25, SCAN_BYTES_MAX).await;
+    assert_eq!(due, [vec![id(2)], vec![id(1)], vec![]]);
+    assert_eq!(scans(&t, &with_status(&[JobStatus::Dead]), 2, SCAN_BYTES_MAX).await, [[id(3)]]);
+
+    let rare = query(|it| it.arguments = Some(":1}".into()));
+    assert_eq!(scans(&t, &rare, 25, SCAN_BYTES_MAX).await, [vec![], vec![], vec![id(1)]]);
+    let by_bytes = scans(&t, &rare, SCAN_ROWS_MAX, 10_000).await;
+    assert_eq!(by_bytes, [vec![], vec![], vec![], vec![id(1)]]);
+}
+
+pub(super) async fn dead_jobs_are_grouped_by_handler_and_masked_error(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let dead = |job, error: &str| (job, Disposition::Dead(error.into()));
+    add_run(&t, &a, [dead(spec(1), "order 17 was not found"), dead(spec(2), "refused")]).await;
+    t.clock.advance(Duration::from_millis(5));
+    let other = JobSpec { handler: handler("other"), ..spec(4) };
+    let jobs =
+        [dead(spec(3), "order a4f was not found"), dead(other, "refused"), (spec(5), backoff(9))];
+    add_run(&t, &a, jobs).await;
+    let found = search::groups(&t.store, &with_status(&[JobStatus::Retrying])).await.unwrap();
+    let groups = found.groups.iter();
+    let groups =
+        groups.map(|it| (it.handler.as_str(), &*it.error, it.count, it.example, it.last_ms));
+    assert_eq!(
+        Vec::from_iter(groups),
+        [
+            ("digest", "order # was not found", 2, id(3), START_MS + 5),
+            ("digest", "refused", 1, id(2), START_MS),
+            ("other", "refused", 1, id(4), START_MS + 5),
+        ]
+    );
+    assert_eq!((found.scanned, found.cut_short), (4, false));
+    finds(&t, &query(|it| it.error = Some(found.groups[0].search.clone())), &[1, 3]).await;
+}
