@@ -69,18 +69,30 @@ fn queues_are_paused_and_resumed_without_a_node() {
     let temp = database();
     let temp = temp.path();
     assert_eq!(tell(temp, &["queues"]), "no queue is paused or has waiting jobs\n");
+    assert_eq!(tell(temp, &["queues", "--json"]), "");
+    assert_eq!(lines(&tell(temp, &["queues", "--json", "--all"]))[0]["queue"], "default");
     tell(temp, &["enqueue", "welcome", "--queue", "mail", "--id", ID]);
     tell(temp, &["enqueue", "report", "--queue", "default"]);
     assert_eq!(tell(temp, &["pause", "mail"]), "mail is paused\n");
     assert_eq!(tell(temp, &["pause", "mail"]), "mail is paused (no change)\n");
     let mut queues = lines(&tell(temp, &["queues", "--json"]));
     assert!(queues[1]["paused_ms"].take().is_u64());
-    let status = |queue, waiting| json!({ "queue": queue, "paused_ms": null, "waiting": waiting });
+    assert!(queues.iter_mut().all(|queue| queue["oldest_due_age_ms"].take().is_u64()));
+    assert!(queues.iter_mut().all(|queue| queue["enqueued_per_s"].take().is_f64()));
+    let status = |queue, waiting| {
+        json!({
+            "queue": queue, "paused_ms": null, "waiting": waiting, "due": waiting, "scheduled": 0,
+            "running": 0, "retrying": 0, "dead": 0, "estimated": [], "oldest_due_age_ms": null,
+            "enqueued_per_s": null, "succeeded_per_s": 0.0, "failed_per_s": 0.0,
+        })
+    };
     assert_eq!(queues, [status("default", 1), status("mail", 1)]);
     let table = tell(temp, &["queues"]);
     let rows: Vec<Vec<&str>> =
         table.lines().map(|line| line.split_whitespace().take(2).collect()).collect();
     assert_eq!(rows, [["queue", "waiting"], ["default", "1"], ["mail", "1"]]);
+    let mail: Vec<_> = table.lines().last().unwrap().split_whitespace().collect();
+    assert_eq!((&mail[2..7], mail[12]), (&["1", "0", "0", "0", "0"][..], "ago"));
     assert!(tell(temp, &["jobs", ID]).contains("\n  queue      mail\n"));
     let resumed = json!({ "queue": "mail", "paused": false, "changed": true });
     assert_eq!(lines(&tell(temp, &["resume", "mail", "--json"])), [resumed]);

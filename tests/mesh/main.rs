@@ -5,5 +5,6 @@ mod cluster;
 mod hostile;
 mod nodes;
 mod outlive;
+mod overview;
 mod spans;
 mod web;

@@ -112,7 +112,7 @@ impl Census {
     /// Returns `true` if this census should replace `held`. A slow counter may have overwritten a
     /// newer census, but one from the future means that the clock was set back.
     pub fn replaces(&self, held: &Self, now_ms: u64) -> bool {
-        self.counted_ms > held.counted_ms || held.counted_ms > now_ms
+        self.counted_ms >= held.counted_ms || held.counted_ms > now_ms
     }
 }
 

@@ -1,1 +1,337 @@
-//! Tests the rules of the overview.
+//! Tests the sampling, the sharing and the attention rules. The conformance suite tests the count.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::attention::{Ticks, missed_schedule};
+use super::census::{CLAIM_MS, Census, LABELS_MAX, QUEUES_MAX, claim};
+use super::compose::{Facts, Viewpoint, compose};
+use super::count::{Budget, Count, Findings};
+use super::sample::{cells, landmarks, recent};
+use super::words::{number, period, span};
+use super::*;
+use crate::id::{Generation, QueueName};
+use crate::member::MemberState;
+use crate::store::JobStatus;
+use crate::store::census::{Basis, CensusRow, Lane, Part, Tally};
+use crate::store::nodes::{NodeState, NodeStatus, QueueRates};
+
+const NOW_MS: u64 = 1_700_000_000_000;
+const MINUTE_MS: u64 = 60_000;
+
+fn queue(name: &str, due: u64) -> QueueOverview {
+    let mut row = QueueOverview::empty(name.parse().unwrap());
+    row.jobs.due = due;
+    row
+}
+
+fn node(name: &str, succeeded_per_s: f64, failed_per_s: f64) -> NodeStatus {
+    NodeStatus {
+        node: name.parse().unwrap(),
+        generation: Generation(1),
+        state: NodeState::Alive,
+        version: None,
+        slots: 4,
+        running: 0,
+        succeeded_per_s,
+        failed_per_s,
+        quarantined: Vec::new(),
+        last_error: None,
+        last_error_ms: None,
+        reported_ms: None,
+        queues: vec![QueueRates { queue: "mail".parse().unwrap(), succeeded_per_s, failed_per_s }],
+    }
+}
+
+fn facts(nodes: Vec<NodeStatus>, mail_due: u64) -> Facts {
+    let mail = queue("mail", mail_due);
+    let totals = mail.jobs.clone();
+    let census = Census { counted_ms: NOW_MS, queues: vec![mail], totals, ..Census::default() };
+    Facts { now_ms: NOW_MS, census: Some(Arc::new(census)), nodes: Some(nodes), ..Facts::default() }
+}
+
+fn messages(facts: &Facts) -> Vec<(Urgency, String)> {
+    let items = compose(facts, &Viewpoint::default()).attention;
+    items.into_iter().map(|item| (item.severity, item.message)).collect()
+}
+
+fn critical(message: &str) -> (Urgency, String) {
+    (Urgency::Critical, message.into())
+}
+
+fn warning(message: &str) -> (Urgency, String) {
+    (Urgency::Warning, message.into())
+}
+
+#[test]
+fn figures_are_written_for_people() {
+    let numbers = [(0, false), (1_009, false), (1_234_567, true), (9_960, true), (7, true)];
+    let numbers = numbers.map(|(n, is_estimate)| number(n, is_estimate));
+    assert_eq!(numbers, ["0", "1,009", "about 1,200,000", "about 10,000", "about 7"]);
+    let spans = [1_000, 119_000, 7_200_000, 172_800_000].map(span);
+    assert_eq!(spans, ["1 second", "119 seconds", "2 hours", "2 days"]);
+    assert_eq!([1_000, 90_000, 250].map(period), ["second", "90 seconds", "250 ms"]);
+}
+
+#[test]
+fn cells_cover_every_sequence_number_once() {
+    for all in [0..=0, 1..=1, 5..=90, 1..=10_000_000, 1 << 62..=i64::MAX as u64] {
+        let cells = cells(&all, &[7..=7, 50..=60], 100);
+        let size = all.end() - all.start() + 1;
+        assert_eq!(cells.values().sum::<u64>(), size, "{all:?}");
+        assert_eq!(cells.len() as u64, size.min(100), "{all:?}");
+        assert!(cells.keys().all(|seq| all.contains(seq)), "{all:?}");
+    }
+}
+
+#[test]
+fn estimates_among_ten_million_jobs_are_close() {
+    let (all, max) = (1..=10_000_000, Budget::default().samples);
+    // The first job, the number of jobs, and the distance between them.
+    for (first, jobs, step) in [
+        (1, 10_000_000, 1),
+        (1, 30_000, 1),
+        (4_321_987, 12_000, 1),
+        (9_800_001, 200_000, 1),
+        (9_000_000, 250_000, 4),
+        (1, 5_000_000, 2),
+    ] {
+        let has =
+            |seq: u64| (first..first + jobs * step).contains(&seq) && (seq - first) % step == 0;
+        let sample = cells(&all, &[first..=first + 10_000 * step], max);
+        let estimate: u64 = sample.iter().filter(|(seq, _)| has(**seq)).map(|(_, size)| size).sum();
+        assert!(estimate.abs_diff(jobs) * 10 <= jobs, "{estimate} for {jobs} from {first}");
+    }
+}
+
+#[test]
+fn landmarks_bound_the_recent_jobs_tightly() {
+    let all = 1..=10_000_000;
+    assert!(landmarks(&all).len() < 80);
+    for jobs in [1, 2, 600, 123_456, 10_000_000] {
+        let oldest = landmarks(&all).into_iter().filter(|seq| seq + jobs > 10_000_000).min();
+        let size = 10_000_001 - recent(&all, oldest.unwrap()).start();
+        assert!((jobs..=jobs * 5 / 4 + 2).contains(&size), "{size} for {jobs}");
+    }
+}
+
+/// Plans a count of lanes with these numbers of due jobs. Returns the rows read, and the findings.
+fn count(sizes: &[u64]) -> (u64, Findings) {
+    let name = |id: i64| QueueName::new(format!("q{id:04}")).unwrap();
+    let lane =
+        |id| Lane { id, handler: None, queue: Some(name(id)), has_queued: true, has_later: false };
+    let budget = Budget::default();
+    let mut count =
+        Count::new(budget, Basis::default(), (0..sizes.len() as i64).map(lane).collect());
+    let mut rows = 0;
+    while let Some(scan) = count.next_scan() {
+        assert!(scan.max * scan.lanes.len().max(1) <= budget.range);
+        let tally = |lane: &Lane| Tally {
+            lane: lane.id,
+            part: Part::Queued,
+            status: JobStatus::Due,
+            handler: None,
+            queue: name(lane.id),
+            tenant: None,
+            limit_key: None,
+            jobs: sizes[lane.id as usize].min(scan.max as u64),
+            due_for: Duration::ZERO,
+            seqs: None,
+        };
+        let tallies: Vec<_> = scan.lanes.iter().map(tally).collect();
+        rows += tallies.iter().map(|it| it.jobs).sum::<u64>();
+        count.scanned(&scan, tallies);
+    }
+    (rows, count.finish(&[], &[], &[]))
+}
+
+#[test]
+fn a_count_keeps_to_its_budget_and_counts_small_queues_exactly() {
+    let mixed = [vec![10_000_000, 9_999], vec![3; 990]].concat();
+    for sizes in [vec![10_000_000], vec![10_000; 1_000], vec![500_000; 20], mixed] {
+        let (rows, found) = count(&sizes);
+        assert!(rows <= Budget::default().total as u64 + 1_000, "{rows}");
+        for (row, size) in found.queues[1..].iter().zip(&sizes) {
+            assert_eq!(row.jobs.estimated.is_empty(), *size < 10_000, "{row:?}");
+            assert!(row.jobs.due == *size || *size >= 10_000, "{row:?}");
+        }
+    }
+}
+
+#[test]
+fn a_census_lasts_in_proportion_to_its_cost() {
+    let lifetime = |took_ms, cost_max_ms| {
+        let findings =
+            Findings { cost_max: Duration::from_millis(cost_max_ms), ..Findings::default() };
+        Census::new(findings, Duration::from_millis(took_ms), &[]).expires_ms - took_ms
+    };
+    assert_eq!(
+        [lifetime(1, 500), lifetime(100, 500), lifetime(5_000, 5_000)],
+        [2_000, 15_000, 120_000]
+    );
+    assert_eq!(lifetime(5_000, 1), 2_000, "a stall is not a cost");
+}
+
+#[test]
+fn a_count_is_claimed_if_the_census_has_expired_and_nobody_is_counting() {
+    let census = Census { counted_ms: NOW_MS, expires_ms: NOW_MS + 2_000, ..Census::default() };
+    let claims = |now_ms, claimed_until_ms, census| {
+        claim(&CensusRow { now_ms, claimed_until_ms, ..CensusRow::default() }, census).is_some()
+    };
+    assert!(claims(NOW_MS, 0, None));
+    assert!(!claims(NOW_MS + 1_999, 0, Some(&census)) && claims(NOW_MS + 2_000, 0, Some(&census)));
+    assert!(!claims(NOW_MS, NOW_MS + CLAIM_MS, None) && claims(NOW_MS, NOW_MS, None));
+    assert!(claims(NOW_MS - 1, NOW_MS + CLAIM_MS, Some(&census)), "the clock was set back");
+
+    let older = Census { counted_ms: NOW_MS - 5, ..census.clone() };
+    assert!(!older.replaces(&census, NOW_MS) && older.replaces(&census, NOW_MS - 1));
+}
+
+#[test]
+fn labels_are_bounded_and_stay_with_their_queues() {
+    let census = |due: &dyn Fn(u64) -> u64, previous: &[QueueName]| {
+        let mut queues: Vec<_> = (0..1_100).map(|n| queue(&format!("q{n:04}"), due(n))).collect();
+        queues[500].paused_ms = Some(NOW_MS);
+        queues.push(queue("other", 1_000_000));
+        Census::new(Findings { queues, ..Findings::default() }, Duration::ZERO, previous)
+    };
+    let first = census(&|n| n + 1, &[]);
+    assert_eq!(
+        (first.labels.len(), first.queues.len(), first.queues_omitted),
+        (LABELS_MAX, QUEUES_MAX, 101)
+    );
+    assert_eq!([first.labels[0].as_str(), first.labels[1].as_str()], ["q0500", "q1037"]);
+
+    let reversed = census(&|n| 2_000 - n, &first.labels);
+    assert_eq!(reversed.labels, first.labels);
+    assert!(reversed.queues.iter().any(|row| row.queue.as_str() == "q1099"));
+
+    let one_idle = census(&|n| if n == 1_099 { 0 } else { 2_000 - n }, &first.labels);
+    assert_eq!(
+        (one_idle.labels[0].as_str(), &one_idle.labels[1..]),
+        ("q0000", &first.labels[..63])
+    );
+}
+
+#[test]
+fn a_pause_needs_attention_only_with_a_backlog() {
+    let paused = |minutes: u64, due| {
+        let paused = vec![("mail".parse().unwrap(), NOW_MS - minutes * MINUTE_MS)];
+        messages(&Facts { paused, ..facts(vec![node("a", 1.0, 0.0)], due) })
+    };
+    assert_eq!(paused(500, 0), []);
+    assert_eq!(
+        paused(5, 1),
+        [warning("Queue mail has been paused for 5 minutes and has 1 due job.")]
+    );
+    assert_eq!(
+        paused(180, 1_009),
+        [critical("Queue mail has been paused for 3 hours and has 1,009 due jobs.")]
+    );
+}
+
+#[test]
+fn a_node_is_failing_only_if_others_are_not() {
+    let bad = |name| NodeStatus {
+        last_error: Some("mail: disk full\nat x".into()),
+        ..node(name, 0.1, 1.9)
+    };
+    let failing = |name| {
+        critical(&format!(
+            "Node {name} fails 95% of its attempts (114 per minute), while other nodes fail 10%. \
+             Its last error: mail: disk full"
+        ))
+    };
+    let three = facts(vec![node("a", 0.9, 0.1), bad("b"), bad("c")], 0);
+    assert_eq!(messages(&three), [failing("b"), failing("c")]);
+    let mail = &compose(&three, &Viewpoint::default()).queues[0].jobs;
+    assert_eq!(
+        [mail.succeeded_per_s, mail.failed_per_s].map(|it| (it * 10.0).round()),
+        [11.0, 39.0]
+    );
+
+    for nodes in [
+        vec![bad("b")],
+        vec![bad("a"), bad("b")],
+        vec![node("a", 0.0, 0.0), bad("b")],
+        vec![node("a", 0.3, 0.7), bad("b")],
+        vec![node("a", 1.0, 0.0), node("b", 0.0, 0.05)],
+    ] {
+        assert_eq!(messages(&facts(nodes, 0)), []);
+    }
+    let quarantined = NodeStatus { quarantined: vec!["mail".into()], ..node("a", 1.0, 0.0) };
+    assert_eq!(
+        messages(&facts(vec![quarantined], 0)),
+        [warning(
+            "Node a is in quarantine for mail, because these jobs fail there and not on other nodes."
+        )]
+    );
+}
+
+#[test]
+fn a_crashed_node_is_listed_for_a_while_after_its_lease() {
+    let states = [("a", MemberState::Suspect), ("b", MemberState::Dead), ("c", MemberState::Left)];
+    let members = states.map(|(name, state)| (name.parse().unwrap(), state)).into();
+    let (view, mut facts) =
+        (Viewpoint { node: None, members }, facts(vec![node("a", 0.0, 0.0)], 0));
+    let mut after = |minutes: u64| {
+        facts.now_ms = NOW_MS + minutes * MINUTE_MS;
+        facts.observe(&view);
+        let overview = compose(&facts, &view);
+        let states: Vec<_> = overview.nodes.iter().map(|it| it.state).collect();
+        (states, overview.attention.iter().map(|it| it.kind).collect::<Vec<_>>())
+    };
+    let crashed =
+        (vec![NodeState::Suspect, NodeState::Unreachable], vec![AttentionKind::UnreachableNode]);
+    assert_eq!([after(0), after(9)], [crashed.clone(), crashed]);
+    assert_eq!(after(10), (vec![NodeState::Suspect], vec![]));
+}
+
+#[test]
+fn a_mesh_without_working_nodes_needs_attention() {
+    let draining = NodeStatus { state: NodeState::Draining, ..node("a", 0.0, 0.0) };
+    assert_eq!(
+        messages(&facts(vec![draining], 2)),
+        [critical("No node is taking jobs, and the store has 2 due jobs.")]
+    );
+    assert_eq!(messages(&Facts { nodes: None, ..facts(vec![], 2) }), [], "the nodes are not known");
+}
+
+#[test]
+fn a_store_in_trouble_needs_attention() {
+    let healthy = facts(vec![node("a", 0.0, 0.0)], 0);
+    let down = Facts { now_ms: NOW_MS + 40_000, error: Some("refused".into()), ..healthy.clone() };
+    assert_eq!(
+        messages(&down),
+        [critical("The store is unavailable, so the counts are 40 seconds old: refused")]
+    );
+    let slow = Facts { round_trip_ms: Some(1_500.0), ..healthy.clone() };
+    assert_eq!(messages(&slow), [warning("The store is slow: a small read took 1.5 seconds.")]);
+    let census = Census { oldest_snapshot_ms: Some(11 * MINUTE_MS), ..Census::default() };
+    let old = messages(&Facts { census: Some(census.into()), ..healthy });
+    assert!(
+        old[0].1.starts_with("A PostgreSQL transaction has been open for 11 minutes."),
+        "{old:?}"
+    );
+}
+
+#[test]
+fn a_schedule_is_missed_until_it_runs_again() {
+    let missed = |overdue: Option<u64>, skipped: Option<u64>, run: Option<u64>| {
+        let [overdue_ms, last_skipped_ms, last_run_ms] =
+            [overdue, skipped, run].map(|it| it.map(|minutes| NOW_MS - minutes * MINUTE_MS));
+        let (name, handler) = ("nightly".into(), "report".parse().unwrap());
+        let ticks =
+            Ticks { name, handler, undeclared: false, overdue_ms, last_skipped_ms, last_run_ms };
+        missed_schedule(ticks, NOW_MS).map(|item| item.message)
+    };
+    assert_eq!(
+        missed(Some(5), None, None).unwrap(),
+        "Schedule nightly was due 5 minutes ago, but no node has enqueued its job."
+    );
+    assert_eq!(
+        missed(None, Some(5), Some(9)).unwrap(),
+        "Schedule nightly skipped a run 5 minutes ago, and has not run since."
+    );
+    assert_eq!([missed(None, Some(9), Some(5)), missed(None, Some(1_500), None)], [None, None]);
+}

@@ -395,14 +395,21 @@ pub(crate) struct PruneArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "List queues and show which are paused",
-    long_about = "Lists the queues that are paused or have waiting jobs. A job counts as waiting \
-                  if it is scheduled, queued, or failed and due to be retried.",
+    about = "Show the backlog of each queue, and which are paused",
+    long_about = "Counts the jobs of each queue that is paused or has unfinished or dead jobs, as \
+                  the dashboard does. `waiting` is the exact number of jobs that no node has \
+                  claimed. The other numbers are estimates above about 10,000, and are then marked \
+                  with `~`. Rates are per second, over the last minute. With --json, only the \
+                  queues that are paused or have waiting jobs are listed, unless --all is given.",
     after_help = "Examples:\n  \
                   meshwork queues --db jobs.db\n  \
                   meshwork queues --json | jq -r 'select(.paused_ms).queue'"
 )]
 pub(crate) struct QueuesArgs {
+    /// List every queue that the database knows
+    #[arg(long)]
+    pub(crate) all: bool,
+
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 }

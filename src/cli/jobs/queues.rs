@@ -1,11 +1,18 @@
 //! Implements `meshwork queues`, `pause` and `resume`. Pausing a queue affects every node of the mesh.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use comfy_table::CellAlignment;
-use meshwork::{QueueName, QueueStatus};
-use meshwork_actors::runtime::clock::unix_ms;
-use meshwork_protocol::store::{ListQueues, SetPaused, WasQueueUsed};
+use meshwork::{QueueName, QueueOverview, Workload};
+use meshwork_actors::store::census::take_census;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::overview::compose;
+use meshwork_protocol::overview::count::Budget;
+use meshwork_protocol::store::{
+    JobStatus, ListNodes, ListQueues, SetPaused, StoreResult, WasQueueUsed,
+};
+use serde::Serialize;
 use serde_json::json;
 
 use crate::cli::database;
@@ -14,17 +21,49 @@ use crate::cli::jobs::show;
 use crate::cli::output;
 use crate::cli::text::{new_table, print, push};
 
+/// One queue in the output.
+#[derive(Serialize)]
+struct Line {
+    #[serde(flatten)]
+    row: QueueOverview,
+    waiting: u64,
+}
+
+impl Line {
+    fn is_waiting(&self) -> bool {
+        self.waiting > 0 || self.row.paused_ms.is_some()
+    }
+
+    fn has_jobs(&self) -> bool {
+        Workload::STATUSES.into_iter().any(|status| self.row.jobs.of(status) > Some(0))
+    }
+}
+
+/// Takes a census of its own instead of the shared one, so it is current and needs no right to write.
+async fn count(store: &StoreHandle) -> StoreResult<(Vec<Line>, u64)> {
+    let listed = store.call(ListQueues).await?;
+    let paused = listed.iter().filter_map(|it| Some((it.queue.clone(), it.paused_ms?)));
+    let paused: Vec<_> = paused.collect();
+    let names: Vec<_> = listed.iter().map(|it| it.queue.clone()).collect();
+    let found = take_census(store, Budget::default(), &paused, &names).await?;
+    let rows = compose::queues(&found.queues, &paused, &store.call(ListNodes).await?, true);
+    let waiting: BTreeMap<_, _> = listed.into_iter().map(|it| (it.queue, it.waiting)).collect();
+    let line = |row: QueueOverview| Line { waiting: *waiting.get(&row.queue).unwrap_or(&0), row };
+    Ok((rows.into_iter().map(line).collect(), found.counted_ms))
+}
+
 /// Shows the queues.
 pub(crate) fn run_queues(args: &QueuesArgs) -> ExitCode {
     database::ask(args.store.db.as_ref(), async |store| {
-        let queues = store.call(ListQueues).await.map_err(|e| e.to_string())?;
+        let (mut lines, now_ms) = count(store).await.map_err(|e| e.to_string())?;
+        // Scripts may take an empty list to mean that the backlog is gone.
+        lines.retain(|it| args.all || it.is_waiting() || !args.store.json && it.has_jobs());
         let text = if args.store.json {
-            let line = |it: &QueueStatus| json!({ "queue": it.queue, "paused_ms": it.paused_ms, "waiting": it.waiting });
-            queues.iter().map(|queue| format!("{}\n", line(queue))).collect()
-        } else if queues.is_empty() {
+            lines.iter().map(|line| format!("{}\n", json!(line))).collect()
+        } else if lines.is_empty() {
             "no queue is paused or has waiting jobs\n".into()
         } else {
-            table(&queues, unix_ms())
+            table(&lines, now_ms)
         };
         print(text.as_bytes())?;
         Ok(ExitCode::SUCCESS)
@@ -64,15 +103,26 @@ fn set_paused(queue: &QueueName, is_paused: bool, args: &StoreArgs) -> ExitCode 
     })
 }
 
-fn table(queues: &[QueueStatus], now_ms: u64) -> String {
+fn table(lines: &[Line], now_ms: u64) -> String {
+    let statuses = Workload::STATUSES.map(JobStatus::name);
+    let rest = ["oldest", "in/s", "ok/s", "fail/s", "paused"];
     let mut table = new_table();
-    table.set_header(["queue", "waiting", "paused"]);
-    for QueueStatus { queue, paused_ms, waiting } in queues {
-        let paused = paused_ms.map(|since| format!("{} ago", show::age(now_ms, since)));
-        table.add_row([queue.to_string(), waiting.to_string(), paused.unwrap_or_default()]);
+    table.set_header(["queue", "waiting"].into_iter().chain(statuses).chain(rest));
+    for Line { row, waiting } in lines {
+        let jobs = &row.jobs;
+        let mut cells = vec![row.queue.to_string(), waiting.to_string()];
+        cells.extend(Workload::STATUSES.map(|status| {
+            let mark = if jobs.estimated.contains(&status) { "~" } else { "" };
+            format!("{mark}{}", jobs.of(status).unwrap_or(0))
+        }));
+        cells.push(row.oldest_due_age_ms.map(|ms| show::age(ms, 0)).unwrap_or_default());
+        let rates = [jobs.enqueued_per_s, jobs.succeeded_per_s, jobs.failed_per_s];
+        cells.extend(rates.map(|rate| format!("{rate:.*}", if rate < 10.0 { 2 } else { 0 })));
+        cells.extend(row.paused_ms.map(|since| format!("{} ago", show::age(now_ms, since))));
+        table.add_row(cells);
     }
-    if let Some(waiting) = table.column_mut(1) {
-        waiting.set_cell_alignment(CellAlignment::Right);
+    for column in table.column_iter_mut().skip(1).take(statuses.len() + rest.len()) {
+        column.set_cell_alignment(CellAlignment::Right);
     }
     let mut text = String::new();
     push(&mut text, &table);

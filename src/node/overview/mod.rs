@@ -65,11 +65,8 @@ impl Overviews {
         let (changes, mut published) = (self.0.changes(), self.0.published.subscribe());
         let is_current =
             |it: &Option<Published>| it.as_ref().is_some_and(|it| it.is_current(changes));
-        if !is_current(&published.borrow()) {
-            self.0.wake.notify_one();
-            // After a timeout, an old overview is better than none. It shows its age.
-            let _ = timeout(WAIT_MAX, published.wait_for(is_current)).await;
-        }
+        // After a timeout, an old overview is better than none. It shows its age.
+        let _ = timeout(WAIT_MAX, published.wait_for(is_current)).await;
         let latest = published.borrow().as_ref().map(|it| it.overview.clone());
         latest.unwrap_or_else(|| {
             let error = Some("the store has not responded yet".into());

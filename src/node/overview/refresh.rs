@@ -77,7 +77,12 @@ impl Refresher {
         {
             let changes = shared.changes();
             let is_forced = changes > self.changes;
-            let row = self.read(&shared.store, watcher == Watcher::Viewer || is_forced).await;
+            let nodes_age_max = match watcher {
+                _ if is_forced => Duration::ZERO,
+                Watcher::Viewer => READ_EVERY,
+                Watcher::Scraper => NODES_EVERY,
+            };
+            let row = self.read(&shared.store, nodes_age_max).await;
             if let Some(row) = &row {
                 self.count_if_due(&shared.store, row, changes, is_forced);
             }
@@ -99,10 +104,9 @@ impl Refresher {
         self.counting.join_next().await;
     }
 
-    /// Reads the shared row, and the nodes if they are wanted or old.
-    async fn read(&mut self, store: &StoreHandle, wants_nodes: bool) -> Option<CensusRow> {
-        let wants_nodes =
-            wants_nodes || self.nodes_read.is_none_or(|at| at.elapsed() >= NODES_EVERY);
+    /// Reads the shared row, and the nodes if they were last read `nodes_age_max` ago.
+    async fn read(&mut self, store: &StoreHandle, nodes_age_max: Duration) -> Option<CensusRow> {
+        let wants_nodes = self.nodes_read.is_none_or(|at| at.elapsed() >= nodes_age_max);
         let read = timeout(ANSWER_LIMIT, async {
             let asked = Instant::now();
             let mut row = store.call(ReadCensus { known: self.version }).await?;

@@ -49,13 +49,15 @@ struct Demand {
     scraped: Option<Instant>,
     has_thread: bool,
     changes: u64,
+    /// The number of invalidations when the thread was last woken.
+    woken_for: u64,
 }
 
 pub(super) struct Shared {
     pub(super) store: StoreHandle,
     pub(super) view: Box<dyn Fn() -> Viewpoint + Send + Sync>,
     pub(super) published: watch::Sender<Option<Published>>,
-    /// Ends the thread's pause between two refreshes.
+    /// Ends the thread's pause, once an invalidation is followed by a request.
     pub(super) wake: Arc<Notify>,
     /// The facts that were published last, so that the next thread can show them if the store is down.
     kept: Mutex<Facts>,
@@ -78,6 +80,10 @@ impl Shared {
         match watcher {
             Watcher::Viewer => demand.viewed = Some(Instant::now()),
             Watcher::Scraper => demand.scraped = Some(Instant::now()),
+        }
+        if demand.woken_for < demand.changes {
+            demand.woken_for = demand.changes;
+            self.wake.notify_one();
         }
         !std::mem::replace(&mut demand.has_thread, true)
     }

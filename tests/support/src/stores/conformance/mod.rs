@@ -5,6 +5,7 @@
 mod affinity;
 mod bulk;
 mod cancellation;
+mod census;
 mod claims;
 mod crashes;
 mod debounce;
@@ -225,6 +226,14 @@ cases! {
         the_first_registration_completes_earlier_jobs,
         no_job_of_a_large_early_backlog_escapes_its_paused_queue,
         the_newest_live_registration_sets_the_defaults,
+    }
+    census {
+        a_census_counts_each_status_of_each_queue,
+        a_census_tells_many_queues_apart,
+        a_census_estimates_only_what_exceeds_its_budget,
+        a_scan_reads_no_more_jobs_than_it_is_asked_to,
+        a_census_finds_unserved_jobs_and_reached_limits,
+        one_reader_of_the_census_row_wins_the_right_to_count,
     }
     served {
         a_restricted_node_sees_only_its_queues,

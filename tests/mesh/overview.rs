@@ -1,0 +1,210 @@
+//! The overview of whole nodes: who counts, how often, and what viewers and scrapes get.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use actix::prelude::*;
+use futures_util::future::join_all;
+use meshwork::metrics::prometheus_client::encoding::text::encode;
+use meshwork::metrics::prometheus_client::registry::Registry;
+use meshwork::{AttentionKind, Enqueue, Mesh, Overviews, Store};
+use meshwork_actors::store::messages::{AskStore, Call, StoreHandle};
+use meshwork_protocol::overview::census::CLAIM_MS;
+use meshwork_protocol::schedule::{CatchUp, Definition, Record, ScheduleSource};
+use meshwork_protocol::store::census::{ClaimCensus, ReadCensus};
+use meshwork_protocol::store::{Request, SetPaused, StoreResult, SwapSchedule};
+use meshwork_test_support::stores::{START_MS, Subject, insert, owner, spec, unclaimed};
+use meshwork_test_support::wait::eventually;
+use meshwork_test_support::web::{Script, ask, script, serve};
+
+/// Counts the requests of one type on their way to the store.
+struct Spy<R: Request>(Recipient<Call<R>>, Arc<AtomicUsize>);
+
+impl<R: Request> Actor for Spy<R> {
+    type Context = Context<Self>;
+}
+
+impl<R: Request> Handler<Call<R>> for Spy<R> {
+    type Result = ResponseFuture<StoreResult<R::Response>>;
+
+    fn handle(&mut self, Call(request): Call<R>, _: &mut Context<Self>) -> Self::Result {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        Box::pin(self.0.call(request))
+    }
+}
+
+fn spy<R: Request>(recipient: &mut Recipient<Call<R>>) -> impl Fn() -> usize + use<R> {
+    let calls = Arc::<AtomicUsize>::default();
+    *recipient = Spy(recipient.clone(), calls.clone()).start().recipient();
+    move || calls.load(Ordering::Relaxed)
+}
+
+fn overviews(store: &StoreHandle) -> Overviews {
+    Overviews::new(store.clone(), Default::default)
+}
+
+async fn add_job(t: &Subject, n: u64) {
+    insert(&t.store, &owner("a", 1), vec![unclaimed(spec(n), "a")]).await;
+}
+
+// The store's clock stands still in these tests, so a census expires only when they say so.
+
+#[actix::test]
+async fn many_viewers_on_many_nodes_cause_one_count() {
+    let mut t = Subject::sqlite();
+    let counts = spy(&mut t.store.basis);
+    let nodes: Vec<_> = (0..5).map(|_| overviews(&t.store)).collect();
+    for round in 1..=2 {
+        add_job(&t, round).await;
+        t.clock.advance(Duration::from_secs(200));
+        eventually("all viewers see the job", async || {
+            let viewers = nodes.iter().cycle().take(100).map(Overviews::get);
+            join_all(viewers).await.iter().all(|overview| overview.totals.due == round)
+        })
+        .await;
+        assert_eq!(counts() as u64, round);
+    }
+}
+
+#[actix::test]
+async fn a_dead_counter_is_replaced_when_its_claim_expires() {
+    let mut t = Subject::memory();
+    let (counts, reads) = (spy(&mut t.store.basis), spy(&mut t.store.read_census));
+    let claim = ClaimCensus { version: 0, claimed_until_ms: 0, until_ms: START_MS + CLAIM_MS };
+    assert!(t.store.call(claim).await.unwrap());
+    let node = overviews(&t.store);
+    node.latest();
+    eventually("the node has found the claim", async || reads() >= 3).await;
+    assert_eq!((counts(), node.latest().unwrap().0.counted_ms), (0, None));
+
+    t.clock.advance(Duration::from_millis(CLAIM_MS));
+    eventually("it counts", async || node.get().await.counted_ms == Some(START_MS + CLAIM_MS))
+        .await;
+    assert_eq!(counts(), 1);
+}
+
+#[actix::test]
+async fn an_unwatched_mesh_takes_no_census() {
+    let mut t = Subject::memory();
+    let (counts, reads) = (spy(&mut t.store.basis), spy(&mut t.store.read_census));
+    let store = Store::shared(t.store.clone());
+    let mesh = Mesh::builder("a").store(store).job(script).start().await.unwrap();
+    let (page, mut registry) = (serve(&mesh), Registry::default());
+    meshwork::metrics::register(&mut registry, [mesh.clone()]);
+    let ticket = mesh.enqueue(Enqueue::new(&Script(None, 0))).await.unwrap();
+    mesh.outcome(&ticket).await.unwrap();
+    mesh.pause_queue("mail").await.unwrap();
+    ask(page.address(), "GET /readyz", &[]).await;
+    assert_eq!((counts(), reads()), (0, 0));
+
+    // A registry is encoded without waiting, so its first scrape only starts the count.
+    eventually("a scrape has the queues", async || {
+        let mut text = String::new();
+        encode(&mut text, &registry).unwrap();
+        text.contains("\nmeshwork_queue_paused{queue=\"mail\"} 1\n")
+    })
+    .await;
+    assert_eq!(counts(), 1);
+}
+
+#[actix::test]
+async fn changes_show_before_the_census_expires() {
+    let mut t = Subject::memory();
+    let counts = spy(&mut t.store.basis);
+    let (here, there) = (overviews(&t.store), overviews(&t.store));
+    assert_eq!((here.get().await.totals.due, there.get().await.totals.due), (0, 0));
+
+    t.store.call(SetPaused { queue: "default".parse().unwrap(), is_paused: true }).await.unwrap();
+    eventually("the pause shows", async || there.get().await.queues[0].paused_ms.is_some()).await;
+    assert_eq!(counts(), 1);
+
+    add_job(&t, 1).await;
+    here.invalidate();
+    assert_eq!(here.get().await.totals.due, 1);
+    eventually("the count is shared", async || there.get().await.totals.due == 1).await;
+    assert_eq!(counts(), 2);
+}
+
+#[actix::test]
+async fn the_last_census_is_served_while_the_store_is_down() {
+    let t = Subject::memory();
+    add_job(&t, 1).await;
+    let node = overviews(&t.store);
+    assert!(node.get().await.store.ok);
+    t.store.close().await;
+    eventually("the outage shows", async || !node.get().await.store.ok).await;
+    let overview = node.get().await;
+    assert_eq!((overview.counted_ms, overview.totals.due), (Some(START_MS), 1));
+    assert_eq!(overview.store.error.as_deref(), Some("the store has stopped"));
+    assert_eq!(overview.attention[0].kind, AttentionKind::Store);
+
+    let never = overviews(&t.store).get().await;
+    assert_eq!((never.counted_ms, never.store.ok, never.attention.len()), (None, false, 1));
+}
+
+#[actix::test]
+async fn an_overdue_schedule_needs_attention() {
+    let t = Subject::memory();
+    let definition = Definition {
+        name: "hourly".into(),
+        handler: "report".parse().unwrap(),
+        cron: "0 * * * *".into(),
+        zone: "UTC".into(),
+        catch_up: CatchUp::default(),
+        source: ScheduleSource::Code,
+        job: None,
+    };
+    let record = serde_json::to_string(&Record::define(None, &definition, START_MS)).ok();
+    let key = definition.key();
+    let swap =
+        SwapSchedule { key, expected: None, version: 1, record, is_edit: true, insert: None };
+    t.store.call(swap).await.unwrap();
+    t.clock.advance(Duration::from_secs(3_600));
+    let overview = overviews(&t.store).get().await;
+    let missed = overview.attention.iter().find(|it| it.kind == AttentionKind::MissedSchedule);
+    assert_eq!(
+        missed.unwrap().message,
+        "Schedule hourly was due 13 minutes ago, but no running node declares it. Start such a \
+         node, or remove the schedule."
+    );
+    assert!(t.store.call(ReadCensus::default()).await.unwrap().record.unwrap().contains("hourly"));
+}
+
+#[actix::test]
+async fn all_nodes_export_the_same_bounded_queue_series() {
+    let store = Store::memory();
+    let a = Mesh::builder("a").store(store.clone()).job(script).start().await.unwrap();
+    let b = Mesh::builder("b").store(store).job(script).start().await.unwrap();
+    a.pause_queue("mail").await.unwrap();
+    let later = |n| {
+        Enqueue::new(&Script(None, n)).queue(format!("q{n:02}")).delay(Duration::from_secs(999))
+    };
+    let held = (0..3).map(|n| Enqueue::new(&Script(None, n)).queue("mail"));
+    a.enqueue_all((0..70).map(later).chain(held)).await.unwrap();
+    let overview = a.overview().await;
+    assert_eq!((overview.queues.len(), overview.nodes.len()), (72, 2));
+    assert_eq!(overview.attention[0].queue, Some("mail".parse().unwrap()));
+
+    for mesh in [a, b] {
+        let page = serve(&mesh);
+        let text = ask(page.address(), "GET /metrics", &[]).await.1;
+        assert_eq!(text.matches("\nmeshwork_queue_jobs{").count(), 65 * 5);
+        for line in [
+            r#"meshwork_queue_jobs{queue="mail",state="due"} 3"#,
+            r#"meshwork_queue_jobs{queue="q62",state="dead"} 0"#,
+            r#"meshwork_queue_jobs{queue="other",state="scheduled"} 7"#,
+            r#"meshwork_queue_jobs{queue="other",state="due"} 0"#,
+            r#"meshwork_queue_paused{queue="mail"} 1"#,
+            r#"meshwork_queue_paused{queue="other"} 0"#,
+            r#"meshwork_queue_estimated{queue="mail"} 0"#,
+            r#"meshwork_queue_oldest_due_seconds{queue="q00"} 0"#,
+            r#"meshwork_attention{kind="paused_queue"} 1"#,
+            r#"meshwork_attention{kind="no_nodes"} 0"#,
+            &format!(r#"meshwork_store_up{{node="{}"}} 1"#, mesh.id()),
+        ] {
+            assert!(text.lines().any(|it| it == line), "{line} in {text}");
+        }
+        assert!(text.contains("\nmeshwork_queue_counts_age_seconds "));
+    }
+}
