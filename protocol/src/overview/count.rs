@@ -41,7 +41,7 @@ pub struct Budget {
 impl Default for Budget {
     /// Keeps a request to about 10 ms, and the error of a large queue's estimate to a few percent.
     fn default() -> Self {
-        Self { range: 10_000, total: 60_000, samples: 3_000, arrivals: 600 }
+        Self { range: 5_000, total: 40_000, samples: 3_000, arrivals: 600 }
     }
 }
 

@@ -98,7 +98,7 @@ fn estimates_among_ten_million_jobs_are_close() {
     ] {
         let has =
             |seq: u64| (first..first + jobs * step).contains(&seq) && (seq - first) % step == 0;
-        let sample = cells(&all, &[first..=first + 10_000 * step], max);
+        let sample = cells(&all, &[first..=first + 5_000 * step], max);
         let estimate: u64 = sample.iter().filter(|(seq, _)| has(**seq)).map(|(_, size)| size).sum();
         assert!(estimate.abs_diff(jobs) * 10 <= jobs, "{estimate} for {jobs} from {first}");
     }
@@ -147,13 +147,13 @@ fn count(sizes: &[u64]) -> (u64, Findings) {
 
 #[test]
 fn a_count_keeps_to_its_budget_and_counts_small_queues_exactly() {
-    let mixed = [vec![10_000_000, 9_999], vec![3; 990]].concat();
+    let mixed = [vec![10_000_000, 4_999], vec![3; 990]].concat();
     for sizes in [vec![10_000_000], vec![10_000; 1_000], vec![500_000; 20], mixed] {
         let (rows, found) = count(&sizes);
         assert!(rows <= Budget::default().total as u64 + 1_000, "{rows}");
         for (row, size) in found.queues[1..].iter().zip(&sizes) {
-            assert_eq!(row.jobs.estimated.is_empty(), *size < 10_000, "{row:?}");
-            assert!(row.jobs.due == *size || *size >= 10_000, "{row:?}");
+            assert_eq!(row.jobs.estimated.is_empty(), *size < 5_000, "{row:?}");
+            assert!(row.jobs.due == *size || *size >= 5_000, "{row:?}");
         }
     }
 }

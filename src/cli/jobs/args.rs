@@ -398,7 +398,7 @@ pub(crate) struct PruneArgs {
     about = "Show the backlog of each queue, and which are paused",
     long_about = "Counts the jobs of each queue that is paused or has unfinished or dead jobs, as \
                   the dashboard does. `waiting` is the exact number of jobs that no node has \
-                  claimed. The other numbers are estimates above about 10,000, and are then marked \
+                  claimed. The other numbers are estimates above about 5,000, and are then marked \
                   with `~`. Rates are per second, over the last minute. With --json, only the \
                   queues that are paused or have waiting jobs are listed, unless --all is given.",
     after_help = "Examples:\n  \

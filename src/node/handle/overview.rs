@@ -11,7 +11,7 @@ impl Mesh {
     ///
     /// One node counts the jobs and shares the result through the store, so calling this often or on
     /// many nodes is cheap. The counts are normally up to 3 seconds old, and older under a large
-    /// backlog; see [`Overview::counted_ms`]. Numbers above about 10,000 are
+    /// backlog; see [`Overview::counted_ms`]. Numbers above about 5,000 are
     /// [estimates](crate::Workload::estimated). A queue that was paused or a limit that was set
     /// through this node shows at once.
     ///

@@ -59,7 +59,9 @@ macro_rules! later {
     };
 }
 
-const QUEUED: &str = tallies!(rows!("s.state = 1 AND s.handler + 0 = l.lane"));
+const QUEUED: &str = tallies!(rows!(
+    "s.state = 1 AND s.handler + 0 = l.lane ORDER BY s.priority DESC, s.tenant, s.due_ms"
+));
 const OVERDUE: &str = tallies!(
     later!("s.due_by = 1 AND s.due_ms <= c.steady_ms UNION ALL "),
     later!("s.due_by = 0 AND s.due_ms <= c.unix_ms")
@@ -72,8 +74,10 @@ const LATER: &str = tallies!(
     later!("s.due_by > 9")
 );
 const HELD: &str = tallies!(rows!("s.state = 2 ORDER BY s.owner"));
-const DEAD: &str =
-    tallies!(rows!("s.state = 6 AND s.finished_ms IS NOT NULL ORDER BY s.finished_ms DESC"));
+/// The subquery hides the state from the planner, which might otherwise sort all of `set_aside`.
+const DEAD: &str = tallies!(rows!(
+    "s.state = (SELECT 6::smallint) AND s.finished_ms IS NOT NULL ORDER BY s.finished_ms DESC"
+));
 
 /// Steps from each tenant to the next, and from the last tenant to the first of the next priority.
 const FRONTS: &str = tallies!(
