@@ -178,7 +178,7 @@ async fn all_nodes_export_the_same_bounded_queue_series() {
     let b = Mesh::builder("b").store(store).job(script).start().await.unwrap();
     a.pause_queue("mail").await.unwrap();
     let later = |n| {
-        Enqueue::new(&Script(None, n)).queue(format!("q{n:02}")).delay(Duration::from_secs(999))
+        Enqueue::new(&Script(None, n)).queue(format!("q{n:02}")).run_after(Duration::from_secs(999))
     };
     let held = (0..3).map(|n| Enqueue::new(&Script(None, n)).queue("mail"));
     a.enqueue_all((0..70).map(later).chain(held)).await.unwrap();

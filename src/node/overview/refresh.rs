@@ -6,6 +6,7 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use actix_rt::time::{sleep, timeout};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::census::take_census;
 use meshwork_actors::store::messages::StoreHandle;
@@ -17,7 +18,6 @@ use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::census::{CensusRow, ClaimCensus, ReadCensus, WriteCensus};
 use meshwork_protocol::store::nodes::ListNodes;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
 
 use super::shared::{Published, Shared, Watcher};
 
