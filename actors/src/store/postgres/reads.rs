@@ -57,6 +57,7 @@ const UNSERVED: &str = "
             AND NOT EXISTS (SELECT FROM meshwork.set_queues q WHERE q.digest = s.digest)
     ) GROUP BY h.name ORDER BY h.name";
 /// Counts the waiting jobs of each lane. Only in a shared lane does it have to read their queues.
+/// Lane 0 has the jobs from SQL that no node has given a lane yet.
 const QUEUES: &str = "
     SELECT queue, sum(waiting)::bigint, max(since_ms) FROM (
         SELECT h.queue, (
@@ -65,10 +66,12 @@ const QUEUES: &str = "
             SELECT count(*) FROM meshwork.job_states s WHERE s.state IN (0, 5) AND s.handler = h.seq
         ) AS waiting, NULL::bigint AS since_ms
         FROM meshwork.handlers h WHERE h.queue NOT IN ('', ' ')
-        UNION ALL SELECT coalesce(w.queue, 'default'), 1, NULL FROM meshwork.handlers h CROSS JOIN LATERAL (
+        UNION ALL SELECT coalesce(w.queue, 'default'), 1, NULL FROM (
+            SELECT seq FROM meshwork.handlers WHERE queue IN ('', ' ') UNION ALL SELECT 0
+        ) h CROSS JOIN LATERAL (
             SELECT s.queue FROM meshwork.job_states s WHERE s.state = 1 AND s.handler + 0 = h.seq
             UNION ALL SELECT s.queue FROM meshwork.job_states s WHERE s.state IN (0, 5) AND s.handler = h.seq OFFSET 0
-        ) w WHERE h.queue IN ('', ' ')
+        ) w
         UNION ALL SELECT queue, 0, since_ms FROM meshwork.paused
     ) queues
     GROUP BY queue HAVING sum(waiting) > 0 OR max(since_ms) IS NOT NULL ORDER BY queue";
