@@ -173,7 +173,8 @@ async fn an_overdue_schedule_needs_attention() {
 
 #[actix::test]
 async fn all_nodes_export_the_same_bounded_queue_series() {
-    let store = Store::memory();
+    let t = Subject::memory();
+    let store = Store::shared(t.store.clone());
     let a = Mesh::builder("a").store(store.clone()).job(script).start().await.unwrap();
     let b = Mesh::builder("b").store(store).job(script).start().await.unwrap();
     a.pause_queue("mail").await.unwrap();
