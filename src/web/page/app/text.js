@@ -65,10 +65,10 @@ export const plural = (count, noun) => `${whole(count)} ${noun}${count === 1 ? "
 export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
 /**
- * Turns a message of the API into a sentence.
+ * Turns a message of the API into a sentence. A leading `field:` keeps its spelling.
  * @param {string} text
  */
-export const sentence = (text) => capital(/[.!?]$/.test(text) ? text : `${text}.`);
+export const sentence = (text) => (/^\S+:/.test(text) ? text : capital(text)) + (/[.!?]$/.test(text) ? "" : ".");
 
 /**
  * The end of a job's id. Ids start with the time, so their ends differ most.
