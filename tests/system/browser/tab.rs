@@ -54,7 +54,10 @@ impl Tab {
         let printed = page.event_listener::<EventConsoleApiCalled>().await.unwrap();
         let logged = page.event_listener::<EventEntryAdded>().await.unwrap();
         let requests = page.event_listener::<EventRequestWillBeSent>().await.unwrap();
-        let is_foreign = |url: &String| std::future::ready(!url.starts_with("http://127.0.0.1:"));
+        // Chromium loads the icon of its own date picker from a `data:` URL, which has no host.
+        let is_foreign = |url: &String| {
+            std::future::ready(!url.starts_with("http://127.0.0.1:") && !url.starts_with("data:"))
+        };
         let complaints = select_all([
             thrown.map(|it| format!("{:?}", it.exception_details)).boxed_local(),
             printed.map(|it| format!("{:?}", it.args)).boxed_local(),
