@@ -576,6 +576,9 @@ const _: () = assert!(
 /// improving the balance.
 pub const VIRTUAL_NODES_MAX: u32 = 4_096;
 
+/// The default lease term.
+pub const LEASE_TERM_DEFAULT: Duration = Duration::from_secs(15);
+
 /// The maximum number of leases that an observer tracks, which is enough for a full member table.
 pub const LEASES_MAX: usize = MEMBERS_MAX;
 

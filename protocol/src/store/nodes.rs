@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::requests::Request;
 use super::rules::LeaseEnd;
 use crate::id::{Generation, NodeId, Owner, QueueName};
-use crate::jobs::lease::LeaseConfig;
+use crate::limits::LEASE_TERM_DEFAULT;
 use crate::member::{Member, MemberState};
 use crate::report::{NodeReport, RATE_WINDOW, REPORT_EVERY};
 use crate::survey::JobScope;
@@ -165,7 +165,7 @@ impl NodeRow<'_> {
         let (reported_ms, report) = self.report.and_then(parse).unzip();
         let report = report.unwrap_or_default();
         let term = match report.lease_term_ms {
-            0 => LeaseConfig::default().term(),
+            0 => LEASE_TERM_DEFAULT,
             ms => Duration::from_millis(ms),
         };
         let state = if age(self.renewed_ms) > term {

@@ -143,7 +143,7 @@ impl LeaseConfig {
 impl Default for LeaseConfig {
     /// 15 s, 1,000 ppm, 750 ms.
     fn default() -> Self {
-        Self::with_term(Duration::from_secs(15)).expect("15 s is in range")
+        Self::with_term(crate::limits::LEASE_TERM_DEFAULT).expect("the default is in range")
     }
 }
 
