@@ -68,8 +68,8 @@ impl Reporter {
         let Observed { generation, mut attempts, running, mut quarantined } = observed;
         self.last_error = attempts.last_error.take().or(self.last_error.take());
         self.periods.push_back((std::mem::replace(&mut self.observed, now), attempts));
-        // Half a period of tolerance, because timers fire late.
-        let oldest = now - (RATE_WINDOW + REPORT_EVERY / 2);
+        // Half of the shortest period is tolerated, because timers fire late.
+        let oldest = now - (RATE_WINDOW + FIRST_REPORTS_EVERY / 2);
         while self.periods.len() > 1 && self.periods[0].0 < oldest {
             self.periods.pop_front();
         }
