@@ -232,7 +232,8 @@ impl Access {
     /// rules are applied in order. Stored jobs are not changed.
     ///
     /// With any rule, searching by arguments is refused, because a search would reveal hidden values.
-    /// Error messages, progress notes and keys are not redacted.
+    /// The details of an error for undecodable arguments or step results are hidden too. Other error
+    /// messages, progress notes and keys are not redacted.
     ///
     /// # Examples
     ///

@@ -63,7 +63,11 @@ pub(super) async fn list(
     Viewer(page): Viewer,
     Query(jobs): Query<Selection>,
 ) -> Result<Json<JobPage>, Refusal> {
-    Ok(Json(page.scan_by(jobs.request(LISTED)?).await?))
+    let mut listed = page.scan_by(jobs.request(LISTED)?).await?;
+    page.access
+        .redaction()
+        .apply_to_errors(listed.jobs.iter_mut().filter_map(|it| it.error.as_mut()));
+    Ok(Json(listed))
 }
 
 pub(super) async fn counts(Viewer(page): Viewer) -> Result<Json<Counts>, Refusal> {

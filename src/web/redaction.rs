@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meshwork_protocol::job::JobSpec;
+use meshwork_protocol::store::search::before_quotes;
 use meshwork_protocol::store::{JobRecord, StepRecord};
 use serde_json::Value;
 
@@ -49,11 +50,22 @@ impl Redaction {
         value != original
     }
 
-    /// Redacts a job and its steps in place. Returns whether anything was hidden.
+    /// Hides the end of decoding errors, where serde quotes the value that it rejected.
+    pub(super) fn apply_to_errors<'a>(&self, errors: impl IntoIterator<Item = &'a mut String>) {
+        for error in errors.into_iter().filter(|_| self.is_active()) {
+            if let Some(start) = before_quotes(error) {
+                *error = format!("{start}{REDACTED}");
+            }
+        }
+    }
+
+    /// Redacts a job and its steps in place. Returns whether any data was hidden.
     pub(super) fn apply_to_job(&self, record: &mut JobRecord, steps: &mut [StepRecord]) -> bool {
         if !self.is_active() {
             return false;
         }
+        self.apply_to_errors(&mut record.summary.error);
+        self.apply_to_errors(record.errors.iter_mut().map(|it| &mut it.error));
         let JobSpec { handler, arguments, .. } = Arc::make_mut(&mut record.spec);
         let steps = steps.iter_mut().filter_map(|step| step.result.as_mut());
         let parts = [(JobPart::Arguments, arguments)]

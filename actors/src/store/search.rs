@@ -70,7 +70,11 @@ pub async fn count(
 pub async fn groups(store: &StoreHandle, query: &JobQuery) -> StoreResult<ErrorGroups> {
     let (mut query, mut grouper) = (query.clone(), Grouper::default());
     query.statuses = vec![JobStatus::Dead];
-    let next = visit(store, Walk::new(query, None), |job| grouper.add(job)).await?;
+    let add = |mut job: JobSummary| {
+        job.error = job.error.map(|error| query.visible(&error).into());
+        grouper.add(job);
+    };
+    let next = visit(store, Walk::new(query.clone(), None), add).await?;
     Ok(grouper.largest(next.is_none()))
 }
 

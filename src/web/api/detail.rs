@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::call::{Call, Reply, ok};
 use super::changes::ACTIONS;
-use super::search::redact_preview;
+use super::search::redact;
 use super::timeline::{self, Event};
 use crate::web::jobs::{Detail, not_found};
 use crate::web::refusal::Refusal;
@@ -75,7 +75,7 @@ pub(super) async fn read(call: Call) -> Reply {
         call.page.look_up(async move |store| Stored::read(store, id).await).await?;
     let Detail { mut record, waits_for, mut steps } = detail;
     let redacted = redaction.apply_to_job(&mut record, &mut steps);
-    redact_preview(&mut job, redaction);
+    redact(&mut job, redaction);
     // Lists may shorten the error.
     job.error = record.summary.error.clone().or(job.error);
 

@@ -30,6 +30,7 @@ pub(super) fn read(fields: &Fields, redaction: &Redaction) -> Result<JobQuery, R
     query.key = short_text(fields, "key")?;
     query.node = fields.text("node")?;
     query.error = short_text(fields, "error")?;
+    query.ignores_quotes = redaction.is_active();
     query.arguments = short_text(fields, "arguments")?;
     query.accepted_from_ms = fields.number("accepted_from_ms", 0..=NUMBER_MAX)?;
     query.accepted_before_ms = fields.number("accepted_before_ms", 0..=NUMBER_MAX)?;

@@ -80,6 +80,7 @@ impl Outcome {
     }
 
     pub(super) fn redacted(mut self, redaction: &Redaction) -> Self {
+        redaction.apply_to_errors(&mut self.error);
         if let Some(result) = &mut self.result {
             redaction.apply(self.handler.as_str(), JobPart::Result, result);
         }

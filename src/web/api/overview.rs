@@ -1,9 +1,13 @@
 //! The routes that describe the caller and the mesh. They wait for no search.
 
+use std::sync::Arc;
+
+use meshwork_protocol::overview::Overview;
 use serde_json::json;
 
 use super::call::{Call, Reply, ok};
 use crate::node::Mesh;
+use crate::web::dashboard::Shared;
 use crate::web::user::Caller;
 
 pub(super) async fn session(Call { page, caller, request, .. }: Call) -> Reply {
@@ -23,7 +27,7 @@ pub(super) async fn session(Call { page, caller, request, .. }: Call) -> Reply {
 }
 
 pub(super) async fn all(call: Call) -> Reply {
-    ok(call.page.source.overviews().get().await)
+    ok(redacted(&call.page).await)
 }
 
 pub(super) async fn queues(call: Call) -> Reply {
@@ -31,5 +35,16 @@ pub(super) async fn queues(call: Call) -> Reply {
 }
 
 pub(super) async fn nodes(call: Call) -> Reply {
-    ok(json!({ "nodes": call.page.source.overviews().get().await.nodes }))
+    ok(json!({ "nodes": redacted(&call.page).await.nodes }))
+}
+
+/// Returns the overview, which quotes the last error of each node.
+async fn redacted(page: &Shared) -> Arc<Overview> {
+    let (mut overview, redaction) = (page.source.overviews().get().await, page.access.redaction());
+    if redaction.is_active() {
+        let Overview { attention, nodes, .. } = Arc::make_mut(&mut overview);
+        redaction.apply_to_errors(attention.iter_mut().map(|it| &mut it.message));
+        redaction.apply_to_errors(nodes.iter_mut().filter_map(|it| it.last_error.as_mut()));
+    }
+    overview
 }

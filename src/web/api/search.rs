@@ -17,7 +17,7 @@ pub(super) async fn list(Call { page, query, .. }: Call) -> Reply {
     let _admitted = page.admit_searcher()?;
     let mut found =
         page.scan(async move |store| Ok(search::page(store, &filter, cursor, max).await?)).await?;
-    found.jobs.iter_mut().for_each(|job| redact_preview(job, page.access.redaction()));
+    found.jobs.iter_mut().for_each(|job| redact(job, page.access.redaction()));
     ok(found)
 }
 
@@ -34,10 +34,13 @@ pub(super) async fn groups(Call { page, query, .. }: Call) -> Reply {
         return Err(query.bad("status", "only dead jobs are grouped; use `dead`, or leave it out"));
     }
     let _admitted = page.admit_searcher()?;
-    ok(page.scan(async move |store| Ok(search::groups(store, &filter).await?)).await?)
+    let mut found = page.scan(async move |store| Ok(search::groups(store, &filter).await?)).await?;
+    page.access.redaction().apply_to_errors(found.groups.iter_mut().map(|it| &mut it.error));
+    ok(found)
 }
 
-pub(super) fn redact_preview(job: &mut FoundJob, redaction: &Redaction) {
+pub(super) fn redact(job: &mut FoundJob, redaction: &Redaction) {
+    redaction.apply_to_errors(&mut job.error);
     let preview = job.arguments_preview.take();
     let preview = preview.and_then(|preview| redaction.preview(job.handler.as_str(), &preview));
     job.arguments_preview = preview.as_deref().map(Into::into);

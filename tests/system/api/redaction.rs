@@ -1,9 +1,11 @@
 //! No route reveals what is redacted.
 
+use meshwork::Store;
 use meshwork::web::{Access, JobPart};
+use meshwork_test_support::postgres::Server;
 use serde_json::{Value, json};
 
-use super::client::text;
+use super::client::{column, text};
 use super::contract::CONTRACT;
 use super::shop::Shop;
 
@@ -73,4 +75,38 @@ async fn a_closure_is_given_the_handler_and_the_part() {
     };
     let job = nothing_leaks(|access| access.redact(rule)).await;
     assert_eq!(parts(&job), ["Arguments", "Result", "Step"]);
+}
+
+#[actix::test]
+async fn a_decoding_error_neither_shows_nor_matches_the_value_that_it_quotes() {
+    const HIDDEN: &str = "failed to decode the arguments: [redacted]";
+    let server = Server::start(false);
+    for store in [None, Some(Store::postgres(&server.url("postgres")).unwrap())] {
+        let shop = Shop::start(store, Access::redact_all).await;
+        let api = &shop.api;
+        api.run(json!({ "handler": "count", "arguments": "another secret" })).await;
+        let outcome = api.run(json!({ "handler": "count", "arguments": SECRET })).await;
+        assert_eq!(outcome["error"], HIDDEN);
+        let id = text(&outcome["id"]);
+        let stored = shop.mesh.job(id.parse().unwrap()).await.unwrap().unwrap();
+        assert!(stored.summary.error.unwrap().contains(SECRET));
+
+        api.until("GET /nodes", "/nodes/0/last_error", format!("count: {HIDDEN}")).await;
+        let mut shown = Vec::new();
+        for route in CONTRACT.routes.iter().filter(|route| route.starts_with("GET")) {
+            shown.push(api.ok(&route.replace("{id}", &id)).await);
+        }
+        for route in ["GET /api/jobs".into(), format!("GET /api/jobs/{id}")] {
+            shown.push(api.released(&route).await.body);
+        }
+        for body in shown {
+            assert!(!body.to_string().contains("invalid type"), "{body}");
+        }
+
+        let groups = api.ok("GET /jobs/groups").await["groups"].take();
+        assert_eq!(column(&groups, "error"), json!([HIDDEN]));
+        let search = text(&groups[0]["search"]).replace(' ', "+");
+        assert_eq!(api.find(&format!("error={search}")).await.len(), 2);
+        assert_eq!(api.find("error=hunt").await, [""; 0]);
+    }
 }

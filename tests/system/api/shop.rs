@@ -31,6 +31,19 @@ async fn echo(Echo(arguments): Echo, cx: JobContext) -> Result<Value, JobError> 
     }
 }
 
+/// Accepts only a number as its arguments.
+#[derive(Serialize, Deserialize)]
+struct Count(u64);
+
+impl Job for Count {
+    const NAME: &'static str = "count";
+    type Output = ();
+}
+
+async fn count(_: Count, _: JobContext) -> Result<(), JobError> {
+    Ok(())
+}
+
 /// What the middleware makes of the cookie `account`.
 #[derive(Clone)]
 pub(super) struct Account(pub(super) String);
@@ -54,7 +67,7 @@ impl Shop {
         let folder = tempfile::tempdir().unwrap();
         let store = store.unwrap_or_else(|| Store::sqlite(folder.path().join("jobs.db")));
         let yearly = Schedule::cron("0 0 1 1 *").unwrap();
-        let builder = Mesh::builder("a").store(store).status_socket(None).job(echo);
+        let builder = Mesh::builder("a").store(store).status_socket(None).job(echo).job(count);
         let builder = builder.periodic("new/year", yearly, |_| Enqueue::new(&Echo(json!("tick"))));
         let mesh = builder.poll_interval(Duration::from_millis(50)).start().await.unwrap();
 

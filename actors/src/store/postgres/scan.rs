@@ -10,10 +10,13 @@
 //! | `$16`, `$17` | the times of acceptance |
 //! | `$18`, `$19` | patterns for the error and the arguments |
 //! | `$20`, `$21` | the horizon, and whether to return previews |
+//! | `$22` | a pattern for the part of an error that may be searched |
 
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::search::{Hit, Horizon, Needle, Place, Scanned, Source, preview};
+use meshwork_protocol::store::search::{
+    Hit, Horizon, Needle, Place, Scanned, Source, before_quotes_pattern, preview,
+};
 use meshwork_protocol::store::{
     Describe, FoundJob, JobPage, JobStatus, ListJobs, ReadHorizon, Readiness, Scan,
 };
@@ -79,7 +82,7 @@ macro_rules! scan {
                         AND ($13 IS NULL OR s.tenant = $13) AND ($14 IS NULL OR s.key = $14)
                         AND s.enqueued_ms >= $16 AND s.enqueued_ms < $17
                         AND ($15 IS NULL OR (SELECT n.seq FROM meshwork.nodes n WHERE n.id = $15) = ANY (ARRAY[s.owner, ", failed_on!(), "]))
-                        AND ($18 IS NULL OR s.state <> 0 AND lower(s.error COLLATE \"C\") ~ $18)
+                        AND ($18 IS NULL OR s.state <> 0 AND lower(coalesce(substring(s.error, $22), s.error) COLLATE \"C\") ~ $18)
                         AND ($19 IS NULL OR lower(s.arguments COLLATE \"C\") ~ $19)
                     THEN true ELSE false END AS is_match
                     FROM entries s WHERE s.bytes - s.size < $2 OFFSET 0
@@ -284,6 +287,7 @@ fn query(scan: &Scan) -> Step<'static> {
         pattern(query.arguments.as_deref()),
         scan.horizon.seq,
         scan.has_previews,
+        query.ignores_quotes.then(before_quotes_pattern),
     )
 }
 

@@ -1,5 +1,6 @@
 //! The conditions of a search.
 
+use super::quotes::before_quotes;
 use crate::id::{HandlerName, NodeId, QueueName, Tenant};
 use crate::job::JobState;
 use crate::store::operator::JobFilter;
@@ -49,12 +50,21 @@ pub struct JobQuery {
     /// Matches jobs in any of these stored states, and lists them newest first.
     #[doc(hidden)]
     pub states: Vec<JobState>,
+    /// Matches and groups a decoding error only by the part that cannot quote the job's data.
+    #[doc(hidden)]
+    pub ignores_quotes: bool,
 }
 
 impl JobQuery {
     /// Returns `true` if the query allows jobs with `status`.
     pub fn has_status(&self, status: JobStatus) -> bool {
         self.statuses.is_empty() || self.statuses.contains(&status)
+    }
+
+    /// Returns the part of a job's error that the query may look at.
+    #[doc(hidden)]
+    pub fn visible<'a>(&self, error: &'a str) -> &'a str {
+        if self.ignores_quotes { before_quotes(error).unwrap_or(error) } else { error }
     }
 }
 

@@ -187,7 +187,8 @@ impl<'a> Scanner<'a> {
     /// Returns `true` if the job at the current place may match.
     pub fn matches_head(&mut self, job: &Head<'_>) -> bool {
         let (scan, query) = (self.scan, &*self.scan.query);
-        let error = job.error.filter(|_| job.state != JobState::Scheduled);
+        let error =
+            job.error.filter(|_| job.state != JobState::Scheduled).map(|it| query.visible(it));
         self.bytes += job.error.map_or(0, str::len) as u64;
         job.seq <= scan.horizon.seq
             && scan.has_state(job.state)
