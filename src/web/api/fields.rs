@@ -66,7 +66,7 @@ impl Fields {
         Self { prefix, values, is_json: true }
     }
 
-    fn checked(self, known: &[&str]) -> Result<Self, Refusal> {
+    fn checked(mut self, known: &[&str]) -> Result<Self, Refusal> {
         for (nth, (name, _)) in self.values.iter().enumerate() {
             if !known.contains(&name.as_str()) {
                 let known = if known.is_empty() { "none".into() } else { known.join(", ") };
@@ -76,6 +76,8 @@ impl Fields {
                 return Err(self.bad(name, "given more than once"));
             }
         }
+        // The log cuts long texts, and must not lose an action that follows many ids.
+        self.values.sort_by_key(|(name, _)| known.iter().position(|it| it == name));
         Ok(self)
     }
 
@@ -175,10 +177,12 @@ impl Fields {
     }
 }
 
-/// Lists the values for the log.
+/// Lists a body's values for the log.
 impl Display for Fields {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let values: Vec<_> = self.values.iter().map(|(name, it)| format!("{name}: {it}")).collect();
+        let compact = |json: &str| serde_json::from_str::<Value>(json).unwrap_or_default();
+        let values: Vec<_> =
+            self.values.iter().map(|(name, it)| format!("{name}: {}", compact(it))).collect();
         f.write_str(&values.join(", "))
     }
 }

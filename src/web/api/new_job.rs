@@ -17,8 +17,13 @@ const MEMBERS_MAX: usize = 32;
 pub(super) fn read(body: &[u8]) -> Result<UntypedEnqueue, Refusal> {
     JobJson::parse(body).and_then(JobJson::into_request).map_err(|error| {
         let refusal = |status| Refusal::new(status, error.to_string());
-        let Ok(Members(members)) = serde_json::from_slice(body) else {
-            return refusal(StatusCode::BAD_REQUEST);
+        let members = match serde_json::from_slice(body) {
+            Ok(Members(members)) => members,
+            // The error would quote a job that was encoded twice, and refusals are logged.
+            Err(error) if error.is_data() => {
+                return Refusal::new(StatusCode::BAD_REQUEST, "the body must be a JSON object");
+            }
+            Err(_) => return refusal(StatusCode::BAD_REQUEST),
         };
         // The field at fault is the one with which the start of the object first has the same error.
         let mut start = Vec::new();

@@ -152,3 +152,17 @@ async fn the_demo_serves_the_api_and_refuses_what_would_upset_its_verification()
     api.expect(404, &format!("POST /jobs/{NO_JOB}/retry"), "").await;
     demo.interrupt().await;
 }
+
+#[actix::test]
+async fn the_log_keeps_a_bulk_action_and_omits_a_job_that_was_encoded_twice() {
+    let folder = tempfile::tempdir().unwrap();
+    let (node, api) = start(folder.path(), NODE).await;
+    let job = json!({ "handler": "pay", "arguments": "s3cret" }).to_string();
+    api.expect(400, "POST /jobs", &json!(job).to_string()).await;
+    let bulk = format!(r#"{{"ids":{:#},"action":"delete"}}"#, json!(vec![NO_JOB; 200]));
+    api.expect(200, "POST /jobs/bulk", &bulk).await;
+    node.interrupt().await;
+    let lines = audit_lines(folder.path());
+    assert!(!lines[0].contains("s3cret"), "{lines:?}");
+    assert!(lines[1].contains(r#"action: \"delete\", ids: [\"0189"#), "{lines:?}");
+}
