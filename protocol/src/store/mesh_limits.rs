@@ -322,7 +322,23 @@ impl Request for SetLimit {
 
 /// Lists the rules with their use and backlog.
 #[derive(Clone, Copy, Debug)]
-pub struct ListLimits;
+pub struct ListLimits {
+    /// The most waiting jobs to count, over all rules. The store chooses which.
+    pub waiting_max: Option<u32>,
+}
+
+impl ListLimits {
+    /// Counts all waiting jobs, which takes longer the more there are.
+    pub const EXACT: Self = Self { waiting_max: None };
+
+    /// Marks `statuses` if the `waiting` jobs that were counted for them reach the maximum.
+    pub fn mark(self, statuses: &mut [LimitStatus], waiting: u64) {
+        let is_cut_short = self.waiting_max.is_some_and(|max| waiting >= u64::from(max));
+        for status in statuses {
+            status.is_cut_short = is_cut_short;
+        }
+    }
+}
 
 impl Request for ListLimits {
     /// Ordered by target.
@@ -351,6 +367,10 @@ pub struct LimitStatus {
     /// Up to ten names that have such jobs: the longest backlog first, then the highest use, then
     /// by name.
     pub busiest: Vec<LimitUse>,
+    /// Whether more jobs may be waiting than were counted.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub is_cut_short: bool,
 }
 
 /// The use and backlog of one name under a limit.
@@ -369,7 +389,15 @@ impl LimitStatus {
     /// Creates the status of a rule that has no jobs.
     #[doc(hidden)]
     pub fn new(target: LimitTarget, limit: Limit, is_default: bool) -> Self {
-        Self { target, limit, is_default, in_use: 0, waiting: 0, busiest: Vec::new() }
+        Self {
+            target,
+            limit,
+            is_default,
+            in_use: 0,
+            waiting: 0,
+            busiest: Vec::new(),
+            is_cut_short: false,
+        }
     }
 
     /// Adds the jobs of one name, which must not have been added before.

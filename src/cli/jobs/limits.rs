@@ -153,7 +153,7 @@ pub(crate) fn run(args: &LimitsArgs) -> ExitCode {
 
 fn list(args: &StoreArgs) -> ExitCode {
     database::ask(args.db.as_ref(), async |store| {
-        let limits = store.call(ListLimits).await.map_err(|e| e.to_string())?;
+        let limits = store.call(ListLimits::EXACT).await.map_err(|e| e.to_string())?;
         let text = if args.json {
             limits.iter().map(|limit| to_json(limit) + "\n").collect()
         } else if limits.is_empty() {

@@ -31,7 +31,8 @@ impl Run {
     /// Returns whether a person who still has the page may have stopped the jobs with a pause or a limit.
     pub(super) async fn is_held_back(&self) -> bool {
         let store = &self.parts.store;
-        let read = async { tokio::try_join!(store.call(ListQueues), store.call(ListLimits)) };
+        let read =
+            async { tokio::try_join!(store.call(ListQueues), store.call(ListLimits::EXACT)) };
         self.parts.lingers
             && matches!(timeout(STORE_LIMIT, read).await, Ok(Ok((queues, limits)))
                 if !limits.is_empty() || queues.iter().any(|queue| queue.paused_ms.is_some()))

@@ -76,7 +76,7 @@ impl Mesh {
     ///
     /// Returns [`StoreError`] if the store request fails.
     pub async fn limits(&self) -> Result<Vec<LimitStatus>, StoreError> {
-        self.store().call(ListLimits).await
+        self.store().call(ListLimits::EXACT).await
     }
 
     async fn change_limit(

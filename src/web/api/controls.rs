@@ -13,6 +13,9 @@ use super::fields::Fields;
 use crate::web::audit;
 use crate::web::refusal::Refusal;
 
+/// The most waiting jobs that a list of limits counts. A limit is edited when its backlog is longest.
+const WAITING_MAX: u32 = 20_000;
+
 pub(super) async fn pause_queue(call: Call) -> Reply {
     set_paused(call, true).await
 }
@@ -29,8 +32,9 @@ async fn set_paused(call: Call, is_paused: bool) -> Reply {
 
 pub(super) async fn limits(Call { page, .. }: Call) -> Reply {
     let _admitted = page.admit_searcher()?;
-    // The store counts the waiting jobs.
-    ok(json!({ "limits": page.scan_by(ListLimits).await? }))
+    let list = ListLimits { waiting_max: Some(WAITING_MAX) };
+    let limits = page.scan(async move |store| Ok(store.call(list).await?)).await?;
+    ok(json!({ "cut_short": limits.iter().any(|it| it.is_cut_short), "limits": limits }))
 }
 
 pub(super) async fn set_limit(call: Call) -> Reply {

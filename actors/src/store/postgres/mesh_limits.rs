@@ -24,21 +24,28 @@ const SET: &str = "
     WHERE (l.is_default OR NOT $3) AND l IS DISTINCT FROM excluded RETURNING 1";
 const REMOVE: &str = "
     DELETE FROM meshwork.limits WHERE scope = $1 AND pattern = $2 AND (is_default OR NOT $3) RETURNING 1";
-/// Returns each rule with its totals and its `$1` busiest names, in a row per name.
+/// Returns each rule with its totals and its `$1` busiest names, in a row per name. It counts at most `$2`
+/// waiting jobs. The orders are those of the indexes, so that the scans can stop early.
 const LIST: &str = r#"
     WITH jobs AS (
         SELECT s.limit_key, s.tenant, s.queue, s.handler, true AS is_held FROM meshwork.job_states s WHERE s.state = 2
-        UNION ALL SELECT w.*, false FROM meshwork.handlers h, LATERAL (
+        UNION ALL (SELECT w.*, false FROM meshwork.handlers h, LATERAL ((
             SELECT s.limit_key, s.tenant, s.queue, s.handler FROM meshwork.job_states s
             WHERE s.state = 1 AND s.handler + 0 = h.seq
-            UNION ALL SELECT s.limit_key, s.tenant, s.queue, s.handler FROM meshwork.job_states s
-            WHERE s.state IN (0, 5) AND s.handler = h.seq AND s.due_by = 9 OFFSET 0
-        ) w
+            ORDER BY CASE WHEN $2 IS NOT NULL THEN s.priority END DESC LIMIT $2
+        ) UNION ALL (
+            SELECT s.limit_key, s.tenant, s.queue, s.handler FROM meshwork.job_states s
+            WHERE s.state IN (0, 5) AND s.handler = h.seq AND s.due_by = 9
+            ORDER BY CASE WHEN $2 IS NOT NULL THEN s.due_ms END LIMIT $2
+        ) OFFSET 0) w LIMIT $2)
+    ),
+    kinds AS MATERIALIZED (
+        SELECT *, count(*) FROM jobs WHERE EXISTS (SELECT FROM meshwork.limits) GROUP BY 1, 2, 3, 4, 5
     ),
     names AS MATERIALIZED (
         SELECT g.scope, g.name COLLATE "C", coalesce(sum(j.count) FILTER (WHERE j.is_held), 0) AS in_use,
             coalesce(sum(j.count) FILTER (WHERE NOT j.is_held), 0) AS waiting
-        FROM (SELECT *, count(*) FROM jobs WHERE EXISTS (SELECT FROM meshwork.limits) GROUP BY 1, 2, 3, 4, 5) j,
+        FROM kinds j,
         LATERAL (VALUES
             (0, j.limit_key), (1, j.tenant), (2, coalesce(j.queue, 'default')),
             (3, (SELECT h.name FROM meshwork.handlers h WHERE h.seq = j.handler))
@@ -52,6 +59,7 @@ const LIST: &str = r#"
     SELECT * FROM (
         SELECT scope::integer, pattern, concurrency, rate, per_ms, burst, is_default, name, in_use::bigint, waiting::bigint,
             (sum(in_use) OVER rule)::bigint AS all_in_use, (sum(waiting) OVER rule)::bigint AS all_waiting,
+            (SELECT coalesce(sum(k.count), 0) FROM kinds k WHERE NOT k.is_held)::bigint AS counted,
             row_number() OVER (rule ORDER BY waiting DESC, in_use DESC, name) AS nth
         FROM uses WINDOW rule AS (PARTITION BY scope, pattern)
     ) ranked WHERE nth <= $1 ORDER BY scope, pattern, nth"#;
@@ -86,7 +94,7 @@ impl Task for SetLimit {
 
 impl Read for ListLimits {
     fn query(&self) -> Step<'_> {
-        step!(LIST, LISTED_NAMES_MAX as i64)
+        step!(LIST, LISTED_NAMES_MAX as i64, self.waiting_max.map(i64::from))
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<LimitStatus>, RowError> {
@@ -101,6 +109,9 @@ impl Read for ListLimits {
                 status.add(name, number("in_use")?, number("waiting")?);
             }
             (status.in_use, status.waiting) = (number("all_in_use")?, number("all_waiting")?);
+        }
+        if let Some(row) = rows.first() {
+            self.mark(&mut rules, unsigned(row.try_get("counted")?)?);
         }
         Ok(rules)
     }

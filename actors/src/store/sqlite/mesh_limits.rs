@@ -23,17 +23,20 @@ const REMOVE: &str = "DELETE FROM limits WHERE scope = ?1 AND pattern = ?2";
 const WAKE_KEY: &str = "UPDATE limit_wakes SET at_ms = 0 WHERE limit_key = ?1";
 const WAKE_PREFIX: &str =
     "UPDATE limit_wakes SET at_ms = 0 WHERE substr(limit_key, 1, length(?1)) = ?1";
-/// Counts the held and the waiting jobs of each name in a scope.
+/// Counts the held and the waiting jobs of each name in a scope. Unless `?2` is negative, it reads at most
+/// that many waiting jobs, and also counts those that have no name.
 const USES: &str = "
     SELECT CASE ?1 WHEN 0 THEN s.limit_key WHEN 1 THEN s.tenant WHEN 2 THEN h.queue ELSE h.name END AS named,
         sum(s.is_held), sum(NOT s.is_held)
     FROM (
         SELECT handler, limit_key, tenant, 1 AS is_held FROM job_states INDEXED BY held WHERE state IN (2, 3)
-        UNION ALL SELECT handler, limit_key, tenant, 0 FROM job_states INDEXED BY due WHERE state = 1
-        UNION ALL SELECT handler, limit_key, tenant, 0 FROM job_states INDEXED BY parked
-        WHERE due_by = -7 AND state IN (0, 5)
+        UNION ALL SELECT * FROM (
+            SELECT handler, limit_key, tenant, 0 FROM job_states INDEXED BY due WHERE state = 1
+            UNION ALL SELECT handler, limit_key, tenant, 0 FROM job_states INDEXED BY parked
+            WHERE due_by = -7 AND state IN (0, 5) LIMIT ?2
+        )
     ) s CROSS JOIN handlers h ON h.seq = s.handler
-    WHERE named IS NOT NULL GROUP BY named";
+    WHERE named IS NOT NULL OR ?2 >= 0 GROUP BY named";
 
 pub(super) fn rule(row: &Row<'_>) -> rusqlite::Result<SetLimit> {
     let number: u8 = row.get(0)?;
@@ -102,11 +105,16 @@ impl Operation for ListLimits {
         let mut statuses = rules.statuses();
         let mut uses = tx.connection.prepare(USES)?;
         for scope in LimitScope::ALL.into_iter().filter(|scope| rules.has_scope(*scope)) {
-            let mut rows = uses.query([scope as u8])?;
+            let mut rows = uses.query((scope as u8, self.waiting_max.map_or(-1, i64::from)))?;
+            let mut counted = 0;
             while let Some(row) = rows.next()? {
-                let gate = (scope, row.get_ref(0)?.as_str()?);
-                rules.tally(&mut statuses, gate, unsigned(row, 1)?, unsigned(row, 2)?);
+                let (in_use, waiting) = (unsigned(row, 1)?, unsigned(row, 2)?);
+                counted += waiting;
+                if let Some(name) = row.get_ref(0)?.as_str_or_null()? {
+                    rules.tally(&mut statuses, (scope, name), in_use, waiting);
+                }
             }
+            self.mark(&mut statuses, counted);
         }
         Ok(Ok(statuses))
     }

@@ -212,14 +212,16 @@ impl Apply<SetLimit> for JobTable {
 }
 
 impl Apply<ListLimits> for JobTable {
-    fn apply(&mut self, _: StoreTime, ListLimits: &ListLimits) -> StoreResult<Vec<LimitStatus>> {
+    fn apply(&mut self, _: StoreTime, list: &ListLimits) -> StoreResult<Vec<LimitStatus>> {
         let rules = &self.gates.rules;
         let mut statuses = rules.statuses();
         for scope in LimitScope::ALL.into_iter().filter(|scope| rules.has_scope(*scope)) {
             let mut jobs = BTreeMap::<&str, (u64, u64)>::new();
+            let (mut counted, max) = (0, list.waiting_max.map_or(u64::MAX, u64::from));
             for row in self.rows.values() {
                 let is_held = matches!(row.state, JobState::Claimed | JobState::Running);
-                let waits = row.state == JobState::Queued || row.is_parked;
+                let waits = counted < max && (row.state == JobState::Queued || row.is_parked);
+                counted += u64::from(waits);
                 if let Some(name) = scope.of(&row.spec).filter(|_| is_held || waits) {
                     let (in_use, waiting) = jobs.entry(name).or_default();
                     *(if is_held { in_use } else { waiting }) += 1;
@@ -228,6 +230,7 @@ impl Apply<ListLimits> for JobTable {
             for (name, (in_use, waiting)) in jobs {
                 rules.tally(&mut statuses, (scope, name), in_use, waiting);
             }
+            list.mark(&mut statuses, counted);
         }
         Ok(statuses)
     }

@@ -522,7 +522,7 @@ async fn overview(t: &Subject) -> Overview {
         [next_due("a").await, next_due("c").await],
         records,
         ask(&t.store, ListQueues).await.unwrap(),
-        ask(&t.store, ListLimits).await.unwrap(),
+        ask(&t.store, ListLimits::EXACT).await.unwrap(),
         ask(&t.store, ListNodes).await.unwrap(),
     )
 }

@@ -111,11 +111,17 @@ pub(super) async fn each_name_has_the_limit_of_its_most_specific_pattern(t: Subj
     store(&t, keys.flat_map(|(n, key)| (n..n + 4).map(|n| with_key(spec(n), key)))).await;
     let claimed = claim_due(&t.store, &a, 99).await;
     assert_eq!(numbers(&claimed), [10, 20, 21, 30, 31, 40, 41, 42, 50, 51, 52, 53]);
-    let listed = ask(&t.store, ListLimits).await.unwrap();
+    let listed = ask(&t.store, ListLimits::EXACT).await.unwrap();
     let uses =
         listed.iter().map(|it| (&*it.target.pattern, it.in_use, it.waiting, it.busiest.len()));
     let expected = [("*", 1, 3, 1), ("p/*", 4, 4, 2), ("p/x", 3, 1, 1), ("p/y", 4, 0, 1)];
     assert_eq!(uses.collect::<Vec<_>>(), expected);
+
+    let up_to = async |max| ask(&t.store, ListLimits { waiting_max: Some(max) }).await.unwrap();
+    assert_eq!(up_to(9).await, listed);
+    let bounded = up_to(5).await;
+    let totals = bounded.iter().fold((0, 0), |sum, it| (sum.0 + it.in_use, sum.1 + it.waiting));
+    assert_eq!((totals, bounded.iter().all(|it| it.is_cut_short)), ((12, 5), true));
 }
 
 pub(super) async fn a_default_limit_never_replaces_one_set_at_run_time(t: Subject) {
@@ -132,11 +138,11 @@ pub(super) async fn a_default_limit_never_replaces_one_set_at_run_time(t: Subjec
         let request = SetLimit { target: target.clone(), limit, is_default };
         assert_eq!(ask(&t.store, request.clone()).await, Ok(changes), "{request:?}");
     }
-    let listed = ask(&t.store, ListLimits).await.unwrap();
+    let listed = ask(&t.store, ListLimits::EXACT).await.unwrap();
     assert_eq!((&listed[0].target, listed[0].limit, listed[0].is_default), (&target, limit, false));
     assert!(set_limit(&t, target.clone(), None).await);
     assert!(!set_limit(&t, target, None).await);
-    assert_eq!(ask(&t.store, ListLimits).await, Ok(vec![]));
+    assert_eq!(ask(&t.store, ListLimits::EXACT).await, Ok(vec![]));
 }
 
 pub(super) async fn whatever_takes_a_job_from_its_node_frees_its_permit(t: Subject) {
