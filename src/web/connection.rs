@@ -4,6 +4,7 @@ use std::any::Any;
 use std::cell::Cell;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::sleep;
@@ -13,11 +14,16 @@ use actix_web::dev::{Extensions, ServiceRequest, ServiceResponse};
 use actix_web::middleware::Next;
 use rustix::net::Shutdown;
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+
+use crate::web::refusal::Refusal;
 
 /// The time for a client to send the head of its request.
 pub(super) const HEAD_LIMIT: Duration = Duration::from_secs(2);
 /// The time for an authenticated client to send a body. It suffices for 1 MiB at 1 Mbit/s.
 pub(super) const BODY_LIMIT: Duration = Duration::from_secs(10);
+/// The most requests to the API that may wait for the store or for a body.
+pub(super) const REQUESTS_MAX: usize = 128;
 
 /// A second handle of a socket.
 struct Connection {
@@ -74,5 +80,24 @@ pub(super) async fn answer_once(
         connection.shut(Shutdown::Both);
         return Err(actix_web::error::ErrorBadRequest(""));
     }
+    next.call(request).await
+}
+
+/// Refuses requests to the API beyond [`REQUESTS_MAX`].
+///
+/// While the store hangs, they would take every connection, and the node would fail its liveness probe.
+/// The routes that show such an outage never wait long, and are exempt.
+pub(super) async fn leave_room(
+    request: ServiceRequest,
+    next: Next<impl MessageBody>,
+) -> actix_web::Result<ServiceResponse<impl MessageBody>> {
+    let route = request.path().strip_prefix("/api/v1/");
+    let may_wait = route.is_some_and(|route| !matches!(route, "session" | "overview"));
+    let places = request.app_data::<Arc<Semaphore>>().filter(|_| may_wait).cloned();
+    let _place = places.map(Semaphore::try_acquire_owned).transpose().map_err(|_| {
+        Refusal::unavailable(format!(
+            "{REQUESTS_MAX} requests are in progress, which is this node's limit; nothing was done; retry later"
+        ))
+    })?;
     next.call(request).await
 }

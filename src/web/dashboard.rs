@@ -15,17 +15,17 @@ use crate::metrics::register_samples;
 use crate::node::{HealthReport, Mesh};
 use crate::web::access::{Access, OriginHeader, WebError};
 use crate::web::feed::{Feed, Started};
-use crate::web::ration::Ration;
+use crate::web::ration::{PAUSE_MAX, Ration};
 use crate::web::refusal::Refusal;
 use crate::web::source::{OfNode, Source};
 
 /// How long a report of health is answered again. Anybody may ask, and must not be able to keep the store busy.
 const HEALTH_KEPT: Duration = Duration::from_millis(100);
 /// The most requests that wait for a job's outcome. Each holds a connection for up to a minute.
-pub(super) const WAITERS_MAX: usize = 64;
+const WAITERS_MAX: usize = 64;
 /// The most searches and bulk actions of the API that run or wait for their turn: three for each of ten
 /// pages.
-pub(super) const SEARCHERS_MAX: usize = 32;
+const SEARCHERS_MAX: usize = 32;
 
 /// A node's web dashboard, together with its HTTP API, metrics and health endpoints.
 ///
@@ -68,13 +68,13 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// Runs reads whose cost grows with the number of jobs, when their turn has come.
+    /// Runs a search, which reads a bounded number of jobs, when its turn has come.
     pub(super) async fn scan<T: 'static>(
         &self,
         read: impl AsyncFnOnce(&StoreHandle) -> Result<T, Refusal> + 'static,
     ) -> Result<T, Refusal> {
         let source = self.source.clone();
-        self.scans.run(async move { read(source.store()).await }).await
+        self.scans.run(Some(PAUSE_MAX), async move { read(source.store()).await }).await
     }
 
     /// Runs cheap reads, when their turn has come.
@@ -83,15 +83,16 @@ impl Shared {
         read: impl AsyncFnOnce(&StoreHandle) -> Result<T, Refusal> + 'static,
     ) -> Result<T, Refusal> {
         let source = self.source.clone();
-        self.lookups.run(async move { read(source.store()).await }).await
+        self.lookups.run(Some(PAUSE_MAX), async move { read(source.store()).await }).await
     }
 
-    /// Runs one request as a [scan](Self::scan).
+    /// Runs a request of the older routes, which may read every job, in the queue of the [scans](Self::scan).
     pub(super) async fn scan_by<R: StoreRequest<Response: Send>>(
         &self,
         request: R,
     ) -> Result<R::Response, Refusal> {
-        self.scan(async move |store| Ok(store.call(request).await?)).await
+        let source = self.source.clone();
+        self.scans.run(None, async move { Ok(source.store().call(request).await?) }).await
     }
 
     pub(super) fn admit_waiter(&self) -> Result<SemaphorePermit<'_>, Refusal> {

@@ -5,23 +5,27 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::sync::Arc;
 
 use actix_web::dev::ServerHandle;
 use actix_web::http::KeepAlive;
 use actix_web::middleware::from_fn;
 use actix_web::{App, HttpServer};
 use rustix::net::sockopt;
+use tokio::sync::Semaphore;
 
 use crate::web::access::{Access, WebError};
-use crate::web::connection::{HEAD_LIMIT, answer_once, stop_reading_soon};
-use crate::web::dashboard::{Dashboard, SEARCHERS_MAX, WAITERS_MAX};
+use crate::web::connection::{
+    HEAD_LIMIT, REQUESTS_MAX, answer_once, leave_room, stop_reading_soon,
+};
+use crate::web::dashboard::Dashboard;
 use crate::web::feed::READERS_MAX;
 use crate::web::routes::scope;
 
 /// The most open connections. Each takes two of the 1,024 files that a process usually may have, and
-/// others wait in the kernel. Long requests have their own limits, so 64 remain for health checks and
+/// others wait in the kernel. Long requests have their own limits, so 32 remain for health checks and
 /// other short requests.
-const CONNECTIONS_MAX: usize = READERS_MAX + WAITERS_MAX + SEARCHERS_MAX + 64;
+const CONNECTIONS_MAX: usize = READERS_MAX + REQUESTS_MAX + 32;
 /// Those that wait there.
 const BACKLOG: i32 = 1_024;
 /// What the kernel keeps for a slow reader: it would grow to megabytes, which is minutes of events.
@@ -103,16 +107,22 @@ impl Drop for Serving {
 /// Panics if called outside an actix `System` or a tokio `LocalSet`.
 pub fn serve(dashboard: &Dashboard, Listener(listener): Listener) -> Result<Serving, WebError> {
     let (address, page) = (listener.local_addr()?, dashboard.clone());
-    let server =
-        HttpServer::new(move || App::new().wrap(from_fn(answer_once)).service(scope("", &page)))
-            .workers(1)
-            .on_connect(stop_reading_soon)
-            .disable_signals()
-            .max_connections(CONNECTIONS_MAX)
-            .keep_alive(KeepAlive::Disabled)
-            .client_request_timeout(HEAD_LIMIT)
-            .listen(listener)?
-            .run();
+    let app = move || {
+        App::new()
+            .app_data(Arc::new(Semaphore::new(REQUESTS_MAX)))
+            .wrap(from_fn(leave_room))
+            .wrap(from_fn(answer_once))
+            .service(scope("", &page))
+    };
+    let server = HttpServer::new(app)
+        .workers(1)
+        .on_connect(stop_reading_soon)
+        .disable_signals()
+        .max_connections(CONNECTIONS_MAX)
+        .keep_alive(KeepAlive::Disabled)
+        .client_request_timeout(HEAD_LIMIT)
+        .listen(listener)?
+        .run();
     let serving = Serving { address, dashboard: dashboard.clone(), server: server.handle() };
     actix_rt::spawn(server);
     Ok(serving)

@@ -166,3 +166,20 @@ async fn the_log_keeps_a_bulk_action_and_omits_a_job_that_was_encoded_twice() {
     assert!(!lines[0].contains("s3cret"), "{lines:?}");
     assert!(lines[1].contains(r#"action: \"delete\", ids: [\"0189"#), "{lines:?}");
 }
+
+#[actix::test]
+async fn stalled_requests_cannot_take_the_connections_of_probes() {
+    let folder = tempfile::tempdir().unwrap();
+    let (node, api) = start(folder.path(), NODE).await;
+    // Each waits for a body that never comes.
+    let streams = join_all((0..300).map(|_| api.open("POST /api/v1/jobs", 1))).await;
+    let mut responses: FuturesUnordered<_> = streams.into_iter().map(Response::read).collect();
+    for _ in 128..300 {
+        let refused = responses.next().await.unwrap();
+        assert!(refused.status == 503 && refused.head.contains("retry-after"), "{refused:?}");
+    }
+    assert_eq!(api.released("GET /healthz").await.status, 200);
+    api.ok("GET /overview").await;
+    drop(responses);
+    node.interrupt().await;
+}
