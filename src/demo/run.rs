@@ -267,7 +267,7 @@ impl Run {
         while !done(self) {
             tokio::select! {
                 (node, heard) = self.parts.fleet.hear() => self.heard(node, heard)?,
-                signal = self.parts.signals.next() => self.signalled(signal)?,
+                signal = self.parts.signals.next() => self.signalled(signal).await?,
                 Some(pressed) = self.parts.pressed.recv(), if self.working => self.pressed(pressed).await?,
                 _ = self.ticks.tick() => self.tick().await?,
             }
@@ -275,7 +275,7 @@ impl Run {
                 self.progress = Instant::now();
             }
             if self.progress.elapsed() > STUCK_AFTER + 2 * self.parts.work {
-                if !self.is_held_back().await {
+                if !self.report_hold().await? {
                     return Err(self.stuck(what).await);
                 }
                 self.progress = Instant::now();
@@ -301,7 +301,7 @@ impl Run {
     }
 
     /// The first signal ends a run that lingers in order.
-    fn signalled(&mut self, signal: i32) -> Result<(), Stop> {
+    async fn signalled(&mut self, signal: i32) -> Result<(), Stop> {
         if !(self.working && std::mem::take(&mut self.parts.lingers)) {
             return Err(Stop::Interrupted(signal));
         }
@@ -310,6 +310,7 @@ impl Run {
             self.parts
                 .screen
                 .text("waiting for the remaining jobs; press Ctrl-C again to exit immediately\n")?;
+            self.report_hold().await?;
         }
         Ok(())
     }

@@ -1,9 +1,9 @@
 //! Applies interventions to a running demo: `--kill`, and the buttons on the web page.
 
 use actix_rt::time::timeout;
-use meshwork::JobId;
 use meshwork::control::protocol::{Arrangement, Peer, Request};
 use meshwork::control::service::now_us;
+use meshwork::{JobId, QueueName};
 use meshwork_protocol::store::{Cancel, ListLimits, ListQueues, Replay, StoreResult};
 
 use super::{KillAt, Life, Node, Run, STORE_LIMIT, Stop};
@@ -28,14 +28,21 @@ impl Run {
         Ok(())
     }
 
-    /// Returns whether a person who still has the page may have stopped the jobs with a pause or a limit.
-    pub(super) async fn is_held_back(&self) -> bool {
+    /// Returns whether a pause or a limit holds jobs back, and prints that if so. They may belong to the
+    /// database of `--db`, so the demo does not remove them.
+    pub(super) async fn report_hold(&mut self) -> Result<bool, Stop> {
         let store = &self.parts.store;
         let read =
             async { tokio::try_join!(store.call(ListQueues), store.call(ListLimits::EXACT)) };
-        self.parts.lingers
-            && matches!(timeout(STORE_LIMIT, read).await, Ok(Ok((queues, limits)))
-                if !limits.is_empty() || queues.iter().any(|queue| queue.paused_ms.is_some()))
+        let is_held = matches!(timeout(STORE_LIMIT, read).await, Ok(Ok((queues, limits)))
+            if limits.iter().any(|limit| limit.waiting > 0)
+                || queues.iter().any(|it| it.paused_ms.is_some() && it.queue == QueueName::default_queue()));
+        if is_held {
+            self.parts.screen.text(
+                "a paused queue or a limit holds jobs back; you can change that on the web page\n",
+            )?;
+        }
+        Ok(is_held)
     }
 
     fn control(&mut self, action: &str, of: &str) -> Result<String, String> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use meshwork_test_support::wait::eventually;
 use meshwork_test_support::web::{Running, meshwork};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
@@ -182,4 +183,25 @@ async fn stalled_requests_cannot_take_the_connections_of_probes() {
     api.ok("GET /overview").await;
     drop(responses);
     node.interrupt().await;
+}
+
+#[actix::test]
+async fn an_interrupted_demo_waits_for_its_paused_queue() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("file"), "text\n").unwrap();
+    let args = "demo file --nodes=2 --work-ms=0 --page --http=127.0.0.1:0";
+    let (demo, api) = start(folder.path(), args).await;
+    api.until("GET /jobs?limit=1", "/jobs/0/status", "succeeded").await;
+    api.ok("POST /queues/default/pause").await;
+    let browser = api.with("Sec-Fetch-Site: same-origin");
+    assert_eq!(browser.released("POST /api/demo/burst/us-east-1").await.status, 200);
+    let resume = async {
+        eventually("the demo has noticed the signal", async || {
+            browser.released("POST /api/demo/stealing/on").await.status == 409
+        })
+        .await;
+        api.ok("POST /queues/default/resume").await;
+    };
+    let (said, ()) = tokio::join!(demo.interrupt(), resume);
+    assert!(said.contains("a paused queue or a limit holds jobs back"), "{said}");
 }
