@@ -157,3 +157,30 @@ async fn short_search_and_stopped_bulk_action_can_be_continued() {
     until_stored(&mesh, 7, JobState::Succeeded).await;
     tab.close().await;
 }
+
+/// Answers as a large store would: the first part of a count is not the last, and limits are cut short.
+const AS_IF_UNCOUNTED: &str = "((real) => window.fetch = async (url, options) => {
+    if (url.includes('/count?') && url.includes('cursor=')) return new Promise(() => {});
+    if (!url.includes('/count?') && !url.endsWith('/limits')) return real(url, options);
+    const part = await (await real(url, options)).json();
+    return Response.json({ ...part, next: part.start, cut_short: true });
+})(fetch)";
+
+#[actix::test]
+async fn unfinished_counts_are_shown_as_lower_bounds() {
+    let mesh = node("a").start().await.unwrap();
+    mesh.set_limit("partner", meshwork::Limit::new().concurrency(1)).await.unwrap();
+    mesh.enqueue(failing("bob", "declined")).await.unwrap();
+    until_stored(&mesh, 1, JobState::Dead).await;
+    let (tab, _page) = open(&mesh).await;
+    tab.value(AS_IF_UNCOUNTED).await;
+
+    tab.go("limits").await;
+    tab.shows("#limit-list", "≥ 0").await;
+    tab.go("dead").await;
+    tab.press("#groups [aria-label^=Delete]").await;
+    tab.shows("dialog h2", "Delete at least 1 job?").await;
+    tab.shows("dialog", "also matches similar errors").await;
+    tab.shows("#bulk-state", "not counted yet").await;
+    tab.close().await;
+}

@@ -138,7 +138,7 @@ function Bulk({ action, target, groupSize, onStart }) {
   const jobs = total ? `${total.isExact ? "" : "at least "}${plural(total.count, "job")}` : "jobs";
   const isActive = phase === "running" || phase === "stopping";
   const state = {
-    asking: !total?.isExact ? (error ? "" : "Counting…") : total.count === 0 ? "No such jobs." : "",
+    asking: !total?.isExact ? (error && !total ? "" : `${error ? "" : "Counting… "}The action covers all matching jobs, also those that are not counted yet.`) : total.count === 0 ? "No such jobs." : "",
     running: `${summary(changed, skipped)} Keep this page open.`,
     stopping: `Stopping. ${summary(changed, skipped)}`,
     stopped: `Stopped. ${summary(changed, skipped)}`,
@@ -149,7 +149,7 @@ function Bulk({ action, target, groupSize, onStart }) {
   return h(Dialog, { title: `${phrase(action, jobs)}${phase === "asking" ? "?" : ""}` },
     facts(target.description),
     phase === "asking" && h("p", null, effect),
-    phase === "asking" && groupSize !== undefined && total && total.count > groupSize &&
+    phase === "asking" && groupSize !== undefined && total && (total.count > groupSize || !total.isExact) &&
       h("p", { class: "callout yellow" }, `The group lists ${plural(groupSize, "job")}. This filter also matches similar errors, and jobs that were not grouped.`),
     phase !== "asking" && h("progress", { "aria-label": "Progress", ...share }),
     h("p", { id: "bulk-state", role: "status" }, state),

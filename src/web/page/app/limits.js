@@ -33,15 +33,21 @@ function rateText({ rate, per_ms, burst }) {
 const dueLink = (scope, name, text) =>
   scope === "key" || name.endsWith("*") ? text : h("a", { href: href("jobs", { status: "due", [scope]: name }) }, text);
 
-/** @param {Limit} limit */
-function busiest({ scope, pattern, busiest }) {
+/**
+ * @param {Limit} limit
+ * @param {string} bound
+ */
+function busiest({ scope, pattern, busiest }, bound) {
   if (!pattern.endsWith("*") || busiest.length === 0) return null;
   return busiest.map(({ name, in_use, waiting }) =>
-    h("p", { key: name }, dueLink(scope, name, name), h("small", null, ` ${whole(in_use)} in use, ${whole(waiting)} waiting`)));
+    h("p", { key: name }, dueLink(scope, name, name), h("small", null, ` ${whole(in_use)} in use, ${bound}${whole(waiting)} waiting`)));
 }
 
-/** @type {Column<Limit>[]} */
-const COLUMNS = [
+/**
+ * @param {string} bound Precedes the numbers of waiting jobs.
+ * @returns {Column<Limit>[]}
+ */
+const columns = (bound) => [
   {
     title: "Applies to",
     class: "name",
@@ -49,9 +55,9 @@ const COLUMNS = [
   },
   { title: "At a time", class: "number", cell: (it) => whole(it.concurrency) },
   { title: "In use", class: "number", cell: (it) => whole(it.in_use) },
-  { title: "Waiting", class: "number", cell: (it) => dueLink(it.scope, it.pattern, whole(it.waiting)) },
+  { title: "Waiting", class: "number", cell: (it) => dueLink(it.scope, it.pattern, bound + whole(it.waiting)) },
   { title: "Rate", class: "double", cell: rateText },
-  { title: "Busiest names", class: "wide", cell: busiest },
+  { title: "Busiest names", class: "wide", cell: (it) => busiest(it, bound) },
 ];
 
 /** @param {{ route: Route }} props */
@@ -59,9 +65,9 @@ export function LimitsView({ route: { params } }) {
   /** @type {Column<Limit> | false} */
   const tools = useIsOperator() && { title: "Actions", class: "tools", cell: (it) => [editLimit(it), removeLimit(it)] };
   return h(Card, { id: "limit-list", title: "Limits", tools: addLimit() },
-    loaded(useResource("limits", EVERY_MS), (/** @type {{ limits: Limit[] }} */ { limits }) => table({
+    loaded(useResource("limits", EVERY_MS), (/** @type {{ limits: Limit[], cut_short: boolean }} */ { limits, cut_short }) => table({
       label: "Limits",
-      columns: [...COLUMNS, tools],
+      columns: [...columns(cut_short ? "≥ " : ""), tools],
       rows: limits,
       key: (it) => `${it.scope} ${it.pattern}`,
       isMarked: (it) => it.scope === params.scope && it.pattern === params.pattern,
