@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshwork_protocol::id::{NodeId, QueueName};
 use meshwork_protocol::limits::{LIMIT_COUNT_MAX, LIMIT_PERIOD_MAX};
 use meshwork_protocol::store::mesh_limits::{Limit, LimitScope, LimitTarget};
-use meshwork_protocol::store::{ListLimits, RequestDrain, SetLimit, SetPaused};
+use meshwork_protocol::store::{ListLimits, RequestDrain, SetLimit, SetPaused, WasQueueUsed};
 use serde_json::json;
 
 use super::call::{Call, Reply, ok};
@@ -26,8 +26,14 @@ pub(super) async fn resume_queue(call: Call) -> Reply {
 
 async fn set_paused(call: Call, is_paused: bool) -> Reply {
     let queue: QueueName = call.name()?;
-    let done = format!("queue {queue} is {}", if is_paused { "paused" } else { "resumed" });
-    call.changed(call.page.source.store().call(SetPaused { queue, is_paused }).await?, done)
+    let mut done = format!("queue {queue} is {}", if is_paused { "paused" } else { "resumed" });
+    let store = call.page.source.store();
+    let has_changed = store.call(SetPaused { queue: queue.clone(), is_paused }).await?;
+    // The change is committed, so a failure of this check is not a failure of the request.
+    if (is_paused || !has_changed) && store.call(WasQueueUsed { queue }).await == Ok(false) {
+        done.push_str(", but the database knows of no job in it; check the name");
+    }
+    call.changed(has_changed, done)
 }
 
 pub(super) async fn limits(Call { page, .. }: Call) -> Reply {

@@ -1,12 +1,15 @@
 //! The route that enqueues a job, and optionally awaits its outcome.
 
+use std::collections::BTreeSet;
+
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use meshwork_actors::jobs::batch::Batch;
 use meshwork_actors::jobs::detached::Placer;
 use meshwork_actors::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use meshwork_protocol::job::Due;
-use meshwork_protocol::store::{JobStatus, Leases};
+use meshwork_protocol::store::limits::PREREQUISITES_PAGE_MAX;
+use meshwork_protocol::store::{JobStatus, Leases, Lookup};
 use serde::Serialize;
 
 use super::call::{Call, Reply};
@@ -32,6 +35,7 @@ pub(super) async fn enqueue(call: Call) -> Reply {
         && job.debounce.is_none()
         && job.terms.serial.is_none()
         && job.terms.after.is_none();
+    check_prerequisites(node, &job).await?;
     // First, so that a refusal means that nothing was stored.
     let waiter = Waiter::admit(&call)?;
     let Accepted { id, duplicate, .. } = store(node, job).await.map_err(refusal)?;
@@ -58,6 +62,26 @@ pub(super) async fn enqueue(call: Call) -> Reply {
     }
     let outcome = outcome.redacted(call.page.access.redaction());
     Ok(HttpResponse::build(code).json(Enqueued { outcome, duplicate }))
+}
+
+/// Refuses a job that names an unknown prerequisite, as an import does. The store would cancel it.
+async fn check_prerequisites(node: &Mesh, job: &UntypedEnqueue) -> Result<(), Refusal> {
+    let after: BTreeSet<_> = job.terms.prerequisites().iter().map(|it| it.job).collect();
+    let look_up = |jobs| node.store().call(Lookup { jobs });
+    for jobs in Vec::from_iter(after).chunks(PREREQUISITES_PAGE_MAX) {
+        let known = look_up(jobs.to_vec()).await?;
+        if let Some(unknown) = jobs.iter().find(|id| known.iter().all(|row| row.id != **id)) {
+            // A repeated request is a duplicate, even if the prerequisites have been pruned since.
+            if !look_up(vec![job.id]).await?.is_empty() {
+                break;
+            }
+            return Err(Refusal::bad(
+                "after",
+                format!("job {unknown} was not found; enqueue it first, or leave it out"),
+            ));
+        }
+    }
+    Ok(())
 }
 
 async fn store(node: &Mesh, job: UntypedEnqueue) -> Result<Accepted, EnqueueError> {

@@ -22,9 +22,12 @@ async fn the_mesh_is_controlled_and_finally_drained() {
 pub(super) async fn queues_limits_and_schedules(api: &Api) {
     let (queue, encoded) = ("é/<b>%41+?", "%C3%A9%2F%3Cb%3E%2541%2B%3F");
     let pause = format!("POST /queues/{encoded}/pause");
-    assert_eq!(api.ok(&pause).await["changed"], true);
+    let paused = api.ok(&pause).await;
+    assert_eq!(paused["changed"], true);
+    assert!(text(&paused["done"]).contains("knows of no job"), "{paused}");
     let job = api.enqueue(json!({ "handler": "echo", "queue": queue })).await;
-    assert_eq!(api.ok(&pause).await["changed"], false);
+    let again = json!({ "changed": false, "done": format!("queue {queue} is paused (no change)") });
+    assert_eq!(api.ok(&pause).await, again);
     let queues = api.ok("GET /queues").await;
     let row = queues["queues"].as_array().unwrap().iter().find(|it| it["queue"] == queue).unwrap();
     assert!(row["paused_ms"].is_u64() && row["due"] == 1, "{row}");

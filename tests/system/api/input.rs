@@ -56,6 +56,7 @@ async fn a_bad_field_of_a_body_is_named() {
         (job(r#""backoff": "1s""#), "backoff"),
         (job(r#""max_attempts": 0"#), "max_attempts"),
         (job(r#""after": [7]"#), "after"),
+        (job(&format!(r#""after": ["{NO_JOB}"]"#)), "after"),
         (job(r#""debounce": "k", "debounce_for": "0s""#), "debounce_for"),
         (job(&format!(r#""unique": "{}""#, "x".repeat(257))), "unique"),
         (("POST /jobs/bulk", r#"{"action":"purge","filter":{}}"#.into()), "action"),
