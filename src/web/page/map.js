@@ -108,7 +108,8 @@ function drawStill(members, steals, demo) {
     const { x, y } = between(from, to, 0.5);
     text(`${2 * demo.one_way_ms[from.number][to.number]} ms`, x, y, colours.muted);
   }
-  for (const { from, to, jobs } of links) {
+  // On a phone, the numbers would cover the names of the nodes.
+  for (const { from, to, jobs } of sheet.width > 30 ? links : []) {
     const { x, y } = between(from, to, 0.76);
     text(count(jobs), x, y, colours.orange);
   }

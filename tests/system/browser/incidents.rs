@@ -125,3 +125,15 @@ async fn node_that_fails_everything_is_found_and_drained() {
     assert!(web.readiness().await.ok, "the other node keeps running");
     tab.close().await;
 }
+
+#[actix::test]
+async fn figures_are_dimmed_while_the_store_is_down() {
+    let server = meshwork_test_support::postgres::Server::start(false);
+    let store = Store::postgres(&server.url("postgres")).unwrap();
+    let mesh = node("web").store(store).start().await.unwrap();
+    let (tab, _page) = open(&mesh).await;
+    server.stop(false);
+    tab.shows("#connection", "Store unavailable").await;
+    tab.until("getComputedStyle($('#tiles')).opacity < 1").await;
+    tab.close().await;
+}

@@ -46,6 +46,13 @@ async fn filters_and_jobs_survive_a_reload_and_the_back_button() {
     tab.go("jobs?status=dead&tennant=acme").await;
     tab.shows("#listed [role=alert]", "tennant").await;
     assert_eq!(tab.value("all('#listed button').length").await, 0);
+    tab.go("jobs?status=dead&tenant=").await;
+    tab.shows("#job-browser > [role=alert]", "no value for tenant").await;
+    assert_eq!(tab.value("all('#listed').length").await, 0);
+    let accepts_end = "Object.assign($('#by-id input'), { value: '…23246867' }).checkValidity()";
+    assert_eq!(tab.value(accepts_end).await, false);
+    tab.go("jobs/…2324").await;
+    tab.shows("#job [role=alert]", "…2324").await;
     tab.go("jobs/01890000-0000-7000-8000-000000000000").await;
     tab.shows("#job [role=alert]", "01890000").await;
     assert!(tab.complaints().iter().all(|it| it.contains("400") || it.contains("404")));

@@ -14,6 +14,9 @@ const SKEW_MIN_MS = 5000;
 
 export const connection = new Shared(/** @type {Connection} */ ({ state: "connecting" }));
 
+/** Whether the overview on the screen reports that the store is unavailable. */
+export const isStoreDown = new Shared(false);
+
 /** Counts the changes made from this page. Views reload when it grows. */
 export const changes = new Shared(0);
 

@@ -13,6 +13,8 @@ import { capital } from "./text.js";
 /** @import { Filter, Overview } from "./model.js" */
 /** @import { Route } from "./route.js" */
 
+const ID_HINT = "Enter the whole id. Lists show only its end, and the page of a job shows all of it.";
+
 /** @param {SubmitEvent & { currentTarget: HTMLFormElement }} event */
 function openById(event) {
   event.preventDefault();
@@ -20,7 +22,7 @@ function openById(event) {
 }
 
 const idForm = () => h("form", { id: "by-id", role: "search", onSubmit: openById },
-  h("input", { name: "id", required: true, pattern: ".*\\S.*", "aria-label": "Job id", placeholder: "Job id", autocomplete: "off" }),
+  h("input", { name: "id", required: true, pattern: "\\s*[^\\s…].*", title: ID_HINT, "aria-label": "Job id", placeholder: "Job id", autocomplete: "off" }),
   h("button", null, "Open"));
 
 /**
@@ -48,11 +50,14 @@ function tabs(view, { status: current = "", ...rest }, overview) {
 function Browser({ route: { view, params }, isShown }) {
   const { data: overview } = /** @type {{ data?: Overview }} */ (useResource("overview"));
   const filter = filterOf(params);
+  // A link that was built from an unset variable must not offer to change more jobs than were meant.
+  const blank = Object.keys(params).find((name) => !params[name]);
   return h("div", { hidden: !isShown },
     h(Card, { id: "job-browser", title: "Jobs", tools: idForm() },
       tabs(view, filter, overview),
       h(FilterForm, { view, filter, overview }),
-      view === "dead" ? h(DeadGroups, { filter: { ...filter, status: "dead" } }) : h(JobList, { filter, isShown })));
+      blank ? h("p", { class: "callout red", role: "alert" }, `The URL has no value for ${blank}. Give it one, or remove it.`)
+        : view === "dead" ? h(DeadGroups, { filter: { ...filter, status: "dead" } }) : h(JobList, { filter, isShown })));
 }
 
 /**

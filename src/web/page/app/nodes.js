@@ -80,7 +80,7 @@ export function Store({ overview: { store, attention } }) {
     (store.error ? [store.error] : problems).map((text) => h("p", { class: colour }, sentence(text))),
     facts({
       Database: store.kind && (STORES[store.kind] ?? store.kind),
-      "Round trip": span(store.round_trip_ms),
+      "Round trip": store.ok && span(store.round_trip_ms),
       Size: store.size_bytes != null && bytes(store.size_bytes),
       "Oldest snapshot": store.oldest_snapshot_ms != null && span(store.oldest_snapshot_ms),
     }));

@@ -1,9 +1,10 @@
 // The first view: what needs attention, and the work of the whole mesh.
 
 import { AttentionList } from "./attention.js";
+import { isStoreDown } from "./client.js";
 import { NodeSummary, Store } from "./nodes.js";
 import { COUNTED, countText, loaded } from "./parts.js";
-import { Fragment, h } from "./preact.js";
+import { Fragment, h, useEffect } from "./preact.js";
 import { Queues } from "./queues.js";
 import { useResource } from "./resource.js";
 import { href } from "./route.js";
@@ -54,7 +55,13 @@ function provenance({ now_ms, counted_ms, totals, queues }) {
 
 /** @param {{ route: Route }} props */
 export function OverviewView({ route: { params } }) {
-  return loaded(useResource("overview"), (/** @type {Overview} */ overview) => h(Fragment, null,
+  const resource = /** @type {import("./resource.js").Resource<Overview>} */ (useResource("overview"));
+  const isDown = resource.data?.store.ok === false;
+  useEffect(() => {
+    isStoreDown.set(isDown);
+    return () => isStoreDown.set(false);
+  }, [isDown]);
+  return loaded(resource, (overview) => h(Fragment, null,
     h(AttentionList, { overview }),
     overview.counted_ms != null && h(Fragment, null, tiles(overview), provenance(overview), h(Queues, { overview, params })),
     h("div", { class: "columns" }, h(NodeSummary, { overview }), h(Store, { overview }))));

@@ -6,6 +6,15 @@ import { Shared } from "./shared.js";
 /** @typedef {{ view: string, id: string, params: Record<string, string> }} Route */
 /** @typedef {Record<string, string | number | null | undefined>} Params */
 
+/** @param {string} text */
+function decoded(text) {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    return text;
+  }
+}
+
 /** @returns {Route} */
 function read() {
   const token = location.hash.match(/^#token=(.+)/)?.[1];
@@ -14,7 +23,7 @@ function read() {
     history.replaceState(null, "", location.pathname);
   }
   const [, view = "", id = "", search] = location.hash.match(/^#([^/?]*)\/?([^?]*)(.*)/) ?? [];
-  return { view, id, params: Object.fromEntries(new URLSearchParams(search)) };
+  return { view, id: decoded(id), params: Object.fromEntries(new URLSearchParams(search)) };
 }
 
 export const route = new Shared(read());

@@ -1,6 +1,6 @@
 // The frame of the page: the navigation, the state of the connection, and the choice of the view.
 
-import { connection, node } from "./client.js";
+import { connection, isStoreDown, node } from "./client.js";
 import { closeDialog, dialog } from "./dialog.js";
 import { keepFocusAcrossRenders } from "./focus.js";
 import { JobsView } from "./jobs.js";
@@ -43,11 +43,13 @@ function Connection() {
   const isLocked = state === "token" || state === "login";
   const isCut = !isLocked && (state === "lost" || cut !== null);
   useLayoutEffect(() => void document.body.classList.toggle("cut-off", isCut), [isCut]);
+  const isStale = isStoreDown.use();
+  useLayoutEffect(() => void document.body.classList.toggle("store-down", isStale), [isStale]);
   const heardMs = cut?.heardMs ?? node.heardMs;
   const text = isLocked ? `Not connected: ${reason}.`
     : isCut ? `${heardMs ? `Disconnected since ${timeOfDay(heardMs)}` : "Not connected"}: ${cut?.reason ?? reason}. Reconnecting.`
-    : state === "live" ? "Live" : "Connecting…";
-  return h("p", { id: "connection", role: "status", class: isCut ? "red" : state === "live" ? "green" : "muted" }, text);
+    : isStale ? "Store unavailable" : state === "live" ? "Live" : "Connecting…";
+  return h("p", { id: "connection", role: "status", class: isCut || isStale ? "red" : state === "live" ? "green" : "muted" }, text);
 }
 
 function Header() {
