@@ -83,6 +83,10 @@ pub const SCAN_ROWS_MAX: u64 = 2_000;
 /// long to search as its entries take to read.
 pub const SCAN_BYTES_MAX: u64 = 1 << 20;
 
+/// The time after which SQLite ends a step of a search. Its reads hold up all other requests, and
+/// rows that are not cached take many times as long as others.
+pub const SCAN_TIME_MAX: Duration = Duration::from_millis(10);
+
 /// The time after which a search begins no further step, so that it answers within 200 ms.
 pub const SEARCH_TIME_MAX: Duration = Duration::from_millis(150);
 

@@ -4,6 +4,7 @@
 //! with one statement for each column of the index, from the last column to the first.
 
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
@@ -142,6 +143,7 @@ struct Reader<'a> {
     tx: &'a Tx<'a>,
     scan: &'a Scan,
     scanner: Scanner<'a>,
+    began: Instant,
 }
 
 impl Reader<'_> {
@@ -233,6 +235,7 @@ impl Reader<'_> {
                 ),
                 read => read?,
             }
+            self.scanner.took(self.began.elapsed());
         }
         Ok(true)
     }
@@ -287,7 +290,8 @@ impl Operation for Scan {
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let mut reader = Reader { tx, scan: self, scanner: Scanner::new(self) };
+        let mut reader =
+            Reader { tx, scan: self, scanner: Scanner::new(self), began: Instant::now() };
         let is_at_end = reader.source()?;
         Ok(Ok(reader.scanner.finish(is_at_end)))
     }

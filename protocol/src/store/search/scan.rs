@@ -1,6 +1,7 @@
 //! The request that reads a bounded part of one index, and the rules by which a job matches.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::cursor::{Horizon, Place, Source};
 use super::found::Hit;
@@ -33,6 +34,8 @@ pub struct Scan {
     pub rows: u64,
     /// The amount of text after which no further entry is read, at least 1.
     pub bytes: u64,
+    /// The time after which a store may stop early. It reads at least one entry.
+    pub time: Duration,
 }
 
 impl Request for Scan {
@@ -107,6 +110,7 @@ impl From<&ListJobs> for Scan {
             max: list.max.clamp(1, LIST_MAX),
             rows: if source == Source::Accepted { LIST_LOOK_MAX } else { u64::MAX },
             bytes: u64::MAX,
+            time: Duration::MAX,
         }
     }
 }
@@ -153,6 +157,7 @@ pub struct Scanner<'a> {
     place: Place,
     rows: u64,
     bytes: u64,
+    is_late: bool,
 }
 
 impl<'a> Scanner<'a> {
@@ -166,12 +171,21 @@ impl<'a> Scanner<'a> {
             place: scan.from.clone(),
             rows: 0,
             bytes: 0,
+            is_late: false,
         }
     }
 
     /// Returns `true` if the scan must not read another entry.
     pub fn is_spent(&self) -> bool {
-        self.is_full() || self.rows >= self.scan.rows || self.bytes >= self.scan.bytes
+        self.is_full()
+            || self.is_late
+            || self.rows >= self.scan.rows
+            || self.bytes >= self.scan.bytes
+    }
+
+    /// Ends the scan after the current entry if it has used up its time.
+    pub fn took(&mut self, time: Duration) {
+        self.is_late = time >= self.scan.time;
     }
 
     fn is_full(&self) -> bool {

@@ -6,7 +6,7 @@ use super::cursor::{Horizon, Place, SearchCursor, Source};
 use super::query::JobQuery;
 use super::scan::Scan;
 use crate::store::bulk::BulkAction;
-use crate::store::limits::{SCAN_BYTES_MAX, SCAN_ROWS_MAX};
+use crate::store::limits::{SCAN_BYTES_MAX, SCAN_ROWS_MAX, SCAN_TIME_MAX};
 use crate::store::status::JobStatus;
 
 /// The progress of a search through the indexes that hold its jobs.
@@ -57,6 +57,7 @@ impl Walk {
             max: max.max(1),
             rows: SCAN_ROWS_MAX,
             bytes: SCAN_BYTES_MAX,
+            time: SCAN_TIME_MAX,
         })
     }
 

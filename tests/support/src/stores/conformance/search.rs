@@ -82,11 +82,24 @@ pub(super) async fn count(t: &Subject, query: &JobQuery) -> (u64, SearchCursor) 
     (sum, start)
 }
 
-/// Returns the jobs of each scan of a search that has these limits.
+/// Returns the jobs of each scan of a search that has these limits. Checks that scans which run out of
+/// time at once find the same jobs.
 async fn scans(t: &Subject, query: &JobQuery, rows: u64, bytes: u64) -> Vec<Vec<JobId>> {
+    let scans = scans_within(t, query, (rows, bytes, Duration::MAX)).await;
+    let hurried = scans_within(t, query, (rows, bytes, Duration::ZERO)).await;
+    assert_eq!(hurried.concat(), scans.concat());
+    scans
+}
+
+async fn scans_within(
+    t: &Subject,
+    query: &JobQuery,
+    limits: (u64, u64, Duration),
+) -> Vec<Vec<JobId>> {
+    let (rows, bytes, time) = limits;
     let (mut walk, mut scans) = (Walk::new(query.clone(), None), Vec::new());
     while let Some(scan) = walk.scan(1_000) {
-        let scanned = ask(&t.store, Scan { rows, bytes, ..scan }).await.unwrap();
+        let scanned = ask(&t.store, Scan { rows, bytes, time, ..scan }).await.unwrap();
         scans.push(scanned.hits.iter().map(|(_, hit)| hit.summary.id).collect());
         walk.advance(scanned.next);
     }
