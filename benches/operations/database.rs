@@ -4,6 +4,8 @@
 //! Of every 100 jobs, 89 have succeeded, 10 are due in the paused queue `exports`, and one is dead. Each
 //! fill begins with the dead jobs for the bulk actions, in the paused queue `imports`.
 
+use std::time::Duration;
+
 use meshwork::Store;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_test_support::postgres::Server;
@@ -94,6 +96,17 @@ impl Database {
             Self::Sqlite(folder) => Store::sqlite(folder.path().join("jobs.db")),
             Self::Postgres(server) => Store::postgres(&server.url(DATABASE)).expect("a URL"),
         }
+    }
+
+    /// Returns the CPU time of the server's processes for the open connections.
+    pub(crate) fn server_cpu(&self) -> Duration {
+        let Self::Postgres(server) = self else { return Duration::ZERO };
+        let backends = format!("SELECT pid FROM pg_stat_activity WHERE datname = '{DATABASE}'");
+        let used = |pid: &str| {
+            let figures = std::fs::read_to_string(format!("/proc/{pid}/schedstat")).ok()?;
+            figures.split(' ').next()?.parse().ok().map(Duration::from_nanos)
+        };
+        server.ask("postgres", &backends).lines().filter_map(used).sum()
     }
 
     /// Adds jobs until the store has `jobs`. The first `bulk_jobs` of them are for the bulk actions.

@@ -1,9 +1,13 @@
-//! Measures the throughput of no-op jobs with and without ten open pages and a scrape every 5 s.
+//! Measures what ten open pages and a scrape of each node every 5 s cost.
+//!
+//! The throughput of no-op jobs varies by more than that cost, so the CPU time that the viewers cause on
+//! an idle mesh is measured too.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 
 use crate::cluster::{Cluster, job};
@@ -14,6 +18,12 @@ use crate::median::median;
 const PAGES: u32 = 10;
 /// How often an open page requests the overview.
 const REFRESH: Duration = Duration::from_secs(2);
+/// Three of the pages show these lists, and reload them as often as a scrape happens.
+const LISTS: [&str; 3] = [
+    "GET /api/v1/jobs",
+    "GET /api/v1/jobs?status=dead",
+    "GET /api/v1/jobs?status=due&queue=exports",
+];
 const SCRAPE: Duration = Duration::from_secs(5);
 const CALLERS: usize = 8;
 const BATCH: usize = 64;
@@ -24,6 +34,8 @@ pub(crate) struct Cost {
     jobs_per_s: f64,
     /// The throughput with viewers relative to none, for each pair of runs.
     ratios: Vec<f64>,
+    /// The CPU time that viewers add to the nodes and the database, as a share of one core.
+    cpu_share: f64,
 }
 
 async fn repeat(page: SocketAddr, request: &str, first_after: Duration, every: Duration) {
@@ -39,7 +51,8 @@ async fn watch(pages: &[SocketAddr]) {
         repeat(page, "GET /api/v1/overview", REFRESH * nth / PAGES, REFRESH)
     });
     let scrapes = pages.iter().map(|page| repeat(*page, "GET /metrics", Duration::ZERO, SCRAPE));
-    join_all(open.chain(scrapes)).await;
+    let lists = LISTS.map(|list| repeat(pages[0], list, REFRESH, SCRAPE));
+    join_all(open.chain(scrapes).chain(lists)).await;
 }
 
 /// Each run has new nodes, because a node goes on counting for a while after its last viewer.
@@ -65,8 +78,30 @@ async fn jobs_per_s(database: &Database, is_watched: bool, window: Duration) -> 
     rate
 }
 
+async fn cpu_share(database: &Database, window: Duration) -> f64 {
+    let cluster = Cluster::start(database.store()).await;
+    let used = || {
+        let own = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
+        own.expect("CPU time is positive") + database.server_cpu()
+    };
+    let share = async |is_watched: bool, window: Duration| {
+        let before = used();
+        tokio::select! {
+            () = tokio::time::sleep(window) => {}
+            () = watch(&cluster.pages), if is_watched => {}
+        }
+        used().saturating_sub(before).div_duration_f64(window)
+    };
+    let idle = share(false, window / 4).await;
+    let added = share(true, window).await - idle;
+    cluster.stop().await;
+    added
+}
+
 pub(crate) async fn run(database: &Database, is_quick: bool) -> Cost {
     let (pairs, window) = if is_quick { (1, SCRAPE / 5) } else { (5, SCRAPE) };
+    let cpu_share = cpu_share(database, 4 * window).await;
+    println!("CPU time of viewers: {:.1} % of one core", 100.0 * cpu_share);
     let (mut unwatched, mut ratios) = (Vec::new(), Vec::new());
     for pair in 0..pairs {
         // The order alternates, because the store grows from run to run.
@@ -81,5 +116,5 @@ pub(crate) async fn run(database: &Database, is_quick: bool) -> Cost {
     println!(
         "throughput with viewers: {ratio:.3} of {jobs_per_s:.0} jobs/s; all pairs: {ratios:.3?}"
     );
-    Cost { jobs_per_s, ratios }
+    Cost { jobs_per_s, ratios, cpu_share }
 }
