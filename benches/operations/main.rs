@@ -1,8 +1,10 @@
 //! Measures the dashboard's API on large stores: response times, what viewers cost the mesh, and how
 //! much a bulk action delays other jobs.
 //!
-//! Run with `cargo bench --bench operations [-- sqlite postgres --quick --json]`. Without a name, both
-//! stores are measured. `--quick` shrinks the run to a smoke test. A full run needs 10 GB of disk space.
+//! Run with `cargo bench --bench operations [-- NAME.. --quick --json]`. The names choose stores
+//! (`sqlite`, `postgres`), sizes (`1m`, `10m`) and parts (`reads`, `bulk`, `viewers`); the default is all
+//! of each.
+//! `--quick` shrinks the run to a smoke test. A full run needs 10 GB of disk space.
 
 mod bulk;
 mod cluster;
@@ -21,35 +23,48 @@ use serde::Serialize;
 
 use crate::database::Database;
 
+type Create = fn() -> Database;
+
+const STORES: [(&str, Create); 2] =
+    [("sqlite", Database::sqlite), ("postgres", Database::postgres)];
+const SIZES: [(&str, u64); 2] = [("1m", 1_000_000), ("10m", 10_000_000)];
+const PARTS: [(&str, ()); 3] = [("reads", ()), ("bulk", ()), ("viewers", ())];
+
 /// The figures for one size of one store.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Figures {
     store: &'static str,
     jobs: u64,
     reads: Vec<reads::Read>,
     bulk: Vec<bulk::Action>,
-    viewers: viewers::Cost,
+    viewers: Option<viewers::Cost>,
+}
+
+/// Returns the choices that are named, or all of them if none is.
+fn chosen<T: Copy>(choices: &[(&'static str, T)], names: &[String]) -> Vec<(&'static str, T)> {
+    let named = choices.iter().filter(|(choice, _)| names.iter().any(|name| name == choice));
+    Some(named.copied().collect::<Vec<_>>()).filter(|it| !it.is_empty()).unwrap_or(choices.to_vec())
 }
 
 /// Measures one store, which grows from each size to the next.
-fn measure(mut database: Database, is_quick: bool) -> Vec<Figures> {
-    let (sizes, bulk_jobs) =
-        if is_quick { (&[50_000][..], 2_000) } else { (&[1_000_000, 10_000_000][..], 100_000) };
-    let mut all = Vec::new();
-    for &jobs in sizes {
-        let store = database.name();
+fn measure(mut database: Database, names: &[String], is_quick: bool) -> Vec<Figures> {
+    let shrink = if is_quick { 100 } else { 1 };
+    let (store, bulk_jobs, mut all) = (database.name(), 100_000 / shrink, Vec::new());
+    for jobs in chosen(&SIZES, names).into_iter().map(|(_, jobs)| jobs / shrink) {
         eprintln!("filling {store} to {jobs} jobs");
         database.fill(jobs, bulk_jobs);
         println!("\n{store}, {jobs} jobs");
-        all.push(actix::System::new().block_on(async {
-            Figures {
-                store,
-                jobs,
-                reads: reads::run(&database).await,
-                bulk: bulk::run(&database, bulk_jobs).await,
-                viewers: viewers::run(&database, is_quick).await,
+        let mut figures = Figures { store, jobs, ..Figures::default() };
+        actix::System::new().block_on(async {
+            for (part, ()) in chosen(&PARTS, names) {
+                match part {
+                    "reads" => figures.reads = reads::run(&database).await,
+                    "bulk" => figures.bulk = bulk::run(&database, bulk_jobs).await,
+                    _ => figures.viewers = Some(viewers::run(&database, is_quick).await),
+                }
             }
-        }));
+        });
+        all.push(figures);
     }
     all
 }
@@ -57,15 +72,15 @@ fn measure(mut database: Database, is_quick: bool) -> Vec<Figures> {
 fn main() -> ExitCode {
     let (flags, names): (Vec<_>, Vec<_>) =
         std::env::args().skip(1).partition(|argument| argument.starts_with('-'));
-    let stores: [(&str, fn() -> Database); 2] =
-        [("sqlite", Database::sqlite), ("postgres", Database::postgres)];
-    if let Some(name) = names.iter().find(|name| stores.iter().all(|(known, _)| known != name)) {
-        eprintln!("there is no store `{name}`; choose from: sqlite, postgres");
+    let known = [&STORES.map(|it| it.0)[..], &SIZES.map(|it| it.0), &PARTS.map(|it| it.0)].concat();
+    if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
+        eprintln!("there is no `{name}`; choose from: {}", known.join(", "));
         return ExitCode::FAILURE;
     }
     let is_quick = flags.iter().any(|flag| flag == "--quick");
-    let chosen = stores.iter().filter(|(it, _)| names.is_empty() || names.iter().any(|n| n == it));
-    let figures: Vec<_> = chosen.flat_map(|(_, create)| measure(create(), is_quick)).collect();
+    let stores = chosen(&STORES, &names).into_iter();
+    let figures: Vec<_> =
+        stores.flat_map(|(_, create)| measure(create(), &names, is_quick)).collect();
     report::print_json(&figures);
     ExitCode::SUCCESS
 }

@@ -92,6 +92,8 @@ async fn cpu_share(database: &Database, window: Duration) -> f64 {
         }
         used().saturating_sub(before).div_duration_f64(window)
     };
+    // Starting nodes, and returning the space of deleted jobs, take a few seconds.
+    tokio::time::sleep(window / 2).await;
     let idle = share(false, window / 4).await;
     let added = share(true, window).await - idle;
     cluster.stop().await;
@@ -99,7 +101,7 @@ async fn cpu_share(database: &Database, window: Duration) -> f64 {
 }
 
 pub(crate) async fn run(database: &Database, is_quick: bool) -> Cost {
-    let (pairs, window) = if is_quick { (1, SCRAPE / 5) } else { (5, SCRAPE) };
+    let (pairs, window) = if is_quick { (1, SCRAPE / 5) } else { (8, SCRAPE) };
     let cpu_share = cpu_share(database, 4 * window).await;
     println!("CPU time of viewers: {:.1} % of one core", 100.0 * cpu_share);
     let (mut unwatched, mut ratios) = (Vec::new(), Vec::new());
@@ -107,7 +109,9 @@ pub(crate) async fn run(database: &Database, is_quick: bool) -> Cost {
         // The order alternates, because the store grows from run to run.
         let mut rates = [0.0; 2];
         for is_watched in [pair % 2 == 0, pair % 2 == 1] {
-            rates[usize::from(is_watched)] = jobs_per_s(database, is_watched, window).await;
+            let rate = jobs_per_s(database, is_watched, window).await;
+            eprintln!("  {rate:.0} jobs/s {} viewers", if is_watched { "with" } else { "without" });
+            rates[usize::from(is_watched)] = rate;
         }
         unwatched.push(rates[0]);
         ratios.push(rates[1] / rates[0]);
