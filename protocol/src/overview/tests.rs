@@ -96,8 +96,9 @@ fn estimates_among_ten_million_jobs_are_close() {
         (9_000_000, 250_000, 4),
         (1, 5_000_000, 2),
     ] {
-        let has =
-            |seq: u64| (first..first + jobs * step).contains(&seq) && (seq - first) % step == 0;
+        let has = |seq: u64| {
+            (first..first + jobs * step).contains(&seq) && (seq - first).is_multiple_of(step)
+        };
         let sample = cells(&all, &[first..=first + 5_000 * step], max);
         let estimate: u64 = sample.iter().filter(|(seq, _)| has(**seq)).map(|(_, size)| size).sum();
         assert!(estimate.abs_diff(jobs) * 10 <= jobs, "{estimate} for {jobs} from {first}");

@@ -6,7 +6,7 @@ pub(super) fn number(n: u64, is_estimate: bool) -> String {
     let digits = (n.saturating_add(unit / 2) / unit * unit).to_string();
     let mut text = String::from(if is_estimate { "about " } else { "" });
     for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at) % 3 == 0 {
+        if at > 0 && (digits.len() - at).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::{Apply, JobTable, Row};
 use crate::id::QueueName;
 use crate::store::census::*;
+use crate::store::claims::DueSet;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::mesh_limits::{LimitStatus, SetLimit};
@@ -63,7 +64,7 @@ impl JobTable {
         };
         let lots = self.gates.parked.range((of.clone(), "".into())..);
         let lots = lots.take_while(move |((lane, _), _)| lane == of).map(|(_, jobs)| jobs);
-        let lines = self.due.get(of).into_iter().flat_map(|due| due.lines());
+        let lines = self.due.get(of).into_iter().flat_map(DueSet::lines);
         match part {
             Part::Queued => Box::new(lines.flatten().map(|(_, seq)| *seq)),
             Part::Fronts => Box::new(lines.filter_map(BTreeSet::first).map(|(_, seq)| *seq)),

@@ -188,19 +188,19 @@ pub(super) async fn a_bulk_action_changes_each_job_once_although_it_fails_again(
     };
     let everything = JobQuery::default();
     let retried = to_the_end(&t, BulkAction::Retry, &everything, None, async |jobs| {
-        fail_again(jobs, &dead).await
+        fail_again(jobs, &dead).await;
     });
     assert_eq!(retried.await, (all, 0));
     assert_eq!(seen.take(), Vec::from_iter((0..all).map(id)), "the oldest job is first");
 
     let soon = backoff(10);
     to_the_end(&t, BulkAction::Retry, &everything, None, async |jobs| {
-        fail_again(jobs, &soon).await
+        fail_again(jobs, &soon).await;
     })
     .await;
     add(&t, &a, [delayed(all, HOUR_MS), after(all + 1, &[(0, true)])]).await;
     let early = to_the_end(&t, BulkAction::RunNow, &everything, None, async |jobs| {
-        fail_again(jobs, &soon).await
+        fail_again(jobs, &soon).await;
     });
     assert_eq!(early.await, (all + 1, 1));
 }
