@@ -148,8 +148,8 @@ pub const AFFINITY_PATIENCE: Duration = Duration::from_millis(40);
 pub const MARKS_MAX: usize = 16;
 
 /// How long a commit is checked for. This is less than the shortest retention period, so a job that
-/// has been pruned is not mistaken for a lost one. An operator who deletes jobs sooner suspends the
-/// check of jobs for a minute, which `meshwork.resume` spells out.
+/// has been pruned is not mistaken for a lost one. If an operator deletes a job within 45 s of its
+/// end, which has to be longer than this, `meshwork.resume` skips the commits before the deletion.
 #[cfg(feature = "postgres")]
 pub const MARKS_KEPT: Duration = Duration::from_secs(30);
 

@@ -67,6 +67,29 @@ async fn a_deleted_job_is_not_mistaken_for_a_lost_commit() {
     assert_eq!(renew(&t.store, &a).await, Ok(vec![]));
 }
 
+#[actix::test]
+async fn a_deletion_does_not_hide_the_loss_of_a_later_commit() {
+    // The first deletion is of an old job, and the second one was ten seconds ago.
+    for (finished_ago_ms, deleted_ago_ms) in [(50_000, 0), (0, 10_000)] {
+        let t = Subject::postgres().await;
+        let [a] = register(&t.store, ["a"]).await;
+        let operator = open(&SERVER.url(&t.database())).await;
+        insert(&operator, &a, vec![unclaimed(spec(1), "a")]).await;
+        ask(&operator, CancelUnstarted { jobs: vec![id(1)] }).await.unwrap();
+        t.clock.advance(Duration::from_millis(finished_ago_ms));
+        assert_eq!(ask(&operator, Delete { jobs: vec![id(1)] }).await, Ok(vec![id(1)]));
+        insert(&t.store, &a, vec![claimed(2, &a)]).await;
+        let lose = format!(
+            "UPDATE meshwork.store SET deleted_ms = deleted_ms - {deleted_ago_ms};
+             DELETE FROM meshwork.job_states"
+        );
+        SERVER.ask(&t.database(), &lose);
+        // This opens another connection, which checks the store's history.
+        assert_eq!(ask(&t.store, Replay { jobs: vec![id(1)] }).await, Ok(vec![]));
+        assert_eq!(renew(&t.store, &a).await, Err(StoreError::LeaseLost(a.clone())));
+    }
+}
+
 /// Each case loses one kind of write. Behind the pooler, the store's connections do not even break.
 #[actix::test]
 async fn lost_commit_voids_all_leases_and_no_token_is_issued_twice() {

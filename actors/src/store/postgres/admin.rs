@@ -18,7 +18,6 @@ use super::session::{Access, Session};
 use super::step::{Step, step};
 use super::task::Task;
 use super::upkeep::followed;
-use crate::store::limits::MARKS_KEPT;
 
 /// Cancels jobs that are not running, and marks those that are. Returns the node of each running job.
 const CANCEL: &str = "
@@ -41,11 +40,12 @@ const NOTE_PROGRESS: &str = "
 /// If the next job of a serial key has not been released yet, that job is left unsettled in its predecessor's place.
 /// A link to a job that had to succeed and did not is kept without its target, so that a replay is refused.
 /// If that job succeeded after it had cancelled its dependant, the link gets an unused id, which permits a replay.
+/// Deleting a job that a node may still keep as [evidence of its commits](super::history) is noted in `store`.
 macro_rules! delete {
     ($which:literal, $limit:literal) => {
         concat!("
     WITH old AS MATERIALIZED (
-        SELECT s.id, s.has_steps FROM meshwork.job_states s
+        SELECT s.id, s.has_steps, s.finished_ms FROM meshwork.job_states s
         WHERE ", $which, "
             AND NOT (s.awaited AND EXISTS (
                 SELECT FROM (SELECT job FROM meshwork.prerequisites WHERE other = s.id OFFSET 0) p
@@ -79,6 +79,11 @@ macro_rules! delete {
     errors AS (DELETE FROM meshwork.attempt_errors WHERE job = ANY (ARRAY(SELECT id FROM old))),
     steps AS (DELETE FROM meshwork.steps WHERE job = ANY (ARRAY(SELECT id FROM old WHERE has_steps))),
     leaders AS (DELETE FROM meshwork.debounced WHERE $1 = 6 AND job = ANY (ARRAY(SELECT id FROM old))),
+    noted AS (
+        UPDATE meshwork.store SET deleted_ms = meshwork.server_ms()
+        WHERE (SELECT max(finished_ms) FROM old) > (SELECT meshwork.unix_ms() - 45000)
+            AND abs(meshwork.server_ms() - deleted_ms) > 1000
+    ),
     bodies AS (DELETE FROM meshwork.jobs WHERE id = ANY (ARRAY(SELECT id FROM old)))
     DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM old)) RETURNING id")
     };
@@ -90,10 +95,6 @@ const PRUNE: &str = delete!(
 );
 /// Deletes the jobs `$2`.
 pub(super) const DELETE: &str = delete!("s.id = ANY ($2) AND s.state + 0 = $1", "");
-/// Keeps nodes from mistaking the absence of their last jobs for lost commits.
-pub(super) const NOTE_DELETION: &str = "
-    UPDATE meshwork.store SET deleted_ms = meshwork.server_ms()
-    WHERE abs(meshwork.server_ms() - deleted_ms) > 1000 RETURNING 1";
 /// Waits for the exchanges that may have missed a pause or a limit. Later ones see it.
 pub(super) const LOCK_LEASES: &str = "
     SELECT meshwork.lock_lease(id, true) FROM (SELECT id FROM meshwork.nodes WHERE NOT reaped ORDER BY seq) n";
@@ -161,10 +162,7 @@ impl Task for Prune {
             return Ok(0);
         }
         let (state, max) = (i16::from(self.state.number()), self.max.min(PRUNE_MAX) as i64);
-        let note = (self.age < MARKS_KEPT).then(|| step!(NOTE_DELETION));
-        let steps: Vec<_> =
-            note.into_iter().chain([step!(PRUNE, state, millis(self.age), max)]).collect();
-        count(session, deadline, &steps).await
+        count(session, deadline, &[step!(PRUNE, state, millis(self.age), max)]).await
     }
 }
 

@@ -11,7 +11,7 @@ use meshwork_protocol::store::{CancelUnstarted, Delete, RunNow, StoreResult};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
-use super::admin::{DELETE, NOTE_DELETION, NUDGE, change};
+use super::admin::{DELETE, NUDGE, change};
 use super::link::{Link, Trouble};
 use super::rows::uuid;
 use super::session::{Access, Session};
@@ -77,9 +77,8 @@ impl Task for Delete {
         settle_rest(session).await;
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
         let delete = async |link: &Link| {
-            let [succeeded, dead, cancelled] = [4_i16, 6, 7].map(|it| step!(DELETE, it, &*ids));
-            let rows = link.commit(&[succeeded, dead, cancelled, step!(NOTE_DELETION)]).await?;
-            changed(&self.jobs, &rows[..3])
+            let rows = link.commit(&[4_i16, 6, 7].map(|state| step!(DELETE, state, &*ids))).await?;
+            changed(&self.jobs, &rows)
         };
         session.transact(Access::Once, deadline, delete).await
     }

@@ -13,7 +13,7 @@ use actix_rt::time::Instant;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::Claim;
 
-use super::rows::{number, uuid};
+use super::rows::{millis, number, uuid};
 use super::step::{Step, step};
 use crate::store::limits::{MARKS_KEPT, MARKS_MAX};
 
@@ -52,10 +52,11 @@ impl History {
 
     /// Returns the statement that checks the evidence against the store with this id.
     pub(super) fn resume(&self, store: i64) -> Step<'static> {
-        let marks = || self.marks.iter().filter(|(at, ..)| at.elapsed() < MARKS_KEPT);
+        let now = Instant::now();
+        let marks = || self.marks.iter().filter(|(at, ..)| now - *at < MARKS_KEPT);
         let lease = self.lease.as_ref();
         step!(
-            "SELECT id, oldest, epoch, rewound FROM meshwork.resume($1, $2, $3, $4, $5, $6, $7, $8)",
+            "SELECT id, oldest, epoch, rewound FROM meshwork.resume($1, $2, $3, $4, $5, $6, $7, $8, $9)",
             store,
             self.epoch,
             lease.map(|(owner, _)| owner.node.to_string()),
@@ -64,6 +65,7 @@ impl History {
             marks().map(|(_, claim, _)| uuid(&claim.job)).collect::<Vec<_>>(),
             marks().map(|(_, claim, _)| number(claim.token.0)).collect::<Vec<_>>(),
             marks().map(|(.., reached)| *reached as i16).collect::<Vec<_>>(),
+            marks().map(|(at, ..)| millis(now - *at)).collect::<Vec<_>>(),
         )
     }
 

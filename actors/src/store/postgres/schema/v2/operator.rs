@@ -5,6 +5,6 @@ pub(in super::super) const OPERATOR: &str = r#"
 DROP INDEX meshwork.later;
 CREATE INDEX later ON meshwork.job_states (handler, due_by, due_ms, seq) WHERE state IN (0, 5);
 
--- When jobs that had only just been written were last deleted, to within a second. `resume` reads it.
+-- When a job that had only just finished was last deleted, to within a second. `resume` reads it.
 ALTER TABLE meshwork.store ADD COLUMN deleted_ms bigint NOT NULL DEFAULT 0;
 "#;

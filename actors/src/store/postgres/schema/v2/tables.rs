@@ -181,10 +181,11 @@ CREATE FUNCTION meshwork.await_durability() RETURNS void LANGUAGE sql AS $$
 $$;
 
 -- Begins a new epoch if the server has changed, or if one of the caller's last acknowledged writes is missing.
--- Those writes are a lease with its renewals, and jobs with their tokens and steps (0 stored, 1 started, 2 finished).
+-- Those writes are a lease with its renewals, and jobs with their tokens, steps (0 stored, 1 started, 2 finished)
+-- and ages.
 CREATE FUNCTION meshwork.resume(
     store_id bigint, known_epoch bigint, name text, known_generation bigint, known_renewals bigint,
-    ids uuid[], tokens bigint[], steps smallint[]
+    ids uuid[], tokens bigint[], steps smallint[], ages_ms bigint[]
 ) RETURNS meshwork.store LANGUAGE plpgsql AS $$
 DECLARE
     store meshwork.store := (SELECT s FROM meshwork.store s);
@@ -194,9 +195,11 @@ DECLARE
             SELECT FROM meshwork.nodes n
             WHERE n.id = name AND (n.generation, n.renewals) >= (known_generation, known_renewals)
         )
-        -- A node keeps its jobs as evidence for less than a minute, in which an operator may have deleted them.
-        OR store.deleted_ms < meshwork.server_ms() - 60000 AND EXISTS (
-            SELECT FROM unnest(ids, tokens, steps) u(id, token, step) WHERE NOT EXISTS (
+        OR EXISTS (
+            SELECT FROM unnest(ids, tokens, steps, ages_ms) u(id, token, step, age_ms)
+            -- Only the newest commits can be lost, so a deletion that is still there vouches for the writes before it.
+            -- The margin covers the rounding of `deleted_ms`, and delays between the server and the node.
+            WHERE meshwork.server_ms() - u.age_ms > store.deleted_ms + 5000 AND NOT EXISTS (
                 SELECT FROM meshwork.job_states s WHERE s.id = u.id AND (s.token, CASE
                     WHEN s.state <> 2 THEN 2 WHEN s.started IS NOT NULL THEN 1 ELSE 0
                 END) >= (u.token, u.step) OFFSET 0
