@@ -42,6 +42,24 @@ fn jobs_are_found_by_their_text_and_run_now_in_a_custom_schema() {
 }
 
 #[test]
+fn jobs_from_sql_are_found_by_status_before_any_node_has_run() {
+    let (server, place) = (Server::start(false), Place::new());
+    let run =
+        |words: &str| place.run(0, &format!("meshwork {words} --db '{}'", server.url("postgres")));
+    run("migrate");
+    run("enqueue other");
+    server.ask(
+        "postgres",
+        "SELECT meshwork.enqueue('resize', '{}', queue => 'images', delay => n / 3 * interval '1 h')
+         FROM generate_series(0, 4) n",
+    );
+    let listed = |flags: &str| run(&format!("jobs --json {flags}")).lines().count();
+    assert_eq!(listed("--status due"), 4);
+    assert_eq!(listed("--status due --queue images"), 3);
+    assert_eq!(listed("--status scheduled --handler resize"), 2);
+}
+
+#[test]
 fn a_pruned_prerequisite_permits_a_retry_only_if_it_succeeded() {
     let server = Server::start(false);
     retry_without_prerequisites(&server.url("postgres"), "meshwork.", |sql| {

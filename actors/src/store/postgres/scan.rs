@@ -104,15 +104,18 @@ macro_rules! by_state {
 }
 
 /// Selects `$states` for each of up to 64 lanes that can hold the handler and the queue. A row of nulls
-/// follows the last of 64.
+/// follows the last of 64. Lane 0 has the jobs from SQL that are about to get another lane, so it is read first, and
+/// has the highest number in a place.
 macro_rules! by_lane {
     ($states:literal) => {
         by_state!(
             "(
-                SELECT h.seq, count(*) OVER (ROWS UNBOUNDED PRECEDING) AS nth FROM (
-                    SELECT h.seq FROM meshwork.handlers h
-                    WHERE h.seq <= $4 AND ($11 IS NULL OR h.name = $11) AND ($12 IS NULL OR h.queue IN ($12, '', ' '))
-                    ORDER BY h.seq DESC LIMIT 64
+                SELECT h.*, count(*) OVER (ROWS UNBOUNDED PRECEDING) AS nth FROM (
+                    SELECT 2147483646 AS seq, 0 AS lane WHERE $4 >= 2147483646 UNION ALL (
+                        SELECT h.seq, h.seq FROM meshwork.handlers h
+                        WHERE h.seq <= $4 AND ($11 IS NULL OR h.name = $11) AND ($12 IS NULL OR h.queue IN ($12, '', ' '))
+                        ORDER BY h.seq DESC LIMIT 64
+                    ) LIMIT 64
                 ) h
             ) h CROSS JOIN LATERAL (", $states, "
                 UNION ALL SELECT (NULL::meshwork.job_states).* WHERE h.nth = 64 OFFSET 0
@@ -171,7 +174,7 @@ const LATER: &str = scan!(
         CROSS JOIN LATERAL (SELECT h.seq = $4 AND k.due_by = $5 AND $7 <= k.until_ms AS is_begun) p
         CROSS JOIN LATERAL (
             SELECT * FROM meshwork.job_states s
-            WHERE s.state IN (0, 5) AND s.handler = h.seq AND s.due_by = k.due_by AND s.due_ms > k.after_ms
+            WHERE s.state IN (0, 5) AND s.handler = h.lane AND s.due_by = k.due_by AND s.due_ms > k.after_ms
                 AND (s.due_ms, s.seq) < (
                     CASE WHEN p.is_begun THEN $7 ELSE k.until_ms END,
                     CASE WHEN p.is_begun THEN $8 ELSE 9223372036854775807 END
@@ -187,12 +190,12 @@ const QUEUED: &str = scan!(
     by_lane!(
         "(
             SELECT * FROM meshwork.job_states s
-            WHERE h.seq = $4 AND s.state = 1 AND s.handler + 0 = h.seq AND s.priority = -$5
+            WHERE h.seq = $4 AND s.state = 1 AND s.handler + 0 = h.lane AND s.priority = -$5
                 AND (s.tenant, s.due_ms, s.seq) < ($6, $7, $8)
             ORDER BY s.tenant DESC, s.due_ms DESC, s.seq DESC LIMIT $1
         ) UNION ALL (
             SELECT * FROM meshwork.job_states s
-            WHERE s.state = 1 AND s.handler + 0 = h.seq AND s.priority > CASE WHEN h.seq = $4 THEN -$5 ELSE -32769 END
+            WHERE s.state = 1 AND s.handler + 0 = h.lane AND s.priority > CASE WHEN h.seq = $4 THEN -$5 ELSE -32769 END
             ORDER BY s.priority, s.tenant DESC, s.due_ms DESC, s.seq DESC LIMIT $1
         )"
     )
