@@ -11,6 +11,7 @@
 //! | `$18`, `$19` | patterns for the error and the arguments |
 //! | `$20`, `$21` | the horizon, and whether to return previews |
 //! | `$22` | a pattern for the part of an error that may be searched |
+//! | `$23` | the time after which a step excludes its job |
 
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
@@ -84,6 +85,7 @@ macro_rules! scan {
                         AND ($15 IS NULL OR (SELECT n.seq FROM meshwork.nodes n WHERE n.id = $15) = ANY (ARRAY[s.owner, ", failed_on!(), "]))
                         AND ($18 IS NULL OR s.state <> 0 AND lower(coalesce(substring(s.error, $22), s.error) COLLATE \"C\") ~ $18)
                         AND ($19 IS NULL OR lower(s.arguments COLLATE \"C\") ~ $19)
+                        AND ($23 IS NULL OR NOT EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id AND t.at_ms > $23 OFFSET 0))
                     THEN true ELSE false END AS is_match
                     FROM entries s WHERE s.bytes - s.size < $2 OFFSET 0
                 ) m WHERE m.is_match OR m.is_last LIMIT $3
@@ -291,6 +293,7 @@ fn query(scan: &Scan) -> Step<'static> {
         scan.horizon.seq,
         scan.has_previews,
         query.ignores_quotes.then(before_quotes_pattern),
+        scan.steps_until_ms,
     )
 }
 
@@ -340,12 +343,12 @@ impl Read for ListJobs {
 
 impl Read for ReadHorizon {
     fn query(&self) -> Step<'_> {
-        step!("SELECT coalesce(max(seq), 0) FROM meshwork.jobs")
+        step!("SELECT coalesce(max(seq), 0), meshwork.unix_ms() FROM meshwork.jobs")
     }
 
     fn response(&self, rows: &[Row]) -> Result<Horizon, RowError> {
-        let seq = rows.first().map(|row| row.try_get(0)).transpose()?;
-        Ok(Horizon { seq: seq.unwrap_or(0), ..Horizon::NONE })
+        let row = rows.first().ok_or("the server returned no row")?;
+        Ok(Horizon { seq: row.try_get(0)?, at_ms: row.try_get(1)?, ..Horizon::NONE })
     }
 }
 

@@ -91,6 +91,7 @@ pub(super) const BODY: &str = "
         ), j.arguments
     FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN handlers h ON h.seq = s.handler
     LEFT JOIN nodes o ON o.seq = s.owner WHERE s.seq = ?1";
+const STEPS_AFTER: &str = "SELECT 1 FROM meshwork_steps WHERE job = ?1 AND at_ms > ?2";
 const NEWEST: &str = "SELECT seq, enqueued_ms FROM jobs ORDER BY seq DESC LIMIT 1";
 const SEQ: &str = "SELECT seq FROM jobs WHERE id = ?1";
 const PREREQUISITES: &str = "
@@ -269,10 +270,15 @@ impl Reader<'_> {
             failed_on: text(row, 16)?,
             arguments: row.get_ref(17)?.as_str()?,
         };
-        if self.scanner.matches_body(&body) {
+        if self.scanner.matches_body(&body) && !self.has_new_steps(row.get(0)?)? {
             self.scanner.add(hit(self.tx, row, self.scan.has_previews)?);
         }
         Ok(())
+    }
+
+    fn has_new_steps(&self, seq: i64) -> rusqlite::Result<bool> {
+        let Some(until_ms) = self.scan.steps_until_ms else { return Ok(false) };
+        self.tx.connection.prepare_cached(STEPS_AFTER)?.exists([seq, until_ms])
     }
 }
 
@@ -320,8 +326,9 @@ impl Operation for ReadHorizon {
         let mut newest = tx.connection.prepare_cached(NEWEST)?;
         let newest = newest.query_row([], |row| <(i64, i64)>::try_from(row)).optional()?;
         let (seq, newest_ms) = newest.unwrap_or_default();
+        let at_ms = number(tx.now.unix_ms);
         // The newest job is later than now if the wall clock has been set back.
-        Ok(Ok(Horizon { seq, accepted_ms: newest_ms.max(number(tx.now.unix_ms)) }))
+        Ok(Ok(Horizon { seq, at_ms, accepted_ms: newest_ms.max(at_ms) }))
     }
 }
 

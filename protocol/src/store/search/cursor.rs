@@ -72,6 +72,8 @@ impl Place {
 pub struct Horizon {
     /// The position of the newest job.
     pub seq: i64,
+    /// The time itself, on the store's wall clock.
+    pub at_ms: i64,
     /// The latest time of acceptance. Only SQLite needs it, because it reuses the positions of the
     /// newest jobs once they are deleted.
     pub accepted_ms: i64,
@@ -79,7 +81,7 @@ pub struct Horizon {
 
 impl Horizon {
     /// Excludes no job.
-    pub const NONE: Self = Self { seq: i64::MAX, accepted_ms: i64::MAX };
+    pub const NONE: Self = Self { seq: i64::MAX, at_ms: i64::MAX, accepted_ms: i64::MAX };
 }
 
 /// Reads the store's current [`Horizon`].
@@ -127,11 +129,16 @@ impl SearchCursor {
     fn decode(text: &str) -> Option<Self> {
         let mut buffer = [0; 256];
         let text = str::from_utf8(Base64UrlUnpadded::decode(text, &mut buffer).ok()?).ok()?;
-        let fields: Vec<&str> = text.splitn(8, ' ').collect();
-        let [newest, accepted_ms, source, lane, rank, due_ms, seq, tenant] = fields[..] else {
+        let fields: Vec<&str> = text.splitn(9, ' ').collect();
+        let [newest, at_ms, accepted_ms, source, lane, rank, due_ms, seq, tenant] = fields[..]
+        else {
             return None;
         };
-        let horizon = Horizon { seq: newest.parse().ok()?, accepted_ms: accepted_ms.parse().ok()? };
+        let horizon = Horizon {
+            seq: newest.parse().ok()?,
+            at_ms: at_ms.parse().ok()?,
+            accepted_ms: accepted_ms.parse().ok()?,
+        };
         let place = Place {
             source: *Source::ALL.get(source.parse::<usize>().ok()?)?,
             lane: lane.parse().ok()?,
@@ -146,10 +153,12 @@ impl SearchCursor {
 
 impl fmt::Display for SearchCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Horizon { seq: newest, accepted_ms } = self.horizon;
+        let Horizon { seq: newest, at_ms, accepted_ms } = self.horizon;
         let Place { source, lane, rank, tenant, due_ms, seq } = &self.place;
         let source = *source as u8;
-        let text = format!("{newest} {accepted_ms} {source} {lane} {rank} {due_ms} {seq} {tenant}");
+        let text = format!(
+            "{newest} {at_ms} {accepted_ms} {source} {lane} {rank} {due_ms} {seq} {tenant}"
+        );
         let mut buffer = vec![0; Base64UrlUnpadded::encoded_len(text.as_bytes())];
         f.write_str(
             Base64UrlUnpadded::encode(text.as_bytes(), &mut buffer).map_err(|_| fmt::Error)?,

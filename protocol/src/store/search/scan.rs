@@ -26,6 +26,8 @@ pub struct Scan {
     pub horizon: Horizon,
     /// Reverses the order of [`Source::SetAside`].
     pub is_oldest_first: bool,
+    /// Excludes jobs that have stored a step after this time, on the store's wall clock.
+    pub steps_until_ms: Option<i64>,
     /// Whether to return the beginning of each job's arguments.
     pub has_previews: bool,
     /// The maximum number of jobs, at least 1.
@@ -106,6 +108,7 @@ impl From<&ListJobs> for Scan {
             from: Place { seq, ..Place::start(source) },
             horizon: Horizon::NONE,
             is_oldest_first: false,
+            steps_until_ms: None,
             has_previews: false,
             max: list.max.clamp(1, LIST_MAX),
             rows: if source == Source::Accepted { LIST_LOOK_MAX } else { u64::MAX },

@@ -17,7 +17,7 @@ pub struct Walk {
     query: Arc<JobQuery>,
     sources: Vec<Source>,
     horizon: Horizon,
-    is_oldest_first: bool,
+    action: Option<BulkAction>,
     /// `None` at the end.
     place: Option<Place>,
 }
@@ -29,21 +29,20 @@ impl Walk {
         let sources = Source::of(&query);
         let source = sources.iter().copied().find(|source| *source >= place.source);
         let place = source.map(|it| if it == place.source { place } else { Place::start(it) });
-        Self { query: query.into(), sources, horizon, is_oldest_first: false, place }
+        Self { query: query.into(), sources, horizon, action: None, place }
     }
 
     /// Searches the jobs of `query` that `action` applies to.
     ///
     /// A retry takes the oldest job first, which requeues prerequisites before their dependants and
-    /// keeps the order of serial keys. A deletion takes dependants first, which frees their
-    /// prerequisites.
+    /// keeps the order of serial keys. Running jobs early skips those that have stored a step since
+    /// the horizon, because a job that it has woken may be asleep again further along the index.
     pub fn for_action(action: BulkAction, query: &JobQuery, cursor: SearchCursor) -> Self {
         let applies = |status: &JobStatus| query.has_status(*status) && action.applies_to(*status);
         let statuses: Vec<JobStatus> = JobStatus::ALL.into_iter().filter(applies).collect();
         let has_jobs = !statuses.is_empty();
         let walk = Self::new(JobQuery { statuses, ..query.clone() }, Some(cursor));
-        let is_oldest_first = action == BulkAction::Retry;
-        Self { is_oldest_first, place: walk.place.filter(|_| has_jobs), ..walk }
+        Self { action: Some(action), place: walk.place.filter(|_| has_jobs), ..walk }
     }
 
     /// Returns the next request, for up to `max` jobs, or `None` at the end of the search.
@@ -52,7 +51,8 @@ impl Walk {
             query: self.query.clone(),
             from: self.place.clone()?,
             horizon: self.horizon,
-            is_oldest_first: self.is_oldest_first,
+            is_oldest_first: self.action == Some(BulkAction::Retry),
+            steps_until_ms: (self.action == Some(BulkAction::RunNow)).then_some(self.horizon.at_ms),
             has_previews: false,
             max: max.max(1),
             rows: SCAN_ROWS_MAX,

@@ -94,7 +94,9 @@ impl Apply<Scan> for JobTable {
                 return Ok(scanner.finish(false));
             }
             scanner.reach(Place { seq, ..Place::start(source) }, 1);
-            if row.matches(now, seq, &mut scanner) {
+            let has_step_after = |ms| row.steps.iter().any(|step| step.at_ms.cast_signed() > ms);
+            if !m.steps_until_ms.is_some_and(has_step_after) && row.matches(now, seq, &mut scanner)
+            {
                 scanner.add(row.hit(now, m.has_previews));
             }
         }
@@ -110,8 +112,9 @@ impl Apply<ListJobs> for JobTable {
 }
 
 impl Apply<ReadHorizon> for JobTable {
-    fn apply(&mut self, _: StoreTime, ReadHorizon: &ReadHorizon) -> StoreResult<Horizon> {
-        Ok(Horizon { seq: self.next_seq.cast_signed() - 1, ..Horizon::NONE })
+    fn apply(&mut self, now: StoreTime, ReadHorizon: &ReadHorizon) -> StoreResult<Horizon> {
+        let (seq, at_ms) = (self.next_seq.cast_signed() - 1, now.unix_ms.cast_signed());
+        Ok(Horizon { seq, at_ms, ..Horizon::NONE })
     }
 }
 

@@ -133,6 +133,34 @@ pub(super) async fn run_now_ends_a_sleep_but_no_pause_limit_or_expiry(t: Subject
     claims(&t, &a, &[5]).await;
 }
 
+pub(super) async fn a_bulk_action_ends_only_one_sleep_of_each_job(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let sleep = async |job: &ClaimedJob, name: &str, ms| {
+        let (claim, delay) = (job.claim(), Duration::from_millis(ms));
+        start(&t.store, &a, vec![claim]).await;
+        let step = SaveStep { claim, name: name.into(), value: StepValue::SleepMs(ms) };
+        assert_eq!(ask(&t.store, step).await, Ok(true));
+        let disposition = Disposition::Snoozed { delay, reason: name.into() };
+        finish(&t.store, vec![Ended { claim, disposition }]).await;
+    };
+    add(&t, &a, [spec(0)]).await;
+    sleep(&claims(&t, &a, &[0]).await[0], "long", 3 * HOUR_MS).await;
+    // These fill the first step, so that the second one passes the end of a shorter sleep.
+    let others = BULK_STEP_MAX as u64;
+    add(&t, &a, (1..=others).map(|n| delayed(n, 2 * HOUR_MS))).await;
+    let scheduled = with_status(&[JobStatus::Scheduled]);
+    let sleep_again = async |_: &[JobId]| {
+        t.clock.advance(Duration::from_millis(1));
+        let claimed = claim_due(&t.store, &a, 1_000).await;
+        if let Some(job) = claimed.iter().find(|job| job.spec.id == id(0)) {
+            sleep(job, "short", HOUR_MS).await;
+        }
+    };
+    let done = to_the_end(&t, BulkAction::RunNow, &scheduled, None, sleep_again).await;
+    assert_eq!(done, (others + 1, 0));
+    finds(&t, &scheduled, &[0]).await;
+}
+
 pub(super) async fn delete_spares_running_jobs_and_needed_outcomes(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let success = || Disposition::Succeeded("1".into());

@@ -190,6 +190,7 @@ cases! {
     bulk {
         run_now_keeps_attempts_and_dependants_and_jumps_no_other_job,
         run_now_ends_a_sleep_but_no_pause_limit_or_expiry,
+        a_bulk_action_ends_only_one_sleep_of_each_job,
         delete_spares_running_jobs_and_needed_outcomes,
         delete_frees_serial_unique_and_debounce_keys,
         a_bulk_action_changes_each_job_once_although_it_fails_again,
