@@ -85,7 +85,8 @@ impl Mesh {
     /// dependants. A running job is left alone. A job whose outcome an unfinished dependant may read
     /// is cancelled if necessary, but stays in the store.
     ///
-    /// The outcome of a deleted job can no longer be read, and its id can be used again.
+    /// The outcome of a deleted job can no longer be read. Give a replacement a new id, because a
+    /// job with the same id repeats the deleted job's [fencing tokens](crate::JobContext::fencing_token).
     ///
     /// # Errors
     ///

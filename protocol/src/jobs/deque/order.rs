@@ -160,7 +160,8 @@ impl Deque {
         self.tenants.may_begin(&self.gates)
     }
 
-    /// Adds jobs. Of two claims to one job the greater token stays.
+    /// Adds jobs. Of two claims to one job the greater token stays. A job replaces an older one with
+    /// its id whatever their tokens are, because that one was deleted and the tokens began again.
     pub fn push_sorted(&mut self, entries: Vec<Entry>) {
         for entry in entries {
             self.push(entry);
@@ -169,7 +170,8 @@ impl Deque {
 
     fn push(&mut self, entry: Entry) {
         if let Some(&held) = self.by_id.get(&entry.job.spec.id) {
-            if self.classes[held.class][&held.place].job.token >= entry.job.token {
+            let (old, new) = (&self.classes[held.class][&held.place].job, &entry.job);
+            if old.token >= new.token && old.spec.enqueued_ms >= new.spec.enqueued_ms {
                 return;
             }
             self.remove(held);
@@ -691,6 +693,18 @@ mod tests {
         let only = deque.drain();
         assert_eq!((only.len(), only[0].job.token.0), (1, 3));
         assert!(deque.is_empty() && deque.pop(at_ms(9)).is_none());
+    }
+
+    #[test]
+    fn a_job_replaces_the_deleted_job_whose_id_it_has() {
+        for deleted_token in [1, 2] {
+            let mut deque = deque(0, NEVER);
+            let new = claimed(JobSpec { enqueued_ms: 1, arguments: "1".into(), ..spec(1) }, 1);
+            for job in [claimed(spec(1), deleted_token), new.clone()] {
+                deque.push_sorted(vec![Entry { job, ..entry(1, true, 0) }]);
+            }
+            assert_eq!(deque.drain(), [Entry { job: new, ..entry(1, true, 0) }]);
+        }
     }
 
     fn tenant(n: u8) -> Tenant {
