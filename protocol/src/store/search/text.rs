@@ -3,30 +3,44 @@
 /// PostgreSQL cannot store NUL, and keeps this symbol in its place.
 const NUL_SYMBOL: char = '\u{2400}';
 
-/// A text to search for.
+/// A text to search for, in each of its spellings.
 #[derive(Clone, Debug)]
-pub struct Needle(String);
+pub struct Needle(Vec<String>);
 
 impl Needle {
     /// Prepares a search for `text`. Returns `None` if there is no text, which restricts nothing.
+    ///
+    /// Some producers of JSON, such as Python and PostgreSQL's `jsonb`, put a space before and after
+    /// each field's name, so a text with such a name is searched for in both styles.
     pub fn new(text: Option<&str>) -> Option<Self> {
-        text.filter(|text| !text.is_empty()).map(|text| Self(folded(text)))
+        let given = folded(text.filter(|text| !text.is_empty())?);
+        let compact = given.replace("\": ", "\":").replace(", \"", ",\"");
+        let spaced = compact.replace("\":", "\": ").replace(",\"", ", \"");
+        let mut spellings = vec![compact, given, spaced];
+        spellings.dedup();
+        Some(Self(spellings))
     }
 
     /// Returns `true` if `text` contains the needle.
     pub fn is_in(&self, text: &str) -> bool {
-        folded(text).contains(&self.0)
+        let text = folded(text);
+        self.0.iter().any(|spelling| text.contains(spelling.as_str()))
     }
 
     /// Returns a POSIX regular expression that finds the needle in a text whose ASCII letters are
     /// in lower case. It has no character classes, so it also works on a text of bytes.
     pub fn pattern(&self) -> String {
         let mut pattern = String::new();
-        for c in self.0.chars() {
-            match capital(c).filter(|_| !c.is_ascii()) {
-                Some(capital) => pattern.extend(['(', '?', ':', c, '|', capital, ')']),
-                None if c.is_ascii_punctuation() => pattern.extend(['\\', c]),
-                None => pattern.push(c),
+        for spelling in &self.0 {
+            if !pattern.is_empty() {
+                pattern.push('|');
+            }
+            for c in spelling.chars() {
+                match capital(c).filter(|_| !c.is_ascii()) {
+                    Some(capital) => pattern.extend(['(', '?', ':', c, '|', capital, ')']),
+                    None if c.is_ascii_punctuation() => pattern.extend(['\\', c]),
+                    None => pattern.push(c),
+                }
             }
         }
         pattern

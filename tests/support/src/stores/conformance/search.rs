@@ -230,6 +230,12 @@ pub(super) async fn search_text_is_literal_and_ignores_case(t: Subject) {
     finds(&t, &query(|it| it.error = Some("L\0Here\nand".into())), &[6]).await;
     finds(&t, &query(|it| it.error = Some("\"x\"".into())), &[3]).await;
     finds(&t, &query(|it| it.arguments = Some("\"n\":6".into())), &[6]).await;
+
+    let json = [r#"{"to":4,"cc":5}"#, r#"{"to": 4, "cc": 5}"#, r#"{"to": 4, "cc": 6}"#];
+    add(&t, &a, (7..).zip(json).map(|(n, it)| JobSpec { arguments: it.into(), ..spec(n) })).await;
+    for needle in [r#""to":4,"cc":5"#, r#""to": 4, "CC":5"#] {
+        finds(&t, &query(|it| it.arguments = Some(needle.into())), &[7, 8]).await;
+    }
 }
 
 pub(super) async fn search_pages_miss_and_repeat_nothing(t: Subject) {
