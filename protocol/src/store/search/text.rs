@@ -11,12 +11,17 @@ impl Needle {
     /// Prepares a search for `text`. Returns `None` if there is no text, which restricts nothing.
     ///
     /// Some producers of JSON, such as Python and PostgreSQL's `jsonb`, put a space before and after
-    /// each field's name, so a text with such a name is searched for in both styles.
+    /// each field's name, so a text with such a name is searched for in both styles. Some also write
+    /// `ë` as `\u00eb`, which is found in the case of `text` and in lower case.
     pub fn new(text: Option<&str>) -> Option<Self> {
-        let given = folded(text.filter(|text| !text.is_empty())?);
-        let compact = given.replace("\": ", "\":").replace(", \"", ",\"");
-        let spaced = compact.replace("\":", "\": ").replace(",\"", ", \"");
-        let mut spellings = vec![compact, given, spaced];
+        let text = text.filter(|text| !text.is_empty())?;
+        let mut spellings = Vec::new();
+        for given in [folded(text), escaped(text), escaped(&folded(text))] {
+            let compact = given.replace("\": ", "\":").replace(", \"", ",\"");
+            let spaced = compact.replace("\":", "\": ").replace(",\"", ", \"");
+            spellings.extend([given, compact, spaced]);
+        }
+        spellings.sort_unstable();
         spellings.dedup();
         Some(Self(spellings))
     }
@@ -45,6 +50,15 @@ impl Needle {
         }
         pattern
     }
+}
+
+/// Escapes the characters beyond ASCII as JSON does, and puts the others in lower case.
+fn escaped(text: &str) -> String {
+    let unit = |unit: u16| match u8::try_from(unit) {
+        Ok(byte) if byte.is_ascii() => folded(&char::from(byte).to_string()),
+        _ => format!("\\u{unit:04x}"),
+    };
+    text.encode_utf16().map(unit).collect()
 }
 
 fn only(mut chars: impl Iterator<Item = char>) -> Option<char> {
@@ -77,6 +91,14 @@ mod tests {
         let is_in = |needle, text| Needle::new(Some(needle)).unwrap().is_in(text);
         assert!(is_in("éCOLE", "l'École") && is_in("ЖУК", "жук") && is_in("a\0", "A\0"));
         assert!(!is_in("ss", "ß") && !is_in("k", "\u{212a}") && !is_in("e", "é"));
-        assert_eq!(Needle::new(Some("É.ß a\0")).unwrap().pattern(), "(?:é|É)\\.ß a\u{2400}");
+        let pattern = Needle::new(Some("É.ß a\0")).unwrap().pattern();
+        assert_eq!(pattern, r"\\u00c9\.\\u00df a␀|\\u00e9\.\\u00df a\\u2400|(?:é|É)\.ß a␀");
+    }
+
+    #[test]
+    fn json_is_found_as_python_writes_it() {
+        let json = r#"{"id": 4, "name": "Zo\u00eb \uD83D\uDE00"}"#;
+        let is_in = |needle| Needle::new(Some(needle)).unwrap().is_in(json);
+        assert!(is_in(r#"4,"name":"zoë"#) && is_in("ZOË 😀") && !is_in("zoé"));
     }
 }

@@ -236,6 +236,8 @@ pub(super) async fn search_text_is_literal_and_ignores_case(t: Subject) {
     for needle in [r#""to":4,"cc":5"#, r#""to": 4, "CC":5"#] {
         finds(&t, &query(|it| it.arguments = Some(needle.into())), &[7, 8]).await;
     }
+    add(&t, &a, [JobSpec { arguments: r#""Zo\u00eb""#.into(), ..spec(10) }]).await;
+    finds(&t, &query(|it| it.arguments = Some("zoë".into())), &[10]).await;
 }
 
 pub(super) async fn search_pages_miss_and_repeat_nothing(t: Subject) {
