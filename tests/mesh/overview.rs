@@ -10,7 +10,7 @@ use meshwork::metrics::prometheus_client::encoding::text::encode;
 use meshwork::metrics::prometheus_client::registry::Registry;
 use meshwork::{AttentionKind, Enqueue, Mesh, Overviews, Store};
 use meshwork_actors::store::messages::{AskStore, Call, StoreHandle};
-use meshwork_protocol::overview::census::CLAIM_MS;
+use meshwork_protocol::overview::census::{CLAIM_MS, FORCED_BURST};
 use meshwork_protocol::schedule::{CatchUp, Definition, Record, ScheduleSource};
 use meshwork_protocol::store::census::{ClaimCensus, ReadCensus};
 use meshwork_protocol::store::{Request, SetPaused, StoreResult, SwapSchedule};
@@ -124,6 +124,20 @@ async fn changes_show_before_the_census_expires() {
     assert_eq!(here.get().await.totals.due, 1);
     eventually("the count is shared", async || there.get().await.totals.due == 1).await;
     assert_eq!(counts(), 2);
+}
+
+#[actix::test]
+async fn a_long_series_of_changes_stops_forcing_counts() {
+    let mut t = Subject::memory();
+    let counts = spy(&mut t.store.basis);
+    let node = overviews(&t.store);
+    node.get().await;
+    for is_paused in [true, false].repeat(15) {
+        t.store.call(SetPaused { queue: "default".parse().unwrap(), is_paused }).await.unwrap();
+        node.invalidate();
+        assert_eq!(node.get().await.queues[0].paused_ms.is_some(), is_paused);
+    }
+    assert_eq!(counts() as u64, 1 + FORCED_BURST);
 }
 
 #[actix::test]

@@ -36,6 +36,15 @@ pub const CLAIM_MS: u64 = 10_000;
 /// Once a census has been expired for this long, a caller waits for the next one.
 const OUTDATED_MS: u64 = 5_000;
 
+/// How many counts in a row the changes through one node can force.
+pub const FORCED_BURST: u64 = 10;
+
+/// After such a burst, a node forces one count in this many lifetimes of a census.
+const FORCED_EVERY: u64 = 5;
+
+/// Behind a snapshot of this age, a scan may step over far more index entries than it returns jobs.
+const SNAPSHOT_COSTLY_MS: u64 = 10_000;
+
 /// One count of the store, as the shared row holds it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Census {
@@ -84,7 +93,9 @@ impl Census {
     /// Prepares the findings of a count that `took` this long for sharing.
     pub fn new(findings: Findings, took: Duration, previous_labels: &[QueueName]) -> Self {
         let Findings { counted_ms, mut queues, totals, attention, cost_max, .. } = findings;
-        let lifetime = (took.min(cost_max) * LIFETIME_PER_COST).clamp(LIFETIME_MIN, LIFETIME_MAX);
+        let has_old_snapshot = findings.oldest_snapshot_ms >= Some(SNAPSHOT_COSTLY_MS);
+        let cost = if has_old_snapshot { took } else { took.min(cost_max) };
+        let lifetime = (cost * LIFETIME_PER_COST).clamp(LIFETIME_MIN, LIFETIME_MAX);
         queues.sort_by_key(rank);
         let labels = labels(&queues, previous_labels);
         queues.sort_by_cached_key(|row| labels.binary_search(&row.queue).is_err());
@@ -124,4 +135,25 @@ pub fn claim(row: &CensusRow, census: Option<&Census>) -> Option<ClaimCensus> {
     // A claim that ends later than a new one would was made before the clock was set back.
     let is_claimed = now_ms < claimed_until_ms && claimed_until_ms <= until_ms;
     (!is_valid && !is_claimed).then_some(ClaimCensus { version, claimed_until_ms, until_ms })
+}
+
+/// Limits the counts that changes force, because a program may cancel jobs or set limits all the time.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ForcedCounts {
+    /// When a whole burst is available again.
+    rested_ms: u64,
+}
+
+impl ForcedCounts {
+    /// Returns `true` if a change may force a count now, although `census` has not expired.
+    pub fn admit(&mut self, census: Option<&Census>, now_ms: u64) -> bool {
+        let lifetime_ms = census.map_or(0, |it| it.expires_ms.saturating_sub(it.counted_ms));
+        let (min, max) = (LIFETIME_MIN.as_millis() as u64, LIFETIME_MAX.as_millis() as u64);
+        let price_ms = FORCED_EVERY * lifetime_ms.clamp(min, max);
+        // The cap applies if counting has become cheaper, or if the clock was set back.
+        let debt_ms = self.rested_ms.saturating_sub(now_ms).min(FORCED_BURST * price_ms);
+        let is_admitted = debt_ms + price_ms <= FORCED_BURST * price_ms;
+        self.rested_ms = now_ms + debt_ms + if is_admitted { price_ms } else { 0 };
+        is_admitted
+    }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::attention::{self, Attention, ITEMS_MAX};
-use super::census::Census;
+use super::census::{Census, ForcedCounts};
 use super::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
 use crate::id::{NodeId, QueueName};
 use crate::member::MemberState;
@@ -85,6 +85,8 @@ pub struct Facts {
     pub now_ms: u64,
     /// The newest census.
     pub census: Option<Arc<Census>>,
+    /// The counts that changes through this node have forced.
+    pub forced: ForcedCounts,
     /// The paused queues, with the times at which they were paused.
     pub paused: Vec<(QueueName, u64)>,
     /// The nodes that hold a lease, or `None` if they have never been read.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::attention::{Ticks, missed_schedule};
-use super::census::{CLAIM_MS, Census, LABELS_MAX, QUEUES_MAX, claim};
+use super::census::{CLAIM_MS, Census, ForcedCounts, LABELS_MAX, QUEUES_MAX, claim};
 use super::compose::{Facts, Viewpoint, compose};
 use super::count::{Budget, Count, Findings};
 use super::sample::{cells, landmarks, recent};
@@ -171,6 +171,23 @@ fn a_census_lasts_in_proportion_to_its_cost() {
         [2_000, 15_000, 120_000]
     );
     assert_eq!(lifetime(5_000, 1), 2_000, "a stall is not a cost");
+
+    let held_back = Findings { oldest_snapshot_ms: Some(MINUTE_MS), ..Findings::default() };
+    assert_eq!(Census::new(held_back, Duration::from_millis(500), &[]).expires_ms, 75_500);
+}
+
+#[test]
+fn constant_changes_force_few_counts() {
+    let mut forced = ForcedCounts::default();
+    // One change per second, for a minute. Returns the seconds at which a count was forced.
+    let mut minute = |from_ms: u64, lifetime_ms| {
+        let census = Census { expires_ms: lifetime_ms, ..Census::default() };
+        (0..60).filter(|s| forced.admit(Some(&census), from_ms + s * 1_000)).collect::<Vec<u64>>()
+    };
+    assert_eq!(minute(NOW_MS, 30_000), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    assert_eq!(minute(NOW_MS + 2 * MINUTE_MS, 30_000), [30]);
+    assert_eq!(minute(NOW_MS + 3 * MINUTE_MS, 2_000), [10, 20, 30, 40, 50]);
+    assert_eq!(minute(NOW_MS, 2_000), [10, 20, 30, 40, 50], "the clock was set back");
 }
 
 #[test]

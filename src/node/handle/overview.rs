@@ -12,8 +12,8 @@ impl Mesh {
     /// One node counts the jobs and shares the result through the store, so calling this often or on
     /// many nodes is cheap. The counts are normally up to 3 seconds old, and older under a large
     /// backlog; see [`Overview::counted_ms`]. Numbers above about 5,000 are
-    /// [estimates](crate::Workload::estimated). A queue that was paused or a limit that was set
-    /// through this node shows at once.
+    /// [estimates](crate::Workload::estimated). A queue that was paused through this node shows at
+    /// once, and so does a limit, unless it is one of a long series of changes.
     ///
     /// The first call, and one after a pause of some seconds, waits up to 2.5 seconds for a current
     /// count. Other calls return immediately. If the store is unavailable, the result has the last

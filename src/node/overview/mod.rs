@@ -50,6 +50,8 @@ impl Overviews {
     }
 
     /// Makes the next overview count the jobs again. Call this after an operator's change.
+    ///
+    /// If changes keep coming, they show only with the next regular count.
     pub fn invalidate(&self) {
         self.0.invalidate();
     }

@@ -57,7 +57,7 @@ type Counted = StoreResult<Option<(Census, StoreResult<()>)>>;
 #[derive(Default)]
 struct Refresher {
     facts: Facts,
-    /// The number of invalidations that the census reflects.
+    /// The number of invalidations that need no further count.
     changes: u64,
     /// The version of the shared row that was read last.
     version: i64,
@@ -76,15 +76,14 @@ impl Refresher {
             && let Some(watcher) = shared.watcher()
         {
             let changes = shared.changes();
-            let is_forced = changes > self.changes;
             let nodes_age_max = match watcher {
-                _ if is_forced => Duration::ZERO,
+                _ if changes > self.changes => Duration::ZERO,
                 Watcher::Viewer => READ_EVERY,
                 Watcher::Scraper => NODES_EVERY,
             };
             let row = self.read(&shared.store, nodes_age_max).await;
             if let Some(row) = &row {
-                self.count_if_due(&shared.store, row, changes, is_forced);
+                self.count_if_due(&shared.store, row, changes);
             }
             let is_outdated = self.publish(&shared);
             let is_awaited = is_outdated && self.facts.error.is_none() && self.counting.is_empty();
@@ -140,19 +139,22 @@ impl Refresher {
         }
     }
 
-    /// Starts a count if the census has expired, or if `is_forced` by a change on this node.
-    fn count_if_due(
-        &mut self,
-        store: &StoreHandle,
-        row: &CensusRow,
-        changes: u64,
-        is_forced: bool,
-    ) {
-        let claim = claim(row, self.facts.census.as_deref()).filter(|_| !is_forced);
+    /// Starts a count if the census has expired, or if one of the `changes` on this node forces it.
+    fn count_if_due(&mut self, store: &StoreHandle, row: &CensusRow, changes: u64) {
         let has_failed =
             self.count_error.as_ref().is_some_and(|(_, at)| at.elapsed() < RETRY_AFTER);
-        if self.counting.is_empty() && !has_failed && (is_forced || claim.is_some()) {
-            let labels = self.facts.census.as_ref().map(|it| it.labels.clone()).unwrap_or_default();
+        if has_failed || !self.counting.is_empty() {
+            return;
+        }
+        let census = self.facts.census.as_deref();
+        let is_forced = changes > self.changes && self.facts.forced.admit(census, row.now_ms);
+        if !is_forced {
+            // The next regular count will reflect any changes, and callers do not wait for it.
+            self.changes = changes;
+        }
+        let claim = claim(row, census).filter(|_| !is_forced);
+        if is_forced || claim.is_some() {
+            let labels = census.map(|it| it.labels.clone()).unwrap_or_default();
             let count = count(store.clone(), claim, self.facts.paused.clone(), labels);
             self.counting.spawn(async move { (changes, count.await) });
         }
