@@ -158,6 +158,22 @@ async fn the_last_census_is_served_while_the_store_is_down() {
 }
 
 #[actix::test]
+async fn a_failed_count_is_an_outage_only_once_the_census_is_outdated() {
+    let (mut t, closed) = (Subject::memory(), Subject::memory());
+    closed.store.close().await;
+    t.store.write_census = closed.store.write_census.clone();
+    let node = overviews(&t.store);
+    let overview = node.get().await;
+    assert_eq!((overview.counted_ms, &overview.store.error), (Some(START_MS), &None));
+
+    t.store.basis = closed.store.basis.clone();
+    drop(node);
+    t.clock.advance(Duration::from_millis(CLAIM_MS));
+    let node = overviews(&t.store);
+    eventually("the failure shows", async || !node.get().await.store.ok).await;
+}
+
+#[actix::test]
 async fn an_overdue_schedule_needs_attention() {
     let t = Subject::memory();
     let definition = Definition {

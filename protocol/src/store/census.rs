@@ -219,7 +219,7 @@ pub struct Tally {
     pub part: Part,
     /// The status of the jobs.
     pub status: JobStatus,
-    /// The handler of their lane.
+    /// The jobs' handler, unless its name is damaged.
     pub handler: Option<HandlerName>,
     /// The jobs' queue.
     pub queue: QueueName,

@@ -180,9 +180,10 @@ impl Refresher {
             }
             None => unix_ms(),
         };
-        let count_error = self.count_error.as_ref().map(|(error, _)| error);
-        facts.error = self.read_error.as_ref().or(count_error).cloned();
         let is_outdated = facts.census.as_ref().is_none_or(|it| it.is_outdated(facts.now_ms));
+        // Until the census expires there may be no further attempt, so the error may be long over.
+        let count_error = self.count_error.as_ref().filter(|_| is_outdated).map(|(error, _)| error);
+        facts.error = self.read_error.as_ref().or(count_error).cloned();
         let view = (shared.view)();
         facts.observe(&view);
         let overview = Arc::new(compose(facts, &view));

@@ -2,12 +2,15 @@
 
 use meshwork_actors::store::census::take_census;
 use meshwork_protocol::overview::count::Budget;
+use meshwork_protocol::store::{ListLimits, ListNodes, WasQueueUsed};
 use meshwork_test_support::cli::place::Place;
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::stores::*;
+use meshwork_test_support::wait::eventually;
 use serde_json::Value;
 
 use super::costs::counted;
+use super::fixtures::client;
 
 /// 5,000 jobs each that are queued, retrying, dead and succeeded.
 const JOBS: &str = "
@@ -35,6 +38,48 @@ async fn a_census_reads_only_its_budget_whatever_the_statistics() {
             )))::bigint FROM pg_stat_user_tables t WHERE relname IN ('jobs', 'job_states')";
         let read = counted(&t, read).await;
         assert!(read < 3_000, "after {statistics}, {read} rows and entries were read");
+    }
+}
+
+#[actix::test]
+async fn listing_the_nodes_does_not_wait_for_a_slow_read() {
+    let t = Subject::postgres().await;
+    register(&t.store, ["a"]).await;
+    let holder = client(&t).await;
+    holder.batch_execute("BEGIN; LOCK meshwork.limits").await.unwrap();
+    let list = async {
+        let waits =
+            "SELECT FROM pg_locks WHERE relation = 'meshwork.limits'::regclass AND NOT granted";
+        eventually("the read waits", async || !holder.query(waits, &[]).await.unwrap().is_empty())
+            .await;
+        let nodes = ask(&t.store, ListNodes).await.unwrap();
+        holder.batch_execute("COMMIT").await.unwrap();
+        nodes.len()
+    };
+    let (limits, nodes) = tokio::join!(ask(&t.store, ListLimits { waiting_max: None }), list);
+    assert_eq!((limits.unwrap().len(), nodes), (0, 1));
+}
+
+#[actix::test]
+async fn jobs_from_sql_are_known_before_they_have_a_lane() {
+    let t = Subject::postgres().await;
+    register(&t.store, ["a"]).await;
+    SERVER.ask(
+        &t.database(),
+        "SELECT meshwork.enqueue('resize', '{}', queue => 'images') FROM generate_series(1, 60);
+         SELECT meshwork.enqueue('resize', '{}', queue => 'later', delay => '1 hour')",
+    );
+    for (queue, was_used) in [("images", true), ("later", true), ("typo", false)] {
+        let asked = WasQueueUsed { queue: queue.parse().unwrap() };
+        assert_eq!(ask(&t.store, asked).await, Ok(was_used), "{queue}");
+    }
+    let sampling = Budget { range: 20, ..Budget::default() };
+    for (budget, jobs) in [(Budget::default(), "60"), (sampling, "about 60")] {
+        let found = take_census(&t.store, budget, &[], &[]).await.unwrap();
+        assert_eq!(
+            found.attention[0].message,
+            format!("No node can run {jobs} jobs in queue images: no node has the handler resize.")
+        );
     }
 }
 

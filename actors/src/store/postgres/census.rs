@@ -21,7 +21,8 @@ use super::task::Task;
 const PARKED: i16 = 9;
 
 /// Groups the first `$2` of some rows in each of the lanes `$1` into the columns of a [`tally`]. The
-/// tenant counts if `$3`. The span of a small group is not worth its two lookups.
+/// tenant counts if `$3`. The span of a small group is not worth its two lookups. In lane 0, only a job's
+/// own row names its handler.
 macro_rules! tallies {
     ($($rows:expr),*) => {
         concat!(
@@ -29,15 +30,16 @@ macro_rules! tallies {
             SELECT g.handler, g.state, g.runs, g.due_by, g.queue, g.tenant, g.limit_key, g.jobs, g.due_ms,
                 (SELECT j.seq FROM meshwork.jobs j WHERE j.id = g.first AND g.jobs >= 8) AS first,
                 (SELECT j.seq FROM meshwork.jobs j WHERE j.id = g.last AND g.jobs >= 8) AS last,
-                (SELECT h.name FROM meshwork.handlers h WHERE h.seq = g.handler) AS name, c.*
+                coalesce(g.name, (SELECT h.name FROM meshwork.handlers h WHERE h.seq = g.handler)) AS name, c.*
             FROM c CROSS JOIN unnest($1::integer[]) l(lane) CROSS JOIN LATERAL (
                 SELECT r.handler, r.state, r.started IS NOT NULL AS runs, r.due_by, r.queue,
                     CASE WHEN $3 THEN r.tenant END AS tenant,
                     CASE WHEN r.state = 2 OR r.state IN (0, 5) AND r.due_by = 9 THEN r.limit_key END AS limit_key,
+                    CASE WHEN r.handler = 0 THEN (SELECT j.handler FROM meshwork.jobs j WHERE j.id = r.id) END AS name,
                     count(*) AS jobs, min(r.due_ms) AS due_ms,
                     (array_agg(r.id))[array_position(array_agg(r.seq), min(r.seq))] AS first,
                     (array_agg(r.id))[array_position(array_agg(r.seq), max(r.seq))] AS last
-                FROM (", $($rows,)* " LIMIT $2) r GROUP BY 1, 2, 3, 4, 5, 6, 7
+                FROM (", $($rows,)* " LIMIT $2) r GROUP BY 1, 2, 3, 4, 5, 6, 7, 8
             ) g"
         )
     };
@@ -105,10 +107,9 @@ const FRONTS: &str = tallies!(
 const SAMPLE: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
     SELECT s.handler, s.state, s.started IS NOT NULL AS runs, s.due_by, s.queue, s.tenant, s.limit_key,
-        1::bigint AS jobs, s.due_ms, u.seq AS first, u.seq AS last,
-        (SELECT h.name FROM meshwork.handlers h WHERE h.seq = s.handler) AS name, c.*
+        1::bigint AS jobs, s.due_ms, u.seq AS first, u.seq AS last, j.handler AS name, c.*
     FROM c CROSS JOIN unnest($1::bigint[]) u(seq)
-    CROSS JOIN LATERAL (SELECT id FROM meshwork.jobs WHERE seq = u.seq OFFSET 0) j
+    CROSS JOIN LATERAL (SELECT id, handler FROM meshwork.jobs WHERE seq = u.seq OFFSET 0) j
     CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = j.id AND state + 0 NOT IN (4, 7) OFFSET 0) s";
 
 const ARRIVALS: &str = "

@@ -238,7 +238,8 @@ tasks! {
     Jobs, Write: SaveStep, ReadSteps;
     // A report never delays a renewal, and does not keep the bulk connection open.
     Jobs, Write: WriteReport, RequestDrain;
-    Bulk, Write: ListNodes;
+    // Behind a slow listing, this read would time out and make the overview report an outage.
+    Jobs, Write: ListNodes;
     Leases, Lease: Renew;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, Foretell;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites;

@@ -75,10 +75,14 @@ const QUEUES: &str = "
         UNION ALL SELECT queue, 0, since_ms FROM meshwork.paused
     ) queues
     GROUP BY queue HAVING sum(waiting) > 0 OR max(since_ms) IS NOT NULL ORDER BY queue";
-/// Reads the jobs only if there is a shared lane, whose queues have no row in `handlers`.
+/// The queues of lane 0 and of shared lanes have no row in `handlers`. Only the latter need all jobs read.
 const WAS_QUEUE_USED: &str = "
     SELECT CASE
         WHEN $1::text = 'default' OR EXISTS (SELECT FROM meshwork.handlers h WHERE h.queue = $1) THEN true
+        WHEN EXISTS (
+            SELECT FROM meshwork.job_states s WHERE s.state = 1 AND s.handler + 0 = 0 AND s.queue = $1
+            UNION ALL SELECT FROM meshwork.job_states s WHERE s.state IN (0, 5) AND s.handler = 0 AND s.queue = $1
+        ) THEN true
         WHEN NOT EXISTS (SELECT FROM meshwork.handlers h WHERE h.queue IN ('', ' ')) THEN false
         ELSE EXISTS (SELECT FROM meshwork.job_states s WHERE s.queue = $1)
     END";
