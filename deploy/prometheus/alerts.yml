@@ -11,6 +11,15 @@ groups:
           summary: "Prometheus cannot scrape {{ $labels.instance }}"
           action: If the node has stopped, find the reason in the last lines of its log and restart it. Other nodes take over the jobs of a stopped node.
 
+      # With service discovery, a node that is gone has no `up` series, and no node is left to export the backlog.
+      - alert: MeshworkNoNodes
+        expr: absent(up{job="meshwork"} == 1) or max(meshwork_attention{kind="no_nodes"} unless on (instance) meshwork_store_up == 0) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: No node is taking jobs, or none can be scraped
+          action: Run `meshwork nodes`. If it lists no node that is alive, start one. Jobs wait in the store meanwhile.
+
       - alert: MeshworkNodeIsolated
         expr: meshwork_isolated == 1
         for: 2m
@@ -157,13 +166,18 @@ groups:
           summary: "The oldest job of queue {{ $labels.queue }} has been due for {{ $value | humanizeDuration }}"
           action: Look on the dashboard's overview for a limit or a missing handler that holds the jobs back. If there is none and all slots are in use, add slots or nodes.
 
-      # An estimated count fluctuates, so it must also have grown by a quarter.
+      # An estimate can jump by thousands although no job has died. It must therefore have grown by a quarter,
+      # and the nodes' exact counters must confirm that jobs are dying.
       - alert: MeshworkDeadJobsGrowing
         expr: >
           max by (queue) (meshwork_queue_jobs{state="dead"}) - max by (queue) (meshwork_queue_jobs{state="dead"} offset 1h) > 100
           unless on (queue) (
             max by (queue) (meshwork_queue_jobs{state="dead"}) < 1.25 * max by (queue) (meshwork_queue_jobs{state="dead"} offset 1h)
             and on (queue) max_over_time(meshwork_queue_estimated[65m]) == 1
+          )
+          unless on (queue) (
+            max_over_time(meshwork_queue_estimated[65m]) == 1
+            unless on () sum(increase(meshwork_jobs_failed_total[1h])) > 100
           )
         for: 5m
         labels: {severity: critical}

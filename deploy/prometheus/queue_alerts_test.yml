@@ -56,6 +56,7 @@ tests:
       - {series: 'meshwork_queue_estimated{instance="a",queue="huge"}', values: 1+0x80}
       - {series: 'meshwork_queue_jobs{instance="a",queue="flood",state="dead"}', values: 100000+1000x80}
       - {series: 'meshwork_queue_estimated{instance="a",queue="flood"}', values: 1+0x80}
+      - {series: 'meshwork_jobs_failed_total{instance="a",node="a"}', values: 0+1003x80}
     alert_rule_test:
       - eval_time: 70m
         alertname: MeshworkDeadJobsGrowing
@@ -68,6 +69,30 @@ tests:
             exp_annotations:
               summary: Queue flood has 60000 more dead jobs than an hour ago
               action: Run `meshwork dead` to see the jobs grouped by error. Pause the queue with `meshwork pause` while you fix the cause, then retry the jobs.
+
+  # No job dies, but the sample happens to hit one of the few dead jobs of `small`.
+  - interval: 1m
+    input_series:
+      - {series: 'meshwork_queue_jobs{instance="a",queue="small",state="dead"}', values: 3+0x59 4096+0x20}
+      - {series: 'meshwork_queue_estimated{instance="a",queue="small"}', values: 1+0x80}
+      - {series: 'meshwork_jobs_failed_total{instance="a",node="a"}', values: 9000+0x80}
+    alert_rule_test:
+      - {eval_time: 70m, alertname: MeshworkDeadJobsGrowing, exp_alerts: []}
+
+  # The only node disappears from service discovery at minute 10.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="meshwork",instance="a"}', values: 1+0x9 stale}
+      - {series: 'meshwork_attention{instance="a",kind="no_nodes"}', values: 0+0x9 stale}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: MeshworkNoNodes, exp_alerts: []}
+      - eval_time: 16m
+        alertname: MeshworkNoNodes
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: No node is taking jobs, or none can be scraped
+              action: Run `meshwork nodes`. If it lists no node that is alive, start one. Jobs wait in the store meanwhile.
 
   # Each kind of attention begins at another time. From minute 30 on, the failing node quarantines itself.
   - interval: 1m

@@ -24,7 +24,7 @@ function tiles({ totals, queues, nodes }) {
   const notes = {
     due: oldest > 0 ? `oldest ${span(oldest)}` : "ready to start",
     scheduled: "for later",
-    running: `of ${whole(slots)} slots`,
+    running: `the nodes have ${whole(slots)} slots`,
     retrying: "backing off",
     dead: "given up",
   };

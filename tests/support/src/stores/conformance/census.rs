@@ -133,6 +133,21 @@ pub(super) async fn a_census_estimates_only_what_exceeds_its_budget(t: Subject) 
     assert_eq!((numbers(&exact), exact.estimated), ([639, 200, 0, 0, 300], vec![]));
 }
 
+pub(super) async fn a_census_reads_the_newest_dead_jobs(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let queue = |n| if (50..53).contains(&n) { "small" } else { "large" };
+    store(&t, (0..100).map(|n| in_queue(n, queue(n)))).await;
+    claim_due(&t.store, &a, 100).await;
+    start(&t.store, &a, (0..100).map(|n| claim(n, 1)).collect()).await;
+    for dying in ["large", "small"] {
+        let jobs = (0..100).filter(|n| queue(*n) == dying);
+        finish(&t.store, jobs.map(|n| ended(n, Disposition::Dead("no".into()))).collect()).await;
+        t.clock.advance(SECOND);
+    }
+    let found = census(&t, Budget { samples: 1, ..SMALL }).await;
+    assert_eq!(rows(&found)[2], ("small", [0, 0, 0, 0, 3], None));
+}
+
 pub(super) async fn a_scan_reads_no_more_jobs_than_it_is_asked_to(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let of_tenant = |n| JobSpec { tenant: format!("t{n}").parse().unwrap(), ..spec(n) };

@@ -232,6 +232,7 @@ cases! {
         a_census_counts_each_status_of_each_queue,
         a_census_tells_many_queues_apart,
         a_census_estimates_only_what_exceeds_its_budget,
+        a_census_reads_the_newest_dead_jobs,
         a_scan_reads_no_more_jobs_than_it_is_asked_to,
         a_census_finds_unserved_jobs_and_reached_limits,
         one_reader_of_the_census_row_wins_the_right_to_count,
