@@ -176,6 +176,12 @@ pub(super) fn of_nodes(nodes: &[NodeOverview]) -> impl Iterator<Item = Attention
         } else if it.quarantined.is_empty() {
             return None;
         } else {
+            // The node runs few jobs of these handlers now, so its last error may be another one's.
+            let is_related = |scope: &String| {
+                let handler = scope.split_once(" (tenant ").map_or(scope.as_str(), |it| it.0);
+                it.last_error.as_ref().is_some_and(|it| it.starts_with(&format!("{handler}: ")))
+            };
+            let error = if it.quarantined.iter().any(is_related) { error.as_str() } else { "" };
             let message = format!(
                 "Node {node} is in quarantine for {}, because these jobs fail there and not on other nodes.{error}",
                 it.quarantined.join(", "),

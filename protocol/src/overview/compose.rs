@@ -189,7 +189,7 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
         kind: facts.kind,
         ok: facts.error.is_none(),
         error: facts.error.clone(),
-        round_trip_ms: facts.round_trip_ms,
+        round_trip_ms: facts.round_trip_ms.filter(|_| facts.error.is_none()),
         size_bytes: census.size_bytes,
         oldest_snapshot_ms: census.oldest_snapshot_ms,
     };

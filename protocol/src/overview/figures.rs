@@ -128,7 +128,8 @@ pub struct StoreOverview {
     pub ok: bool,
     /// Why they did not.
     pub error: Option<String>,
-    /// How long the latest small read took, including its wait behind other requests.
+    /// How long the latest small read took, including its wait behind other requests. It is `None`
+    /// while there is an error.
     pub round_trip_ms: Option<f64>,
     /// The size of the SQLite file, or of the PostgreSQL tables with their indexes.
     pub size_bytes: Option<u64>,

@@ -287,6 +287,22 @@ fn a_node_is_failing_only_if_others_are_not() {
 }
 
 #[test]
+fn a_quarantine_quotes_only_an_error_of_its_handlers() {
+    for (scope, error, is_quoted) in [
+        ("mail", "mail: disk full", true),
+        ("mail (tenant acme)", "mail: disk full", true),
+        ("mail", "mailer: card declined", false),
+    ] {
+        let (quarantined, last_error) = (vec![scope.into()], Some(error.into()));
+        let found = messages(&facts(
+            vec![NodeStatus { quarantined, last_error, ..node("a", 1.0, 0.0) }],
+            0,
+        ));
+        assert_eq!(found[0].1.ends_with(error), is_quoted, "{found:?}");
+    }
+}
+
+#[test]
 fn a_crashed_node_is_listed_for_a_while_after_its_lease() {
     let states = [("a", MemberState::Suspect), ("b", MemberState::Dead), ("c", MemberState::Left)];
     let members = states.map(|(name, state)| (name.parse().unwrap(), state)).into();
@@ -323,6 +339,8 @@ fn a_store_in_trouble_needs_attention() {
         messages(&down),
         [critical("The store is unavailable, so the counts are 40 seconds old: refused")]
     );
+    let down = Facts { round_trip_ms: Some(3.7), ..down };
+    assert_eq!(compose(&down, &Viewpoint::default()).store.round_trip_ms, None);
     let slow = Facts { round_trip_ms: Some(1_500.0), ..healthy.clone() };
     assert_eq!(messages(&slow), [warning("The store is slow: a small read took 1.5 seconds.")]);
     let census = Census { oldest_snapshot_ms: Some(11 * MINUTE_MS), ..Census::default() };
