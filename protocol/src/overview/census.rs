@@ -140,8 +140,11 @@ pub fn claim(row: &CensusRow, census: Option<&Census>) -> Option<ClaimCensus> {
 /// Limits the counts that changes force, because a program may cancel jobs or set limits all the time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ForcedCounts {
-    /// When a whole burst is available again.
-    rested_ms: u64,
+    /// The part of the burst that is used up. It is kept in counts and not in time, because every
+    /// census has a different lifetime.
+    spent: u64,
+    /// When the wait for the next count of the burst began.
+    since_ms: u64,
 }
 
 impl ForcedCounts {
@@ -149,11 +152,13 @@ impl ForcedCounts {
     pub fn admit(&mut self, census: Option<&Census>, now_ms: u64) -> bool {
         let lifetime_ms = census.map_or(0, |it| it.expires_ms.saturating_sub(it.counted_ms));
         let (min, max) = (LIFETIME_MIN.as_millis() as u64, LIFETIME_MAX.as_millis() as u64);
-        let price_ms = FORCED_EVERY * lifetime_ms.clamp(min, max);
-        // The cap applies if counting has become cheaper, or if the clock was set back.
-        let debt_ms = self.rested_ms.saturating_sub(now_ms).min(FORCED_BURST * price_ms);
-        let is_admitted = debt_ms + price_ms <= FORCED_BURST * price_ms;
-        self.rested_ms = now_ms + debt_ms + if is_admitted { price_ms } else { 0 };
+        let every_ms = FORCED_EVERY * lifetime_ms.clamp(min, max);
+        // The difference saturates if the clock was set back.
+        let waited_ms = now_ms.saturating_sub(self.since_ms);
+        self.spent = self.spent.saturating_sub(waited_ms / every_ms);
+        self.since_ms = if self.spent == 0 { now_ms } else { now_ms - waited_ms % every_ms };
+        let is_admitted = self.spent < FORCED_BURST;
+        self.spent += u64::from(is_admitted);
         is_admitted
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::attention::{Ticks, missed_schedule};
-use super::census::{CLAIM_MS, Census, ForcedCounts, LABELS_MAX, QUEUES_MAX, claim};
+use super::census::{CLAIM_MS, Census, FORCED_BURST, ForcedCounts, LABELS_MAX, QUEUES_MAX, claim};
 use super::compose::{Facts, Viewpoint, compose};
 use super::count::{Budget, Count, Findings};
 use super::sample::{cells, landmarks, recent};
@@ -186,8 +186,20 @@ fn constant_changes_force_few_counts() {
     };
     assert_eq!(minute(NOW_MS, 30_000), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
     assert_eq!(minute(NOW_MS + 2 * MINUTE_MS, 30_000), [30]);
-    assert_eq!(minute(NOW_MS + 3 * MINUTE_MS, 2_000), [10, 20, 30, 40, 50]);
+    assert_eq!(minute(NOW_MS + 3 * MINUTE_MS, 2_000), [0, 1, 2, 10, 20, 30, 40, 50]);
     assert_eq!(minute(NOW_MS, 2_000), [10, 20, 30, 40, 50], "the clock was set back");
+}
+
+#[test]
+fn a_burst_of_forced_counts_does_not_depend_on_how_long_each_took() {
+    for seed in 0..200 {
+        let (mut rng, mut forced) = (fastrand::Rng::with_seed(seed), ForcedCounts::default());
+        let admitted = (0..30).filter(|step| {
+            let census = Census { expires_ms: rng.u64(..200_000), ..Census::default() };
+            forced.admit(Some(&census), NOW_MS + step * 100)
+        });
+        assert!(admitted.eq(0..FORCED_BURST), "seed {seed}");
+    }
 }
 
 #[test]
