@@ -18,7 +18,7 @@ use meshwork_actors::membership::ring_keeper::RingKeeper;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::load_cell::LoadCell;
 use meshwork_actors::runtime::metrics::Metrics;
-use meshwork_actors::runtime::overseer::{Joining, Overseer, StopReason};
+use meshwork_actors::runtime::overseer::{Overseer, Seeding, StopReason};
 use meshwork_actors::runtime::start::{Death, Deaths, Running};
 use meshwork_actors::store::messages::{Call, Close, StoreHandle};
 use meshwork_protocol::membership::hash_ring::HashRing;
@@ -93,7 +93,7 @@ pub(crate) struct Wired {
     pub(crate) load: Arc<LoadCell>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) stop: watch::Receiver<Option<StopReason>>,
-    pub(crate) joining: watch::Receiver<Joining>,
+    pub(crate) seeding: watch::Receiver<Seeding>,
     /// Whether an operator has asked the node to drain.
     pub(crate) drain_requested: watch::Receiver<bool>,
     #[cfg(target_os = "linux")]
@@ -230,11 +230,11 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     // The first handlers may begin before the start returns.
     let extensions = parts.setup.extensions.with(enqueuer.clone()).with(StepStore::of(&store));
     let (stop_sender, stop) = watch::channel(None);
-    let (joining_sender, joining) = watch::channel(Joining::default());
+    let (seeding_sender, seeding) = watch::channel(Seeding::default());
     let (drain_sender, drain_requested) = watch::channel(false);
     let mut running = Vec::new();
     running.push(unstarted.overseer.start(&arbiters.control, &deaths, move |_| {
-        Overseer::new(stop_sender, joining_sender, drain_sender, reports, register_again)
+        Overseer::new(stop_sender, seeding_sender, drain_sender, reports, register_again)
     }));
     let jobs = Jobs {
         unstarted: unstarted.jobs,
@@ -281,7 +281,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         load,
         metrics,
         stop,
-        joining,
+        seeding,
         drain_requested,
         #[cfg(target_os = "linux")]
         passes,

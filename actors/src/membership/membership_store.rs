@@ -195,6 +195,7 @@ impl Carrier for MembershipStore {
                 self.recipients.notices.do_send(notice);
             }
             Effect::Joined => self.recipients.notices.do_send(NodeNotice::Joined),
+            Effect::OwnSeed => self.recipients.notices.do_send(NodeNotice::OwnSeed),
         }
     }
 }

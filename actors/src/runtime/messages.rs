@@ -48,4 +48,6 @@ pub enum NodeNotice {
     DrainRequested,
     /// A seed answered.
     Joined,
+    /// Every seed leads to this node itself.
+    OwnSeed,
 }

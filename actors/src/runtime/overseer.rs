@@ -105,25 +105,34 @@ pub struct Joining {
     pub refused: Vec<(String, String)>,
 }
 
+/// What a node has learnt from its seeds. The released [`Joining`] cannot gain a field.
+#[derive(Clone, Debug, Default)]
+pub struct Seeding {
+    /// The progress in joining through other nodes.
+    pub joining: Joining,
+    /// Whether every seed has led to the node itself, as for the only replica behind a service's name.
+    pub is_own_seed: bool,
+}
+
 /// The actor.
 pub struct Overseer {
     stop: watch::Sender<Option<StopReason>>,
-    joining: watch::Sender<Joining>,
+    seeding: watch::Sender<Seeding>,
     drain: watch::Sender<bool>,
     deaths: Option<mpsc::UnboundedReceiver<Death>>,
     register: Recipient<RegisterAgain>,
 }
 
 impl Overseer {
-    /// Publishes in `stop`, `joining` and `drain` what it learns from `deaths` and from notices.
+    /// Publishes in `stop`, `seeding` and `drain` what it learns from `deaths` and from notices.
     pub fn new(
         stop: watch::Sender<Option<StopReason>>,
-        joining: watch::Sender<Joining>,
+        seeding: watch::Sender<Seeding>,
         drain: watch::Sender<bool>,
         deaths: mpsc::UnboundedReceiver<Death>,
         register: Recipient<RegisterAgain>,
     ) -> Self {
-        Self { stop, joining, drain, deaths: Some(deaths), register }
+        Self { stop, seeding, drain, deaths: Some(deaths), register }
     }
 
     /// The first reason counts.
@@ -170,10 +179,12 @@ impl Handler<NodeNotice> for Overseer {
             }
             NodeNotice::Fenced { by } => self.stop(StopReason::Fenced { by }),
             NodeNotice::Refused { holder } => self.stop(StopReason::IdInUse { holder }),
-            NodeNotice::Joined => self.joining.send_modify(|joining| {
-                joining.joined = true;
-                joining.unreachable.clear();
-                joining.refused.clear();
+            NodeNotice::Joined => self.seeding.send_modify(|seeding| {
+                seeding.joining = Joining { joined: true, ..Joining::default() };
+            }),
+            NodeNotice::OwnSeed => self.seeding.send_modify(|seeding| {
+                seeding.joining = Joining { joined: seeding.joining.joined, ..Joining::default() };
+                seeding.is_own_seed = true;
             }),
             NodeNotice::SeedUnreachable { seed, reason, refused } => {
                 if refused {
@@ -193,8 +204,8 @@ impl Handler<NodeNotice> for Overseer {
                         "failed to join through a seed; will retry",
                     );
                 }
-                self.joining.send_modify(|joining| {
-                    let Joining { unreachable, refused: others, .. } = joining;
+                self.seeding.send_modify(|seeding| {
+                    let Joining { unreachable, refused: others, .. } = &mut seeding.joining;
                     unreachable.retain(|(known, _)| *known != seed);
                     others.retain(|(known, _)| *known != seed);
                     if refused {

@@ -664,7 +664,11 @@ impl Members {
     fn dial_answered(&mut self, now: Instant, purpose: Purpose, by: Sender) {
         match purpose {
             Purpose::Seed { index, .. } if by.node == self.me => {
+                let was_alone = self.seeds.are_all_self();
                 self.seeds.echoed(now, &mut self.rng, index);
+                if !was_alone && self.seeds.are_all_self() {
+                    self.effects.push_back(Effect::OwnSeed);
+                }
             }
             Purpose::Seed { index, .. } => {
                 self.seeds.answered(now, &mut self.rng, index, by.node);

@@ -109,6 +109,8 @@ struct Seed {
     failures: u32,
     /// Times in a row that it was this node itself which answered.
     echoes: u32,
+    /// Whether this node itself answered the latest dial.
+    is_self: bool,
     answered: Option<NodeId>,
 }
 
@@ -144,6 +146,7 @@ impl Seeds {
                     at: Some(now),
                     failures: 0,
                     echoes: 0,
+                    is_self: false,
                     answered: None,
                 });
             }
@@ -197,7 +200,7 @@ impl Seeds {
         by: NodeId,
     ) {
         let seed = &mut self.seeds[index];
-        (seed.failures, seed.echoes) = (0, 0);
+        (seed.failures, seed.echoes, seed.is_self) = (0, 0, false);
         seed.answered = Some(by);
         seed.at = Some(now + jittered(rng, self.idle));
     }
@@ -207,6 +210,12 @@ impl Seeds {
         let seed = &mut self.seeds[index];
         seed.at = Some(now + jittered(rng, backoff(self.period, seed.echoes, self.idle)));
         seed.echoes = seed.echoes.saturating_add(1);
+        seed.is_self = true;
+    }
+
+    /// Returns `true` if every seed led to this node itself when it was last dialled.
+    pub(crate) fn are_all_self(&self) -> bool {
+        self.seeds.iter().all(|seed| seed.is_self)
     }
 
     /// The seed did not answer; returns its name at the first failure of an outage.
@@ -219,7 +228,7 @@ impl Seeds {
         let seed = &mut self.seeds[index];
         let pause = backoff(self.period, seed.failures, self.backoff_max);
         seed.at = Some(now + jittered(rng, pause));
-        seed.answered = None;
+        (seed.answered, seed.is_self) = (None, false);
         seed.failures = seed.failures.saturating_add(1);
         (seed.failures == 1).then(|| seed.name.clone())
     }

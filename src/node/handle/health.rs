@@ -7,6 +7,7 @@ use actix_rt::time::timeout;
 use futures_util::future::join_all;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::identity::Identity;
+use meshwork_actors::runtime::overseer::Seeding;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::LeaseOf;
 use serde::Serialize;
@@ -74,13 +75,19 @@ pub(super) async fn liveness(
 }
 
 /// Returns whether the `mesh` check of readiness passes, and why.
-pub(super) fn membership(is_isolated: bool, joined: bool, seeds: usize) -> (bool, &'static str) {
+pub(super) fn membership(
+    is_isolated: bool,
+    seeding: &Seeding,
+    seeds: usize,
+) -> (bool, &'static str) {
     if is_isolated {
         (true, "no other node responds, but this node can still fetch and run jobs from the store")
-    } else if joined {
+    } else if seeding.joining.joined {
         (true, "joined the mesh")
     } else if seeds == 0 {
         (true, "the node runs alone because it was given no seed")
+    } else if seeding.is_own_seed {
+        (true, "the node runs alone because it is its own only seed")
     } else {
         (false, "no seed has answered yet; see the log for the reason")
     }

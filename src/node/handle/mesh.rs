@@ -29,7 +29,7 @@ use meshwork_actors::membership::ring_keeper::RingKeeper;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::metrics::MetricsSnapshot;
-use meshwork_actors::runtime::overseer::{Joining, StopReason};
+use meshwork_actors::runtime::overseer::{Joining, Seeding, StopReason};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::activity::ByName;
 use meshwork_protocol::id::{Generation, JobId, NodeId, QueueName};
@@ -146,7 +146,7 @@ struct Handles {
     ring: Arc<arc_swap::ArcSwap<HashRing>>,
     load: Arc<meshwork_actors::runtime::load_cell::LoadCell>,
     metrics: Arc<meshwork_actors::runtime::metrics::Metrics>,
-    joining: watch::Receiver<Joining>,
+    seeding: watch::Receiver<Seeding>,
     faults: watch::Receiver<Option<StopReason>>,
 }
 
@@ -209,7 +209,7 @@ impl Mesh {
             ring: wired.ring,
             load: wired.load,
             metrics: wired.metrics,
-            joining: wired.joining,
+            seeding: wired.seeding,
             faults: wired.stop,
         };
         let (me, table) = (identity.node.clone(), wired.table.clone());
@@ -243,7 +243,7 @@ impl Mesh {
     /// Waits for a seed to respond, as the last step of startup.
     pub(crate) async fn await_joined(&self) -> Result<(), StartError> {
         let Inner { seeds, wired, shutdown, .. } = &*self.0;
-        join::wait(self.id(), *seeds, wired.joining.clone(), wired.faults.clone(), shutdown).await
+        join::wait(self.id(), *seeds, wired.seeding.clone(), wired.faults.clone(), shutdown).await
     }
 
     /// Starts the task that runs schedules until the node begins to shut down.
@@ -670,7 +670,7 @@ impl Mesh {
 
     /// Returns whether a seed has responded, and which seeds were unreachable or refused this node.
     pub fn joining(&self) -> Joining {
-        self.0.wired.joining.borrow().clone()
+        self.0.wired.seeding.borrow().joining.clone()
     }
 
     /// Returns a stream of membership events, which begins with a snapshot of the members.
@@ -856,15 +856,16 @@ impl Mesh {
     ///
     /// The node is ready if all of these conditions hold:
     ///
-    /// - It has joined its mesh, or has no seeds.
+    /// - It has joined its mesh, or has no seeds other than itself.
     /// - Its store responds within 2 s, and its lease is valid.
     /// - It is not shutting down, and the thread that accepts jobs responds within 2 s.
     ///
     /// A node that later loses contact with all other members stays ready, because it may be the
     /// last working node. The report mentions the isolation.
     pub async fn readiness(&self) -> HealthReport {
-        let joined = self.0.wired.joining.borrow().joined || self.members().members.len() > 1;
-        let mesh = health::membership(self.health().is_isolated, joined, self.0.seeds);
+        let mut seeding = self.0.wired.seeding.borrow().clone();
+        seeding.joining.joined |= self.members().members.len() > 1;
+        let mesh = health::membership(self.health().is_isolated, &seeding, self.0.seeds);
         let Inner { store, identity, arbiters, shutdown, .. } = &*self.0;
         health::readiness(mesh, store, identity, &arbiters[1].1, shutdown).await
     }

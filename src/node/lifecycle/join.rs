@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork_actors::runtime::overseer::{Joining, StopReason};
+use meshwork_actors::runtime::overseer::{Seeding, StopReason};
 use meshwork_protocol::id::NodeId;
 use tokio::sync::watch;
 
@@ -19,15 +19,15 @@ const JOIN_LIMIT: Duration = Duration::from_secs(3);
 pub(crate) async fn wait(
     id: &NodeId,
     seeds: usize,
-    mut joining: watch::Receiver<Joining>,
+    mut seeding: watch::Receiver<Seeding>,
     mut faults: watch::Receiver<Option<StopReason>>,
     shutdown: &Shutdown,
 ) -> Result<(), StartError> {
-    let decided = |joining: &Joining| joining.joined || joining.unreachable.len() >= seeds;
+    let decided = |it: &Seeding| it.joining.joined || it.joining.unreachable.len() >= seeds;
     tokio::select! {
         biased;
         _ = faults.wait_for(Option::is_some) => {}
-        _ = actix_rt::time::timeout(JOIN_LIMIT, joining.wait_for(decided)) => {}
+        _ = actix_rt::time::timeout(JOIN_LIMIT, seeding.wait_for(decided)) => {}
     }
     let fault = faults.borrow().clone();
     if let Some(fault) = fault {
@@ -37,7 +37,7 @@ pub(crate) async fn wait(
             reason => StartError::Stopped(reason),
         });
     }
-    let joining = joining.borrow().clone();
+    let joining = seeding.borrow().joining.clone();
     let refused = joining.refused.len();
     match joining.refused.into_iter().next() {
         // One that is wrong does no harm beside one that is only late.

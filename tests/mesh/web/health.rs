@@ -36,6 +36,15 @@ async fn a_blocked_thread_is_named_and_a_silent_store_costs_only_readiness() {
     }
 }
 
+/// The only replica behind a Kubernetes service finds nothing but itself under the service's name.
+#[actix::test]
+async fn a_node_that_is_its_own_only_seed_is_ready() {
+    let own = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let mesh = Mesh::builder("a").bind(own.clone()).seed(own).start().await.unwrap();
+    says(&serve(&mesh), "/readyz", 200, "its own only seed").await;
+    assert!(!mesh.joining().joined);
+}
+
 #[actix::test]
 async fn a_node_is_ready_from_its_join_until_it_drains() {
     static RELEASE: Notify = Notify::const_new();

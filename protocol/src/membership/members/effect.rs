@@ -116,6 +116,8 @@ pub enum Effect {
     },
     /// A member has admitted this generation.
     Joined,
+    /// Every seed leads to this node itself, so there is no other node to join yet.
+    OwnSeed,
     /// A live node has this name: this one must stop. Nothing follows.
     Refused {
         /// The address at which that node answered.

@@ -242,6 +242,20 @@ fn a_seed_that_was_this_node_itself_is_asked_again_soon_and_a_name_now_and_then(
 }
 
 #[test]
+fn a_node_is_its_own_seed_only_if_every_seed_leads_to_it() {
+    let empty = || Response::State { members: Vec::new(), highest: None };
+    let echo = || Ok((sender(&process("me", 1, 5)), empty()));
+    let other = Ok((sender(&member("nine", 9)), empty()));
+    for (second, is_own_seed) in [(echo(), true), (other, false), (Err(DialError::Closed), false)] {
+        let mut members = members(&["mesh:7946", "10.0.0.9:7946"]);
+        members.handle_response(ms(1), 1, echo());
+        assert!(!effects(&mut members).contains(&Effect::OwnSeed));
+        members.handle_response(ms(1), 2, second);
+        assert_eq!(effects(&mut members).contains(&Effect::OwnSeed), is_own_seed);
+    }
+}
+
+#[test]
 fn a_node_whose_incarnations_are_used_up_asks_for_a_generation_when_its_tags_change() {
     let mut members = members(&[]);
     let me = process("me", 1, 5);

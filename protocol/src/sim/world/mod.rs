@@ -537,7 +537,7 @@ impl World {
                 self.schedule(takes, Event::Input { host, process, input });
             }
             // Joined is for those who wait at the start of a node; here convergence is what counts.
-            Effect::Load(_) | Effect::Joined => {}
+            Effect::Load(_) | Effect::Joined | Effect::OwnSeed => {}
             Effect::Refused { holder } => self.end(host, End::Refused(holder)),
             Effect::SeedUnreachable { seed, .. } => self.hosts[host].seeds_down.push(seed),
         }
