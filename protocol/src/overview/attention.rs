@@ -1,5 +1,7 @@
 //! Decides what needs an operator's attention, and describes it.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
@@ -7,7 +9,7 @@ use super::words::{counted, number, span};
 use crate::id::{HandlerName, NodeId, QueueName};
 use crate::store::JobStatus;
 use crate::store::mesh_limits::LimitTarget;
-use crate::store::nodes::NodeState;
+use crate::store::nodes::{NodeState, NodeStatus};
 
 /// The most items of one kind in an overview.
 pub const ITEMS_MAX: usize = 100;
@@ -15,11 +17,14 @@ pub const ITEMS_MAX: usize = 100;
 /// A pause with a backlog becomes critical after this long, because it may have been forgotten.
 const PAUSE_FORGOTTEN_MS: u64 = 3_600_000;
 
-/// A node is failing if this share of its attempts fail, while at most half of the others' do.
+/// A node or a queue is failing if this share of its attempts fail.
 const FAILING_SHARE: f64 = 0.9;
 
 /// Fewer failures than about five per minute can be one bad job.
 const FAILING_PER_S_MIN: f64 = 0.08;
+
+/// With the default retries, fewer failures than about 20 per minute can be three bad jobs in a quiet queue.
+const QUEUE_FAILING_PER_S_MIN: f64 = 0.33;
 
 /// A store is slow if a small read takes this long.
 const ROUND_TRIP_SLOW_MS: f64 = 1_000.0;
@@ -41,6 +46,8 @@ pub enum AttentionKind {
     NoNodes,
     /// A node has quarantined itself, or fails nearly every attempt while the others do not.
     FailingNode,
+    /// Nearly every attempt in a queue fails, on every node that runs its jobs.
+    FailingQueue,
     /// A node has stopped responding without leaving the mesh.
     UnreachableNode,
     /// No node has the handler of some waiting jobs, or serves their queue.
@@ -56,10 +63,11 @@ pub enum AttentionKind {
 impl AttentionKind {
     /// All kinds.
     #[doc(hidden)]
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Store,
         Self::NoNodes,
         Self::FailingNode,
+        Self::FailingQueue,
         Self::UnreachableNode,
         Self::Unserved,
         Self::PausedQueue,
@@ -73,6 +81,7 @@ impl AttentionKind {
             Self::Store => "store",
             Self::NoNodes => "no_nodes",
             Self::FailingNode => "failing_node",
+            Self::FailingQueue => "failing_queue",
             Self::UnreachableNode => "unreachable_node",
             Self::Unserved => "unserved",
             Self::PausedQueue => "paused_queue",
@@ -144,12 +153,44 @@ pub(super) fn no_nodes(nodes: &[NodeOverview], totals: &Workload) -> Option<Atte
     Some(Attention::new(AttentionKind::NoNodes, urgency, message))
 }
 
-/// Reports the nodes that are unreachable or failing.
+fn mostly_fails(failed_per_s: f64, succeeded_per_s: f64) -> bool {
+    failed_per_s >= FAILING_SHARE * (failed_per_s + succeeded_per_s)
+}
+
+fn percent(failed_per_s: f64, succeeded_per_s: f64) -> f64 {
+    (100.0 * failed_per_s / (failed_per_s + succeeded_per_s)).round()
+}
+
+fn per_minute(per_s: f64) -> String {
+    number((per_s * 60.0).round() as u64, false)
+}
+
+/// Reports the queues whose attempts fail wherever they run.
+pub(super) fn failing_queues(queues: &[QueueOverview], nodes: &[NodeStatus]) -> Vec<Attention> {
+    // One broken node fails quickly, and can cause most of the attempts in a healthy queue.
+    let rates = nodes.iter().flat_map(|node| &node.queues);
+    let healthy = rates.filter(|it| !mostly_fails(it.failed_per_s, it.succeeded_per_s));
+    let healthy: BTreeSet<_> = healthy.map(|it| &it.queue).collect();
+    let item = |QueueOverview { queue, jobs, .. }: &QueueOverview| {
+        let (failed, succeeded) = (jobs.failed_per_s, jobs.succeeded_per_s);
+        (failed >= QUEUE_FAILING_PER_S_MIN && !healthy.contains(queue)).then(|| {
+            let message = format!(
+                "In queue {queue}, {}% of the attempts fail ({} per minute).",
+                percent(failed, succeeded),
+                per_minute(failed),
+            );
+            let item = Attention::new(AttentionKind::FailingQueue, Urgency::Critical, message);
+            Attention { queue: Some(queue.clone()), ..item }
+        })
+    };
+    queues.iter().filter_map(item).collect()
+}
+
+/// Reports the nodes that are unreachable, and those that fail while the others mostly succeed.
 pub(super) fn of_nodes(nodes: &[NodeOverview]) -> impl Iterator<Item = Attention> {
     // Several nodes may be broken alike, so each is compared with those that are not.
     let fails_all = |it: &NodeOverview| {
-        it.failed_per_s >= FAILING_PER_S_MIN
-            && it.failed_per_s >= FAILING_SHARE * (it.failed_per_s + it.succeeded_per_s)
+        it.failed_per_s >= FAILING_PER_S_MIN && mostly_fails(it.failed_per_s, it.succeeded_per_s)
     };
     let healthy = nodes.iter().filter(|it| !fails_all(it));
     let (good, bad) = healthy
@@ -165,12 +206,11 @@ pub(super) fn of_nodes(nodes: &[NodeOverview]) -> impl Iterator<Item = Attention
             );
             (AttentionKind::UnreachableNode, Urgency::Warning, message)
         } else if fails_all(it) && others_succeed {
-            let share = |bad: f64, good: f64| (100.0 * bad / (bad + good)).round();
             let message = format!(
                 "Node {node} fails {}% of its attempts ({} per minute), while other nodes fail {}%.{error}",
-                share(it.failed_per_s, it.succeeded_per_s),
-                number((it.failed_per_s * 60.0).round() as u64, false),
-                share(bad, good),
+                percent(it.failed_per_s, it.succeeded_per_s),
+                per_minute(it.failed_per_s),
+                percent(bad, good),
             );
             (AttentionKind::FailingNode, Urgency::Critical, message)
         } else if it.quarantined.is_empty() {

@@ -198,6 +198,7 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
         attention::of_store(&store, counted_ms.map(|ms| facts.now_ms.saturating_sub(ms)));
     items.extend(attention::no_nodes(&nodes, &totals).filter(|_| facts.nodes.is_some()));
     items.extend(attention::of_nodes(&nodes));
+    items.extend(attention::failing_queues(&queues, reports));
     items.extend(queues.iter().filter_map(|row| attention::paused_queue(row, facts.now_ms)));
     items.extend(census.attention.iter().cloned());
     items.sort_by_key(|item| (item.severity, item.kind));

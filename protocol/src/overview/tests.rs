@@ -280,15 +280,23 @@ fn a_node_is_failing_only_if_others_are_not() {
         [11.0, 39.0]
     );
 
-    for nodes in [
-        vec![bad("b")],
-        vec![bad("a"), bad("b")],
-        vec![node("a", 0.0, 0.0), bad("b")],
-        vec![node("a", 0.3, 0.7), bad("b")],
-        vec![node("a", 1.0, 0.0), node("b", 0.0, 0.05)],
+    // If no node succeeds, the queue is at fault.
+    let queue = |rate| {
+        vec![critical(&format!("In queue mail, 95% of the attempts fail ({rate} per minute)."))]
+    };
+    for (nodes, expected) in [
+        (vec![bad("b")], queue(114)),
+        (vec![bad("a"), bad("b")], queue(228)),
+        (vec![node("a", 0.0, 0.0), bad("b")], queue(114)),
+        (vec![node("a", 0.3, 0.7), bad("b")], vec![]),
+        (vec![node("a", 1.0, 0.0), node("b", 0.0, 0.05)], vec![]),
+        (vec![node("a", 0.0, 0.25)], vec![]),
     ] {
-        assert_eq!(messages(&facts(nodes, 0)), []);
+        assert_eq!(messages(&facts(nodes, 0)), expected);
     }
+    let dominant = facts(vec![node("a", 1.0, 0.0), node("b", 0.0, 99.0)], 0);
+    let items = compose(&dominant, &Viewpoint::default()).attention;
+    assert!(items.iter().map(|it| it.kind).eq([AttentionKind::FailingNode]), "{items:?}");
     let quarantined = NodeStatus { quarantined: vec!["mail".into()], ..node("a", 1.0, 0.0) };
     assert_eq!(
         messages(&facts(vec![quarantined], 0)),

@@ -27,6 +27,8 @@ function remedies({ kind, queue, handler, node, schedule, limit }, overview) {
       return [link("Show jobs", "jobs", { status: "due", queue, handler })];
     case "failing_node":
       return [link("Show node", "nodes", { node }), node && drainNode(node, overview.served_by)];
+    case "failing_queue":
+      return [link("Show jobs", "jobs", { status: "retrying,dead", queue })];
     case "limit":
       return [link("Show limit", "limits", { ...limit }), limit && editLimit(limit)];
     case "missed_schedule":
