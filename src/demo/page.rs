@@ -35,7 +35,7 @@ impl Page {
         let observed = seen.clone();
         let overviews = Overviews::new(store.clone(), move || {
             let seen = observed.lock().unwrap_or_else(PoisonError::into_inner);
-            let members = seen.members.iter().map(|(node, it)| (node.clone(), it.state));
+            let members = seen.members.iter().map(|(node, it)| (node.clone(), (it.state, None)));
             Viewpoint { node: seen.observer.clone(), members: members.collect() }
         });
         (Self { seen, overviews, store, run }, pressed)

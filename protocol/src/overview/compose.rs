@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::attention::{self, Attention, ITEMS_MAX};
 use super::census::{Census, ForcedCounts};
 use super::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
-use crate::id::{NodeId, QueueName};
+use crate::id::{Generation, NodeId, QueueName};
 use crate::member::MemberState;
 use crate::store::nodes::{NodeState, NodeStatus};
 
@@ -74,8 +74,8 @@ impl Overview {
 pub struct Viewpoint {
     /// The node, if there is one.
     pub node: Option<NodeId>,
-    /// The states of the members that it knows.
-    pub members: BTreeMap<NodeId, MemberState>,
+    /// The states of the members that it knows, each with the generation that it is about, if known.
+    pub members: BTreeMap<NodeId, (MemberState, Option<Generation>)>,
 }
 
 /// The latest that a node has read from the store.
@@ -104,7 +104,7 @@ pub struct Facts {
 impl Facts {
     /// Updates [`dead`](Self::dead).
     pub fn observe(&mut self, view: &Viewpoint) {
-        let dead = view.members.iter().filter(|(_, state)| **state == MemberState::Dead);
+        let dead = view.members.iter().filter(|(_, (state, _))| *state == MemberState::Dead);
         let since = |node| self.dead.get(node).copied().unwrap_or(self.now_ms);
         self.dead = dead.map(|(node, _)| (node.clone(), since(node))).collect();
     }
@@ -113,10 +113,11 @@ impl Facts {
 fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
     let reported = facts.nodes.iter().flatten().map(|it| NodeOverview {
         node: it.node.clone(),
-        state: match (it.state, view.members.get(&it.node)) {
-            (NodeState::Alive, Some(MemberState::Suspect)) => NodeState::Suspect,
-            (NodeState::Alive, Some(MemberState::Dead)) => NodeState::Unreachable,
-            (state, _) => state,
+        state: match view.members.get(&it.node) {
+            Some((gossip, of)) if of.is_none_or(|of| of == it.generation) => {
+                it.state.with_gossip(*gossip)
+            }
+            _ => it.state,
         },
         version: it.version.clone(),
         slots: it.slots,

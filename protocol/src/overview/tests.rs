@@ -325,7 +325,7 @@ fn a_quarantine_quotes_only_an_error_of_its_handlers() {
 #[test]
 fn a_crashed_node_is_listed_for_a_while_after_its_lease() {
     let states = [("a", MemberState::Suspect), ("b", MemberState::Dead), ("c", MemberState::Left)];
-    let members = states.map(|(name, state)| (name.parse().unwrap(), state)).into();
+    let members = states.map(|(name, state)| (name.parse().unwrap(), (state, None))).into();
     let (view, mut facts) =
         (Viewpoint { node: None, members }, facts(vec![node("a", 0.0, 0.0)], 0));
     let mut after = |minutes: u64| {
@@ -339,6 +339,21 @@ fn a_crashed_node_is_listed_for_a_while_after_its_lease() {
         (vec![NodeState::Suspect, NodeState::Unreachable], vec![AttentionKind::UnreachableNode]);
     assert_eq!([after(0), after(9)], [crashed.clone(), crashed]);
     assert_eq!(after(10), (vec![NodeState::Suspect], vec![]));
+}
+
+#[test]
+fn gossip_changes_only_the_state_of_the_generation_that_it_is_about() {
+    for (stored, generation, expected) in [
+        (NodeState::Draining, 1, NodeState::Unreachable),
+        (NodeState::Alive, 1, NodeState::Unreachable),
+        (NodeState::Alive, 0, NodeState::Alive),
+    ] {
+        let dead = (MemberState::Dead, Some(Generation(generation)));
+        let view = Viewpoint { node: None, members: [("a".parse().unwrap(), dead)].into() };
+        let mut facts = facts(vec![NodeStatus { state: stored, ..node("a", 0.0, 0.0) }], 0);
+        facts.observe(&view);
+        assert!(compose(&facts, &view).nodes.iter().map(|it| it.state).eq([expected]));
+    }
 }
 
 #[test]

@@ -89,15 +89,9 @@ impl NodeStatus {
     /// Refines the state, which so far rests only on the store, with the gossip about this node.
     #[doc(hidden)]
     pub fn apply_gossip(&mut self, member: &Member) {
-        if member.generation != self.generation {
-            return;
+        if member.generation == self.generation {
+            self.state = self.state.with_gossip(member.state);
         }
-        self.state = match (self.state, member.state) {
-            (NodeState::Alive, MemberState::Suspect) => NodeState::Suspect,
-            (NodeState::Alive, MemberState::Left) => NodeState::Draining,
-            (_, MemberState::Dead) => NodeState::Unreachable,
-            (state, _) => state,
-        };
     }
 }
 
@@ -117,6 +111,16 @@ pub enum NodeState {
 }
 
 impl NodeState {
+    /// Refines a state from the store with the gossip about the same generation of the node.
+    pub(crate) fn with_gossip(self, gossip: MemberState) -> Self {
+        match (self, gossip) {
+            (Self::Alive, MemberState::Suspect) => Self::Suspect,
+            (Self::Alive, MemberState::Left) => Self::Draining,
+            (_, MemberState::Dead) => Self::Unreachable,
+            (state, _) => state,
+        }
+    }
+
     /// Returns the lowercase name of the state, as shown in command output and JSON.
     pub const fn name(self) -> &'static str {
         match self {

@@ -213,9 +213,11 @@ impl Mesh {
             faults: wired.stop,
         };
         let (me, table) = (identity.node.clone(), wired.table.clone());
-        let overviews = Overviews::new(store.clone(), move || Viewpoint {
-            node: Some(me.clone()),
-            members: table.load().members.iter().map(|it| (it.id.clone(), it.state)).collect(),
+        let overviews = Overviews::new(store.clone(), move || {
+            let table = table.load();
+            let members = table.members.iter();
+            let members = members.map(|it| (it.id.clone(), (it.state, Some(it.generation))));
+            Viewpoint { node: Some(me.clone()), members: members.collect() }
         });
         Self(Arc::new(Inner {
             #[cfg(target_os = "linux")]
