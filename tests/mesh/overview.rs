@@ -109,6 +109,27 @@ async fn an_unwatched_mesh_takes_no_census() {
 }
 
 #[actix::test]
+async fn reads_stop_when_nobody_watches_and_resume_with_the_next_viewer() {
+    let mut t = Subject::memory();
+    let (counts, reads) = (spy(&mut t.store.basis), spy(&mut t.store.read_census));
+    let (node, other) = (overviews(&t.store), Subject::memory());
+    node.get().await;
+    node.unwatch().await;
+    let before = reads();
+    // A watched node shows when the first would have read again.
+    let mut store = other.store.clone();
+    let ticks = spy(&mut store.read_census);
+    let watched = overviews(&store);
+    watched.latest();
+    eventually("two seconds have passed", async || ticks() >= 4).await;
+    assert_eq!(reads(), before);
+
+    node.get().await;
+    eventually("it reads again", async || reads() > before).await;
+    assert_eq!(counts(), 1);
+}
+
+#[actix::test]
 async fn changes_show_before_the_census_expires() {
     let mut t = Subject::memory();
     let counts = spy(&mut t.store.basis);

@@ -283,7 +283,9 @@ impl Mesh {
         &self.0.store
     }
 
-    pub(crate) fn overviews(&self) -> &Overviews {
+    /// Returns the source of overviews. This method is not part of the stable API.
+    #[doc(hidden)]
+    pub fn overviews(&self) -> &Overviews {
         &self.0.overviews
     }
 

@@ -11,7 +11,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_rt::time::timeout;
+use actix_rt::time::{sleep, timeout};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::overview::Overview;
 use meshwork_protocol::overview::compose::{Facts, Viewpoint, compose};
@@ -54,6 +54,17 @@ impl Overviews {
     /// If changes keep coming, they show only with the next regular count.
     pub fn invalidate(&self) {
         self.0.invalidate();
+    }
+
+    /// Forgets the viewers and scrapes so far, and waits until the thread and its count have ended.
+    ///
+    /// This lets a benchmark compare a watched node with the same node unwatched.
+    pub async fn unwatch(&self) {
+        // Only the thread has a weak reference.
+        while Arc::weak_count(&self.0) > 0 {
+            self.0.unwatch();
+            sleep(Duration::from_millis(1)).await;
+        }
     }
 
     fn watch(&self, watcher: Watcher) {

@@ -88,6 +88,13 @@ impl Shared {
         !std::mem::replace(&mut demand.has_thread, true)
     }
 
+    /// Makes the thread end as if nobody had watched for a long time.
+    pub(super) fn unwatch(&self) {
+        let mut demand = self.demand();
+        (demand.viewed, demand.scraped) = (None, None);
+        self.wake.notify_one();
+    }
+
     /// Returns the most demanding current watcher. After `None`, the thread has to end.
     pub(super) fn watcher(&self) -> Option<Watcher> {
         let mut demand = self.demand();
