@@ -1,30 +1,40 @@
 //! Measures what ten open pages and a scrape of each node every 5 s cost.
 //!
-//! The throughput of no-op jobs varies by more than that cost, so the CPU time that the viewers cause on
-//! an idle mesh is measured too.
+//! The throughput of no-op jobs varies by far more than that cost from one second to the next. One mesh
+//! therefore runs jobs without a break, and the viewers send each second's requests at once. The nodes'
+//! reads and counts for the overview are confined to the same short slice, and keep their usual frequency.
+//! The cost is the number of jobs that this slice lacks, compared with the time before and after it.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use meshwork::Mesh;
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
+use tokio::time::sleep;
 
 use crate::cluster::{Cluster, job};
 use crate::database::Database;
 use crate::http;
-use crate::median::median;
 
-const PAGES: u32 = 10;
+const PAGES: usize = 10;
 /// How often an open page requests the overview.
-const REFRESH: Duration = Duration::from_secs(2);
+const REFRESH_S: usize = 2;
 /// Three of the pages show these lists, and reload them as often as a scrape happens.
 const LISTS: [&str; 3] = [
     "GET /api/v1/jobs",
     "GET /api/v1/jobs?status=dead",
     "GET /api/v1/jobs?status=due&queue=exports",
 ];
-const SCRAPE: Duration = Duration::from_secs(5);
+const SCRAPE_S: usize = 5;
+/// The shortest watched slice. A count or a slow request extends it.
+const WATCHED: Duration = Duration::from_millis(250);
+/// The rest of a second, on average.
+const PAUSE_MS: RangeInclusive<u64> = 500..=1_000;
+const WARM_UP_S: usize = 10;
 const CALLERS: usize = 8;
 const BATCH: usize = 64;
 
@@ -32,93 +42,109 @@ const BATCH: usize = 64;
 pub(crate) struct Cost {
     /// Jobs per second without viewers.
     jobs_per_s: f64,
-    /// The throughput with viewers relative to none, for each pair of runs.
-    ratios: Vec<f64>,
-    /// The CPU time that viewers add to the nodes and the database, as a share of one core.
+    /// The throughput with viewers relative to none.
+    ratio: f64,
+    /// Half the width of the ratio's 95 % confidence interval.
+    margin: f64,
+    /// The CPU time that viewers add to idle nodes and their database, as a share of one core.
     cpu_share: f64,
 }
 
-async fn repeat(page: SocketAddr, request: &str, first_after: Duration, every: Duration) {
-    tokio::time::sleep(first_after).await;
-    loop {
-        tokio::join!(http::text(page, request, ""), tokio::time::sleep(every));
+/// Returns the requests that viewers send in the `nth` second.
+fn requests(pages: &[SocketAddr], nth: usize) -> Vec<(SocketAddr, &'static str)> {
+    let open = (0..PAGES).filter(|page| (nth + page / pages.len()).is_multiple_of(REFRESH_S));
+    let open = open.map(|page| (pages[page % pages.len()], "GET /api/v1/overview"));
+    let scrapes = pages.iter().map(|page| (*page, "GET /metrics"));
+    let rare = scrapes.chain(LISTS.map(|list| (pages[0], list))).enumerate();
+    let rare = rare.filter(|(at, _)| (nth + at).is_multiple_of(SCRAPE_S));
+    open.chain(rare.map(|(_, request)| request)).collect()
+}
+
+/// Sends the requests of the `nth` second, and waits until all work that they cause is done.
+async fn watch(cluster: &Cluster, nth: usize) {
+    let requests = requests(&cluster.pages, nth).into_iter();
+    let sent = join_all(requests.map(|(page, request)| http::text(page, request, "")));
+    tokio::join!(sent, sleep(WATCHED));
+    join_all(cluster.nodes.iter().map(|node| node.overviews().unwatch())).await;
+}
+
+/// How much a reading grew in some time.
+#[derive(Clone, Copy)]
+struct Slice {
+    growth: f64,
+    seconds: f64,
+}
+
+impl Slice {
+    async fn of(reading: impl Fn() -> f64, time: impl Future<Output = ()>) -> Self {
+        let (before, began) = (reading(), Instant::now());
+        time.await;
+        Self { growth: reading() - before, seconds: began.elapsed().as_secs_f64() }
     }
 }
 
-async fn watch(pages: &[SocketAddr]) {
-    let open = (0..PAGES).map(|nth| {
-        let page = pages[nth as usize % pages.len()];
-        repeat(page, "GET /api/v1/overview", REFRESH * nth / PAGES, REFRESH)
-    });
-    let scrapes = pages.iter().map(|page| repeat(*page, "GET /metrics", Duration::ZERO, SCRAPE));
-    let lists = LISTS.map(|list| repeat(pages[0], list, REFRESH, SCRAPE));
-    join_all(open.chain(scrapes).chain(lists)).await;
+/// The effect of viewers on the growth of a reading. All fields are per second.
+struct Effect {
+    unwatched: f64,
+    added: f64,
+    /// Two standard errors of `added`.
+    margin: f64,
 }
 
-/// Each run has new nodes, because a node goes on counting for a while after its last viewer.
-async fn jobs_per_s(database: &Database, is_watched: bool, window: Duration) -> f64 {
-    let cluster = Cluster::start(database.store()).await;
-    let began = Instant::now();
-    let callers = join_all(cluster.nodes.iter().cycle().take(CALLERS).map(async |node| {
-        let mut jobs = 0;
-        while began.elapsed() < window {
-            let tickets = node.enqueue_all((0..BATCH).map(|_| job())).await;
-            let tickets = tickets.expect("the jobs are accepted");
-            let outcomes = join_all(tickets.iter().map(|ticket| node.outcome(ticket))).await;
-            jobs += outcomes.iter().flatten().count();
-        }
-        jobs
-    }));
-    let jobs: usize = tokio::select! {
-        jobs = callers => jobs.iter().sum(),
-        () = watch(&cluster.pages), if is_watched => unreachable!("viewers never stop"),
+async fn effect(cluster: &Cluster, seconds: usize, reading: impl Fn() -> f64) -> Effect {
+    // Nodes take a few seconds to start and to return the space of deleted jobs.
+    for nth in 0..seconds.min(WARM_UP_S) {
+        tokio::join!(watch(cluster, nth), sleep(Duration::from_secs(1)));
+    }
+    // The pauses vary, so that the slices do not keep step with a timer of the nodes.
+    let mut rng = fastrand::Rng::with_seed(1);
+    let mut pause = || sleep(Duration::from_millis(rng.u64(PAUSE_MS)));
+    let (mut pauses, mut watched) = (vec![Slice::of(&reading, pause()).await], Vec::new());
+    for nth in 0..seconds {
+        watched.push(Slice::of(&reading, watch(cluster, nth)).await);
+        pauses.push(Slice::of(&reading, pause()).await);
+    }
+    let rate = |slices: &[Slice]| {
+        let sum = |of: fn(&Slice) -> f64| slices.iter().map(of).sum::<f64>();
+        sum(|it| it.growth) / sum(|it| it.seconds)
     };
-    let rate = jobs as f64 / began.elapsed().as_secs_f64();
-    cluster.stop().await;
-    rate
+    // Each watched slice carries one second of the viewers' work, and is compared with its neighbours.
+    let excess = |(it, around): (&Slice, &[Slice])| it.growth - it.seconds * rate(around);
+    let excess: Vec<f64> = watched.iter().zip(pauses.windows(2)).map(excess).collect();
+    let n = excess.len() as f64;
+    let added = excess.iter().sum::<f64>() / n;
+    let variance = excess.iter().map(|it| (it - added).powi(2)).sum::<f64>() / (n - 1.0);
+    Effect { unwatched: rate(&pauses), added, margin: 2.0 * (variance / n).sqrt() }
 }
 
-async fn cpu_share(database: &Database, window: Duration) -> f64 {
-    let cluster = Cluster::start(database.store()).await;
-    let used = || {
-        let own = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
-        own.expect("CPU time is positive") + database.server_cpu()
-    };
-    let share = async |is_watched: bool, window: Duration| {
-        let before = used();
-        tokio::select! {
-            () = tokio::time::sleep(window) => {}
-            () = watch(&cluster.pages), if is_watched => {}
-        }
-        used().saturating_sub(before).div_duration_f64(window)
-    };
-    // Starting nodes, and returning the space of deleted jobs, take a few seconds.
-    tokio::time::sleep(window / 2).await;
-    let idle = share(false, window / 4).await;
-    let added = share(true, window).await - idle;
-    cluster.stop().await;
-    added
+async fn run_jobs(node: &Mesh, finished: &Cell<usize>) {
+    loop {
+        let tickets = node.enqueue_all((0..BATCH).map(|_| job())).await;
+        let tickets = tickets.expect("the jobs are accepted");
+        let outcomes = join_all(tickets.iter().map(|ticket| node.outcome(ticket))).await;
+        finished.set(finished.get() + outcomes.iter().flatten().count());
+    }
 }
 
 pub(crate) async fn run(database: &Database, is_quick: bool) -> Cost {
-    let (pairs, window) = if is_quick { (1, SCRAPE / 5) } else { (8, SCRAPE) };
-    let cpu_share = cpu_share(database, 4 * window).await;
-    println!("CPU time of viewers: {:.1} % of one core", 100.0 * cpu_share);
-    let (mut unwatched, mut ratios) = (Vec::new(), Vec::new());
-    for pair in 0..pairs {
-        // The order alternates, because the store grows from run to run.
-        let mut rates = [0.0; 2];
-        for is_watched in [pair % 2 == 0, pair % 2 == 1] {
-            let rate = jobs_per_s(database, is_watched, window).await;
-            eprintln!("  {rate:.0} jobs/s {} viewers", if is_watched { "with" } else { "without" });
-            rates[usize::from(is_watched)] = rate;
-        }
-        unwatched.push(rates[0]);
-        ratios.push(rates[1] / rates[0]);
-    }
-    let (jobs_per_s, ratio) = (median(unwatched), median(ratios.iter().copied()));
-    println!(
-        "throughput with viewers: {ratio:.3} of {jobs_per_s:.0} jobs/s; all pairs: {ratios:.3?}"
-    );
-    Cost { jobs_per_s, ratios, cpu_share }
+    let (idle_s, busy_s) = if is_quick { (2, 2) } else { (30, 180) };
+    let cluster = Cluster::start(database.store()).await;
+    let cpu_seconds = || {
+        let own = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
+        (own.expect("CPU time is positive") + database.server_cpu()).as_secs_f64()
+    };
+    let cpu_share = effect(&cluster, idle_s, cpu_seconds).await.added;
+    println!("CPU time of viewers on an idle mesh: {:.1} % of one core", 100.0 * cpu_share);
+
+    let finished = Cell::new(0);
+    let callers = cluster.nodes.iter().cycle().take(CALLERS).map(|node| run_jobs(node, &finished));
+    let jobs = tokio::select! {
+        jobs = effect(&cluster, busy_s, || finished.get() as f64) => jobs,
+        _ = join_all(callers) => unreachable!("the callers never stop"),
+    };
+    cluster.stop().await;
+    let jobs_per_s = jobs.unwatched;
+    let (ratio, margin) = (1.0 + jobs.added / jobs_per_s, jobs.margin / jobs_per_s);
+    println!("throughput with viewers: {ratio:.3} ± {margin:.3} of {jobs_per_s:.0} jobs/s");
+    Cost { jobs_per_s, ratio, margin, cpu_share }
 }
