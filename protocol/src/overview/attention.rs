@@ -1,6 +1,6 @@
 //! Decides what needs an operator's attention, and describes it.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -23,8 +23,8 @@ const FAILING_SHARE: f64 = 0.9;
 /// Fewer failures than about five per minute can be one bad job.
 const FAILING_PER_S_MIN: f64 = 0.08;
 
-/// With the default retries, fewer failures than about 20 per minute can be three bad jobs in a quiet queue.
-const QUEUE_FAILING_PER_S_MIN: f64 = 0.33;
+/// With the default retries, fewer failures in a minute can be three bad jobs in a quiet queue.
+const QUEUE_FAILURES_MIN: u64 = 20;
 
 /// A store is slow if a small read takes this long.
 const ROUND_TRIP_SLOW_MS: f64 = 1_000.0;
@@ -161,23 +161,22 @@ fn percent(failed_per_s: f64, succeeded_per_s: f64) -> f64 {
     (100.0 * failed_per_s / (failed_per_s + succeeded_per_s)).round()
 }
 
-fn per_minute(per_s: f64) -> String {
-    number((per_s * 60.0).round() as u64, false)
-}
-
 /// Reports the queues whose attempts fail wherever they run.
 pub(super) fn failing_queues(queues: &[QueueOverview], nodes: &[NodeStatus]) -> Vec<Attention> {
-    // One broken node fails quickly, and can cause most of the attempts in a healthy queue.
-    let rates = nodes.iter().flat_map(|node| &node.queues);
-    let healthy = rates.filter(|it| !mostly_fails(it.failed_per_s, it.succeeded_per_s));
-    let healthy: BTreeSet<_> = healthy.map(|it| &it.queue).collect();
+    let mut failures = BTreeMap::<&QueueName, (u64, bool)>::new();
+    for rates in nodes.iter().flat_map(|node| &node.queues) {
+        let (failed, is_everywhere) = failures.entry(&rates.queue).or_insert((0, true));
+        *failed += rates.failed;
+        // One broken node fails quickly, and can cause most of the attempts in a healthy queue.
+        *is_everywhere &= mostly_fails(rates.failed_per_s, rates.succeeded_per_s);
+    }
     let item = |QueueOverview { queue, jobs, .. }: &QueueOverview| {
-        let (failed, succeeded) = (jobs.failed_per_s, jobs.succeeded_per_s);
-        (failed >= QUEUE_FAILING_PER_S_MIN && !healthy.contains(queue)).then(|| {
+        let &(failed, is_everywhere) = failures.get(queue)?;
+        (is_everywhere && failed >= QUEUE_FAILURES_MIN).then(|| {
             let message = format!(
-                "In queue {queue}, {}% of the attempts fail ({} per minute).",
-                percent(failed, succeeded),
-                per_minute(failed),
+                "In queue {queue}, {}% of the attempts fail ({} in the last minute).",
+                percent(jobs.failed_per_s, jobs.succeeded_per_s),
+                number(failed, false),
             );
             let item = Attention::new(AttentionKind::FailingQueue, Urgency::Critical, message);
             Attention { queue: Some(queue.clone()), ..item }
@@ -209,7 +208,7 @@ pub(super) fn of_nodes(nodes: &[NodeOverview]) -> impl Iterator<Item = Attention
             let message = format!(
                 "Node {node} fails {}% of its attempts ({} per minute), while other nodes fail {}%.{error}",
                 percent(it.failed_per_s, it.succeeded_per_s),
-                per_minute(it.failed_per_s),
+                number((it.failed_per_s * 60.0).round() as u64, false),
                 percent(bad, good),
             );
             (AttentionKind::FailingNode, Urgency::Critical, message)

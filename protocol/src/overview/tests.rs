@@ -39,7 +39,12 @@ fn node(name: &str, succeeded_per_s: f64, failed_per_s: f64) -> NodeStatus {
         last_error: None,
         last_error_ms: None,
         reported_ms: None,
-        queues: vec![QueueRates { queue: "mail".parse().unwrap(), succeeded_per_s, failed_per_s }],
+        queues: vec![QueueRates {
+            queue: "mail".parse().unwrap(),
+            succeeded_per_s,
+            failed_per_s,
+            failed: (failed_per_s * 60.0).round() as u64,
+        }],
     }
 }
 
@@ -281,8 +286,10 @@ fn a_node_is_failing_only_if_others_are_not() {
     );
 
     // If no node succeeds, the queue is at fault.
-    let queue = |rate| {
-        vec![critical(&format!("In queue mail, 95% of the attempts fail ({rate} per minute)."))]
+    let queue = |n| {
+        vec![critical(&format!(
+            "In queue mail, 95% of the attempts fail ({n} in the last minute)."
+        ))]
     };
     for (nodes, expected) in [
         (vec![bad("b")], queue(114)),
@@ -294,6 +301,9 @@ fn a_node_is_failing_only_if_others_are_not() {
     ] {
         assert_eq!(messages(&facts(nodes, 0)), expected);
     }
+    let mut young = node("a", 0.0, 1.0);
+    young.queues[0].failed = 1;
+    assert_eq!(messages(&facts(vec![young], 0)), [], "one failure in a node's first second");
     let dominant = facts(vec![node("a", 1.0, 0.0), node("b", 0.0, 99.0)], 0);
     let items = compose(&dominant, &Viewpoint::default()).attention;
     assert!(items.iter().map(|it| it.kind).eq([AttentionKind::FailingNode]), "{items:?}");

@@ -142,6 +142,10 @@ pub struct QueueRates {
     pub succeeded_per_s: f64,
     /// The number of attempts that failed, per second, including those that will be retried.
     pub failed_per_s: f64,
+    /// The number of attempts that failed in the last minute. A young node's rate covers less time.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub failed: u64,
 }
 
 /// What a store reads about a lease to answer [`ListNodes`]. Times are the store's wall-clock times.
@@ -186,6 +190,7 @@ impl NodeRow<'_> {
             queue: queue.clone(),
             succeeded_per_s: per_s(counts.succeeded),
             failed_per_s: per_s(counts.failed),
+            failed: (weight * counts.failed as f64) as u64,
         });
         let (last_error, last_error_ms) = report.last_error.map(|it| (it.text, it.at_ms)).unzip();
         NodeStatus {

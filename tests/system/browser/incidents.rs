@@ -87,10 +87,8 @@ async fn dead_jobs_of_one_customer_are_found_and_retried() {
 async fn queue_that_fails_on_every_node_leads_to_its_errors() {
     let folder = tempfile::tempdir().unwrap();
     let (web, worker) = pair(&folder, "worker").await;
-    worker.enqueue_all((0..60).map(|_| failing("ada", "no route").queue("mail"))).await.unwrap();
-    until_stored(&web, 60, JobState::Dead).await;
-
     let (tab, _page) = open(&web).await;
+    worker.enqueue_all((0..60).map(|_| failing("ada", "no route").queue("mail"))).await.unwrap();
     tab.shows("#attention [data-kind=failing_queue]", "In queue mail, 100% of the attempts").await;
     tab.press("[data-kind=failing_queue] a").await;
     tab.shows("#listed", "no route").await;
