@@ -3,7 +3,7 @@
 //! The throughput of no-op jobs varies by far more than that cost from one second to the next. One mesh
 //! therefore runs jobs without a break, and the viewers send each second's requests at once. The nodes'
 //! reads and counts for the overview are confined to the same short slice, and keep their usual frequency.
-//! The cost is the number of jobs that this slice lacks, compared with the time before and after it.
+//! The cost is the shortfall in jobs during that slice, compared with the time before and after it.
 
 use std::cell::Cell;
 use std::net::SocketAddr;

@@ -4,7 +4,6 @@ metadata:
   name: meshwork
   labels: {app.kubernetes.io/name: meshwork}
 spec:
-  # Run at least two: a single pod runs jobs, but may wait for a peer before it becomes ready.
   # Remove this line if you use scaled-object.yaml.
   replicas: 3
   selector:

@@ -111,6 +111,7 @@ pub struct Seeding {
     /// The progress in joining through other nodes.
     pub joining: Joining,
     /// Whether every seed has led to the node itself, as for the only replica behind a service's name.
+    /// This stays set, so that a second replica which fails to start does not make the first one unready.
     pub is_own_seed: bool,
 }
 

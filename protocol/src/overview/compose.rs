@@ -74,7 +74,7 @@ impl Overview {
 pub struct Viewpoint {
     /// The node, if there is one.
     pub node: Option<NodeId>,
-    /// The states of the members that it knows, each with the generation that it is about, if known.
+    /// The states of the members that it knows, with their generations if it has them.
     pub members: BTreeMap<NodeId, (MemberState, Option<Generation>)>,
 }
 

@@ -352,7 +352,7 @@ fn a_crashed_node_is_listed_for_a_while_after_its_lease() {
 }
 
 #[test]
-fn gossip_changes_only_the_state_of_the_generation_that_it_is_about() {
+fn gossip_about_another_generation_is_ignored() {
     for (stored, generation, expected) in [
         (NodeState::Draining, 1, NodeState::Unreachable),
         (NodeState::Alive, 1, NodeState::Unreachable),

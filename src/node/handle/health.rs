@@ -87,7 +87,7 @@ pub(super) fn membership(
     } else if seeds == 0 {
         (true, "the node runs alone because it was given no seed")
     } else if seeding.is_own_seed {
-        (true, "the node runs alone because it is its own only seed")
+        (true, "the node runs alone because its only seed is itself")
     } else {
         (false, "no seed has answered yet; see the log for the reason")
     }

@@ -38,10 +38,10 @@ async fn a_blocked_thread_is_named_and_a_silent_store_costs_only_readiness() {
 
 /// The only replica behind a Kubernetes service finds nothing but itself under the service's name.
 #[actix::test]
-async fn a_node_that_is_its_own_only_seed_is_ready() {
+async fn a_node_whose_only_seed_is_itself_is_ready() {
     let own = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let mesh = Mesh::builder("a").bind(own.clone()).seed(own).start().await.unwrap();
-    says(&serve(&mesh), "/readyz", 200, "its own only seed").await;
+    says(&serve(&mesh), "/readyz", 200, "its only seed is itself").await;
     assert!(!mesh.joining().joined);
 }
 
