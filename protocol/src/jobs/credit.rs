@@ -180,7 +180,9 @@ impl CreditLine {
     /// Returns how long a job that was started ahead may wait for a slot before its start is undone:
     /// three job durations, plus two for the jobs ahead of it in a batch.
     pub fn ahead_wait(&self) -> Duration {
-        let jobs = if self.is_batching { 5 } else { 3 * u64::from(self.is_ahead()) };
+        // Long jobs can follow a batch of short ones, and no refill ends the batch while they run.
+        let is_batching = self.is_batching && self.service_us <= micros(BATCH_SERVICE_MAX);
+        let jobs = if is_batching { 5 } else { 3 * u64::from(self.is_ahead()) };
         Duration::from_micros(self.service_us.saturating_mul(jobs)).max(STARTED_AHEAD_WAIT)
     }
 
@@ -297,6 +299,37 @@ mod tests {
         line.observe_start(ms(100));
         line.observe_service(ms(1_001));
         assert_eq!((line.ahead_wait(), line.grant(0)), (ms(250), 2), "a start is little beside it");
+    }
+
+    #[test]
+    fn no_history_makes_a_started_job_wait_long_for_a_slot() {
+        let longest = (5 * BATCH_SERVICE_MAX).max(3 * AHEAD_SERVICE_MAX);
+        for seed in 0..500 {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let mut line = CreditLine::new(rng.usize(1..9));
+            for _ in 0..40 {
+                let time = Duration::from_micros(1 << rng.u32(..28));
+                match rng.u8(..6) {
+                    0 => line.observe_start(time),
+                    1 => line.observe_service(time),
+                    2 => line.observe_running(time),
+                    3 => line.observe_wait(time),
+                    4 => line.give_back(rng.usize(..4)),
+                    _ => _ = line.grant(line.granted()),
+                }
+                assert!(line.ahead_wait() <= longest, "seed {seed}: {line:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn long_jobs_after_a_batch_end_the_longer_wait_of_the_batch() {
+        let mut line = measured(ms(100));
+        line.observe_wait(ms(100));
+        line.grant(8);
+        assert_eq!(line.ahead_wait(), ms(500));
+        line.observe_running(ms(10_000));
+        assert_eq!((line.grant(8), line.ahead_wait()), (0, STARTED_AHEAD_WAIT));
     }
 
     /// A line of 8 slots whose first credits are granted, and whose starts take 1 ms.
