@@ -84,10 +84,8 @@ pub(super) fn membership(
         (true, "no other node responds, but this node can still fetch and run jobs from the store")
     } else if seeding.joining.joined {
         (true, "joined the mesh")
-    } else if seeds == 0 {
-        (true, "the node runs alone because it was given no seed")
-    } else if seeding.is_own_seed {
-        (true, "the node runs alone because its only seed is itself")
+    } else if seeds == 0 || seeding.is_own_seed {
+        (true, "the node runs alone because it was given no seed other than itself")
     } else {
         (false, "no seed has answered yet; see the log for the reason")
     }

@@ -5,6 +5,8 @@ use meshwork::prelude::*;
 use meshwork::web::Serving;
 use meshwork_test_support::wait::{LIMIT, eventually};
 use meshwork_test_support::web::{Script, ask, serve};
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
 async fn says(page: &Serving, path: &str, status: u16, words: &str) {
@@ -36,13 +38,27 @@ async fn a_blocked_thread_is_named_and_a_silent_store_costs_only_readiness() {
     }
 }
 
-/// The only replica behind a Kubernetes service finds nothing but itself under the service's name.
+/// A Kubernetes service may list its only replica after that node has started. The relay stands for it.
 #[actix::test]
-async fn a_node_whose_only_seed_is_itself_is_ready() {
-    let own = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let mesh = Mesh::builder("a").bind(own.clone()).seed(own).start().await.unwrap();
-    says(&serve(&mesh), "/readyz", 200, "its only seed is itself").await;
-    assert!(!mesh.joining().joined);
+async fn a_node_whose_only_seed_turns_out_to_be_itself_is_ready() {
+    let service = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let seed = service.local_addr().unwrap().to_string();
+    let mesh = Mesh::builder("a").seed(seed).start().await.unwrap();
+    let page = serve(&mesh);
+    says(&page, "/readyz", 503, "no seed has answered").await;
+    let relay = async {
+        loop {
+            let (mut from, _) = service.accept().await.unwrap();
+            let mut to = TcpStream::connect(mesh.gossip_addr()).await.unwrap();
+            // A stream may end with a reset.
+            let _ = copy_bidirectional(&mut from, &mut to).await;
+        }
+    };
+    tokio::select! {
+        () = relay => {}
+        () = says(&page, "/readyz", 200, "no seed other than itself") => {}
+    }
+    assert_eq!(mesh.joining(), meshwork::Joining::default());
 }
 
 #[actix::test]
