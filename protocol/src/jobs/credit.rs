@@ -180,10 +180,13 @@ impl CreditLine {
     /// Returns how long a job that was started ahead may wait for a slot before its start is undone:
     /// three job durations, plus two for the jobs ahead of it in a batch.
     pub fn ahead_wait(&self) -> Duration {
-        // Long jobs can follow a batch of short ones, and no refill ends the batch while they run.
-        let is_batching = self.is_batching && self.service_us <= micros(BATCH_SERVICE_MAX);
-        let jobs = if is_batching { 5 } else { 3 * u64::from(self.is_ahead()) };
-        Duration::from_micros(self.service_us.saturating_mul(jobs)).max(STARTED_AHEAD_WAIT)
+        let service = Duration::from_micros(self.service_us);
+        let wait = match self.is_batching {
+            // Long jobs can follow a batch of short ones, and no refill ends the batch while they run.
+            true => 5 * service.min(BATCH_SERVICE_MAX),
+            false => 3 * u32::from(self.is_ahead()) * service,
+        };
+        wait.max(STARTED_AHEAD_WAIT)
     }
 
     /// Whether jobs are started ahead of their slots.
@@ -323,13 +326,13 @@ mod tests {
     }
 
     #[test]
-    fn long_jobs_after_a_batch_end_the_longer_wait_of_the_batch() {
+    fn long_jobs_after_a_batch_extend_the_wait_only_to_that_of_the_slowest_batch() {
         let mut line = measured(ms(100));
         line.observe_wait(ms(100));
         line.grant(8);
         assert_eq!(line.ahead_wait(), ms(500));
         line.observe_running(ms(10_000));
-        assert_eq!((line.grant(8), line.ahead_wait()), (0, STARTED_AHEAD_WAIT));
+        assert_eq!((line.grant(8), line.ahead_wait()), (0, ms(2_000)));
     }
 
     /// A line of 8 slots whose first credits are granted, and whose starts take 1 ms.
