@@ -13,6 +13,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::PostgresStore;
 use meshwork_protocol::store::Identify;
 use meshwork_test_support::postgres::Server;
+use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_postgres::{Client, NoTls};
@@ -254,6 +255,30 @@ async fn a_server_that_only_reads_is_connected_to_with_pauses() {
     assert!(made <= 8, "{made} connections");
     only_read(false);
     assert!(identify().await.is_ok());
+}
+
+#[actix::test]
+async fn a_request_whose_deadline_passes_during_a_retry_reports_the_cause() {
+    let database = database();
+    let mut options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
+    let busy_wait = Duration::from_secs(3);
+    options.busy_wait = busy_wait;
+    let store = PostgresStore::open(options).await.unwrap().start_fair().into_addr();
+    let store = StoreHandle::of(&store);
+    let set = format!("ALTER DATABASE {database} SET default_transaction_read_only = true");
+    SERVER.ask("postgres", &set);
+    let of = format!("SELECT sessions FROM pg_stat_database WHERE datname = '{database}'");
+    let connections = || SERVER.ask("postgres", &of).parse::<u32>().unwrap();
+    let before = connections();
+    let stall = async {
+        // The server may count two earlier connections late.
+        eventually("an attempt has failed", async || connections() >= before + 3).await;
+        // This blocks the store too, in a backoff or in an attempt.
+        std::thread::sleep(busy_wait);
+    };
+    let (identified, ()) = tokio::join!(store.call(Identify { mesh: "m".into() }), stall);
+    let error = identified.unwrap_err().to_string();
+    assert!(error.contains("in a read-only transaction"), "{error}");
 }
 
 /// Leaves its context to others when it returns.

@@ -57,12 +57,14 @@ pub(super) struct Tries {
     /// Whether the last attempt failed because of another transaction's lock.
     pub(super) was_held_up: bool,
     conflicts: u32,
+    /// Why the connection was last dropped during this request.
+    cause: Option<StoreError>,
 }
 
 impl Tries {
     pub(super) fn new(access: Access, deadline: Instant) -> Self {
         let (is_hasty, is_in_doubt, was_held_up) = (false, false, false);
-        Self { access, deadline, is_hasty, is_in_doubt, was_held_up, conflicts: 0 }
+        Self { access, deadline, is_hasty, is_in_doubt, was_held_up, conflicts: 0, cause: None }
     }
 }
 
@@ -163,10 +165,13 @@ impl Session {
             let era = self.database.state().era;
             self.link.take_if(|link| link.era != era || link.connection.client.is_closed());
             if let Some((error, until)) = self.outage.as_ref().filter(|_| self.link.is_none()) {
-                if *until >= tries.deadline {
+                if *until < tries.deadline {
+                    sleep_until(*until).await;
+                }
+                // A timer can fire late, after the deadline.
+                if Instant::now().max(*until) >= tries.deadline {
                     return Err(error.clone());
                 }
-                sleep_until(*until).await;
             }
             if Instant::now() >= tries.deadline {
                 return Err(StoreError::Busy("timed out waiting for earlier requests".into()));
@@ -244,7 +249,13 @@ impl Session {
             Trouble::Answer(_) => false,
         };
         let has_timed_out = matches!(trouble, Trouble::Timeout);
-        let error = self.describe(trouble);
+        let error = match tries.cause.take().filter(|_| has_timed_out) {
+            // The retry may have had only a moment, so the earlier error is the one to act on.
+            Some(StoreError::Failed(cause)) => {
+                StoreError::Failed(format!("{cause}; the next attempt timed out"))
+            }
+            _ => self.describe(trouble),
+        };
         tries.was_held_up = is(&SqlState::LOCK_NOT_AVAILABLE);
         if is_read_only {
             self.database.state().era += 1;
@@ -258,6 +269,7 @@ impl Session {
             }
             self.warn(&error);
             self.disconnect(error.clone());
+            tries.cause = Some(error);
             if tries.is_in_doubt && tries.access == Access::Once {
                 return Err(self.database.failed(
                     "the connection broke during the commit, so the request may have taken effect",
