@@ -249,7 +249,8 @@ impl Session {
             Trouble::Answer(_) => false,
         };
         let has_timed_out = matches!(trouble, Trouble::Timeout);
-        let error = match tries.cause.take().filter(|_| has_timed_out) {
+        let is_late = is_unanswered && Instant::now() >= tries.deadline;
+        let error = match tries.cause.take().filter(|_| is_late) {
             // The retry may have had only a moment, so the earlier error is the one to act on.
             Some(StoreError::Failed(cause)) => {
                 StoreError::Failed(format!("{cause}; the next attempt timed out"))
