@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::{join_all, join4};
-use meshwork_actors::runtime::fair::{Budget, StartFair};
-use meshwork_actors::store::messages::StoreHandle;
-use meshwork_actors::store::postgres::{PostgresOptions, PostgresStore};
+use meshwork_actors::store::postgres::PostgresOptions;
 use meshwork_protocol::job::{
     ClaimedJob, Disposition, Due, JobSpec, JobState, Prerequisite, Terms,
 };
@@ -268,11 +266,7 @@ async fn claim_does_not_look_into_each_of_many_queues() {
 async fn concurrent_requests_share_one_round_trip() {
     let database = database(&SERVER);
     let proxy = Proxy::start(SERVER.port()).await;
-    let store = PostgresStore::open(PostgresOptions::new(&proxy.url(&database)).unwrap()).await;
-    // On a busy machine, a turn with a time limit can end between two of the requests.
-    let budget = Budget { time: Duration::MAX, ..Budget::default() };
-    let store =
-        StoreHandle::of(&PostgresStore::create_fair(budget, |_| store.unwrap()).into_addr());
+    let store = open_batching(PostgresOptions::new(&proxy.url(&database)).unwrap()).await;
     let [a] = register(&store, ["a"]).await;
     let running = NewJob { start: true, ..claimed(1, &a) };
     insert(&store, &a, vec![running, claimed(2, &a), unclaimed(spec(3), "a")]).await;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::runtime::fair::{Budget, StartFair};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 use meshwork_actors::store::postgres::{ConnectError, PostgresOptions, PostgresStore};
@@ -25,6 +25,15 @@ pub(super) async fn open(url: &str) -> StoreHandle {
 pub(super) async fn connect(options: PostgresOptions) -> Result<StoreHandle, ConnectError> {
     let store = PostgresStore::open(options).await?;
     Ok(StoreHandle::of(&store.start_fair().into_addr()))
+}
+
+/// Opens a store that puts requests into one batch if they are sent without an `await` in between.
+///
+/// With the default budget, a preemption can end the actor's turn between two of them.
+pub(super) async fn open_batching(options: PostgresOptions) -> StoreHandle {
+    let store = PostgresStore::open(options).await.unwrap();
+    let budget = Budget { time: Duration::MAX, ..Budget::default() };
+    StoreHandle::of(&PostgresStore::create_fair(budget, |_| store).into_addr())
 }
 
 /// Opens a store as the node `name` does.

@@ -105,7 +105,7 @@ async fn claims_and_starts_of_an_unconfirmed_exchange_are_undone() {
     let proxy = Proxy::start(SERVER.port()).await;
     let mut options = PostgresOptions::new(&proxy.url(&database(&SERVER))).unwrap();
     options.busy_wait = Duration::from_millis(1_000);
-    let store = connect(options).await.unwrap();
+    let store = open_batching(options).await;
     let [a] = register(&store, ["a"]).await;
     insert(&store, &a, vec![claimed(1, &a), unclaimed(spec(2), "a"), unclaimed(spec(3), "a")])
         .await;
