@@ -349,7 +349,6 @@ async fn pooled_connections_follow_switchovers_in_both_directions() {
 
     first.follow(&second);
     second.ask("postgres", "CREATE TABLE later AS SELECT 'replicated' AS word");
-    second.ask("postgres", "CHECKPOINT");
     second.await_replay(&first);
     second.stop(true);
     first.promote();

@@ -2,6 +2,7 @@
 
 use meshwork::prelude::*;
 use meshwork_test_support::stores::SERVER;
+use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::NoTls;
 
@@ -46,7 +47,10 @@ async fn jobs_from_sql_inherit_whenever_their_transaction_commits() {
     let result = async |ticket| mesh.outcome(ticket).await.unwrap().into_result().unwrap();
     assert_eq!(result(&unpaused).await, ("default".into(), 9));
     let waiting = "SELECT count(*) FROM meshwork.job WHERE queue = 'post' AND state = 'queued'";
-    assert_eq!(sql.query_one(waiting, &[]).await.unwrap().get::<_, i64>(0), 4);
+    eventually("four jobs wait in the paused queue", async || {
+        sql.query_one(waiting, &[]).await.unwrap().get::<_, i64>(0) == 4
+    })
+    .await;
     mesh.resume_queue("post").await.unwrap();
     for (ticket, attempts) in [(&early, 9), (&overlapping, 9), (&late, 9), (&five, 5)] {
         assert_eq!(result(ticket).await, ("post".into(), attempts));

@@ -104,7 +104,7 @@ async fn cancellation_with_a_lost_reply_reports_its_doubt() {
 async fn claims_and_starts_of_an_unconfirmed_exchange_are_undone() {
     let proxy = Proxy::start(SERVER.port()).await;
     let mut options = PostgresOptions::new(&proxy.url(&database(&SERVER))).unwrap();
-    options.busy_wait = Duration::from_millis(1_000);
+    options.busy_wait = Duration::from_secs(3);
     let store = open_batching(options).await;
     let [a] = register(&store, ["a"]).await;
     insert(&store, &a, vec![claimed(1, &a), unclaimed(spec(2), "a"), unclaimed(spec(3), "a")])

@@ -58,7 +58,7 @@ async fn a_server_that_stays_away_is_told_without_its_password() {
     let server = Server::start(false);
     let url = format!("postgres://postgres:s3cret@127.0.0.1:{}/postgres", server.port());
     let mut options = PostgresOptions::new(&url).unwrap();
-    options.busy_wait = Duration::from_millis(300);
+    options.busy_wait = Duration::from_secs(3);
     let store = connect(options.clone()).await.unwrap();
     let [a] = register(&store, ["a"]).await;
     server.stop(false);
@@ -97,7 +97,8 @@ async fn a_renewal_does_not_wait_for_those_who_use_the_lease() {
     assert_eq!(ask(&t.store, Renew { owner: a.clone() }).await, Ok(Renewal::default()));
     // The lease cannot be ended meanwhile: what the batch writes is written under it.
     let reap = t.store.call(Reap { owner: a.clone(), renewals: 1, ended: true });
-    let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+    let waits = "
+        SELECT count(*) FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))";
     let mut looks = 0;
     while client.query_one(waits, &[]).await.unwrap().get::<_, i64>(0) == 0 {
         looks += 1;

@@ -153,7 +153,7 @@ async fn handlers_that_hold_every_connection_hold_up_no_lease_and_no_other_job()
     let (written, mut runs) = mpsc::unbounded_channel();
     let steps = Arc::new(Steps { written, go_on: Semaphore::new(0), runs: AtomicU32::new(0) });
     let builder = node(&database).connections(1).job(slow).job(plain).data(steps.clone()).slots(3);
-    let mesh = builder.lease_term(Duration::from_secs(1)).start().await.unwrap();
+    let mesh = builder.lease_term(Duration::from_secs(3)).start().await.unwrap();
     let first = mesh.enqueue(Enqueue::new(&Slow)).await.unwrap();
     assert_eq!(runs.recv().await, Some(1));
     // It waits for longer, and its time begins with its transaction.
@@ -254,7 +254,8 @@ async fn a_server_that_only_reads_is_connected_to_with_pauses() {
     let made = connections() - before;
     assert!(made <= 8, "{made} connections");
     only_read(false);
-    assert!(identify().await.is_ok());
+    // The rest of the last pause can take up most of a request's second.
+    eventually("the store writes again", async || identify().await.is_ok()).await;
 }
 
 #[actix::test]

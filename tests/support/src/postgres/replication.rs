@@ -34,8 +34,10 @@ impl Server {
         }
     }
 
-    /// Waits until `standby` has replayed everything that this server has written.
+    /// Waits until `standby` has replayed everything that this server has committed.
     pub fn await_replay(&self, standby: &Self) {
+        // An asynchronous commit returns before its record is written.
+        self.ask("postgres", "CHECKPOINT");
         let written = self.ask("postgres", "SELECT pg_current_wal_lsn()");
         let replayed = format!("SELECT pg_last_wal_replay_lsn() >= '{written}'");
         until("the standby catches up", || standby.ask("postgres", &replayed) == "t");
