@@ -120,6 +120,8 @@ pub struct Outcomes {
     /// Only in a process that receives no hints.
     early: Option<EarlyLookups>,
     looking: bool,
+    /// The callers that came after the lookup in flight was sent.
+    late: HashSet<WaiterId>,
     to_tell: BTreeMap<NodeId, Vec<JobId>>,
     tell_at: Option<Instant>,
     effects: VecDeque<Effect>,
@@ -154,6 +156,7 @@ impl Outcomes {
             to_look_up: LookupQueue::default(),
             early: None,
             looking: false,
+            late: HashSet::new(),
             to_tell: BTreeMap::new(),
             tell_at: None,
             effects: VecDeque::new(),
@@ -173,6 +176,9 @@ impl Outcomes {
             }
             self.waiting.entry(job).or_default().push(waiter);
             self.waiting_count += 1;
+            if self.looking {
+                self.late.insert(waiter);
+            }
             self.to_look_up.add(job);
             self.look_up();
             return;
@@ -187,6 +193,7 @@ impl Outcomes {
             self.waiting_count -= before - waiters.len();
             !waiters.is_empty()
         });
+        self.late.retain(|waiter| !gave_up.contains(waiter));
         self.to_look_up.begin_turns(|job| self.waiting.contains_key(job));
         self.look_up();
     }
@@ -228,7 +235,19 @@ impl Outcomes {
     fn answer(&mut self, job: JobId, answer: &Answer) {
         for waiter in self.waiting.remove(&job).unwrap_or_default() {
             self.waiting_count -= 1;
+            self.late.remove(&waiter);
             self.effects.push_back(Effect::Answer { waiter, answer: answer.clone() });
+        }
+    }
+
+    /// Answers those who waited for `job` when the lookup was sent. A later caller may have
+    /// enqueued or replayed the job since it was read, and so waits for the next lookup.
+    fn answer_earlier(&mut self, job: JobId, answer: &Answer) {
+        let Some(waiters) = self.waiting.get_mut(&job) else { return };
+        let late: Vec<_> = waiters.extract_if(.., |waiter| self.late.contains(waiter)).collect();
+        self.answer(job, answer);
+        if !late.is_empty() {
+            self.waiting.insert(job, late);
         }
     }
 
@@ -239,13 +258,15 @@ impl Outcomes {
             let mut rows: HashMap<JobId, JobRow> =
                 rows.into_iter().map(|row| (row.id, row)).collect();
             for job in asked {
-                match rows.remove(&job) {
-                    Some(JobRow { recorded: Some(recorded), .. }) => self.known(job, recorded),
-                    Some(_) => {}
-                    None => self.answer(job, &Answer::NoSuchJob(job)),
+                match rows.remove(&job).map(|row| row.recorded) {
+                    Some(Some(success @ Recorded::Succeeded(_))) => self.known(job, success),
+                    Some(Some(other)) => self.answer_earlier(job, &Answer::Outcome(other)),
+                    Some(None) => {}
+                    None => self.answer_earlier(job, &Answer::NoSuchJob(job)),
                 }
             }
         }
+        self.late.clear();
         self.look_up();
     }
 

@@ -86,6 +86,27 @@ fn the_end_of_a_dead_job_is_asked_for_again_since_it_may_be_replayed() {
 }
 
 #[test]
+fn a_look_up_gives_a_later_caller_no_answer_that_may_have_changed() {
+    let dead = Recorded::Dead { error: "no".into(), attempts: 1 };
+    for read in [Some(dead), Some(Recorded::Cancelled), None] {
+        let mut outcomes = outcomes();
+        outcomes.handle(at_ms(1), wait(1, 7));
+        outcomes.handle(at_ms(2), wait(2, 7));
+        let rows = Vec::from_iter(read.clone().map(|recorded| row(7, Some(recorded))));
+        outcomes.handle(at_ms(3), looked_up(&[7], Ok(rows.clone())));
+        let answer = read.map_or(Answer::NoSuchJob(id(7)), Answer::Outcome);
+        let to = |waiter| Effect::Answer { waiter: WaiterId(waiter), answer: answer.clone() };
+        assert_eq!(effects(&mut outcomes), [look_up(&[7]), to(1), look_up(&[7])]);
+        outcomes.handle(at_ms(4), wait(3, 7));
+        outcomes.handle(at_ms(5), looked_up(&[7], Ok(rows)));
+        assert_eq!(effects(&mut outcomes), [to(2), look_up(&[7])], "each waits for one more");
+        outcomes.handle(at_ms(6), wait(4, 7));
+        outcomes.handle(at_ms(7), looked_up(&[7], Ok(vec![row(7, Some(recorded()))])));
+        assert_eq!(effects(&mut outcomes), [outcome(3), outcome(4)], "a success is final");
+    }
+}
+
+#[test]
 fn one_look_up_is_in_flight_and_the_next_asks_for_all_that_came_meanwhile() {
     let mut outcomes = outcomes();
     for n in 1..=3 {
