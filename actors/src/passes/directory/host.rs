@@ -223,7 +223,8 @@ impl PassHost {
             let reason = format!(
                 "the pass file {path} was removed or moved while in use; restart this process"
             );
-            if self.removal.set(reason.clone()).is_ok() {
+            // Other callers wait here, so that they cannot end the process before it has said why.
+            self.removal.get_or_init(|| {
                 self.crew.stop.raise();
                 tracing::error!(
                     file = %path,
@@ -234,7 +235,8 @@ impl PassHost {
                 if !tracing::enabled!(tracing::Level::ERROR) {
                     print_notice(&reason);
                 }
-            }
+                reason
+            });
         }
         self.removal.get().map(String::as_str)
     }
