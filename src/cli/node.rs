@@ -6,11 +6,11 @@ use std::rc::Rc;
 
 use actix_rt::System;
 use actix_rt::signal::unix::Signal;
-use futures_util::StreamExt;
+use futures_util::{Stream, StreamExt};
 use meshwork::control::service::{Reload, Service};
 use meshwork::control::socket;
 use meshwork::web::{self, Access, Dashboard, Listener, Serving, WebError};
-use meshwork::{Change, Delivery, Mesh, MeshBuilder, NodeId, StartError};
+use meshwork::{Change, Delivery, MembershipDelivery, Mesh, MeshBuilder, NodeId, StartError};
 
 use crate::cli::args::NodeArgs;
 use crate::cli::command::Commands;
@@ -80,6 +80,8 @@ async fn live(
         }
     };
     let mut drain = meshwork::commands::watch_drain(&mesh);
+    // Whoever reads the first line may start a peer at once.
+    let members = mesh.events();
     output::out(&format!(
         "{}: generation {}, gossip {}, steal {}, socket {}",
         mesh.id(),
@@ -97,7 +99,7 @@ async fn live(
         }
     };
     systemd::started(&mesh);
-    actix_rt::spawn(tell_members(mesh.clone()));
+    actix_rt::spawn(tell_members(members));
     let reload: Reload = Rc::new({
         let mesh = mesh.clone();
         move || {
@@ -160,8 +162,7 @@ async fn reload_at(mut hangup: Signal, reload: Reload) {
 }
 
 /// Prints who comes and goes, a line each.
-async fn tell_members(mesh: Mesh) {
-    let mut events = mesh.events();
+async fn tell_members(mut events: impl Stream<Item = MembershipDelivery> + Unpin) {
     while let Some(delivery) = events.next().await {
         let Delivery::Event(event) = delivery else { continue };
         let change = match event.change {

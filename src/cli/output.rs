@@ -20,7 +20,7 @@ const LINES_MAX: usize = 4_096;
 /// A line is cut here, so that what waits is bounded.
 const LINE_BYTES_MAX: usize = 16 << 10;
 /// How long the end of the program waits for what is still to be written.
-const FLUSH_LIMIT: Duration = Duration::from_millis(500);
+const FLUSH_LIMIT: Duration = Duration::from_secs(2);
 
 static STDOUT: LazyLock<Lines> = LazyLock::new(|| Lines::new("stdout", io::stdout));
 static STDERR: LazyLock<Lines> = LazyLock::new(|| Lines::new("stderr", io::stderr));
@@ -188,7 +188,10 @@ impl Writer {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicBool;
     use std::sync::{Condvar, Mutex};
+
+    use meshwork_test_support::wait::until;
 
     use super::*;
 
@@ -204,11 +207,15 @@ mod tests {
 
     static FAULT: Mutex<Fault> = Mutex::new(Fault::Fails);
     static MENDED: Condvar = Condvar::new();
+    static IS_WAITING: AtomicBool = AtomicBool::new(false);
     static WRITTEN: Mutex<String> = Mutex::new(String::new());
 
     impl Write for Stream {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            let waits = |fault: &mut Fault| *fault == Fault::Waits;
+            let waits = |fault: &mut Fault| {
+                IS_WAITING.store(*fault == Fault::Waits, Ordering::SeqCst);
+                *fault == Fault::Waits
+            };
             let fault = MENDED.wait_while(FAULT.lock().unwrap(), waits).unwrap();
             if *fault == Fault::Fails {
                 return Err(io::ErrorKind::StorageFull.into());
@@ -243,6 +250,8 @@ mod tests {
         lines.send(b"one\n".to_vec());
         written(&lines);
         mend(Fault::Waits);
+        lines.send(b"two\n".to_vec());
+        until("the writer waits", || IS_WAITING.load(Ordering::SeqCst));
         for _ in 0..LINES_MAX + 100 {
             lines.send(b"two\n".to_vec());
         }

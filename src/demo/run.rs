@@ -305,13 +305,13 @@ impl Run {
         if !(self.working && std::mem::take(&mut self.parts.lingers)) {
             return Err(Stop::Interrupted(signal));
         }
-        self.parts.pressed.close();
         if !self.parts.ledger.is_done() {
             self.parts
                 .screen
                 .text("waiting for the remaining jobs; press Ctrl-C again to exit immediately\n")?;
             self.report_hold().await?;
         }
+        self.parts.pressed.close();
         Ok(())
     }
 

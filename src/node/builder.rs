@@ -965,13 +965,13 @@ impl MeshBuilder {
         if has_seeds {
             mesh.await_joined().await?;
         }
-        if let Some(path) = status_socket.unwrap_or_else(|| Some(socket::default_path(mesh.id()))) {
-            socket::attach(&mesh, &path).await;
-        }
         #[cfg(feature = "periodic")]
         if has_periodic {
-            // The caller can then list, pause and trigger them.
+            // The caller, or a script that waits for the socket, can then list, pause and trigger them.
             mesh.sweep_schedules(None).await;
+        }
+        if let Some(path) = status_socket.unwrap_or_else(|| Some(socket::default_path(mesh.id()))) {
+            socket::attach(&mesh, &path).await;
         }
         given_up.keep();
         Ok((mesh, runners))
