@@ -61,6 +61,7 @@ pub(super) const ASSETS: &[Asset] = &[
     asset!("app/parts.js"),
     asset!("app/preact.js"),
     asset!("app/queues.js"),
+    asset!("app/recover.js"),
     asset!("app/resource.js"),
     asset!("app/route.js"),
     asset!("app/schedules.js"),

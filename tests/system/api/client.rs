@@ -135,6 +135,17 @@ impl Api {
         }
     }
 
+    /// Repeats a count or a grouping until no stall of the machine has cut it short.
+    pub(super) async fn whole(&self, request: &str) -> Value {
+        let mut body = Value::Null;
+        eventually(&format!("{request} is not cut short"), async || {
+            body = self.ok(request).await;
+            body["cut_short"] != true && body["next"].is_null()
+        })
+        .await;
+        body
+    }
+
     /// Waits until the response to `request` has `expected` at a JSON pointer.
     pub(super) async fn until(&self, request: &str, pointer: &str, expected: impl Into<Value>) {
         let expected = expected.into();

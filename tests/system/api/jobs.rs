@@ -82,10 +82,10 @@ async fn retry_the_dead_jobs_of_one_tenant(api: &Api) {
     assert_eq!(api.find("status=dead,retrying&tenant=acme&queue=pay&node=a").await, acme);
     assert_eq!(api.find("error=44+IS+100%25").await, [other.as_str()]);
     assert_eq!(api.find("error=card%25declined").await, [""; 0]);
-    let groups = api.ok("GET /jobs/groups?queue=pay").await;
+    let groups = api.whole("GET /jobs/groups?queue=pay").await;
     assert_eq!(column(&groups["groups"], "count"), json!([4]));
 
-    let count = api.ok("GET /jobs/count?status=dead&tenant=acme").await;
+    let count = api.whole("GET /jobs/count?status=dead&tenant=acme").await;
     assert_eq!((&count["count"], &count["next"]), (&json!(3), &Value::Null));
     let later = fail("acme", 55).await;
     api.ok("POST /queues/pay/pause").await;

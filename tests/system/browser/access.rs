@@ -54,7 +54,7 @@ async fn read_token_opens_a_linked_job_with_redacted_arguments() {
     let mesh = node("a").start().await.unwrap();
     let job = mesh.enqueue(charge("ada").run_after(LATER)).await.unwrap();
     let access = Access::token(TOKEN).unwrap().read_token(READ_TOKEN).unwrap();
-    let (mut tab, page) = (Tab::new().await, serve_with(&mesh, access.redact_fields(["customer"])));
+    let (tab, page) = (Tab::new().await, serve_with(&mesh, access.redact_fields(["customer"])));
 
     tab.open(&format!("{}#jobs/{}", page.url(), job.id())).await;
     tab.write("#sign-in input", READ_TOKEN).await;
@@ -75,7 +75,7 @@ async fn application_login_replaces_the_token_form() {
         let is_known = request.headers().get("cookie").is_some_and(|it| it == "user=grace");
         ready(Ok(is_known.then(|| User::new("<i>grace", Role::Operator))))
     });
-    let (mut tab, page) = (Tab::new().await, serve_with(&mesh, access));
+    let (tab, page) = (Tab::new().await, serve_with(&mesh, access));
 
     tab.open(&page.url()).await;
     tab.shows("#locked", "Sign in to the application").await;

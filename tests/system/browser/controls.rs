@@ -9,7 +9,7 @@ use super::shop::{charge, node, open, until_stored};
 #[actix::test]
 async fn limits_are_added_edited_and_removed() {
     let mesh = node("a").start().await.unwrap();
-    let (mut tab, _page) = open(&mesh).await;
+    let (tab, _page) = open(&mesh).await;
     let stored = async || -> Vec<_> {
         mesh.limits().await.unwrap().into_iter().map(|it| (it.target, it.limit)).collect()
     };

@@ -10,7 +10,7 @@ async fn filters_and_jobs_survive_a_reload_and_the_back_button() {
     mesh.enqueue_all((0..60).map(|_| charge("ada").queue("q&a").run_after(LATER))).await.unwrap();
     let dead = mesh.enqueue(failing("bob", "100% #1 a+b?")).await.unwrap();
     until_stored(&mesh, 1, JobState::Dead).await;
-    let (mut tab, _page) = open(&mesh).await;
+    let (tab, _page) = open(&mesh).await;
 
     tab.press("[aria-label='60 scheduled in q&a']").await;
     tab.lists(50).await;
@@ -146,8 +146,15 @@ async fn short_search_and_stopped_bulk_action_can_be_continued() {
     let (tab, _page) = open(&mesh).await;
     tab.value(AS_IF_LARGE).await;
 
-    tab.go("jobs?arguments=ada").await;
+    // A list that refreshes itself goes on doing so after a response that was cut short.
+    tab.go("jobs?status=scheduled").await;
     tab.shows("#listed", "The search was cut short").await;
+    let newest = mesh.enqueue(charge("bob").run_after(2 * LATER)).await.unwrap();
+    tab.until(&format!("$('#listed .id[href*=\"{}\"]')", newest.id())).await;
+    assert_eq!(mesh.cancel(&newest).await, Ok(true));
+
+    tab.go("jobs?arguments=ada").await;
+    tab.until("$('#filter [name=arguments]').value == 'ada' && text('#listed').includes('The search was cut short')").await;
     tab.lists(2).await;
     tab.press("#more").await;
     tab.until("text('#summary') == '7 jobs' && !$('#more')").await;

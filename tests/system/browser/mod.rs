@@ -7,6 +7,7 @@ mod hostile;
 mod incidents;
 mod jobs;
 mod keyboard;
+mod loading;
 mod page;
 mod shop;
 mod tab;

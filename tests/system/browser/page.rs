@@ -13,7 +13,7 @@ use super::tab::Tab;
 
 #[actix::test]
 async fn the_demo_is_watched_and_played_with_and_still_verifies() {
-    let (mut tab, folder) = (Tab::new().await, tempfile::tempdir().unwrap());
+    let (tab, folder) = (Tab::new().await, tempfile::tempdir().unwrap());
     std::fs::write(folder.path().join("file"), "text").unwrap();
     let flags =
         "demo file --page --headless --jobs 400 --work-ms 100 --report run.html --svg plots";
@@ -94,7 +94,7 @@ async fn the_demo_is_watched_and_played_with_and_still_verifies() {
 #[actix::test]
 async fn in_an_app_it_asks_for_the_token_shows_names_as_text_and_reconnects() {
     const ERROR: &str = "<img src=//example.invalid onerror=alert(1)>";
-    let mut tab = Tab::new().await;
+    let tab = Tab::new().await;
     let folder = tempfile::tempdir().unwrap();
     let node = |name| Mesh::builder(name).store(Store::sqlite(folder.path().join("jobs.db")));
     let mesh = node("__proto__").job(script).start().await.unwrap();
@@ -140,6 +140,7 @@ async fn in_an_app_it_asks_for_the_token_shows_names_as_text_and_reconnects() {
     tab.confirm("Cancel <script>").await;
     tab.shows("#job h2", "cancelled").await;
     tab.view("jobs").await;
+    tab.until("focused('#listed .id')").await;
     tab.press("#filter [aria-expanded]").await;
     tab.write("#filter [name=key]", "k").await;
     tab.lists(1).await;

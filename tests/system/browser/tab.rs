@@ -1,5 +1,6 @@
 //! Controls headless Chromium through the DevTools protocol.
 
+use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::path::Path;
 
@@ -12,6 +13,7 @@ use chromiumoxide::cdp::browser_protocol::network::EventRequestWillBeSent;
 use chromiumoxide::cdp::js_protocol::runtime::{
     EvaluateParams, EventConsoleApiCalled, EventExceptionThrown,
 };
+use chromiumoxide::error::CdpError;
 use chromiumoxide::page::ScreenshotParams;
 use chromiumoxide::{Browser, BrowserConfig, Page};
 use futures_util::stream::{LocalBoxStream, select_all};
@@ -24,13 +26,24 @@ use tokio::sync::{Mutex, MutexGuard};
 const VIEWS: [&str; 8] =
     ["overview", "jobs", "limits", "schedules", "nodes", "flow", "passes", "mesh"];
 
+/// Repeats a search that a stall of the machine has cut short. The page leaves that to its user.
+const WHOLE_SEARCHES: &str = r"((real) => window.fetch = async (url, options) => {
+    const isSearch = options?.method == 'GET' && /^api\/v1\/jobs(\/count|\/groups)?(\?|$)/.test(url);
+    for (let tries = 1; ; tries++) {
+        const response = await real(url, options);
+        if (!isSearch || !response.ok || tries == 5) return response;
+        const { cut_short, next } = await response.clone().json();
+        if (!(cut_short ?? next)) return response;
+    }
+})(fetch)";
+
 static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
 
 pub(crate) struct Tab {
     browser: Browser,
     page: Page,
     /// Exceptions, lines of the console, and requests to other hosts.
-    complaints: LocalBoxStream<'static, String>,
+    complaints: RefCell<LocalBoxStream<'static, String>>,
     _profile: tempfile::TempDir,
     _turn: MutexGuard<'static, ()>,
 }
@@ -50,6 +63,7 @@ impl Tab {
         let (browser, handler) = Browser::launch(config).await.unwrap();
         tokio::spawn(handler.count());
         let page = browser.new_page("about:blank").await.unwrap();
+        page.evaluate_on_new_document(WHOLE_SEARCHES).await.unwrap();
         let thrown = page.event_listener::<EventExceptionThrown>().await.unwrap();
         let printed = page.event_listener::<EventConsoleApiCalled>().await.unwrap();
         let logged = page.event_listener::<EventEntryAdded>().await.unwrap();
@@ -67,7 +81,7 @@ impl Tab {
         let tab = Self {
             browser,
             page,
-            complaints: complaints.boxed_local(),
+            complaints: RefCell::new(complaints.boxed_local()),
             _profile: profile,
             _turn: turn,
         };
@@ -91,6 +105,10 @@ impl Tab {
     /// Evaluates an expression, which can use `$(selector)`, `all(selector)`, `text(selector)`,
     /// `total(name)` and `focused(selector)`.
     pub(crate) async fn value(&self, expression: &str) -> Value {
+        self.evaluate(expression).await.unwrap()
+    }
+
+    async fn evaluate(&self, expression: &str) -> Result<Value, CdpError> {
         let mut script = EvaluateParams::new(format!(
             "(async () => {{
                 const $ = (it) => document.querySelector(it), all = (it) => [...document.querySelectorAll(it)];
@@ -101,15 +119,20 @@ impl Tab {
             }})()"
         ));
         (script.await_promise, script.return_by_value) = (Some(true), Some(true));
-        self.page.evaluate_expression(script).await.unwrap().value().cloned().unwrap_or_default()
+        Ok(self.page.evaluate_expression(script).await?.value().cloned().unwrap_or_default())
     }
 
     pub(crate) async fn until(&self, condition: &str) {
         let wait = eventually(condition, async || {
-            self.value(&format!("Boolean({condition})")).await == true
+            match self.evaluate(&format!("Boolean({condition})")).await {
+                // The page is reloading itself.
+                Err(CdpError::Chrome(_)) => false,
+                value => value.unwrap() == true,
+            }
         });
         if let Err(panic) = AssertUnwindSafe(wait).catch_unwind().await {
             println!("The page shows: {}", self.value("document.body.innerText").await);
+            println!("The browser complains: {:#?}", self.complaints());
             resume_unwind(panic);
         }
     }
@@ -241,8 +264,9 @@ impl Tab {
     }
 
     /// Those since the last call.
-    pub(crate) fn complaints(&mut self) -> Vec<String> {
-        std::iter::from_fn(|| self.complaints.next().now_or_never().flatten()).collect()
+    pub(crate) fn complaints(&self) -> Vec<String> {
+        std::iter::from_fn(|| self.complaints.borrow_mut().next().now_or_never().flatten())
+            .collect()
     }
 
     pub(crate) async fn close(mut self) {

@@ -70,7 +70,8 @@ export function JobsView({ route }) {
   useEffect(() => {
     /** @type {HTMLElement | null} */
     const row = route.id ? null : document.querySelector(`#job-browser a[href="${jobHref(last.id)}"]`);
-    row?.focus();
+    // This effect runs a frame late, when the user may have moved on.
+    if (document.activeElement?.matches("main")) row?.focus();
     last.id = route.id;
   }, [route.id]);
   return h(Fragment, null,

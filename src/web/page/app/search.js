@@ -50,7 +50,7 @@ export function useSearch(filter, isHeld) {
     let isLoaded = false;
     const mayRepeat = () => {
       const { state: { data, isBusy }, isHeld } = latest.current;
-      return !isBusy && !data?.isExtended && !data?.isCutShort && !isHeld();
+      return !isBusy && !data?.isExtended && !isHeld();
     };
     const stop = poll(async () => {
       if (isLoaded && !mayRepeat()) return EVERY_MS;
