@@ -149,6 +149,8 @@ mod tests {
     async fn an_abandoned_change_is_logged_with_its_user() {
         let file = Arc::new(tempfile::tempfile().unwrap());
         let log = tracing_subscriber::fmt().with_writer(file.clone()).with_ansi(false);
+        // With only one subscriber, tracing lets another test's thread disable a callsite for all.
+        let _second = tracing::Dispatch::new(tracing_subscriber::registry());
         let _default = tracing::subscriber::set_default(log.without_time().finish());
         let app = App::new().default_service(web::to(stall)).wrap(from_fn(log_changes));
         let app = test::init_service(app).await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use meshwork::TenantMetrics;
 use meshwork::prelude::*;
+use meshwork_test_support::wait::yield_until;
 use serde::{Deserialize, Serialize};
 
 macro_rules! job {
@@ -96,16 +97,16 @@ async fn an_ordinary_function_runs_in_a_thread_as_long_as_it_takes() {
 
 #[actix::test]
 async fn a_function_that_waits_for_a_thread_has_its_time_still() {
-    let mesh = Mesh::builder("worker-1").slots(4).blocking_threads(1);
-    let short = JobOptions::new().timeout(Duration::from_millis(400)).max_attempts(1);
+    let mesh = Mesh::builder("worker-1").slots(16).blocking_threads(1);
+    let short = JobOptions::new().timeout(Duration::from_secs(2)).max_attempts(1);
     let nap = |_: Nap| {
         std::thread::sleep(Duration::from_millis(150));
         Ok::<_, JobError>(())
     };
     let mesh = mesh.job_blocking_with(nap, short).start().await.unwrap();
-    let tickets = mesh.enqueue_all((0..4).map(|_| Enqueue::new(&Nap))).await.unwrap();
-    // One after another, the last begins after 450 ms.
-    assert_eq!(all(&mesh, &tickets).await, [(); 4]);
+    let tickets = mesh.enqueue_all((0..16).map(|_| Enqueue::new(&Nap))).await.unwrap();
+    // One after another, the last begins after 2.25 s.
+    assert_eq!(all(&mesh, &tickets).await, [(); 16]);
     mesh.shutdown(Duration::from_secs(10)).await;
 }
 
@@ -127,9 +128,8 @@ async fn a_tenant_for_each_job_leaves_a_short_table() {
     let sum = |count: fn(&TenantMetrics) -> u64| -> u64 {
         mesh.metrics().tenants.iter().map(count).sum()
     };
-    while sum(|row| row.attempts) < JOBS as u64 {
-        tokio::task::yield_now().await;
-    }
+    yield_until(|| sum(|row| row.attempts) >= JOBS as u64).await;
+    yield_until(|| sum(|row| row.polls) >= 2 * JOBS as u64).await;
     let tenants = mesh.metrics().tenants;
     assert_eq!((tenants.len(), tenants.last().unwrap().tenant.is_none()), (65, true));
     let (polls, wakes) = (sum(|row| row.polls), sum(|row| row.wakes));

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use meshwork::TenantOptions;
 use meshwork::prelude::*;
+use meshwork_test_support::wait::yield_until;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
@@ -104,6 +105,7 @@ async fn a_tenant_at_its_limit_runs_one_at_a_time_and_holds_nobody_up() {
     let others = (0..40).map(|_| Enqueue::new(&Brief).tenant("other"));
     let others = mesh.enqueue_all(others).await.unwrap();
     all_succeed(&mesh, &others).await;
+    yield_until(|| seen.of("one")[2] > 0).await;
     assert_eq!(seen.of("one"), [1, 1, 1], "the first still runs");
     gate.add_permits(40);
     all_succeed(&mesh, &flood).await;
@@ -130,7 +132,7 @@ async fn a_handler_begins_no_more_than_its_rate_and_others_go_on() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-/// Holds a slot for two milliseconds.
+/// Waits for a permit, and then holds a slot for two milliseconds.
 #[derive(Serialize, Deserialize)]
 struct Slow;
 
@@ -139,7 +141,8 @@ impl Job for Slow {
     type Output = ();
 }
 
-async fn slow(_: Slow) -> Result<(), JobError> {
+async fn slow(_: Slow, gate: Data<Arc<Semaphore>>) -> Result<(), JobError> {
+    gate.acquire().await?.forget();
     tokio::time::sleep(Duration::from_millis(2)).await;
     Ok(())
 }
@@ -148,7 +151,9 @@ async fn slow(_: Slow) -> Result<(), JobError> {
 async fn a_tenant_whose_jobs_wait_too_long_is_refused_and_others_are_not() {
     let impatient = TenantOptions::new().wait_max(Duration::from_millis(1));
     let mesh = Mesh::builder("worker-1").slots(1).tenant("impatient", impatient).job(slow);
-    let mesh = mesh.start().await.unwrap();
+    // The rest of the backlog stays until the refusal has been seen.
+    let gate = Arc::new(Semaphore::new(200));
+    let mesh = mesh.data(gate.clone()).start().await.unwrap();
     let job = |tenant| Enqueue::new(&Slow).tenant(tenant);
     let backlog = mesh.enqueue_all((0..300).map(|_| job("impatient"))).await.unwrap();
     let mut ends: FuturesUnordered<_> = backlog.iter().map(|ticket| mesh.outcome(ticket)).collect();
@@ -161,6 +166,7 @@ async fn a_tenant_whose_jobs_wait_too_long_is_refused_and_others_are_not() {
     assert_eq!(tenant.as_str(), "impatient");
     assert!(waited > Duration::from_millis(1));
     assert_eq!(mesh.metrics().jobs_shed, 1);
+    gate.add_permits(1_000_000);
     let other = mesh.enqueue(job("other")).await.unwrap();
     all_succeed(&mesh, &[other]).await;
     while ends.next().await.is_some() {}

@@ -123,7 +123,8 @@ async fn nodes_one_wire_version_apart_join_gossip_and_steal() {
         let store = shared_store();
         let seen = Seen::new(watch::Sender::new(BTreeSet::new()));
         let builders = [("a", first), ("b", 0), ("c", 1)].map(|(id, ahead)| {
-            let node = node(id, &store).wire_versions_ahead(ahead).data(seen.clone()).job(meet);
+            let node = node(id, &store).buffer(1_024).wire_versions_ahead(ahead);
+            let node = node.data(seen.clone()).job(meet);
             match &key {
                 Some(key) => node.keys([key.clone()]),
                 None => node,
@@ -168,9 +169,8 @@ async fn a_node_two_wire_versions_apart_is_refused_with_the_reason() {
 async fn idle_nodes_take_work_from_a_busy_one_and_every_job_has_one_outcome() {
     let store = shared_store();
     let seen = Seen::new(watch::Sender::new(BTreeSet::new()));
-    let builders =
-        ["a", "b", "c"].map(|id| node(id, &store).data(seen.clone()).job(meet)).into_iter();
-    let nodes = start_each(builders, 3).await;
+    let builder = |id| node(id, &store).buffer(1_024).data(seen.clone()).job(meet);
+    let nodes = start_each(["a", "b", "c"].map(builder).into_iter(), 3).await;
     let busy = &nodes[0];
     let mut events: Vec<_> = nodes.iter().map(|n| n.job_events(10_000)).collect();
     // Fewer than the buffer holds: nothing waits in the store, so the others must steal.
@@ -258,10 +258,10 @@ async fn keyed_jobs_go_to_the_owner_of_their_key() {
     for id in ["a", "b", "c"] {
         let seeds = nodes.first().map(|seed| seed.gossip_addr().to_string());
         let builder = node(id, &store).poll_interval(Duration::from_secs(600)).seeds(seeds);
-        nodes.push(builder.start().await.unwrap());
+        nodes.push(builder.affinity_wait(Duration::from_secs(60)).start().await.unwrap());
     }
     for node in &nodes {
-        all_see(node, 3).await;
+        eventually("the ring has all nodes", async || node.hash_ring().members().len() == 3).await;
     }
     for n in 0..30 {
         let key = format!("key-{n}");
@@ -413,7 +413,9 @@ async fn a_node_whose_lease_was_taken_registers_again_and_every_job_is_done() {
     let handle = memory_store();
     let mesh = node("stalled", &Store::shared(handle.clone())).start().await.unwrap();
     let before = mesh.generation();
+    let mut events = mesh.job_events(1_024);
     let tickets = mesh.enqueue_all(naps(40, 100)).await.unwrap();
+    while !matches!(events.next().await, Some(Delivery::Event(JobEvent::Started { .. }))) {}
     // What another node does when it saw the lease stand still for a term.
     let lease = handle.call(Leases).await.unwrap().remove(0);
     let reap = Reap { owner: lease.owner, renewals: lease.renewals, ended: false };
@@ -550,7 +552,7 @@ async fn a_node_outlives_its_handle_and_a_shutdown_its_caller() {
     assert_eq!(first.members().present().count(), 2);
 
     let mut jobs = first.job_events(64);
-    let tickets = first.enqueue_all(naps(4, 300)).await.unwrap();
+    let tickets = first.enqueue_all(naps(4, 2_000)).await.unwrap();
     // A handler runs: a shutdown begins none.
     while !matches!(jobs.next().await, Some(Delivery::Event(JobEvent::Started { .. }))) {}
     let impatient =

@@ -842,6 +842,10 @@ fn different_registries() {
     let client = PassClient::join(&host, options).unwrap();
     let left = start_worker(directory.path(), &["whose"]);
     let _right = start_worker(directory.path(), &["echo"]);
+    until("both have advertised their closures", || {
+        let workers = host.snapshot().unwrap().workers;
+        workers.iter().filter(|worker| !worker.runs.is_empty()).count() == 2
+    });
     for _ in 0..200 {
         client.submit(&Pass::named("whose", vec![]).tag(1)).unwrap();
         client.submit(&Pass::named("echo", b"x".to_vec()).tag(2)).unwrap();

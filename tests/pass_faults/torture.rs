@@ -430,7 +430,9 @@ impl Stage {
             let pid = Pid::from_raw(started.id() as i32);
             let (stdin, stdout) = (started.stdin.take().unwrap(), started.stdout.take().unwrap());
             *place.running.lock().unwrap() = Some((pid, stdin));
-            if role == "client" && self.is_quiet.load(SeqCst) {
+            // The order to stop may have been given while this process was starting.
+            let stops = if role == "client" { &self.is_quiet } else { &self.is_over };
+            if stops.load(SeqCst) {
                 place.tell();
             }
             let mut records = BufReader::with_capacity(1 << 16, stdout);

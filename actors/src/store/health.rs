@@ -116,6 +116,8 @@ mod tests {
 
     fn logged(renewals: &[&Result<(), StoreError>]) -> Vec<String> {
         let (sender, lines) = channel();
+        // With only one subscriber, tracing lets another test's thread disable a callsite for all.
+        let _second = tracing::Dispatch::new(Lines(channel().0));
         tracing::subscriber::with_default(Lines(sender), || {
             let mut health = StoreHealth::default();
             for renewal in renewals {

@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_actors::store::sqlite::{Rewrite, SqliteOptions, make_shrinkable};
+use meshwork_actors::store::sqlite::{Rewrite, SqliteOptions, SqliteStore, make_shrinkable};
 use meshwork_protocol::job::{JobSpec, JobState};
 use meshwork_protocol::store::*;
 use rusqlite::Connection;
@@ -37,6 +38,11 @@ async fn prune(store: &StoreHandle) -> usize {
     steps
 }
 
+/// Starts a store on this thread. On another, its periodic reads could hold up a checkpoint.
+fn start_here(path: &Path, options: &SqliteOptions) -> StoreHandle {
+    StoreHandle::of(&SqliteStore::open(path, options).unwrap().start_fair().into_addr())
+}
+
 fn options() -> SqliteOptions {
     SqliteOptions { clock: TestClock::new().source(), ..SqliteOptions::default() }
 }
@@ -45,7 +51,7 @@ fn options() -> SqliteOptions {
 async fn the_file_shrinks_in_steps_while_another_process_uses_it() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
-    let [(store, _first), (other, _second)] = [(); 2].map(|()| start_sqlite(&path, &options()));
+    let [store, other] = [(); 2].map(|()| start_here(&path, &options()));
     let [a] = register(&other, ["a"]).await;
     fill(&store, 20).await;
     // Its pages are at the end of the file, and have to move.
@@ -95,7 +101,7 @@ async fn the_log_shrinks_after_a_long_reader_and_never_waits_for_it() {
     let (path, log) = (folder.path().join("jobs.db"), folder.path().join("jobs.db-wal"));
     // A store that waited for the reader would hang.
     let patient = SqliteOptions { busy_wait: Duration::from_secs(86_400), ..options() };
-    let (store, _first) = start_sqlite(&path, &patient);
+    let store = start_here(&path, &patient);
     let [a] = register(&store, ["a"]).await;
     let reader = Connection::open(&path).unwrap();
     reader.execute_batch("BEGIN; SELECT count(*) FROM jobs").unwrap();
@@ -109,7 +115,7 @@ async fn the_log_shrinks_after_a_long_reader_and_never_waits_for_it() {
 
     // A store checks whether it is idle at its first write, and then at intervals.
     let check_idle = async || {
-        let (other, _arbiter) = start_sqlite(&path, &patient);
+        let other = start_here(&path, &patient);
         ask(&other, Cancel { jobs: vec![] }).await.unwrap();
         other.close().await;
     };

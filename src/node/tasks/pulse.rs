@@ -51,7 +51,10 @@ pub(crate) async fn first_blocked(
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+
     use actix_rt::Arbiter;
+    use futures_util::FutureExt;
 
     use super::*;
 
@@ -62,7 +65,18 @@ mod tests {
         blocked.spawn_fn(move || assert!(held.recv().is_err()));
         let named = |name: &str, arbiter: &Arbiter| (name.to_owned(), arbiter.handle());
         let arbiters = vec![named("a", &free), named("b", &free), named("c", &blocked)];
-        assert_eq!(first_blocked(arbiters, Duration::from_millis(80)).await, "c");
+        // Time passes only after the free arbiter has answered, however late its thread runs.
+        tokio::time::pause();
+        let mut found = pin!(first_blocked(arbiters, Duration::from_millis(80)));
+        let mut name = None;
+        for _ in 0..100 {
+            name = name.or_else(|| found.as_mut().now_or_never());
+            let (turned, has_turned) = std::sync::mpsc::channel();
+            free.spawn_fn(move || turned.send(()).unwrap());
+            has_turned.recv().unwrap();
+            tokio::time::advance(Duration::from_millis(10)).await;
+        }
+        assert_eq!(name.as_deref(), Some("c"));
         drop(release);
         for arbiter in [free, blocked] {
             arbiter.stop();

@@ -69,9 +69,11 @@ impl Ledger {
         Self(file.expect("the ledger opens"))
     }
 
-    pub(crate) fn write(&self, job: JobId, claim: &Claim, what: What) {
-        // Read first: a process that is stopped from here on has done this before it was.
+    pub(crate) async fn write(&self, job: JobId, claim: &Claim, what: What) {
         let line = format!("{} {job} {claim} {what:?}\n", Clock.now().as_micros());
+        // The node checks its lease before each poll. So the time of a written line is within the
+        // lease, wherever the process is frozen.
+        tokio::task::yield_now().await;
         (&self.0).write_all(line.as_bytes()).expect("the ledger takes it");
     }
 }

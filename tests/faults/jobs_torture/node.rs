@@ -71,12 +71,12 @@ impl Setup {
 async fn work(work: Work, cx: JobContext, ledger: Data<Ledger>) -> Result<String, JobError> {
     let generation = NODE.wait().await.generation().0;
     let claim = Claim { node: cx.node().to_string(), generation, token: cx.fencing_token() };
-    ledger.write(cx.id(), &claim, What::Begin);
+    ledger.write(cx.id(), &claim, What::Begin).await;
     for _ in 0..work.steps {
         actix_rt::time::sleep(STEP).await;
-        ledger.write(cx.id(), &claim, What::Step);
+        ledger.write(cx.id(), &claim, What::Step).await;
     }
-    ledger.write(cx.id(), &claim, What::End);
+    ledger.write(cx.id(), &claim, What::End).await;
     Ok(claim.to_string())
 }
 

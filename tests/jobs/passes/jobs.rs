@@ -16,7 +16,7 @@ use rustix::process::Signal;
 const SOON: Duration = Duration::from_millis(10);
 
 fn passes(directory: &Path) -> PassesBuilder {
-    Passes::builder(directory).name("node").no_worker_after(Duration::from_millis(100))
+    Passes::builder(directory).name("node").no_worker_after(Duration::from_secs(600))
 }
 
 /// A node that tries again soon.
@@ -26,7 +26,7 @@ fn node(directory: &Path) -> MeshBuilder {
         .passes(passes(directory))
         .job_in_workers::<Square>(options())
         .job_in_workers::<Abort>(options())
-        .job_in_workers::<Hang>(options().timeout(Duration::from_millis(300)))
+        .job_in_workers::<Hang>(options().timeout(Duration::from_secs(2)))
         .job_in_workers::<Panics>(options())
         .job_in_workers::<Fails>(options())
         .job_in_workers::<Fill>(options())
@@ -199,7 +199,8 @@ impl Job for Careless {
 #[actix::test]
 async fn a_job_waits_for_a_worker_by_its_retries() {
     let directory = tempfile::tempdir().unwrap();
-    let mesh = node(directory.path()).start().await.unwrap();
+    let impatient = passes(directory.path()).no_worker_after(Duration::from_millis(100));
+    let mesh = node(directory.path()).passes(impatient).start().await.unwrap();
     let mut events = mesh.job_events(1_024);
     let job = Enqueue::new(&Square(5)).max_attempts(1_000);
     let ticket = mesh.enqueue(job).await.unwrap();

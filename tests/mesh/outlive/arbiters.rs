@@ -37,7 +37,7 @@ async fn trouble(Trouble(act): Trouble, cx: JobContext) -> Result<String, JobErr
                 std::future::pending::<()>().await;
             }
             // Ends with the process, as a handler that hangs would.
-            Act::Block => std::thread::sleep(Duration::from_secs(8)),
+            Act::Block => std::thread::sleep(Duration::from_secs(12)),
         }
     }
     Ok(cx.node().to_string())
@@ -112,7 +112,7 @@ async fn each_arbiter_that_stops_ends_its_node_by_name() {
 #[actix::test]
 async fn a_handler_that_blocks_its_arbiter_for_too_long_ends_its_node() {
     let folder = tempfile::tempdir().unwrap();
-    let one = of("one", folder.path()).stall_limit(Duration::from_millis(500));
+    let one = of("one", folder.path()).stall_limit(Duration::from_secs(2));
     let one = one.start().await.unwrap();
     let two = join(of("two", folder.path()), &one).await;
     let tickets = enqueue_in_order(&one, &[Act::Block, Act::Wait, Act::Wait]).await;

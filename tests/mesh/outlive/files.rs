@@ -59,7 +59,13 @@ async fn stops_in(folder: &Path, before: &[&dyn Fn(&Path)], strike: impl FnOnce(
     strike(folder);
     // Not one job is acknowledged into a file that has no name.
     let refused = mesh.enqueue(Enqueue::new(&Work)).await.unwrap_err();
-    assert!(matches!(refused, EnqueueError::Store(StoreError::Gone(_))), "{refused}");
+    // A lease renewal may have found out first, and stopped the node.
+    let is_stopping =
+        matches!(refused, EnqueueError::Stopping | EnqueueError::Store(StoreError::Stopped));
+    assert!(
+        is_stopping || matches!(refused, EnqueueError::Store(StoreError::Gone(_))),
+        "{refused}"
+    );
     match within(mesh.stopped()).await {
         StopReason::StoreGone { reason } => reason,
         other => panic!("it stopped because {other}"),

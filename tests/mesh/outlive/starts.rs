@@ -167,6 +167,8 @@ async fn a_killed_attempt_that_was_the_only_one_is_told_from_a_failure() {
 /// Stops a node while it does not hold the lock of its database: nobody could write until it goes on.
 pub(crate) fn stop_between_writes(child: &ChildNode, database: &Path) {
     let database = rusqlite::Connection::open(database).unwrap();
+    // By default rusqlite waits 5 s for the lock, which is several lease terms.
+    database.busy_timeout(Duration::ZERO).unwrap();
     loop {
         child.signal(Signal::STOP);
         // The signal takes effect later. Until then, the child could still take the write lock.
@@ -175,6 +177,7 @@ pub(crate) fn stop_between_writes(child: &ChildNode, database: &Path) {
             Ok(()) => return,
             Err(_) => child.signal(Signal::CONT),
         }
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 

@@ -610,6 +610,8 @@ mod tests {
     #[test]
     fn a_run_has_a_span_where_passes_are_traced() {
         const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+        // With only one subscriber, tracing lets another test's thread disable a callsite for all.
+        let _second = tracing::Dispatch::new(Scribe(Arc::default()));
         let directory = tempfile::tempdir().unwrap();
         let (host, registry) =
             (PassHost::open(directory.path(), None).unwrap(), PassRegistry::new());

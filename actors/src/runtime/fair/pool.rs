@@ -233,8 +233,12 @@ mod tests {
     #[actix::test]
     async fn tenants_take_turns_however_much_each_has_submitted() {
         let pool = pool(1);
-        let (hold, held) = mpsc::channel::<()>();
-        let first = pool.run('a', 1, move || assert!(held.recv().is_err()));
+        // With a short quantum, a preemption would put a tenant into debt.
+        pool.0.0.state().round = RoundRobin::new(Duration::from_secs(60));
+        let ((begin, begun), (hold, held)) = (mpsc::channel(), mpsc::channel::<()>());
+        let first =
+            pool.run('x', 1, move || assert!(begin.send(()).is_ok() && held.recv().is_err()));
+        begun.recv().unwrap();
         let order = Arc::new(Mutex::new(String::new()));
         let work = |tenant| {
             let order = order.clone();
@@ -246,9 +250,7 @@ mod tests {
         for done in rest {
             done.await.unwrap();
         }
-        let order = order.lock().unwrap().clone();
-        let last = |tenant| order.rfind(tenant).unwrap();
-        assert!(last('c') <= 3 && last('b') <= 5, "{order}");
+        assert_eq!(*order.lock().unwrap(), "aabacba");
     }
 
     #[actix::test]

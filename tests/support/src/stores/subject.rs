@@ -53,7 +53,10 @@ impl TestClock {
         if let Some(path) = self.file.get() {
             let unix_ms = self.unix_ms.load(Ordering::Relaxed);
             let steady_ms = START_MS + self.uptime_ms.load(Ordering::Relaxed) - UPTIME_MS;
-            fs::write(path, format!("{unix_ms} {steady_ms}")).unwrap();
+            // The server may read the file at any moment.
+            let new = path.with_extension("new");
+            fs::write(&new, format!("{unix_ms} {steady_ms}")).unwrap();
+            fs::rename(new, path).unwrap();
         }
     }
 

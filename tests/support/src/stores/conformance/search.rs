@@ -14,6 +14,17 @@ use crate::stores::*;
 
 use super::fixtures::*;
 
+/// Repeats a search that a stall of the machine has cut short.
+async fn whole<T>(search: impl AsyncFn() -> StoreResult<T>, is_cut_short: fn(&T) -> bool) -> T {
+    for _ in 0..10 {
+        let found = search().await.unwrap();
+        if !is_cut_short(&found) {
+            return found;
+        }
+    }
+    panic!("the search is always cut short");
+}
+
 pub(super) fn query(change: impl FnOnce(&mut JobQuery)) -> JobQuery {
     let mut query = JobQuery::default();
     change(&mut query);
@@ -173,7 +184,9 @@ pub(super) async fn a_search_has_what_its_query_names(t: Subject) {
     }
 
     t.clock.set_time_of_day(7);
-    let page = search::page(&t.store, &with_status(&[JobStatus::Retrying]), None, 1).await.unwrap();
+    let retrying = with_status(&[JobStatus::Retrying]);
+    let page = whole(async || search::page(&t.store, &retrying, None, 1).await, |it| it.cut_short);
+    let page = page.await;
     let job = &page.jobs[0];
     assert_eq!((job.queue.as_str(), job.state, job.priority), ("mail", JobState::Failed, -3));
     assert_eq!((job.due_ms, &job.node), (Some(START_MS + 507), &Some(node("b"))));
@@ -299,7 +312,8 @@ pub(super) async fn dead_jobs_are_grouped_by_handler_and_masked_error(t: Subject
     let jobs =
         [dead(spec(3), "order a4f was not found"), dead(other, "refused"), (spec(5), backoff(9))];
     add_run(&t, &a, jobs).await;
-    let found = search::groups(&t.store, &with_status(&[JobStatus::Retrying])).await.unwrap();
+    let retrying = with_status(&[JobStatus::Retrying]);
+    let found = whole(async || search::groups(&t.store, &retrying).await, |it| it.cut_short).await;
     let groups = found.groups.iter();
     let groups =
         groups.map(|it| (it.handler.as_str(), &*it.error, it.count, it.example, it.last_ms));
