@@ -41,7 +41,7 @@ pub(crate) fn exit_code(done: Result<(), String>) -> ExitCode {
         .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-/// Waits, for a moment at most, until what was written has left the program.
+/// Waits up to [`FLUSH_LIMIT`] until what was written has left the program.
 pub(crate) fn flush() {
     let until = Instant::now() + FLUSH_LIMIT;
     STDOUT.flush(until);

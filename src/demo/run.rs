@@ -311,7 +311,9 @@ impl Run {
                 .text("waiting for the remaining jobs; press Ctrl-C again to exit immediately\n")?;
             self.report_hold().await?;
         }
+        // An action is refused only after the report, which its effect could change.
         self.parts.pressed.close();
+        while self.parts.pressed.try_recv().is_ok() {}
         Ok(())
     }
 

@@ -17,10 +17,11 @@ const INSTEAD: [(&str, &str); 9] = [
 ];
 
 /// What `actix_rt` does not have; and `meshwork status`, which has no actor, so no system.
-const MISSING: [&str; 4] = [
+const MISSING: [&str; 5] = [
     "tokio::time::timeout_at",
     "tokio::time::MissedTickBehavior",
     "tokio::time::pause",
+    "tokio::time::advance",
     "tokio::runtime::Builder",
 ];
 

@@ -415,7 +415,7 @@ async fn a_node_whose_lease_was_taken_registers_again_and_every_job_is_done() {
     let before = mesh.generation();
     let mut events = mesh.job_events(1_024);
     let tickets = mesh.enqueue_all(naps(40, 100)).await.unwrap();
-    while !matches!(events.next().await, Some(Delivery::Event(JobEvent::Started { .. }))) {}
+    while !matches!(events.next().await.unwrap(), Delivery::Event(JobEvent::Started { .. })) {}
     // What another node does when it saw the lease stand still for a term.
     let lease = handle.call(Leases).await.unwrap().remove(0);
     let reap = Reap { owner: lease.owner, renewals: lease.renewals, ended: false };
@@ -554,7 +554,7 @@ async fn a_node_outlives_its_handle_and_a_shutdown_its_caller() {
     let mut jobs = first.job_events(64);
     let tickets = first.enqueue_all(naps(4, 2_000)).await.unwrap();
     // A handler runs: a shutdown begins none.
-    while !matches!(jobs.next().await, Some(Delivery::Event(JobEvent::Started { .. }))) {}
+    while !matches!(jobs.next().await.unwrap(), Delivery::Event(JobEvent::Started { .. })) {}
     let impatient =
         tokio::time::timeout(Duration::from_millis(50), first.shutdown(Duration::from_secs(10)));
     assert!(impatient.await.is_err(), "the naps take longer");
@@ -570,7 +570,7 @@ async fn a_sooner_deadline_hurries_a_shutdown() {
     let mut events = only.job_events(64);
     let tickets = only.enqueue_all(naps(1, 600_000)).await.unwrap();
     // Its handler runs.
-    while !matches!(events.next().await, Some(Delivery::Event(JobEvent::Started { .. }))) {}
+    while !matches!(events.next().await.unwrap(), Delivery::Event(JobEvent::Started { .. })) {}
     let (patient, hurried) =
         tokio::join!(only.shutdown(Duration::from_secs(600)), only.shutdown(Duration::ZERO));
     assert_eq!(patient, hurried, "every caller gets the same report");

@@ -27,6 +27,23 @@ async fn filters_and_jobs_survive_a_reload_and_the_back_button() {
     tab.value("history.back()").await;
     tab.until("focused('#listed tbody tr:nth-child(60) .id')").await;
 
+    // The row does not take the focus from a user who has moved it as soon as the list appeared.
+    tab.press("#listed tbody tr:last-child .id").await;
+    tab.shows("#arguments", "ada").await;
+    tab.value(
+        "new Promise((resolve) => {
+            new MutationObserver((_, observer) => {
+                if (!$('#job-browser').checkVisibility()) return;
+                observer.disconnect();
+                $('#filter [name=queue]').focus();
+                requestAnimationFrame(() => setTimeout(resolve, 200));
+            }).observe(document.body, { subtree: true, attributes: true });
+            history.back();
+        })",
+    )
+    .await;
+    assert_eq!(tab.value("focused('#filter [name=queue]')").await, true);
+
     tab.view("jobs").await;
     tab.until("$('#filter [name=queue]').value == ''").await;
     tab.write("#filter [name=error]", "0% #1 A+b?").await;

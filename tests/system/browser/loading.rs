@@ -49,6 +49,7 @@ async fn page_reloads_once_for_a_missing_file_and_then_says_so() {
         tab.until(&format!("!window.isOld && {expected}")).await;
         assert_eq!(*faults.lock().unwrap(), [""; 0], "{path}");
     }
-    tab.complaints();
+    let complaints = tab.complaints();
+    assert!(!complaints.iter().any(|it| it.contains("recover.js")), "{complaints:?}");
     tab.close().await;
 }

@@ -215,7 +215,8 @@ impl PassHost {
 
     /// Checks whether the pass file was removed or moved, and returns the explanation if so.
     ///
-    /// The first time that it was, this stops the host's workers and reports the reason.
+    /// The first time that it was, this stops the host's workers and reports the reason. Other
+    /// callers block until then, so that they cannot end the process before it has said why.
     pub(in crate::passes) fn check_removal(&self) -> Option<&str> {
         let file = self.ring.file()?;
         if self.removal.get().is_none() && file.is_removed().unwrap_or(false) {
@@ -223,7 +224,6 @@ impl PassHost {
             let reason = format!(
                 "the pass file {path} was removed or moved while in use; restart this process"
             );
-            // Other callers wait here, so that they cannot end the process before it has said why.
             self.removal.get_or_init(|| {
                 self.crew.stop.raise();
                 tracing::error!(
