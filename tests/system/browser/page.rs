@@ -152,8 +152,8 @@ async fn in_an_app_it_asks_for_the_token_shows_names_as_text_and_reconnects() {
     tab.screenshot("job").await;
     assert_eq!(
         tab.value("all('script, img, i').length").await,
-        4,
-        "the page's own three scripts and its icon"
+        5,
+        "the page's own four scripts and its icon"
     );
     tab.press("#retry").await;
     tab.confirm("Retry <script>").await;
