@@ -164,6 +164,7 @@ pub mod fair {
     pub use meshwork_protocol::fair::{Ledger, Usage};
 }
 mod client;
+mod follow;
 mod handler;
 mod links;
 #[cfg(feature = "metrics")]
@@ -181,13 +182,17 @@ pub mod web;
 mod wiring;
 
 pub use client::Client;
+pub use follow::JobUpdate;
 pub use handler::asynchronous::JobHandler;
 pub use handler::blocking::BlockingHandler;
 pub use handler::hook::AttemptHook;
+pub use handler::middleware::{Middleware, Next};
 pub use handler::options::JobOptions;
 pub use handler::prerequisites::{EndedJob, Prerequisites};
+pub use handler::steps::family::{Child, Children};
 #[cfg(feature = "postgres")]
 pub use handler::steps::transaction::{StepRecorder, StepStatement};
+pub use handler::steps::waits::FirstOf;
 #[cfg(feature = "postgres")]
 pub use handler::transaction::PgTransaction;
 pub use handler::{Data, DataType, FromAttempt, JobContext, JobError};
@@ -203,6 +208,7 @@ pub use meshwork_actors::request::batch::{Batch, Place, Tickets};
 pub use meshwork_actors::request::enqueue::{
     Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue,
 };
+pub use meshwork_actors::request::signal::{SendSignal, Signal, SignalError};
 pub use meshwork_actors::runtime::metrics::MetricsSnapshot;
 pub use meshwork_actors::runtime::overseer::{Joining, StopReason};
 pub use meshwork_actors::runtime::subscribers::{Delivery, Subscribe};
@@ -223,6 +229,7 @@ pub use meshwork_protocol::member::{Accusers, Member, MemberState};
 pub use meshwork_protocol::membership::config::SwimConfig;
 pub use meshwork_protocol::membership::hash_ring::HashRing;
 pub use meshwork_protocol::membership::{Change, LocalHealth, MembershipEvent, MembershipSnapshot};
+pub use meshwork_protocol::metadata::{Metadata, MetadataError};
 pub use meshwork_protocol::options::EnqueueOptions;
 pub use meshwork_protocol::overview::{
     Attention, AttentionKind, NodeOverview, Overview, QueueOverview, StoreOverview, Urgency,

@@ -88,6 +88,7 @@ fn run(command: Command) -> ExitCode {
         Command::Jobs(args) => cli::jobs::list::run(&args),
         Command::Dead(args) => cli::jobs::dead::run(&args),
         Command::Retry(args) => cli::jobs::retry::run(&args),
+        Command::Signal(args) => cli::jobs::signal::run_signal(&args),
         Command::Cancel(args) => cli::jobs::change::run_cancel(&args),
         Command::Prune(args) => cli::jobs::change::run_prune(&args),
         Command::Limits(args) => cli::jobs::limits::run(&args),

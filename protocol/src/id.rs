@@ -23,7 +23,7 @@ pub enum NameError {
     Invisible(char),
 }
 
-fn check_name(text: &str) -> Result<(), NameError> {
+pub(crate) fn check_name(text: &str) -> Result<(), NameError> {
     if text.is_empty() {
         return Err(NameError::Empty);
     }
@@ -126,6 +126,10 @@ name! {
 name! {
     /// The name of a job type. Handlers are registered and jobs are stored under this name.
     HandlerName
+}
+name! {
+    /// The name of a kind of signal.
+    SignalName
 }
 name! {
     /// The name of a tenant: a customer or workload whose jobs share a scheduling weight and

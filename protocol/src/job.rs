@@ -11,6 +11,7 @@ use crate::backoff::{backoff, spread};
 use crate::defaults::Inherits;
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant};
 use crate::limits::ERROR_BYTES_MAX;
+use crate::metadata::Metadata;
 use crate::trace::TraceContext;
 
 const SCHEDULE_ORIGIN: &str = "(schedule)";
@@ -120,6 +121,8 @@ pub struct Terms {
     pub inherits: Inherits,
     /// The distributed trace that the job's attempts belong to.
     pub trace: Option<TraceContext>,
+    /// The named strings that travel with the job and its children.
+    pub metadata: Option<Metadata>,
     /// The jobs that must finish before this job becomes due. Each of them must already be in the
     /// store when this job is inserted.
     ///
@@ -473,6 +476,8 @@ pub enum AttemptEnd {
     },
     /// The job was cancelled, and the handler was dropped because it did not return by itself.
     Cancelled,
+    /// The attempt ended in this way after a step had renewed the job's attempts, so it counts as the first.
+    Renewed(Box<AttemptEnd>),
 }
 
 /// The next step for a job after an attempt has ended.
@@ -584,6 +589,7 @@ impl RetryPolicy {
             AttemptEnd::Panicked(error) => {
                 return Disposition::Dead(cut(format!("handler panicked: {error}")));
             }
+            AttemptEnd::Renewed(end) => return self.decide(job, 1, max_attempts, *end),
             AttemptEnd::Cancelled => return Disposition::Cancelled,
             AttemptEnd::Snoozed { reason, delay } => {
                 return Disposition::Snoozed { delay, reason: cut(reason) };

@@ -35,6 +35,7 @@ pub mod load;
 pub mod machine;
 pub mod member;
 pub mod membership;
+pub mod metadata;
 pub mod obstacle;
 pub mod options;
 pub mod overview;

@@ -560,6 +560,9 @@ pub const KEY_BYTES_MAX: usize = 256;
 /// The maximum length of a progress note, in bytes.
 pub const PROGRESS_NOTE_BYTES_MAX: usize = 256;
 
+/// The maximum size of the keys and values of a job's metadata. Every child gets a copy.
+pub const METADATA_BYTES_MAX: usize = 2_048;
+
 /// The maximum length of a job's `tracestate`, in bytes. This is the amount that W3C Trace Context
 /// asks implementations to propagate.
 pub const TRACE_STATE_BYTES_MAX: usize = 512;

@@ -91,6 +91,7 @@ pub(crate) enum Command {
     Dead(DeadArgs),
     Retry(RetryArgs),
     Cancel(CancelArgs),
+    Signal(crate::cli::jobs::signal::SignalArgs),
     Prune(PruneArgs),
     Queues(QueuesArgs),
     Pause(PauseArgs),

@@ -1,7 +1,10 @@
 //! The methods of [`Client`] that look up and change jobs, queues and limits.
 
+use futures_util::stream::BoxStream;
 use meshwork_actors::admin::{Admin, LimitError, QueueError};
 use meshwork_actors::jobs::enqueue::{Job, Ticket};
+use meshwork_actors::jobs::messages::OutcomeError;
+use meshwork_actors::request::signal::{SendSignal, SignalError};
 use meshwork_protocol::id::{JobId, NodeId, QueueName};
 use meshwork_protocol::store::mesh_limits::{Limit, LimitStatus, LimitTarget};
 use meshwork_protocol::store::{
@@ -10,10 +13,30 @@ use meshwork_protocol::store::{
 };
 
 use super::Client;
+use crate::follow::{JobUpdate, updates};
 
 /// Each of these methods has the semantics and the errors of the [`Mesh`](crate::Mesh) method with the
 /// same name, and is safe to repeat after a store error.
 impl Client {
+    /// Sends a signal to a job, like [`Mesh::signal`](crate::Mesh::signal).
+    ///
+    /// # Errors
+    /// Returns a [`SignalError`] if the signal is refused or the store fails.
+    pub async fn signal(&self, signal: SendSignal) -> Result<JobId, SignalError> {
+        self.admin()?.signal(signal).await
+    }
+
+    /// Follows a job, like [`Mesh::follow`](crate::Mesh::follow).
+    pub fn follow<J: Job<Output: Send>>(
+        &self,
+        ticket: &Ticket<J>,
+    ) -> BoxStream<'static, Result<JobUpdate<J::Output>, OutcomeError>> {
+        match self.open_store() {
+            Ok(store) => updates(store, ticket.id()),
+            Err(_) => Box::pin(futures_util::stream::iter([Err(OutcomeError::Stopped)])),
+        }
+    }
+
     /// Reads the current state and progress of jobs. Unknown ids are omitted from the result.
     pub async fn lookup(&self, jobs: Vec<JobId>) -> Result<Vec<JobRow>, StoreError> {
         self.admin()?.lookup(jobs).await

@@ -11,6 +11,7 @@ use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 
 use super::options::JobOptions;
 use super::signature::{Arguments, Function};
+use super::steps::running::RenewsAttempts;
 use super::steps::suspend::supervise;
 use super::{DataType, JobContext, JobError, arguments, end_of};
 #[cfg(feature = "postgres")]
@@ -24,7 +25,7 @@ use super::{TRANSACTIONS, transaction};
 /// See [`JobContext`] for an example.
 ///
 /// By default a job gets 5 attempts of at most 15 minutes each. Use [`JobOptions`] to change that. If
-/// the handler panics, or the job's arguments cannot be deserialized, the job is not retried
+/// the handler panics, or no node can deserialize the job's arguments, the job is not retried
 /// automatically. It stays dead until you call [`Mesh::retry`](crate::Mesh::retry).
 #[diagnostic::on_unimplemented(
     message = "this is not a job handler: expected an `async fn` that takes a job and up to five more arguments, and returns `Result<Job::Output, JobError>`",
@@ -86,7 +87,10 @@ impl<J: Job, Args, H: JobHandler<J, Args>> TypedRunner<J, Args, H> {
 }
 
 impl<J: Job, Args: 'static, H: JobHandler<J, Args>> Runner for TypedRunner<J, Args, H> {
-    fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
+    fn run(&self, mut attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
+        if self.options.renews_attempts && attempt.job.attempt > 1 {
+            attempt.extensions = attempt.extensions.with(RenewsAttempts);
+        }
         match arguments::<J>(&attempt) {
             #[cfg(feature = "postgres")]
             Ok(job) if self.is_transacted => {

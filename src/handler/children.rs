@@ -1,7 +1,9 @@
 //! Fan-out from a handler: batches, and children whose ids are derived from their parent's.
 
 use meshwork_actors::jobs::batch::{Batch, Tickets};
-use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, Ticket};
+use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue};
+use meshwork_actors::request::json::{read_jobs, write_spec};
+use meshwork_protocol::store::NewJob;
 
 use crate::handler::JobContext;
 
@@ -12,7 +14,7 @@ impl JobContext {
     /// The batch is accepted while the node is shutting down. If the handler takes a
     /// `PgTransaction`, the jobs are inserted in that transaction and exist only if the current job
     /// succeeds. Otherwise they are stored immediately; wrap each in [`child`](Self::child) so that
-    /// a retry does not duplicate them. The jobs inherit this job's trace context, but no tenant.
+    /// a retry does not duplicate them. The jobs inherit this job's trace and metadata, but no tenant.
     ///
     /// # Cancel safety
     /// If you drop the future in a handler with a `PgTransaction`, the transaction may hold only a
@@ -40,10 +42,7 @@ impl JobContext {
     /// }
     /// ```
     pub async fn enqueue_batch(&self, batch: Batch) -> Result<Tickets, EnqueueError> {
-        let batch = match self.trace_context() {
-            Some(trace) => batch.within(trace),
-            None => batch,
-        };
+        let batch = batch.descend_from(&self.0.job.spec.terms);
         let enqueuer = self.enqueuer()?;
         #[cfg(feature = "postgres")]
         if let Some(transaction) = self.transaction() {
@@ -92,5 +91,28 @@ impl JobContext {
         job: Enqueue<J>,
     ) -> Result<Ticket<J>, EnqueueError> {
         self.enqueue(self.child(name, job)).await
+    }
+
+    /// Validates and places a job that the store inserts as part of another write, which can neither
+    /// refuse the job nor wait for another job's row.
+    pub(super) fn place(
+        &self,
+        request: Result<UntypedEnqueue, EnqueueError>,
+    ) -> Result<NewJob, String> {
+        let request = request.map_err(|error| error.to_string())?;
+        let (affinity, spec) = match self.enqueuer() {
+            Ok(enqueuer) => enqueuer.place(request),
+            Err(_) => (self.node().clone(), request.into_job(self.node(), 0, &Default::default())),
+        };
+        let terms = &spec.terms;
+        if terms.unique.is_some() || terms.debounce.is_some() || terms.after.is_some() {
+            return Err(
+                "such a job cannot have a unique key, a debounce key or prerequisites".into()
+            );
+        }
+        // Every store can hold what the JSON form accepts.
+        let json = write_spec(&spec).map_err(|error| error.to_string())?;
+        read_jobs(json.as_bytes()).map_err(|error| error.to_string())?;
+        Ok(NewJob { spec: spec.into(), affinity, claim: false, start: false })
     }
 }

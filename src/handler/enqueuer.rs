@@ -1,8 +1,6 @@
 //! The enqueue path shared by the `Mesh` handle and by handlers that enqueue follow-up jobs.
 
-#[cfg(any(feature = "postgres", feature = "periodic"))]
 use std::collections::BTreeMap;
-#[cfg(any(feature = "postgres", feature = "periodic"))]
 use std::sync::Arc;
 
 use actix::prelude::*;
@@ -18,12 +16,9 @@ pub(crate) struct Enqueuer {
     pub(crate) deque: Addr<DequeOwner>,
     /// The store, for what became of jobs that others have waited for.
     pub(crate) prerequisites: Recipient<Call<ReadPrerequisites>>,
-    #[cfg(feature = "postgres")]
     pub(crate) identity: Arc<meshwork_actors::runtime::identity::Identity>,
-    #[cfg(feature = "postgres")]
     pub(crate) ring: Arc<arc_swap::ArcSwap<meshwork_protocol::membership::hash_ring::HashRing>>,
     /// Attempts of jobs that do not say how many, by handler.
-    #[cfg(any(feature = "postgres", feature = "periodic"))]
     pub(crate) max_attempts: Arc<BTreeMap<meshwork_protocol::id::HandlerName, u32>>,
     /// The PostgreSQL schema of the store.
     #[cfg(feature = "postgres")]
@@ -78,8 +73,7 @@ impl Enqueuer {
     }
 
     /// Returns the affinity and the job of a request that is inserted in a transaction.
-    #[cfg(feature = "postgres")]
-    fn place(
+    pub(super) fn place(
         &self,
         request: meshwork_actors::jobs::enqueue::UntypedEnqueue,
     ) -> (meshwork_protocol::id::NodeId, meshwork_protocol::job::JobSpec) {

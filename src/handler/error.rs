@@ -86,7 +86,6 @@ impl JobError {
     }
 
     /// Creates an error that is the node's fault. It is recorded, but does not use up an attempt.
-    #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only command handlers need it"))]
     pub(crate) fn not_started(delay: Duration, error: String) -> Self {
         Self { error, again: Again::NotStarted(delay) }
     }
@@ -126,6 +125,24 @@ impl JobError {
             Again::At(time) => Some(time.duration_since(SystemTime::now()).unwrap_or_default()),
             Again::Backoff | Again::Never => None,
         }
+    }
+
+    /// Returns the error that describes `end`, unless the attempt has succeeded.
+    pub(crate) fn of_end(end: &AttemptEnd) -> Option<Self> {
+        Some(match end {
+            AttemptEnd::Succeeded(_) | AttemptEnd::Recorded(_) => return None,
+            AttemptEnd::Retry { error, after: None } => Self::retry(error),
+            AttemptEnd::Retry { error, after: Some(delay) } => Self::retry_after(*delay, error),
+            AttemptEnd::Snoozed { reason, delay } => Self::snooze(*delay, reason),
+            AttemptEnd::NotStarted { error, delay } => Self::not_started(*delay, error.clone()),
+            AttemptEnd::Permanent(error)
+            | AttemptEnd::BadArguments(error)
+            | AttemptEnd::Panicked(error) => Self::permanent(error),
+            AttemptEnd::TimedOut { limit, .. } => {
+                Self::retry(format!("handler timed out after {limit:?}"))
+            }
+            _ => Self::permanent("the job was cancelled"),
+        })
     }
 
     pub(crate) fn into_end(self) -> AttemptEnd {

@@ -36,7 +36,6 @@ use super::JobContext;
 ///
 /// let node = meshwork::Mesh::builder("worker-1").hook(Measured);
 /// ```
-#[doc(alias = "middleware")]
 pub trait AttemptHook: Send + Sync + 'static {
     /// Runs when an attempt starts, just before the handler is called.
     fn before(&self, cx: &JobContext) {

@@ -8,6 +8,7 @@ pub(crate) mod enqueuer;
 mod error;
 pub(crate) mod hook;
 pub(crate) mod late;
+pub(crate) mod middleware;
 pub(crate) mod not_begun;
 pub(crate) mod options;
 pub(crate) mod prerequisites;
@@ -241,9 +242,14 @@ impl JobContext {
         self.0.job.spec.terms.trace.as_ref()
     }
 
+    /// Returns the value of `key` in the job's [metadata](crate::Enqueue::metadata).
+    pub fn metadata(&self, key: &str) -> Option<&str> {
+        self.0.job.spec.terms.metadata.as_ref()?.get(key)
+    }
+
     /// Enqueues a follow-up job, like [`Mesh::enqueue`](crate::Mesh::enqueue).
     ///
-    /// The new job inherits this job's trace context unless it has its own. It does **not** inherit the
+    /// The new job inherits this job's trace context and metadata. It does **not** inherit the
     /// tenant: it belongs to `default` unless it names one.
     ///
     /// The new job is stored immediately, so a retry of the current job enqueues a duplicate. There are
@@ -262,10 +268,7 @@ impl JobContext {
     /// # Errors
     /// Returns an [`EnqueueError`] if the job is invalid or rejected, or if the store fails.
     pub async fn enqueue<J: Job>(&self, job: Enqueue<J>) -> Result<Ticket<J>, EnqueueError> {
-        let job = match self.trace_context() {
-            Some(trace) => job.within(trace),
-            None => job,
-        };
+        let job = job.descend_from(&self.0.job.spec.terms);
         let enqueuer = self.enqueuer()?;
         #[cfg(feature = "postgres")]
         if let Some(transaction) = self.transaction() {

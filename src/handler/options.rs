@@ -40,6 +40,7 @@ pub struct JobOptions {
     limits: Limits,
     /// The handler enforces all timeouts itself, so the node enforces none.
     pub(crate) is_self_timed: bool,
+    pub(crate) renews_attempts: bool,
 }
 
 /// The pause after an attempt, by its number.
@@ -64,6 +65,7 @@ impl Default for JobOptions {
             backoff_by: None,
             limits: Limits::default(),
             is_self_timed: false,
+            renews_attempts: false,
         }
     }
 }
@@ -87,6 +89,16 @@ impl JobOptions {
     #[must_use]
     pub fn max_attempts(mut self, attempts: u32) -> Self {
         self.max_attempts = attempts;
+        self
+    }
+
+    /// Gives a job all its attempts back whenever it finishes a new [step](crate::JobContext::step).
+    ///
+    /// The attempts and the backoff then apply to each step, so a long flow does not die of unrelated
+    /// failures. By default, all steps share the job's attempts.
+    #[must_use]
+    pub fn attempts_per_step(mut self) -> Self {
+        self.renews_attempts = true;
         self
     }
 

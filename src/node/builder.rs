@@ -24,6 +24,7 @@ use meshwork_protocol::wire::version::WireVersion;
 use crate::handler::asynchronous::{JobHandler, TypedRunner};
 use crate::handler::blocking::{BlockingHandler, BlockingRunner};
 use crate::handler::hook::{AttemptHook, UserHook};
+use crate::handler::middleware::{Middleware, layer};
 use crate::handler::options::JobOptions;
 use crate::links::Links;
 #[cfg(target_os = "linux")]
@@ -301,6 +302,12 @@ impl MeshBuilder {
     /// when it finishes. A node without hooks has no overhead from them.
     pub fn hook(mut self, hook: impl AttemptHook) -> Self {
         self.program.hooks.push(Box::new(UserHook(hook)));
+        self
+    }
+
+    /// Adds [`Middleware`] around each attempt of every handler. The first one added is the outermost.
+    pub fn wrap(mut self, middleware: impl Middleware) -> Self {
+        self.program.handlers.layers.push(layer(middleware));
         self
     }
 

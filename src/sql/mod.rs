@@ -11,6 +11,7 @@
 #[cfg(feature = "sqlx")]
 pub mod sqlx;
 
+pub use meshwork_actors::request::signal::SignalStatement;
 pub use meshwork_actors::request::statement::{
     Jobs, PostgresStatement, SqliteStatement, UnexpectedIds,
 };

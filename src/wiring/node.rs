@@ -221,11 +221,8 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     let enqueuer = Enqueuer {
         deque: deque.clone(),
         prerequisites: store.prerequisites.clone(),
-        #[cfg(feature = "postgres")]
         identity: shared.identity.clone(),
-        #[cfg(feature = "postgres")]
         ring: shared.ring.clone(),
-        #[cfg(any(feature = "postgres", feature = "periodic"))]
         max_attempts: Arc::new(parts.setup.max_attempts.clone()),
         #[cfg(feature = "postgres")]
         schema: parts.schema,

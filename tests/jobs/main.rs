@@ -20,3 +20,4 @@ mod search;
 mod steps;
 mod tenants;
 mod terms;
+mod waits;

@@ -23,6 +23,7 @@ use meshwork_protocol::store::{
 
 use super::Admin;
 use crate::jobs::messages::CancelJobs;
+use crate::request::signal::{SendSignal, SignalError};
 
 /// The pause between two steps of pruning, in which nodes can use the store.
 const PRUNE_PAUSE: Duration = Duration::from_millis(5);
@@ -64,6 +65,14 @@ impl Admin<'_> {
             self.wake();
         }
         Ok(changed)
+    }
+
+    /// Sends a signal, and returns the job that has it.
+    pub async fn signal(self, signal: SendSignal) -> Result<JobId, SignalError> {
+        let post = signal.into_post()?;
+        let job = SignalError::check(self.store.call(post.clone()).await?, &post.to)?;
+        self.wake();
+        Ok(job)
     }
 
     /// Applies `action` to `jobs` in paced steps, and returns those that it has changed.

@@ -6,6 +6,7 @@ use meshwork_protocol::id::{JobId, QueueName};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::store::limits::{LISTED_PREREQUISITES_MAX, PREREQUISITES_PAGE_MAX};
+use meshwork_protocol::store::mailbox::{MailRecord, ReadMailbox};
 use meshwork_protocol::store::mesh_limits::LimitStatus;
 use meshwork_protocol::store::search::{Hit, Scan};
 use meshwork_protocol::store::waits::Wait;
@@ -31,6 +32,9 @@ pub struct Inspection {
     /// The steps that the job has stored, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<StepRecord>,
+    /// The first of the job's signals, children and compensations.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mailbox: Vec<MailRecord>,
 }
 
 /// A job in a listing.
@@ -84,7 +88,8 @@ impl Admin<'_> {
         let waits_for =
             self.waits(&[(&job.summary, job.options.queue.as_ref())]).await?.remove(&id);
         let (waits_for, steps) = (waits_for.unwrap_or_default(), self.steps(id).await?);
-        Ok(Some(Inspection { job, waits_for, steps }))
+        let mailbox = self.store.call(ReadMailbox { job: id }).await?;
+        Ok(Some(Inspection { job, waits_for, steps, mailbox }))
     }
 
     /// Adds to one page of jobs their options and what they wait for.

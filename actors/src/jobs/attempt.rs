@@ -18,7 +18,7 @@ use meshwork_protocol::limits::LONG_POLL;
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
 
-use crate::jobs::runner::{Attempt, Handlers, Runner, suspension};
+use crate::jobs::runner::{Attempt, Handlers, Runner, has_renewed, suspension};
 use crate::runtime::clock::Clock;
 use crate::runtime::guard::{Guarded, guarded};
 use crate::runtime::identity::Identity;
@@ -109,13 +109,24 @@ pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duratio
     {
         return AttemptEnd::Snoozed { reason, delay };
     }
+    let has_renewed = has_renewed(&steps);
     if let AttemptEnd::Retry { after, .. } | AttemptEnd::TimedOut { after, .. } = &mut end
         && after.is_none()
         && retry.is_none()
     {
-        *after = own_backoff(&**runner, number);
+        *after = own_backoff(&**runner, if has_renewed { 1 } else { number });
     }
-    end
+    match end {
+        AttemptEnd::Retry { .. }
+        | AttemptEnd::TimedOut { .. }
+        | AttemptEnd::Permanent(_)
+        | AttemptEnd::Panicked(_)
+            if has_renewed =>
+        {
+            AttemptEnd::Renewed(end.into())
+        }
+        end => end,
+    }
 }
 
 /// The pause after attempt number `attempt`, where the handler's options compute it.

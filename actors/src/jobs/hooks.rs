@@ -53,6 +53,7 @@ impl<'a> AttemptResult<'a> {
             Some(AttemptEnd::Panicked(text)) => Self::Panicked(text),
             Some(AttemptEnd::TimedOut { .. }) => Self::TimedOut,
             Some(AttemptEnd::Cancelled) => Self::Cancelled,
+            Some(AttemptEnd::Renewed(end)) => Self::of(Some(end)),
             _ => Self::CutOff,
         }
     }

@@ -68,6 +68,11 @@ pub fn suspension(steps: &OnceCell<Mutex<Journal>>) -> Option<(String, Duration)
     steps.get()?.lock().unwrap_or_else(PoisonError::into_inner).suspension(Clock.now())
 }
 
+/// Returns `true` if one of these steps has renewed the job's attempts.
+pub(super) fn has_renewed(steps: &OnceCell<Mutex<Journal>>) -> bool {
+    steps.get().is_some_and(|it| it.lock().unwrap_or_else(PoisonError::into_inner).has_renewed)
+}
+
 /// A registered handler.
 pub trait Runner: Send + Sync {
     /// Runs one attempt. Dropping the future cancels it.

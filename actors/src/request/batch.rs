@@ -125,6 +125,14 @@ impl Batch {
         self
     }
 
+    /// Passes on the trace and the metadata of the job whose handler enqueues these.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn descend_from(mut self, parent: &meshwork_protocol::job::Terms) -> Self {
+        let inherited = self.jobs.iter_mut().flatten().try_for_each(|job| job.descend_from(parent));
+        Self { jobs: inherited.and(self.jobs) }
+    }
+
     /// The jobs, or what is wrong with the first that cannot be accepted.
     pub(crate) fn into_jobs(self) -> Result<Vec<UntypedEnqueue>, EnqueueError> {
         self.jobs

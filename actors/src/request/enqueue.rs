@@ -11,6 +11,7 @@ use actix::prelude::*;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::{self, Debounce, Due, Overrides, Prerequisite, RetryPolicy};
 use meshwork_protocol::limits::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
+use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::released::{JobSpec, Terms};
 use meshwork_protocol::store::Inserted;
 use meshwork_protocol::store::debounce::DebounceError;
@@ -172,6 +173,8 @@ pub struct UntypedEnqueue {
     pub debounce_for: Option<Duration>,
     /// The longest delay of a debounced job. See [`Enqueue::debounce_max`].
     pub debounce_max: Option<Duration>,
+    /// See [`Enqueue::metadata`].
+    pub metadata: Option<Metadata>,
 }
 
 impl<J: Job> Enqueue<J> {
@@ -499,6 +502,27 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
+    /// Adds a named string to the job's [`Metadata`], such as a request id or a locale.
+    ///
+    /// Handlers and middleware read it with `JobContext::metadata`. The jobs that a handler enqueues or
+    /// starts inherit the entries that they do not set themselves.
+    #[doc(alias = "header", alias = "baggage")]
+    #[must_use]
+    pub fn metadata(self, key: impl AsRef<str>, value: impl AsRef<str>) -> Self {
+        self.change(|request| {
+            let known = request.metadata.iter().flat_map(Metadata::iter);
+            request.metadata = Some(Metadata::new(known.chain([(key.as_ref(), value.as_ref())]))?);
+            Ok(())
+        })
+    }
+
+    /// Passes on the trace and the metadata of the job whose handler enqueues this one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn descend_from(self, parent: &job::Terms) -> Self {
+        self.change(|request| request.descend_from(parent))
+    }
+
     fn set(mut self, f: impl FnOnce(&mut UntypedEnqueue)) -> Self {
         if let Ok(request) = &mut self.request {
             f(request);
@@ -613,6 +637,7 @@ impl UntypedEnqueue {
             debounce: None,
             debounce_for: None,
             debounce_max: None,
+            metadata: None,
         })
     }
 
@@ -629,7 +654,12 @@ impl UntypedEnqueue {
         // Invalid options were rejected when the request was sent.
         let debounce = self.checked_debounce().unwrap_or_default();
         let due = debounce.as_ref().map_or(self.due, Debounce::due);
-        let terms = job::Terms { limit: self.limit, debounce, ..self.terms.into() };
+        let terms = job::Terms {
+            limit: self.limit,
+            debounce,
+            metadata: self.metadata,
+            ..self.terms.into()
+        };
         let attempts = self.max_attempts.or(attempts.get(&self.handler).copied());
         job::JobSpec {
             id: self.id,
@@ -703,6 +733,17 @@ impl UntypedEnqueue {
             _ => return Ok(debounce),
         };
         Err(DebounceError::Conflict { option, reason }.into())
+    }
+
+    pub(super) fn descend_from(&mut self, parent: &job::Terms) -> Result<(), EnqueueError> {
+        self.terms.trace = self.terms.trace.take().or_else(|| parent.trace.clone());
+        self.metadata = match (&parent.metadata, self.metadata.take()) {
+            (Some(inherited), Some(own)) => {
+                Some(Metadata::new(inherited.iter().chain(own.iter()))?)
+            }
+            (inherited, own) => own.or_else(|| inherited.clone()),
+        };
+        Ok(())
     }
 
     fn check_attempts(&self) -> Result<(), EnqueueError> {

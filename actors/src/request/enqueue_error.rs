@@ -122,6 +122,9 @@ pub enum EnqueueError {
     /// The store failed or rejected the request. The jobs may have been stored anyway.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// The metadata is invalid.
+    #[error(transparent)]
+    Metadata(#[from] meshwork_protocol::metadata::MetadataError),
 }
 
 /// Prints the same text as `Display`, because `unwrap` and `main` show errors with `Debug`.

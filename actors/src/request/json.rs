@@ -144,6 +144,7 @@ impl JobJson {
             debounce: it.debounce.map(Into::into),
             debounce_for: it.debounce_for,
             debounce_max: it.debounce_max,
+            metadata: it.metadata,
             ..new
         };
         request.checked_debounce()?;
@@ -200,10 +201,26 @@ pub fn write_job(request: &UntypedEnqueue) -> Result<String, EnqueueError> {
     // The reader of the text supplies the handler's defaults.
     options.max_attempts = request.max_attempts;
     options.queue.take_if(|_| request.inherits().queue);
+    write(&request.handler, &request.arguments, &options)
+}
+
+/// Returns the JSON form of a job that has been accepted.
+///
+/// # Errors
+/// Returns an error if its arguments are not JSON.
+pub fn write_spec(job: &meshwork_protocol::job::JobSpec) -> Result<String, EnqueueError> {
+    write(&job.handler, &job.arguments, &job.into())
+}
+
+fn write(
+    handler: &HandlerName,
+    arguments: &str,
+    options: &EnqueueOptions,
+) -> Result<String, EnqueueError> {
     let not_json = |error: serde_json::Error| EnqueueError::NotJson(error.to_string());
-    let mut fields = Fields::of(&options);
-    fields.handler = Some(request.handler.clone());
-    fields.arguments = Some(serde_json::from_str(&request.arguments).map_err(not_json)?);
+    let mut fields = Fields::of(options);
+    fields.handler = Some(handler.clone());
+    fields.arguments = Some(serde_json::from_str(arguments).map_err(not_json)?);
     serde_json::to_string(&fields).map_err(not_json)
 }
 

@@ -1,4 +1,5 @@
-//! Requests to enqueue jobs: their builders, their JSON form, and the SQL statements that carry them.
+//! Requests to enqueue jobs and to send signals: their builders, their JSON form, and the SQL
+//! statements that carry them.
 //!
 //! Both the job actors and the SQLite inbox accept these requests.
 
@@ -7,4 +8,5 @@ pub(crate) mod checks;
 pub mod enqueue;
 mod enqueue_error;
 pub mod json;
+pub mod signal;
 pub mod statement;

@@ -11,6 +11,7 @@ use meshwork_protocol::store::census::{
     ClaimCensus, ListLanes, ReadBasis, ReadCensus, SampleArrivals, SampleJobs, ScanJobs,
     WriteCensus,
 };
+use meshwork_protocol::store::mailbox::{PostSignal, ReadMailbox};
 use meshwork_protocol::store::nodes::{CheckWrites, ListNodes, RequestDrain, WriteReport};
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
@@ -125,6 +126,8 @@ store_handle! {
     progress: NoteProgress,
     save_step: SaveStep,
     steps: ReadSteps,
+    signal: PostSignal,
+    mailbox: ReadMailbox,
     transfer: Transfer,
     retake: Retake,
     release: Release,

@@ -402,7 +402,11 @@ impl Executor {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
         let Stage::Running { since, shard, has_slot, is_disowned } = held.stage else { return };
         let ran = now.saturating_since(since);
+        if let Some(AttemptEnd::Renewed(_)) = end {
+            Arc::make_mut(&mut held.job).attempt = 1;
+        }
         let spec = &held.job.spec;
+        let is_unfit = matches!(end, Some(AttemptEnd::NotStarted { .. }));
         let is_recorded = matches!(end, Some(AttemptEnd::Recorded(_)));
         let has_result = is_recorded || matches!(end, Some(AttemptEnd::Succeeded(_)));
         let disposition = match end {
@@ -420,7 +424,11 @@ impl Executor {
                 spec.cut_off("aborted because its node's lease expired".to_owned(), LAPSE_PAUSE)
             }
         };
-        if let (Disposition::RetryAfter { .. }, Some(peers)) = (&disposition, &self.peers) {
+        let moves = matches!(
+            (&disposition, is_unfit),
+            (Disposition::RetryAfter { .. }, _) | (Disposition::GivenUp { .. }, true)
+        );
+        if let Some(peers) = self.peers.as_ref().filter(|_| moves) {
             held.retry_on = peers.successor(spec).cloned();
         }
         let may_wait = !held.is_cancelled && !held.is_urgent && may_delay(&held.job, &disposition);

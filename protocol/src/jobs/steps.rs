@@ -3,15 +3,18 @@
 //! Only a job's owner can store steps, so the attempt's [`Journal`] knows all of them, and the
 //! limits need no query.
 //!
-//! The journal also decides when a sleep suspends the job: once no other step is in progress, apart
-//! from those that enclose a sleep.
+//! The journal also decides when a sleep or a wait suspends the job: once no other step is in
+//! progress, apart from those that enclose one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::store::StepRecord;
-use crate::store::limits::{STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX};
+use crate::store::limits::{
+    CHILDREN_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX, UNDECODABLE_PATIENCE,
+};
+use crate::store::mailbox::Source;
 use crate::time::Instant;
 
 /// The steps of a job, as one attempt knows them.
@@ -25,15 +28,23 @@ pub struct Journal {
     waits: BTreeMap<Arc<str>, Wait>,
     /// Whether the attempt ends as a snooze, whatever the handler still does.
     is_suspended: bool,
+    /// The children of the steps that the attempt has reached.
+    children: usize,
+    /// Whether a step has made this attempt the job's first.
+    pub has_renewed: bool,
+    /// Whether the handler could not decode a stored step.
+    pub is_undecodable: bool,
 }
 
-/// A sleep in which the handler waits.
+/// A sleep or a wait in which the handler is.
 #[derive(Debug)]
 struct Wait {
     since: Instant,
     length: Duration,
     /// The enclosing steps, which cannot finish before the sleep.
     within: Vec<Arc<str>>,
+    /// Empty for a sleep.
+    sources: Vec<Source>,
 }
 
 #[derive(Debug)]
@@ -93,6 +104,12 @@ pub enum StepError {
          them"
     )]
     OtherKind(String),
+    /// The job would have more than the maximum number of children.
+    #[error(
+        "the step `{0}` exceeds the limit of {CHILDREN_MAX} children per job; give each child more \
+         work, or let children start their own"
+    )]
+    TooManyChildren(String),
 }
 
 impl Journal {
@@ -116,7 +133,41 @@ impl Journal {
     /// # Errors
     /// Returns a [`StepError`] if the sleep must not begin.
     pub fn begin_sleep(&mut self, name: &str) -> Result<Option<Duration>, StepError> {
-        self.reach(name, |step| step.wakes_in)
+        self.reach(name, |step| step.wakes_in.filter(|_| step.awaits.is_empty()))
+    }
+
+    /// Reaches a wait. Returns its stored result, or `None` if the wait has to be polled.
+    ///
+    /// # Errors
+    /// Returns a [`StepError`] if the wait must not begin.
+    pub fn begin_wait(&mut self, name: &str) -> Result<Option<Arc<str>>, StepError> {
+        if !matches!(self.steps.get(name), Some(Entry::Stored(step)) if !step.awaits.is_empty()) {
+            return self.begin(name);
+        }
+        self.sending(name);
+        self.in_progress.insert(name.into());
+        Ok(None)
+    }
+
+    /// Returns the size that further results may have together.
+    pub fn room(&self) -> usize {
+        STEP_RESULTS_BYTES_MAX.saturating_sub(self.bytes)
+    }
+
+    /// Notes the size of the result that the store has given a wait.
+    pub fn received(&mut self, bytes: usize) {
+        self.bytes += bytes;
+    }
+
+    /// Counts the children of a step.
+    ///
+    /// # Errors
+    /// Returns a [`StepError`] if the job would have too many.
+    pub fn count_children(&mut self, name: &str, count: usize) -> Result<(), StepError> {
+        let total =
+            Some(self.children.saturating_add(count)).filter(|total| *total <= CHILDREN_MAX);
+        self.children = total.ok_or_else(|| StepError::TooManyChildren(name.into()))?;
+        Ok(())
     }
 
     fn reach<T>(
@@ -170,14 +221,28 @@ impl Journal {
         self.steps.insert(name.into(), Entry::Passed);
     }
 
-    /// Notes that the handler waits `length` in a stored sleep, inside the steps `within`.
-    pub fn wait(&mut self, now: Instant, name: &str, length: Duration, within: Vec<Arc<str>>) {
-        self.waits.insert(name.into(), Wait { since: now, length, within });
+    /// Notes that the handler waits `length` inside the steps `within`, for `sources` or in a sleep.
+    pub fn wait(
+        &mut self,
+        now: Instant,
+        name: &str,
+        length: Duration,
+        within: Vec<Arc<str>>,
+        sources: Vec<Source>,
+    ) {
+        self.waits.insert(name.into(), Wait { since: now, length, within, sources });
     }
 
-    /// Suspends the job without regard to other steps, if the handler waits in any sleep.
+    /// Makes a suspension final. A sleep then also interrupts other steps. A wait does not, because its
+    /// event may depend on them.
     pub fn suspend(&mut self) {
-        self.is_suspended = !self.waits.is_empty();
+        let is_asleep = self.waits.values().any(|wait| wait.sources.is_empty());
+        self.is_suspended |= is_asleep || (!self.waits.is_empty() && self.is_idle());
+    }
+
+    fn is_idle(&self) -> bool {
+        let encloses = |step| self.waits.values().any(|wait| wait.within.contains(step));
+        self.in_progress.iter().all(|step| self.waits.contains_key(step) || encloses(step))
     }
 
     /// Returns `true` after [`suspend`](Self::suspend) has taken effect. No step may begin then.
@@ -198,9 +263,15 @@ impl Journal {
         let waited = |wait: &Wait| Duration::from_secs(now.saturating_since(wait.since).as_secs());
         let ends = self.waits.iter().map(|(name, it)| (it.length.saturating_sub(waited(it)), name));
         let (left, name) = ends.min()?;
-        let is_waiting = |step| self.waits.values().any(|wait| wait.within.contains(step));
-        let is_idle = self.in_progress.iter().all(is_waiting);
-        (is_idle || self.is_suspended).then(|| (format!("sleeping in the step `{name}`"), left))
+        (self.is_idle() || self.is_suspended).then(|| {
+            let sources = self.waits.values().flat_map(|wait| &wait.sources);
+            let sources: Vec<String> = sources.map(ToString::to_string).collect();
+            if sources.is_empty() {
+                (format!("sleeping in the step `{name}`"), left)
+            } else {
+                (format!("waiting for {}", sources.join(" or ")), left)
+            }
+        })
     }
 
     /// Notes that a step is no longer in progress. If it was never sent, its name is free again.
@@ -211,6 +282,20 @@ impl Journal {
             self.steps.remove(name);
         }
     }
+}
+
+/// Returns the name of the step that holds the deadline of an undecodable job with these steps. A job
+/// that has got further since an earlier deployment gets a new one.
+pub fn undecodable_step(steps: &[StepRecord]) -> String {
+    const PREFIX: &str = "(undecodable at step ";
+    let passed = steps.iter().filter(|it| !it.name.starts_with(PREFIX) && it.awaits.is_empty());
+    format!("{PREFIX}{})", passed.count())
+}
+
+/// Returns the delay before another node tries an undecodable job, or `None` if no time is `left`.
+pub fn undecodable_delay(left: Duration) -> Option<Duration> {
+    let delay = UNDECODABLE_PATIENCE.saturating_sub(left) / 4;
+    (!left.is_zero()).then(|| delay.clamp(Duration::from_millis(100), Duration::from_secs(30)))
 }
 
 #[cfg(test)]
@@ -269,8 +354,8 @@ mod tests {
         let mut journal = Journal::default();
         assert_eq!(journal.suspension(start), None);
         assert_eq!((journal.begin("outer"), journal.begin("beside")), (Ok(None), Ok(None)));
-        journal.wait(start, "long", seconds(90), vec!["outer".into()]);
-        journal.wait(start, "short", seconds(60), vec![]);
+        journal.wait(start, "long", seconds(90), vec!["outer".into()], vec![]);
+        journal.wait(start, "short", seconds(60), vec![], vec![]);
         journal.sending("beside");
         assert_eq!(journal.suspension(start), None);
         journal.leave("beside");

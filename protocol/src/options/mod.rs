@@ -16,6 +16,7 @@ pub use self::value::Kind;
 use self::value::Value;
 use crate::id::{HandlerName, JobId, QueueName, Tenant};
 use crate::job::{Due, JobSpec, Overrides, Prerequisite, Terms};
+use crate::metadata::Metadata;
 
 /// One row of the table.
 #[derive(Clone, Copy, Debug)]
@@ -162,6 +163,8 @@ options! {
     /// Run the job only after all of these jobs have succeeded. If one of them does not succeed, the job
     /// is cancelled.
     after: Vec<Prerequisite> { suits_schedule: false }
+    /// Named strings that travel with the job and its children, such as a request id or a locale.
+    metadata: Metadata {}
     /// W3C Trace Context header that attaches the job to a trace. An invalid header is ignored.
     traceparent: String { suits_schedule: false }
     /// W3C Trace Context header with the vendor data of that trace.
@@ -209,6 +212,7 @@ impl From<&JobSpec> for EnqueueOptions {
             queue,
             inherits: _,
             trace,
+            metadata,
             after,
         } = &job.terms;
         // The delay of a debounced job is its quiet period.
@@ -237,6 +241,7 @@ impl From<&JobSpec> for EnqueueOptions {
             debounce_for: debounce.as_ref().map(|it| Duration::from_millis(it.quiet_ms)),
             debounce_max: debounce.as_ref().and_then(|it| it.max_ms).map(Duration::from_millis),
             after: after.as_deref().map(Into::into),
+            metadata: metadata.clone(),
             traceparent: trace.as_ref().map(|it| it.traceparent().into()),
             tracestate: trace.iter().map(|it| it.tracestate().to_owned()).find(|it| !it.is_empty()),
         }

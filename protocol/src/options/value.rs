@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::times::{parse_duration, parse_time, write_duration, write_time};
 use crate::id::{JobId, QueueName, Tenant};
 use crate::job::Prerequisite;
+use crate::metadata::Metadata;
 use crate::store::mesh_limits::excerpt;
 
 /// The type of an option's value.
@@ -21,6 +22,7 @@ pub enum Kind {
     Time,
     Switch,
     Jobs,
+    Map,
 }
 
 pub(super) trait Value: Sized {
@@ -57,6 +59,7 @@ plain! {
     i16: Kind::Integer { min: i16::MIN as i64, max: i16::MAX as i64 },
     u32: Kind::Integer { min: 0, max: u32::MAX as i64 },
     bool: Kind::Switch,
+    Metadata: Kind::Map,
 }
 
 impl Value for Duration {

@@ -12,6 +12,7 @@ use crate::jobs::executor;
 use crate::jobs::{deque, lease, outcomes};
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{Call, Message, ToDeque, ToStealer};
+use crate::store::mailbox::Tie;
 use crate::store::{
     Apply, ClaimAndReport, CrashRule, Inserted, JobTable, LeaseRow, Leases, Release, Request,
     Standing, StoreError, StoreResult, StoreTime,
@@ -104,10 +105,14 @@ pub struct Applied {
 impl Applied {
     /// Returns the jobs that the request created, in the order of their inserts.
     pub(super) fn inserted(&self) -> Vec<&JobSpec> {
-        let Call::Insert(_, insert) = &self.call else { return Vec::new() };
         let created = self.changes.iter().filter(|change| change.before.is_none());
         let mut created: BTreeSet<JobId> = created.map(|change| change.job).collect();
-        insert.jobs.iter().map(|job| &*job.spec).filter(|spec| created.remove(&spec.id)).collect()
+        self.call
+            .new_jobs()
+            .iter()
+            .map(|job| &*job.spec)
+            .filter(|spec| created.remove(&spec.id))
+            .collect()
     }
 }
 
@@ -129,6 +134,8 @@ pub(super) struct StoreParty {
     pub(super) rolled_back: BTreeSet<JobId>,
     /// From when handlers have to obey the current mesh-wide limits.
     pub(super) limits_apply_at: Instant,
+    /// The parent of each child and compensation.
+    pub(super) tied: BTreeMap<JobId, (JobId, Tie)>,
     /// Every job that was ever to be inserted, with its position among them and its row.
     rows: BTreeMap<JobId, (usize, Option<Standing>)>,
 }
@@ -167,6 +174,7 @@ impl StoreParty {
             token_floor: 0,
             rolled_back: BTreeSet::new(),
             limits_apply_at: Instant::ZERO,
+            tied: BTreeMap::new(),
             rows: BTreeMap::new(),
         }
     }
@@ -217,11 +225,12 @@ impl StoreParty {
         refusal: Option<StoreError>,
         doubt: Option<StoreError>,
     ) -> (Option<Message>, Applied) {
-        if let Call::Insert(_, insert) = &call {
-            for new in &insert.jobs {
-                let position = self.rows.len();
-                self.rows.entry(new.spec.id).or_insert((position, None));
-            }
+        if let Call::Step(_, _, step) = &call {
+            self.tied.extend(step.jobs.iter().map(|job| (job.spec.id, (step.claim.job, step.tie))));
+        }
+        for new in call.new_jobs() {
+            let position = self.rows.len();
+            self.rows.entry(new.spec.id).or_insert((position, None));
         }
         let leases = self.table.apply(now, &Leases).unwrap_or_default();
         let sabotaged = self.sabotage.and_then(|sabotage| self.sabotaged(sabotage, &call));
@@ -236,7 +245,7 @@ impl StoreParty {
         let mut visit = Visit { table, now, doubt, lists_runs };
         let answer = match sabotaged {
             Some(Sabotaged::Altered(asked)) => answer(&mut visit, &asked),
-            Some(Sabotaged::Answered(message)) => Some(message),
+            Some(Sabotaged::Answered(message)) => Some(*message),
             None => answer(&mut visit, &call),
         };
         rules.iter_mut().for_each(|rules| self.table.swap_limit_rules(rules));
@@ -264,7 +273,7 @@ enum Sabotaged {
     /// It does this in its place.
     Altered(Call),
     /// It does nothing, and answers this.
-    Answered(Message),
+    Answered(Box<Message>),
 }
 
 impl StoreParty {
@@ -293,12 +302,12 @@ impl StoreParty {
             (Sabotage::LostInserts, Call::Insert(batch, insert)) => {
                 let answer = Ok(vec![Inserted::Unclaimed; insert.jobs.len()]);
                 let inserted = ToDeque::Inserted(batch.clone(), answer);
-                return Some(Sabotaged::Answered(Message::Deque(inserted)));
+                return Some(Sabotaged::Answered(Message::Deque(inserted).into()));
             }
             (Sabotage::LostRenewals, Call::Renew(sent_at, renew)) => {
                 let (generation, sent_at) = (renew.owner.generation, *sent_at);
                 let renewed = lease::Input::Renewed { generation, sent_at, answer: Ok(vec![]) };
-                return Some(Sabotaged::Answered(Message::Leases(renewed)));
+                return Some(Sabotaged::Answered(Message::Leases(renewed).into()));
             }
             _ => return None,
         }
@@ -344,6 +353,7 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
         Call::Unstart(serial, request) => {
             Message::Executor(executor::Input::of_unstart(*serial, &store.ask(request)))
         }
+        Call::Step(serial, nth, request) => Message::Saved(*serial, *nth, store.ask(request)),
         Call::Release(request) => {
             let _ = store.ask(request);
             return None;

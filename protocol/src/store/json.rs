@@ -80,11 +80,15 @@ impl Serialize for JobDetails {
 /// embedded JSON value or `wakes_in_ms`. Intended for `serde_json`.
 impl Serialize for StepRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(Some(4))?;
+        let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("name", &*self.name)?;
         map.serialize_entry("attempt", &self.attempt)?;
         map.serialize_entry("at_ms", &self.at_ms)?;
+        if !self.awaits.is_empty() {
+            map.serialize_entry("awaits", &self.awaits)?;
+        }
         match self.wakes_in {
+            None if !self.awaits.is_empty() => {}
             Some(left) => map.serialize_entry("wakes_in_ms", &(micros(left) / 1_000))?,
             None => map.serialize_entry("result", &self.result.as_deref().and_then(in_a_line))?,
         }

@@ -129,6 +129,31 @@ pub const STEP_RESULTS_BYTES_MAX: usize = 4 << 20;
 /// The maximum length of a step's name, which leaves room for an id or a hash after a label.
 pub const STEP_NAME_BYTES_MAX: usize = 128;
 
+/// The maximum size of a signal's payload, as JSON. This holds the body of a typical webhook.
+pub const SIGNAL_BYTES_MAX: usize = 64 << 10;
+
+/// The maximum number of unread signals of one job. Each needs a step to be read.
+pub const UNREAD_SIGNALS_MAX: usize = STEPS_MAX;
+
+/// The maximum number of children of one job. One transaction cancels them, in about a second.
+pub const CHILDREN_MAX: usize = 10_000;
+
+/// The maximum size of the arguments of the children of one step, which is a quarter of what may wait
+/// for a commit.
+pub const CHILDREN_BYTES_MAX: usize = 16 << 20;
+
+/// The maximum number of entries of a mailbox that an operator is shown.
+pub const LISTED_MAIL_MAX: usize = 100;
+
+/// How often a wait is polled while concurrent steps keep its job from being suspended.
+pub const WAIT_POLL_EVERY: Duration = Duration::from_secs(1);
+
+/// The snooze of a wait without a timeout. A snoozed job needs some due time, and then waits again.
+pub const WAIT_SNOOZE: Duration = Duration::from_secs(365 * 86_400);
+
+/// How long nodes pass on a job that they cannot decode. It outlasts a typical rolling deployment.
+pub const UNDECODABLE_PATIENCE: Duration = Duration::from_secs(15 * 60);
+
 /// The maximum number of old jobs that one request deletes, which takes a few milliseconds.
 pub const PRUNE_MAX: usize = 512;
 

@@ -24,6 +24,7 @@ mod error;
 pub mod gates;
 mod json;
 pub mod limits;
+pub mod mailbox;
 pub mod mesh_limits;
 pub mod nodes;
 pub mod operator;
@@ -58,6 +59,6 @@ pub use search::{
     ReadHorizon, Scan, SearchCursor, SearchPage,
 };
 pub use status::{JobStatus, Readiness, UnknownStatus};
-pub use steps::{ReadSteps, SaveStep, StepRecord, StepValue};
+pub use steps::{ReadSteps, SaveStep, Saved, StepRecord, StepValue};
 pub use table::{Apply, JobTable, Standing};
 pub use waits::ReadWaits;

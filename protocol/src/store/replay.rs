@@ -75,6 +75,8 @@ pub enum Refusal {
     /// This newer job of the same debounce key has replaced the job. It has not succeeded, and is
     /// not requeued by the same request.
     Replaced(JobId),
+    /// The job's compensations have been enqueued. A retry would skip the steps that they undo.
+    Compensated,
 }
 
 impl fmt::Display for Refusal {
@@ -95,6 +97,9 @@ impl fmt::Display for Refusal {
                 "the newer job {job} of its debounce key replaced it; retry that job, or try again \
                  when it has succeeded"
             ),
+            Self::Compensated => f.write_str(
+                "its compensations undo its steps, which a retry would skip; enqueue a new job instead",
+            ),
             Self::Settling => f.write_str(
                 "the jobs that depend on it are still being updated; try again while a node is \
                  running",
@@ -114,6 +119,8 @@ pub struct Candidate {
     pub unique: Option<String>,
     /// The unfinished job that has the same unique key.
     pub holder: Option<JobId>,
+    /// See [`Refusal::Compensated`].
+    pub is_compensated: bool,
     /// See [`Refusal::Settling`].
     pub is_settling: bool,
     /// See [`Refusal::Replaced`].
@@ -261,6 +268,9 @@ fn decide(oldest_first: &[Candidate]) -> Plan {
 
 /// Returns the positions of the prerequisites that `job` has to wait for.
 fn open_links(job: &Candidate, states: &HashMap<JobId, JobState>) -> Result<Vec<u32>, Refusal> {
+    if job.is_compensated {
+        return Err(Refusal::Compensated);
+    }
     if job.has_missing_prerequisite {
         return Err(Refusal::PrerequisiteMissing);
     }
@@ -296,6 +306,7 @@ mod tests {
             unique: None,
             holder: None,
             is_covered: false,
+            is_compensated: false,
             is_settling: false,
             replaced_by: None,
             has_missing_prerequisite: false,

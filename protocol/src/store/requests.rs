@@ -51,6 +51,12 @@ pub struct Insert {
 }
 
 impl Insert {
+    /// Returns the request by which a store inserts jobs itself, as a process without a lease would.
+    pub fn by_store(jobs: Vec<NewJob>) -> Self {
+        let node = NodeId::new("(store)").expect("visible text");
+        Self { owner: Owner { node, generation: Generation(0) }, jobs }
+    }
+
     /// Returns `true` if no job has a unique key, a debounce key, prerequisites or inherited options.
     /// Such an insert depends on no other job's row, so a store can lock limits before it writes.
     pub fn is_plain(&self) -> bool {

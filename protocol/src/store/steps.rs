@@ -1,20 +1,23 @@
 //! The requests that store and read the steps of a job.
 //!
-//! A step is a named checkpoint: the result of a part of a handler, or the deadline of a sleep. A
-//! job's steps outlive its attempts and an operator's retry, and are deleted with the job.
+//! A step is a named checkpoint: the result of a part of a handler, the deadline of a sleep, or a
+//! [wait](super::mailbox). A job's steps outlive its attempts and an operator's retry, and are
+//! deleted with the job.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::requests::Request;
+use super::mailbox::{Source, Tie};
+use super::requests::{NewJob, Request};
+use super::rules::insert_units;
 use crate::id::JobId;
 use crate::job::Claim;
 
 /// Stores a step of a running job. From then on, the job's claims have
 /// [`has_steps`](crate::job::ClaimedJob::has_steps) set.
 ///
-/// A step that the job already has is left unchanged, so the request is idempotent. It needs no live
-/// lease, because the token fences it.
+/// A step that the job already has is left unchanged, except that an open wait is polled, so the
+/// request is idempotent. It needs no live lease, because the token fences it.
 #[derive(Clone, Debug)]
 pub struct SaveStep {
     /// The claim under which the job runs.
@@ -23,11 +26,48 @@ pub struct SaveStep {
     pub name: Arc<str>,
     /// What to store.
     pub value: StepValue,
+    /// The children or the compensation that are stored together with a new step.
+    pub jobs: Vec<NewJob>,
+    /// What `jobs` are to the step's job.
+    pub tie: Tie,
+    /// Whether the running attempt counts as the job's first from now on.
+    pub renews_attempts: bool,
+}
+
+impl SaveStep {
+    /// Returns a request that only stores `value`.
+    pub fn new(claim: Claim, name: &str, value: StepValue) -> Self {
+        let (name, jobs, tie) = (name.into(), Vec::new(), Tie::default());
+        Self { claim, name, value, jobs, tie, renews_attempts: false }
+    }
+
+    /// Returns the size of the request, in the [units](super::limits::BATCH_UNITS_MAX) of a commit.
+    pub fn size(&self) -> usize {
+        let jobs: usize = self.jobs.iter().map(|job| insert_units(&job.spec)).sum();
+        1 + self.value.result().map_or(0, str::len) / 1_024 + jobs
+    }
 }
 
 impl Request for SaveStep {
-    /// Whether the job still runs under the claim. If it does not, nothing was stored.
-    type Response = bool;
+    type Response = Saved;
+}
+
+/// What a store has done with a step.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Saved {
+    /// The result or the sleep is stored.
+    Stored,
+    /// The wait is open, and times out in this many milliseconds.
+    Waiting(Option<u64>),
+    /// The wait has this result: an [arrival](super::mailbox::Arrival) or a [timeout](super::mailbox::TIMED_OUT).
+    Answered(Arc<str>),
+    /// The wait stays open, because the values of its ready source exceed its room.
+    TooLarge,
+    /// Nothing was stored, because a cancelled job starts no children.
+    Cancelled,
+    /// Nothing was stored, because the job no longer runs under the claim.
+    NotOwner,
 }
 
 /// The content of a new step.
@@ -37,22 +77,32 @@ pub enum StepValue {
     Result(Arc<str>),
     /// A sleep that ends this many milliseconds from now, by the store's monotonic clock.
     SleepMs(u64),
+    /// A wait for the first of several sources.
+    Wait {
+        /// The sources.
+        sources: Vec<Source>,
+        /// The timeout, which counts from the first poll.
+        timeout_ms: Option<u64>,
+        /// The maximum size of the values that answer the wait, in bytes.
+        room: usize,
+    },
 }
 
 impl StepValue {
-    /// Returns the result, unless this is a sleep.
+    /// Returns the result, unless this is a sleep or a wait.
     pub fn result(&self) -> Option<&str> {
         match self {
             Self::Result(result) => Some(result),
-            Self::SleepMs(_) => None,
+            Self::SleepMs(_) | Self::Wait { .. } => None,
         }
     }
 
-    /// Returns the length of the sleep in milliseconds, if this is one.
+    /// Returns the length of a sleep or the timeout of a wait, in milliseconds.
     pub fn sleep_ms(&self) -> Option<u64> {
         match self {
             Self::Result(_) => None,
             Self::SleepMs(ms) => Some(*ms),
+            Self::Wait { timeout_ms, .. } => *timeout_ms,
         }
     }
 }
@@ -78,7 +128,7 @@ impl Request for ReadSteps {
     type Response = Vec<StepRecord>;
 }
 
-/// A step that a job has finished, or a durable sleep that it has begun.
+/// A step that a job has finished, or a durable sleep or wait that it has begun.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StepRecord {
@@ -88,10 +138,12 @@ pub struct StepRecord {
     pub attempt: u32,
     /// The time at which the step was stored, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// The result of the step as JSON text, or `None` if the step is a sleep.
+    /// The result of the step as JSON text, or `None` if the step is a sleep or an open wait.
     pub result: Option<Arc<str>>,
-    /// The remaining time of a sleep, which is zero once it is over. `None` for any other step.
+    /// The remaining time of a sleep or of an open wait's timeout, which is zero once it is over.
     pub wakes_in: Option<Duration>,
+    /// What an open wait waits for, each as `signal NAME` or `children STEP`. Empty for other steps.
+    pub awaits: Vec<String>,
 }
 
 impl StepRecord {
@@ -104,6 +156,20 @@ impl StepRecord {
         result: Option<Arc<str>>,
         wakes_in_ms: Option<u64>,
     ) -> Self {
-        Self { name, attempt, at_ms, result, wakes_in: wakes_in_ms.map(Duration::from_millis) }
+        Self {
+            name,
+            attempt,
+            at_ms,
+            result,
+            wakes_in: wakes_in_ms.map(Duration::from_millis),
+            awaits: Vec::new(),
+        }
+    }
+
+    /// Adds the sources of an open wait, from a store's column.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn awaiting(self, sources: Option<&str>) -> Self {
+        Self { awaits: sources.unwrap_or_default().lines().map(Into::into).collect(), ..self }
     }
 }

@@ -15,6 +15,7 @@ mod edges;
 mod gates;
 mod leases;
 mod limit_state;
+mod mailbox;
 mod node_notes;
 mod nodes;
 mod operator;
@@ -129,6 +130,8 @@ pub struct JobTable {
     /// The mesh-wide limits, and the jobs that they have parked.
     gates: Gates,
     bursts: Bursts,
+    /// The jobs with a mailbox or a parent that have finished or stopped running in this request.
+    unsettled_mail: BTreeSet<u64>,
     /// The lowest token that a claim gets. It rises at a [failover](Self::fail_over).
     token_floor: u64,
     /// The nodes that have registered since commits were last found lost, if they ever were. The
@@ -178,6 +181,32 @@ impl JobTable {
         if has_lost_commits {
             self.registered_since_loss = Some(BTreeSet::new());
         }
+    }
+
+    fn insert_all(&mut self, now: StoreTime, m: &Insert) -> Vec<Inserted> {
+        let Ok(admitted) = admit_insert(&self.gates.rules, self, m, now.steady_ms);
+        let insert = |(job, admission)| self.insert_one(now, &m.owner, job, admission);
+        let inserted: Vec<_> = m.jobs.iter().zip(admitted).map(insert).collect();
+        self.debit(now, m.gated_starts(&inserted), None);
+        for waiting in waiting(m.jobs.iter(), &inserted) {
+            self.wait_for(now, &waiting);
+        }
+        inserted
+    }
+
+    /// Cancels a job if it is unfinished. Returns its node if it is running, and so is only marked.
+    fn cancel(&mut self, now: StoreTime, id: &JobId) -> Option<Option<NodeId>> {
+        let is_live = |row: &Row| !row.state.is_final();
+        let cancel = |row: &mut Row| {
+            row.is_cancelled = true;
+            if row.state == JobState::Running {
+                return row.owner.clone();
+            }
+            row.error = row.failure();
+            row.wait(now, JobState::Cancelled);
+            None
+        };
+        self.change_if(id, is_live, cancel)
     }
 
     fn insert_one(
@@ -253,6 +282,8 @@ impl JobTable {
             progress: None,
             errors: Vec::new(),
             steps: Vec::new(),
+            mail: Vec::new(),
+            parent: None,
         };
         let token = row.token;
         self.seqs.insert(job.spec.id, seq);
@@ -391,6 +422,10 @@ impl JobTable {
         let has_ended = row.state.is_final();
         if row.spec.terms.debounce.is_some() && (was_running || has_ended) {
             self.bursts.changed.push(seq);
+        }
+        let has_stopped = has_ended || (was_running && row.state == JobState::Scheduled);
+        if has_stopped && (row.parent.is_some() || !row.mail.is_empty()) {
+            self.unsettled_mail.insert(seq);
         }
         self.put(seq, row);
         if has_ended != had_ended {
@@ -556,13 +591,7 @@ impl Apply<Insert> for JobTable {
                 "it holds {unfinished} unfinished jobs, and the limit is {UNFINISHED_MAX}"
             )));
         }
-        let Ok(admitted) = admit_insert(&self.gates.rules, self, m, now.steady_ms);
-        let insert = |(job, admission)| self.insert_one(now, &m.owner, job, admission);
-        let inserted: Vec<_> = m.jobs.iter().zip(admitted).map(insert).collect();
-        self.debit(now, m.gated_starts(&inserted), None);
-        for waiting in waiting(m.jobs.iter(), &inserted) {
-            self.wait_for(now, &waiting);
-        }
+        let inserted = self.insert_all(now, m);
         self.settle(now);
         Ok(inserted)
     }
@@ -672,17 +701,7 @@ impl Apply<Cancel> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Cancel) -> StoreResult<Cancelled> {
         let mut cancelled = Cancelled::default();
         for id in &m.jobs {
-            let is_live = |row: &Row| !row.state.is_final();
-            let cancel = |row: &mut Row| {
-                row.is_cancelled = true;
-                if row.state == JobState::Running {
-                    return row.owner.clone();
-                }
-                row.error = row.failure();
-                row.wait(now, JobState::Cancelled);
-                None
-            };
-            match self.change_if(id, is_live, cancel) {
+            match self.cancel(now, id) {
                 Some(Some(node)) => cancelled.running.push((*id, node)),
                 Some(None) => cancelled.ended.push(*id),
                 None => {}

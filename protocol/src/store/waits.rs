@@ -117,7 +117,10 @@ impl fmt::Display for Wait {
             Self::PausedQueue { queue } => write!(f, "paused queue {queue}"),
             Self::Handler { handler } => write!(f, "a node with handler {handler}"),
             Self::UnservedQueue { queue } => write!(f, "a node that serves queue {queue}"),
-            Self::Snooze { reason } => write!(f, "the end of its snooze: {reason}"),
+            Self::Snooze { reason } => match reason.strip_prefix("waiting for the ") {
+                Some(event) if event.ends_with('`') => write!(f, "the {event}"),
+                _ => write!(f, "the end of its snooze: {reason}"),
+            },
             Self::Limit { scope, name } => write!(f, "the limit of {} {name}", scope.name()),
             Self::Node { node, obstacle } => write!(f, "a node: {node} {obstacle}"),
         }

@@ -37,6 +37,11 @@ impl<const OF_SCHEDULE: bool> JobFlags<OF_SCHEDULE> {
                 .value_name("N")
                 .allow_negative_numbers(min < 0)
                 .value_parser(value_parser!(i64).range(min..=max).map(Value::from)),
+            Kind::Map => flag.value_name("JSON").value_parser(|text: &str| {
+                let example = r#"expected an object of strings, such as {"locale": "de"}"#;
+                let map = serde_json::from_str::<meshwork::Metadata>(text);
+                map.map(|map| json!(map)).map_err(|error| format!("{error}; {example}"))
+            }),
             Kind::Switch => flag.action(ArgAction::SetTrue),
             Kind::Jobs => flag
                 .value_name("UUID")

@@ -20,4 +20,5 @@ pub(crate) mod nodes;
 pub(crate) mod queues;
 pub(crate) mod retry;
 pub(crate) mod show;
+pub(crate) mod signal;
 mod spec;

@@ -7,6 +7,8 @@ use jiff::Timestamp;
 use meshwork::{JobId, JobState, QueueName, Recorded, TraceContext};
 use meshwork_actors::admin::{Inspection, Listed};
 use meshwork_protocol::options::OPTIONS;
+use meshwork_protocol::store::limits::LISTED_MAIL_MAX;
+use meshwork_protocol::store::mailbox::{MailRecord, Source};
 use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::{AttemptError, JobDetails, JobStatus, JobSummary, StepRecord};
 use serde::Serialize;
@@ -139,7 +141,7 @@ fn then(Listed { summary: job, waits_for, .. }: &Listed, now_ms: u64) -> String 
 
 /// All of a job, a line each; then the first jobs that it waits for, or has.
 pub(super) fn record(
-    Inspection { job, waits_for, steps }: &Inspection,
+    Inspection { job, waits_for, steps, mailbox }: &Inspection,
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
 ) -> String {
@@ -197,6 +199,12 @@ pub(super) fn record(
         text.push_str("\nsteps (long results are truncated)\n");
     }
     text.extend(steps.iter().map(step));
+    if !mailbox.is_empty() {
+        text.push_str(&format!(
+            "\nsignals, children and compensations (at most {LISTED_MAIL_MAX})\n"
+        ));
+    }
+    text.extend(mailbox.iter().map(mail));
     if !job.errors.is_empty() {
         text.push_str("\nmost recent failed attempts\n");
     }
@@ -213,11 +221,22 @@ pub(super) fn record(
 
 fn step(step: &StepRecord) -> String {
     let content = match step.wakes_in {
+        left if !step.awaits.is_empty() => {
+            let sources: Vec<_> =
+                step.awaits.iter().map(|it| Source(clean(it)).to_string()).collect();
+            let timeout = left.map(|left| format!(", times out in {}", short(left)));
+            format!("began to wait for {}{}", sources.join(" or "), timeout.unwrap_or_default())
+        }
         Some(Duration::ZERO) => "slept".into(),
         Some(left) => format!("sleeping, wakes in {}", short(left)),
         None => step.result.as_deref().map(in_a_line).unwrap_or_default(),
     };
     format!("  {} attempt {} {}: {content}\n", time(step.at_ms), step.attempt, clean(&step.name))
+}
+
+fn mail(entry: &MailRecord) -> String {
+    let (source, id) = (clean(&entry.source.0), clean(&entry.id));
+    format!("  {} {source} ({id}): {}\n", time(entry.at_ms), entry.status())
 }
 
 /// A text without what a terminal would take for a command.

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use meshwork_protocol::jobs::steps::Journal;
 use meshwork_protocol::store::StepValue;
+use meshwork_protocol::store::mailbox::Tie;
 use meshwork_protocol::time::micros;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::running::{Reached, decode, reach};
+use super::running::{Reached, decode, lock, reach};
 use super::scope::Scope;
 use super::suspend;
 use crate::handler::{JobContext, JobError};
@@ -67,12 +68,11 @@ impl JobContext {
         work: impl Future<Output = Result<T, JobError>>,
     ) -> Result<T, JobError> {
         let running = match reach(self, name, Journal::begin).await? {
-            Reached::Stored(json) => return decode(name, &json),
+            Reached::Stored(json) => return decode(self, name, &json),
             Reached::New(running) => running,
         };
-        let (json, value) = running.encode(&Scope::of_step(self, name).enter(work).await?)?;
-        running.save(StepValue::Result(json)).await?;
-        Ok(value)
+        let value = Scope::of_step(self, name).enter(work).await?;
+        running.save(&value, Vec::new(), Tie::default()).await
     }
 
     /// Runs two futures, and stores the result of the one that finishes first as a [step](Self::step).
@@ -159,13 +159,15 @@ impl JobContext {
         let left = match reach(self, name, Journal::begin_sleep).await? {
             Reached::Stored(left) => left,
             Reached::New(running) => {
-                running.save(StepValue::SleepMs(micros(duration).div_ceil(1_000))).await?;
+                let sleep = StepValue::SleepMs(micros(duration).div_ceil(1_000));
+                running.send(running.request(sleep)).await?;
+                lock(running.journal).stored(name);
                 duration
             }
         };
         if left.is_zero() {
             return Ok(());
         }
-        suspend::wait(self, name, left).await
+        suspend::wait(self, name, left, Vec::new()).await
     }
 }

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meshwork_actors::jobs::runner;
 use meshwork_protocol::jobs::steps::{Journal, StepError};
-use meshwork_protocol::store::StepValue;
+use meshwork_protocol::store::mailbox::Tie;
+use meshwork_protocol::store::{NewJob, SaveStep, Saved, StepValue};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -24,8 +25,11 @@ pub(super) struct Running<'a> {
     pub(super) cx: &'a JobContext,
     pub(super) name: &'a str,
     store: Arc<StepStore>,
-    journal: &'a Mutex<Journal>,
+    pub(super) journal: &'a Mutex<Journal>,
 }
+
+/// Marks the attempts of a handler whose steps renew the job's attempts.
+pub(crate) struct RenewsAttempts;
 
 /// Reaches a step by calling `begin`. The first step of an attempt loads the journal.
 pub(super) async fn reach<'a, T>(
@@ -33,8 +37,7 @@ pub(super) async fn reach<'a, T>(
     name: &'a str,
     begin: fn(&mut Journal, &str) -> Result<Option<T>, StepError>,
 ) -> Result<Reached<'a, T>, JobError> {
-    let store = cx.0.extensions.get::<StepStore>();
-    let store = store.ok_or_else(|| JobError::permanent("this JobContext cannot store steps"))?;
+    let store = StepStore::of_job(cx)?;
     let load =
         || async { store.read(&cx.0.job, None).await.map(|steps| Mutex::new(Journal::new(steps))) };
     let journal = cx.0.steps.get_or_try_init(load).await;
@@ -76,18 +79,41 @@ impl Running<'_> {
         Ok((json.into(), value))
     }
 
-    /// Stores the step under the attempt's fencing token.
-    pub(super) async fn save(&self, value: StepValue) -> Result<(), JobError> {
+    /// Stores `value` as the step's result, together with `jobs`. Returns what later attempts will get.
+    pub(super) async fn save<T>(
+        &self,
+        value: &T,
+        jobs: Vec<NewJob>,
+        tie: Tie,
+    ) -> Result<T, JobError>
+    where
+        T: Serialize + DeserializeOwned,
+    {
+        let (json, value) = self.encode(value)?;
+        self.send(SaveStep { jobs, tie, ..self.request(StepValue::Result(json.clone())) }).await?;
+        self.finished(&json).await;
+        Ok(value)
+    }
+
+    pub(super) fn request(&self, value: StepValue) -> SaveStep {
+        SaveStep::new(self.cx.0.job.claim(), self.name, value)
+    }
+
+    /// Sends the step to the store, and turns a refusal into an error.
+    pub(super) async fn send(&self, step: SaveStep) -> Result<Saved, JobError> {
         let name = self.name;
         lock(self.journal).sending(name);
-        match self.store.save(&self.cx.0.job, name, value).await {
-            Ok(true) => {
-                self.stored();
-                Ok(())
-            }
-            Ok(false) => Err(JobError::retry(format!(
-                "the step `{name}` was not stored, because this attempt no longer owns the job"
+        let refused =
+            |reason| JobError::retry(format!("the step `{name}` was not stored, because {reason}"));
+        match self.store.save(&self.cx.0.job, step).await {
+            Ok(Saved::NotOwner) => Err(refused("this attempt no longer owns the job")),
+            Ok(Saved::Cancelled) => Err(refused("a cancelled job cannot start children")),
+            Ok(Saved::TooLarge) => Err(JobError::permanent(format!(
+                "what the wait `{name}` has received exceeds the {} bytes that are left for the job's \
+                 steps; store large results elsewhere and return a reference",
+                lock(self.journal).room()
             ))),
+            Ok(saved) => Ok(saved),
             Err(e) => Err(JobError::retry(format!("failed to store the step `{name}`: {e}"))),
         }
     }
@@ -108,13 +134,20 @@ impl Running<'_> {
                  the job"
             )));
         }
-        self.stored();
         Ok(())
     }
 
-    /// Notes that the step is stored.
-    pub(super) fn stored(&self) {
+    /// Notes that the step is stored with this result, and renews the job's attempts if it has used any.
+    pub(super) async fn finished(&self, json: &Arc<str>) {
         lock(self.journal).stored(self.name);
+        let attempt = &self.cx.0;
+        let has_failed = attempt.job.attempt > 1 && !lock(self.journal).has_renewed;
+        if has_failed && attempt.extensions.get::<RenewsAttempts>().is_some() {
+            let step = self.request(StepValue::Result(json.clone()));
+            let saved =
+                self.store.save(&attempt.job, SaveStep { renews_attempts: true, ..step }).await;
+            lock(self.journal).has_renewed |= saved.is_ok();
+        }
     }
 }
 
@@ -125,14 +158,29 @@ impl Drop for Running<'_> {
 }
 
 /// Deserializes the result that an earlier attempt has stored.
-pub(super) fn decode<T: DeserializeOwned>(name: &str, json: &str) -> Result<T, JobError> {
+pub(super) fn decode<T: DeserializeOwned>(
+    cx: &JobContext,
+    name: &str,
+    json: &str,
+) -> Result<T, JobError> {
     serde_json::from_str(json).map_err(|e| {
-        JobError::permanent(format!(
+        let error = format!(
             "the stored result of the step `{name}` cannot be decoded as {}: {e}; make the type \
              accept the stored result, or rename the step to run it again, and then retry the job",
             type_name::<T>()
-        ))
+        );
+        undecodable(cx, &error)
     })
+}
+
+/// Returns the error for a stored step that another version of the handler might be able to read.
+pub(super) fn undecodable(cx: &JobContext, error: &str) -> JobError {
+    cx.0.steps.get().into_iter().for_each(|journal| lock(journal).is_undecodable = true);
+    JobError::permanent(error)
+}
+
+pub(super) fn count_children(cx: &JobContext, name: &str, count: usize) -> Result<(), JobError> {
+    cx.0.steps.get().map_or(Ok(()), |it| lock(it).count_children(name, count).map_err(refusal))
 }
 
 fn refusal(error: StepError) -> JobError {

@@ -1,12 +1,18 @@
 //! The place where handlers keep their steps: the node's store, or a list in a test context.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use actix::Recipient;
+use meshwork_actors::request::signal::SignalError;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::messages::{AskStore, Call, StoreHandle};
 use meshwork_protocol::job::ClaimedJob;
-use meshwork_protocol::store::{ReadSteps, Request, SaveStep, StepRecord, StepValue, StoreResult};
+use meshwork_protocol::store::mailbox::PostSignal;
+use meshwork_protocol::store::{
+    ReadSteps, Request, SaveStep, Saved, StepRecord, StepValue, StoreError, StoreResult,
+};
+
+use crate::handler::{JobContext, JobError};
 
 /// How often a request is sent before the attempt fails. The store itself waits for an unavailable
 /// database, so there is no backoff.
@@ -14,10 +20,7 @@ const TRIES: usize = 3;
 
 /// Stores and reads steps. Handlers find it among their shared values.
 pub(crate) enum StepStore {
-    Node {
-        save: Recipient<Call<SaveStep>>,
-        read: Recipient<Call<ReadSteps>>,
-    },
+    Node(Box<StoreHandle>),
     /// The steps of a test context. It has no clock, so a sleep is over at the next attempt.
     Test(Mutex<Vec<StepRecord>>),
 }
@@ -27,7 +30,13 @@ pub(crate) struct UnderTest;
 
 impl StepStore {
     pub(crate) fn of(store: &StoreHandle) -> Self {
-        Self::Node { save: store.save_step.clone(), read: store.steps.clone() }
+        Self::Node(store.clone().into())
+    }
+
+    pub(super) fn of_job(cx: &JobContext) -> Result<Arc<Self>, JobError> {
+        cx.0.extensions
+            .get()
+            .ok_or_else(|| JobError::permanent("this JobContext cannot store steps"))
     }
 
     /// Returns the steps that earlier attempts have stored, or the step `only` of any attempt.
@@ -37,9 +46,9 @@ impl StepStore {
         only: Option<&str>,
     ) -> StoreResult<Vec<StepRecord>> {
         match self {
-            Self::Node { .. } if !job.has_steps && only.is_none() => Ok(Vec::new()),
-            Self::Node { read, .. } => {
-                ask(read, ReadSteps { job: job.spec.id, only: only.map(Into::into) }).await
+            Self::Node(_) if !job.has_steps && only.is_none() => Ok(Vec::new()),
+            Self::Node(store) => {
+                ask(&store.steps, ReadSteps { job: job.spec.id, only: only.map(Into::into) }).await
             }
             Self::Test(steps) => {
                 let mut steps = steps.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -49,32 +58,29 @@ impl StepStore {
         }
     }
 
-    /// Stores a step. Returns `false` if the attempt no longer owns the job.
-    pub(super) async fn save(
-        &self,
-        job: &ClaimedJob,
-        name: &str,
-        value: StepValue,
-    ) -> StoreResult<bool> {
-        let name = name.into();
-        match self {
-            Self::Node { save, .. } => {
-                ask(save, SaveStep { claim: job.claim(), name, value }).await
-            }
-            Self::Test(steps) => {
-                let (result, wakes_in_ms) = (value.result(), value.sleep_ms().map(|_| 0));
-                let step = StepRecord::new(
-                    name,
-                    job.attempt,
-                    unix_ms(),
-                    result.map(Into::into),
-                    wakes_in_ms,
-                );
+    /// Stores a step. A test context drops its jobs.
+    pub(super) async fn save(&self, job: &ClaimedJob, step: SaveStep) -> StoreResult<Saved> {
+        match (self, &step.value) {
+            (Self::Node(store), _) => ask(&store.save_step, step).await,
+            (Self::Test(_), StepValue::Wait { .. }) => Err(no_mailbox()),
+            (Self::Test(steps), value) => {
+                let (result, wakes_in_ms) =
+                    (value.result().map(Into::into), value.sleep_ms().map(|_| 0));
+                let step = StepRecord::new(step.name, job.attempt, unix_ms(), result, wakes_in_ms);
                 steps.lock().unwrap_or_else(PoisonError::into_inner).push(step);
-                Ok(true)
+                Ok(Saved::Stored)
             }
         }
     }
+
+    pub(super) async fn signal(&self, post: PostSignal) -> Result<(), SignalError> {
+        let Self::Node(store) = self else { return Err(no_mailbox().into()) };
+        SignalError::check(ask(&store.signal, post.clone()).await?, &post.to).map(drop)
+    }
+}
+
+fn no_mailbox() -> StoreError {
+    StoreError::Unusable("a test context has no signals or children; use TestMesh::drain".into())
 }
 
 async fn ask<R: Request + Clone>(

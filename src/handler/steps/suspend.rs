@@ -1,4 +1,4 @@
-//! Suspends a handler that waits in a sleep, by dropping its future.
+//! Suspends a handler that is in a sleep or a wait, by dropping its future.
 //!
 //! The sleep stays pending, so the handler gets no error that it could ignore. A sleep that is polled
 //! outside of the handler's future, as in a spawned task, would never be dropped. It returns the
@@ -13,7 +13,8 @@ use std::time::Duration;
 use actix_rt::time::sleep;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_protocol::jobs::steps::Journal;
-use meshwork_protocol::store::limits::SUSPEND_GRACE;
+use meshwork_protocol::store::limits::{SUSPEND_GRACE, WAIT_POLL_EVERY};
+use meshwork_protocol::store::mailbox::Source;
 
 use super::running::{lock, suspension};
 use super::scope::Scope;
@@ -56,24 +57,31 @@ impl Drop for KeepWaits<'_> {
     }
 }
 
-/// Waits for the rest of a stored sleep. Usually the handler is dropped before this returns.
-pub(super) async fn wait(cx: &JobContext, name: &str, left: Duration) -> Result<(), JobError> {
-    let journal = cx.0.steps.get().expect("the sleep has loaded the journal");
-    let Some(scope) = Scope::current(cx) else {
-        lock(journal).wait(Clock.now(), name, left, Vec::new());
-        lock(journal).suspend();
-        return suspension(cx).map_or(Ok(()), Err);
-    };
-    if scope.is_racing {
+/// Waits for the rest of a stored sleep, or until a wait for `sources` should be polled again. Usually
+/// the handler is dropped before this returns.
+pub(super) async fn wait(
+    cx: &JobContext,
+    name: &str,
+    left: Duration,
+    sources: Vec<Source>,
+) -> Result<(), JobError> {
+    let journal = cx.0.steps.get().expect("the step has loaded the journal");
+    let (scope, is_sleep) = (Scope::current(cx), sources.is_empty());
+    if scope.as_ref().is_some_and(|scope| scope.is_racing) {
         sleep(left).await;
         return Ok(());
     }
-    lock(journal).wait(Clock.now(), name, left, scope.steps);
+    let within = scope.as_ref().map(|scope| scope.steps.clone());
+    lock(journal).wait(Clock.now(), name, left, within.unwrap_or_default(), sources);
     let _waiting = Waiting { journal, name };
+    if scope.is_none() {
+        lock(journal).suspend();
+        suspension(cx).map_or(Ok(()), Err)?;
+    }
     // A handler that is suspended at once needs no timer, and its test no runtime.
     tokio::task::yield_now().await;
-    sleep(left.min(SUSPEND_GRACE)).await;
-    if left > SUSPEND_GRACE {
+    sleep(left.min(if is_sleep { SUSPEND_GRACE } else { WAIT_POLL_EVERY })).await;
+    if is_sleep && left > SUSPEND_GRACE {
         lock(journal).suspend();
         pending::<()>().await;
     }

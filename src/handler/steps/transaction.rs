@@ -57,7 +57,7 @@ impl JobContext {
         work: impl AsyncFnOnce(PgTransaction) -> Result<T, JobError>,
     ) -> Result<T, JobError> {
         let running = match reach(self, name, Journal::begin).await? {
-            Reached::Stored(json) => return decode(name, &json),
+            Reached::Stored(json) => return decode(self, name, &json),
             Reached::New(running) => running,
         };
         if self.transaction().is_some() {
@@ -81,7 +81,7 @@ impl JobContext {
                 transaction.commit_step(name, &json).await.map_err(|e| {
                     JobError::retry(format!("failed to commit the step `{name}`: {e}"))
                 })?;
-                running.stored();
+                running.finished(&json).await;
                 Ok(value)
             }
             (Ok(_), None) => Err(JobError::retry(format!(
@@ -138,7 +138,7 @@ impl JobContext {
         work: impl AsyncFnOnce(StepRecorder<'_>) -> Result<StepStatement<T>, JobError>,
     ) -> Result<T, JobError> {
         let running = match reach(self, name, Journal::begin).await? {
-            Reached::Stored(json) => return decode(name, &json),
+            Reached::Stored(json) => return decode(self, name, &json),
             Reached::New(running) => running,
         };
         let transactions = self.0.extensions.get::<Transactions>();
@@ -152,8 +152,9 @@ impl JobContext {
         if transactions.is_some() {
             running.verify(&statement.json).await?;
         } else {
-            running.save(StepValue::Result(statement.json)).await?;
+            running.send(running.request(StepValue::Result(statement.json.clone()))).await?;
         }
+        running.finished(&statement.json).await;
         Ok(statement.value)
     }
 }

@@ -13,6 +13,8 @@ use meshwork_protocol::store::defaults::HandlerDefaults;
 
 use crate::handler::DataType;
 use crate::handler::late::Awaiting;
+use crate::handler::middleware::{Layer, Wrapped};
+use crate::handler::steps::undecodable;
 use crate::node::lifecycle::error::StartError;
 
 pub(crate) struct Registration {
@@ -45,6 +47,8 @@ pub(crate) struct Registrations {
     pub(crate) elsewhere: BTreeSet<String>,
     /// The types of the values that are provided after the start.
     pub(crate) later: BTreeSet<TypeId>,
+    /// The middleware, outermost first.
+    pub(crate) layers: Vec<Layer>,
 }
 
 impl Registrations {
@@ -77,6 +81,10 @@ impl Registrations {
             let name = || job.name.clone();
             let handler = HandlerName::new(&job.name)
                 .map_err(|error| StartError::HandlerName { name: name(), error })?;
+            let outermost: Layer = Arc::new(undecodable::layer);
+            for layer in self.layers.iter().rev().chain([&outermost]) {
+                job.runner = Arc::new(Wrapped(job.runner, layer.clone()));
+            }
             for missing in job.needs.iter().filter(|need| !data.contains_key(&need.id)) {
                 if self.later.contains(&missing.id) {
                     job.runner = Arc::new(Awaiting {

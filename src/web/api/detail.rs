@@ -75,7 +75,7 @@ pub(super) async fn read(call: Call) -> Reply {
     let Stored { mut job, mut detail, prerequisites, dependants, has_cancelled_dependants } =
         call.page.look_up(async move |admin| Stored::read(admin, id).await).await?;
     let redacted = redaction.apply_to_job(&mut detail);
-    let Inspection { job: record, waits_for, steps } = detail;
+    let Inspection { job: record, waits_for, steps, .. } = detail;
     redact(&mut job, redaction);
     // Lists may shorten the error.
     job.error = record.summary.error.clone().or(job.error);

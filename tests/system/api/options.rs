@@ -29,7 +29,7 @@ fn examples(name: &str, prerequisite: JobId) -> [Options; 3] {
         }),
         json!({
             "at": "2130-01-01T06:00:00.250Z", "expires_at": "2131-01-01T06:00:00.000Z",
-            "at_most_once": true, "max_attempts": 1,
+            "at_most_once": true, "max_attempts": 1, "metadata": { "locale": "de" },
         }),
         json!({ "debounce": "edits", "debounce_for": "1h", "debounce_max": "2d", "max_attempts": 2 }),
     ];
@@ -78,6 +78,7 @@ fn built(options: &Options) -> Enqueue<Echo> {
         "timeout" => job.timeout(duration(value)),
         "backoff" => job.backoff(duration(value), duration(&options["backoff_max"])),
         "at_most_once" => job.at_most_once(),
+        "metadata" => job.metadata("locale", text(&value["locale"])),
         "pinned" => job.pinned(),
         "unique" => job.unique(text(value)),
         "serial" => job.serial(text(value)),
@@ -103,6 +104,7 @@ fn flags(options: &Options) -> String {
         let name = option.name.replace('_', "-");
         match option.kind {
             Kind::Switch => format!(" --{name}"),
+            Kind::Map => format!(" --{name} '{value}'"),
             Kind::Jobs => format!(" --{name} {}", value[0]),
             _ => format!(" --{name} {value}"),
         }
@@ -117,6 +119,7 @@ fn literal(option: &JobOption, value: &Value) -> String {
         Kind::Duration => format!("'{} ms'", duration(value).as_millis()),
         Kind::Integer { .. } | Kind::Switch => value.to_string(),
         Kind::Jobs => format!("'{{{}}}'", text(&value[0])),
+        Kind::Map => format!("'{value}'"),
         Kind::Id | Kind::Name | Kind::Text | Kind::Time => format!("'{}'", text(value)),
     }
 }

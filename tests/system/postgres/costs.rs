@@ -99,8 +99,8 @@ async fn do_everything(t: &Subject, first: u64) {
     assert_eq!(start(store, &a, vec![claim(n1, 1), claim(n2, 1)]).await, [true, true]);
     let progress = vec![(claim(n1, 1), Progress::new(1, 2, ""))];
     assert_eq!(ask(store, NoteProgress { progress }).await, Ok(1));
-    let save = SaveStep { claim: claim(n1, 1), name: "s".into(), value: StepValue::SleepMs(1) };
-    assert_eq!(ask(store, save).await, Ok(true));
+    let save = SaveStep::new(claim(n1, 1), "s", StepValue::SleepMs(1));
+    assert_eq!(ask(store, save).await, Ok(Saved::Stored));
     assert_eq!(ask(store, ReadSteps::all(id(n1))).await.unwrap().len(), 1);
     let again = Disposition::RetryAfter { delay: Duration::ZERO, error: "no".into() };
     let again = Ended { claim: claim(n2, 1), disposition: again };

@@ -9,7 +9,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::step_parameter;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::Claim;
-use meshwork_protocol::store::{NewJob, ReadSteps, Retire, SaveStep, StepValue};
+use meshwork_protocol::store::{NewJob, ReadSteps, Retire, SaveStep, Saved, StepValue};
 use meshwork_test_support::stores::*;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Barrier;
@@ -39,8 +39,8 @@ async fn a_step_whose_reply_is_lost_is_stored_once() {
     running(&store).await;
     for (name, loss) in [("request", Loss::Request), ("reply", Loss::Reply)] {
         proxy.lose("INSERT INTO meshwork.steps", loss);
-        let save = SaveStep { claim: claim(1, 1), name: name.into(), value: StepValue::SleepMs(9) };
-        assert_eq!(ask(&store, save).await, Ok(true));
+        let save = SaveStep::new(claim(1, 1), name, StepValue::SleepMs(9));
+        assert_eq!(ask(&store, save).await, Ok(Saved::Stored));
     }
     let steps = ask(&store, ReadSteps::all(id(1))).await.unwrap();
     assert_eq!(steps.iter().map(|step| &*step.name).collect::<Vec<_>>(), ["request", "reply"]);

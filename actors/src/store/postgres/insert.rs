@@ -2,6 +2,7 @@
 
 use meshwork_protocol::id::{JobId, NodeId, QueueName};
 use meshwork_protocol::job::{JobSpec, Terms};
+use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::StoreError;
 use meshwork_protocol::trace::TraceContext;
 use tokio_postgres::GenericClient;
@@ -23,7 +24,7 @@ const INSERT: &str = "
         traceparent => $21, tracestate => $22, after => $23, after_end => $24, queue => $25,
         limit_key => $26,
         debounce_key => $27, debounce_for => $28::bigint * interval '1 millisecond',
-        debounce_max => $29::bigint * interval '1 millisecond'
+        debounce_max => $29::bigint * interval '1 millisecond', metadata => $30::jsonb
     )";
 
 /// The latest time, and the longest delay, that PostgreSQL can hold as such: some thousand years.
@@ -76,7 +77,8 @@ pub async fn insert(
         terms.limit.as_deref(),
         debounce.map(|it| &*it.key),
         debounce.map(|it| saturated(it.quiet_ms)),
-        debounce.and_then(|it| it.max_ms).map(saturated)
+        debounce.and_then(|it| it.max_ms).map(saturated),
+        terms.metadata.as_ref().map(Metadata::to_json)
     );
     let inserted = client.query_typed_one(&in_schema(INSERT, schema), &enqueue.parameters()).await;
     let id = inserted.and_then(|row| row.try_get(0));

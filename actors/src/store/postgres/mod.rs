@@ -35,6 +35,7 @@ mod nodes;
 mod notices;
 mod options;
 mod orphans;
+mod posts;
 mod reads;
 mod repair;
 mod replay;
@@ -67,6 +68,7 @@ use meshwork_protocol::store::census::{
     WriteCensus,
 };
 use meshwork_protocol::store::limits::CLAIM_MAX;
+use meshwork_protocol::store::mailbox::{PostSignal, ReadMailbox};
 use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
 use meshwork_protocol::store::nodes::{CheckWrites, ListNodes, RequestDrain, WriteReport};
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
@@ -92,6 +94,7 @@ pub use self::options::{
     PASSWORD_VARIABLE, PostgresOptions, SCHEMA_DEFAULT, UrlError, check_schema,
     is_connection_string,
 };
+use self::posts::Post;
 use self::requests::Pending;
 pub use self::schema::{MIGRATIONS, Migration};
 pub use self::server::{Activity, ServerFacts, Snapshot};
@@ -237,6 +240,19 @@ impl Operation for Insert {
     }
 }
 
+macro_rules! posts {
+    ($($request:ident),*) => {
+        $(impl Operation for $request {
+            fn enter(queues: &RequestQueues, asked: Pending<Self>) {
+                let post = Post::from(asked);
+                queues.of(Role::Jobs).push(Precedence::Write, post.units(), Work::Post(post));
+            }
+        })*
+    };
+}
+
+posts!(SaveStep, PostSignal);
+
 macro_rules! tasks {
     ($($role:ident, $precedence:ident: $($request:ident),*;)*) => {
         $($(impl Operation for $request {
@@ -257,14 +273,14 @@ tasks! {
     // These follow the changes that the node sent before them.
     Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;
     // A read of steps uses the connection that started the job, so it cannot reach a lagging standby.
-    Jobs, Write: SaveStep, ReadSteps;
+    Jobs, Write: ReadSteps;
     // A report never delays a renewal, and does not keep the bulk connection open.
     Jobs, Write: WriteReport, RequestDrain;
     // Behind a slow listing, this read would time out and make the overview report an outage.
     Jobs, Write: ListNodes;
     Leases, Lease: Renew;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, Foretell;
-    Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites;
+    Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites, ReadMailbox;
     Bulk, Write: CountJobs, Unserved, ListJobs, ListQueues, WasQueueUsed, Replay, Prune, ReadBursts;
     Bulk, Write: ReadOptions, ReadWaits, CheckReplay, CancelledDependants, Shrink, ListLimits;
 }

@@ -35,7 +35,8 @@ const CANDIDATES: &str = "
             AND o.state IN ({UNFINISHED})
     ), EXISTS (SELECT FROM meshwork.job_states o WHERE o.id = s.replaced_by AND o.state + 0 = {SUCCEEDED} OFFSET 0), EXISTS (
         SELECT FROM meshwork.prerequisites p WHERE p.other = s.id AND p.is_noted AND NOT p.has_ended OFFSET 0
-    ) OR s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id AND d.role <> 3 OFFSET 0), l.*, s.replaced_by
+    ) OR s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id AND d.role <> 3 OFFSET 0), l.*, s.replaced_by,
+    EXISTS (SELECT FROM meshwork.mail m WHERE m.job = s.id AND m.source LIKE 'undo %' OFFSET 0)
     FROM unnest((SELECT meshwork.with_bursts($1))) WITH ORDINALITY u(id, nth)
     CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = u.id AND state + 0 IN ({DEAD}, {CANCELLED}) OFFSET 0) s
     CROSS JOIN LATERAL (
@@ -110,6 +111,7 @@ fn candidate(row: &Row) -> Result<Candidate, RowError> {
         unique: row.try_get(2)?,
         holder: row.try_get::<_, Option<Uuid>>(3)?.map(job_id),
         is_covered: row.try_get(4)?,
+        is_compensated: row.try_get(12)?,
         is_settling: row.try_get(5)?,
         has_missing_prerequisite: row.try_get(6)?,
         replaced_by: row.try_get::<_, Option<Uuid>>(11)?.map(job_id),

@@ -9,6 +9,7 @@ use meshwork_protocol::id::{
     FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant,
 };
 use meshwork_protocol::job::{ClaimedJob, Debounce, Due, JobSpec, Overrides, RetryPolicy, Terms};
+use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::trace::TraceContext;
 use tokio_postgres::types::{FromSql, Type};
 use uuid::Uuid;
@@ -160,6 +161,7 @@ impl<'a> Whole<'a> {
                 inherits: Default::default(),
                 queue: fields.text()?.map(QueueName::new).transpose()?,
                 limit: fields.text()?.map(Into::into),
+                metadata: fields.text()?.and_then(Metadata::from_json),
             },
         };
         Ok(ClaimedJob {

@@ -1,5 +1,6 @@
 //! Serves the queue of one connection.
 
+use std::mem::{replace, take};
 use std::sync::Arc;
 
 use actix_rt::time::{Instant, sleep};
@@ -9,6 +10,7 @@ use meshwork_protocol::store::{Insert, StoreError};
 
 use super::blocked::{Blocked, Probe};
 use super::exchange::{Change, exchange};
+use super::posts::{self, Post};
 use super::requests::{Next, Pending, RequestQueue, Waits};
 use super::session::{Role, Session};
 use super::task::AnyTask;
@@ -19,6 +21,7 @@ pub(super) enum Work {
     Change(Change),
     /// An insert that may be blocked by a user's transaction, and so shares no exchange.
     Probe(Probe),
+    Post(Post),
     Task(Box<dyn AnyTask>),
 }
 
@@ -27,6 +30,7 @@ impl Waits for Work {
         match self {
             Self::Change(change) => change.fail(error),
             Self::Probe(probe) => probe.asked.answer(Err(error)),
+            Self::Post(post) => (post.answer)(Err(error)),
             Self::Task(task) => task.fail(error),
         }
     }
@@ -112,18 +116,25 @@ impl Worker {
     }
 
     async fn run(&mut self, batch: Vec<Work>) {
-        let mut together = Vec::new();
+        let (mut together, mut posts) = (Vec::new(), Vec::new());
         for work in batch {
-            if !matches!(&work, Work::Change(change) if change.fits(&together)) {
-                self.exchange(std::mem::take(&mut together)).await;
-            }
             match work {
-                Work::Change(change) => together.push(change),
-                Work::Probe(probe) => self.probe(probe).await,
-                Work::Task(task) => task.serve(&mut self.session).await,
+                // A handler awaits its step before it returns, so no change depends on an earlier post.
+                Work::Post(post) => posts.push(post),
+                Work::Change(change) if change.fits(&together) => together.push(change),
+                Work::Change(change) => self.exchange(replace(&mut together, vec![change])).await,
+                Work::Probe(probe) => {
+                    self.exchange(take(&mut together)).await;
+                    self.probe(probe).await;
+                }
+                Work::Task(task) => {
+                    self.exchange(take(&mut together)).await;
+                    task.serve(&mut self.session).await;
+                }
             }
         }
         self.exchange(together).await;
+        posts::send(&mut self.session, posts, self.role.lock_wait()).await;
     }
 
     async fn exchange(&mut self, changes: Vec<Change>) {

@@ -17,8 +17,8 @@ use rusqlite::OptionalExtension;
 
 use super::columns::number;
 use super::database::Tx;
-use super::debounce;
 use super::prerequisites::{AFTER, settle};
+use super::{debounce, family};
 
 /// Beside a clock in `due_by`. The statements here spell it out.
 pub(super) const BEHIND: u8 = 2;
@@ -78,10 +78,12 @@ pub(super) fn may_have_ended<'a>(
     tx: &Tx<'_>,
     jobs: impl IntoIterator<Item = &'a JobId>,
 ) -> rusqlite::Result<()> {
-    let Some(behind) = greatest_behind(tx)? else { return Ok(()) };
-    if behind < AFTER && !debounce::is_in_use(tx)? {
-        let mut follow = tx.connection.prepare_cached(FOLLOW_JOB)?;
-        return jobs.into_iter().try_for_each(|job| follow.execute([job.as_bytes()]).map(drop));
+    if !family::is_in_use(tx)? {
+        let Some(behind) = greatest_behind(tx)? else { return Ok(()) };
+        if behind < AFTER && !debounce::is_in_use(tx)? {
+            let mut follow = tx.connection.prepare_cached(FOLLOW_JOB)?;
+            return jobs.into_iter().try_for_each(|job| follow.execute([job.as_bytes()]).map(drop));
+        }
     }
     let mut seq = tx.connection.prepare_cached(SEQ)?;
     let seqs =
@@ -95,9 +97,12 @@ pub(super) fn rows_may_have_ended(
     tx: &Tx<'_>,
     rows: impl IntoIterator<Item = i64>,
 ) -> rusqlite::Result<()> {
+    let (mut ended, mut room): (Vec<i64>, _) = (rows.into_iter().collect(), SETTLE_MAX);
+    if family::is_in_use(tx)? {
+        family::settle(tx, &mut ended)?;
+    }
     let Some(behind) = greatest_behind(tx)? else { return Ok(()) };
     let mut follow = tx.connection.prepare_cached(FOLLOW)?;
-    let (mut ended, mut room): (Vec<i64>, _) = (rows.into_iter().collect(), SETTLE_MAX);
     let replaced = debounce::settle(tx, &ended)?;
     ended.extend(replaced);
     while !ended.is_empty() {

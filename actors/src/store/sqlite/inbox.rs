@@ -1,4 +1,5 @@
-//! Turns the rows of `meshwork_inbox`, which applications insert in their own transactions, into jobs.
+//! Turns the rows of `meshwork_inbox`, which applications insert in their own transactions, into jobs
+//! and signals.
 //!
 //! Invariant: a row is deleted in the transaction that stores its jobs, or the dead jobs that record
 //! why it is invalid. Rows are admitted in the order of their commits.
@@ -9,7 +10,7 @@ use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
 use meshwork_protocol::limits::{ARGUMENT_BYTES_MAX, ERROR_BYTES_MAX, INSERTS_MAX};
 use meshwork_protocol::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use meshwork_protocol::options::{Kind, OPTIONS};
-use meshwork_protocol::store::{Insert, Inserted, Leases, NewJob, Request, StoreError};
+use meshwork_protocol::store::{Insert, Inserted, Leases, NewJob, Request};
 use rusqlite::OptionalExtension;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -17,9 +18,10 @@ use serde_json::value::RawValue;
 use super::columns::number;
 use super::database::Tx;
 use super::duplicates::note_duplicate;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, Precedence, Reply, infallible};
 use crate::request::enqueue::UntypedEnqueue;
 use crate::request::json::read_jobs;
+use crate::request::signal::{SignalError, read_signal};
 
 /// The origin of jobs from the inbox.
 const ORIGIN: &str = "(inbox)";
@@ -70,7 +72,14 @@ impl Operation for Admit {
                 Ok(jobs) => tx
                     .in_savepoint(|| inbox.insert(&tx.earlier_by(waited), jobs).map(drop))?
                     .map_err(|error| format!("the database refused it: {error}")),
-                Err(error) => Err(error.to_string()),
+                Err(error) => match read_signal(&text) {
+                    Some(Ok(signal)) => {
+                        let posted = infallible(signal.execute(&tx.earlier_by(waited))?)?;
+                        SignalError::check(posted, &signal.to).map(drop).map_err(|e| e.to_string())
+                    }
+                    Some(Err(error)) => Err(error),
+                    None => Err(error.to_string()),
+                },
             };
             if let Err(error) = stored {
                 inbox.bury(tx, &text, &error)?;
@@ -109,11 +118,6 @@ fn with_booleans(text: &[u8]) -> Vec<u8> {
     }
     replaced.extend_from_slice(&text[copied..]);
     replaced
-}
-
-/// Undoes the transaction if a request is refused, which one without a lease never is.
-fn infallible<T>(reply: Result<T, StoreError>) -> rusqlite::Result<T> {
-    reply.map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))
 }
 
 struct Inbox {

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use meshwork_protocol::id::{FencingToken, JobId, NodeId, Owner, QueueName};
 use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Overrides};
+use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::gates::{Admission, admit_insert};
 use meshwork_protocol::store::limits::{ATTEMPT_ERRORS_MAX, NUMBER_MAX};
+use meshwork_protocol::store::mailbox::Receiver;
 use meshwork_protocol::store::prerequisites::waiting;
 use meshwork_protocol::store::rules::insert_units;
 use meshwork_protocol::store::{
@@ -28,6 +30,7 @@ use super::defaults::with_defaults;
 use super::duplicates::holder_of;
 use super::ends::{BEHIND, expire_if_late, is_behind, may_have_ended, rows_may_have_ended};
 use super::gates::{PARKED, debit, parks};
+use super::mailbox;
 use super::operation::{Operation, Precedence, Reply};
 use super::prerequisites::wait_for;
 use super::whole::{BY_ID, claimed_job, due_columns, millis};
@@ -50,8 +53,8 @@ const INSERT_JOB: &str = "
     INSERT INTO jobs (
         id, handler, arguments, key, tenant, priority, run_at_ms, max_attempts, pinned, origin,
         enqueued_ms, backoff_ms, backoff_max_ms, timeout_ms, delay_ms, at_most_once, expires_at_ms,
-        expires_after_ms, trace, queue
-    ) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20)
+        expires_after_ms, trace, queue, metadata
+    ) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21)
     ON CONFLICT (id) DO NOTHING";
 const INSERT_STATE: &str = "
     INSERT INTO job_states (
@@ -249,6 +252,7 @@ fn insert(
         expires_after_ms.flatten(),
         spec.terms.trace.as_ref().map(TraceContext::as_str),
         spec.terms.queue.as_ref().map(QueueName::as_str),
+        spec.terms.metadata.as_ref().map(Metadata::to_json),
     ])?;
     if inserted == 0 {
         return Ok(Inserted::Duplicate);
@@ -422,7 +426,11 @@ impl Operation for Finish {
                     change(RETRY, &[error, &now_ms, &due(delay)])
                 }
                 Disposition::Snoozed { delay, reason } => {
-                    change(SNOOZE, &[reason, &now_ms, &due(delay)])
+                    let changed = change(SNOOZE, &[reason, &now_ms, &due(delay)])?;
+                    if let Some((seq, ..)) = mailbox::find(tx, &Receiver::Job { job: claim.job })? {
+                        mailbox::wake(tx, seq)?;
+                    }
+                    Ok(changed)
                 }
                 Disposition::GivenUp { delay, error } => {
                     change(GIVE_UP, &[error, &now_ms, &due(delay)])

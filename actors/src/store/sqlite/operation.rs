@@ -31,6 +31,14 @@ pub(super) trait Operation: Request {
 /// The whole answer to an operation.
 pub(super) type Reply<O> = StoreResult<<O as Request>::Response>;
 
+/// Turns an error that the caller has ruled out into one that undoes the operation.
+pub(super) fn infallible<T, E>(result: Result<T, E>) -> rusqlite::Result<T>
+where
+    E: std::error::Error + Send + Sync + 'static,
+{
+    result.map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))
+}
+
 /// An operation that waits, and its caller.
 pub(super) struct Waiting<O: Operation> {
     operation: O,

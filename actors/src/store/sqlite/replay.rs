@@ -27,7 +27,7 @@ pub(super) const CANDIDATE: &str = "
     ), EXISTS (SELECT 1 FROM untold u WHERE u.seq = s.seq),
     EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.awaited + 0 = 0)
         OR s.cause = 3 AND NOT EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.must_succeed),
-    s.replaced_by
+    s.replaced_by, EXISTS (SELECT 1 FROM meshwork_mail m WHERE m.job = s.seq AND m.source GLOB 'undo *')
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (6, 7)";
 pub(super) const LINKS: &str = "
     SELECT p.nth, j.id, s.state, p.must_succeed FROM prerequisites p
@@ -75,6 +75,7 @@ fn candidate(tx: &Tx<'_>, id: JobId) -> rusqlite::Result<Option<Candidate>> {
             unique: row.get(1)?,
             holder: row.get::<_, Option<_>>(2)?.map(JobId::from_bytes),
             is_covered: row.get(3)?,
+            is_compensated: row.get(7)?,
             is_settling: row.get(4)?,
             has_missing_prerequisite: row.get(5)?,
             replaced_by: row.get::<_, Option<_>>(6)?.map(JobId::from_bytes),

@@ -14,8 +14,16 @@ pub(super) const APPLICATION_ID: i32 = 0x4d45_5348;
 
 /// The migrations, in order. The first makes version 1 of an empty database; `PRAGMA user_version`
 /// is how many have run.
-pub(super) const MIGRATIONS: [&[&str]; 7] =
-    [&[VERSION_1], &[VERSION_2], &[VERSION_3], &[VERSION_4], &[VERSION_5], &[VERSION_6], VERSION_7];
+pub(super) const MIGRATIONS: [&[&str]; 8] = [
+    &[VERSION_1],
+    &[VERSION_2],
+    &[VERSION_3],
+    &[VERSION_4],
+    &[VERSION_5],
+    &[VERSION_6],
+    VERSION_7,
+    &[include_str!("v8.sql")],
+];
 
 const VERSION_1: &str = "
 -- A node, by name, with the lease of its newest generation. A node that was only named, as an affinity,

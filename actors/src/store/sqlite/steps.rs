@@ -1,40 +1,91 @@
-//! Stores and reads the steps of jobs.
+//! Stores and reads the steps of jobs, and answers their waits.
 
-use meshwork_protocol::store::{ReadSteps, SaveStep, StepRecord};
+use std::sync::Arc;
+
+use meshwork_protocol::store::mailbox::{Source, TIMED_OUT, Tie};
+use meshwork_protocol::store::{ReadSteps, SaveStep, Saved, StepRecord, StepValue};
 use rusqlite::{OptionalExtension, Row};
 
 use super::columns::{number, unsigned};
 use super::database::Tx;
+use super::family::tie_jobs;
+use super::mailbox::{answer_to, take};
 use super::operation::{Operation, Precedence, Reply};
 
-const FENCE: &str = "
-    UPDATE job_states SET has_steps = 1
-    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state = 3 AND token = ?2
-    RETURNING seq, attempts";
+const RUNNING: &str = "
+    SELECT s.seq, s.attempts, s.cancelled, s.has_steps,
+        NOT EXISTS (SELECT 1 FROM meshwork_steps WHERE job = s.seq AND name = ?3)
+    FROM job_states s WHERE s.seq = (SELECT seq FROM jobs WHERE id = ?1) AND s.state = 3 AND s.token = ?2";
+const MARK: &str =
+    "UPDATE job_states SET has_steps = 1, attempts = iif(?2, 1, attempts) WHERE seq = ?1";
 const SAVE: &str = "
-    INSERT INTO meshwork_steps (job, name, attempt, at_ms, wake_ms, result)
-    VALUES (?1, ?2, ?3, ?4, ?5, ?6) ON CONFLICT (job, name) DO NOTHING";
+    INSERT INTO meshwork_steps (job, name, attempt, at_ms, wake_ms, result) VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
+const POLL: &str = "
+    UPDATE meshwork_steps SET awaits = iif(result IS NULL, ?3, NULL), token = ?4
+    WHERE job = ?1 AND name = ?2 RETURNING seq, result, wake_ms";
+const ANSWER: &str =
+    "UPDATE meshwork_steps SET result = ?2, awaits = NULL, wake_ms = NULL WHERE seq = ?1";
 const READ: &str = "
-    SELECT name, attempt, at_ms, result, max(wake_ms - ?2, 0) FROM meshwork_steps
+    SELECT name, attempt, at_ms, result, max(wake_ms - ?2, 0), awaits FROM meshwork_steps
     WHERE job = (SELECT seq FROM jobs WHERE id = ?1) AND (?3 IS NULL OR name = ?3) ORDER BY seq";
 
 impl Operation for SaveStep {
     const PRECEDENCE: Precedence = Precedence::Write;
 
     fn units(&self) -> usize {
-        1 + self.value.result().map_or(0, str::len) / 1_024
+        self.size()
+    }
+
+    /// A wait must not time out while its signal is in the inbox.
+    fn follows_inbox(&self) -> bool {
+        matches!(self.value, StepValue::Wait { .. })
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let claim = (self.claim.job.as_bytes(), number(self.claim.token.0));
-        let mut fence = tx.connection.prepare_cached(FENCE)?;
-        let running = fence.query_row(claim, |row| <(i64, i64)>::try_from(row)).optional()?;
-        let Some((job, attempt)) = running else { return Ok(Ok(false)) };
-        let wake_ms = self.value.sleep_ms().map(|ms| number(tx.now.after(ms).ms));
-        let step = (job, &self.name, attempt, number(tx.now.unix_ms), wake_ms, self.value.result());
-        tx.connection.prepare_cached(SAVE)?.execute(step)?;
-        Ok(Ok(true))
+        let claim = (self.claim.job.as_bytes(), number(self.claim.token.0), &self.name);
+        let columns = |row: &Row<'_>| <(i64, i64, bool, bool, bool)>::try_from(row);
+        let running =
+            tx.connection.prepare_cached(RUNNING)?.query_row(claim, columns).optional()?;
+        let Some((job, attempt, is_cancelled, has_steps, is_new)) = running else {
+            return Ok(Ok(Saved::NotOwner));
+        };
+        if is_new && !self.jobs.is_empty() {
+            if is_cancelled && self.tie != Tie::Undo {
+                return Ok(Ok(Saved::Cancelled));
+            }
+            tie_jobs(tx, job, self)?;
+        }
+        if is_new {
+            let wake_ms = self.value.sleep_ms().map(|ms| number(tx.now.after(ms).ms));
+            let (at_ms, result) = (number(tx.now.unix_ms), self.value.result());
+            let step = (job, &self.name, attempt, at_ms, wake_ms, result);
+            tx.connection.prepare_cached(SAVE)?.execute(step)?;
+        }
+        if !has_steps || self.renews_attempts {
+            tx.connection.prepare_cached(MARK)?.execute((job, self.renews_attempts))?;
+        }
+        poll(tx, job, self).map(Ok)
     }
+}
+
+fn poll(tx: &Tx<'_>, job: i64, step: &SaveStep) -> rusqlite::Result<Saved> {
+    let StepValue::Wait { sources, room, .. } = &step.value else { return Ok(Saved::Stored) };
+    let sources = Source::join(sources);
+    let wait = (job, &step.name, &sources, number(step.claim.token.0));
+    let (seq, result, deadline_ms): (i64, Option<Arc<str>>, Option<i64>) =
+        tx.connection.prepare_cached(POLL)?.query_row(wait, |row| row.try_into())?;
+    if let Some(result) = result {
+        return Ok(Saved::Answered(result));
+    }
+    let left_ms = deadline_ms.map(|ms| ms.unsigned_abs().saturating_sub(tx.now.steady_ms));
+    let result = match answer_to(tx, job, &sources, deadline_ms)? {
+        Some(source) => take(tx, job, &source, *room)?,
+        None if left_ms == Some(0) => Some(TIMED_OUT.into()),
+        None => return Ok(Saved::Waiting(left_ms)),
+    };
+    let Some(result) = result else { return Ok(Saved::TooLarge) };
+    tx.connection.prepare_cached(ANSWER)?.execute((seq, &result))?;
+    Ok(Saved::Answered(result))
 }
 
 impl Operation for ReadSteps {
@@ -50,5 +101,7 @@ impl Operation for ReadSteps {
 
 fn record(row: &Row<'_>) -> rusqlite::Result<StepRecord> {
     let wakes_in_ms = row.get::<_, Option<i64>>(4)?.map(i64::unsigned_abs);
-    Ok(StepRecord::new(row.get(0)?, row.get(1)?, unsigned(row, 2)?, row.get(3)?, wakes_in_ms))
+    let step =
+        StepRecord::new(row.get(0)?, row.get(1)?, unsigned(row, 2)?, row.get(3)?, wakes_in_ms);
+    Ok(step.awaiting(row.get_ref(5)?.as_str_or_null()?))
 }

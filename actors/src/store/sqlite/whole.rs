@@ -6,6 +6,7 @@ use meshwork_protocol::id::{FencingToken, HandlerName, JobId, NodeId, QueueName,
 use meshwork_protocol::job::{
     ClaimedJob, Debounce, Due, JobSpec, Overrides, Permit, RetryPolicy, Terms,
 };
+use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::limits::NUMBER_MAX;
 use meshwork_protocol::trace::TraceContext;
 use rusqlite::Row;
@@ -24,7 +25,7 @@ macro_rules! claimed_job {
                 j.backoff_ms, j.backoff_max_ms, j.timeout_ms, s.due_ms,
                 j.at_most_once, s.unique_key, j.expires_at_ms, j.expires_after_ms, s.serial_key,
                 s.suspect, j.queue, j.trace, s.limit_key, s.has_steps,
-                s.debounce_key, s.debounce_max_ms ",
+                s.debounce_key, s.debounce_max_ms, j.metadata ",
             $from
         )
     };
@@ -99,6 +100,7 @@ fn terms(row: &Row<'_>) -> rusqlite::Result<Terms> {
         limit: row.get(26)?,
         trace: row.get_ref(25)?.as_str_or_null()?.and_then(TraceContext::parse),
         debounce: debounce(row, 28)?,
+        metadata: row.get_ref(30)?.as_str_or_null()?.and_then(Metadata::from_json),
         after: None,
         inherits: Default::default(),
         queue: row

@@ -48,7 +48,9 @@ impl Invariant for Attempts {
     fn check_store(&mut self, _: &World, applied: &Applied) -> Result<(), String> {
         let gives_up = match &applied.call {
             Call::Finish(_, finish) => {
-                let given_up = |d: &Disposition| matches!(d, Disposition::GivenUp { .. });
+                let given_up = |d: &Disposition| {
+                    matches!(d, Disposition::GivenUp { .. } | Disposition::Snoozed { .. })
+                };
                 finish.ended.iter().any(|ended| given_up(&ended.disposition))
             }
             Call::Reap(reap) => !reap.ended,

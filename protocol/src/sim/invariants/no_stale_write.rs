@@ -6,11 +6,12 @@
 //! in `ARCHITECTURE.md`.
 
 use crate::id::{JobId, NodeId, Owner};
-use crate::job::{Claim, JobState, Terms};
+use crate::job::{Claim, Disposition, JobState, Terms};
 use crate::sim::jobs::Call;
 use crate::sim::store::{Applied, Change};
 use crate::sim::world::Invariant;
 use crate::sim::world::World;
+use crate::store::mailbox::Tie;
 use crate::store::{LeaseRow, Standing};
 
 #[derive(Debug)]
@@ -27,6 +28,7 @@ impl Invariant for NoStaleWrite {
             let Change { job, before, after } = change;
             let Some(after) = after else { return Err(format!("{job} is gone")) };
             let allowed = match before {
+                _ if follows_parent(world, applied, change) => true,
                 None => is_insert(applied, job, after, floor),
                 Some(before) if expires(world, applied, job, before) => {
                     after.state == JobState::Cancelled && after.token == before.token
@@ -174,9 +176,13 @@ fn is_allowed(
         Call::Finish(_, request) | Call::Interrupt(request) => {
             let claim = Claim { job: *job, token: before.token };
             let ends = [JobState::Succeeded, JobState::Failed, JobState::Dead, JobState::Cancelled];
-            request.ended.iter().any(|ended| ended.claim == claim)
+            let fits = |it: &Disposition| {
+                ends.contains(&after.state)
+                    || (after.state == JobState::Scheduled
+                        && matches!(it, Disposition::Snoozed { .. }))
+            };
+            request.ended.iter().any(|ended| ended.claim == claim && fits(&ended.disposition))
                 && before.state == JobState::Running
-                && ends.contains(&after.state)
                 && steps(0)
         }
         Call::Transfer(_, request) => {
@@ -236,4 +242,27 @@ fn is_orphaned(before: &Standing, after: &Standing, node: &NodeId) -> bool {
 
 fn is_live(leases: &[LeaseRow], owner: &Owner) -> bool {
     leases.iter().any(|lease| lease.owner == *owner)
+}
+
+/// A child is inserted by its parent's owner. Only the failure of its parent cancels it or inserts a
+/// compensation.
+fn follows_parent(world: &World, applied: &Applied, change: &Change) -> bool {
+    let Some((parent, tie)) = world.with_jobs().store.tied.get(&change.job) else { return false };
+    let (Some(standing), Some(after)) = (world.standing_of(parent), &change.after) else {
+        return false;
+    };
+    let has_failed = matches!(standing.state, JobState::Dead | JobState::Cancelled)
+        && applied.changes.iter().any(|change| change.job == *parent);
+    match (&change.before, tie, &applied.call) {
+        (None, Tie::Undo, _) => has_failed,
+        (None, _, Call::Step(_, _, step)) => {
+            standing.state == JobState::Running
+                && standing.token == step.claim.token
+                && !standing.is_cancelled
+        }
+        (Some(before), Tie::Attached, _) => {
+            has_failed && !before.state.is_final() && after.is_cancelled
+        }
+        _ => false,
+    }
 }

@@ -2,10 +2,11 @@
 
 use super::play::Act;
 use super::runner::{Blocked, POLL_EVERY, Run, Turn};
-use super::{Jobs, Message, Output, Part};
+use super::{Call, Jobs, Message, Output, Part, flow};
 use crate::job::AttemptEnd;
 use crate::jobs::executor::{Input, Serial};
 use crate::limits::LONG_POLL;
+use crate::store::{Saved, StoreResult};
 use crate::time::Instant;
 
 impl Jobs {
@@ -35,10 +36,31 @@ impl Jobs {
                 let blocked = Blocked { by: serial, until: run.ends, seen_at };
                 self.runner.blocked.insert(run.shard, blocked);
             }
+            let first_step = (turn.first && run.act == Act::Flow).then(|| flow::step(&run.job, 0));
             self.outputs.push_back(Output::Polled(turn));
+            if let Some(step) = first_step.flatten() {
+                self.ask(Call::Step(serial, 0, step));
+            }
             if over {
                 self.end(serial);
             }
+        }
+    }
+
+    /// Continues a flow after the store has answered its step `nth`.
+    pub(super) fn step_answered(
+        &mut self,
+        now: Instant,
+        serial: Serial,
+        nth: usize,
+        answer: StoreResult<Saved>,
+    ) {
+        let run = self.runner.runs.get(&serial).filter(|run| self.lease_holds(run.generation, now));
+        let Some(run) = run else { return };
+        match (flow::end(nth, answer), flow::step(&run.job, nth + 1)) {
+            (Some(end), _) => self.returned(serial, end),
+            (None, Some(step)) => self.ask(Call::Step(serial, nth + 1, step)),
+            (None, None) => self.end(serial),
         }
     }
 
@@ -73,6 +95,10 @@ impl Jobs {
             self.outputs.push_back(Output::Crashed);
             return;
         };
+        self.returned(serial, end);
+    }
+
+    fn returned(&mut self, serial: Serial, end: AttemptEnd) {
         self.runner.runs.remove(&serial);
         self.post(Part::Executor, Message::Executor(Input::Returned { serial, end }));
     }
@@ -82,7 +108,9 @@ impl Jobs {
 fn end_of(run: &Run) -> Option<AttemptEnd> {
     Some(match run.act {
         _ if run.is_dropped => AttemptEnd::Cancelled,
-        Act::Succeed | Act::Block => AttemptEnd::Succeeded(run.job.spec.id.to_string().into()),
+        Act::Succeed | Act::Block | Act::Flow => {
+            AttemptEnd::Succeeded(run.job.spec.id.to_string().into())
+        }
         Act::Retry => AttemptEnd::Retry { error: "not yet".into(), after: None },
         Act::TimeOut => AttemptEnd::TimedOut { limit: POLL_EVERY, after: None },
         Act::Fail => AttemptEnd::Permanent("never".into()),

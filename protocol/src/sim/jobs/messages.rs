@@ -16,8 +16,8 @@ use crate::schedule;
 use crate::store::affinity::{Claimed, Route};
 use crate::store::{
     Cancel, ClaimDue, ClaimsOf, Finish, HandlersOf, Holdings, Insert, Inserted, Leases, Lookup,
-    NextDue, Readopt, Reap, Register, Release, Renew, Retake, Retire, Start, StoreResult, Transfer,
-    Transferred, Unserved, Unstart,
+    NextDue, Readopt, Reap, Register, Release, Renew, Retake, Retire, SaveStep, Saved, Start,
+    StoreResult, Transfer, Transferred, Unserved, Unstart,
 };
 use crate::time::Instant;
 use crate::wire::datagram::{Body, Datagram};
@@ -52,6 +52,8 @@ pub enum Message {
     Executor(executor::Input),
     /// Several inputs that reach the executor in one message.
     ExecutorBatch(Vec<executor::Input>),
+    /// To a handler: the store's response to its step at this position.
+    Saved(Serial, usize, StoreResult<Saved>),
     /// An audit on its way from the deque to the executor.
     AuditExecutor(Audit),
     /// To the keeper of leases.
@@ -70,7 +72,10 @@ impl Message {
         match self {
             Self::Deque(_) => Part::Deque,
             Self::Stealer(_) => Part::Stealer,
-            Self::Executor(_) | Self::ExecutorBatch(_) | Self::AuditExecutor(_) => Part::Executor,
+            Self::Executor(_)
+            | Self::ExecutorBatch(_)
+            | Self::AuditExecutor(_)
+            | Self::Saved(..) => Part::Executor,
             Self::Leases(_) | Self::ClaimsOfDead(_) => Part::Leases,
             Self::Outcomes(_) => Part::Outcomes,
             Self::Schedules(_) => Part::Schedules,
@@ -156,6 +161,8 @@ pub enum Call {
     Finish(Receipt, Finish),
     /// By the executor.
     Unstart(Serial, Unstart),
+    /// By a handler, for its step at this position.
+    Step(Serial, usize, SaveStep),
     /// By nobody who awaits the answer.
     Release(Release),
     /// By the deque.
@@ -200,7 +207,9 @@ impl Call {
             | Self::NextDue(_)
             | Self::Route(_) => Part::Deque,
             Self::Transfer(..) | Self::ReadBack(..) => Part::Stealer,
-            Self::Start(..) | Self::Finish(..) | Self::Unstart(..) => Part::Executor,
+            Self::Start(..) | Self::Finish(..) | Self::Unstart(..) | Self::Step(..) => {
+                Part::Executor
+            }
             Self::Release(_) => Part::Outside,
             Self::Renew(..)
             | Self::Register(_)
@@ -214,6 +223,15 @@ impl Call {
             Self::Retire(_) => Part::Outside,
             Self::Lookup(_) => Part::Outcomes,
             Self::Cancel(_) => Part::Outside,
+        }
+    }
+
+    /// Returns the jobs that the request may insert.
+    pub(crate) fn new_jobs(&self) -> &[crate::store::NewJob] {
+        match self {
+            Self::Insert(_, insert) => &insert.jobs,
+            Self::Step(_, _, step) => &step.jobs,
+            _ => &[],
         }
     }
 

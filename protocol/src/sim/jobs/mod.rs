@@ -8,6 +8,7 @@
 
 mod deque;
 mod executor;
+mod flow;
 mod handlers;
 mod leases;
 mod messages;
@@ -259,6 +260,7 @@ impl Jobs {
             Message::ExecutorBatch(inputs) => {
                 inputs.into_iter().for_each(|input| self.executor.handle(now, input));
             }
+            Message::Saved(serial, nth, answer) => self.step_answered(now, serial, nth, answer),
             Message::AuditExecutor(mut audit) => {
                 self.executor.audit(&mut audit);
                 self.post(Part::Executor, Message::Leases(lease::Input::Audited(audit)));

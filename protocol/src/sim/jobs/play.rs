@@ -25,6 +25,8 @@ pub enum Act {
     Block,
     /// With the end of its node.
     Crash,
+    /// Registers compensations, waits for signals, and starts and awaits children.
+    Flow,
 }
 
 impl Play {
@@ -38,6 +40,7 @@ impl Play {
                 Act::Fail => 'f',
                 Act::Block => 'b',
                 Act::Crash => 'c',
+                Act::Flow => 'w',
             };
             format!("{}{end}", takes.as_millis())
         };
@@ -57,6 +60,7 @@ impl Play {
             "t" => Act::TimeOut,
             "b" => Act::Block,
             "c" => Act::Crash,
+            "w" => Act::Flow,
             _ => Act::Fail,
         };
         (Duration::from_millis(ms.parse().expect("milliseconds")), act)

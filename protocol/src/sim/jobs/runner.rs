@@ -71,7 +71,8 @@ impl Runner {
             Some(act) => (Duration::from_millis(1), act),
             None => Play::of(&job.spec.arguments, job.attempt),
         };
-        let ends = now + takes;
+        // The store's answers end such a handler.
+        let ends = now + if act == Act::Flow { Duration::from_secs(3_600) } else { takes };
         let (begun, stood_still, is_dropped, next_poll) = (false, false, false, now);
         let run =
             Run { job, generation, shard, begun, stood_still, next_poll, ends, act, is_dropped };

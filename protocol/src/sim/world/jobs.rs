@@ -169,6 +169,15 @@ impl World {
         self.with_jobs().store.standing(job)
     }
 
+    /// Applies a request that changes no job's standing, at once and without faults.
+    pub fn ask<R: crate::store::Request>(&mut self, request: &R) -> R::Response
+    where
+        crate::store::JobTable: Apply<R>,
+    {
+        let now = self.store_time();
+        self.with_jobs_mut().store.table.apply(now, request).expect("the request needs no lease")
+    }
+
     /// What the store reports of a job.
     pub fn row_of(&mut self, job: JobId) -> Option<JobRow> {
         let table = &mut self.with_jobs_mut().store.table;

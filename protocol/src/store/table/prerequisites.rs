@@ -93,6 +93,7 @@ impl JobTable {
     /// Tells those who wait for jobs that have ended, and whom that ends.
     pub(super) fn settle(&mut self, now: StoreTime) {
         self.settle_bursts();
+        self.settle_mail(now);
         while let Some(ended) = self.edges.ended.pop() {
             let Some(state) = self.rows.get(&ended).map(|row| row.state) else { continue };
             if !state.is_final() {

@@ -10,8 +10,9 @@ use crate::store::claims::DueJob;
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::defaults::Inherits;
 use crate::store::limits::ATTEMPT_ERRORS_MAX;
+use crate::store::mailbox::Source;
 use crate::store::operator::AttemptError;
-use crate::store::requests::JobRow;
+use crate::store::requests::{JobRow, NewJob};
 use crate::store::rules::{Charges, failure, outcome};
 
 /// A handler, a tenant, and a key of which they have one job at most.
@@ -63,6 +64,42 @@ pub(super) struct Row {
     pub(super) errors: Vec<AttemptError>,
     /// In the order in which they were stored.
     pub(super) steps: Vec<StoredStep>,
+    /// The job's mailbox, oldest first.
+    pub(super) mail: Vec<Letter>,
+    /// The seq of the job's parent and the position in its mailbox, until the job has finished.
+    pub(super) parent: Option<(u64, usize)>,
+}
+
+/// An entry of a mailbox.
+#[derive(Clone, Debug)]
+pub(super) struct Letter {
+    pub(super) source: Source,
+    pub(super) at_ms: u64,
+    /// When the signal arrived, the child finished or the compensation was enqueued.
+    pub(super) ready_ms: Option<u64>,
+    pub(super) payload: Option<Arc<str>>,
+    pub(super) content: Content,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Content {
+    Signal {
+        id: Arc<str>,
+        is_read: bool,
+    },
+    Child {
+        id: JobId,
+        is_attached: bool,
+    },
+    Undo(NewJob),
+    /// The compensation of a job that has succeeded.
+    Dropped,
+}
+
+impl Letter {
+    pub(super) fn is_unread_in(&self, source: &Source) -> bool {
+        self.source == *source && !matches!(self.content, Content::Signal { is_read: true, .. })
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -71,8 +108,11 @@ pub(super) struct StoredStep {
     pub(super) attempt: u32,
     pub(super) at_ms: u64,
     pub(super) result: Option<Arc<str>>,
-    /// The deadline of a sleep.
+    /// The deadline of a sleep or an open wait.
     pub(super) wakes: Option<DueTime>,
+    /// The sources of an open wait, and the token under which it was last polled.
+    pub(super) awaits: Vec<Source>,
+    pub(super) token: FencingToken,
 }
 
 impl Row {
@@ -122,7 +162,7 @@ impl Row {
             due_for,
             started_in: None,
             is_suspect,
-            has_steps: !self.steps.is_empty(),
+            has_steps: !self.steps.is_empty() || !self.mail.is_empty(),
             permit: Permit::None,
         }
     }

@@ -8,6 +8,7 @@ mod debounce;
 mod deploys;
 mod digests;
 mod failover;
+mod flows;
 mod jobs;
 mod jobs_common;
 mod leases;

@@ -36,6 +36,7 @@ enum Step {
     Finish(Finish),
     FinishAndClaim(Finish, ClaimDue),
     Save(SaveStep),
+    Signal(mailbox::PostSignal),
     Transfer(Transfer),
     Retake(Retake),
     Release(Release),
@@ -119,6 +120,9 @@ fn some_job() -> impl Strategy<Value = NewJob> {
                 _ => None,
             };
             let terms = Terms {
+                metadata: meshwork_protocol::metadata::Metadata::new([("k", "v")])
+                    .ok()
+                    .filter(|_| n % 3 == 0),
                 at_most_once: n % 5 == 1,
                 unique,
                 expires,
@@ -164,6 +168,35 @@ fn debounce_step() -> impl Strategy<Value = Step> {
             let ended = |claim| Ended { claim, disposition: disposition.clone() };
             Step::Finish(Finish::new(all().into_iter().map(ended).collect()))
         }),
+    ]
+}
+
+/// Steps in which the first two jobs and their descendants wait, start children and are undone.
+fn flow_step() -> impl Strategy<Value = Step> {
+    let (a, few) = (|| owner("a", 1), || prop_oneof![3 => 0_u64..2, 1 => 0..JOBS]);
+    let sources = subsequence(vec!["signal a", "signal b", "children x", "children y"], 1..4);
+    let ties = select(vec![mailbox::Tie::Attached, mailbox::Tie::Detached, mailbox::Tie::Undo]);
+    let snooze = Disposition::Snoozed { delay: Duration::from_millis(30), reason: "waits".into() };
+    prop_oneof![
+        3 => step().prop_filter("a tied job has a new id", |step| !matches!(step, Step::Insert(_))),
+        2 => (0_u64..2).prop_map(move |n| {
+            Step::Insert(Insert { owner: a(), jobs: vec![NewJob { start: true, ..claimed(n, &a()) }] })
+        }),
+        4 => Just(Step::Claim(ClaimDue { owner: a(), max: 3, start: 3, except: Arc::default() })),
+        2 => (1_u64..5).prop_map(Step::Wait),
+        3 => (few(), select(vec!["a", "b"]), 0_u64..3).prop_map(|(job, name, n)| Step::Signal(signal(job, name, n))),
+        5 => (few(), 0..4, sources, proptest::option::of(0_u64..9), select(vec![0, 999, 999])).prop_map(
+            |(n, name, sources, ms, room)| Step::Save(SaveStep::new(claim(n, 1), &format!("w{name}"), wait(&sources, ms, room)))
+        ),
+        5 => (few(), select(vec!["x", "y", "z"]), ties, 1_usize..3, any::<bool>()).prop_map(|(n, name, tie, count, renews_attempts)| {
+            let jobs = vec![unclaimed(spec(0), "a"); if tie == mailbox::Tie::Undo { 1 } else { count }];
+            let step = SaveStep::new(claim(n, 1), name, StepValue::Result("0".into()));
+            Step::Save(SaveStep { jobs, tie, renews_attempts, ..step })
+        }),
+        5 => (prop_oneof![few(), 2_u64..6], prop_oneof![some_end(), Just(snooze)]).prop_map(|(n, disposition)| {
+            Step::Finish(Finish::new(vec![Ended { claim: claim(n, 1), disposition }]))
+        }),
+        1 => few().prop_map(|n| Step::Cancel(Cancel { jobs: vec![id(n)] })),
     ]
 }
 
@@ -327,7 +360,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (some_claim(), select(vec!["x", "y"]), 0_u64..20).prop_map(|(claim, name, n)| {
             let result = StepValue::Result(n.to_string().into());
             let value = if n % 2 == 0 { result } else { StepValue::SleepMs(n) };
-            Step::Save(SaveStep { claim, name: name.into(), value })
+            Step::Save(SaveStep::new(claim, name, value))
         }),
         3 => (some_owner(), some_owner(), some_claims(), some_jobs()).prop_map(
             |(from, to, claims, fetch)| Step::Transfer(Transfer { from, to, claims, fetch })
@@ -511,9 +544,10 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
         }
         Step::Save(m) => {
             let job = m.claim.job;
-            let _is_owner = both!(m);
+            let _saved = (both!(m), both!(mailbox::ReadMailbox { job }));
             gives_nothing!(ReadSteps::all(job))
         }
+        Step::Signal(m) => gives_nothing!(m),
         Step::Transfer(m) => {
             given(both!(m.clone()).iter().flatten().map(|moved| moved.claim), &m.to)
         }
@@ -717,12 +751,18 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>, parking: Parking) {
     for t in [&model, &subject] {
         register(&t.store, ["a", "b"]).await;
     }
-    let mut newest = Newest::new();
+    let (mut newest, mut unused) = (Newest::new(), 2..JOBS);
     for (step, how) in steps {
         let mut step = aim(step, how, &newest);
         if let (Step::Claim(ClaimDue { owner, .. }), Aim::True | Aim::Stale) = (&mut step, how) {
             let lease = ask(&model.store, LeaseOf { node: owner.node.clone() }).await.unwrap();
             *owner = lease.map_or(owner.clone(), |lease| lease.owner);
+        }
+        if let Step::Save(m) = &mut step {
+            let holdings = ask(&model.store, ClaimsOf { owner: owner("a", 1) }).await.unwrap();
+            let runs = holdings.running.iter().any(|it| it.claim == m.claim);
+            let numbers = unused.by_ref().take(if runs { m.jobs.len() } else { 0 });
+            m.jobs = numbers.map(|n| unclaimed(spec(n), "a")).collect();
         }
         let given = match step.clone() {
             Step::Claim(m) if parking == Parking::Own => claim_alike(&model, &subject, m).await,
@@ -781,7 +821,9 @@ async fn one_owner_a_claim(t: &Subject, rows: &[JobRow], leases: &[LeaseRow]) {
 
 /// Checks that the stores which `open` returns answer random conversations as the memory store does.
 pub fn check(open: impl AsyncFn(CrashRule) -> Subject) {
-    check_steps(open, Parking::AsTheModel, |step| step);
+    check_steps(&open, Parking::AsTheModel, |step| step);
+    let flows = proptest::collection::vec((flow_step(), some_aim()), 40..90);
+    check_conversations(open, Parking::AsTheModel, &flows, crate::sized(8, 30));
 }
 
 /// Like [`check`], but also sets mesh-wide limits.
@@ -801,18 +843,23 @@ fn check_steps(
     parking: Parking,
     mix: fn(BoxedStrategy<Step>) -> BoxedStrategy<Step>,
 ) {
-    let config = ProptestConfig {
-        cases: crate::sized(35, 140),
-        source_file: Some(file!()),
-        ..ProptestConfig::default()
-    };
     let conversations = prop_oneof![
         2 => proptest::collection::vec((mix(step().boxed()), some_aim()), 1..80),
         1 => proptest::collection::vec((mix(backlog_step().boxed()), some_aim()), 1..80),
         1 => proptest::collection::vec((mix(chain_step().boxed()), some_aim()), 1..80),
         1 => proptest::collection::vec((mix(debounce_step().boxed()), some_aim()), 1..80),
     ];
-    let checked = TestRunner::new(config).run(&conversations, |steps| {
+    check_conversations(open, parking, &conversations, crate::sized(35, 140));
+}
+
+fn check_conversations(
+    open: impl AsyncFn(CrashRule) -> Subject,
+    parking: Parking,
+    conversations: &impl Strategy<Value = Vec<(Step, Aim)>>,
+    cases: u32,
+) {
+    let config = ProptestConfig { cases, source_file: Some(file!()), ..ProptestConfig::default() };
+    let checked = TestRunner::new(config).run(conversations, |steps| {
         System::new().block_on(async { converse(open(CRASH_RULE).await, steps, parking).await });
         Ok(())
     });

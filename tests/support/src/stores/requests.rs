@@ -149,3 +149,14 @@ pub async fn finish(store: &StoreHandle, ended: Vec<Ended>) -> Vec<bool> {
 pub async fn state(store: &StoreHandle, n: u64) -> JobState {
     ask(store, Lookup { jobs: vec![id(n)] }).await.unwrap()[0].state
 }
+
+/// A signal to the job `job`, whose id and payload are `n`.
+pub fn signal(job: u64, name: &str, n: u64) -> mailbox::PostSignal {
+    let (to, text) = (mailbox::Receiver::Job { job: id(job) }, Arc::<str>::from(n.to_string()));
+    mailbox::PostSignal { to, signal: name.parse().unwrap(), id: text.clone(), payload: text }
+}
+
+pub fn wait(sources: &[&str], timeout_ms: Option<u64>, room: usize) -> StepValue {
+    let sources = sources.iter().map(|source| mailbox::Source((*source).into())).collect();
+    StepValue::Wait { sources, timeout_ms, room }
+}

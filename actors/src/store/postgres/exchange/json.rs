@@ -5,6 +5,7 @@ use std::ops::Not;
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::job::Due;
+use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::{ClaimDue, HandlerQueue, NewJob, queue_name};
 use meshwork_protocol::trace::TraceContext;
@@ -13,7 +14,7 @@ use uuid::Uuid;
 
 use crate::store::postgres::rows::{after_ms, at_ms, millis, saturated, uuid};
 
-pub(super) fn to_json(value: &impl Serialize) -> String {
+pub(in super::super) fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("all map keys are strings")
 }
 
@@ -50,6 +51,8 @@ pub(super) struct JobRow<'a> {
     queue: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     trace: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     unique_key: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -102,6 +105,7 @@ impl<'a> JobRow<'a> {
             key: spec.key.as_deref(),
             queue: terms.queue.as_ref().map(QueueName::as_str),
             trace: terms.trace.as_ref().map(TraceContext::as_str),
+            metadata: terms.metadata.as_ref().map(Metadata::to_json),
             unique_key: terms.unique.as_deref(),
             serial_key: terms.serial.as_deref(),
             limit_key: terms.limit.as_deref(),
@@ -171,6 +175,27 @@ pub(super) fn relate<'a>(jobs: &[&NewJob], rows: &mut [JobRow<'a>]) -> Vec<Relat
         positions.insert(job.spec.id, at + 1);
     }
     related
+}
+
+/// The parameters of `meshwork.add_jobs`.
+#[derive(Serialize)]
+pub(in super::super) struct AddedJobs<'a> {
+    jobs: Vec<JobRow<'a>>,
+    arguments: Vec<&'a str>,
+    related: Vec<Related<'a>>,
+}
+
+impl<'a> AddedJobs<'a> {
+    /// With `awaited`, whatever finishes one of the jobs also settles it.
+    pub(in super::super) fn new(new: &'a [NewJob], awaited: bool) -> Self {
+        let row = |job: &'a NewJob| {
+            let affinity = Some(job.affinity.as_str());
+            JobRow { awaited, affinity, ..JobRow::new(job, &job.affinity, false) }
+        };
+        let mut jobs: Vec<_> = new.iter().map(row).collect();
+        let related = relate(&new.iter().collect::<Vec<_>>(), &mut jobs);
+        Self { jobs, arguments: new.iter().map(|job| &*job.spec.arguments).collect(), related }
+    }
 }
 
 /// A new job that has a debounce key.

@@ -59,6 +59,8 @@ pub const MIGRATIONS: &[Migration] = &[
         include_str!("functions/admission.sql"),
         include_str!("functions/affinity.sql"),
         include_str!("functions/waits.sql"),
+        include_str!("functions/mailbox.sql"),
+        include_str!("functions/family.sql"),
         include_str!("functions/debounce.sql"),
         include_str!("functions/exchange.sql"),
         include_str!("functions/polls.sql"),

@@ -32,7 +32,7 @@ DECLARE
 BEGIN
     FOR it IN
         SELECT a.attrelid::regclass AS name, a.attname, pg_get_serial_sequence(a.attrelid::regclass::text, a.attname) AS sequence
-        FROM unnest('{job_states, jobs, nodes, handlers, unsettled, steps, limit_wakes, debounced}'::text[]) t(name)
+        FROM unnest('{job_states, jobs, nodes, handlers, unsettled, steps, mail, limit_wakes, debounced}'::text[]) t(name)
         JOIN pg_attribute a ON a.attrelid = to_regclass('meshwork.' || t.name) AND a.attidentity <> ''
     LOOP
         EXECUTE format('LOCK TABLE %s IN SHARE MODE', it.name);

@@ -100,7 +100,7 @@ pub(super) async fn run_now_ends_a_sleep_but_no_pause_limit_or_expiry(t: Subject
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;
     let value = StepValue::SleepMs(HOUR_MS);
-    ask(&t.store, SaveStep { claim: claim(1, 1), name: "nap".into(), value }).await.unwrap();
+    ask(&t.store, SaveStep::new(claim(1, 1), "nap", value)).await.unwrap();
     let delay = Duration::from_millis(HOUR_MS);
     finish(&t.store, vec![ended(1, Disposition::Snoozed { delay, reason: "nap".into() })]).await;
     let (target, limit) = (LimitTarget::key("k"), Some(Limit::new().concurrency(1)));
@@ -138,8 +138,8 @@ pub(super) async fn a_bulk_action_ends_only_one_sleep_of_each_job(t: Subject) {
     let sleep = async |job: &ClaimedJob, name: &str, ms| {
         let (claim, delay) = (job.claim(), Duration::from_millis(ms));
         start(&t.store, &a, vec![claim]).await;
-        let step = SaveStep { claim, name: name.into(), value: StepValue::SleepMs(ms) };
-        assert_eq!(ask(&t.store, step).await, Ok(true));
+        let step = SaveStep::new(claim, name, StepValue::SleepMs(ms));
+        assert_eq!(ask(&t.store, step).await, Ok(Saved::Stored));
         let disposition = Disposition::Snoozed { delay, reason: name.into() };
         finish(&t.store, vec![Ended { claim, disposition }]).await;
     };

@@ -66,6 +66,7 @@ pub(super) async fn a_claim_returns_what_was_inserted(t: Subject) {
             timeout: Some(Duration::from_millis(1)),
         },
         terms: Terms {
+            metadata: meshwork_protocol::metadata::Metadata::new([("locale", "d'é")]).ok(),
             debounce: None,
             inherits: Default::default(),
             at_most_once: true,

@@ -354,12 +354,15 @@ pub(super) async fn a_debounced_job_gets_no_steps_from_the_one_it_replaces(t: Su
     edit(&t, &a, [1], None).await;
     wait(&t, 10);
     let claim = run(&t, &a, 1).await;
-    let step = || SaveStep { claim, name: "s".into(), value: StepValue::Result("1".into()) };
-    assert_eq!(ask(&t.store, step()).await, Ok(true));
+    let step = || SaveStep::new(claim, "s", StepValue::Result("1".into()));
+    assert_eq!(ask(&t.store, step()).await, Ok(Saved::Stored));
     let delay = Duration::from_secs(3_600);
     end(&t, claim, Disposition::Snoozed { delay, reason: "r".into() }).await;
     edit(&t, &a, [2], None).await;
-    assert_eq!(ask(&t.store, SaveStep { name: "late".into(), ..step() }).await, Ok(false));
+    assert_eq!(
+        ask(&t.store, SaveStep { name: "late".into(), ..step() }).await,
+        Ok(Saved::NotOwner)
+    );
     wait(&t, 10);
     run(&t, &a, 2).await;
     assert_eq!(ask(&t.store, ReadSteps::all(id(2))).await, Ok(vec![]));

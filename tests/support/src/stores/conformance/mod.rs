@@ -13,6 +13,7 @@ mod defaults;
 mod fixtures;
 mod inserts;
 mod leases;
+mod mailbox;
 mod mesh_limits;
 mod nodes;
 mod periodic;
@@ -181,6 +182,16 @@ cases! {
         a_replayed_dependant_keeps_a_start_time_that_is_still_ahead,
         a_replay_cannot_form_a_cycle_through_serial_keys,
         cancelled_dependants_are_found_and_replayed_however_many,
+    }
+    mailbox {
+        early_signals_are_kept_in_order_and_repeats_are_delivered_once,
+        a_signal_wakes_its_job_whether_it_arrives_before_or_after_the_snooze,
+        the_earliest_source_that_meets_the_deadline_wins_and_losers_stay,
+        signals_are_refused_by_unknown_full_and_finished_jobs,
+        the_last_child_wakes_its_parent_and_deleted_children_do_not_start_again,
+        cancelling_a_parent_cancels_its_attached_descendants,
+        compensations_run_in_reverse_after_the_children_have_stopped,
+        only_a_crash_or_failure_with_compensations_unwinds_a_job,
     }
     steps {
         only_the_running_owner_stores_a_step_and_only_once,

@@ -11,7 +11,7 @@ use super::fixtures::*;
 
 async fn save(t: &Subject, claim: Claim, name: &str, result: &str) -> bool {
     let value = StepValue::Result(result.into());
-    ask(&t.store, SaveStep { claim, name: name.into(), value }).await.unwrap()
+    ask(&t.store, SaveStep::new(claim, name, value)).await.unwrap() == Saved::Stored
 }
 
 async fn steps(t: &Subject, n: u64) -> Vec<StepRecord> {
@@ -77,7 +77,7 @@ pub(super) async fn a_sleep_keeps_its_first_deadline_on_the_monotonic_clock(t: S
     insert(&t.store, &a, vec![NewJob { start: true, ..claimed(1, &a) }]).await;
     let sleep = async |name: &str, ms| {
         let value = StepValue::SleepMs(ms);
-        ask(&t.store, SaveStep { claim: claim(1, 1), name: name.into(), value }).await.unwrap()
+        ask(&t.store, SaveStep::new(claim(1, 1), name, value)).await.unwrap() == Saved::Stored
     };
     assert!(sleep("nap", 100).await);
     t.clock.advance(Duration::from_millis(30));

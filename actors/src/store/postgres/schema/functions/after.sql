@@ -1,7 +1,7 @@
 -- Gives privileges to the functions that this migration has created. Those that it has replaced keep their own.
 --
 -- A function cannot gain parameters, so a longer `enqueue` takes over the privileges of the one that it supersedes.
--- `reserve_keys` gets the same ones. Any other function gets the owner and the grants of `exchange`, so that the nodes
+-- `reserve_keys` and `signal` get the same ones. Any other function gets the owner and the grants of `exchange`, so that the nodes
 -- can go on without new grants.
 DO $$
 DECLARE
@@ -18,6 +18,7 @@ BEGIN
             WHEN 'enqueue' THEN o.proname = 'enqueue' AND o.proargtypes[1] = n.proargtypes[1]
                 AND o.proargnames[:4] = n.proargnames[:4]
             WHEN 'reserve_keys' THEN o.proname = 'enqueue' AND o.proargtypes[1] = 'text'::regtype AND o.proargnames[1] = 'handler'
+            WHEN 'signal' THEN o.proname = 'enqueue' AND o.proargtypes[1] = 'text'::regtype AND o.proargnames[1] = 'handler'
             WHEN 'json_reserve' THEN o.proname = 'enqueue_json' AND o.proargtypes[0] = 'text'::regtype
             WHEN 'json_unmasked' THEN o.proname = 'enqueue_json' AND o.proargtypes[0] = 'text'::regtype
             ELSE o.proname = 'exchange' AND o.proargnames[:4] = '{epoch, name, generation, stamp}'

@@ -37,3 +37,23 @@ DO $$ BEGIN
             FOR EACH ROW WHEN (NEW.stamp IS NULL) EXECUTE FUNCTION meshwork.announce();
     END IF;
 END $$;
+
+-- Has the job of an application's signal settled, which wakes it.
+CREATE OR REPLACE FUNCTION meshwork.announce_signal() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    now_ms bigint := meshwork.server_ms();
+BEGIN
+    INSERT INTO meshwork.unsettled (job) VALUES (NEW.job);
+    IF abs(now_ms - (SELECT last_value FROM meshwork.announced_ms)) >= {ANNOUNCE_EVERY_MS} AND meshwork.may_notify() THEN
+        PERFORM setval('meshwork.announced_ms', now_ms), pg_notify('meshwork', format('sql -32768 0 %s', hashint8(now_ms) & 65535));
+    END IF;
+    RETURN NULL;
+END $$;
+
+DO $$ BEGIN
+    IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'meshwork.mail'::regclass AND tgname = 'announce') THEN
+        CREATE CONSTRAINT TRIGGER announce AFTER INSERT ON meshwork.mail DEFERRABLE INITIALLY DEFERRED
+            FOR EACH ROW WHEN (NEW.is_from_sql) EXECUTE FUNCTION meshwork.announce_signal();
+    END IF;
+END $$;

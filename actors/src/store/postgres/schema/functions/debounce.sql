@@ -299,9 +299,19 @@ END $$;
 -- passes the time as `queue_ms`; see `toggle_behind`.
 CREATE OR REPLACE FUNCTION meshwork.settle(jobs uuid[], most integer, queue_ms bigint) RETURNS void LANGUAGE plpgsql
 {INDEX_PLANS} {LOOKUP_JOINS} AS $$
+DECLARE
+    has_bursts boolean;
+    has_mail boolean;
 BEGIN
-    IF EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = ANY (jobs[:most])) THEN
+    SELECT EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = ANY (jobs[:most])),
+        EXISTS (SELECT FROM meshwork.mail m WHERE m.job = ANY (jobs[:most]))
+            OR EXISTS (SELECT FROM meshwork.mail m WHERE m.child = ANY (jobs[:most]) AND m.child IS NOT NULL AND m.ready_ms IS NULL)
+    INTO has_bursts, has_mail;
+    IF has_bursts THEN
         jobs := jobs || (meshwork.settle_bursts(jobs, most)).followed;
+    END IF;
+    IF has_mail THEN
+        jobs := jobs || meshwork.settle_mail(jobs[:most], 2 * most);
     END IF;
     PERFORM meshwork.settle_waits(jobs, most, queue_ms);
 END $$;

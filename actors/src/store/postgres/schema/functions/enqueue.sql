@@ -32,6 +32,17 @@ BEGIN
     RETURN NULL;
 END $$;
 
+CREATE OR REPLACE FUNCTION meshwork.metadata_problem(metadata jsonb) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN 'metadata: ' || CASE WHEN jsonb_typeof(metadata) <> 'object' THEN 'expected an object of strings' ELSE (
+        SELECT CASE WHEN bool_or(jsonb_typeof(e.value) <> 'string') THEN 'expected an object of strings'
+            WHEN sum(octet_length(e.key) + octet_length(e.value #>> '{}')) > {METADATA_BYTES_MAX} THEN
+                'at most {METADATA_BYTES_MAX} bytes of keys and values are allowed; put large values in the job''s arguments'
+            ELSE min(meshwork.name_problem(e.key)) END
+        FROM jsonb_each(metadata) e
+    ) END;
+END $$;
+
 -- Returns what is wrong with its other options, or null. The planner inlines this function and the next three.
 CREATE OR REPLACE FUNCTION meshwork.option_problem(
     arguments text, key_bytes integer, limit_key text, max_attempts bigint, backoff_ms bigint, backoff_max_ms bigint,
@@ -105,7 +116,8 @@ CREATE OR REPLACE FUNCTION meshwork.enqueue(
     must_succeed boolean[] DEFAULT NULL,
     debounce_key text DEFAULT NULL,
     debounce_for interval DEFAULT NULL,
-    debounce_max interval DEFAULT NULL
+    debounce_max interval DEFAULT NULL,
+    metadata jsonb DEFAULT NULL
 ) RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET plan_cache_mode = force_generic_plan SET standard_conforming_strings = on AS $$
 #variable_conflict use_column
@@ -151,6 +163,7 @@ BEGIN
                 'run_at and delay cannot be infinite; give a finite value, or NULL to run the job at once'
             WHEN NOT (isfinite(enqueue.expires_at) AND isfinite(enqueue.expires_in)) THEN
                 'expires_at and expires_in cannot be infinite; give a finite value, or NULL for a job that never expires'
+            WHEN enqueue.metadata IS NOT NULL THEN meshwork.metadata_problem(enqueue.metadata)
         END
     );
     IF problem IS NOT NULL THEN
@@ -223,7 +236,7 @@ BEGIN
     INSERT INTO meshwork.jobs (
         id, handler, arguments, key, tenant, priority, run_at_ms, delay_ms, max_attempts, pinned, origin,
         enqueued_ms, backoff_ms, backoff_max_ms, timeout_ms, at_most_once, expires_at_ms, expires_after_ms,
-        debounce_key, debounce_max_ms, trace, queue
+        debounce_key, debounce_max_ms, trace, queue, metadata
     ) VALUES (
         job, enqueue.handler, enqueue.arguments, enqueue.key, enqueue.tenant, enqueue.priority, at_ms, delay_ms,
         enqueue.max_attempts, enqueue.pinned, coalesce(enqueue.origin, enqueue.node), unix_ms,
@@ -232,7 +245,7 @@ BEGIN
         enqueue.debounce_key, extract(epoch FROM enqueue.debounce_max) * 1000,
         -- Nodes ignore an invalid trace context.
         left(enqueue.traceparent || coalesce(' ' || nullif(enqueue.tracestate, ''), ''), 1024),
-        nullif(enqueue.queue, 'default')
+        nullif(enqueue.queue, 'default'), enqueue.metadata
     );
     IF cardinality(named) > 0 THEN
         INSERT INTO meshwork.prerequisites (job, nth, other, must_succeed, has_ended)

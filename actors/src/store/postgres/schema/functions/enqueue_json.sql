@@ -133,7 +133,7 @@ DECLARE
         "expires_at": "string", "max_attempts": "number", "timeout": "string", "backoff": "string",
         "backoff_max": "string", "at_most_once": "boolean", "pinned": "boolean", "unique": "string",
         "serial": "string", "limit": "string", "after": "array", "traceparent": "string", "tracestate": "string",
-        "debounce": "string", "debounce_for": "string", "debounce_max": "string"
+        "debounce": "string", "debounce_for": "string", "debounce_max": "string", "metadata": "object"
     }';
     document json := jobs;
     mask text;
@@ -274,7 +274,7 @@ BEGIN
             debounce_for => meshwork.json_interval(meshwork.json_duration(place, 'debounce_for', job ->> 'debounce_for')),
             debounce_max => meshwork.json_interval(meshwork.json_duration(place, 'debounce_max', job ->> 'debounce_max')),
             after_end => awaited, must_succeed => must_succeed,
-            traceparent => job ->> 'traceparent', tracestate => job ->> 'tracestate'
+            traceparent => job ->> 'traceparent', tracestate => job ->> 'tracestate', metadata => job -> 'metadata'
         );
         IF stored <> id THEN
             duplicates := duplicates || id;

@@ -70,7 +70,7 @@ BEGIN
             max_attempts bigint, pinned boolean, origin text, enqueued_ms bigint, backoff_ms bigint,
             backoff_max_ms bigint, timeout_ms bigint, at_most_once boolean, expires_at_ms bigint,
             expires_after_ms bigint, trace text, queue text, unique_key text, serial_key text, waits_for integer,
-            debounce_key text, debounce_max_ms bigint, inherits smallint,
+            debounce_key text, debounce_max_ms bigint, inherits smallint, metadata text,
             awaited boolean, affinity text, needs_lease boolean, claim boolean, start boolean, limit_key text
         ), unnest(all_arguments)) WITH ORDINALITY u
         WHERE me.is_live OR u.needs_lease IS NULL
@@ -125,12 +125,12 @@ BEGIN
         INSERT INTO meshwork.jobs (
             id, handler, arguments, key, tenant, priority, run_at_ms, delay_ms, max_attempts, pinned, origin,
             enqueued_ms, backoff_ms, backoff_max_ms, timeout_ms, at_most_once, expires_at_ms, expires_after_ms,
-            debounce_key, debounce_max_ms, trace, queue
+            debounce_key, debounce_max_ms, trace, queue, metadata
         )
         SELECT u.id, u.handler, u.unnest, u.key, u.tenant, u.priority, u.run_at_ms, u.delay_ms, u.max_attempts,
             u.pinned IS NOT NULL, u.origin, u.enqueued_ms, u.backoff_ms, u.backoff_max_ms, u.timeout_ms,
             u.at_most_once IS NOT NULL, u.expires_at_ms, u.expires_after_ms, u.debounce_key, u.debounce_max_ms,
-            u.trace, u.queue
+            u.trace, u.queue, u.metadata
         FROM u
         WHERE (SELECT cardinality(nths) FROM inserted) = cardinality(all_arguments) OR u.ordinality IN (SELECT nth FROM states)
     )

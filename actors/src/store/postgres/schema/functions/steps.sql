@@ -1,4 +1,4 @@
--- Stores a step in a handler's own transaction.
+-- Stores steps, for a node or in a handler's own transaction.
 
 -- Checks the fencing token as part of the commit. The job's row is therefore never locked while the server waits for
 -- a client, and a step is committed either before the job changes owner or not at all.
@@ -42,5 +42,75 @@ BEGIN
         ON CONFLICT DO NOTHING;
     IF NOT FOUND THEN
         RAISE 'the step `%` is already stored, and the next attempt will get its result', it.name USING ERRCODE = 'MW001';
+    END IF;
+END $$;
+
+-- Stores a step or polls a wait. Returns the JSON form of `Saved`, and the jobs to settle.
+CREATE OR REPLACE FUNCTION meshwork.save_step(me meshwork.caller, it record, OUT saved json, OUT followed uuid[])
+LANGUAGE plpgsql AS $$
+DECLARE
+    job record;
+    step meshwork.steps;
+BEGIN
+    -- With this lock, the check at the commit cannot fail.
+    SELECT s.attempts, s.cancelled INTO job FROM meshwork.job_states s
+    WHERE s.id = it.job AND s.token = it.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL FOR NO KEY UPDATE;
+    IF NOT FOUND THEN
+        saved := '"not_owner"';
+        RETURN;
+    END IF;
+    SELECT * INTO step FROM meshwork.steps o WHERE o.job = it.job AND o.name = it.name;
+    IF NOT FOUND THEN
+        IF job.cancelled AND it.tie <> 'undo' THEN
+            saved := '"cancelled"';
+            RETURN;
+        ELSIF it.tie IS NOT NULL THEN
+            followed := meshwork.tie_jobs(it.job, it.name, it.tie, it.jobs, it.arguments, it.related);
+        END IF;
+        INSERT INTO meshwork.steps (job, token, at_ms, wake_ms, attempt, name, result, awaits)
+        VALUES (it.job, it.token, me.unix_ms, meshwork.after(me.steady_ms, it.sleep_ms), job.attempts, it.name, it.result, it.awaits)
+        RETURNING * INTO step;
+    END IF;
+    IF it.renews_attempts THEN
+        UPDATE meshwork.job_states s SET attempts = 1 WHERE s.id = it.job;
+    END IF;
+    step.token := it.token;
+    step.awaits := it.awaits;
+    saved := CASE WHEN it.awaits IS NULL THEN '"stored"' WHEN step.result IS NOT NULL THEN json_build_object('answered', step.result)
+        ELSE meshwork.poll_wait(step, it.room, me.steady_ms) END;
+END $$;
+
+-- Applies the steps and signals that a process has collected, and returns the JSON form of each response.
+CREATE OR REPLACE FUNCTION meshwork.post(epoch bigint, lock_ms integer, requests text, OUT responses text[]) LANGUAGE plpgsql
+{INDEX_PLANS} {LOOKUP_JOINS} AS $$
+DECLARE
+    me meshwork.caller := meshwork.identify(epoch, NULL, NULL);
+    it record;
+    step record;
+    sent record;
+    signalled uuid[];
+    unsettled uuid[];
+BEGIN
+    PERFORM set_config('lock_timeout', lock_ms::text, true);
+    FOR it IN SELECT * FROM json_to_recordset(requests::json) u(
+        job uuid, token bigint, name text, result text, sleep_ms bigint, awaits text, room bigint, renews_attempts boolean,
+        tie text, jobs json, arguments text[], related jsonb, signal text, id text, payload text, handler text, tenant text, "unique" text
+    ) LOOP
+        IF it.signal IS NULL THEN
+            step := meshwork.save_step(me, it);
+            responses := responses || step.saved::text;
+            unsettled := unsettled || step.followed;
+        ELSE
+            sent := meshwork.post_signal(it.job, it.handler, it.tenant, it."unique", it.signal, it.id, it.payload, false);
+            responses := responses || CASE sent.outcome WHEN 'unknown' THEN '"unknown"' ELSE json_build_object(sent.outcome, sent.job)::text END;
+            signalled := signalled || sent.job;
+        END IF;
+    END LOOP;
+    -- Both kinds of request lock a row, so a repeated one also waits for the durability of its first commit.
+    IF signalled IS NOT NULL THEN
+        unsettled := unsettled || meshwork.settle_mail(signalled, {SETTLE_MAX});
+    END IF;
+    IF unsettled <> '{}' THEN
+        PERFORM meshwork.settle(unsettled, {SETTLE_MAX});
     END IF;
 END $$;

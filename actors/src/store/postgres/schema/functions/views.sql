@@ -38,7 +38,8 @@ SELECT
     ARRAY(
         SELECT p.other FROM meshwork.prerequisites p JOIN meshwork.jobs k ON k.id = p.other
         WHERE p.job = j.id AND NOT p.must_succeed ORDER BY p.nth
-    ) AS after_end
+    ) AS after_end,
+    j.metadata::jsonb AS metadata
 FROM meshwork.jobs j
 JOIN meshwork.job_states s USING (id)
 JOIN meshwork.nodes a ON a.seq = s.affinity

@@ -7,3 +7,45 @@ LOCK TABLE meshwork.store;
 INSERT INTO meshwork.unsettled (job)
 SELECT s.id FROM meshwork.job_states s
 WHERE s.serial_key IS NOT NULL AND s.state = {SCHEDULED} AND s.due_by & ({BEHIND} | {BLOCKED}) = {BLOCKED};
+
+-- `enqueue` locks this table first. Any other order could deadlock with an application's transaction.
+LOCK TABLE meshwork.job_states;
+
+-- A JSON object of strings.
+ALTER TABLE meshwork.jobs ADD COLUMN metadata text;
+
+-- The sources of an open wait, one per line. Its `token` is the one under which it was last polled.
+ALTER TABLE meshwork.steps ADD COLUMN awaits text;
+
+-- The entries of mailboxes. `id` identifies the signal, child or compensation. `ready_ms` is null until a child has
+-- finished or a compensation is enqueued. Ids are not unique, so that no sender waits for another's transaction.
+CREATE TABLE meshwork.mail (
+    job uuid NOT NULL,
+    seq bigint GENERATED ALWAYS AS IDENTITY,
+    at_ms bigint NOT NULL,
+    ready_ms bigint,
+    child uuid,
+    is_attached boolean NOT NULL DEFAULT false,
+    is_read boolean NOT NULL DEFAULT false,
+    is_from_sql boolean NOT NULL DEFAULT false,
+    source text COLLATE "C" NOT NULL,
+    id text COLLATE "C" NOT NULL,
+    payload text,
+    PRIMARY KEY (job, source, seq)
+);
+CREATE INDEX unfinished_children ON meshwork.mail (child) WHERE ready_ms IS NULL AND child IS NOT NULL;
+
+-- The new tables get the owner and the grants of `steps`, so that nodes can go on without new grants.
+DO $$
+DECLARE
+    model pg_class := (SELECT c FROM pg_class c WHERE c.oid = 'meshwork.steps'::regclass);
+    name text;
+    it record;
+BEGIN
+    FOREACH name IN ARRAY '{meshwork.mail}'::text[] LOOP
+        EXECUTE format('ALTER TABLE %s OWNER TO %s', name, model.relowner::regrole);
+        FOR it IN SELECT * FROM aclexplode(model.relacl) LOOP
+            EXECUTE format('GRANT %s ON %s TO %s', it.privilege_type, name, coalesce(nullif(it.grantee, 0)::regrole::text, 'PUBLIC'));
+        END LOOP;
+    END LOOP;
+END $$;

@@ -1,0 +1,264 @@
+//! The [`Signal`] trait, the request that sends a signal, and its JSON and SQL forms.
+
+use meshwork_protocol::id::{HandlerName, JobId, NameError, SignalName, Tenant};
+use meshwork_protocol::limits::KEY_BYTES_MAX;
+use meshwork_protocol::store::StoreError;
+use meshwork_protocol::store::limits::{SIGNAL_BYTES_MAX, UNREAD_SIGNALS_MAX};
+use meshwork_protocol::store::mailbox::{PostSignal, Posted, Receiver};
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::enqueue::Job;
+
+/// A typed event that a job can wait for, with `JobContext::receive`.
+///
+/// The value is stored as JSON, of at most 64 KiB.
+pub trait Signal: Serialize + DeserializeOwned + 'static {
+    /// The name by which the signal is stored and sent: 1 to 64 bytes of visible text.
+    const NAME: &'static str;
+}
+
+/// A request to send a [`Signal`] to a job.
+///
+/// The request gets a random [id](Self::id) when it is created, so sending a clone of it after an error
+/// cannot deliver the signal twice. An invalid value is reported when the request is sent.
+#[derive(Clone, Debug)]
+#[must_use = "pass the request to Mesh::signal or Client::signal"]
+pub struct SendSignal {
+    request: Result<PostSignal, SignalError>,
+    has_own_id: bool,
+}
+
+/// The reason why a signal was not sent.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SignalError {
+    /// The request is invalid. The value is the explanation.
+    #[error("{0}")]
+    Invalid(String),
+    /// No job has the id, or no unfinished job has the unique key. The value describes the job.
+    #[error("the signal was not sent: there is no {0}")]
+    NoSuchJob(String),
+    /// The job has finished.
+    #[error("the signal was not sent: job {0} has finished")]
+    Finished(JobId),
+    /// The job has 1,024 unread signals.
+    #[error(
+        "the signal was not sent: job {0} has {UNREAD_SIGNALS_MAX} unread signals; send it again \
+         when the job has received some"
+    )]
+    Full(JobId),
+    /// The store failed, and may have kept the signal. It is safe to send the same request again.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl SignalError {
+    /// Returns the job that has the signal, or the store's reason for refusing it.
+    #[doc(hidden)]
+    pub fn check(posted: Posted, to: &Receiver) -> Result<JobId, Self> {
+        match posted {
+            Posted::Stored(job) => Ok(job),
+            Posted::Unknown => Err(Self::NoSuchJob(to.to_string())),
+            Posted::Finished(job) => Err(Self::Finished(job)),
+            Posted::Full(job) => Err(Self::Full(job)),
+        }
+    }
+}
+
+fn bad_name(what: &str) -> impl FnOnce(NameError) -> SignalError {
+    move |error| SignalError::Invalid(format!("{what}: {error}"))
+}
+
+impl SendSignal {
+    /// Creates a request for the job with this id or ticket.
+    pub fn new<S: Signal>(job: impl Into<JobId>, signal: &S) -> Self {
+        Self::untyped(Ok(Receiver::Job { job: job.into() }), S::NAME, signal)
+    }
+
+    /// Creates a request for the unfinished job of type `J` that has this unique key.
+    ///
+    /// The job is looked up in the tenant `default`, unless you call [`tenant`](Self::tenant).
+    pub fn to_unique<J: Job>(key: impl AsRef<str>, signal: &impl Signal) -> Self {
+        fn name<S: Signal>(_: &S) -> &'static str {
+            S::NAME
+        }
+        let (tenant, unique) = (Tenant::default_tenant(), key.as_ref().into());
+        let handler = HandlerName::new(J::NAME).map_err(bad_name("handler name"));
+        let to = handler.map(|handler| Receiver::Holder { handler, tenant, unique });
+        Self::untyped(to, name(signal), signal)
+    }
+
+    /// Creates a request from a name and any payload.
+    #[doc(hidden)]
+    pub fn untyped(
+        to: Result<Receiver, SignalError>,
+        name: &str,
+        payload: &impl Serialize,
+    ) -> Self {
+        let request = to.and_then(|to| {
+            let signal = SignalName::new(name).map_err(bad_name("signal name"))?;
+            let payload = serde_json::to_string(payload).map_err(|e| not_json(&e))?;
+            Ok(PostSignal {
+                to,
+                signal,
+                id: JobId::new().to_string().into(),
+                payload: payload.into(),
+            })
+        });
+        Self { request, has_own_id: false }
+    }
+
+    /// Sets the tenant of the unique key. This has no effect on a request for a job's id.
+    pub fn tenant(mut self, name: impl AsRef<str>) -> Self {
+        match (Tenant::new(name), &mut self.request) {
+            (Err(error), request) => *request = Err(bad_name("tenant")(error)),
+            (Ok(new), Ok(PostSignal { to: Receiver::Holder { tenant, .. }, .. })) => *tenant = new,
+            _ => {}
+        }
+        self
+    }
+
+    /// Sets the id of the signal, such as the id of a webhook's event: 1 to 256 bytes without control
+    /// characters.
+    ///
+    /// Of the signals with the same job, name and id, only the first is delivered. Sending the others
+    /// succeeds, by the job's id even after the job has finished.
+    #[doc(alias = "idempotency_key")]
+    pub fn id(self, id: impl AsRef<str>) -> Self {
+        let request = self.request.map(|it| PostSignal { id: id.as_ref().into(), ..it });
+        Self { request, has_own_id: true }
+    }
+
+    /// Sets the id, unless the caller has.
+    #[doc(hidden)]
+    pub fn or_id(self, id: &str) -> Self {
+        if self.has_own_id { self } else { self.id(id) }
+    }
+
+    /// Validates the request, and returns it in the form that stores take.
+    #[doc(hidden)]
+    pub fn into_post(self) -> Result<PostSignal, SignalError> {
+        let post = self.request?;
+        let (bytes, id) = (post.payload.len(), &post.id);
+        Err(SignalError::Invalid(match &post.to {
+            _ if bytes > SIGNAL_BYTES_MAX => format!(
+                "the signal has {bytes} bytes as JSON, at most {SIGNAL_BYTES_MAX} are allowed; store \
+                 large data elsewhere and send a reference to it"
+            ),
+            _ if !(1..=KEY_BYTES_MAX).contains(&id.len()) || id.contains(char::is_control) => {
+                format!(
+                    "the signal's id is invalid; use 1 to {KEY_BYTES_MAX} bytes without control characters"
+                )
+            }
+            Receiver::Holder { unique, .. }
+                if unique.len() > KEY_BYTES_MAX || unique.contains('\0') =>
+            {
+                format!("the unique key is invalid; use at most {KEY_BYTES_MAX} bytes without NUL")
+            }
+            _ => return Ok(post),
+        }))
+    }
+}
+
+/// The JSON form of a signal, which the HTTP API and the SQLite inbox read.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub struct SignalJson {
+    signal: String,
+    payload: Option<Box<RawValue>>,
+    id: Option<String>,
+    job: Option<JobId>,
+    handler: Option<HandlerName>,
+    unique: Option<String>,
+    tenant: Option<Tenant>,
+}
+
+impl From<SignalJson> for SendSignal {
+    fn from(it: SignalJson) -> Self {
+        let to = match (it.job, it.handler, it.unique, it.tenant) {
+            (Some(job), None, None, None) => Ok(Receiver::Job { job }),
+            (None, Some(handler), Some(unique), tenant) => {
+                let tenant = tenant.unwrap_or_else(Tenant::default_tenant);
+                Ok(Receiver::Holder { handler, tenant, unique: unique.into() })
+            }
+            _ => Err(SignalError::Invalid("give either `job`, or `handler` and `unique`".into())),
+        };
+        it.id.iter().fold(Self::untyped(to, &it.signal, &it.payload), Self::id)
+    }
+}
+
+/// Reads a row of the SQLite inbox, if it has the field `signal`.
+pub fn read_signal(text: &[u8]) -> Option<Result<PostSignal, String>> {
+    let fields: std::collections::BTreeMap<String, IgnoredAny> =
+        serde_json::from_slice(text).ok()?;
+    fields.contains_key("signal").then(|| {
+        let json: SignalJson = serde_json::from_slice(text).map_err(|e| e.to_string())?;
+        SendSignal::from(json).into_post().map_err(|e| e.to_string())
+    })
+}
+
+/// A SQL statement with one text parameter, which sends a signal in the transaction that executes it.
+///
+/// If the job is unknown or has finished, PostgreSQL fails the statement. SQLite finds that out after
+/// the commit, and keeps the signal as a dead job of the handler `(invalid)`.
+#[derive(Clone, Debug)]
+pub struct SignalStatement {
+    sql: String,
+    parameter: String,
+}
+
+impl SignalStatement {
+    /// Creates the statement for the SQLite file of the nodes.
+    ///
+    /// # Errors
+    /// Returns [`SignalError::Invalid`] if the request is invalid.
+    pub fn sqlite(signal: SendSignal) -> Result<Self, SignalError> {
+        #[derive(Serialize)]
+        struct Row<'a> {
+            #[serde(flatten)]
+            to: Receiver,
+            signal: SignalName,
+            id: &'a str,
+            payload: &'a RawValue,
+        }
+
+        let PostSignal { to, signal, id, payload } = signal.into_post()?;
+        let payload = serde_json::from_str(&payload).map_err(|e| not_json(&e))?;
+        let row = Row { to, signal, id: &id, payload };
+        Self::new("INSERT INTO meshwork_inbox (job) VALUES (?1)".into(), &row)
+    }
+
+    /// Creates the statement for the PostgreSQL database of the nodes, whose schema is usually `meshwork`.
+    ///
+    /// # Errors
+    /// Returns [`SignalError::Invalid`] if the request is invalid.
+    pub fn postgres(signal: SendSignal, schema: &str) -> Result<Self, SignalError> {
+        let sql = format!(
+            r#"SELECT "{}".signal(job, signal, payload, id, handler, "unique", tenant)::text AS job
+            FROM json_to_record($1::text::json)
+                u(job uuid, signal text, payload text, id text, handler text, "unique" text, tenant text)"#,
+            schema.replace('"', "\"\"")
+        );
+        Self::new(sql, &signal.into_post()?)
+    }
+
+    fn new(sql: String, parameter: &impl Serialize) -> Result<Self, SignalError> {
+        Ok(Self { sql, parameter: serde_json::to_string(parameter).map_err(|e| not_json(&e))? })
+    }
+
+    /// Returns the text of the statement, which contains no user data.
+    pub fn sql(&self) -> String {
+        self.sql.clone()
+    }
+
+    /// Returns the value to bind to the statement's parameter, as text.
+    pub fn parameter(&self) -> &str {
+        &self.parameter
+    }
+}
+
+fn not_json(error: &serde_json::Error) -> SignalError {
+    SignalError::Invalid(format!("the signal cannot be serialized as JSON: {error}"))
+}

@@ -1,0 +1,106 @@
+//! Sends concurrent steps and signals in one round trip.
+
+use std::time::Duration;
+
+use meshwork_protocol::store::mailbox::{PostSignal, Source, Tie};
+use meshwork_protocol::store::{Request, SaveStep, StepValue, StoreError, StoreResult};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use uuid::Uuid;
+
+use super::exchange::{AddedJobs, to_json};
+use super::link::Link;
+use super::requests::Pending;
+use super::rows::{millis, number, saturated, uuid};
+use super::session::{Access, Session, Tries};
+use super::step::step;
+
+/// A request to `meshwork.post` as JSON, and the function that answers its caller.
+pub(super) struct Post {
+    json: String,
+    pub(super) answer: Box<dyn FnOnce(StoreResult<String>) + Send>,
+}
+
+#[derive(Serialize)]
+struct StepRow<'a> {
+    job: Uuid,
+    token: i64,
+    name: &'a str,
+    result: Option<&'a str>,
+    sleep_ms: Option<i64>,
+    awaits: Option<String>,
+    room: Option<usize>,
+    renews_attempts: bool,
+    tie: Option<Tie>,
+    #[serde(flatten)]
+    jobs: Option<AddedJobs<'a>>,
+}
+
+impl Post {
+    pub(super) fn new<R>(json: String, asked: Pending<R>) -> Self
+    where
+        R: Request<Response: DeserializeOwned>,
+    {
+        let unreadable = |error| StoreError::Failed(format!("a reply cannot be read: {error}"));
+        let read = move |json: String| serde_json::from_str(&json).map_err(unreadable);
+        Self { json, answer: Box::new(move |reply| asked.answer(reply.and_then(read))) }
+    }
+
+    /// Returns the size of the request, in the units of a commit.
+    pub(super) fn units(&self) -> usize {
+        1 + self.json.len() / 1_024
+    }
+}
+
+impl From<Pending<SaveStep>> for Post {
+    fn from(asked: Pending<SaveStep>) -> Self {
+        let SaveStep { claim, name, value, jobs, tie, renews_attempts } = &asked.request;
+        let (awaits, room) = match value {
+            StepValue::Wait { sources, room, .. } => (Some(Source::join(sources)), Some(*room)),
+            _ => (None, None),
+        };
+        let tie = (!jobs.is_empty()).then_some(*tie);
+        let row = StepRow {
+            job: uuid(&claim.job),
+            token: number(claim.token.0),
+            name,
+            result: value.result(),
+            sleep_ms: value.sleep_ms().map(saturated),
+            awaits,
+            room,
+            renews_attempts: *renews_attempts,
+            tie,
+            jobs: tie.map(|tie| AddedJobs::new(jobs, tie != Tie::Undo)),
+        };
+        Self::new(to_json(&row), asked)
+    }
+}
+
+impl From<Pending<PostSignal>> for Post {
+    fn from(asked: Pending<PostSignal>) -> Self {
+        Self::new(to_json(&asked.request), asked)
+    }
+}
+
+/// Executes and answers `posts`, in their order.
+pub(super) async fn send(session: &mut Session, posts: Vec<Post>, lock_wait: Duration) {
+    let mut batches = vec![posts];
+    let lock_ms = i32::try_from(millis(lock_wait)).unwrap_or(i32::MAX);
+    while let Some(batch) = batches.pop().filter(|batch| !batch.is_empty()) {
+        let requests: Vec<&str> = batch.iter().map(|post| &*post.json).collect();
+        let requests = format!("[{}]", requests.join(","));
+        let call = async |link: &Link, _| {
+            let epoch = link.database.epoch();
+            let call = step!("SELECT meshwork.post($1, $2, $3)", epoch, lock_ms, &*requests);
+            Ok(link.call(call).await?.try_get::<_, Vec<String>>(0)?)
+        };
+        match session.run(&mut Tries::new(Access::Idempotent, session.deadline()), call).await {
+            Ok(replies) => batch.into_iter().zip(replies).for_each(|(it, to)| (it.answer)(Ok(to))),
+            // The fault may lie with one request, which must not fail the others.
+            Err(StoreError::Unusable(_)) if batch.len() > 1 => {
+                batches.extend(batch.into_iter().rev().map(|post| vec![post]));
+            }
+            Err(error) => batch.into_iter().for_each(|post| (post.answer)(Err(error.clone()))),
+        }
+    }
+}

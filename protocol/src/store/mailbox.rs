@@ -1,0 +1,277 @@
+//! The mailbox of a job: its signals, its children and its compensations.
+//!
+//! Each entry belongs to a [`Source`]. A *wait* is a [step](super::steps) that lists sources. A signal
+//! source is *ready* once it has an unread signal, and a source of children once all have finished.
+//!
+//! - Only the job's owner answers a wait, by *polling* it with a fenced write. That write takes the
+//!   source that was ready [first](first_ready), or else stores the timeout. Nothing else reads a signal,
+//!   so a wait that the handler no longer reaches consumes none.
+//! - A snoozed job becomes due when a wait that its last attempt polled has a ready source. Stores
+//!   check this when an entry arrives and when the job snoozes, so no arrival is missed.
+//! - A child's first outcome is copied to its entry, so the child can be deleted at any time.
+//! - The end of a job decides about its children and compensations, by [`Parting`].
+//!
+//! A mailbox is deleted with its job.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::requests::{NewJob, Request};
+use crate::id::{HandlerName, JobId, SignalName, Tenant};
+use crate::job::{JobState, Prerequisite, Recorded};
+
+/// The result of a wait whose deadline has passed.
+pub const TIMED_OUT: &str = "null";
+
+/// A part of a mailbox, in its stored form: `signal NAME`, `children STEP` or `undo STEP`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Source(pub String);
+
+impl Source {
+    /// Returns the source of the signals called `name`.
+    pub fn signal(name: &SignalName) -> Self {
+        Self(format!("signal {name}"))
+    }
+
+    /// Returns the source of the jobs that `step` has tied to its own job.
+    pub fn of_step(step: &str, tie: Tie) -> Self {
+        Self(format!("{} {step}", if tie == Tie::Undo { "undo" } else { "children" }))
+    }
+
+    /// Returns the name of the signal, if this is the source of one.
+    pub fn signal_name(&self) -> Option<&str> {
+        self.0.strip_prefix("signal ")
+    }
+
+    /// Returns the stored form of a list, which has one source per line.
+    pub fn join(sources: &[Self]) -> String {
+        sources.iter().map(|source| &*source.0).collect::<Vec<_>>().join("\n")
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0.split_once(' ') {
+            Some(("signal", name)) => write!(f, "the signal `{name}`"),
+            Some(("children", step)) => write!(f, "the children of `{step}`"),
+            _ => write!(f, "the compensation of `{}`", self.0.trim_start_matches("undo ")),
+        }
+    }
+}
+
+/// How the jobs of a step are tied to the job that stores it. They have no unique key, debounce key or
+/// prerequisites.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Tie {
+    /// They are inserted with the step, and are cancelled with their parent.
+    #[default]
+    Attached,
+    /// They are inserted with the step, and outlive their parent.
+    Detached,
+    /// The step has one job, which is inserted if the parent dies or is cancelled.
+    Undo,
+}
+
+/// What the end of a job does to the jobs that are tied to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Parting {
+    /// Children go on, and compensations are dropped. A dead job can be retried, and finds its children.
+    Leave,
+    /// Attached children are cancelled, and then the compensations run, as a [`chain`].
+    Unwind,
+}
+
+impl Parting {
+    /// Decides for a job that has finished in `state`.
+    pub fn of(state: JobState, has_compensations: bool) -> Self {
+        match state {
+            JobState::Cancelled => Self::Unwind,
+            JobState::Dead if has_compensations => Self::Unwind,
+            _ => Self::Leave,
+        }
+    }
+}
+
+/// Returns the jobs to insert for `compensations`, which are in the order of their steps.
+///
+/// The last one runs first, after the children that are still `running`. Each further one waits for the
+/// end of the one before, so a compensation that dies does not block the others.
+pub fn chain(mut compensations: Vec<NewJob>, running: &[JobId], now_ms: u64) -> Vec<NewJob> {
+    compensations.reverse();
+    let mut before = running.to_vec();
+    for job in &mut compensations {
+        let spec = Arc::make_mut(&mut job.spec);
+        let after = before.iter().map(|&job| Prerequisite { job, must_succeed: false });
+        spec.terms.after = (!before.is_empty()).then(|| after.collect());
+        spec.enqueued_ms = now_ms;
+        before = vec![spec.id];
+    }
+    compensations
+}
+
+/// Returns the source that answers a wait, given when each became ready. It is the earliest that met
+/// the deadline, and among equals the first in the list.
+pub fn first_ready<S>(
+    sources: impl IntoIterator<Item = (S, Option<u64>)>,
+    deadline_ms: Option<u64>,
+) -> Option<S> {
+    let ready = sources.into_iter().filter_map(|(source, at_ms)| Some((source, at_ms?)));
+    let in_time = ready.filter(|(_, at_ms)| deadline_ms.is_none_or(|deadline| *at_ms <= deadline));
+    in_time.min_by_key(|(_, at_ms)| *at_ms).map(|(source, _)| source)
+}
+
+/// The result of a wait that has not timed out.
+#[derive(Debug, Deserialize)]
+pub struct Arrival<'a> {
+    /// The source that was ready first.
+    pub source: Source,
+    /// The payload of one signal, or the [outcomes](outcome_json) of the children in their order.
+    #[serde(borrow)]
+    pub values: Vec<&'a RawValue>,
+}
+
+impl Arrival<'_> {
+    /// Returns the JSON text of an arrival, from that of its values.
+    pub fn json(source: &Source, values: &[Arc<str>]) -> Arc<str> {
+        format!(r#"{{"source":{},"values":[{}]}}"#, quoted(&source.0), values.join(",")).into()
+    }
+}
+
+fn quoted(text: &str) -> serde_json::Value {
+    text.into()
+}
+
+/// Returns the form in which a mailbox keeps the outcome of a child.
+pub fn outcome_json(outcome: &Recorded) -> Arc<str> {
+    let failed = |name, error, attempts| {
+        format!(r#"{{"{name}":{{"error":{},"attempts":{attempts}}}}}"#, quoted(error))
+    };
+    Arc::from(match outcome {
+        Recorded::Succeeded(result) => format!(r#"{{"succeeded":{result}}}"#),
+        Recorded::Dead { error, attempts } => failed("dead", error, attempts),
+        Recorded::Interrupted { error, attempts } => failed("interrupted", error, attempts),
+        Recorded::Expired => r#""expired""#.into(),
+        Recorded::Cancelled | Recorded::DependencyFailed => r#""cancelled""#.into(),
+    })
+}
+
+/// Reads what [`outcome_json`] has written.
+///
+/// # Errors
+/// Returns an error for any other text.
+pub fn read_outcome(json: &str) -> serde_json::Result<Recorded> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    enum Stored {
+        Succeeded(Box<RawValue>),
+        Dead { error: String, attempts: u32 },
+        Interrupted { error: String, attempts: u32 },
+        Expired,
+        Cancelled,
+    }
+
+    Ok(match serde_json::from_str(json)? {
+        Stored::Succeeded(result) => Recorded::Succeeded(result.get().into()),
+        Stored::Dead { error, attempts } => Recorded::Dead { error, attempts },
+        Stored::Interrupted { error, attempts } => Recorded::Interrupted { error, attempts },
+        Stored::Expired => Recorded::Expired,
+        Stored::Cancelled => Recorded::Cancelled,
+    })
+}
+
+/// The job that a signal is sent to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+#[allow(missing_docs, reason = "the fields are named like the job's options")]
+pub enum Receiver {
+    /// The job with this id.
+    Job { job: JobId },
+    /// The unfinished job that holds this unique key.
+    Holder { handler: HandlerName, tenant: Tenant, unique: Arc<str> },
+}
+
+impl fmt::Display for Receiver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Job { job } => write!(f, "job {job}"),
+            Self::Holder { handler, tenant, unique } => write!(
+                f,
+                "unfinished `{handler}` job of tenant `{tenant}` with the unique key {unique:?}"
+            ),
+        }
+    }
+}
+
+/// Adds a signal to the mailbox of an unfinished job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PostSignal {
+    /// The job.
+    #[serde(flatten)]
+    pub to: Receiver,
+    /// The name of the signal.
+    pub signal: SignalName,
+    /// Identifies the signal among those of its name and job, which makes the request idempotent.
+    pub id: Arc<str>,
+    /// JSON text.
+    pub payload: Arc<str>,
+}
+
+impl Request for PostSignal {
+    type Response = Posted;
+}
+
+/// What a store has done with a signal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Posted {
+    /// The signal is in the mailbox of this job. If it was there before, the job may have finished.
+    Stored(JobId),
+    /// The store has no such job.
+    Unknown,
+    /// This job has finished.
+    Finished(JobId),
+    /// This job has [too many](super::limits::UNREAD_SIGNALS_MAX) unread signals.
+    Full(JobId),
+}
+
+/// Lists up to [`LISTED_MAIL_MAX`](super::limits::LISTED_MAIL_MAX) entries of a job's mailbox.
+#[derive(Clone, Debug)]
+pub struct ReadMailbox {
+    /// The job.
+    pub job: JobId,
+}
+
+impl Request for ReadMailbox {
+    /// The pending entries and then the others, each oldest first.
+    type Response = Vec<MailRecord>;
+}
+
+/// An entry of a mailbox, without its payload.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct MailRecord {
+    /// The source that the entry belongs to.
+    pub source: Source,
+    /// The id of the signal, the child or the compensation.
+    pub id: String,
+    /// When the entry was added, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// Whether the signal is unread, the child unfinished, or the compensation not enqueued.
+    pub pending: bool,
+}
+
+impl MailRecord {
+    /// Returns the word for [`pending`](Self::pending) that suits the kind of entry.
+    pub fn status(&self) -> &'static str {
+        let (pending, done) = match self.source.0.split_once(' ') {
+            Some(("signal", _)) => ("unread", "received"),
+            Some(("children", _)) => ("unfinished", "finished"),
+            _ => ("registered", "enqueued"),
+        };
+        if self.pending { pending } else { done }
+    }
+}

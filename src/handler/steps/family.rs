@@ -1,0 +1,243 @@
+//! The methods of `JobContext` that start children and register compensations.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use meshwork_actors::request::enqueue::{Enqueue, Job, Ticket};
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::jobs::steps::Journal;
+use meshwork_protocol::store::NewJob;
+use meshwork_protocol::store::limits::{CHILDREN_BYTES_MAX, CHILDREN_MAX};
+use meshwork_protocol::store::mailbox::{Source, Tie};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::running::{Reached, count_children, decode, reach};
+use super::scope::Scope;
+use crate::handler::{JobContext, JobError};
+
+/// The children that one step has started. Await them with [`JobContext::outcomes`].
+pub struct Children<J: Job> {
+    pub(super) source: Source,
+    parent: JobId,
+    count: usize,
+    job: PhantomData<fn() -> J>,
+}
+
+/// A child of the current job. Await it with [`JobContext::outcome`].
+pub struct Child<J: Job>(pub(super) Children<J>);
+
+impl<J: Job> Children<J> {
+    /// Returns the number of children.
+    pub fn len(&self) -> usize {
+        self.count
+    }
+
+    /// Returns `true` if the step has started no child.
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Iterates over the tickets of the children, by which you can signal or cancel them.
+    pub fn tickets(&self) -> impl Iterator<Item = Ticket<J>> {
+        (0..self.count).map(|nth| Ticket::of(tied_id(self.parent, &self.source, nth)))
+    }
+}
+
+impl<J: Job> Child<J> {
+    /// Returns the ticket of the child, by which you can signal or cancel it.
+    pub fn ticket(&self) -> Ticket<J> {
+        Ticket::of(tied_id(self.0.parent, &self.0.source, 0))
+    }
+}
+
+impl<J: Job> fmt::Debug for Children<J> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.tickets()).finish()
+    }
+}
+
+impl<J: Job> fmt::Debug for Child<J> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.ticket().fmt(f)
+    }
+}
+
+fn tied_id(parent: JobId, Source(source): &Source, nth: usize) -> JobId {
+    parent.child(&format!("\n{source}\n{nth}"))
+}
+
+impl JobContext {
+    /// Starts `job` as a child, in a [step](Self::step) with this `name`.
+    ///
+    /// The child and the step are stored together, so no later attempt starts it again. The child gets a
+    /// derived id, and inherits the tenant, the metadata and the trace of this job. It is cancelled if
+    /// this job is, or if this job dies and has [compensations](Self::compensate). Otherwise it goes on
+    /// after this job has finished.
+    ///
+    /// # Errors
+    /// Returns a permanent error if `job` is invalid, or has a unique key, a debounce key, prerequisites
+    /// or this job's serial key. So it does if this job is debounced or would have over 10,000 children.
+    /// Also fails for the same reasons as [`step`](Self::step).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)]
+    /// # struct Invoice(u64);
+    /// # impl Job for Invoice { const NAME: &'static str = "invoice"; type Output = String; }
+    /// # async fn order(cx: JobContext) -> Result<String, JobError> {
+    /// let invoice = cx.start_child("invoice", Enqueue::new(&Invoice(7))).await?;
+    /// cx.outcome("invoiced", &invoice).await?.into_result().map_err(JobError::permanent)
+    /// # }
+    /// ```
+    pub async fn start_child<J: Job>(
+        &self,
+        name: &str,
+        job: Enqueue<J>,
+    ) -> Result<Child<J>, JobError> {
+        self.start(name, [job], Tie::Attached).await.map(Child)
+    }
+
+    /// Like [`start_child`](Self::start_child), but the child is not cancelled with this job.
+    ///
+    /// # Errors
+    /// Fails for the same reasons as `start_child`.
+    pub async fn start_detached<J: Job>(
+        &self,
+        name: &str,
+        job: Enqueue<J>,
+    ) -> Result<Child<J>, JobError> {
+        self.start(name, [job], Tie::Detached).await.map(Child)
+    }
+
+    /// Starts many [children](Self::start_child) in one step, all or none.
+    ///
+    /// # Errors
+    /// Fails for the same reasons as `start_child`, and if their arguments exceed 16 MiB together.
+    #[doc(alias = "fan_out")]
+    pub async fn start_children<J: Job>(
+        &self,
+        name: &str,
+        jobs: impl IntoIterator<Item = Enqueue<J>>,
+    ) -> Result<Children<J>, JobError> {
+        self.start(name, jobs, Tie::Attached).await
+    }
+
+    async fn start<J: Job>(
+        &self,
+        name: &str,
+        jobs: impl IntoIterator<Item = Enqueue<J>>,
+        tie: Tie,
+    ) -> Result<Children<J>, JobError> {
+        #[derive(Serialize, serde::Deserialize)]
+        struct Started {
+            children: usize,
+        }
+
+        let Started { children: count } = match reach(self, name, Journal::begin).await? {
+            Reached::Stored(json) => {
+                let started: Started = decode(self, name, &json)?;
+                count_children(self, name, started.children)?;
+                started
+            }
+            Reached::New(running) => {
+                let jobs = self.tie(name, jobs.into_iter().take(CHILDREN_MAX + 1), tie)?;
+                count_children(self, name, jobs.len())?;
+                running.save(&Started { children: jobs.len() }, jobs, tie).await?
+            }
+        };
+        Ok(Children {
+            source: Source::of_step(name, tie),
+            parent: self.id(),
+            count,
+            job: PhantomData,
+        })
+    }
+
+    /// Registers a job that is enqueued if this job dies or is cancelled, as a step with this `name`.
+    ///
+    /// The store enqueues the compensations, so they also run after a crash, and if the job is cancelled
+    /// while it waits. They run one at a time, last registered first, after the cancelled children have
+    /// stopped. One that dies does not block the others. From then on, this job cannot be retried.
+    ///
+    /// Register the compensation **before** the step that it undoes, and let it do nothing if that step
+    /// has had no effect. Only then does it cover a crash between the effect and the step's checkpoint.
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`start_child`](Self::start_child), except that `undo` may have
+    /// this job's serial key.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)]
+    /// # struct Refund(u64);
+    /// # impl Job for Refund { const NAME: &'static str = "refund"; type Output = (); }
+    /// # async fn charge(order: u64) -> Result<(), JobError> { Ok(()) }
+    /// # async fn checkout(order: u64, cx: JobContext) -> Result<(), JobError> {
+    /// cx.compensate("refund", Enqueue::new(&Refund(order))).await?;
+    /// cx.step("charge", charge(order)).await?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "saga", alias = "rollback")]
+    pub async fn compensate<J: Job>(&self, name: &str, undo: Enqueue<J>) -> Result<(), JobError> {
+        self.step_with_undo(name, async { Ok(()) }, |()| undo).await
+    }
+
+    /// Runs a [step](Self::step), and stores a [compensation](Self::compensate) together with its result.
+    ///
+    /// Use this if the compensation needs the result. It does not cover an effect of `work` whose
+    /// checkpoint was never stored.
+    ///
+    /// # Errors
+    /// Fails for the same reasons as `step` and `compensate`.
+    pub async fn step_with_undo<T: Serialize + DeserializeOwned, J: Job>(
+        &self,
+        name: &str,
+        work: impl Future<Output = Result<T, JobError>>,
+        undo: impl FnOnce(&T) -> Enqueue<J>,
+    ) -> Result<T, JobError> {
+        // A job that can have no compensation is refused before the work has any effect.
+        self.tie::<J>(name, [], Tie::Undo)?;
+        let running = match reach(self, name, Journal::begin).await? {
+            Reached::Stored(json) => return decode(self, name, &json),
+            Reached::New(running) => running,
+        };
+        let value = Scope::of_step(self, name).enter(work).await?;
+        running.save(&value, self.tie(name, [undo(&value)], Tie::Undo)?, Tie::Undo).await
+    }
+
+    /// Validates and places the jobs of a step.
+    fn tie<J: Job>(
+        &self,
+        name: &str,
+        jobs: impl IntoIterator<Item = Enqueue<J>>,
+        tie: Tie,
+    ) -> Result<Vec<NewJob>, JobError> {
+        let (own, source, mut bytes) = (&self.0.job.spec, Source::of_step(name, tie), 0);
+        let refuse =
+            |problem: &str| JobError::permanent(format!("cannot store {source}: {problem}"));
+        if own.terms.debounce.is_some() {
+            return Err(refuse("a newer job could replace this one; remove its debounce key"));
+        }
+        let place = |(nth, job): (usize, Enqueue<J>)| {
+            let job = job.into_child(tied_id(own.id, &source, nth), &own.tenant);
+            let job =
+                self.place(job.descend_from(&own.terms).into_untyped()).map_err(|e| refuse(&e))?;
+            bytes += job.spec.arguments.len();
+            let is_behind =
+                (&job.spec.tenant, &job.spec.terms.serial) == (&own.tenant, &own.terms.serial);
+            if is_behind && own.terms.serial.is_some() && tie != Tie::Undo {
+                Err(refuse("a child with its parent's serial key cannot start; use another key"))
+            } else if bytes > CHILDREN_BYTES_MAX {
+                Err(refuse("their arguments exceed 16 MiB; start them in several steps"))
+            } else {
+                Ok(job)
+            }
+        };
+        jobs.into_iter().enumerate().map(place).collect()
+    }
+}

@@ -1,0 +1,223 @@
+//! Signals, waits, children and compensations.
+
+use std::time::Duration;
+
+use meshwork_protocol::id::{JobId, Owner, Tenant};
+use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Terms};
+use meshwork_protocol::metadata::Metadata;
+use meshwork_protocol::store::mailbox::{PostSignal, Posted, ReadMailbox, Receiver, Tie};
+use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::*;
+
+use super::fixtures::*;
+use crate::stores::*;
+
+const MS: Duration = Duration::from_millis(1);
+
+/// Registers a node that runs the job 1.
+async fn running(t: &Subject) -> Owner {
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, vec![NewJob { start: true, ..claimed(1, &a) }]).await;
+    a
+}
+
+async fn send(t: &Subject, name: &str, n: u64) -> Posted {
+    ask(&t.store, signal(1, name, n)).await.unwrap()
+}
+
+async fn poll(t: &Subject, claim: Claim, name: &str, sources: &[&str], ms: Option<u64>) -> Saved {
+    ask(&t.store, SaveStep::new(claim, name, wait(sources, ms, 1_000))).await.unwrap()
+}
+
+fn answered(source: &str, values: &str) -> Saved {
+    Saved::Answered(format!(r#"{{"source":"{source}","values":[{values}]}}"#).into())
+}
+
+async fn tie(t: &Subject, claim: Claim, name: &str, tie: Tie, jobs: Vec<JobSpec>) -> Saved {
+    let jobs = jobs.into_iter().map(|job| unclaimed(job, "a")).collect();
+    let step = SaveStep::new(claim, name, StepValue::Result("0".into()));
+    ask(&t.store, SaveStep { jobs, tie, ..step }).await.unwrap()
+}
+
+async fn snooze(t: &Subject, claim: Claim) {
+    let disposition = Disposition::Snoozed { delay: 1_000_000 * MS, reason: "waits".into() };
+    assert_eq!(finish(&t.store, vec![Ended { claim, disposition }]).await, [true]);
+}
+
+/// Starts all due jobs.
+async fn run(t: &Subject, owner: &Owner) -> Vec<JobId> {
+    let jobs = claim_due(&t.store, owner, 99).await;
+    start(&t.store, owner, jobs.iter().map(ClaimedJob::claim).collect()).await;
+    jobs.iter().map(|job| job.spec.id).collect()
+}
+
+async fn pending(t: &Subject) -> Vec<String> {
+    let mail = ask(&t.store, ReadMailbox { job: id(1) }).await.unwrap().into_iter();
+    mail.filter(|it| it.pending).map(|it| format!("{} {}", it.source.0, it.id)).collect()
+}
+
+pub(super) async fn early_signals_are_kept_in_order_and_repeats_are_delivered_once(t: Subject) {
+    running(&t).await;
+    for n in [7, 3, 7] {
+        assert_eq!(send(&t, "paid", n).await, Posted::Stored(id(1)));
+    }
+    let receive = |name| poll(&t, claim(1, 1), name, &["signal paid"], None);
+    assert_eq!(poll(&t, claim(1, 9), "stale", &["signal paid"], None).await, Saved::NotOwner);
+    for _ in 0..2 {
+        assert_eq!(receive("first").await, answered("signal paid", "7"));
+    }
+    send(&t, "paid", 7).await;
+    assert_eq!(receive("second").await, answered("signal paid", "3"));
+    assert_eq!(receive("third").await, Saved::Waiting(None));
+}
+
+pub(super) async fn a_signal_wakes_its_job_whether_it_arrives_before_or_after_the_snooze(
+    t: Subject,
+) {
+    let a = running(&t).await;
+    poll(&t, claim(1, 1), "first", &["signal a"], None).await;
+    send(&t, "a", 1).await;
+    snooze(&t, claim(1, 1)).await;
+    assert_eq!(run(&t, &a).await, [id(1)]);
+
+    // This attempt does not reach the first wait, which must then neither wake the job nor consume.
+    poll(&t, claim(1, 2), "second", &["signal b"], None).await;
+    snooze(&t, claim(1, 2)).await;
+    send(&t, "a", 2).await;
+    assert_eq!(run(&t, &a).await, []);
+    send(&t, "b", 3).await;
+    assert_eq!(run(&t, &a).await, [id(1)]);
+    assert_eq!(pending(&t).await, ["signal a 1", "signal a 2", "signal b 3"]);
+}
+
+pub(super) async fn the_earliest_source_that_meets_the_deadline_wins_and_losers_stay(t: Subject) {
+    running(&t).await;
+    let both = |name, ms| poll(&t, claim(1, 1), name, &["signal a", "signal b"], Some(ms));
+    assert_eq!(both("short", 9).await, Saved::Waiting(Some(9)));
+    assert_eq!(both("exact", 10).await, Saved::Waiting(Some(10)));
+    t.clock.advance(4 * MS);
+    assert_eq!(both("exact", 500).await, Saved::Waiting(Some(6)));
+    t.clock.advance(6 * MS);
+    send(&t, "b", 1).await;
+    t.clock.advance(MS);
+    send(&t, "a", 2).await;
+    send(&t, "b", 3).await;
+    t.clock.advance(900 * MS);
+    for _ in 0..2 {
+        assert_eq!(both("short", 9).await, Saved::Answered("null".into()));
+        assert_eq!(both("exact", 10).await, answered("signal b", "1"));
+    }
+    assert_eq!(both("tie", 0).await, answered("signal a", "2"));
+    let cramped = SaveStep::new(claim(1, 1), "cramped", wait(&["signal b"], None, 0));
+    assert_eq!(ask(&t.store, cramped).await, Ok(Saved::TooLarge));
+    assert_eq!(pending(&t).await, ["signal b 3"]);
+}
+
+pub(super) async fn signals_are_refused_by_unknown_full_and_finished_jobs(t: Subject) {
+    assert_eq!(send(&t, "a", 0).await, Posted::Unknown);
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, vec![unclaimed(unique(1, "k"), "a")]).await;
+    let by_key = async |tenant: &str| {
+        let (tenant, unique) = (Tenant::new(tenant).unwrap(), "k".into());
+        let to = Receiver::Holder { handler: handler("digest"), tenant, unique };
+        ask(&t.store, PostSignal { to, ..signal(9, "a", 0) }).await.unwrap()
+    };
+    assert_eq!(
+        (by_key("other").await, by_key("default").await),
+        (Posted::Unknown, Posted::Stored(id(1)))
+    );
+    let rest = (1..limits::UNREAD_SIGNALS_MAX as u64).map(|n| t.store.call(signal(1, "b", n)));
+    for sent in rest.collect::<Vec<_>>() {
+        assert_eq!(sent.await, Ok(Posted::Stored(id(1))));
+    }
+    assert_eq!(send(&t, "a", 1).await, Posted::Full(id(1)));
+    run(&t, &a).await;
+    finish(&t.store, vec![succeeded(1, 1)]).await;
+    assert_eq!(send(&t, "a", 1).await, Posted::Finished(id(1)));
+    assert_eq!(send(&t, "a", 0).await, Posted::Stored(id(1)), "a repeat still succeeds");
+    assert_eq!(by_key("default").await, Posted::Unknown);
+    assert_eq!(pending(&t).await.len(), limits::LISTED_MAIL_MAX);
+    ask(&t.store, Delete { jobs: vec![id(1)] }).await.unwrap();
+    insert(&t.store, &a, vec![claimed(1, &a)]).await;
+    assert!(pending(&t).await.is_empty());
+}
+
+pub(super) async fn the_last_child_wakes_its_parent_and_deleted_children_do_not_start_again(
+    t: Subject,
+) {
+    let a = running(&t).await;
+    let children = || vec![spec(2), serial(3, "s"), serial(4, "s"), expiring(5, at(0))];
+    tie(&t, claim(1, 1), "c", Tie::Attached, children()).await;
+    assert_eq!(poll(&t, claim(1, 1), "w", &["children c"], None).await, Saved::Waiting(None));
+    snooze(&t, claim(1, 1)).await;
+    assert_eq!(run(&t, &a).await, [id(2), id(3)]);
+    finish(&t.store, vec![succeeded(2, 1), ended(3, Disposition::Dead("n\"ö\n".into()))]).await;
+    assert_eq!(run(&t, &a).await, [id(4)]);
+    finish(&t.store, vec![ended(4, Disposition::Cancelled)]).await;
+    assert_eq!(ask(&t.store, Delete { jobs: (2..6).map(id).collect() }).await.unwrap().len(), 4);
+
+    assert_eq!(run(&t, &a).await, [id(1)]);
+    assert_eq!(tie(&t, claim(1, 2), "c", Tie::Attached, children()).await, Saved::Stored);
+    assert_eq!(run(&t, &a).await, []);
+    let all = r#"{"succeeded":2},{"dead":{"error":"n\"ö\n","attempts":1}},"cancelled","expired""#;
+    for name in ["w", "again"] {
+        assert_eq!(
+            poll(&t, claim(1, 2), name, &["children c"], None).await,
+            answered("children c", all)
+        );
+    }
+}
+
+pub(super) async fn cancelling_a_parent_cancels_its_attached_descendants(t: Subject) {
+    let a = running(&t).await;
+    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(2), spec(3)]).await;
+    run(&t, &a).await;
+    tie(&t, claim(1, 1), "d", Tie::Detached, vec![spec(4)]).await;
+    tie(&t, claim(2, 1), "c", Tie::Attached, vec![spec(5)]).await;
+    insert(&t.store, &a, vec![unclaimed(after(7, &[(5, true)]), "a")]).await;
+    snooze(&t, claim(1, 1)).await;
+    snooze(&t, claim(2, 1)).await;
+    cancel(&t, [1]).await;
+    for n in [2, 5, 7] {
+        assert_eq!(state(&t.store, n).await, JobState::Cancelled, "{n}");
+    }
+    assert_eq!(renew(&t.store, &a).await, Ok(vec![claim(3, 1)]));
+    assert_eq!(tie(&t, claim(3, 1), "late", Tie::Detached, vec![spec(6)]).await, Saved::Cancelled);
+    assert_eq!(run(&t, &a).await, [id(4)]);
+}
+
+pub(super) async fn compensations_run_in_reverse_after_the_children_have_stopped(t: Subject) {
+    let a = running(&t).await;
+    let metadata = Some(Metadata::new([("locale", "dé")]).unwrap());
+    let terms = Terms { metadata, serial: Some("s".into()), ..Terms::default() };
+    let first =
+        JobSpec { terms, priority: 3, arguments: r#"{"b": "\u0000", "a": 1.0}"#.into(), ..spec(2) };
+    tie(&t, claim(1, 1), "x", Tie::Undo, vec![first.clone()]).await;
+    tie(&t, claim(1, 1), "a", Tie::Undo, vec![spec(3)]).await;
+    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(4)]).await;
+    assert_eq!(run(&t, &a).await, [id(4)]);
+    finish(&t.store, vec![ended(1, Disposition::Dead("no".into()))]).await;
+    let refusals = ask(&t.store, CheckReplay { jobs: vec![id(1)] }).await;
+    assert_eq!(refusals, Ok(vec![(id(1), Refusal::Compensated)]));
+    ask(&t.store, Delete { jobs: vec![id(1)] }).await.unwrap();
+    assert_eq!(run(&t, &a).await, []);
+    finish(&t.store, vec![succeeded(4, 1)]).await;
+    assert_eq!(run(&t, &a).await, [id(3)]);
+    finish(&t.store, vec![ended(3, Disposition::Dead("no".into()))]).await;
+    assert_eq!(*claim_due(&t.store, &a, 9).await[0].spec, first);
+}
+
+pub(super) async fn only_a_crash_or_failure_with_compensations_unwinds_a_job(t: Subject) {
+    let a = running(&t).await;
+    let fragile = JobSpec { max_attempts: 1, ..spec(3) };
+    insert(&t.store, &a, vec![unclaimed(spec(2), "a"), unclaimed(fragile, "a")]).await;
+    run(&t, &a).await;
+    for (n, undo) in [(1, vec![spec(11)]), (2, vec![]), (3, vec![spec(13)])] {
+        tie(&t, claim(n, 1), "undo", Tie::Undo, undo).await;
+        tie(&t, claim(n, 1), "c", Tie::Attached, vec![spec(20 + n)]).await;
+    }
+    finish(&t.store, vec![succeeded(1, 1), ended(2, Disposition::Dead("no".into()))]).await;
+    let [restarted] = register(&t.store, ["a"]).await;
+    assert_eq!(run(&t, &restarted).await, [id(21), id(22), id(13)]);
+    assert_eq!(ask(&t.store, Replay { jobs: vec![id(2), id(3)] }).await, Ok(vec![id(2)]));
+}
