@@ -164,6 +164,7 @@ pub mod fair {
     pub use meshwork_protocol::fair::{Ledger, Usage};
 }
 mod client;
+mod durable;
 mod follow;
 mod handler;
 mod links;
@@ -182,9 +183,12 @@ pub mod web;
 mod wiring;
 
 pub use client::Client;
+pub use durable::actor::{DurableActor, DurableContext, Handles};
+pub use durable::calls::{CallError, StateError};
 pub use follow::JobUpdate;
 pub use handler::asynchronous::JobHandler;
 pub use handler::blocking::BlockingHandler;
+pub use handler::chunk::{Chunk, ChunkHandler, ChunkResult};
 pub use handler::hook::AttemptHook;
 pub use handler::middleware::{Middleware, Next};
 pub use handler::options::JobOptions;

@@ -89,6 +89,7 @@ fn run(command: Command) -> ExitCode {
         Command::Dead(args) => cli::jobs::dead::run(&args),
         Command::Retry(args) => cli::jobs::retry::run(&args),
         Command::Signal(args) => cli::jobs::signal::run_signal(&args),
+        Command::Actor(args) => cli::jobs::actor::run_actor(&args),
         Command::Cancel(args) => cli::jobs::change::run_cancel(&args),
         Command::Prune(args) => cli::jobs::change::run_prune(&args),
         Command::Limits(args) => cli::jobs::limits::run(&args),

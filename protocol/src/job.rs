@@ -318,6 +318,22 @@ impl ClaimedJob {
         !self.is_suspect && !self.spec.terms.at_most_once && self.spec.terms.expires.is_none()
     }
 
+    /// Whether the job may share a chunk that the executor gathers. A serial key forms its own chunks, and
+    /// a failed chunk may run a job twice.
+    pub fn may_be_gathered(&self) -> bool {
+        !self.is_suspect && !self.spec.terms.at_most_once && self.spec.terms.serial.is_none()
+    }
+
+    /// Whether the job gets a call of its own after a call with other jobs has ended with `shared`.
+    /// Another job may be at fault, so this one must not die of it.
+    pub fn needs_own_call(&self, shared: &AttemptEnd) -> bool {
+        match shared {
+            AttemptEnd::Retry { .. } => self.attempt >= self.spec.max_attempts,
+            AttemptEnd::Snoozed { .. } | AttemptEnd::NotStarted { .. } => false,
+            _ => true,
+        }
+    }
+
     /// Whether an offer to a thief can hold all of it.
     pub fn travels(&self) -> bool {
         !self.is_suspect && !self.has_steps && self.permit == Permit::None && self.spec.travels()
@@ -478,6 +494,13 @@ pub enum AttemptEnd {
     Cancelled,
     /// The attempt ended in this way after a step had renewed the job's attempts, so it counts as the first.
     Renewed(Box<AttemptEnd>),
+    /// The job has succeeded as the leader of a [turn](crate::store::turns), which is already committed.
+    Led {
+        /// The result of the leader.
+        result: Arc<str>,
+        /// The followers, each with its result and the time that it took.
+        followers: Vec<(Arc<ClaimedJob>, Arc<str>, Duration)>,
+    },
 }
 
 /// The next step for a job after an attempt has ended.
@@ -579,7 +602,9 @@ impl RetryPolicy {
         end: AttemptEnd,
     ) -> Disposition {
         let (error, after) = match end {
-            AttemptEnd::Succeeded(result) | AttemptEnd::Recorded(result) => {
+            AttemptEnd::Succeeded(result)
+            | AttemptEnd::Recorded(result)
+            | AttemptEnd::Led { result, .. } => {
                 return Disposition::Succeeded(result);
             }
             AttemptEnd::Permanent(error) => return Disposition::Dead(cut(error)),

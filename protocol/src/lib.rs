@@ -24,6 +24,7 @@
 pub mod activity;
 pub mod backoff;
 pub mod defaults;
+pub mod durable;
 pub mod ewma;
 pub mod fair;
 pub mod handlers;

@@ -92,6 +92,7 @@ pub(crate) enum Command {
     Retry(RetryArgs),
     Cancel(CancelArgs),
     Signal(crate::cli::jobs::signal::SignalArgs),
+    Actor(crate::cli::jobs::actor::ActorArgs),
     Prune(PruneArgs),
     Queues(QueuesArgs),
     Pause(PauseArgs),

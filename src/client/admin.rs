@@ -2,10 +2,10 @@
 
 use futures_util::stream::BoxStream;
 use meshwork_actors::admin::{Admin, LimitError, QueueError};
-use meshwork_actors::jobs::enqueue::{Job, Ticket};
+use meshwork_actors::jobs::enqueue::{Enqueue, Job, Ticket};
 use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::request::signal::{SendSignal, SignalError};
-use meshwork_protocol::id::{JobId, NodeId, QueueName};
+use meshwork_protocol::id::{JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::store::mesh_limits::{Limit, LimitStatus, LimitTarget};
 use meshwork_protocol::store::{
     BulkAction, Counts, JobDetails, JobQuery, JobRow, NodeStatus, QueueStatus, SearchCursor,
@@ -13,6 +13,8 @@ use meshwork_protocol::store::{
 };
 
 use super::Client;
+use crate::durable::actor::DurableActor;
+use crate::durable::calls::{CallError, StateError, may_await, state};
 use crate::follow::{JobUpdate, updates};
 
 /// Each of these methods has the semantics and the errors of the [`Mesh`](crate::Mesh) method with the
@@ -24,6 +26,22 @@ impl Client {
     /// Returns a [`SignalError`] if the signal is refused or the store fails.
     pub async fn signal(&self, signal: SendSignal) -> Result<JobId, SignalError> {
         self.admin()?.signal(signal).await
+    }
+
+    /// Enqueues a job and waits for its result, like [`Mesh::call`](crate::Mesh::call).
+    pub async fn call<J: Job>(&self, job: Enqueue<J>) -> Result<J::Output, CallError> {
+        may_await()?;
+        let ticket = self.enqueue(job).await?;
+        Ok(self.outcome(&ticket).await?.into_result()?)
+    }
+
+    /// Reads the state of a durable actor, like [`Mesh::actor_state`](crate::Mesh::actor_state).
+    pub async fn actor_state<A: DurableActor>(
+        &self,
+        tenant: &Tenant,
+        key: &str,
+    ) -> Result<Option<A>, StateError> {
+        state(self.admin()?, tenant, key).await
     }
 
     /// Follows a job, like [`Mesh::follow`](crate::Mesh::follow).

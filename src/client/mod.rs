@@ -189,6 +189,7 @@ impl Client {
         &self,
         job: JobId,
     ) -> Result<Outcome<T>, OutcomeError> {
+        crate::durable::calls::may_await()?;
         let (caller, recorded) = oneshot::channel();
         self.0.connection.awaits.send((job, caller)).await.map_err(|_| OutcomeError::Stopped)?;
         recorded.await.unwrap_or(Err(OutcomeError::Stopped))?.try_into()

@@ -95,7 +95,7 @@ impl JobContext {
 
     /// Validates and places a job that the store inserts as part of another write, which can neither
     /// refuse the job nor wait for another job's row.
-    pub(super) fn place(
+    pub(crate) fn place(
         &self,
         request: Result<UntypedEnqueue, EnqueueError>,
     ) -> Result<NewJob, String> {

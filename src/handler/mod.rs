@@ -4,6 +4,7 @@
 pub(crate) mod asynchronous;
 pub(crate) mod blocking;
 mod children;
+pub(crate) mod chunk;
 pub(crate) mod enqueuer;
 mod error;
 pub(crate) mod hook;

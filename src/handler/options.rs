@@ -7,6 +7,7 @@ use std::time::Duration;
 use meshwork_actors::jobs::enqueue::MAX_ATTEMPTS_DEFAULT;
 use meshwork_protocol::fair::{Limits, Rate};
 use meshwork_protocol::job::{JobSpec, RetryPolicy};
+use meshwork_protocol::jobs::executor::ChunkRule;
 
 /// The retry, timeout, concurrency and rate settings for one job type.
 ///
@@ -41,6 +42,7 @@ pub struct JobOptions {
     /// The handler enforces all timeouts itself, so the node enforces none.
     pub(crate) is_self_timed: bool,
     pub(crate) renews_attempts: bool,
+    pub(crate) chunk: ChunkRule,
 }
 
 /// The pause after an attempt, by its number.
@@ -66,6 +68,7 @@ impl Default for JobOptions {
             limits: Limits::default(),
             is_self_timed: false,
             renews_attempts: false,
+            chunk: ChunkRule { max_jobs: 100, max_wait: Duration::from_millis(100) },
         }
     }
 }
@@ -99,6 +102,17 @@ impl JobOptions {
     #[must_use]
     pub fn attempts_per_step(mut self) -> Self {
         self.renews_attempts = true;
+        self
+    }
+
+    /// Sets when a [batch handler](crate::MeshBuilder::job_chunked) is called: once a node has `max_jobs`
+    /// jobs of one tenant, or the first of them has waited there for `max_wait`.
+    ///
+    /// The limits are 1 to 1,024 jobs and 60 s, and the defaults are 100 jobs and 100 ms. A call also has at
+    /// most about 4 MiB of arguments. Other handlers ignore this option.
+    #[must_use]
+    pub fn chunk(mut self, max_jobs: usize, max_wait: Duration) -> Self {
+        self.chunk = ChunkRule { max_jobs, max_wait };
         self
     }
 

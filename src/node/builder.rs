@@ -91,7 +91,7 @@ pub struct MeshBuilder {
     pub(crate) config: Config,
     /// In place of the default.
     status_socket: Option<Option<PathBuf>>,
-    program: Program,
+    pub(super) program: Program,
     #[cfg(feature = "periodic")]
     periodic: Vec<Declaration>,
 }

@@ -18,6 +18,7 @@ pub mod commands;
 mod config;
 pub mod control;
 mod diagnose;
+mod durable;
 mod handle;
 mod lifecycle;
 mod overview;

@@ -188,6 +188,7 @@ pub(super) fn attempt(
         extensions,
         cancelled,
         steps,
+        seat: None,
     }
 }
 

@@ -3,10 +3,13 @@
 
 mod blocking;
 mod children;
+mod chunks;
 mod client;
 mod context;
 mod debounce;
+mod durable;
 mod embed;
+mod examples;
 mod fair_actor;
 mod groups;
 mod handlers;

@@ -10,25 +10,35 @@ use meshwork::{
     FirstOf, JobId, JobState, JobUpdate, MeshBuilder, Middleware, Next, SendSignal, Signal,
     SignalError,
 };
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::memory::MemoryStore;
+use meshwork_actors::store::messages::StoreHandle;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
-const HOUR: Duration = Duration::from_secs(3_600);
+pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<String>>>);
+pub(crate) struct Log(Arc<Mutex<Vec<String>>>);
 
 impl Log {
     /// Adds a line, and returns how often it is there.
-    fn add(&self, line: &str) -> usize {
-        let mut lines = self.0.lock().unwrap();
-        lines.push(line.into());
-        lines.iter().filter(|it| *it == line).count()
+    pub(crate) fn add(&self, line: &str) -> usize {
+        self.0.lock().unwrap().push(line.into());
+        self.count(line)
     }
 
-    fn take(&self) -> Vec<String> {
+    pub(crate) fn count(&self, line: &str) -> usize {
+        self.0.lock().unwrap().iter().filter(|it| *it == line).count()
+    }
+
+    pub(crate) fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.0.lock().unwrap())
     }
+}
+
+pub(crate) fn shared_store() -> Store {
+    Store::shared(StoreHandle::of(&MemoryStore::default().start_fair().into_addr()))
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -59,7 +69,11 @@ fn note(text: &str) -> Enqueue<Note> {
     Enqueue::new(&Note(text.into()))
 }
 
-fn node<F>(name: &str, log: &Log, flow: fn(JobContext) -> F) -> MeshBuilder
+fn node<F>(
+    name: &str,
+    log: &Log,
+    flow: impl Fn(JobContext) -> F + Clone + Send + Sync + 'static,
+) -> MeshBuilder
 where
     F: Future<Output = Result<String, JobError>> + 'static,
 {
@@ -71,7 +85,9 @@ where
     Mesh::builder(name).data(log.clone()).job(note).job(move |Flow, cx: JobContext| flow(cx))
 }
 
-async fn start<F>(flow: fn(JobContext) -> F) -> (TestMesh, Ticket<Flow>, Log)
+async fn start<F>(
+    flow: impl Fn(JobContext) -> F + Clone + Send + Sync + 'static,
+) -> (TestMesh, Ticket<Flow>, Log)
 where
     F: Future<Output = Result<String, JobError>> + 'static,
 {
@@ -295,8 +311,9 @@ async fn another_node_follows_the_progress_and_the_outcome() {
         cx.progress(1, 2, "waiting");
         cx.receive::<Paid>("paid", HOUR).await.map(|paid| format!("{paid:?}"))
     });
-    let worker = worker.bind("127.0.0.1:0").start().await.unwrap();
-    let other = Mesh::builder("b").bind("127.0.0.1:0").store(Store::shared(worker.store().clone()));
+    let store = shared_store();
+    let worker = worker.bind("127.0.0.1:0").store(store.clone()).start().await.unwrap();
+    let other = Mesh::builder("b").bind("127.0.0.1:0").store(store);
     let (other, ticket) =
         (other.start().await.unwrap(), worker.enqueue(Enqueue::new(&Flow)).await.unwrap());
     eventually("it waits", async || worker.counts().await.unwrap().of(JobState::Scheduled) == 1)
@@ -323,9 +340,10 @@ async fn a_job_that_one_version_cannot_decode_is_left_to_another() {
         cx.receive::<Paid>("paid", HOUR).await.map(|_| "old".into())
     });
     let old = old.job_named(Note::NAME, async |Flow| Ok("old".into()), JobOptions::new());
-    let old = old.start().await.unwrap();
-    let store = || Store::shared(old.store().clone());
-    let _idle = Mesh::builder("idle").bind("127.0.0.1:0").store(store()).start().await.unwrap();
+    let store = shared_store();
+    let old = old.store(store.clone()).start().await.unwrap();
+    let _idle =
+        Mesh::builder("idle").bind("127.0.0.1:0").store(store.clone()).start().await.unwrap();
 
     #[derive(Serialize, Deserialize)]
     struct PaidInWords(String);
@@ -347,7 +365,7 @@ async fn a_job_that_one_version_cannot_decode_is_left_to_another() {
     let new = new
         .bind("127.0.0.1:0")
         .seed(old.gossip_addr().to_string())
-        .store(store())
+        .store(store.clone())
         .start()
         .await
         .unwrap();

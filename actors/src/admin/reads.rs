@@ -2,19 +2,22 @@
 
 use std::collections::HashMap;
 
-use meshwork_protocol::id::{JobId, QueueName};
+use meshwork_protocol::durable::Record;
+use meshwork_protocol::id::{JobId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::limits::KEY_BYTES_MAX;
 use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::store::limits::{LISTED_PREREQUISITES_MAX, PREREQUISITES_PAGE_MAX};
 use meshwork_protocol::store::mailbox::{MailRecord, ReadMailbox};
 use meshwork_protocol::store::mesh_limits::LimitStatus;
 use meshwork_protocol::store::search::{Hit, Scan};
+use meshwork_protocol::store::turns::{ReadTurn, StateKey};
 use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::{
     CountJobs, Counts, Describe, FoundJob, JobDetails, JobPage, JobRecord, JobRow, JobStatus,
     JobSummary, ListJobs, ListLimits, ListNodes, ListPlace, ListQueues, Lookup, NodeStatus,
     QueueStatus, ReadJob, ReadOptions, ReadPrerequisites, ReadSteps, ReadWaits, StepRecord,
-    StoreResult,
+    StoreError, StoreResult,
 };
 use serde::Serialize;
 
@@ -68,6 +71,19 @@ impl Admin<'_> {
     /// Reads the steps of a job, oldest first.
     pub async fn steps(self, job: JobId) -> StoreResult<Vec<StepRecord>> {
         self.store.call(ReadSteps::all(job)).await
+    }
+
+    /// Reads the committed record of the durable actor with this address.
+    pub async fn actor(self, tenant: Tenant, address: &str) -> StoreResult<Option<Record>> {
+        if !address.contains('/') || address.len() > KEY_BYTES_MAX || address.contains('\0') {
+            return Ok(None);
+        }
+        let (state, _) =
+            self.store.call(ReadTurn::state(StateKey { tenant, key: address.into() })).await?;
+        let record = state.record.as_deref().map(serde_json::from_str).transpose();
+        record.map_err(|e| {
+            StoreError::Unusable(format!("the record of {address:?} cannot be read: {e}"))
+        })
     }
 
     /// Reads a job with its options, which include up to `after_max` prerequisites.

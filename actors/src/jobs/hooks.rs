@@ -42,7 +42,9 @@ impl<'a> AttemptResult<'a> {
     /// Of an attempt that ended so; `None` if it did not come to its end.
     pub(super) fn of(end: Option<&'a AttemptEnd>) -> Self {
         match end {
-            Some(AttemptEnd::Succeeded(_) | AttemptEnd::Recorded(_)) => Self::Succeeded,
+            Some(AttemptEnd::Succeeded(_) | AttemptEnd::Recorded(_) | AttemptEnd::Led { .. }) => {
+                Self::Succeeded
+            }
             Some(AttemptEnd::Retry { error, .. }) => Self::Failed(error),
             Some(AttemptEnd::Permanent(error) | AttemptEnd::BadArguments(error)) => {
                 Self::FailedForGood(error)
@@ -100,6 +102,18 @@ pub(super) struct Hooked {
     attempt: Attempt,
     since: Instant,
     has_ended: bool,
+}
+
+/// Runs an attempt that no shard has begun, between the calls of the hooks.
+pub async fn hooked(
+    hooks: &Hooks,
+    attempt: Attempt,
+    run: impl Future<Output = AttemptEnd>,
+) -> AttemptEnd {
+    let hooked = Hooked::begin(hooks.clone(), attempt);
+    let end = run.await;
+    hooked.end(AttemptResult::of(Some(&end)));
+    end
 }
 
 impl Hooked {

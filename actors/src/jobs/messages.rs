@@ -255,6 +255,12 @@ pub enum OutcomeError {
     /// The node has stopped, or the client is closed. Request the outcome from another one.
     #[error("the node has stopped")]
     Stopped,
+    /// The caller is the handler of a durable actor.
+    #[error(
+        "a durable actor cannot await a job, which might be waiting for the actor; use \
+         DurableContext::send, and let the receiver send a message back"
+    )]
+    InActor,
 }
 
 impl OutcomeError {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
+use meshwork_protocol::jobs::executor::{ChunkRule, Seat};
 use meshwork_protocol::jobs::steps::Journal;
 use tokio::sync::{OnceCell, watch};
 
@@ -61,6 +62,8 @@ pub struct Attempt {
     pub cancelled: watch::Receiver<bool>,
     /// The job's steps, which are loaded when the handler reaches its first one.
     pub steps: Arc<OnceCell<Mutex<Journal>>>,
+    /// Its place in a chunk or a turn. Such an attempt cannot be suspended, and has no steps.
+    pub seat: Option<Seat>,
 }
 
 /// Returns the [suspension](Journal::suspension) of the attempt that has these steps.
@@ -83,6 +86,10 @@ pub trait Runner: Send + Sync {
     fn retry_policy(&self) -> RetryPolicy;
     /// The pause after attempt number `attempt` failed, in place of that of the policy.
     fn backoff(&self, _attempt: u32) -> Option<Duration> {
+        None
+    }
+    /// When the executor closes the chunks of a batch handler.
+    fn chunk_rule(&self) -> Option<ChunkRule> {
         None
     }
 }

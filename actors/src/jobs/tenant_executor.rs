@@ -21,6 +21,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use crate::runtime::fair::FairContext;
 use crate::runtime::throttle::Throttle;
@@ -29,7 +30,7 @@ use actix::prelude::*;
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, LocalBoxFuture, Shared, ready};
 use meshwork_protocol::id::{Generation, Owner};
-use meshwork_protocol::job::ClaimedJob;
+use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
 use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Report, Serial};
 use meshwork_protocol::limits::LOOK_FOR_LONG_POLLS;
 use meshwork_protocol::store::{Finish, Release, Start, StoreResult, Unstart};
@@ -130,7 +131,14 @@ impl TenantExecutor {
         let handlers = setup.handlers.iter();
         let policies = handlers.map(|(name, runner)| (name.clone(), runner.retry_policy()));
         let (slots, shards) = (setup.slots, recipients.shards.len());
-        let config = ExecutorConfig { slots, shards, policies: policies.collect() };
+        let rules =
+            setup.handlers.iter().filter_map(|(name, it)| Some((name.clone(), it.chunk_rule()?)));
+        let config = ExecutorConfig {
+            slots,
+            shards,
+            policies: policies.collect(),
+            chunk_rules: rules.collect(),
+        };
         let (alive, all_dropped) = mpsc::channel(1);
         let begins = recipients.shards.iter().map(|_| Vec::new());
         Self {
@@ -310,7 +318,7 @@ impl Carrier for TenantExecutor {
                     me.do_send(Answered(Input::of_starts(&serials, &answer)));
                 }));
             }
-            Effect::Begin { serial, job, generation, waited: in_deque, stolen, shard } => {
+            Effect::Begin { serial, job, generation, waited: in_deque, stolen, shard, seat } => {
                 let node = self.setup.identity.node.clone();
                 let extensions = self.setup.extensions.clone();
                 let (cancel, cancelled) = watch::channel(false);
@@ -324,6 +332,7 @@ impl Carrier for TenantExecutor {
                     extensions,
                     cancelled,
                     steps: Arc::default(),
+                    seat,
                 };
                 self.begin(shard, serial, (attempt, cancel), generation, ctx);
             }
@@ -455,6 +464,13 @@ impl Handler<Answered> for TenantExecutor {
 
     fn handle(&mut self, Answered(inputs): Answered, ctx: &mut Self::Context) {
         for input in &inputs {
+            if let Input::Returned { end: AttemptEnd::Led { followers, .. }, .. } = input {
+                for (job, ..) in followers {
+                    self.setup.metrics.jobs_started.increment();
+                    let (job, waited) = (job.spec.id, Duration::ZERO);
+                    self.events.push(JobEvent::Started { job, attempt: 1, stolen: false, waited });
+                }
+            }
             if let Input::Returned { serial, .. } | Input::LeaseRanOut { serial } = input {
                 self.running.remove(serial);
             }

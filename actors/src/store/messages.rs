@@ -17,6 +17,7 @@ use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
+use meshwork_protocol::store::turns::{CommitTurn, ReadTurn};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
     HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListLimits, ListQueues, Lookup,
@@ -126,6 +127,8 @@ store_handle! {
     progress: NoteProgress,
     save_step: SaveStep,
     steps: ReadSteps,
+    read_turn: ReadTurn,
+    commit_turn: CommitTurn,
     signal: PostSignal,
     mailbox: ReadMailbox,
     transfer: Transfer,

@@ -110,7 +110,7 @@ async fn a_database_of_an_older_version_is_taken_over_with_its_jobs() {
     revert_to_version_1(&Connection::open(&path).unwrap());
     let keep = SqliteOptions { upgrade: false, ..SqliteOptions::default() };
     let error = SqliteStore::open(&path, &keep).unwrap_err();
-    assert_eq!(error, OpenError::Older { path: path.clone(), found: 1, known: 7 });
+    assert_eq!(error, OpenError::Older { path: path.clone(), found: 1, known: 8 });
 
     let (store, _arbiter) = start_sqlite(&path, &SqliteOptions::default());
     assert_eq!(claim_due(&store, &a, 1).await, [], "what its node runs was not on record");
@@ -159,7 +159,7 @@ fn a_database_of_a_newer_version_is_refused_and_kept() {
     SqliteStore::open(&path, &SqliteOptions::default()).unwrap();
     Connection::open(&path).unwrap().execute_batch("PRAGMA user_version = 9").unwrap();
     let error = refused(&path);
-    assert_eq!(error, OpenError::Newer { path: path.clone(), found: 9, known: 7 });
+    assert_eq!(error, OpenError::Newer { path: path.clone(), found: 9, known: 8 });
     assert_eq!(
         error.to_string(),
         format!(

@@ -25,8 +25,9 @@
 //! they are not mistaken for jobs that ran.
 //!
 //! Invariant: a handler runs only after the store has confirmed its start. At most `slots` handlers
-//! run at once, not counting those that a blocked arbiter has stalled.
+//! or chunks (`chunks.rs`) run at once, not counting those that a blocked arbiter has stalled.
 
+mod chunks;
 mod effect;
 mod kept;
 mod outbox;
@@ -38,6 +39,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::chunks::Chunks;
+pub use self::chunks::{ChunkRule, Seat};
 pub use self::effect::{Effect, FinishOutcome, Input};
 use self::kept::KeptSlots;
 use self::outbox::Outbox;
@@ -64,6 +67,8 @@ pub struct ExecutorConfig {
     pub shards: usize,
     /// The handlers that can run here, and how the failed attempts of each are repeated.
     pub policies: BTreeMap<HandlerName, RetryPolicy>,
+    /// The batch handlers among them.
+    pub chunk_rules: BTreeMap<HandlerName, ChunkRule>,
 }
 
 #[derive(Debug)]
@@ -81,6 +86,7 @@ struct Held {
     is_cancelled: bool,
     /// The other node that should run the retry of this failed attempt.
     retry_on: Option<NodeId>,
+    seat: Option<Seat>,
     stage: Stage,
 }
 
@@ -136,6 +142,7 @@ pub struct Executor {
     /// May run, and wait for a slot; the oldest first.
     ready: VecDeque<Serial>,
     kept: KeptSlots,
+    chunks: Chunks,
     shards: Shards,
     /// As it was told last.
     held_up: HeldUp,
@@ -173,6 +180,7 @@ impl Executor {
             peers: None,
             ready: VecDeque::new(),
             kept: KeptSlots::default(),
+            chunks: Chunks::default(),
             running: 0,
             began_at: Instant::ZERO,
             in_hand: 0,
@@ -196,7 +204,7 @@ impl Executor {
         self.in_hand
     }
 
-    /// Of those in hand, the ones that a blocked shard kept waiting: others were given their credits.
+    /// Of those in hand, the ones without a credit: a blocked shard has stalled them, or they are in a chunk.
     pub fn held_up(&self) -> usize {
         let is_in_hand =
             |held: &&Held| !matches!(held.stage, Stage::Recording { .. } | Stage::Returning);
@@ -253,6 +261,7 @@ impl Executor {
             is_repaid: false,
             is_cancelled: false,
             retry_on: None,
+            seat: None,
             stage: if is_started {
                 Stage::Ready { since: now }
             } else {
@@ -370,9 +379,16 @@ impl Executor {
 
     fn fill_slots(&mut self, now: Instant) {
         let mut passed_by = 0;
-        while self.running + self.kept.len() < self.config.slots
-            && let Some(&serial) = self.ready.get(passed_by)
-        {
+        while self.running + self.kept.len() < self.config.slots {
+            if let Some((shard, jobs)) = self.chunks.take_closed(|job| self.shards.choose(job)) {
+                let (chunk, len) = (self.jobs[&jobs[0]].job.claim(), jobs.len());
+                for (nth, serial) in jobs.iter().enumerate() {
+                    self.begin(now, *serial, shard, Some(Seat { chunk, nth, len }));
+                }
+                self.chunks.begin(chunk, jobs);
+                continue;
+            }
+            let Some(&serial) = self.ready.get(passed_by) else { return };
             let Some(held) = self.jobs.get_mut(&serial) else {
                 self.ready.remove(passed_by);
                 continue;
@@ -382,23 +398,60 @@ impl Executor {
                 continue;
             };
             self.ready.remove(passed_by);
-            held.stage = Stage::Running { since: now, shard, has_slot: true, is_disowned: false };
-            self.credits.take_again(usize::from(std::mem::take(&mut held.is_repaid)));
-            self.shards.begin(shard);
-            (self.running, self.began_at) = (self.running + 1, now);
-            self.effects.push_back(Effect::Begin {
-                serial,
-                job: held.job.clone(),
-                generation: held.generation,
-                waited: held.waited,
-                stolen: held.stolen,
-                shard,
-            });
+            match self.config.chunk_rules.get(&held.job.spec.handler) {
+                Some(rule) if rule.max_jobs > 1 && held.job.may_be_gathered() => {
+                    self.chunks.add(now, *rule, serial, &held.job.spec);
+                    let is_owed = !std::mem::replace(&mut held.is_repaid, true);
+                    self.take_back_credits(usize::from(is_owed));
+                }
+                _ => self.begin(now, serial, shard, None),
+            }
         }
     }
 
+    fn begin(&mut self, now: Instant, serial: Serial, shard: usize, seat: Option<Seat>) {
+        let Some(held) = self.jobs.get_mut(&serial) else { return };
+        let has_slot = seat.is_none_or(|seat| seat.nth + 1 == seat.len);
+        (held.stage, held.seat) =
+            (Stage::Running { since: now, shard, has_slot, is_disowned: false }, seat);
+        if has_slot {
+            self.credits.take_again(usize::from(std::mem::take(&mut held.is_repaid)));
+            (self.running, self.began_at) = (self.running + 1, now);
+        }
+        self.shards.begin(shard);
+        let Held { generation, waited, stolen, .. } = *held;
+        let job = held.job.clone();
+        self.effects.push_back(Effect::Begin {
+            serial,
+            job,
+            generation,
+            waited,
+            stolen,
+            shard,
+            seat,
+        });
+    }
+
+    /// Passes the slot and the credit of a job that has returned to another job of its chunk.
+    fn leave_chunk(&mut self, serial: Serial) -> Option<()> {
+        let held = self.jobs.get_mut(&serial)?;
+        let heir = self.chunks.end(held.seat?.chunk, serial)?;
+        let borne = held.bear((false, true));
+        self.jobs.get_mut(&heir)?.bear(borne);
+        Some(())
+    }
+
     /// A handler has left its slot; without an end, because its lease ran out.
-    fn left_slot(&mut self, now: Instant, serial: Serial, end: Option<AttemptEnd>) {
+    fn left_slot(&mut self, now: Instant, serial: Serial, mut end: Option<AttemptEnd>) {
+        if !self.config.chunk_rules.is_empty() {
+            self.leave_chunk(serial);
+        }
+        if let Some(AttemptEnd::Led { followers, .. }) = &mut end {
+            self.effects.extend(followers.drain(..).map(|(job, result, ran)| {
+                let (recorded, again_in, error) = (Some(Recorded::Succeeded(result)), None, None);
+                Effect::Ended { job, stolen: false, ran, recorded, again_in, error, failed: false }
+            }));
+        }
         let Some(held) = self.jobs.get_mut(&serial) else { return };
         let Stage::Running { since, shard, has_slot, is_disowned } = held.stage else { return };
         let ran = now.saturating_since(since);
@@ -407,7 +460,7 @@ impl Executor {
         }
         let spec = &held.job.spec;
         let is_unfit = matches!(end, Some(AttemptEnd::NotStarted { .. }));
-        let is_recorded = matches!(end, Some(AttemptEnd::Recorded(_)));
+        let is_recorded = matches!(end, Some(AttemptEnd::Recorded(_) | AttemptEnd::Led { .. }));
         let has_result = is_recorded || matches!(end, Some(AttemptEnd::Succeeded(_)));
         let disposition = match end {
             // It may have failed because it was told to leave off. A result is kept.
@@ -442,8 +495,9 @@ impl Executor {
         held.stage = Stage::Recording { disposition, ran, is_replaced: false };
         self.shards.end(shard);
         self.running -= usize::from(has_slot);
-        self.credits.observe_service(ran);
-        self.leave(serial, Some(ran));
+        let share = ran / held.seat.map_or(1, |seat| seat.len as u32);
+        self.credits.observe_service(share);
+        self.leave(serial, Some(share));
         if is_recorded {
             self.ended(serial);
             self.tell_idle();
@@ -602,7 +656,7 @@ impl Executor {
             }
             self.running -= 1;
             repaid += usize::from(!std::mem::replace(&mut held.is_repaid, true));
-            self.effects.push_back(Effect::Recall { serial: *other });
+            self.effects.extend(held.seat.is_none().then_some(Effect::Recall { serial: *other }));
         }
         self.take_back_credits(repaid);
     }
@@ -625,8 +679,9 @@ impl Executor {
     fn unblocked(&mut self, now: Instant, shard: usize) {
         self.shards.unblock(shard);
         self.tell_held_up();
-        for held in self.jobs.values_mut() {
+        for (serial, held) in &mut self.jobs {
             if let Stage::Running { shard: of, has_slot, .. } = &mut held.stage
+                && held.seat.is_none_or(|seat| self.chunks.bearer(seat.chunk) == Some(*serial))
                 && *of == shard
                 && !std::mem::replace(has_slot, true)
             {
@@ -757,6 +812,7 @@ impl Executor {
                 Stage::Running { .. } => self.effects.push_back(Effect::Cancel { serial }),
                 Stage::Ready { .. } => {
                     self.ready.retain(|ready| *ready != serial);
+                    self.chunks.withdraw(serial);
                     self.give_back([serial]);
                 }
                 // It has not begun, or has ended.
@@ -797,6 +853,7 @@ impl Executor {
         self.waiting.clear();
         self.solitude = Solitude::default();
         self.ready.clear();
+        self.chunks = Chunks::default();
         self.running = 0;
     }
 
@@ -890,6 +947,12 @@ impl Executor {
 }
 
 impl Held {
+    /// Replaces whether a running job has a slot and whether its credit is repaid.
+    fn bear(&mut self, (slot, is_repaid): (bool, bool)) -> (bool, bool) {
+        let Stage::Running { has_slot, .. } = &mut self.stage else { return (false, true) };
+        (std::mem::replace(has_slot, slot), std::mem::replace(&mut self.is_repaid, is_repaid))
+    }
+
     /// Whether other jobs may be waiting for the completion of this one.
     fn unblocks(&self) -> bool {
         use Disposition::{GivenUp, RetryAfter, Snoozed};
@@ -975,12 +1038,17 @@ impl Machine for Executor {
             Input::AwaitIdle => {
                 (self.closed, self.idle_awaited) = (true, true);
                 let unbegun = [std::mem::take(&mut self.waiting), std::mem::take(&mut self.ready)];
-                self.give_back(unbegun.into_iter().flatten());
+                let gathered = self.chunks.take_gathered();
+                self.give_back(unbegun.into_iter().flatten().chain(gathered));
                 self.tell_idle();
             }
             Input::Flush => self.flush(now),
         }
         self.start_waiting(now);
+        // A suspect waits until the node is empty, and no job joins a chunk meanwhile.
+        if self.solitude.is_active() && self.chunks.close(None) {
+            self.fill_slots(now);
+        }
         self.review_isolation(now);
         self.review_outbox(now);
     }
@@ -993,7 +1061,7 @@ impl Machine for Executor {
                 _ => self.record(serial),
             }
         }
-        if self.kept.expire(now) {
+        if self.kept.expire(now) | self.chunks.close(Some(now)) {
             self.fill_slots(now);
         }
         self.give_back_late(now);
@@ -1020,7 +1088,7 @@ impl Machine for Executor {
         let is_awaited = self.is_isolating || !self.waiting.is_empty();
         let first = self.solitude.poll_timeout(&self.shards).filter(|_| is_awaited);
         let ends = self.outbox.poll_timeout().filter(|_| !self.is_flush_requested);
-        let kept = self.kept.poll_timeout();
+        let kept = self.kept.poll_timeout().into_iter().chain(self.chunks.poll_timeout()).min();
         [again, first, ends, kept, self.deferred_until, self.ahead_until(), self.outlasted_at()]
             .into_iter()
             .flatten()

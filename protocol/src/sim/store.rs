@@ -11,7 +11,7 @@ use crate::jobs::audit::Audit;
 use crate::jobs::executor;
 use crate::jobs::{deque, lease, outcomes};
 use crate::sim::host::HostIx;
-use crate::sim::jobs::{Call, Message, ToDeque, ToStealer};
+use crate::sim::jobs::{Call, Message, ToDeque, ToHandler, ToStealer};
 use crate::store::mailbox::Tie;
 use crate::store::{
     Apply, ClaimAndReport, CrashRule, Inserted, JobTable, LeaseRow, Leases, Release, Request,
@@ -353,7 +353,15 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
         Call::Unstart(serial, request) => {
             Message::Executor(executor::Input::of_unstart(*serial, &store.ask(request)))
         }
-        Call::Step(serial, nth, request) => Message::Saved(*serial, *nth, store.ask(request)),
+        Call::Step(serial, nth, request) => {
+            Message::Handler(*serial, ToHandler::Saved(*nth, store.ask(request)))
+        }
+        Call::ReadTurn(serial, request) => {
+            Message::Handler(*serial, ToHandler::Read(store.ask(request)))
+        }
+        Call::CommitTurn(serial, request) => {
+            Message::Handler(*serial, ToHandler::Committed(store.ask(request)))
+        }
         Call::Release(request) => {
             let _ = store.ask(request);
             return None;

@@ -154,6 +154,46 @@ pub const WAIT_SNOOZE: Duration = Duration::from_secs(365 * 86_400);
 /// How long nodes pass on a job that they cannot decode. It outlasts a typical rolling deployment.
 pub const UNDECODABLE_PATIENCE: Duration = Duration::from_secs(15 * 60);
 
+/// The maximum number of jobs in one call of a batch handler, which is what one claim can bring.
+pub const CHUNK_JOBS_MAX: usize = CLAIM_MAX;
+
+/// The maximum size of the arguments in one chunk, or of the followers in one turn. This is one commit.
+pub const CHUNK_BYTES_MAX: usize = 4 << 20;
+
+/// The longest wait for a chunk to fill. Its jobs count as running meanwhile, and cannot be stolen.
+pub const CHUNK_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The number of jobs in a node's filling chunks at which the oldest is closed early. Each 16 KiB of
+/// arguments counts as a job, so they take at most 64 MiB.
+pub const GATHERED_MAX: usize = 4 * CHUNK_JOBS_MAX;
+
+/// The maximum number of messages that an actor commits together. More would save little per message.
+pub const TURN_MESSAGES_MAX: usize = 256;
+
+/// The time after which a turn begins no further message, which bounds the delay of the first reply.
+pub const TURN_TIME_MAX: Duration = Duration::from_millis(50);
+
+/// The maximum size of an actor's state as JSON. Each message decodes it, and each commit writes it.
+pub const STATE_BYTES_MAX: usize = 1 << 20;
+
+/// The maximum number of an actor's timers, which are stored with its state.
+pub const TIMERS_MAX: usize = 64;
+
+/// The maximum number of actors that a node keeps in memory. Small ones then take about 10 MB.
+pub const CACHED_STATES_MAX: usize = 1 << 15;
+
+/// The size of their states at which a node evicts actors sooner.
+pub const CACHED_BYTES_MAX: usize = 64 << 20;
+
+/// An actor is evicted after one to about two of these periods without a message.
+pub const CACHED_IDLE: Duration = Duration::from_secs(300);
+
+/// The delay of a message whose actor's state this node cannot read.
+pub const UNREADABLE_STATE_DELAY: Duration = Duration::from_secs(2);
+
+/// How often a node checks whether a singleton is free, which is also the pause before a restart.
+pub const SINGLETON_POLL_EVERY: Duration = Duration::from_millis(500);
+
 /// The maximum number of old jobs that one request deletes, which takes a few milliseconds.
 pub const PRUNE_MAX: usize = 512;
 

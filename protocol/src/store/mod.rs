@@ -39,6 +39,7 @@ pub mod search;
 pub mod status;
 pub mod steps;
 mod table;
+pub mod turns;
 pub mod waits;
 
 pub use affinity::{ClaimAndReport, FinishAndClaim, Route};

@@ -32,6 +32,7 @@ mod sets;
 #[cfg(feature = "sim")]
 mod simulated;
 mod steps;
+mod turns;
 mod waits;
 mod wakes;
 
@@ -92,6 +93,7 @@ pub struct JobTable {
     /// One entry for each lease that has not ended.
     notes: BTreeMap<NodeId, node_notes::NodeNotes>,
     schedules: schedule_rows::ScheduleTable,
+    states: HashMap<super::turns::StateKey, super::turns::State>,
     /// Counts starts.
     starts: u64,
     /// Since when queues are paused, by the time of day.

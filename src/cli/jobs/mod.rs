@@ -8,6 +8,7 @@
 //! nodes. Its preferred node is the owner of its key, or of its id if
 //! it has no key, on the hash ring of the nodes that hold a lease.
 
+pub(crate) mod actor;
 pub(crate) mod args;
 pub(crate) mod change;
 pub(crate) mod dead;

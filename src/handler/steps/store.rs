@@ -34,6 +34,11 @@ impl StepStore {
     }
 
     pub(super) fn of_job(cx: &JobContext) -> Result<Arc<Self>, JobError> {
+        if cx.0.seat.is_some() {
+            return Err(JobError::permanent(
+                "a batch handler or a durable actor cannot have steps; enqueue a job that has them",
+            ));
+        }
         cx.0.extensions
             .get()
             .ok_or_else(|| JobError::permanent("this JobContext cannot store steps"))
@@ -83,7 +88,8 @@ fn no_mailbox() -> StoreError {
     StoreError::Unusable("a test context has no signals or children; use TestMesh::drain".into())
 }
 
-async fn ask<R: Request + Clone>(
+/// Sends an idempotent request, and repeats it after a retryable error.
+pub(crate) async fn ask<R: Request + Clone>(
     store: &Recipient<Call<R>>,
     request: R,
 ) -> StoreResult<R::Response> {

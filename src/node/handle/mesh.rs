@@ -444,6 +444,7 @@ impl Mesh {
         &self,
         ticket: &Ticket<J>,
     ) -> Result<Outcome<J::Output>, OutcomeError> {
+        crate::durable::calls::may_await()?;
         let recorded = self.0.wired.outcomes.send(Await(ticket.id())).await;
         recorded.unwrap_or(Err(OutcomeError::Stopped))?.try_into()
     }
@@ -460,6 +461,7 @@ impl Mesh {
         ticket: &Ticket<J>,
         limit: Duration,
     ) -> Result<Option<Outcome<J::Output>>, OutcomeError> {
+        crate::durable::calls::may_await()?;
         let recorded = self.0.wired.outcomes_within.send(AwaitWithin(ticket.id(), limit)).await;
         recorded.unwrap_or(Err(OutcomeError::Stopped))?.map(TryInto::try_into).transpose()
     }

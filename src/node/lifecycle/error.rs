@@ -147,6 +147,14 @@ pub enum StartError {
     /// The node stopped before startup was complete.
     #[error("the node stopped during startup: {0}")]
     Stopped(StopReason),
+    /// A batch handler, a message of a durable actor or a singleton is registered with invalid values.
+    #[error("cannot register `{name}`: {problem}")]
+    Registration {
+        /// The name of the handler or singleton.
+        name: String,
+        /// The explanation.
+        problem: String,
+    },
 }
 
 /// Prints the same message as `Display`, so that `unwrap` and an error returned from `main` are

@@ -31,6 +31,7 @@ use meshwork_protocol::store::retention::Retention;
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, watch};
 
+use crate::durable::{singleton, turns};
 use crate::handler::blocking::Threads;
 use crate::handler::late::LateData;
 #[cfg(target_os = "linux")]
@@ -62,6 +63,7 @@ pub(crate) struct Program {
     pub(crate) data: HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
     pub(crate) handlers: Registrations,
     pub(crate) hooks: Vec<Box<dyn Hook>>,
+    pub(crate) singletons: BTreeMap<String, singleton::Create>,
     /// Blocking handlers, which can be registered only once their thread pool exists.
     pub(crate) blocking: Vec<Box<dyn FnOnce(Threads) -> Registration + Send>>,
     /// The defaults of mesh-wide limits.
@@ -81,6 +83,7 @@ impl Default for Program {
             data: HashMap::new(),
             handlers: Registrations::default(),
             hooks: Vec::new(),
+            singletons: BTreeMap::new(),
             blocking: Vec::new(),
             limits: BTreeMap::new(),
             #[cfg(target_os = "linux")]
@@ -164,7 +167,7 @@ pub(crate) async fn start_actors(
     program.data.insert(TypeId::of::<LateData>(), late.clone());
     let (shutdown, requested) = watch::channel(None);
     program.data.insert(TypeId::of::<ShutdownRequested>(), Arc::new(ShutdownRequested(requested)));
-    let Registered { handlers, here, all, known, max_attempts, limits } =
+    let Registered { handlers, here, all, known, max_attempts, limits, groups } =
         program.handlers.register(&program.data, config.slots)?;
     let here = here.in_queues(checked.queues.clone());
     let sharing = Sharing {
@@ -174,6 +177,12 @@ pub(crate) async fn start_actors(
     };
     let extensions = Extensions::new(std::mem::take(&mut program.data));
     system::on_system_arbiter().await?;
+    for name in program.singletons.keys() {
+        let invalid = |e| StartError::Registration { name: name.clone(), problem: format!("{e}") };
+        meshwork_protocol::id::HandlerName::new(name).map_err(invalid)?;
+    }
+    let hooks: Arc<[_]> = std::mem::take(&mut program.hooks).into();
+    let handlers = turns::lead(handlers, groups, hooks.clone(), sharing.clone());
 
     if config.slots == 0 {
         // A node that runs nothing claims nothing and steals nothing.
@@ -274,7 +283,7 @@ pub(crate) async fn start_actors(
             stealing: config.stealing,
             steal,
             handlers: handlers.clone(),
-            hooks: std::mem::take(&mut program.hooks).into(),
+            hooks,
             max_attempts,
             extensions: extensions.clone(),
             tenants,
@@ -292,6 +301,20 @@ pub(crate) async fn start_actors(
         }
     };
     let (reason, stopped) = watch::channel(None);
+    for ((name, create), arbiter) in
+        program.singletons.into_iter().zip(arbiters.tenants.iter().cycle())
+    {
+        let singleton =
+            singleton::Singleton { name, create, store: store.clone(), identity: identity.clone() };
+        let (mut requested, mut stopped) = (shutdown.subscribe(), stopped.clone());
+        let stop = async move {
+            tokio::select! {
+                _ = requested.wait_for(Option::is_some) => {}
+                _ = stopped.wait_for(Option::is_some) => {}
+            }
+        };
+        arbiter.spawn_fn(move || drop(actix_rt::spawn(singleton.run(stop))));
+    }
     #[cfg(not(target_os = "linux"))]
     drop(stopped);
     #[cfg(target_os = "linux")]

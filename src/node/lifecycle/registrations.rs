@@ -10,7 +10,9 @@ use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{HandlerName, QueueName};
 use meshwork_protocol::jobs::placement::{KnownHandlers, RunsAt};
 use meshwork_protocol::store::defaults::HandlerDefaults;
+use meshwork_protocol::store::limits::{CHUNK_JOBS_MAX, CHUNK_WAIT_MAX};
 
+use crate::durable::turns::Group;
 use crate::handler::DataType;
 use crate::handler::late::Awaiting;
 use crate::handler::middleware::{Layer, Wrapped};
@@ -37,6 +39,7 @@ pub(crate) struct Registered {
     pub(crate) max_attempts: BTreeMap<HandlerName, u32>,
     /// Of those that have any.
     pub(crate) limits: BTreeMap<HandlerName, Limits>,
+    pub(crate) groups: BTreeMap<HandlerName, Group>,
 }
 
 /// All that a builder was given.
@@ -49,9 +52,16 @@ pub(crate) struct Registrations {
     pub(crate) later: BTreeSet<TypeId>,
     /// The middleware, outermost first.
     pub(crate) layers: Vec<Layer>,
+    /// The batch handlers and the messages of actors.
+    groups: BTreeMap<String, Group>,
 }
 
 impl Registrations {
+    pub(crate) fn add_grouped(&mut self, job: Registration, group: Group) {
+        self.groups.insert(job.name.clone(), group);
+        self.here.push(job);
+    }
+
     /// Adds handlers that run in threads, where no transaction can go with them.
     pub(crate) fn add_blocking(
         &mut self,
@@ -77,10 +87,15 @@ impl Registrations {
         let mut max_attempts = BTreeMap::new();
         let mut defaults = BTreeMap::new();
         let mut limits = BTreeMap::new();
+        let mut groups = BTreeMap::new();
         for mut job in std::mem::take(&mut self.here) {
             let name = || job.name.clone();
             let handler = HandlerName::new(&job.name)
                 .map_err(|error| StartError::HandlerName { name: name(), error })?;
+            if let Some(group) = self.groups.get(&job.name) {
+                check_group(&job, *group)?;
+                groups.insert(handler.clone(), *group);
+            }
             let outermost: Layer = Arc::new(undecodable::layer);
             for layer in self.layers.iter().rev().chain([&outermost]) {
                 job.runner = Arc::new(Wrapped(job.runner, layer.clone()));
@@ -125,6 +140,33 @@ impl Registrations {
         }
         let all = HandlerSet::new(handlers.keys().cloned())?.with_defaults(defaults);
         let here = if slots > 0 { all.clone() } else { HandlerSet::default() };
-        Ok(Registered { handlers: Arc::new(handlers), here, all, known, max_attempts, limits })
+        Ok(Registered {
+            handlers: Arc::new(handlers),
+            here,
+            all,
+            known,
+            max_attempts,
+            limits,
+            groups,
+        })
     }
+}
+
+fn check_group(job: &Registration, group: Group) -> Result<(), StartError> {
+    let problem = match group {
+        #[cfg(feature = "postgres")]
+        _ if job.needs.contains(&crate::handler::TRANSACTIONS) => {
+            "a batch handler cannot take a PgTransaction; use a connection of your own".into()
+        }
+        Group::Chunks(it)
+            if !(1..=CHUNK_JOBS_MAX).contains(&it.max_jobs) || it.max_wait > CHUNK_WAIT_MAX =>
+        {
+            format!("a chunk has 1 to {CHUNK_JOBS_MAX} jobs, and waits at most {CHUNK_WAIT_MAX:?}")
+        }
+        Group::Actor(name) if name.contains('/') || HandlerName::new(name).is_err() => {
+            format!("its actor's name {name:?} must be 1 to 64 bytes of visible text without `/`")
+        }
+        _ => return Ok(()),
+    };
+    Err(StartError::Registration { name: job.name.clone(), problem })
 }

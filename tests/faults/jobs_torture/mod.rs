@@ -25,6 +25,8 @@
 //!   incremented it exactly once, and no other job did.
 //! - In jobs with steps, no finished step ran again, and each transactional step took effect exactly
 //!   once. A separate test kills a node at each point inside and between the steps.
+//! - Each flow received its signals once and in order, changed a durable actor once, and was undone once
+//!   unless it succeeded.
 //!
 //! `MESHWORK_TORTURE_S` sets the duration of each part on each database (5 s by default). The
 //! second part lasts at least until every fault has occurred. `MESHWORK_SEED` sets the order of the
@@ -32,6 +34,7 @@
 
 mod database;
 mod failovers;
+mod flows;
 mod ledger;
 mod limits;
 mod node;
@@ -217,7 +220,9 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
     };
     let callers = (0..CALLERS).map(|caller| enqueue(&front, part, caller, &is_over));
     let step_callers = (0..STEP_CALLERS).map(|_| enqueue_staged(&front, &is_over));
-    let (by_caller, staged) = join(join_all(callers), join_all(step_callers)).await;
+    let flow_callers = (0..STEP_CALLERS).map(|caller| flows::enqueue(&front, caller, &is_over));
+    let (by_caller, (staged, flows)) =
+        join(join_all(callers), join(join_all(step_callers), join_all(flow_callers))).await;
     let (accepted, staged) = (by_caller.concat(), staged.concat());
     let mut nodes = hardship.await.unwrap();
     let of = format!("{}, {part:?}", database.name());
@@ -226,6 +231,15 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
     let staged = settle(&front, &staged, &mut nodes).await;
     let unstored = steps::check(&front, &staged, &database).await;
     println!("{of}: {} jobs with steps; {unstored} runs of steps were interrupted", staged.len());
+    let (flows, until) =
+        (settle(&front, &flows.concat(), &mut nodes).await, Instant::now() + GRACE);
+    // Compensations run after their flow has finished.
+    while let Some(wrong) = flows::find_wrong(&front, &flows).await {
+        assert!(Instant::now() < until, "{wrong}");
+        nodes.iter_mut().for_each(Process::keep_alive);
+        actix_rt::time::sleep(Duration::from_millis(100)).await;
+    }
+    println!("{of}: {} flows", flows.len());
     drop(nodes);
     front.shutdown(Duration::ZERO).await;
     let runs = Runs::read(&database.ledger());

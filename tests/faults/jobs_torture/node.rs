@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
 
 use super::ledger::{Claim, Ledger, What};
-use super::steps;
+use super::{flows, steps};
 
 pub(crate) const LEASE: Duration = Duration::from_secs(2);
 const STEP: Duration = Duration::from_millis(10);
@@ -59,7 +59,7 @@ impl Setup {
             builder = builder.lease_term(LEASE).protocol_period(period).poll_interval(period);
         }
         let builder = builder.data(Ledger::open(&self.ledger)).slots(self.slots).job(long);
-        let builder = steps::register(builder, &self.database, &self.ledger);
+        let builder = steps::register(flows::register(builder), &self.database, &self.ledger);
         if self.database.starts_with("postgres:") {
             builder.store(Store::postgres(&self.database).expect("an address")).job(count)
         } else {

@@ -38,7 +38,7 @@ async fn a_step_whose_reply_is_lost_is_stored_once() {
     let store = open(&proxy.url(&database(&SERVER))).await;
     running(&store).await;
     for (name, loss) in [("request", Loss::Request), ("reply", Loss::Reply)] {
-        proxy.lose("INSERT INTO meshwork.steps", loss);
+        proxy.lose("renews_attempts", loss);
         let save = SaveStep::new(claim(1, 1), name, StepValue::SleepMs(9));
         assert_eq!(ask(&store, save).await, Ok(Saved::Stored));
     }

@@ -75,6 +75,7 @@ use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
+use meshwork_protocol::store::turns::{CommitTurn, ReadTurn};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
     HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListQueues, Lookup, NextDue,
@@ -251,7 +252,7 @@ macro_rules! posts {
     };
 }
 
-posts!(SaveStep, PostSignal);
+posts!(SaveStep, PostSignal, ReadTurn, CommitTurn);
 
 macro_rules! tasks {
     ($($role:ident, $precedence:ident: $($request:ident),*;)*) => {

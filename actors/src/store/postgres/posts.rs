@@ -1,8 +1,10 @@
-//! Sends concurrent steps and signals in one round trip.
+//! Sends concurrent steps, signals and turns in one round trip.
 
+use std::convert::identity;
 use std::time::Duration;
 
 use meshwork_protocol::store::mailbox::{PostSignal, Source, Tie};
+use meshwork_protocol::store::turns::{CommitTurn, ReadTurn, State, StateKey};
 use meshwork_protocol::store::{Request, SaveStep, StepValue, StoreError, StoreResult};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -11,7 +13,7 @@ use uuid::Uuid;
 use super::exchange::{AddedJobs, to_json};
 use super::link::Link;
 use super::requests::Pending;
-use super::rows::{millis, number, saturated, uuid};
+use super::rows::{Whole, millis, number, saturated, uuid};
 use super::session::{Access, Session, Tries};
 use super::step::step;
 
@@ -37,12 +39,14 @@ struct StepRow<'a> {
 }
 
 impl Post {
-    pub(super) fn new<R>(json: String, asked: Pending<R>) -> Self
-    where
-        R: Request<Response: DeserializeOwned>,
-    {
+    /// `convert` makes the response of the JSON reply.
+    fn new<R: Request, T: DeserializeOwned + 'static>(
+        json: String,
+        asked: Pending<R>,
+        convert: fn(T) -> R::Response,
+    ) -> Self {
         let unreadable = |error| StoreError::Failed(format!("a reply cannot be read: {error}"));
-        let read = move |json: String| serde_json::from_str(&json).map_err(unreadable);
+        let read = move |json: String| serde_json::from_str(&json).map(convert).map_err(unreadable);
         Self { json, answer: Box::new(move |reply| asked.answer(reply.and_then(read))) }
     }
 
@@ -72,13 +76,62 @@ impl From<Pending<SaveStep>> for Post {
             tie,
             jobs: tie.map(|tie| AddedJobs::new(jobs, tie != Tie::Undo)),
         };
-        Self::new(to_json(&row), asked)
+        Self::new(to_json(&row), asked, identity)
     }
 }
 
 impl From<Pending<PostSignal>> for Post {
     fn from(asked: Pending<PostSignal>) -> Self {
-        Self::new(to_json(&asked.request), asked)
+        Self::new(to_json(&asked.request), asked, identity)
+    }
+}
+
+impl From<Pending<ReadTurn>> for Post {
+    fn from(asked: Pending<ReadTurn>) -> Self {
+        Self::new(to_json(&asked.request), asked, |(state, jobs): (Option<State>, Vec<String>)| {
+            // A row that cannot be read is set aside when it is claimed.
+            let job = |hex: &String| {
+                let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+                let record: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect::<Option<_>>()?;
+                Some(Whole::new(&record).ok()?.job(None).ok()?.spec)
+            };
+            (state.unwrap_or_default(), jobs.iter().map_while(job).collect())
+        })
+    }
+}
+
+#[derive(Serialize)]
+struct TurnRow<'a> {
+    token: Option<i64>,
+    finished: Vec<Uuid>,
+    results: Vec<&'a str>,
+    #[serde(flatten)]
+    key: Option<&'a StateKey>,
+    known: Option<i64>,
+    version: Option<i64>,
+    record: Option<&'a str>,
+    #[serde(flatten)]
+    jobs: Option<AddedJobs<'a>>,
+}
+
+impl From<Pending<CommitTurn>> for Post {
+    fn from(asked: Pending<CommitTurn>) -> Self {
+        let CommitTurn { leader, followers, change, jobs } = &asked.request;
+        let first = leader.iter().map(|(claim, result)| (uuid(&claim.job), &**result));
+        let (finished, results) =
+            first.chain(followers.iter().map(|(job, result)| (uuid(job), &**result))).unzip();
+        let changed = change.as_ref().filter(|(_, known, new)| *known != new.version);
+        let row = TurnRow {
+            token: leader.as_ref().map(|(claim, _)| number(claim.token.0)),
+            finished,
+            results,
+            key: change.as_ref().map(|(key, ..)| key),
+            known: change.as_ref().map(|(_, known, _)| *known),
+            version: change.as_ref().map(|(.., new)| new.version),
+            record: changed.and_then(|(.., new)| new.record.as_deref()),
+            jobs: (!jobs.is_empty()).then(|| AddedJobs::new(jobs, false)),
+        };
+        Self::new(to_json(&row), asked, identity)
     }
 }
 

@@ -49,6 +49,7 @@ mod schedules;
 mod schema;
 mod served;
 mod space;
+mod states;
 mod statistics;
 mod steps;
 mod turns;

@@ -29,3 +29,12 @@ CREATE TRIGGER meshwork_prune_steps AFTER DELETE ON job_states WHEN old.has_step
     DELETE FROM meshwork_steps WHERE job = old.seq;
     DELETE FROM meshwork_mail WHERE job = old.seq;
 END;
+
+-- The states of durable actors and the holders of singletons. `record` is JSON, and `version` identifies its write.
+CREATE TABLE meshwork_states (
+    tenant TEXT NOT NULL,
+    key TEXT NOT NULL,
+    version INTEGER NOT NULL,
+    record TEXT NOT NULL,
+    PRIMARY KEY (tenant, key)
+) STRICT;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::chunks::Seat;
 use super::report::{Assignment, Completions, Receipt, Report, Serial};
 use crate::id::Generation;
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Recorded};
@@ -174,6 +175,8 @@ pub enum Effect {
         stolen: bool,
         /// The arbiter that it runs on, counted from 0.
         shard: usize,
+        /// Its place in a chunk, whose jobs all begin together on that arbiter.
+        seat: Option<Seat>,
     },
     /// Take the job's handler back if it has not begun; [`Input::Recalled`] is the answer then.
     Recall {

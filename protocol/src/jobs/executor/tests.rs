@@ -19,7 +19,7 @@ fn executor(slots: usize) -> Executor {
 pub(super) fn sharded(slots: usize, shards: usize) -> Executor {
     let policy = RetryPolicy { backoff: Duration::from_millis(8), ..RetryPolicy::default() };
     let policies = BTreeMap::from([(spec(0).handler, policy)]);
-    Executor::new(ExecutorConfig { slots, shards, policies })
+    Executor::new(ExecutorConfig { slots, shards, policies, ..ExecutorConfig::default() })
 }
 
 /// An executor whose first credits are taken.
@@ -111,6 +111,7 @@ fn begin(n: u64) -> Effect {
 
 fn begin_on(shard: usize, n: u64) -> Effect {
     Effect::Begin {
+        seat: None,
         serial: Serial(n),
         job: Arc::new(job(n)),
         generation: NOW,
@@ -529,6 +530,7 @@ fn who_stands_still_behind_a_blocking_handler_makes_room_for_others() {
     let found =
         turns(&mut executor, [(51, unstarted(1)), (51, run(of_other(3))), (51, may_run(3))]);
     let begun = Effect::Begin {
+        seat: None,
         serial: Serial(3),
         job: Arc::new(of_other(3)),
         generation: NOW,

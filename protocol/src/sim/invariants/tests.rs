@@ -45,6 +45,7 @@ fn world_with(slots: usize, sharing: Sharing) -> World {
         sharing,
         retry: RetryPolicy::default(),
         drift_ppm: 0,
+        chunks: None,
     };
     World::mesh_with_jobs(1, SwimConfig::default(), config, Faults::none(), 1)
 }

@@ -21,8 +21,8 @@ impl Jobs {
                     let owner = self.owner_in(generation);
                     self.ask(Call::Start(serials, Start { owner, claims }));
                 }
-                Effect::Begin { serial, job, generation, waited: _, stolen: _, shard } => {
-                    self.runner.begin(now, (shard, serial), job, generation);
+                Effect::Begin { serial, job, generation, waited: _, stolen: _, shard, seat } => {
+                    self.runner.begin(now, (shard, serial), job, generation, seat);
                     self.poll_handlers(now);
                 }
                 Effect::Recall { serial } => {

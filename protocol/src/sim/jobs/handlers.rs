@@ -1,12 +1,12 @@
 //! Polls simulated handlers, each only while the lease of its claim is valid.
 
+use super::messages::ToHandler;
 use super::play::Act;
 use super::runner::{Blocked, POLL_EVERY, Run, Turn};
 use super::{Call, Jobs, Message, Output, Part, flow};
-use crate::job::AttemptEnd;
+use crate::job::{AttemptEnd, ClaimedJob};
 use crate::jobs::executor::{Input, Serial};
 use crate::limits::LONG_POLL;
-use crate::store::{Saved, StoreResult};
 use crate::time::Instant;
 
 impl Jobs {
@@ -36,10 +36,12 @@ impl Jobs {
                 let blocked = Blocked { by: serial, until: run.ends, seen_at };
                 self.runner.blocked.insert(run.shard, blocked);
             }
-            let first_step = (turn.first && run.act == Act::Flow).then(|| flow::step(&run.job, 0));
+            let first = turn.first.then(|| (run.act, run.job.clone()));
             self.outputs.push_back(Output::Polled(turn));
-            if let Some(step) = first_step.flatten() {
-                self.ask(Call::Step(serial, 0, step));
+            match first {
+                Some((Act::Flow, job)) => self.send_step(serial, &job, 0),
+                Some((Act::Pay | Act::Receive, job)) => self.begin_turn(now, serial, job),
+                _ => {}
             }
             if over {
                 self.end(serial);
@@ -47,20 +49,23 @@ impl Jobs {
         }
     }
 
-    /// Continues a flow after the store has answered its step `nth`.
-    pub(super) fn step_answered(
-        &mut self,
-        now: Instant,
-        serial: Serial,
-        nth: usize,
-        answer: StoreResult<Saved>,
-    ) {
+    /// Continues a handler that has waited for the store.
+    pub(super) fn answered(&mut self, now: Instant, serial: Serial, answer: ToHandler) {
         let run = self.runner.runs.get(&serial).filter(|run| self.lease_holds(run.generation, now));
-        let Some(run) = run else { return };
-        match (flow::end(nth, answer), flow::step(&run.job, nth + 1)) {
-            (Some(end), _) => self.returned(serial, end),
-            (None, Some(step)) => self.ask(Call::Step(serial, nth + 1, step)),
-            (None, None) => self.end(serial),
+        let Some(job) = run.map(|run| run.job.clone()) else { return };
+        let ToHandler::Saved(nth, saved) = answer else {
+            return self.continue_turn(now, serial, answer);
+        };
+        match flow::end(nth, saved) {
+            Some(end) => self.returned(serial, end),
+            None => self.send_step(serial, &job, nth + 1),
+        }
+    }
+
+    fn send_step(&mut self, serial: Serial, job: &ClaimedJob, nth: usize) {
+        match flow::step(job, nth) {
+            Some(step) => self.ask(Call::Step(serial, nth, step)),
+            None => self.end(serial),
         }
     }
 
@@ -98,7 +103,7 @@ impl Jobs {
         self.returned(serial, end);
     }
 
-    fn returned(&mut self, serial: Serial, end: AttemptEnd) {
+    pub(super) fn returned(&mut self, serial: Serial, end: AttemptEnd) {
         self.runner.runs.remove(&serial);
         self.post(Part::Executor, Message::Executor(Input::Returned { serial, end }));
     }
@@ -112,7 +117,9 @@ fn end_of(run: &Run) -> Option<AttemptEnd> {
             AttemptEnd::Succeeded(run.job.spec.id.to_string().into())
         }
         Act::Retry => AttemptEnd::Retry { error: "not yet".into(), after: None },
-        Act::TimeOut => AttemptEnd::TimedOut { limit: POLL_EVERY, after: None },
+        Act::TimeOut | Act::Pay | Act::Receive => {
+            AttemptEnd::TimedOut { limit: POLL_EVERY, after: None }
+        }
         Act::Fail => AttemptEnd::Permanent("never".into()),
         Act::Crash => return None,
     })

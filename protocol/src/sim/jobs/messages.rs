@@ -14,6 +14,7 @@ use crate::load::Load;
 use crate::membership::MembershipEvent;
 use crate::schedule;
 use crate::store::affinity::{Claimed, Route};
+use crate::store::turns::{CommitTurn, Committed, ReadTurn, State};
 use crate::store::{
     Cancel, ClaimDue, ClaimsOf, Finish, HandlersOf, Holdings, Insert, Inserted, Leases, Lookup,
     NextDue, Readopt, Reap, Register, Release, Renew, Retake, Retire, SaveStep, Saved, Start,
@@ -52,8 +53,8 @@ pub enum Message {
     Executor(executor::Input),
     /// Several inputs that reach the executor in one message.
     ExecutorBatch(Vec<executor::Input>),
-    /// To a handler: the store's response to its step at this position.
-    Saved(Serial, usize, StoreResult<Saved>),
+    /// To a handler.
+    Handler(Serial, ToHandler),
     /// An audit on its way from the deque to the executor.
     AuditExecutor(Audit),
     /// To the keeper of leases.
@@ -75,7 +76,7 @@ impl Message {
             Self::Executor(_)
             | Self::ExecutorBatch(_)
             | Self::AuditExecutor(_)
-            | Self::Saved(..) => Part::Executor,
+            | Self::Handler(..) => Part::Executor,
             Self::Leases(_) | Self::ClaimsOfDead(_) => Part::Leases,
             Self::Outcomes(_) => Part::Outcomes,
             Self::Schedules(_) => Part::Schedules,
@@ -104,6 +105,17 @@ pub enum ToDeque {
     Audit(Audit),
     /// A member changed.
     Membership(MembershipEvent),
+}
+
+/// The store's response to a handler.
+#[derive(Clone, Debug)]
+pub enum ToHandler {
+    /// To its step at this position.
+    Saved(usize, StoreResult<Saved>),
+    /// To the read of its turn.
+    Read(StoreResult<(State, Vec<std::sync::Arc<JobSpec>>)>),
+    /// To the commit of its turn.
+    Committed(StoreResult<Committed>),
 }
 
 /// A thief's request.
@@ -163,6 +175,10 @@ pub enum Call {
     Unstart(Serial, Unstart),
     /// By a handler, for its step at this position.
     Step(Serial, usize, SaveStep),
+    /// By a handler.
+    ReadTurn(Serial, ReadTurn),
+    /// By a handler.
+    CommitTurn(Serial, CommitTurn),
     /// By nobody who awaits the answer.
     Release(Release),
     /// By the deque.
@@ -207,9 +223,12 @@ impl Call {
             | Self::NextDue(_)
             | Self::Route(_) => Part::Deque,
             Self::Transfer(..) | Self::ReadBack(..) => Part::Stealer,
-            Self::Start(..) | Self::Finish(..) | Self::Unstart(..) | Self::Step(..) => {
-                Part::Executor
-            }
+            Self::Start(..)
+            | Self::Finish(..)
+            | Self::Unstart(..)
+            | Self::Step(..)
+            | Self::ReadTurn(..)
+            | Self::CommitTurn(..) => Part::Executor,
             Self::Release(_) => Part::Outside,
             Self::Renew(..)
             | Self::Register(_)
@@ -231,6 +250,7 @@ impl Call {
         match self {
             Self::Insert(_, insert) => &insert.jobs,
             Self::Step(_, _, step) => &step.jobs,
+            Self::CommitTurn(_, turn) => &turn.jobs,
             _ => &[],
         }
     }

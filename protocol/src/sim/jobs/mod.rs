@@ -6,6 +6,7 @@
 //! actors also share: the load, the lease deadline, and the snapshots of the member table and the
 //! hash ring.
 
+mod account;
 mod deque;
 mod executor;
 mod flow;
@@ -50,7 +51,7 @@ use crate::wire::datagram::{Body, Sender};
 use crate::wire::stream::Offer;
 
 pub(super) use messages::of_datagram;
-pub use messages::{Call, Message, Part, RequestId, Surrender, ToDeque, ToStealer};
+pub use messages::{Call, Message, Part, RequestId, Surrender, ToDeque, ToHandler, ToStealer};
 pub use periodic::Periodic;
 pub use play::{Act, Play};
 pub use runner::Turn;
@@ -78,6 +79,8 @@ pub struct JobsConfig {
     pub retry: RetryPolicy,
     /// How much faster a node's clock may run than another's, in microseconds a second.
     pub drift_ppm: u32,
+    /// Makes the handler of [`Kind::Rare`] a batch handler.
+    pub chunks: Option<crate::jobs::executor::ChunkRule>,
 }
 
 /// What a node asks of its surroundings.
@@ -205,7 +208,9 @@ impl Jobs {
         let at = |name| if handlers.contains(&name) { RunsAt::Here } else { RunsAt::Elsewhere };
         let known = Kind::ALL.map(|kind| (kind.handler(), at(kind.handler())));
         let policies = handlers.names().map(|name| (name.clone(), config.retry)).collect();
-        let executor = ExecutorConfig { slots: config.slots, shards: config.shards, policies };
+        let chunk_rules = config.chunks.iter().map(|rule| (Kind::Rare.handler(), *rule)).collect();
+        let executor =
+            ExecutorConfig { slots: config.slots, shards: config.shards, policies, chunk_rules };
         let capacity = config.deque.capacity;
         let generation = registered.generation;
         let leases = LeaseHolder::new(config.lease, me.clone(), registered, now, rng.u64(..), now);
@@ -260,7 +265,7 @@ impl Jobs {
             Message::ExecutorBatch(inputs) => {
                 inputs.into_iter().for_each(|input| self.executor.handle(now, input));
             }
-            Message::Saved(serial, nth, answer) => self.step_answered(now, serial, nth, answer),
+            Message::Handler(serial, answer) => self.answered(now, serial, answer),
             Message::AuditExecutor(mut audit) => {
                 self.executor.audit(&mut audit);
                 self.post(Part::Executor, Message::Leases(lease::Input::Audited(audit)));

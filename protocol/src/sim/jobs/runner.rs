@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::play::{Act, Play};
 use crate::id::Generation;
 use crate::job::ClaimedJob;
-use crate::jobs::executor::Serial;
+use crate::jobs::executor::{Seat, Serial};
 use crate::time::Instant;
 
 /// How often a handler is polled at least, while it waits.
@@ -38,6 +38,9 @@ pub(super) struct Run {
     pub(super) act: Act,
     /// Dropped before its end, for its job was cancelled.
     pub(super) is_dropped: bool,
+    /// The turn that waits for the store.
+    pub(super) turn: Option<Box<crate::durable::Turn>>,
+    pub(super) seat: Option<Seat>,
 }
 
 /// A handler that does not await.
@@ -57,6 +60,7 @@ pub(super) struct Runner {
     pub(super) blocked: BTreeMap<usize, Blocked>,
     /// How every attempt ends, after a millisecond, while the node is broken.
     pub(super) defect: Option<Act>,
+    pub(super) states: crate::durable::StateCache,
 }
 
 impl Runner {
@@ -66,16 +70,33 @@ impl Runner {
         (shard, serial): (usize, Serial),
         job: Arc<ClaimedJob>,
         generation: Generation,
+        seat: Option<Seat>,
     ) {
         let (takes, act) = match self.defect {
             Some(act) => (Duration::from_millis(1), act),
             None => Play::of(&job.spec.arguments, job.attempt),
         };
         // The store's answers end such a handler.
-        let ends = now + if act == Act::Flow { Duration::from_secs(3_600) } else { takes };
+        let ends = now
+            + if matches!(act, Act::Flow | Act::Pay | Act::Receive) {
+                Duration::from_secs(3_600)
+            } else {
+                takes
+            };
         let (begun, stood_still, is_dropped, next_poll) = (false, false, false, now);
-        let run =
-            Run { job, generation, shard, begun, stood_still, next_poll, ends, act, is_dropped };
+        let run = Run {
+            job,
+            generation,
+            shard,
+            begun,
+            stood_still,
+            next_poll,
+            ends,
+            act,
+            is_dropped,
+            turn: None,
+            seat,
+        };
         self.runs.insert(serial, run);
     }
 
@@ -102,8 +123,11 @@ impl Runner {
         self.runs.remove(&serial);
     }
 
+    /// Counts the calls of handlers. The jobs of a chunk share one.
     pub(super) fn running(&self) -> usize {
-        self.runs.len()
+        let chunks = self.runs.values().filter_map(|run| Some(run.seat?.chunk));
+        self.runs.len() - chunks.clone().count()
+            + chunks.collect::<std::collections::BTreeSet<_>>().len()
     }
 
     /// Those that stood still behind another.

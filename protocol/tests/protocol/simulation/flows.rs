@@ -8,9 +8,9 @@ use meshwork_protocol::job::JobState;
 use meshwork_protocol::sim::jobs::{Act, Play};
 use meshwork_protocol::sim::{Faults, Order, RUNS, StoreFaults, World, for_seeds};
 use meshwork_protocol::store::mailbox::{Arrival, PostSignal, Posted, ReadMailbox, Receiver};
-use meshwork_protocol::store::{CountJobs, ReadJob, ReadSteps};
+use meshwork_protocol::store::{ReadJob, ReadSteps};
 
-use super::jobs_common::{calm, ms, settle, small, swim};
+use super::jobs_common::{calm, ms, settle_store, small, swim};
 
 #[test]
 fn no_signal_is_lost_or_repeated_and_every_flow_ends_or_is_undone() {
@@ -46,16 +46,7 @@ fn no_signal_is_lost_or_repeated_and_every_flow_ends_or_is_undone() {
             world.run_for(ms(if rng.bool() { rng.u64(..8) } else { rng.u64(..300) }));
         }
         calm(&mut world);
-        if world.hosts()[0].machines.is_none() {
-            world.start(0);
-        }
-        settle(&mut world);
-        let is_idle = (0..120).any(|_| {
-            world.run_for(ms(500));
-            let counts = world.ask(&CountJobs);
-            JobState::ALL.iter().all(|state| state.is_final() || counts.of(*state) == 0)
-        });
-        assert!(is_idle, "children or compensations are unfinished");
+        settle_store(&mut world);
         for (job, sent) in sent {
             seen_states.fetch_or(1 << check(&mut world, job, &sent).number(), Ordering::Relaxed);
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use meshwork_protocol::fair::Sharing;
 use meshwork_protocol::id::QueueName;
+use meshwork_protocol::job::JobState;
 use meshwork_protocol::job::RetryPolicy;
 use meshwork_protocol::jobs::deque::DequeConfig;
 use meshwork_protocol::jobs::lease::LeaseConfig;
@@ -13,6 +14,7 @@ use meshwork_protocol::membership::SwimConfig;
 use meshwork_protocol::sim::invariants::settled;
 use meshwork_protocol::sim::jobs::JobsConfig;
 use meshwork_protocol::sim::{StoreFaults, World};
+use meshwork_protocol::store::CountJobs;
 
 /// The protocol period of [`swim`].
 const PERIOD: Duration = Duration::from_millis(250);
@@ -47,6 +49,7 @@ pub(crate) fn small() -> JobsConfig {
         sharing: Sharing::default(),
         retry: RetryPolicy { backoff: ms(200), backoff_max: ms(1_000) },
         drift_ppm: 1_000,
+        chunks: None,
     }
 }
 
@@ -63,6 +66,20 @@ pub(crate) fn settle(world: &mut World) {
         assert!(waited < SETTLES_WITHIN, "after {waited:?}: {unsettled}");
         world.run_for(ms(250));
     }
+}
+
+/// Like [`settle`], but also waits for the jobs that handlers have added.
+pub(crate) fn settle_store(world: &mut World) {
+    if world.hosts()[0].machines.is_none() {
+        world.start(0);
+    }
+    settle(world);
+    let is_idle = (0..120).any(|_| {
+        world.run_for(ms(500));
+        let counts = world.ask(&CountJobs);
+        JobState::ALL.iter().all(|state| state.is_final() || counts.of(*state) == 0)
+    });
+    assert!(is_idle, "jobs that handlers added are unfinished");
 }
 
 /// A queue that is paused now and then.

@@ -22,3 +22,4 @@ mod scenarios;
 mod schedules;
 mod steals;
 mod tenants;
+mod turns;

@@ -37,6 +37,8 @@ enum Step {
     FinishAndClaim(Finish, ClaimDue),
     Save(SaveStep),
     Signal(mailbox::PostSignal),
+    /// Each running job with a serial key commits a turn with up to this many followers.
+    Turns(usize),
     Transfer(Transfer),
     Retake(Retake),
     Release(Release),
@@ -289,6 +291,7 @@ fn chain_step() -> impl Strategy<Value = Step> {
     let end = prop_oneof![5 => Just(Disposition::Succeeded("1".into())), 1 => some_end()];
     prop_oneof![
         3 => step(),
+        1 => (0_usize..4).prop_map(Step::Turns),
         2 => proptest::collection::vec(link, 1..6)
             .prop_map(|jobs| Step::Insert(Insert { owner: owner("a", 1), jobs })),
         8 => (end, due).prop_map(|(disposition, step)| {
@@ -548,6 +551,26 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
             gives_nothing!(ReadSteps::all(job))
         }
         Step::Signal(m) => gives_nothing!(m),
+        Step::Turns(max) => {
+            for running in
+                ask(&model.store, ClaimsOf { owner: owner("a", 1) }).await.unwrap().running
+            {
+                let job =
+                    ask(&model.store, ReadJob { job: running.claim.job }).await.unwrap().unwrap();
+                let Some(key) = turns::StateKey::of(&job.spec) else { continue };
+                let read = turns::ReadTurn { key: key.clone(), known: 0, max };
+                let (state, next) = ask(&model.store, read.clone()).await.unwrap();
+                let new = state.with((max > 0).then(|| max.to_string().into()), state.version + 2);
+                let commit = turns::CommitTurn {
+                    leader: Some((running.claim, "1".into())),
+                    followers: next.iter().map(|job| (job.id, "2".into())).collect(),
+                    change: Some((key, state.version, new)),
+                    jobs: Vec::new(),
+                };
+                let _answers = (both!(read), both!(commit));
+            }
+            Vec::new()
+        }
         Step::Transfer(m) => {
             given(both!(m.clone()).iter().flatten().map(|moved| moved.claim), &m.to)
         }

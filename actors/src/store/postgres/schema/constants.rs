@@ -79,6 +79,7 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "SKIPPED_TENANTS_MAX" => &affinity::SKIPPED_TENANTS_MAX,
         "RIVAL_CHECK_MS" => &const { protocol::RIVAL_CHECK.as_millis() },
         "ATTEMPT_ERRORS_MAX" => &limits::ATTEMPT_ERRORS_MAX,
+        "CHUNK_BYTES_MAX" => &limits::CHUNK_BYTES_MAX,
         "EXPIRE_MAX" => &limits::EXPIRE_MAX,
         "LATE_PER_JOB" => &limits::LATE_PER_JOB,
         "LATE_TENANTS_MAX" => &limits::LATE_TENANTS_MAX,

@@ -27,6 +27,7 @@ mod serial;
 mod served;
 mod steps;
 mod transfers;
+mod turns;
 mod waits;
 
 use futures_util::future::LocalBoxFuture;
@@ -192,6 +193,10 @@ cases! {
         cancelling_a_parent_cancels_its_attached_descendants,
         compensations_run_in_reverse_after_the_children_have_stopped,
         only_a_crash_or_failure_with_compensations_unwinds_a_job,
+    }
+    turns {
+        a_turn_commits_once_and_whole_or_not_at_all,
+        a_state_is_replaced_and_deleted_only_at_its_version,
     }
     steps {
         only_the_running_owner_stores_a_step_and_only_once,

@@ -79,38 +79,3 @@ BEGIN
     saved := CASE WHEN it.awaits IS NULL THEN '"stored"' WHEN step.result IS NOT NULL THEN json_build_object('answered', step.result)
         ELSE meshwork.poll_wait(step, it.room, me.steady_ms) END;
 END $$;
-
--- Applies the steps and signals that a process has collected, and returns the JSON form of each response.
-CREATE OR REPLACE FUNCTION meshwork.post(epoch bigint, lock_ms integer, requests text, OUT responses text[]) LANGUAGE plpgsql
-{INDEX_PLANS} {LOOKUP_JOINS} AS $$
-DECLARE
-    me meshwork.caller := meshwork.identify(epoch, NULL, NULL);
-    it record;
-    step record;
-    sent record;
-    signalled uuid[];
-    unsettled uuid[];
-BEGIN
-    PERFORM set_config('lock_timeout', lock_ms::text, true);
-    FOR it IN SELECT * FROM json_to_recordset(requests::json) u(
-        job uuid, token bigint, name text, result text, sleep_ms bigint, awaits text, room bigint, renews_attempts boolean,
-        tie text, jobs json, arguments text[], related jsonb, signal text, id text, payload text, handler text, tenant text, "unique" text
-    ) LOOP
-        IF it.signal IS NULL THEN
-            step := meshwork.save_step(me, it);
-            responses := responses || step.saved::text;
-            unsettled := unsettled || step.followed;
-        ELSE
-            sent := meshwork.post_signal(it.job, it.handler, it.tenant, it."unique", it.signal, it.id, it.payload, false);
-            responses := responses || CASE sent.outcome WHEN 'unknown' THEN '"unknown"' ELSE json_build_object(sent.outcome, sent.job)::text END;
-            signalled := signalled || sent.job;
-        END IF;
-    END LOOP;
-    -- Both kinds of request lock a row, so a repeated one also waits for the durability of its first commit.
-    IF signalled IS NOT NULL THEN
-        unsettled := unsettled || meshwork.settle_mail(signalled, {SETTLE_MAX});
-    END IF;
-    IF unsettled <> '{}' THEN
-        PERFORM meshwork.settle(unsettled, {SETTLE_MAX});
-    END IF;
-END $$;

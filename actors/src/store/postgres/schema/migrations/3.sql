@@ -35,6 +35,15 @@ CREATE TABLE meshwork.mail (
 );
 CREATE INDEX unfinished_children ON meshwork.mail (child) WHERE ready_ms IS NULL AND child IS NOT NULL;
 
+-- The states of durable actors and the holders of singletons. `record` is JSON, and `version` identifies its write.
+CREATE TABLE meshwork.states (
+    version bigint NOT NULL,
+    tenant text COLLATE "C" NOT NULL,
+    key text COLLATE "C" NOT NULL,
+    record text NOT NULL,
+    PRIMARY KEY (tenant, key)
+) WITH (fillfactor = 70);
+
 -- The new tables get the owner and the grants of `steps`, so that nodes can go on without new grants.
 DO $$
 DECLARE
@@ -42,7 +51,7 @@ DECLARE
     name text;
     it record;
 BEGIN
-    FOREACH name IN ARRAY '{meshwork.mail}'::text[] LOOP
+    FOREACH name IN ARRAY '{meshwork.mail, meshwork.states}'::text[] LOOP
         EXECUTE format('ALTER TABLE %s OWNER TO %s', name, model.relowner::regrole);
         FOR it IN SELECT * FROM aclexplode(model.relacl) LOOP
             EXECUTE format('GRANT %s ON %s TO %s', it.privilege_type, name, coalesce(nullif(it.grantee, 0)::regrole::text, 'PUBLIC'));

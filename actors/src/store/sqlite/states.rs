@@ -1,0 +1,116 @@
+//! Reads and commits [turns](meshwork_protocol::store::turns), and keeps the states of their keys.
+
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::limits::CHUNK_BYTES_MAX;
+use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, State, StateKey};
+use rusqlite::OptionalExtension;
+
+use super::columns::number;
+use super::database::Tx;
+use super::ends::may_have_ended;
+use super::family::insert;
+use super::operation::{Operation, Precedence, Reply};
+use super::reads::state;
+use super::whole::{BY_SEQ, claimed_job};
+
+const READ: &str = "
+    SELECT version, iif(version = ?3, NULL, record) FROM meshwork_states WHERE tenant = ?1 AND key = ?2";
+const WRITE: &str = "
+    INSERT INTO meshwork_states (tenant, key, version, record) VALUES (?1, ?2, ?3, ?4)
+    ON CONFLICT DO UPDATE SET version = ?3, record = ?4";
+const DELETE: &str = "DELETE FROM meshwork_states WHERE tenant = ?1 AND key = ?2";
+const BEHIND: &str = "
+    SELECT seq, due_by < 4 AND due_ms <= iif(due_by & 1, ?4, ?3) FROM job_states INDEXED BY serial_keys
+    WHERE tenant = ?1 AND serial_key = ?2 AND state IN (0, 1, 2, 3, 5) AND due_by & 2 = 2 ORDER BY seq";
+const STANDING: &str =
+    "SELECT state, token, owner FROM job_states WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
+const SUCCEED: &str = "
+    UPDATE job_states SET state = 4, result = ?2, error = NULL, attempts = max(attempts, 1), owner = ?3, finished_ms = ?4
+    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
+
+fn read(tx: &Tx<'_>, StateKey { tenant, key }: &StateKey, known: i64) -> rusqlite::Result<State> {
+    let state = |row: &rusqlite::Row<'_>| Ok(State { version: row.get(0)?, record: row.get(1)? });
+    let found = tx.connection.prepare_cached(READ)?.query_row((tenant.as_str(), key, known), state);
+    Ok(found.optional()?.unwrap_or_default())
+}
+
+impl Operation for ReadTurn {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let (StateKey { tenant, key }, rules) = (&self.key, tx.read_limits()?);
+        let of = (tenant.as_str(), key, number(tx.now.unix_ms), number(tx.now.steady_ms));
+        let (mut behind, mut followers, mut bytes) =
+            (tx.connection.prepare_cached(BEHIND)?, Vec::new(), 0);
+        for next in behind.query_map(of, |row| <(i64, bool)>::try_from(row))?.take(self.max) {
+            let (seq, true) = next? else { break };
+            // A row that cannot be read is set aside when it is claimed.
+            let job =
+                tx.connection.prepare_cached(BY_SEQ)?.query_row([seq], |row| claimed_job(tx, row));
+            let Ok(job) = job else { break };
+            bytes += job.spec.arguments.len();
+            if bytes > CHUNK_BYTES_MAX || rules.as_ref().is_some_and(|it| it.restricts(&job.spec)) {
+                break;
+            }
+            followers.push(job.spec);
+        }
+        Ok(Ok((read(tx, &self.key, self.known)?, followers)))
+    }
+}
+
+impl Operation for CommitTurn {
+    const PRECEDENCE: Precedence = Precedence::Write;
+
+    fn units(&self) -> usize {
+        let record = self.change.as_ref().and_then(|(.., state)| state.record.as_deref());
+        1 + self.followers.len() + self.jobs.len() + record.map_or(0, str::len) / 1_024
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let standing = |job: &JobId| -> rusqlite::Result<Option<(JobState, i64, Option<i64>)>> {
+            let mut read = tx.connection.prepare_cached(STANDING)?;
+            read.query_row([job.as_bytes()], |row| Ok((state(row, 0)?, row.get(1)?, row.get(2)?)))
+                .optional()
+        };
+        let not_in = |state| -> rusqlite::Result<Vec<JobId>> {
+            let other =
+                |job: &JobId| Ok(standing(job)?.is_none_or(|it| it.0 != state).then_some(*job));
+            self.followers.iter().filter_map(|(job, _)| other(job).transpose()).collect()
+        };
+        let mut owner = None;
+        if let Some((claim, _)) = &self.leader {
+            match standing(&claim.job)?.filter(|it| it.1 == number(claim.token.0)) {
+                Some((JobState::Running, _, node)) => owner = node,
+                Some((JobState::Succeeded, ..)) => {
+                    return Ok(Ok(Committed::Done { skipped: not_in(JobState::Succeeded)? }));
+                }
+                _ => return Ok(Ok(Committed::NotOwner)),
+            }
+        }
+        let skipped = not_in(JobState::Scheduled)?;
+        if let Some((key, expected, State { version, record })) = &self.change {
+            if !skipped.is_empty() || read(tx, key, *expected)?.version != *expected {
+                return Ok(Ok(Committed::Conflict));
+            }
+            let (tenant, key) = (key.tenant.as_str(), &key.key);
+            match record {
+                _ if version == expected => 0,
+                Some(_) => {
+                    tx.connection.prepare_cached(WRITE)?.execute((tenant, key, version, record))?
+                }
+                None => tx.connection.prepare_cached(DELETE)?.execute((tenant, key))?,
+            };
+        }
+        insert(tx, self.jobs.clone())?;
+        let followers = self.followers.iter().map(|(job, result)| (job, result));
+        let finished =
+            followers.chain(self.leader.iter().map(|(claim, result)| (&claim.job, result)));
+        for (job, result) in finished.clone().filter(|(job, _)| !skipped.contains(job)) {
+            let end = (job.as_bytes(), result, owner, number(tx.now.unix_ms));
+            tx.connection.prepare_cached(SUCCEED)?.execute(end)?;
+        }
+        may_have_ended(tx, finished.map(|(job, _)| job))?;
+        Ok(Ok(Committed::Done { skipped }))
+    }
+}

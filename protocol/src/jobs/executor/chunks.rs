@@ -1,0 +1,138 @@
+//! Gathers the jobs of batch handlers into *chunks*, each of which runs in one slot.
+//!
+//! A job joins a chunk at the moment when it would have got a slot, and returns its credit. To the rest
+//! of the scheduler it looks like a job that takes no time, so a filling chunk holds no slot, and a node
+//! whose slots are busy gathers nothing. A closed chunk gets the next slot. Its last running job
+//! *bears* that slot and its credit.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::report::Serial;
+use crate::job::{Claim, JobSpec};
+use crate::store::limits::{CHUNK_BYTES_MAX, GATHERED_MAX};
+use crate::time::Instant;
+
+/// When the chunks of a handler are closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChunkRule {
+    /// The maximum number of jobs.
+    pub max_jobs: usize,
+    /// How long the first job waits for others.
+    pub max_wait: Duration,
+}
+
+/// The place of an attempt in its chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Seat {
+    /// Identifies the chunk: the claim of its first job.
+    pub chunk: Claim,
+    /// The position of the attempt.
+    pub nth: usize,
+    /// The number of jobs in the chunk.
+    pub len: usize,
+}
+
+#[derive(Debug)]
+struct Gathered {
+    /// The first job. All have its handler and tenant.
+    first: Arc<JobSpec>,
+    jobs: Vec<Serial>,
+    bytes: usize,
+    /// `None` once the chunk is closed.
+    until: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Chunks {
+    /// Oldest first.
+    gathered: Vec<Gathered>,
+    /// The jobs that are still running in each chunk.
+    running: BTreeMap<Claim, Vec<Serial>>,
+}
+
+impl Chunks {
+    pub(super) fn add(
+        &mut self,
+        now: Instant,
+        rule: ChunkRule,
+        serial: Serial,
+        job: &Arc<JobSpec>,
+    ) {
+        let is_alike =
+            |it: &Gathered| (&it.first.handler, &it.first.tenant) == (&job.handler, &job.tenant);
+        let (bytes, until) = (job.arguments.len(), Some(now + rule.max_wait));
+        match self.gathered.iter_mut().find(|it| it.until.is_some() && is_alike(it)) {
+            Some(open) if open.bytes + bytes <= CHUNK_BYTES_MAX => {
+                open.jobs.push(serial);
+                open.bytes += bytes;
+                open.until.take_if(|_| open.jobs.len() >= rule.max_jobs);
+            }
+            full => {
+                full.into_iter().for_each(|it| it.until = None);
+                self.gathered.push(Gathered {
+                    first: job.clone(),
+                    jobs: vec![serial],
+                    bytes,
+                    until,
+                });
+            }
+        }
+        let units = self.gathered.iter().map(|it| it.jobs.len() + it.bytes / 16_384);
+        if units.sum::<usize>() >= GATHERED_MAX {
+            self.gathered.iter_mut().find_map(|it| it.until.take());
+        }
+    }
+
+    /// Closes the chunks whose time is up, or all if `now` is `None`. Returns whether there were any.
+    pub(super) fn close(&mut self, now: Option<Instant>) -> bool {
+        let is_due = |until: &mut Instant| now.is_none_or(|now| *until <= now);
+        self.gathered.iter_mut().filter_map(|it| it.until.take_if(is_due)).count() > 0
+    }
+
+    /// Takes the oldest closed chunk for which `choose` finds a shard.
+    pub(super) fn take_closed(
+        &mut self,
+        choose: impl Fn(&JobSpec) -> Option<usize>,
+    ) -> Option<(usize, Vec<Serial>)> {
+        let mut closed = self.gathered.iter().enumerate().filter(|(_, it)| it.until.is_none());
+        let (at, shard) = closed.find_map(|(at, it)| Some((at, choose(&it.first)?)))?;
+        Some((shard, self.gathered.remove(at).jobs))
+    }
+
+    /// Takes all jobs that have not begun.
+    pub(super) fn take_gathered(&mut self) -> Vec<Serial> {
+        self.gathered.drain(..).flat_map(|it| it.jobs).collect()
+    }
+
+    /// Removes a job that has not begun.
+    pub(super) fn withdraw(&mut self, serial: Serial) {
+        self.gathered.iter_mut().for_each(|it| it.jobs.retain(|job| *job != serial));
+        self.gathered.retain(|it| !it.jobs.is_empty());
+    }
+
+    pub(super) fn begin(&mut self, chunk: Claim, jobs: Vec<Serial>) {
+        self.running.insert(chunk, jobs);
+    }
+
+    /// Returns the job that bears the slot of a chunk.
+    pub(super) fn bearer(&self, chunk: Claim) -> Option<Serial> {
+        self.running.get(&chunk)?.last().copied()
+    }
+
+    /// Notes that a job has returned. If it bore the slot, returns the job that takes that over.
+    pub(super) fn end(&mut self, chunk: Claim, serial: Serial) -> Option<Serial> {
+        let was_bearer = self.bearer(chunk)? == serial;
+        let jobs = self.running.get_mut(&chunk)?;
+        jobs.retain(|job| *job != serial);
+        if jobs.is_empty() {
+            self.running.remove(&chunk);
+        }
+        self.bearer(chunk).filter(|_| was_bearer)
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.gathered.iter().filter_map(|it| it.until).min()
+    }
+}

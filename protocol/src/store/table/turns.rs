@@ -1,0 +1,70 @@
+//! Reads and commits turns in the in-memory table.
+
+use std::sync::Arc;
+
+use super::{Apply, JobTable, Row};
+use crate::id::JobId;
+use crate::job::{JobSpec, JobState};
+use crate::store::clock::StoreTime;
+use crate::store::error::StoreResult;
+use crate::store::limits::CHUNK_BYTES_MAX;
+use crate::store::requests::Insert;
+use crate::store::turns::{CommitTurn, Committed, ReadTurn, State};
+
+impl Apply<ReadTurn> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &ReadTurn) -> StoreResult<(State, Vec<Arc<JobSpec>>)> {
+        let mut state = self.states.get(&m.key).cloned().unwrap_or_default();
+        state.record.take_if(|_| state.version == m.known);
+        let (jobs, mut bytes) = (self.serial.get(&(m.key.tenant.clone(), m.key.key.clone())), 0);
+        let behind = jobs.into_iter().flat_map(|jobs| jobs.range((true, 0)..)).take(m.max);
+        let followers = behind.map(|(_, seq)| &self.rows[seq]).take_while(|row| {
+            bytes += row.spec.arguments.len();
+            let is_due = !row.is_after && now.until(row.due) == 0;
+            is_due && bytes <= CHUNK_BYTES_MAX && !self.gates.rules.restricts(&row.spec)
+        });
+        Ok((state, followers.map(|row| row.spec.clone()).collect()))
+    }
+}
+
+impl Apply<CommitTurn> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &CommitTurn) -> StoreResult<Committed> {
+        let not_in = |state| -> Vec<JobId> {
+            let is_other = |job: &JobId| self.standing_of(job).is_none_or(|it| it.state != state);
+            m.followers.iter().map(|(job, _)| *job).filter(is_other).collect()
+        };
+        let mut owner = None;
+        if let Some((claim, _)) = &m.leader {
+            match self.standing_of(&claim.job).filter(|it| it.token == claim.token) {
+                Some(leader) if leader.state == JobState::Running => owner = leader.owner,
+                Some(leader) if leader.state == JobState::Succeeded => {
+                    return Ok(Committed::Done { skipped: not_in(JobState::Succeeded) });
+                }
+                _ => return Ok(Committed::NotOwner),
+            }
+        }
+        let skipped = not_in(JobState::Scheduled);
+        if let Some((key, expected, new)) = &m.change {
+            if !skipped.is_empty() || self.states.get(key).map_or(0, |it| it.version) != *expected {
+                return Ok(Committed::Conflict);
+            }
+            match new.record {
+                Some(_) => self.states.insert(key.clone(), new.clone()),
+                None => self.states.remove(key),
+            };
+        }
+        self.insert_all(now, &Insert::by_store(m.jobs.clone()));
+        self.edges.released =
+            m.jobs.iter().map(|job| job.spec.priority).max().max(self.edges.released);
+        let leader = m.leader.iter().map(|(claim, result)| (claim.job, result.clone()));
+        for (job, result) in m.followers.iter().cloned().chain(leader) {
+            let succeed = |row: &mut Row| {
+                (row.state, row.result, row.error) = (JobState::Succeeded, Some(result), None);
+                (row.attempts, row.finished_ms) = (row.attempts.max(1), now.unix_ms);
+                row.owner.clone_from(&owner);
+            };
+            self.change_if(&job, |_| !skipped.contains(&job), succeed);
+        }
+        self.settle(now);
+        Ok(Committed::Done { skipped })
+    }
+}

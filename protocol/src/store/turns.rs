@@ -1,0 +1,107 @@
+//! The requests of *turns*, in which one attempt handles several jobs of a serial key.
+//!
+//! The *leader* is the running job at the front of the key, and its claim is the lock of the whole key.
+//! The *followers* behind it are never claimed. They are read, handled, and finished in the leader's
+//! commit, so a crash costs them nothing. The same commit can replace a versioned [`State`].
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::requests::{NewJob, Request};
+use crate::id::{JobId, Tenant};
+use crate::job::{Claim, JobSpec};
+
+/// A tenant and one of its serial keys.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
+#[allow(missing_docs, reason = "described above")]
+pub struct StateKey {
+    pub tenant: Tenant,
+    pub key: Arc<str>,
+}
+
+impl StateKey {
+    /// Returns the serial key of `job`.
+    pub fn of(job: &JobSpec) -> Option<Self> {
+        Some(Self { tenant: job.tenant.clone(), key: job.terms.serial.clone()? })
+    }
+}
+
+/// The text that is stored under a key. The default is that of a key without one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct State {
+    /// Identifies the write, or is 0. It is random, so it cannot recur after a deletion or lost commits.
+    pub version: i64,
+    /// The text, which stores do not interpret.
+    pub record: Option<Arc<str>>,
+}
+
+impl State {
+    /// Returns the state that has `record`. It keeps the version if nothing changes.
+    #[must_use]
+    pub fn with(&self, record: Option<Arc<str>>, random: i64) -> Self {
+        let version = match &record {
+            same if *same == self.record => self.version,
+            Some(_) => random | 1,
+            None => 0,
+        };
+        Self { version, record }
+    }
+}
+
+/// Reads the state of a key, and the jobs that are next behind its front.
+#[derive(Clone, Debug, Serialize)]
+pub struct ReadTurn {
+    /// The key.
+    #[serde(flatten)]
+    pub key: StateKey,
+    /// The version that the caller has, whose record is then left out.
+    pub known: i64,
+    /// The maximum number of followers.
+    pub max: usize,
+}
+
+impl ReadTurn {
+    /// Reads only the state.
+    pub fn state(key: StateKey) -> Self {
+        Self { key, known: 0, max: 0 }
+    }
+}
+
+impl Request for ReadTurn {
+    /// The followers are in order. They end before the first job that waits for anything but the key, is
+    /// under a mesh-wide limit, or would exceed [`CHUNK_BYTES_MAX`](super::limits::CHUNK_BYTES_MAX).
+    type Response = (State, Vec<Arc<JobSpec>>);
+}
+
+/// Finishes a leader and its followers, replaces a state and inserts jobs, all or nothing.
+#[derive(Clone, Debug, Default)]
+pub struct CommitTurn {
+    /// The leader and its result. Without one, only the state's version fences the request.
+    pub leader: Option<(Claim, Arc<str>)>,
+    /// The followers and their results.
+    pub followers: Vec<(JobId, Arc<str>)>,
+    /// A key, the version that it must have, and its new state.
+    pub change: Option<(StateKey, i64, State)>,
+    /// Jobs without a unique key, a debounce key or prerequisites.
+    pub jobs: Vec<NewJob>,
+}
+
+impl Request for CommitTurn {
+    type Response = Committed;
+}
+
+/// What a store has done with a turn.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Committed {
+    /// The turn is committed, by this request or by an earlier copy of it.
+    Done {
+        /// The followers that were cancelled meanwhile. A turn with a change has none.
+        skipped: Vec<JobId>,
+    },
+    /// The state has another version, or a follower that has changed it was cancelled.
+    Conflict,
+    /// The leader no longer runs under its claim.
+    NotOwner,
+}

@@ -1,0 +1,215 @@
+//! Batch handlers, which receive several jobs in one call.
+//!
+//! Each job of a chunk is an ordinary attempt on the same thread, inside its own middleware. The attempts
+//! meet here. Each of them polls the shared call, which therefore lasts until all of them are dropped.
+
+use std::any::Any;
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, Shared, WeakShared};
+use meshwork_actors::jobs::enqueue::Job;
+use meshwork_actors::jobs::runner::{Attempt, Runner};
+use meshwork_actors::runtime::guard::Guarded;
+use meshwork_protocol::job::{AttemptEnd, Claim, JobSpec, RetryPolicy};
+use meshwork_protocol::jobs::executor::Seat;
+use tokio::sync::{mpsc, oneshot};
+
+use super::options::JobOptions;
+use super::signature::{Arguments, Function};
+use super::{DataType, JobContext, JobError, arguments, end_of};
+
+/// How long a call waits for an attempt that middleware delays or refuses. A late one gets the next call.
+const MEETING_WAIT: Duration = Duration::from_millis(50);
+
+/// The jobs of one call of a batch handler, each with its context. They have the same tenant.
+pub type Chunk<J> = Vec<(J, JobContext)>;
+
+/// What a batch handler returns: one result per job in their order, or an error for all of them.
+pub type ChunkResult<J> = Result<Vec<Result<<J as Job>::Output, JobError>>, JobError>;
+
+/// An async function that takes a [`Chunk`] and up to five more arguments, and returns a [`ChunkResult`].
+///
+/// Register it with [`MeshBuilder::job_chunked`](crate::MeshBuilder::job_chunked). The other arguments
+/// are extracted from the context of the first job.
+#[diagnostic::on_unimplemented(
+    message = "this is not a batch handler: expected an `async fn` that takes a `Chunk<J>` and up to five more arguments, and returns `ChunkResult<J>`"
+)]
+pub trait ChunkHandler<J: Job, Args>: Clone + Send + Sync + 'static {
+    /// Returns the shared data types that the handler's arguments require.
+    fn needs() -> Vec<DataType>;
+    /// Extracts the handler's arguments from `cx` and runs `jobs`.
+    fn call(&self, jobs: Chunk<J>, cx: &JobContext) -> impl Future<Output = ChunkResult<J>>;
+}
+
+impl<J: Job, Args: Arguments, F> ChunkHandler<J, Args> for F
+where
+    F: Function<Chunk<J>, Args, Returned: Future<Output = ChunkResult<J>>>
+        + Clone
+        + Send
+        + Sync
+        + 'static,
+{
+    fn needs() -> Vec<DataType> {
+        Args::needs()
+    }
+
+    async fn call(&self, jobs: Chunk<J>, cx: &JobContext) -> ChunkResult<J> {
+        self.apply(jobs, Args::extract(cx)?).await
+    }
+}
+
+struct Member<J> {
+    job: Result<J, AttemptEnd>,
+    attempt: Attempt,
+    end: oneshot::Sender<AttemptEnd>,
+}
+
+type Call = LocalBoxFuture<'static, ()>;
+
+/// The sender of members to a call, and the call.
+type Meeting = (Box<dyn Any>, WeakShared<Call>);
+
+thread_local!(static MEETINGS: RefCell<HashMap<Claim, Meeting>> = RefCell::default());
+
+/// Closes a meeting.
+struct Door(Claim);
+
+impl Drop for Door {
+    fn drop(&mut self) {
+        let _meeting = MEETINGS.try_with(|open| open.borrow_mut().remove(&self.0));
+    }
+}
+
+pub(crate) struct ChunkRunner<J, Args, H> {
+    pub(crate) handler: H,
+    pub(crate) options: JobOptions,
+    pub(crate) types: PhantomData<fn() -> (J, Args)>,
+}
+
+impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
+    /// Returns the open meeting of a chunk, or begins one.
+    fn meet(&self, Seat { chunk, len, .. }: Seat) -> (mpsc::Sender<Member<J>>, Shared<Call>) {
+        let open = MEETINGS.with_borrow(|open| {
+            let (members, call) = open.get(&chunk)?;
+            Some((members.downcast_ref().cloned()?, call.upgrade()?))
+        });
+        open.unwrap_or_else(|| {
+            let ((sender, mut arrivals), door) = (mpsc::channel(len), Door(chunk));
+            let runner =
+                Self { handler: self.handler.clone(), options: self.options.clone(), ..*self };
+            let call = async move {
+                let mut members = Vec::new();
+                let all = async {
+                    while members.len() < len && arrivals.recv_many(&mut members, len).await > 0 {}
+                };
+                let _ = actix_rt::time::timeout(MEETING_WAIT, all).await;
+                drop(door);
+                members.extend(std::iter::from_fn(|| arrivals.try_recv().ok()));
+                runner.serve(members).await;
+            };
+            let call = call.boxed_local().shared();
+            let meeting: Meeting = (Box::new(sender.clone()), call.downgrade().expect("it is new"));
+            MEETINGS.with_borrow_mut(|open| open.insert(chunk, meeting));
+            (sender, call)
+        })
+    }
+
+    async fn serve(self, mut members: Vec<Member<J>>) {
+        let nth = |attempt: &Attempt| attempt.seat.map_or(0, |seat| seat.nth);
+        members.sort_by_key(|member| nth(&member.attempt));
+        let (mut jobs, mut waiting) = (Chunk::new(), Vec::new());
+        for Member { job, attempt, end } in members {
+            match job {
+                Err(undecodable) => drop(end.send(undecodable)),
+                // A job of a serial key does not overtake one that is missing.
+                Ok(_) if attempt.job.spec.terms.serial.is_some() && nth(&attempt) != jobs.len() => {
+                }
+                Ok(job) => {
+                    jobs.push((job, JobContext(attempt.clone())));
+                    waiting.push((attempt, end));
+                }
+            }
+        }
+        let is_shared = waiting.len() > 1;
+        match self.call(jobs).await {
+            Ok(ends) => waiting.into_iter().zip(ends).for_each(|((_, to), end)| drop(to.send(end))),
+            Err(shared) => {
+                for (attempt, to) in waiting {
+                    let is_wanted = !*attempt.cancelled.borrow();
+                    let end = match is_shared && is_wanted && attempt.job.needs_own_call(&shared) {
+                        true => self.call_alone(&attempt).await,
+                        false => shared.clone(),
+                    };
+                    let has_failed = !matches!(end, AttemptEnd::Succeeded(_));
+                    drop(to.send(end));
+                    if has_failed && attempt.job.spec.terms.serial.is_some() {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    async fn call_alone(&self, attempt: &Attempt) -> AttemptEnd {
+        let ends =
+            async { self.call(vec![(arguments(attempt)?, JobContext(attempt.clone()))]).await };
+        ends.await.map_or_else(|end| end, |mut ends| ends.remove(0))
+    }
+
+    /// Returns the end of each job, or else the end of the whole call.
+    async fn call(&self, jobs: Chunk<J>) -> Result<Vec<AttemptEnd>, AttemptEnd> {
+        let Some(first) = jobs.first().map(|(_, cx)| cx.clone()) else { return Ok(Vec::new()) };
+        let limit = jobs.iter().filter_map(|(_, cx)| self.options.limit(&cx.0.job.spec)).min();
+        let (count, limit) = (jobs.len(), limit.unwrap_or(Duration::MAX));
+        let call = Guarded::new(async {
+            let results = self.handler.call(jobs, &first).await.map_err(JobError::into_end)?;
+            Ok(results.into_iter().map(end_of::<J>).collect::<Vec<_>>())
+        });
+        let returned = actix_rt::time::timeout(limit, call).await;
+        match returned
+            .map_err(|_| AttemptEnd::TimedOut { limit, after: None })?
+            .map_err(AttemptEnd::Panicked)?
+        {
+            Ok(ends) if ends.len() != count => Err(AttemptEnd::Permanent(format!(
+                "the handler returned {} results for {count} jobs; return one for each job, in their order",
+                ends.len()
+            ))),
+            ends => ends,
+        }
+    }
+}
+
+impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> Runner for ChunkRunner<J, Args, H> {
+    fn run(&self, mut attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
+        let seat = *attempt.seat.get_or_insert(Seat { chunk: attempt.job.claim(), nth: 0, len: 1 });
+        let (job, (end, mut ended)) = (arguments(&attempt), oneshot::channel());
+        let (members, call) = self.meet(seat);
+        drop(members.try_send(Member { job, attempt, end }));
+        Box::pin(async move {
+            let end = tokio::select! {
+                biased;
+                end = &mut ended => end,
+                () = call => ended.await,
+            };
+            let reason = || "an earlier job of its serial key has not succeeded".into();
+            end.unwrap_or_else(|_| AttemptEnd::Snoozed { reason: reason(), delay: Duration::ZERO })
+        })
+    }
+
+    /// Each call has its own timeout.
+    fn timeout(&self, _: &JobSpec) -> Option<Duration> {
+        None
+    }
+
+    fn retry_policy(&self) -> RetryPolicy {
+        self.options.retry_policy()
+    }
+
+    fn backoff(&self, attempt: u32) -> Option<Duration> {
+        self.options.own_backoff(attempt)
+    }
+}

@@ -1,0 +1,132 @@
+//! A flow that awaits a signal and children, and is undone if it fails or is cancelled.
+//!
+//! Its children are jobs of a batch handler and a message to a durable actor, and its compensation is
+//! another message. The actor's state therefore shows each effect as often as it happened.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use meshwork::prelude::*;
+use meshwork::{
+    Chunk, DurableActor, DurableContext, Handles, JobId, JobRow, JobState, MeshBuilder, SendSignal,
+    Signal, SignalError, Tenant,
+};
+use serde::{Deserialize, Serialize};
+
+use super::enqueue_one;
+
+const PAUSE: Duration = Duration::from_millis(20);
+
+#[derive(Serialize, Deserialize)]
+struct Flow {
+    fails: bool,
+}
+
+impl Job for Flow {
+    const NAME: &'static str = "flow";
+    type Output = ();
+}
+
+#[derive(Serialize, Deserialize)]
+struct Number(u32);
+
+impl Signal for Number {
+    const NAME: &'static str = "number";
+}
+
+impl Job for Number {
+    const NAME: &'static str = "number";
+    type Output = u32;
+}
+
+#[derive(Serialize, Deserialize)]
+struct Entry(JobId, String);
+
+impl Job for Entry {
+    const NAME: &'static str = "entry";
+    type Output = ();
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Book(Vec<Entry>);
+
+impl DurableActor for Book {
+    const NAME: &'static str = "book";
+}
+
+impl Handles<Entry> for Book {
+    async fn handle(&mut self, entry: Entry, _: &mut DurableContext<Self>) -> Result<(), JobError> {
+        self.0.push(entry);
+        Ok(())
+    }
+}
+
+pub(crate) fn register(node: MeshBuilder) -> MeshBuilder {
+    let options = JobOptions::new().max_attempts(1_000).backoff(PAUSE, 10 * PAUSE);
+    let echo =
+        async |jobs: Chunk<Number>| Ok(jobs.iter().map(|(number, _)| Ok(number.0)).collect());
+    node.job_with(flow, options.clone())
+        .job_chunked(echo, options.clone())
+        .actor_with::<Book, Entry>(options)
+}
+
+async fn flow(Flow { fails }: Flow, cx: JobContext) -> Result<(), JobError> {
+    let entry = |text: &str| Book::message("all", &Entry(cx.id(), text.into()));
+    cx.compensate("undo", entry("undone")).await?;
+    // The first signal races with this timeout. A lost one makes the job sleep beyond the test.
+    let mut numbers = Vec::from_iter(cx.receive::<Number>("early", PAUSE).await?);
+    for nth in numbers.len()..2 {
+        numbers.extend(cx.receive(&format!("late {nth}"), Duration::from_secs(3_600)).await?);
+    }
+    let echoes = cx.start_children("echo", numbers.iter().map(Enqueue::new)).await?;
+    let echoes = cx.outcomes("echoed", &echoes).await?.into_iter().map(Outcome::into_result);
+    let echoes: Vec<u32> = echoes.collect::<Result<_, _>>().map_err(JobError::permanent)?;
+    let written = cx.start_child("write", entry(&format!("{echoes:?}"))).await?;
+    cx.outcome("written", &written).await?.into_result().map_err(JobError::permanent)?;
+    if fails { Err(JobError::permanent("planned")) } else { Ok(()) }
+}
+
+/// Runs one flow after another, until the faults are over.
+pub(crate) async fn enqueue(front: &Mesh, caller: usize, is_over: &AtomicBool) -> Vec<JobId> {
+    let mut accepted = Vec::new();
+    while !is_over.load(Ordering::Relaxed) {
+        let (id, nth) = (JobId::new(), caller + accepted.len());
+        let signals = async {
+            for n in [1, 1, 2] {
+                for _ in 0..6_000 {
+                    actix_rt::time::sleep(PAUSE).await;
+                    let sent =
+                        front.signal(SendSignal::new(id, &Number(n)).id(n.to_string())).await;
+                    if matches!(sent, Ok(_) | Err(SignalError::Finished(_))) {
+                        break;
+                    }
+                }
+            }
+            if nth % 4 == 1 {
+                // Whether this takes effect shows in the job's state.
+                let _ = front.cancel(id).await;
+            }
+        };
+        let job = Enqueue::new(&Flow { fails: nth % 4 == 2 }).id(id);
+        accepted.push(tokio::join!(enqueue_one(front, job, is_over), signals).0);
+    }
+    accepted
+}
+
+/// Returns the first finished flow whose entries are not those of its outcome.
+pub(crate) async fn find_wrong(front: &Mesh, rows: &[JobRow]) -> Option<String> {
+    let book: Book =
+        front.actor_state(&Tenant::default_tenant(), "all").await.unwrap().unwrap_or_default();
+    for row in rows {
+        let entries: Vec<&str> =
+            book.0.iter().filter(|it| it.0 == row.id).map(|it| &*it.1).collect();
+        let has_begun = !front.steps(row.id).await.unwrap().is_empty();
+        match (row.state == JobState::Succeeded, has_begun, &entries[..]) {
+            (true, _, ["[1, 2]"])
+            | (false, false, [])
+            | (false, true, ["undone"] | ["[1, 2]", "undone"]) => {}
+            _ => return Some(format!("{entries:?} of {row:?}")),
+        }
+    }
+    None
+}

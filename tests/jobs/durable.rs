@@ -1,0 +1,221 @@
+//! Durable actors and singletons, in a `TestMesh` and on real nodes.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use meshwork::prelude::*;
+use meshwork::testing::TestMesh;
+use meshwork::{DurableActor, DurableContext, Handles, MeshBuilder, StateError, Tenant};
+use meshwork_test_support::wait::eventually;
+use serde::{Deserialize, Serialize};
+
+use crate::waits::{HOUR, Log, shared_store};
+
+/// A text, in the format `V`. Only format 1 has an upgrade.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Text<const V: u32 = 0>(String);
+
+impl<const V: u32> DurableActor for Text<V> {
+    const NAME: &'static str = "text";
+    const FORMAT: u32 = V;
+
+    fn upgrade(_: u32, json: &str) -> Result<Self, JobError> {
+        assert_eq!(V, 1, "no upgrade");
+        Ok(Self(serde_json::from_str(&json.to_uppercase())?))
+    }
+}
+
+/// Words that are commands, or else are appended. The reply is the new text.
+#[derive(Serialize, Deserialize)]
+struct Edit(String);
+
+impl Job for Edit {
+    const NAME: &'static str = "edit";
+    type Output = String;
+}
+
+fn edit(key: &str, words: &str) -> Enqueue<Edit> {
+    <Text>::message(key, &Edit(words.into()))
+}
+
+impl<const V: u32> Handles<Edit> for Text<V> {
+    async fn handle(
+        &mut self,
+        words: Edit,
+        cx: &mut DurableContext<Self>,
+    ) -> Result<String, JobError> {
+        for word in words.0.split(' ') {
+            match word {
+                "send" => cx.send(edit("other", cx.key()))?,
+                "timer" => cx.set_timer("t", HOUR, &Edit("!".into()))?,
+                "clear" => cx.clear_timer("t"),
+                "delete" => cx.delete(),
+                "grow" => self.0 = "x".repeat(1 << 20),
+                "fail" => return Err(JobError::retry_after(Duration::ZERO, "failed")),
+                "panic" => panic!("panicked"),
+                "sleep" => cx.job().sleep("nap", HOUR).await?,
+                "call" => {
+                    let mesh = cx.job().data::<Arc<OnceLock<Mesh>>>()?;
+                    mesh.get().unwrap().call(edit(cx.key(), "cycle")).await?;
+                }
+                "even" if self.0.len() % 2 == 1 => return Err(JobError::permanent("odd")),
+                word => self.0 += word,
+            }
+        }
+        Ok(self.0.chars().take(999).collect())
+    }
+}
+
+fn node<const V: u32>(name: &str) -> MeshBuilder {
+    Mesh::builder(name).bind("127.0.0.1:0").actor::<Text<V>, Edit>()
+}
+
+async fn text(mesh: &Mesh, key: &str) -> Option<String> {
+    mesh.actor_state::<Text>(&Tenant::default_tenant(), key).await.unwrap().map(|it| it.0)
+}
+
+/// Enqueues the messages, lets `time` pass, and returns the actor's state after all that is due.
+async fn after(test: &TestMesh, messages: &[&str], time: Duration) -> Option<String> {
+    for words in messages {
+        test.mesh().enqueue(edit("k", words).priority(-1)).await.unwrap();
+    }
+    test.advance(time);
+    test.drain().await;
+    text(test.mesh(), "k").await
+}
+
+#[actix::test]
+async fn a_message_that_fails_changes_and_sends_nothing_and_the_key_goes_on() {
+    let mesh = Arc::<OnceLock<Mesh>>::default();
+    let test = TestMesh::start(node::<0>("a").data(mesh.clone())).await.unwrap();
+    let mesh = mesh.get_or_init(|| test.mesh().clone());
+    for (fault, error) in [
+        ("fail", "failed"),
+        ("panic", "panicked"),
+        ("grow", "split the actor"),
+        ("sleep", "steps"),
+        ("call", "actor"),
+    ] {
+        let bad = edit("k", &format!("b send timer {fault}")).max_attempts(1);
+        mesh.enqueue_all([edit("k", "a"), bad, edit("k", "c")]).await.unwrap();
+        let dead = test.drain().await.dead;
+        assert!(dead.len() == 1 && dead[0].contains(error), "{fault}: {dead:?}");
+        assert_eq!(
+            (after(&test, &[], HOUR).await, text(mesh, "other").await),
+            (Some("ac".into()), None)
+        );
+        assert_eq!(after(&test, &["delete"], HOUR).await, None);
+    }
+    assert_eq!(after(&test, &["fail", "a send send"], HOUR).await.unwrap(), "a");
+    assert_eq!(text(mesh, "other").await.unwrap(), "kk");
+    mesh.enqueue_all([edit("k", "b").tenant("acme"), Enqueue::new(&Edit("c".into()))])
+        .await
+        .unwrap();
+    assert!(test.drain().await.dead[0].contains("has no address"));
+    assert_eq!(text(mesh, "k").await.unwrap(), "a");
+}
+
+#[actix::test]
+async fn a_timer_fires_once_blocks_nothing_and_is_void_once_replaced() {
+    let test = TestMesh::start(node::<0>("a")).await.unwrap();
+    assert_eq!(after(&test, &["timer", "timer", "a"], HOUR).await.unwrap(), "a");
+    assert_eq!(after(&test, &[], 99 * HOUR).await.unwrap(), "a!");
+    // The timer's message is enqueued before these run.
+    for (void, expected) in [("clear", Some("a!")), ("timer", Some("a!")), ("delete", None)] {
+        after(&test, &["timer"], Duration::ZERO).await;
+        assert_eq!(after(&test, &[void], HOUR).await.as_deref(), expected);
+    }
+}
+
+#[actix::test]
+async fn concurrent_callers_of_three_nodes_each_see_their_own_change() {
+    let store = shared_store();
+    let mut nodes: Vec<Mesh> = Vec::new();
+    for name in ["a", "b", "c"] {
+        let seeds = nodes.first().map(|it| it.gossip_addr().to_string());
+        nodes.push(node::<0>(name).store(store.clone()).seeds(seeds).start().await.unwrap());
+    }
+    let replies = join_all((0..600).map(|n| nodes[n % 3].call(edit("k", "x")))).await;
+    let mut lengths: Vec<_> = replies.into_iter().map(|it| it.unwrap().len()).collect();
+    lengths.sort_unstable();
+    assert!(lengths.into_iter().eq(1..=600));
+    let counted = async || nodes.iter().map(|it| it.metrics().jobs_succeeded).sum::<u64>() == 600;
+    eventually("each message is counted once", counted).await;
+}
+
+#[actix::test]
+async fn a_stale_cache_decides_neither_a_reply_nor_an_error() {
+    let store = shared_store();
+    let start =
+        async |name| node::<0>(name).store(store.clone()).queues([name]).start().await.unwrap();
+    let (a, b) = (start("a").await, start("b").await);
+    for (on, words, reply) in
+        [(&a, "1", "1"), (&b, "2", "12"), (&a, "even", "12even"), (&b, "", "12even")]
+    {
+        let message = edit("k", words).queue(on.id().as_str());
+        assert_eq!(on.call(message).await.as_deref(), Ok(reply));
+    }
+}
+
+#[actix::test]
+async fn a_state_is_upgraded_and_an_unreadable_one_holds_its_messages() {
+    let store = shared_store();
+    let start = async |node: MeshBuilder| node.store(store.clone()).start().await.unwrap();
+    for (node, reply) in [(node::<0>("a"), "a"), (node::<1>("a"), "Aa")] {
+        let mesh = start(node).await;
+        assert_eq!(mesh.call(edit("k", "a")).await.as_deref(), Ok(reply));
+        mesh.shutdown(HOUR).await;
+    }
+    let held = edit("k", "b").max_attempts(1);
+    for (node, reason) in [(node::<0>("a"), "newer than 0"), (node::<2>("a"), "no upgrade")] {
+        let mesh = start(node).await;
+        let job = mesh.enqueue(held.clone()).await.unwrap().id();
+        let error = async || mesh.lookup(vec![job]).await.unwrap().remove(0).last_error;
+        eventually(reason, async || error().await.is_some_and(|it| it.contains(reason))).await;
+        let state = mesh.actor_state::<Text>(&Tenant::default_tenant(), "k").await;
+        assert!(matches!(state, Err(StateError::NotDecoded(_))));
+        mesh.shutdown(HOUR).await;
+    }
+    assert_eq!(start(node::<1>("a")).await.call(held).await.as_deref(), Ok("Aab"));
+}
+
+/// Logs its token when it starts and when it is dropped. The first one panics.
+struct Reader(u64, Log);
+
+impl actix::Actor for Reader {
+    type Context = actix::Context<Self>;
+
+    fn started(&mut self, _: &mut Self::Context) {
+        self.1.add(&self.0.to_string());
+        assert!(self.1.add("started") > 1);
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.1.add(&self.0.to_string());
+    }
+}
+
+#[actix::test]
+async fn a_singleton_restarts_and_moves_without_overlap_under_rising_tokens() {
+    let (store, log) = (shared_store(), Log::default());
+    let start = async |name| {
+        let log = log.clone();
+        let node = node::<0>(name).singleton("feed", move |token| Reader(token, log.clone()));
+        node.store(store.clone()).start().await.unwrap()
+    };
+    let a = start("a").await;
+    eventually("it is restarted", async || log.count("started") == 2).await;
+    let b = start("b").await;
+    b.call(edit("k", "a")).await.unwrap();
+    a.shutdown(HOUR).await;
+    eventually("it moves", async || log.count("started") == 3).await;
+    b.shutdown(HOUR).await;
+    let tokens: Vec<u64> = log.take().iter().filter_map(|it| it.parse().ok()).collect();
+    assert!(
+        tokens.is_sorted() && tokens.chunk_by(u64::eq).map(<[_]>::len).eq([2; 3]),
+        "{tokens:?}"
+    );
+}

@@ -1,0 +1,20 @@
+//! Runs the examples that kill their own nodes and check the result.
+
+use std::process::Command;
+
+use meshwork_test_support::program::example;
+
+fn assert_ends_with(name: &str, verdict: &str) {
+    let output = Command::new(example(name)).output().unwrap();
+    assert!(output.status.success() && output.stdout.ends_with(verdict.as_bytes()), "{output:?}");
+}
+
+#[test]
+fn each_order_is_shipped_or_refunded_once() {
+    assert_ends_with("order", "each exactly once\n");
+}
+
+#[test]
+fn the_bank_keeps_its_total() {
+    assert_ends_with("bank", "the total is still 10000\n");
+}

@@ -1,0 +1,77 @@
+//! Turns and the states of durable actors.
+
+use meshwork_protocol::job::{Due, JobSpec, JobState, Recorded};
+use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, State, StateKey};
+use meshwork_protocol::store::*;
+
+use super::fixtures::*;
+use crate::stores::*;
+
+const DONE: Committed = Committed::Done { skipped: Vec::new() };
+
+fn key() -> StateKey {
+    StateKey::of(&serial(1, "k")).unwrap()
+}
+
+fn version(version: i64) -> State {
+    State { version, record: (version != 0).then(|| format!("v{version}").into()) }
+}
+
+pub(super) async fn a_turn_commits_once_and_whole_or_not_at_all(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let later = JobSpec { due: Due::After { ms: 9 }, ..serial(5, "k") };
+    let jobs =
+        (1..5).map(|n| serial(n, "k")).chain([later, serial(6, "k"), after(7, &[(2, true)])]);
+    insert(
+        &t.store,
+        &a,
+        jobs.map(|it| NewJob { claim: true, start: true, ..unclaimed(it, "a") }).collect(),
+    )
+    .await;
+    start(&t.store, &a, vec![claim(1, 1)]).await;
+    let read = async || ask(&t.store, ReadTurn { max: 9, ..ReadTurn::state(key()) }).await.unwrap();
+    assert_eq!(read().await, (version(0), (2..5).map(|n| serial(n, "k").into()).collect()));
+
+    cancel(&t, [3]).await;
+    let commit = async |token, known, follower| {
+        let turn = CommitTurn {
+            leader: Some((claim(1, token), "1".into())),
+            followers: vec![(id(follower), "2".into())],
+            change: Some((key(), known, version(-7))),
+            jobs: vec![unclaimed(spec(8), "a"), unclaimed(serial(9, "k"), "a")],
+        };
+        ask(&t.store, turn).await.unwrap()
+    };
+    let refused = [commit(2, 0, 2).await, commit(1, 5, 2).await, commit(1, 0, 3).await];
+    assert_eq!(refused, [Committed::NotOwner, Committed::Conflict, Committed::Conflict]);
+    assert_eq!((read().await.0, claim_due(&t.store, &a, 9).await), (version(0), vec![]));
+
+    assert_eq!([commit(1, 0, 2).await, commit(1, 0, 2).await], [DONE; 2]);
+    assert_eq!(
+        recorded(&t, [1, 2]).await,
+        ["1", "2"].map(|it| Some(Recorded::Succeeded(it.into())))
+    );
+    let mut due = brief(&claim_due(&t.store, &a, 9).await);
+    due.sort_unstable();
+    assert_eq!(due, [4, 7, 8].map(|n| (id(n), 1, 1)));
+    assert_eq!(
+        (read().await, state(&t.store, 9).await),
+        ((version(-7), vec![]), JobState::Scheduled)
+    );
+}
+
+pub(super) async fn a_state_is_replaced_and_deleted_only_at_its_version(t: Subject) {
+    let mut stored = 0;
+    for (known, new) in
+        [(0, 0), (0, 1), (0, 2), (0, 0), (1, 1), (2, 0), (1, 3), (1, 1), (3, 0), (3, 4)]
+    {
+        let swap =
+            CommitTurn { change: Some((key(), known, version(new))), ..CommitTurn::default() };
+        let expected = if known == stored { (DONE, new) } else { (Committed::Conflict, stored) };
+        stored = expected.1;
+        assert_eq!(ask(&t.store, swap).await, Ok(expected.0));
+        assert_eq!(ask(&t.store, ReadTurn::state(key())).await, Ok((version(stored), vec![])));
+        let cached = ask(&t.store, ReadTurn { known: stored, ..ReadTurn::state(key()) }).await;
+        assert_eq!(cached.unwrap().0, State { version: stored, record: None });
+    }
+}
