@@ -20,7 +20,7 @@ const RATE_DELAY_MS: u128 = 10_000;
 /// The jobs of one limit key, tenant, queue or handler.
 #[derive(Clone, Copy, Debug, Default)]
 struct Gate {
-    in_use: Sum,
+    running: Sum,
     waiting: Sum,
     has_parked: bool,
 }
@@ -28,12 +28,9 @@ struct Gate {
 impl Gate {
     /// Describes the part of `limit` that the waiting jobs are held back by, if any.
     fn reached(&self, limit: Limit) -> Option<String> {
-        let (in_use, waiting) = (self.in_use.certain_jobs(), self.waiting.certain_jobs());
-        let is_full = |max: &u32| {
-            // Between two jobs a permit is briefly free, but the parked jobs still prove the limit.
-            let is_proven = self.has_parked && in_use + waiting > u64::from(*max);
-            waiting > 0 && (in_use >= u64::from(*max) || is_proven && limit.rate.is_none())
-        };
+        let (running, waiting) = (self.running.certain_jobs(), self.waiting.certain_jobs());
+        // Claimed and parked jobs prove nothing: they remain while other jobs fill all slots.
+        let is_full = |max: &u32| waiting > 0 && running >= u64::from(*max);
         if let Some(max) = limit.concurrency.filter(is_full) {
             return Some(format!("{} at a time", counted(max.into(), false, "job")));
         }
@@ -95,9 +92,9 @@ impl<'a> Holds<'a> {
                 [key, tally.tenant.as_deref(), Some(queue.as_str()), Some(handler.as_str())];
             for (scope, name, limit) in self.rules.gates(Names(names)) {
                 let (_, gate) = self.gates.entry((scope, name)).or_insert((limit, Gate::default()));
-                if is_held {
-                    gate.in_use.add(evidence, tally.jobs);
-                } else if is_parked == (scope == LimitScope::Key) {
+                if tally.status == JobStatus::Running {
+                    gate.running.add(evidence, tally.jobs);
+                } else if !is_held && is_parked == (scope == LimitScope::Key) {
                     gate.waiting.add(evidence, tally.jobs);
                     gate.has_parked |= is_parked;
                 }

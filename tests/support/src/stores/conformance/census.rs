@@ -207,6 +207,37 @@ pub(super) async fn a_census_finds_unserved_jobs_and_reached_limits(t: Subject) 
     assert_eq!(numbers(&found.totals), [20, 0, 5, 0, 0]);
 }
 
+pub(super) async fn a_limit_is_not_blamed_while_its_jobs_wait_for_slots(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    for target in [
+        LimitTarget::key("shop"),
+        LimitTarget::tenant("acme"),
+        LimitTarget::queue("mail"),
+        LimitTarget::handler("digest"),
+    ] {
+        let limit = Some(Limit::new().concurrency(2));
+        ask(&t.store, SetLimit { target, limit, is_default: false }).await.unwrap();
+    }
+    let keyed = |n| {
+        let mut job = JobSpec { tenant: "acme".parse().unwrap(), ..in_queue(n, "mail") };
+        job.terms.limit = Some("shop".into());
+        job
+    };
+    store(&t, (0..9).map(keyed)).await;
+    let is_blamed = async || !census(&t, Budget::default()).await.attention.is_empty();
+    let claimed = claim_due(&t.store, &a, 9).await;
+    assert_eq!(claimed.len(), 2);
+    for job in &claimed {
+        assert!(!is_blamed().await, "a claimed job has no slot");
+        start(&t.store, &a, vec![job.claim()]).await;
+    }
+    assert!(is_blamed().await);
+    for n in 0..2 {
+        assert_eq!(finish(&t.store, vec![succeeded(n, 1)]).await, [true]);
+        assert!(!is_blamed().await, "no node claims the next job");
+    }
+}
+
 pub(super) async fn one_reader_of_the_census_row_wins_the_right_to_count(t: Subject) {
     let read = async |known| ask(&t.store, ReadCensus { known }).await.unwrap();
     let claim = async |version, claimed_until_ms, until_ms| {

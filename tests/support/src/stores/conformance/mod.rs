@@ -268,6 +268,7 @@ cases! {
         a_census_reads_the_newest_dead_jobs,
         a_scan_reads_no_more_jobs_than_it_is_asked_to,
         a_census_finds_unserved_jobs_and_reached_limits,
+        a_limit_is_not_blamed_while_its_jobs_wait_for_slots,
         one_reader_of_the_census_row_wins_the_right_to_count,
     }
     served {
