@@ -12,7 +12,9 @@ use meshwork_protocol::store::census::{
     WriteCensus,
 };
 use meshwork_protocol::store::mailbox::{PostSignal, ReadMailbox};
-use meshwork_protocol::store::nodes::{CheckWrites, ListNodes, RequestDrain, WriteReport};
+use meshwork_protocol::store::nodes::{
+    CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
+};
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
@@ -141,6 +143,7 @@ store_handle! {
     retire: Retire,
     write_report: WriteReport,
     list_nodes: ListNodes,
+    list_crashed: ListCrashed,
     check_writes: CheckWrites,
     request_drain: RequestDrain,
     claims_of: ClaimsOf,

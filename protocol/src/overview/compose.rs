@@ -10,11 +10,7 @@ use super::census::{Census, ForcedCounts};
 use super::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
 use crate::id::{Generation, NodeId, QueueName};
 use crate::member::MemberState;
-use crate::store::nodes::{NodeState, NodeStatus};
-
-/// How long a crashed node is listed. Gossip remembers it for hours, but it may have been replaced
-/// under another name.
-const CRASH_LISTED_MS: u64 = 600_000;
+use crate::store::nodes::{CRASH_LISTED_MS, NodeState, NodeStatus};
 
 /// The work of the whole mesh, and what needs attention.
 ///
@@ -91,6 +87,8 @@ pub struct Facts {
     pub paused: Vec<(QueueName, u64)>,
     /// The nodes that hold a lease, or `None` if they have never been read.
     pub nodes: Option<Vec<NodeStatus>>,
+    /// The nodes whose lease has recently ended without a shutdown.
+    pub crashed: Vec<NodeId>,
     /// The kind of the store.
     pub kind: Option<&'static str>,
     /// The duration of the latest small read.
@@ -105,7 +103,7 @@ impl Facts {
     /// Updates [`dead`](Self::dead).
     pub fn observe(&mut self, view: &Viewpoint) {
         let dead = view.members.iter().filter(|(_, (state, _))| *state == MemberState::Dead);
-        let since = |node| self.dead.get(node).copied().unwrap_or(self.now_ms);
+        let since = |node| self.dead.get(node).map_or(self.now_ms, |ms| self.now_ms.min(*ms));
         self.dead = dead.map(|(node, _)| (node.clone(), since(node))).collect();
     }
 }
@@ -130,7 +128,10 @@ fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
     });
     // A crashed node's lease is gone within seconds, before an operator would have seen it.
     let dead = facts.dead.iter().filter(|(_, ms)| facts.now_ms < *ms + CRASH_LISTED_MS);
-    let dead = dead.map(|(node, _)| NodeOverview {
+    // Gossip does not know of deaths before this node's start, nor the store of a shutdown during an outage.
+    let has_left = |node| matches!(view.members.get(node), Some((MemberState::Left, _)));
+    let crashed = facts.crashed.iter().filter(|node| !has_left(*node));
+    let dead = dead.map(|(node, _)| node).chain(crashed).map(|node| NodeOverview {
         node: node.clone(),
         state: NodeState::Unreachable,
         version: None,

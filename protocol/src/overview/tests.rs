@@ -353,6 +353,17 @@ fn a_crashed_node_is_listed_for_a_while_after_its_lease() {
 }
 
 #[test]
+fn a_crash_that_only_the_store_knows_is_listed() {
+    let members = [("left".parse().unwrap(), (MemberState::Left, None))].into();
+    let crashed = ["back", "gone", "left"].map(|name| name.parse().unwrap()).into();
+    let facts = Facts { crashed, ..facts(vec![node("back", 0.0, 0.0)], 0) };
+    let overview = compose(&facts, &Viewpoint { node: None, members });
+    let states: Vec<_> = overview.nodes.iter().map(|it| (it.node.as_str(), it.state)).collect();
+    assert_eq!(states, [("back", NodeState::Alive), ("gone", NodeState::Unreachable)]);
+    assert!(overview.attention.iter().map(|it| it.kind).eq([AttentionKind::UnreachableNode]));
+}
+
+#[test]
 fn gossip_about_another_generation_is_ignored() {
     for (stored, generation, expected) in [
         (NodeState::Draining, 1, NodeState::Unreachable),

@@ -46,7 +46,9 @@ pub use bulk::{BulkAction, CancelUnstarted, Delete, RunNow};
 pub use clock::StoreTime;
 pub use error::{StoreError, StoreResult};
 pub use mesh_limits::{ListLimits, SetLimit};
-pub use nodes::{ListNodes, NodeRow, NodeState, NodeStatus, QueueRates, RequestDrain, WriteReport};
+pub use nodes::{
+    ListCrashed, ListNodes, NodeRow, NodeState, NodeStatus, QueueRates, RequestDrain, WriteReport,
+};
 pub use operator::*;
 pub use prerequisites::{PrerequisitePage, ReadPrerequisites};
 pub use queues::*;

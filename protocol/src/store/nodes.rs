@@ -35,6 +35,19 @@ impl Request for ListNodes {
     type Response = Vec<NodeStatus>;
 }
 
+/// How long a crashed node is listed. After that, it may have been replaced under another name.
+pub const CRASH_LISTED_MS: u64 = 600_000;
+
+/// Lists the nodes whose lease has ended without a shutdown, and was last renewed less than
+/// [`CRASH_LISTED_MS`] from now. The renewal lies in the future if the clock has been set back.
+#[derive(Clone, Copy, Debug)]
+pub struct ListCrashed;
+
+impl Request for ListCrashed {
+    /// By name.
+    type Response = Vec<NodeId>;
+}
+
 /// Fails if the store has recently refused this node's writes although it answers reads, as
 /// PostgreSQL does with a full disk. This writes nothing itself.
 #[derive(Clone, Copy, Debug)]

@@ -91,6 +91,8 @@ pub struct JobTable {
     foretold: BTreeMap<NodeId, LeaseEnd>,
     /// One entry for each lease that has not ended.
     notes: BTreeMap<NodeId, node_notes::NodeNotes>,
+    /// The last renewal of each lease that has ended without a shutdown.
+    crashed: BTreeMap<NodeId, u64>,
     schedules: schedule_rows::ScheduleTable,
     /// Counts starts.
     starts: u64,

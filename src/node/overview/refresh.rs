@@ -16,7 +16,7 @@ use meshwork_protocol::overview::compose::{Facts, compose};
 use meshwork_protocol::overview::count::Budget;
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::census::{CensusRow, ClaimCensus, ReadCensus, WriteCensus};
-use meshwork_protocol::store::nodes::{CheckWrites, ListNodes};
+use meshwork_protocol::store::nodes::{CheckWrites, ListCrashed, ListNodes};
 use tokio::task::JoinSet;
 
 use super::shared::{Published, Shared, Watcher};
@@ -113,6 +113,7 @@ impl Refresher {
             self.adopt(&mut row);
             if wants_nodes {
                 self.facts.nodes = Some(store.call(ListNodes).await?);
+                self.facts.crashed = store.call(ListCrashed).await?;
                 self.nodes_read = Some(Instant::now());
             }
             store.call(CheckWrites).await.map(|()| row)

@@ -57,7 +57,9 @@ const REGISTER: &str = "
         queues = (SELECT q.queues FROM meshwork.set_queues q WHERE q.digest = $4),
         must_drain = false, renewed_ms = meshwork.unix_ms()
     WHERE seq = $1";
-const END: &str = "UPDATE meshwork.nodes SET reaped = true WHERE seq = $1";
+/// Also records how the lease ended, which tells a shutdown from a crash.
+const END: &str = "
+    UPDATE meshwork.nodes SET reaped = true, foretold = coalesce(nullif(foretold, 0), $2) WHERE seq = $1";
 /// Does not wait for a node that froze while it wrote its report.
 const DELETE_REPORT: &str = "
     DELETE FROM meshwork.node_reports
@@ -223,7 +225,7 @@ async fn end(
         let Some(row) = rows.first() else { return Ok(None) };
         let seq: i32 = row.try_get(0)?;
         let reaped = orphan(link, seq, how).await?;
-        link.commit(&[step!(END, seq), step!(DELETE_REPORT, seq)]).await?;
+        link.commit(&[step!(END, seq, how as i16), step!(DELETE_REPORT, seq)]).await?;
         Ok(Some(reaped))
     };
     let reaped = session.transact(Access::Idempotent, deadline, end).await?;

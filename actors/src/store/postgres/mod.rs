@@ -70,7 +70,9 @@ use meshwork_protocol::store::census::{
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::mailbox::{PostSignal, ReadMailbox};
 use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
-use meshwork_protocol::store::nodes::{CheckWrites, ListNodes, RequestDrain, WriteReport};
+use meshwork_protocol::store::nodes::{
+    CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
+};
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
@@ -276,8 +278,8 @@ tasks! {
     Jobs, Write: ReadSteps;
     // A report never delays a renewal, and does not keep the bulk connection open.
     Jobs, Write: WriteReport, RequestDrain;
-    // Behind a slow listing, this read would time out and make the overview report an outage.
-    Jobs, Write: ListNodes;
+    // Behind a slow listing, these reads would time out and make the overview report an outage.
+    Jobs, Write: ListNodes, ListCrashed;
     Leases, Lease: Renew;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, Foretell;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites, ReadMailbox;

@@ -2,7 +2,7 @@
 
 use actix_rt::time::Instant;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
-use meshwork_protocol::store::nodes::CheckWrites;
+use meshwork_protocol::store::nodes::{CRASH_LISTED_MS, CheckWrites, ListCrashed};
 use meshwork_protocol::store::rules::LeaseEnd;
 use meshwork_protocol::store::{
     ListNodes, NodeRow, NodeStatus, RequestDrain, StoreResult, WriteReport,
@@ -32,6 +32,10 @@ const LIST: &str = "
         SELECT * FROM meshwork.node_reports r WHERE r.node = n.seq AND r.generation = n.generation OFFSET 0
     ) r ON true
     WHERE NOT n.reaped ORDER BY n.id";
+const CRASHED: &str = "
+    SELECT id FROM meshwork.nodes
+    WHERE reaped AND generation > 0 AND foretold <> $1 AND abs(renewed_ms - (SELECT meshwork.unix_ms())) < $2
+    ORDER BY id";
 
 impl Task for WriteReport {
     async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<()> {
@@ -61,6 +65,16 @@ impl Read for ListNodes {
 
     fn response(&self, rows: &[Row]) -> Result<Vec<NodeStatus>, RowError> {
         rows.iter().map(status).collect()
+    }
+}
+
+impl Read for ListCrashed {
+    fn query(&self) -> Step<'_> {
+        step!(CRASHED, LeaseEnd::Stop as i16, number(CRASH_LISTED_MS))
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Vec<NodeId>, RowError> {
+        rows.iter().map(|row| Ok(NodeId::new(row.try_get::<_, &str>(0)?)?)).collect()
     }
 }
 

@@ -32,6 +32,9 @@ pub(super) const REQUEUE: &str = "
         cause = ?9, started = iif(?10, started, 0), expires_ms = iif(?10, NULL, expires_ms),
         suspect = suspect OR ?11
     WHERE seq = ?1";
+/// Also records how the lease ended, which tells a shutdown from a crash.
+const RETIRE: &str =
+    "UPDATE nodes SET reaped = 1, foretold = coalesce(nullif(foretold, 0), ?2) WHERE seq = ?1";
 
 impl Operation for Identify {
     const PRECEDENCE: Precedence = Precedence::Lease;
@@ -172,9 +175,7 @@ impl Operation for Retire {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let Some(seq) = tx.live(&self.owner)? else { return Ok(Ok(0)) };
-        tx.connection
-            .prepare_cached("UPDATE nodes SET reaped = 1 WHERE seq = ?1")?
-            .execute([seq])?;
+        tx.connection.prepare_cached(RETIRE)?.execute((seq, LeaseEnd::Stop as u8))?;
         let orphans = orphan(tx, seq, LeaseEnd::Stop)?;
         Ok(Ok(orphans.buffered.len() + orphans.interrupted.len()))
     }

@@ -1,7 +1,7 @@
 //! Writes and lists the nodes' reports, and marks leases for a drain.
 
 use meshwork_protocol::id::{Generation, NodeId, Owner};
-use meshwork_protocol::store::nodes::CheckWrites;
+use meshwork_protocol::store::nodes::{CRASH_LISTED_MS, CheckWrites, ListCrashed};
 use meshwork_protocol::store::rules::LeaseEnd;
 use meshwork_protocol::store::{ListNodes, NodeRow, RequestDrain, WriteReport};
 
@@ -13,6 +13,9 @@ const LIST: &str = "
     SELECT n.id, n.generation, n.slots, n.renewed_ms, n.must_drain, n.foretold, r.reported_ms, r.report
     FROM nodes n LEFT JOIN node_reports r ON r.node = n.seq
     WHERE n.reaped = 0 ORDER BY n.id";
+const CRASHED: &str = "
+    SELECT id FROM nodes
+    WHERE reaped = 1 AND generation > 0 AND foretold <> ?1 AND abs(renewed_ms - ?2) < ?3 ORDER BY id";
 
 impl Operation for WriteReport {
     const PRECEDENCE: Precedence = Precedence::Write;
@@ -67,5 +70,15 @@ impl Operation for ListNodes {
             Ok(row.status(tx.now.unix_ms))
         })?;
         nodes.collect::<Result<_, _>>().map(Ok)
+    }
+}
+
+impl Operation for ListCrashed {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut list = tx.connection.prepare_cached(CRASHED)?;
+        let recent = (LeaseEnd::Stop as u8, number(tx.now.unix_ms), number(CRASH_LISTED_MS));
+        list.query_map(recent, |row| name(row, 0, NodeId::new))?.collect::<Result<_, _>>().map(Ok)
     }
 }

@@ -29,7 +29,11 @@ impl JobTable {
         let held: Vec<HeldJob> = held.collect();
         let slots = self.slots.get(node).copied().unwrap_or_default();
         let end = self.foretold.remove(node).unwrap_or(end);
-        self.notes.remove(node);
+        if let Some(notes) = self.notes.remove(node)
+            && end != LeaseEnd::Stop
+        {
+            self.crashed.insert(node.clone(), notes.renewed_ms);
+        }
         let mut reaped = Reaped::default();
         for (seq, orphaned) in seqs.into_iter().zip(self.crash_rule.orphan(end, slots, &held)) {
             self.change(seq, |row| {
@@ -79,6 +83,7 @@ impl Apply<Register> for JobTable {
             process: m.process.clone(),
         };
         self.nodes.insert(m.node.clone(), lease);
+        self.crashed.remove(&m.node);
         if let Some(nodes) = &mut self.registered_since_loss {
             nodes.insert(m.node.clone());
         }

@@ -1,9 +1,13 @@
 //! Implements node reports and drain requests for the in-memory table.
 
 use super::{Apply, JobTable};
+use crate::id::NodeId;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
-use crate::store::nodes::{CheckWrites, ListNodes, NodeRow, NodeStatus, RequestDrain, WriteReport};
+use crate::store::nodes::{
+    CRASH_LISTED_MS, CheckWrites, ListCrashed, ListNodes, NodeRow, NodeStatus, RequestDrain,
+    WriteReport,
+};
 
 impl Apply<WriteReport> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &WriteReport) -> StoreResult<()> {
@@ -43,5 +47,13 @@ impl Apply<ListNodes> for JobTable {
             })
         });
         Ok(rows.map(|row| row.status(now.unix_ms)).collect())
+    }
+}
+
+impl Apply<ListCrashed> for JobTable {
+    fn apply(&mut self, now: StoreTime, ListCrashed: &ListCrashed) -> StoreResult<Vec<NodeId>> {
+        let recent =
+            self.crashed.iter().filter(|(_, ms)| ms.abs_diff(now.unix_ms) < CRASH_LISTED_MS);
+        Ok(recent.map(|(node, _)| node.clone()).collect())
     }
 }

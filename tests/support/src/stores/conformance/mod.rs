@@ -116,6 +116,7 @@ cases! {
     nodes {
         a_node_is_listed_with_its_latest_report,
         a_report_ends_with_its_lease,
+        a_lease_that_ends_without_a_shutdown_is_listed_as_crashed,
         a_silent_node_becomes_unreachable_and_its_rates_decay,
         a_drain_request_reaches_only_the_current_lease,
     }

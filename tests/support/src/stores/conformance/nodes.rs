@@ -117,3 +117,27 @@ pub(super) async fn a_drain_request_reaches_only_the_current_lease(t: Subject) {
     ask(&t.store, Retire { owner: b }).await.unwrap();
     assert!(!drain("b").await);
 }
+
+pub(super) async fn a_lease_that_ends_without_a_shutdown_is_listed_as_crashed(t: Subject) {
+    let crashed = async || ask(&t.store, ListCrashed).await.unwrap();
+    let names = ["alive", "killed", "lapsed", "panicked", "stopped", "stopping"];
+    let [alive, killed, lapsed, panicked, stopped, stopping] = register(&t.store, names).await;
+    insert(&t.store, &alive, vec![unclaimed(spec(1), "only-named")]).await;
+    for (owner, end) in [(panicked.clone(), LeaseEnd::Crash), (stopping.clone(), LeaseEnd::Stop)] {
+        ask(&t.store, Foretell { owner, end }).await.unwrap();
+    }
+    for owner in [panicked, stopped] {
+        ask(&t.store, Retire { owner }).await.unwrap();
+    }
+    for (owner, ended) in [(killed, true), (lapsed, false), (stopping, true)] {
+        ask(&t.store, Reap { owner, renewals: 0, ended }).await.unwrap().unwrap();
+    }
+    assert_eq!(crashed().await, ["killed", "lapsed", "panicked"].map(node));
+    register(&t.store, ["lapsed"]).await;
+    t.clock.advance(Duration::from_secs(599));
+    assert_eq!(crashed().await, ["killed", "panicked"].map(node));
+    t.clock.advance(Duration::from_secs(1));
+    assert_eq!(crashed().await, []);
+    t.clock.set_time_of_day(-3_600_000);
+    assert_eq!(crashed().await, []);
+}
