@@ -7,6 +7,7 @@
 //!
 //! Both clocks belong to the store, not to the nodes that send it requests.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::limits::NUMBER_MAX;
@@ -43,12 +44,16 @@ impl StoreTime {
         DueTime { clock: ClockKind::Steady, ms }
     }
 
-    /// Until when, by the time of day, jobs ended that ended at least `age` ago; `None` before any time.
+    /// Returns the wall-clock completion times of the jobs that are at least `age` old, in order.
     ///
-    /// By the clock that shows less: a time of day that was set ahead makes no job old, for what is removed
-    /// does not come back when it is set right.
-    pub fn ended_until(self, age: Duration) -> Option<u64> {
-        self.unix_ms.min(self.steady_ms).checked_sub(micros(age) / 1_000)
+    /// Setting the wall clock ahead must not age the jobs that finished before, because a deletion
+    /// cannot be undone. They are judged by the clock that shows less. A time that the steady clock
+    /// has not reached was written after such a step, so the wall clock alone judges it.
+    pub fn ended_ago(self, age: Duration) -> impl Iterator<Item = RangeInclusive<u64>> {
+        let until = |now_ms: u64| now_ms.checked_sub(micros(age) / 1_000);
+        let before_step = until(self.unix_ms.min(self.steady_ms)).map(|ms| 0..=ms);
+        let after_step = until(self.unix_ms).map(|ms| self.steady_ms.saturating_add(1)..=ms);
+        before_step.into_iter().chain(after_step).filter(|times| !times.is_empty())
     }
 
     /// When a job is due again whose node's lease has run out.

@@ -269,7 +269,7 @@ pub struct AttemptError {
 pub struct Prune {
     /// In this state; of one that is not final nothing is removed.
     pub state: JobState,
-    /// Ended at least this long ago, as [`StoreTime::ended_until`](super::StoreTime::ended_until) has it.
+    /// Ended at least this long ago, as [`StoreTime::ended_ago`](super::StoreTime::ended_ago) has it.
     pub age: Duration,
     /// The most jobs to remove; at most [`PRUNE_MAX`](super::limits::PRUNE_MAX) of them count.
     pub max: usize,

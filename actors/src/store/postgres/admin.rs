@@ -88,9 +88,10 @@ macro_rules! delete {
     DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM old)) RETURNING id")
     };
 }
-/// Deletes up to `$3` jobs that finished at least `$2` ago.
+/// Deletes up to `$3` jobs that finished at least `$2` ago, by the rule of `StoreTime::ended_ago`.
 const PRUNE: &str = delete!(
-    "s.state = $1 AND s.finished_ms <= (SELECT least(unix_ms, steady_ms) - $2 FROM meshwork.clock())",
+    "s.state = $1 AND s.finished_ms <= (SELECT unix_ms - $2 FROM meshwork.clock())
+        AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - $2, steady_ms, '(]') FROM meshwork.clock())",
     "ORDER BY s.finished_ms LIMIT $3"
 );
 /// Deletes the jobs `$2`.

@@ -85,7 +85,8 @@ macro_rules! scan {
                         AND ($15 IS NULL OR (SELECT n.seq FROM meshwork.nodes n WHERE n.id = $15) = ANY (ARRAY[s.owner, ", failed_on!(), "]))
                         AND ($18 IS NULL OR s.state <> {SCHEDULED} AND lower(coalesce(substring(s.error, $22), s.error) COLLATE \"C\") ~ $18)
                         AND ($19 IS NULL OR lower(s.arguments COLLATE \"C\") ~ $19)
-                        AND ($23 IS NULL OR NOT EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id AND t.at_ms > $23 OFFSET 0))
+                        AND ($23 IS NULL OR NOT EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id AND t.at_ms > $23
+                            AND t.at_ms <= (SELECT meshwork.unix_ms()) OFFSET 0))
                     THEN true ELSE false END AS is_match
                     FROM entries s WHERE s.bytes - s.size < $2 OFFSET 0
                 ) m WHERE m.is_match OR m.is_last LIMIT $3

@@ -35,10 +35,10 @@ const ERRORS: &str = "
 /// Without those that one which has not ended has waited for.
 pub(super) const OLD: &str = "
     SELECT seq FROM job_states INDEXED BY ended
-    WHERE state = ?1 AND finished_ms <= ?2 AND NOT EXISTS (
+    WHERE state = ?1 AND finished_ms BETWEEN ?2 AND ?3 AND NOT EXISTS (
         SELECT 1 FROM prerequisites p CROSS JOIN job_states w ON w.seq = p.job
         WHERE p.awaited = job_states.seq AND w.state IN (0, 1, 2, 3, 5)
-    ) ORDER BY finished_ms LIMIT ?3";
+    ) ORDER BY finished_ms LIMIT ?4";
 const REMOVE: [&str; 3] = [
     "DELETE FROM attempt_errors WHERE seq = ?1",
     "DELETE FROM job_states WHERE seq = ?1",
@@ -140,13 +140,14 @@ impl Operation for Prune {
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let Some(until_ms) = tx.now.ended_until(self.age) else { return Ok(Ok(0)) };
-        let max = self.max.min(PRUNE_MAX) as i64;
-        let mut old = tx
-            .connection
-            .prepare_cached(OLD)?
-            .query_map((self.state.number(), number(until_ms), max), |row| row.get(0))?
-            .collect::<rusqlite::Result<Vec<i64>>>()?;
+        let (mut select, mut old) = (tx.connection.prepare_cached(OLD)?, Vec::new());
+        for times in tx.now.ended_ago(self.age) {
+            let max = (self.max.min(PRUNE_MAX) - old.len()) as i64;
+            let bounds = (self.state.number(), number(*times.start()), number(*times.end()), max);
+            for seq in select.query_map(bounds, |row| row.get(0))? {
+                old.push(seq?);
+            }
+        }
         remove(tx, &mut old, self.state)?;
         Ok(Ok(old.len()))
     }

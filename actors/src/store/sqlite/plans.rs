@@ -162,7 +162,7 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
         (
             OLD,
             vec![
-                "SEARCH job_states USING COVERING INDEX ended (state=? AND finished_ms<?)",
+                "SEARCH job_states USING COVERING INDEX ended (state=? AND finished_ms>? AND finished_ms<?)",
                 "CORRELATED SCALAR SUBQUERY 1",
                 "SEARCH p USING COVERING INDEX awaited_by (awaited=?)",
                 "SEARCH w USING INTEGER PRIMARY KEY (rowid=?)",

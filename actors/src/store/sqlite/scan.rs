@@ -91,8 +91,9 @@ pub(super) const BODY: &str = "
         ), j.arguments
     FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN handlers h ON h.seq = s.handler
     LEFT JOIN nodes o ON o.seq = s.owner WHERE s.seq = ?1";
-const STEPS_AFTER: &str = "SELECT 1 FROM meshwork_steps WHERE job = ?1 AND at_ms > ?2";
-const NEWEST: &str = "SELECT seq, enqueued_ms FROM jobs ORDER BY seq DESC LIMIT 1";
+const STEPS_AFTER: &str =
+    "SELECT 1 FROM meshwork_steps WHERE job = ?1 AND at_ms > ?2 AND at_ms <= ?3";
+const NEWEST: &str = "SELECT seq FROM jobs ORDER BY seq DESC LIMIT 1";
 const SEQ: &str = "SELECT seq FROM jobs WHERE id = ?1";
 const PREREQUISITES: &str = "
     SELECT p.awaited FROM jobs j CROSS JOIN prerequisites p ON p.job = j.seq
@@ -278,7 +279,11 @@ impl Reader<'_> {
 
     fn has_new_steps(&self, seq: i64) -> rusqlite::Result<bool> {
         let Some(until_ms) = self.scan.steps_until_ms else { return Ok(false) };
-        self.tx.connection.prepare_cached(STEPS_AFTER)?.exists([seq, until_ms])
+        self.tx.connection.prepare_cached(STEPS_AFTER)?.exists([
+            seq,
+            until_ms,
+            number(self.tx.now.unix_ms),
+        ])
     }
 }
 
@@ -297,7 +302,7 @@ impl Operation for Scan {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let mut reader =
-            Reader { tx, scan: self, scanner: Scanner::new(self), began: Instant::now() };
+            Reader { tx, scan: self, scanner: Scanner::new(self, tx.now), began: Instant::now() };
         let is_at_end = reader.source()?;
         Ok(Ok(reader.scanner.finish(is_at_end)))
     }
@@ -324,11 +329,9 @@ impl Operation for ReadHorizon {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let mut newest = tx.connection.prepare_cached(NEWEST)?;
-        let newest = newest.query_row([], |row| <(i64, i64)>::try_from(row)).optional()?;
-        let (seq, newest_ms) = newest.unwrap_or_default();
+        let seq = newest.query_row([], |row| row.get(0)).optional()?.unwrap_or_default();
         let at_ms = number(tx.now.unix_ms);
-        // The newest job is later than now if the wall clock has been set back.
-        Ok(Ok(Horizon { seq, at_ms, accepted_ms: newest_ms.max(at_ms) }))
+        Ok(Ok(Horizon { seq, at_ms, accepted_ms: at_ms }))
     }
 }
 

@@ -8,6 +8,7 @@ use super::found::Hit;
 use super::query::JobQuery;
 use super::text::Needle;
 use crate::job::JobState;
+use crate::store::clock::StoreTime;
 use crate::store::limits::{LIST_LOOK_MAX, LIST_MAX};
 use crate::store::operator::{JobPage, ListJobs, ListPlace};
 use crate::store::requests::Request;
@@ -26,7 +27,7 @@ pub struct Scan {
     pub horizon: Horizon,
     /// Reverses the order of [`Source::SetAside`].
     pub is_oldest_first: bool,
-    /// Excludes jobs that have stored a step after this time, on the store's wall clock.
+    /// Excludes jobs that have stored a step between this time and now, on the store's wall clock.
     pub steps_until_ms: Option<i64>,
     /// Whether to return the beginning of each job's arguments.
     pub has_previews: bool,
@@ -154,6 +155,7 @@ pub struct Body<'a> {
 #[derive(Debug)]
 pub struct Scanner<'a> {
     scan: &'a Scan,
+    now_ms: u64,
     error: Option<Needle>,
     arguments: Option<Needle>,
     hits: Vec<(Place, Hit)>,
@@ -165,9 +167,10 @@ pub struct Scanner<'a> {
 
 impl<'a> Scanner<'a> {
     /// Begins `scan`.
-    pub fn new(scan: &'a Scan) -> Self {
+    pub fn new(scan: &'a Scan, now: StoreTime) -> Self {
         Self {
             scan,
+            now_ms: now.unix_ms,
             error: Needle::new(scan.query.error.as_deref()),
             arguments: Needle::new(scan.query.arguments.as_deref()),
             hits: Vec::new(),
@@ -189,6 +192,12 @@ impl<'a> Scanner<'a> {
     /// Ends the scan after the current entry if it has used up its time.
     pub fn took(&mut self, time: Duration) {
         self.is_late = time >= self.scan.time;
+    }
+
+    /// Returns `true` if `at_ms` lies between `since_ms` and now. A later time was written by a clock
+    /// that has been set back, and must not hide its job.
+    pub fn is_since(&self, at_ms: u64, since_ms: i64) -> bool {
+        since_ms < at_ms.cast_signed() && at_ms <= self.now_ms
     }
 
     fn is_full(&self) -> bool {
@@ -221,7 +230,7 @@ impl<'a> Scanner<'a> {
         let (scan, query) = (self.scan, &*self.scan.query);
         let nodes = [job.owner, job.failed_on];
         self.bytes += job.arguments.len() as u64;
-        i64::try_from(job.accepted_ms).unwrap_or(i64::MAX) <= scan.horizon.accepted_ms
+        !self.is_since(job.accepted_ms, scan.horizon.accepted_ms)
             && query.accepted_from_ms.is_none_or(|from| job.accepted_ms >= from)
             && query.accepted_before_ms.is_none_or(|before| job.accepted_ms < before)
             && query.key.as_deref().is_none_or(|key| Some(key) == job.key)

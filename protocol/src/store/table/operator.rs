@@ -59,8 +59,8 @@ impl Apply<ReadJob> for JobTable {
 
 impl Apply<Prune> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Prune) -> StoreResult<usize> {
-        let Some(until_ms) = now.ended_until(m.age) else { return Ok(0) };
-        let old = self.finished.range(..=(until_ms, u64::MAX)).map(|(_, seq)| *seq);
+        let times = now.ended_ago(m.age).map(|ms| (*ms.start(), 0)..=(*ms.end(), u64::MAX));
+        let old = times.flat_map(|times| self.finished.range(times)).map(|(_, seq)| *seq);
         let old = old.filter(|seq| self.rows.get(seq).is_some_and(|row| row.state == m.state));
         let old: Vec<u64> = old.take(m.max.min(PRUNE_MAX)).collect();
         old.iter().for_each(|seq| self.remove(*seq));

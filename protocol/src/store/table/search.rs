@@ -89,13 +89,13 @@ impl Apply<Scan> for JobTable {
             entries.truncate(rows + 1);
         }
         entries.sort_unstable_by_key(order);
-        let mut scanner = Scanner::new(m);
+        let mut scanner = Scanner::new(m, now);
         for (seq, row) in entries {
             if scanner.is_spent() {
                 return Ok(scanner.finish(false));
             }
             scanner.reach(Place { seq, ..Place::start(source) }, 1);
-            let has_step_after = |ms| row.steps.iter().any(|step| step.at_ms.cast_signed() > ms);
+            let has_step_after = |ms| row.steps.iter().any(|step| scanner.is_since(step.at_ms, ms));
             if !m.steps_until_ms.is_some_and(has_step_after) && row.matches(now, seq, &mut scanner)
             {
                 scanner.add(row.hit(now, m.has_previews));

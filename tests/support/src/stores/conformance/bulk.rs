@@ -4,8 +4,10 @@ use std::cell::RefCell;
 use std::future::{pending, ready};
 use std::time::Duration;
 
+use meshwork_actors::store::census::take_census;
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, JobState, Recorded};
+use meshwork_protocol::overview::count::Budget;
 use meshwork_protocol::store::limits::{BULK_STEP_MAX, PRUNE_MAX};
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 use meshwork_protocol::store::*;
@@ -16,6 +18,7 @@ use super::fixtures::*;
 use super::search::{add, add_run, backoff, count, delayed, finds, query, whole, with_status};
 
 const HOUR_MS: u64 = 3_600_000;
+const YEAR_MS: i64 = 365 * 24 * 3_600_000;
 
 /// Applies `action` to `jobs`, and asserts that it changes exactly `changed`.
 async fn changes(t: &Subject, action: BulkAction, jobs: &[u64], changed: &[u64]) {
@@ -330,4 +333,51 @@ pub(super) async fn pruning_stops_between_steps_and_counts_every_job(t: Subject)
     assert_eq!((stopped, removed), (Ok(Some("signal")), PRUNE_MAX));
     let stopped = t.admin().prune(&states, age, &mut removed, pending::<()>()).await;
     assert_eq!((stopped, removed), (Ok(None), PRUNE_MAX + 2));
+}
+
+pub(super) async fn a_corrected_clock_hides_no_job(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let (all, mut jobs) = (JobQuery::default(), Vec::new());
+    // A dead and a sleeping job each from a fast, a slow and a correct clock.
+    for (n, error_ms) in [(0, YEAR_MS), (2, -YEAR_MS), (4, 0)] {
+        t.clock.set_time_of_day(error_ms);
+        insert(&t.store, &a, vec![claimed(n, &a)]).await;
+        start(&t.store, &a, vec![claim(n, 1)]).await;
+        let (value, delay) = (StepValue::SleepMs(HOUR_MS), Duration::from_millis(HOUR_MS));
+        ask(&t.store, SaveStep { claim: claim(n, 1), name: "nap".into(), value }).await.unwrap();
+        finish(&t.store, vec![ended(n, Disposition::Snoozed { delay, reason: "nap".into() })])
+            .await;
+        add_run(&t, &a, [(spec(n + 1), Disposition::Dead("no".into()))]).await;
+        t.clock.set_time_of_day(-error_ms);
+        jobs.extend([n, n + 1]);
+        finds(&t, &all, &jobs).await;
+        assert_eq!(count(&t, &all).await.0, n + 2);
+    }
+    let totals = take_census(&t.store, Budget::default(), &[], &[]).await.unwrap().totals;
+    assert_eq!((totals.scheduled, totals.dead), (3, 3));
+    for (action, status, jobs) in [
+        (BulkAction::RunNow, JobStatus::Scheduled, 3),
+        (BulkAction::Retry, JobStatus::Dead, 3),
+        (BulkAction::Cancel, JobStatus::Due, 6),
+        (BulkAction::Delete, JobStatus::Cancelled, 6),
+    ] {
+        let query = with_status(&[status]);
+        let (counted, start) = count(&t, &query).await;
+        let done = to_the_end(&t, action, &query, Some(start), async |_| {}).await;
+        assert_eq!((counted, done), (jobs, (jobs, 0)), "{action:?}");
+    }
+}
+
+pub(super) async fn pruning_continues_after_the_clock_is_corrected(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let age = Duration::from_secs(2);
+    let prune = async || ask(&t.store, Prune { state: JobState::Dead, age, max: 9 }).await;
+    for (n, step_ms) in [(1, YEAR_MS), (2, -2 * YEAR_MS), (3, YEAR_MS)] {
+        t.clock.set_time_of_day(step_ms);
+        add_run(&t, &a, [(spec(n), Disposition::Dead("no".into()))]).await;
+        for removed in [0, 1] {
+            t.clock.advance(age / 2);
+            assert_eq!(prune().await, Ok(removed), "job {n}");
+        }
+    }
 }

@@ -218,6 +218,8 @@ cases! {
         a_bulk_action_changes_each_job_once_although_it_fails_again,
         a_bulk_action_spares_jobs_accepted_after_the_count,
         pruning_stops_between_steps_and_counts_every_job,
+        a_corrected_clock_hides_no_job,
+        pruning_continues_after_the_clock_is_corrected,
         a_bulk_action_spares_jobs_that_finished_after_the_count,
         deleting_a_group_deletes_exactly_its_jobs,
     }
