@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::cell::Cell;
+use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use actix_web::HttpRequest;
 use actix_web::body::MessageBody;
 use actix_web::dev::{Extensions, ServiceRequest, ServiceResponse};
 use actix_web::middleware::Next;
-use rustix::fd::{AsFd, OwnedFd};
+use rustix::fd::AsFd;
 use rustix::net::Shutdown;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -28,18 +29,35 @@ const HEAD_TOO_SLOW: &[u8] =
 pub(super) const BODY_LIMIT: Duration = Duration::from_secs(10);
 /// The most requests to the API that may wait for the store or for a body.
 pub(super) const REQUESTS_MAX: usize = 128;
+/// How often a waiting request checks that its client is still connected.
+const WATCH_EVERY: Duration = Duration::from_millis(250);
 
 /// A second handle of a socket.
 struct Connection {
-    socket: OwnedFd,
+    socket: std::net::TcpStream,
     has_asked: Cell<bool>,
     awaits_body: Cell<bool>,
+    /// Whether the request awaits an outcome, and needs to read the end of the stream.
+    is_watched: Cell<bool>,
+    is_shut: Cell<bool>,
 }
 
 impl Connection {
     fn shut(&self, how: Shutdown) {
+        self.is_shut.set(true);
         // The client may have gone.
         let _ = rustix::net::shutdown(&self.socket, how);
+    }
+
+    fn is_closed_by_client(&self) -> bool {
+        // A socket that this side has shut down also reads as ended.
+        if self.is_shut.get() || self.socket.set_nonblocking(true).is_err() {
+            return false;
+        }
+        match self.socket.peek(&mut [0]) {
+            Ok(bytes) => bytes == 0,
+            Err(error) => !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted),
+        }
     }
 }
 
@@ -50,8 +68,9 @@ impl Connection {
 pub(super) fn stop_reading_soon(stream: &dyn Any, data: &mut Extensions) {
     let stream = stream.downcast_ref::<TcpStream>();
     let Some(Ok(socket)) = stream.map(|it| it.as_fd().try_clone_to_owned()) else { return };
-    let (has_asked, awaits_body) = Default::default();
-    let connection = Rc::new(Connection { socket, has_asked, awaits_body });
+    let (has_asked, awaits_body, is_watched, is_shut) = Default::default();
+    let connection =
+        Rc::new(Connection { socket: socket.into(), has_asked, awaits_body, is_watched, is_shut });
     let open = Rc::downgrade(&connection);
     data.insert(connection);
     actix_rt::spawn(async move {
@@ -67,6 +86,9 @@ pub(super) fn stop_reading_soon(stream: &dyn Any, data: &mut Extensions) {
         if open.upgrade().is_some_and(|it| it.awaits_body.get()) {
             sleep(BODY_LIMIT).await;
         }
+        while open.upgrade().is_some_and(|it| it.is_watched.get()) {
+            sleep(WATCH_EVERY).await;
+        }
         open.upgrade().inspect(|it| it.shut(Shutdown::Read));
     });
 }
@@ -75,6 +97,33 @@ pub(super) fn stop_reading_soon(stream: &dyn Any, data: &mut Extensions) {
 pub(super) fn await_body(request: &HttpRequest) {
     if let Some(connection) = request.conn_data::<Rc<Connection>>() {
         connection.awaits_body.set(true);
+    }
+}
+
+/// Keeps a request's socket open for reading, in order to notice that the client has closed it.
+///
+/// actix-web could drop the handlers of closed connections, but that would also abort changes halfway.
+pub(super) struct ClientWatch(Option<Rc<Connection>>);
+
+impl ClientWatch {
+    pub(super) fn new(request: &HttpRequest) -> Self {
+        Self(request.conn_data::<Rc<Connection>>().inspect(|it| it.is_watched.set(true)).cloned())
+    }
+
+    /// Completes once the client has closed its side. Never completes in other servers.
+    pub(super) async fn closed(&self) {
+        let Some(connection) = &self.0 else { return std::future::pending().await };
+        while !connection.is_closed_by_client() {
+            sleep(WATCH_EVERY).await;
+        }
+    }
+}
+
+impl Drop for ClientWatch {
+    fn drop(&mut self) {
+        if let Some(connection) = &self.0 {
+            connection.is_watched.set(false);
+        }
     }
 }
 

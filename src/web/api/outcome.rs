@@ -14,6 +14,7 @@ use tokio::sync::SemaphorePermit;
 
 use super::call::{Call, Reply, ok};
 use crate::node::Mesh;
+use crate::web::connection::ClientWatch;
 use crate::web::dashboard::Shared;
 use crate::web::jobs::not_found;
 use crate::web::redaction::{JobPart, Redaction};
@@ -93,19 +94,23 @@ pub(super) struct Waiter<'a> {
     page: &'a Shared,
     node: &'a Mesh,
     limit: Duration,
+    client: ClientWatch,
     _admitted: SemaphorePermit<'a>,
 }
 
 impl<'a> Waiter<'a> {
     /// Returns `None` if the request does not ask to wait.
-    pub(super) fn admit(Call { page, query, .. }: &'a Call) -> Result<Option<Self>, Refusal> {
+    pub(super) fn admit(
+        Call { page, query, request, .. }: &'a Call,
+    ) -> Result<Option<Self>, Refusal> {
         let Some(seconds @ 1..) = query.number("wait_s", 0..=WAIT_S_MAX)? else { return Ok(None) };
         let (node, limit) = (page.node("wait for outcomes")?, Duration::from_secs(seconds));
-        Ok(Some(Self { page, node, limit, _admitted: page.admit_waiter()? }))
+        let client = ClientWatch::new(request);
+        Ok(Some(Self { page, node, limit, client, _admitted: page.admit_waiter()? }))
     }
 
-    /// Waits until the job finishes, the time is up, or the node or the dashboard stops. Returns the
-    /// latest that is known of the job.
+    /// Waits until the job finishes, the time is up, the client leaves, or the node or the dashboard
+    /// stops. Returns the latest that is known of the job.
     pub(super) async fn wait(self, known: Outcome) -> Outcome {
         if known.finished {
             return known;
@@ -115,6 +120,7 @@ impl<'a> Waiter<'a> {
                 return known.with(Some(recorded));
             }
             _ = self.node.stopped() => {}
+            () = self.client.closed() => return known,
             () = self.page.closed() => {}
             () = actix_rt::time::sleep(self.limit) => {}
         }

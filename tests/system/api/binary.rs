@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
@@ -208,4 +208,26 @@ async fn an_interrupted_demo_waits_for_its_paused_queue() {
     };
     let (said, ()) = tokio::join!(demo.interrupt(), resume);
     assert!(said.contains("a paused queue or a limit holds jobs back"), "{said}");
+}
+
+#[actix::test]
+async fn clients_that_disconnect_free_their_places() {
+    let folder = tempfile::tempdir().unwrap();
+    let (node, api) = start(folder.path(), NODE).await;
+    let job = api.enqueue(json!({ "handler": "later" })).await;
+    let wait = format!("GET /jobs/{job}/outcome?wait_s=60");
+    // The pause outlasts the time for which the server reads from other connections.
+    for (request, body, pause_s) in
+        [(&*wait, "", 4), ("POST /jobs?wait_s=60", r#"{"handler":"later"}"#, 0)]
+    {
+        let mut waiters: FuturesUnordered<_> = (0..65).map(|_| api.send(request, body)).collect();
+        assert_eq!(waiters.next().await.unwrap().status, 503);
+        tokio::time::sleep(Duration::from_secs(pause_s)).await;
+        let left = Instant::now();
+        drop(waiters);
+        let probe = format!("GET /jobs/{NO_JOB}/outcome?wait_s=1");
+        eventually("a place is free", async || api.send(&probe, "").await.status == 404).await;
+        assert!(left.elapsed() < Duration::from_secs(50), "the waits ran out instead");
+    }
+    node.interrupt().await;
 }
