@@ -59,6 +59,14 @@ groups:
           summary: "{{ $labels.node }} takes {{ $value | humanizeDuration }} to claim jobs from the store (p90)"
           action: Check the database for long transactions and for a slow or full disk. On PostgreSQL, also check that vacuum is keeping up.
 
+      - alert: MeshworkPruningLags
+        expr: meshwork_prune_lag_seconds > 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} is not keeping up with deleting old {{ $labels.state }} jobs"
+          action: Look for failed deletions in its log and for an overloaded database, as `meshwork runbook pruning-lags` explains.
+
       - alert: MeshworkJobsWait
         expr: histogram_quantile(0.5, sum by (tenant, le) (rate(meshwork_tenant_wait_seconds_bucket[5m]))) > 60
         for: 10m

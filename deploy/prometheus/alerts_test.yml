@@ -28,3 +28,18 @@ tests:
             exp_annotations:
               summary: Tenant flood is delaying other tenants on a
               action: Set the tenant's concurrency limit below the node's number of slots. If the log reports that one of its handlers blocks a thread, register that handler with job_blocking.
+
+  # The backlog of dead jobs is cleared after 50 minutes, and that of succeeded jobs never.
+  - interval: 1m
+    input_series:
+      - {series: 'meshwork_prune_lag_seconds{node="a",state="succeeded"}', values: 0+60x70}
+      - {series: 'meshwork_prune_lag_seconds{node="a",state="dead"}', values: 0+60x50 0+0x19}
+    alert_rule_test:
+      - {eval_time: 50m, alertname: MeshworkPruningLags, exp_alerts: []}
+      - eval_time: 70m
+        alertname: MeshworkPruningLags
+        exp_alerts:
+          - exp_labels: {severity: warning, node: a, state: succeeded}
+            exp_annotations:
+              summary: a is not keeping up with deleting old succeeded jobs
+              action: Look for failed deletions in its log and for an overloaded database, as `meshwork runbook pruning-lags` explains.

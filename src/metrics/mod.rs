@@ -27,45 +27,28 @@
 //! # Ok(()) }
 //! ```
 
+mod local;
 mod queues;
+mod scrape;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use meshwork_actors::runtime::metrics::MetricsSnapshot;
-use meshwork_protocol::activity::{ByName, Flow, Histogram, OTHER, Runs};
+use meshwork_actors::runtime::tenant_metrics::TenantMetrics;
+use meshwork_protocol::activity::{ByName, Flow, OTHER, Runs};
+use meshwork_protocol::id::Tenant;
 pub use prometheus_client;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
-use prometheus_client::metrics::MetricType;
-use prometheus_client::registry::{Registry, Unit};
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::registry::Registry;
 
+use self::local::LocalMetrics;
 use self::queues::QueueMetrics;
+use self::scrape::Value::{Counter, Gauge, Spent, Times};
+use self::scrape::{Scrape, Series, Value};
 use crate::node::{Mesh, Overviews, Sample};
-
-/// Upper bounds of buckets, in microseconds: those at which a [`Histogram`] is exact.
-const BUCKETS_US: [u64; 20] = [
-    100,
-    250,
-    500,
-    1_000,
-    2_500,
-    5_000,
-    10_000,
-    25_000,
-    50_000,
-    100_000,
-    250_000,
-    500_000,
-    1_000_000,
-    2_500_000,
-    5_000_000,
-    10_000_000,
-    25_000_000,
-    100_000_000,
-    500_000_000,
-    2_500_000_000,
-];
 
 /// Adds the metrics of `nodes` to `registry`.
 ///
@@ -74,21 +57,42 @@ const BUCKETS_US: [u64; 20] = [
 pub fn register(registry: &mut Registry, nodes: impl IntoIterator<Item = Mesh>) {
     let nodes: Vec<Mesh> = nodes.into_iter().collect();
     let overviews = nodes.iter().map(|mesh| mesh.overviews().clone()).collect();
-    register_samples(registry, overviews, move || nodes.iter().map(Mesh::sample).collect());
+    register_samples(registry, nodes.clone(), overviews, move || {
+        nodes.iter().map(Mesh::sample).collect()
+    });
 }
 
+/// Registers the metrics of `samples`, and further ones for the `local` nodes, which run in this process.
 pub(crate) fn register_samples(
     registry: &mut Registry,
+    local: Vec<Mesh>,
     overviews: Vec<Overviews>,
     samples: impl Fn() -> Vec<Sample> + Send + Sync + 'static,
 ) {
-    let collector = Box::new(Sampler(Box::new(samples)));
+    let collector = Box::new(Sampler { samples: Box::new(samples), local: local.clone() });
     let registry = registry.sub_registry_with_prefix("meshwork");
     registry.register_collector(collector);
+    registry.register_collector(Box::new(LocalMetrics(local)));
     registry.register_collector(Box::new(QueueMetrics(overviews)));
 }
 
-struct Sampler(Box<dyn Fn() -> Vec<Sample> + Send + Sync>);
+struct Sampler {
+    samples: Box<dyn Fn() -> Vec<Sample> + Send + Sync>,
+    local: Vec<Mesh>,
+}
+
+impl Sampler {
+    /// Adds empty rows for the node's handlers and the default tenant, because Prometheus misses the
+    /// first increase of a series that does not begin at zero.
+    fn with_zeros(&self, mut sample: Sample) -> Sample {
+        let node = self.local.iter().filter(|mesh| *mesh.id() == sample.node);
+        for handler in node.flat_map(|mesh| mesh.instruments().handlers.names()) {
+            sample.activity.jobs.handlers.row(handler.as_str());
+        }
+        sample.activity.jobs.tenants.row(Tenant::default_tenant().as_str());
+        sample
+    }
+}
 
 impl fmt::Debug for Sampler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -98,54 +102,15 @@ impl fmt::Debug for Sampler {
 
 impl Collector for Sampler {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut scrape = Scrape { encoder, samples: &self.0() };
+        let samples = (self.samples)().into_iter().map(|it| (it.node.clone(), self.with_zeros(it)));
+        let samples: Vec<_> = samples.collect();
+        let mut scrape = Scrape { encoder, samples: &samples };
         scrape.counters()?;
         scrape.of_nodes()?;
         scrape.of_tenants()?;
         scrape.of_handlers()
     }
 }
-
-#[derive(Clone, Copy)]
-enum Value<'a> {
-    Counter(u64),
-    /// A counter of time.
-    Spent(Duration),
-    Gauge(u64),
-    Times(&'a Histogram),
-}
-use Value::{Counter, Gauge, Spent, Times};
-
-impl Value<'_> {
-    fn kind(self) -> MetricType {
-        match self {
-            Counter(_) | Spent(_) => MetricType::Counter,
-            Gauge(_) => MetricType::Gauge,
-            Times(_) => MetricType::Histogram,
-        }
-    }
-
-    fn encode(self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        match self {
-            Counter(n) => encoder.encode_counter::<NoLabelSet, _, f64>(&n, None),
-            Spent(time) => encoder.encode_counter::<NoLabelSet, _, f64>(&time.as_secs_f64(), None),
-            Gauge(n) => encoder.encode_gauge(&n),
-            Times(times) => {
-                let bounds = BUCKETS_US.map(Duration::from_micros).into_iter();
-                let up_to = bounds.map(|bound| (bound.as_secs_f64(), times.up_to(bound)));
-                let mut below = 0;
-                let own = |(bound, up_to)| (bound, up_to - std::mem::replace(&mut below, up_to));
-                let buckets: Vec<_> =
-                    up_to.chain([(f64::INFINITY, times.count())]).map(own).collect();
-                let sum = times.sum().as_secs_f64();
-                encoder.encode_histogram::<NoLabelSet>(sum, times.count(), &buckets, None)
-            }
-        }
-    }
-}
-
-/// The label that a series has beside `node`, if any, and its value.
-type Series<'a> = (Option<(&'static str, &'a str)>, Value<'a>);
 
 fn rows<'a, V: Default>(
     label: &'static str,
@@ -155,62 +120,23 @@ fn rows<'a, V: Default>(
     table.iter().map(|(name, row)| (Some((label, name)), value(row))).collect()
 }
 
-/// The time that the handlers of each tenant with a label have had. The ledger keeps those that use most, so one of
-/// them may begin again at 0, which monitoring systems take for a restart.
-fn busy(sample: &Sample) -> Vec<Series<'_>> {
-    let (mut series, mut others) = (Vec::new(), Duration::ZERO);
+/// Returns a total from the ledger for each tenant that has a label. The ledger keeps the busiest
+/// tenants, so a total may begin again at 0, which monitoring systems take for a restart.
+fn usage<'a>(
+    sample: &'a Sample,
+    total: fn(&TenantMetrics) -> u64,
+    value: fn(u64) -> Value<'a>,
+) -> Vec<Series<'a>> {
+    let mut totals: BTreeMap<_, _> =
+        sample.activity.jobs.tenants.iter().map(|(name, _)| (name, 0)).collect();
     for row in &sample.counters.tenants {
-        let busy = Duration::from_micros(row.busy_us);
-        let has_label = |name| name != OTHER && sample.activity.jobs.tenants.get(name).is_some();
-        match &row.tenant {
-            Some(it) if has_label(it.as_str()) => {
-                series.push((Some(("tenant", it.as_str())), Spent(busy)));
-            }
-            _ => others += busy,
-        }
+        let label = row.tenant.as_ref().map(Tenant::as_str).filter(|it| totals.contains_key(it));
+        *totals.entry(label.unwrap_or(OTHER)).or_default() += total(row);
     }
-    series.extend((!others.is_zero()).then_some((Some(("tenant", OTHER)), Spent(others))));
-    series
+    totals.into_iter().map(|(name, total)| (Some(("tenant", name)), value(total))).collect()
 }
 
-struct Scrape<'a, 'e> {
-    encoder: DescriptorEncoder<'e>,
-    samples: &'a [Sample],
-}
-
-impl<'a> Scrape<'a, '_> {
-    /// One metric of all nodes. Its unit is that which its name ends in.
-    fn family(
-        &mut self,
-        name: &str,
-        help: &str,
-        of: impl Fn(&'a Sample) -> Vec<Series<'a>>,
-    ) -> fmt::Result {
-        let of_node = |it: &'a Sample| of(it).into_iter().map(|series| (it.node.as_str(), series));
-        let all: Vec<_> = self.samples.iter().flat_map(of_node).collect();
-        let Some((_, (_, first))) = all.first() else { return Ok(()) };
-        let (name, unit) = match name.rsplit_once('_') {
-            Some((name, "seconds")) => (name, Some(Unit::Seconds)),
-            Some((name, "bytes")) => (name, Some(Unit::Bytes)),
-            _ => (name, None),
-        };
-        let mut family = self.encoder.encode_descriptor(name, help, unit.as_ref(), first.kind())?;
-        for (node, (label, value)) in all {
-            let labels: Vec<_> = [("node", node)].into_iter().chain(label).collect();
-            value.encode(family.encode_family(&labels)?)?;
-        }
-        Ok(())
-    }
-
-    fn single(
-        &mut self,
-        name: &str,
-        help: &str,
-        of: impl Fn(&'a Sample) -> Value<'a>,
-    ) -> fmt::Result {
-        self.family(name, help, |sample| vec![(None, of(sample))])
-    }
-
+impl<'a> Scrape<'a, '_, Sample> {
     fn counters(&mut self) -> fmt::Result {
         for (row, (name, _)) in MetricsSnapshot::default().rows().into_iter().enumerate() {
             let (name, value): (_, fn(u64) -> Value<'a>) = match name {
@@ -286,11 +212,18 @@ impl<'a> Scrape<'a, '_> {
             "Total time that the tenant's finished attempts held slots.",
             |it| Spent(it.ran),
         )?;
+        let spent = |us| Spent(Duration::from_micros(us));
         self.family(
             "tenant_busy_seconds",
             "Total time that the tenant's handlers occupied a thread.",
-            busy,
-        )
+            |it| usage(it, |row| row.busy_us, spent),
+        )?;
+        self.family(
+            "tenant_scheduling_delay_seconds",
+            "Time from waking a handler to polling it.",
+            |it| usage(it, |row| row.delay_us, spent),
+        )?;
+        self.family("tenant_polls", "Polls of handlers.", |it| usage(it, |row| row.polls, Counter))
     }
 
     fn of_handlers(&mut self) -> fmt::Result {

@@ -185,7 +185,8 @@ impl Dashboard {
     #[doc(hidden)]
     pub fn of_source(source: Arc<dyn Source>, access: Access) -> Result<Self, WebError> {
         let (mut registry, sampled) = (Registry::default(), source.clone());
-        register_samples(&mut registry, vec![source.overviews().clone()], move || {
+        let local = source.node().into_iter().cloned().collect();
+        register_samples(&mut registry, local, vec![source.overviews().clone()], move || {
             sampled.samples()
         });
         let started = Feed::start_on_thread(source.clone())?;

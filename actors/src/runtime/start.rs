@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::runtime::fair::{Budget, FairContext, FairLife};
+use crate::runtime::fair::{Budget, FairContext, FairLife, Recorder};
 use actix::dev::channel::{self, AddressReceiver};
 use actix::prelude::*;
 use actix_rt::ArbiterHandle;
@@ -55,6 +55,8 @@ where
         let (stop, stopped) = oneshot::channel::<()>();
         let (ended, done) = oneshot::channel::<()>();
         let watch = Watch { deaths: deaths.clone(), name, watching: true };
+        let turns = Arc::<Recorder>::default();
+        let recorder = turns.clone();
         arbiter.spawn_fn(move || {
             actix_rt::spawn(async move {
                 // Held as long as the actor is: one that nobody can send to, and that waits for
@@ -63,7 +65,7 @@ where
                 let life = Guarded::new(async move {
                     let mut context = FairContext::with_receiver(receiver, Budget::default());
                     let actor = make(&mut context);
-                    FairLife::new(context, actor).await;
+                    FairLife::recorded(context, actor, recorder).await;
                     drop(addr);
                 });
                 let end = tokio::select! {
@@ -78,7 +80,7 @@ where
                 drop(ended);
             });
         });
-        Running { name, stop: Some(stop), done }
+        Running { name, stop: Some(stop), done, turns }
     }
 }
 
@@ -112,12 +114,18 @@ pub struct Running {
     name: &'static str,
     stop: Option<oneshot::Sender<()>>,
     done: oneshot::Receiver<()>,
+    turns: Arc<Recorder>,
 }
 
 impl Running {
     /// Its type.
     pub fn name(&self) -> &'static str {
         self.name
+    }
+
+    /// Returns the source of the actor's scheduling statistics.
+    pub fn turns(&self) -> Arc<Recorder> {
+        self.turns.clone()
     }
 
     /// Ends the actor as a fault of its own would: for tests of what follows from that.
@@ -187,6 +195,7 @@ mod tests {
     use actix_rt::Arbiter;
 
     use super::*;
+    use crate::runtime::clock::Clock;
 
     struct Echo;
 
@@ -214,6 +223,26 @@ mod tests {
         let early = unstarted.addr().send(Say(7));
         let running = unstarted.start(&Arbiter::current(), &deaths, |_| Echo);
         assert_eq!(early.await.unwrap(), 7);
+        running.stop().await;
+    }
+
+    #[actix::test]
+    async fn the_wait_for_a_blocked_thread_is_recorded() {
+        let (deaths, _reports) = Deaths::new();
+        let unstarted = Unstarted::<Echo>::new("Echo", 8);
+        let addr = unstarted.addr();
+        let running = unstarted.start(&Arbiter::current(), &deaths, |_| Echo);
+        let block = std::time::Duration::from_millis(20);
+        for n in 0..2 {
+            let reply = addr.send(Say(n));
+            let until = Clock.coarse() + block;
+            while Clock.coarse() < until {
+                std::thread::yield_now();
+            }
+            reply.await.unwrap();
+        }
+        let stats = running.turns().read();
+        assert!(stats.mailbox_turns == 2 && stats.queue_age_total >= 2 * block, "{stats:?}");
         running.stop().await;
     }
 

@@ -24,6 +24,9 @@ pub struct TenantMetrics {
     pub delay_us_mean: u64,
     /// The longest delay between waking a handler and polling it, in microseconds.
     pub delay_us_max: u64,
+    /// The total delay between waking handlers and polling them, in microseconds.
+    #[serde(default)]
+    pub delay_us: u64,
     /// The total time spent polling async handlers and running blocking handlers, in microseconds.
     /// This equals CPU time if the handlers never block.
     pub busy_us: u64,
@@ -48,6 +51,7 @@ impl TenantMetrics {
             queued_us_max: micros(usage.queued_max),
             delay_us_mean: micros(usage.delay) / usage.polls.max(1),
             delay_us_max: micros(usage.delay_max),
+            delay_us: micros(usage.delay),
             busy_us: micros(usage.busy),
             poll_us_max: micros(usage.busy_max),
             polls: usage.polls,

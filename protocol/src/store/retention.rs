@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::limits::{PRUNE_EVERY, PRUNE_MAX, PRUNE_PAUSE_MIN};
 use super::operator::Prune;
 use crate::job::JobState;
+use crate::time::Instant;
 
 /// The key on the hash ring whose owner removes old jobs.
 pub const PRUNE_KEY: &str = "meshwork/retention";
@@ -91,38 +92,72 @@ impl Retention {
     }
 }
 
-/// The steps in which old jobs are removed, one at a time.
+/// Schedules the steps in which old jobs are deleted.
 ///
-/// A step that found as many as it may remove is followed by the next after twice the time that it took:
-/// so a store has at least two thirds of its time for others, whatever has piled up.
+/// The states take turns, so neither a backlog nor an error in one of them delays the others. Each step
+/// is followed by a pause of twice its duration, which leaves the store two thirds of its time.
 #[derive(Clone, Debug)]
 pub struct Pruner {
-    ages: Vec<(JobState, Duration)>,
-    at: usize,
+    /// Sorted by `next_step`.
+    states: Vec<StateProgress>,
+    paused_until: Instant,
+}
+
+#[derive(Clone, Debug)]
+struct StateProgress {
+    step: Prune,
+    next_step: Instant,
+    /// When the current or next round is due. A round ends once no old job is left.
+    round: Instant,
 }
 
 impl Pruner {
-    /// Removes what `retention` does not keep.
-    pub fn new(retention: Retention) -> Self {
-        Self { ages: retention.ages().collect(), at: 0 }
+    /// Creates a pruner whose first step is due at `start`.
+    pub fn new(retention: Retention, start: Instant) -> Self {
+        let steps = retention.ages().map(|(state, age)| Prune { state, age, max: PRUNE_MAX });
+        let states = steps.map(|step| StateProgress { step, next_step: start, round: start });
+        Self { states: states.collect(), paused_until: start }
     }
 
-    /// What to ask of the store now; `None` when all is kept.
-    pub fn step(&self) -> Option<Prune> {
-        let &(state, age) = self.ages.get(self.at)?;
-        Some(Prune { state, age, max: PRUNE_MAX })
+    /// Returns the next request and when to send it, or `None` if all jobs are kept.
+    pub fn step(&self) -> Option<(Prune, Instant)> {
+        self.states.first().map(|it| (it.step, it.next_step.max(self.paused_until)))
     }
 
-    /// The store has removed that many jobs, in that time. Says how long to wait before the next step.
-    pub fn removed(&mut self, jobs: usize, took: Duration) -> Duration {
+    /// Records that the step has deleted this many `jobs`.
+    pub fn removed(&mut self, jobs: usize, took: Duration, now: Instant) {
+        self.paused_until = now + Self::pause_after(took);
         if jobs < PRUNE_MAX {
-            self.at += 1;
-            if self.at >= self.ages.len() {
-                self.at = 0;
-                return PRUNE_EVERY;
-            }
+            self.end_round(now);
+        } else {
+            self.repeat_at(now);
         }
-        Self::pause_after(took)
+    }
+
+    /// Records that the step has failed.
+    pub fn failed(&mut self, now: Instant) {
+        self.repeat_at(now + PRUNE_EVERY);
+    }
+
+    /// Ends the round of the step's state, because nothing is left or another node prunes.
+    pub fn end_round(&mut self, now: Instant) {
+        if let Some(state) = self.states.first_mut() {
+            state.round = now + PRUNE_EVERY;
+        }
+        self.repeat_at(now + PRUNE_EVERY);
+    }
+
+    fn repeat_at(&mut self, at: Instant) {
+        let Some(state) = self.states.first_mut() else { return };
+        state.next_step = at;
+        self.states.rotate_left(1);
+        self.states.sort_by_key(|it| it.next_step);
+    }
+
+    /// Returns how long the old jobs in `state` have been due for deletion without all being deleted.
+    pub fn lag(&self, state: JobState, now: Instant) -> Duration {
+        let progress = self.states.iter().find(|it| it.step.state == state);
+        progress.map_or(Duration::ZERO, |it| now.saturating_since(it.round))
     }
 
     /// Returns the pause after a step of pruning or [shrinking](super::Shrink) that took this long.
@@ -135,25 +170,55 @@ impl Pruner {
 mod tests {
     use super::*;
 
+    const STATES: [JobState; 3] = [JobState::Succeeded, JobState::Cancelled, JobState::Dead];
+
     #[test]
-    fn each_state_has_its_steps_until_nothing_old_is_left() {
-        let hour = Duration::from_secs(3_600);
-        let mut pruner = Pruner::new(Retention::new().succeeded(hour).cancelled(None));
-        let step = |state, age| Some(Prune { state, age, max: PRUNE_MAX });
+    fn states_take_turns_until_nothing_old_is_left() {
         let ms = Duration::from_millis;
-        assert_eq!(pruner.step(), step(JobState::Succeeded, hour));
-        assert_eq!(pruner.removed(PRUNE_MAX, ms(30)), ms(60));
-        assert_eq!(pruner.step(), step(JobState::Succeeded, hour));
-        assert_eq!(pruner.removed(PRUNE_MAX - 1, ms(1)), PRUNE_PAUSE_MIN);
-        assert_eq!(pruner.step(), step(JobState::Dead, 30 * DAY));
-        assert_eq!(pruner.removed(PRUNE_MAX, 2 * PRUNE_EVERY), PRUNE_EVERY);
-        assert_eq!(pruner.removed(0, ms(1)), PRUNE_EVERY);
-        assert_eq!(pruner.step(), step(JobState::Succeeded, hour), "the next round");
+        let mut pruner =
+            Pruner::new(Retention::new().succeeded(DAY).cancelled(None), Instant::ZERO);
+        let (succeeded, dead) = ((JobState::Succeeded, DAY), (JobState::Dead, 30 * DAY));
+        for ((state, age), at_ms, jobs, took_ms) in [
+            (succeeded, 0, PRUNE_MAX, 30),
+            (dead, 90, PRUNE_MAX, 0),
+            (succeeded, 100, PRUNE_MAX - 1, 0),
+            (dead, 110, PRUNE_MAX, 0),
+            (dead, 120, 0, 0),
+            (succeeded, 60_100, PRUNE_MAX, 120_000),
+            (dead, 240_100, 0, 0),
+        ] {
+            let at = Instant::ZERO + ms(at_ms);
+            assert_eq!(pruner.step(), Some((Prune { state, age, max: PRUNE_MAX }, at)));
+            pruner.removed(jobs, ms(took_ms), at + ms(took_ms));
+        }
+    }
+
+    #[test]
+    fn only_the_state_with_a_backlog_or_an_error_lags() {
+        let (took, hour) = (Duration::from_secs(1), Duration::from_secs(3_600));
+        let end = Instant::ZERO + hour;
+        for (stuck, fails) in STATES.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+            let mut pruner = Pruner::new(Retention::new(), Instant::ZERO);
+            while let Some((step, at)) = pruner.step().filter(|(_, at)| *at < end) {
+                match (step.state == stuck, fails) {
+                    (true, true) => pruner.failed(at + took),
+                    (true, false) => pruner.removed(PRUNE_MAX, took, at + took),
+                    (false, _) => pruner.removed(1, took, at + took),
+                }
+            }
+            assert_eq!(pruner.lag(stuck, end), hour);
+            assert!(STATES.iter().all(|it| *it == stuck || pruner.lag(*it, end) < 10 * took));
+            let later = end + PRUNE_EVERY;
+            for _ in STATES {
+                pruner.end_round(later);
+            }
+            assert_eq!(STATES.map(|it| pruner.lag(it, later)), [Duration::ZERO; 3]);
+        }
     }
 
     #[test]
     fn what_is_kept_indefinitely_has_no_step() {
-        assert_eq!(Pruner::new(Retention::indefinite()).step(), None);
+        assert_eq!(Pruner::new(Retention::indefinite(), Instant::ZERO).step(), None);
         let ages: Vec<_> = Retention::default().ages().collect();
         let [week, month] = [7 * DAY, 30 * DAY];
         assert_eq!(

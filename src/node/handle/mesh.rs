@@ -129,6 +129,16 @@ struct Inner {
     wired: Handles,
     shutdown: Shutdown,
     remote_drain: RemoteDrain,
+    #[cfg(feature = "metrics")]
+    instruments: Instruments,
+}
+
+/// The sources of the metrics that a [`Sample`] does not have.
+#[cfg(feature = "metrics")]
+pub(crate) struct Instruments {
+    pub(crate) actors: Vec<(&'static str, Arc<meshwork_actors::runtime::fair::Recorder>)>,
+    pub(crate) pruner: watch::Receiver<meshwork_protocol::store::retention::Pruner>,
+    pub(crate) handlers: meshwork_protocol::handlers::HandlerSet,
 }
 
 struct Handles {
@@ -163,6 +173,13 @@ impl Mesh {
         let requested = shutdown.subscribe();
         let (stopped_sender, stopped) = watch::channel(None);
         let named = arbiters.unblocked();
+        let pruner = retention::pruner(retention);
+        #[cfg(feature = "metrics")]
+        let instruments = {
+            let actors = wired.running.iter().chain([&wired.lease_keeper]).chain(&own_store);
+            let actors = actors.map(|actor| (actor.name(), actor.turns())).collect();
+            Instruments { actors, pruner: pruner.subscribe(), handlers: identity.handlers.clone() }
+        };
         let end = End {
             deaths: wired.deaths,
             running: wired.running,
@@ -179,7 +196,7 @@ impl Mesh {
         };
         actix_rt::spawn(end.run());
         let mut ended = stopped.clone();
-        let prune = retention::prune(retention, identity.node.clone(), wired.retention);
+        let prune = retention::prune(pruner, identity.node.clone(), wired.retention);
         let progress = progress::write(started.progress, wired.progress);
         let report = report::publish(started.lease_term, wired.report);
         actix_rt::spawn(async move {
@@ -250,7 +267,14 @@ impl Mesh {
             wired,
             shutdown,
             remote_drain,
+            #[cfg(feature = "metrics")]
+            instruments,
         }))
+    }
+
+    #[cfg(feature = "metrics")]
+    pub(crate) fn instruments(&self) -> &Instruments {
+        &self.0.instruments
     }
 
     /// Waits for a seed to respond, as the last step of startup.

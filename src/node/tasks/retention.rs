@@ -9,27 +9,35 @@ use std::time::Duration;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::store::messages::AskStore;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::store::limits::PRUNE_EVERY;
 use meshwork_protocol::store::retention::{PRUNE_KEY, Pruner, Retention};
 use meshwork_protocol::store::{Prune, Shrink, StoreError, StoreResult};
+use tokio::sync::watch;
 
 use crate::wiring::node::RetentionRecipients;
 
 /// Time from a node's start to the first look: others come first.
 const FIRST_AFTER: Duration = Duration::from_secs(1);
 
+/// Returns the pruner of a node that starts now, in a cell from which the metrics read its lag.
+pub(crate) fn pruner(retention: Retention) -> watch::Sender<Pruner> {
+    watch::Sender::new(Pruner::new(retention, Clock.now() + FIRST_AFTER))
+}
+
 /// Runs until the store has stopped, or nothing is ever removed.
-pub(crate) async fn prune(retention: Retention, me: NodeId, recipients: RetentionRecipients) {
-    let mut pruner = Pruner::new(retention);
-    let mut pause = FIRST_AFTER;
-    while let Some(step) = pruner.step() {
-        actix_rt::time::sleep(pause).await;
+pub(crate) async fn prune(
+    pruner: watch::Sender<Pruner>,
+    me: NodeId,
+    recipients: RetentionRecipients,
+) {
+    loop {
+        let Some((step, at)) = pruner.borrow().step() else { return };
+        actix_rt::time::sleep(at.saturating_since(Clock.now())).await;
         if recipients.ring.load().owner_of(PRUNE_KEY) != Some(&me) {
-            pause = PRUNE_EVERY;
+            pruner.send_modify(|it| it.end_round(Clock.now()));
             continue;
         }
-        pause = match run_step(&mut pruner, step, &recipients).await {
-            Ok(pause) => pause,
+        match run_step(step, &recipients).await {
+            Ok((jobs, took)) => pruner.send_modify(|it| it.removed(jobs, took, Clock.now())),
             Err(StoreError::Stopped | StoreError::Gone(_)) => return,
             Err(error) => {
                 tracing::warn!(
@@ -37,18 +45,14 @@ pub(crate) async fn prune(retention: Retention, me: NodeId, recipients: Retentio
                     runbook = "docs/RUNBOOK.md#store-fails",
                     "failed to delete jobs past their retention period; will retry",
                 );
-                PRUNE_EVERY
+                pruner.send_modify(|it| it.failed(Clock.now()));
             }
-        };
+        }
     }
 }
 
-/// Deletes one batch of jobs and returns their space. Returns the pause before the next step.
-async fn run_step(
-    pruner: &mut Pruner,
-    step: Prune,
-    recipients: &RetentionRecipients,
-) -> StoreResult<Duration> {
+/// Deletes one batch of jobs and frees their space. Returns their number, and the time since the last pause.
+async fn run_step(step: Prune, recipients: &RetentionRecipients) -> StoreResult<(usize, Duration)> {
     let mut began = Clock.now();
     let jobs = recipients.prune.call(step).await?;
     if jobs > 0 {
@@ -58,5 +62,5 @@ async fn run_step(
         actix_rt::time::sleep(Pruner::pause_after(Clock.now().saturating_since(began))).await;
         began = Clock.now();
     }
-    Ok(pruner.removed(jobs, Clock.now().saturating_since(began)))
+    Ok((jobs, Clock.now().saturating_since(began)))
 }

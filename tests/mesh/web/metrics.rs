@@ -47,3 +47,77 @@ async fn metrics_are_bounded_and_include_all_that_rules_and_panels_name() {
         assert!(!name.starts_with("meshwork_") || is_exported(name), "{name}");
     }
 }
+
+/// Returns the value of a series, given without its prefix.
+fn value(text: &str, series: &str) -> f64 {
+    let value = text.lines().find_map(|line| line.strip_prefix(&format!("meshwork_{series} ")));
+    value.unwrap_or_else(|| panic!("{series} is missing from {text}")).parse().unwrap()
+}
+
+#[actix::test]
+async fn every_series_of_an_alert_exists_before_the_first_job() {
+    let mesh = Mesh::builder("a").job(script).start().await.unwrap();
+    // A scrape waits for the first count too, but gives up on a stalled machine.
+    eventually("the store is counted", async || mesh.overview().await.counted_ms.is_some()).await;
+    let page = serve(&mesh);
+    let text = ask(page.address(), "GET /metrics", &[]).await.1;
+    let rules = include_str!("../../../deploy/prometheus/alerts.yml");
+    let selectors =
+        rules.split([' ', '\n', '(', ')', '[']).filter(|it| it.starts_with("meshwork_"));
+    assert!(selectors.clone().count() > 30);
+    for selector in selectors {
+        let mut parts = selector.split(['{', ',', '}']);
+        let name = parts.next();
+        let labels = parts.filter(|label| !label.contains("!="));
+        let mut series = text.lines().filter(|line| line.split(['{', ' ']).next() == name);
+        assert!(series.any(|line| labels.clone().all(|it| line.contains(it))), "{selector}");
+    }
+    assert_eq!(value(&text, r#"handler_failed_total{node="a",handler="<script>"}"#), 0.0);
+}
+
+#[actix::test]
+async fn scheduling_delay_is_exported_by_actor_and_tenant() {
+    let (_mesh, page, mut text) = metrics::scrape().await;
+    eventually("the shards have reported", async || {
+        text = ask(page.address(), "GET /metrics", &[]).await.1;
+        ["polls", "scheduling_delay_seconds"].iter().all(|name| {
+            value(&text, &format!(r#"tenant_{name}_total{{node="a",tenant="other"}}"#)) > 0.0
+        })
+    })
+    .await;
+    assert_eq!(text.matches("\nmeshwork_tenant_scheduling_delay_seconds_total{").count(), 65);
+    for actor in ["DequeOwner", "TenantShard", "MemoryStore"] {
+        let labels = format!(r#"{{node="a",actor="{actor}"}}"#);
+        assert!(value(&text, &format!("actor_turns_total{labels}")) > 0.0, "{actor}");
+        assert_eq!(
+            text.matches(&format!("actor_scheduling_delay_seconds_total{labels}")).count(),
+            1
+        );
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[actix::test]
+async fn passes_are_counted() {
+    use meshwork::passes::{Pass, PassRegistry, Passes, Submit};
+
+    let (folder, registry) = (tempfile::tempdir().unwrap(), PassRegistry::new());
+    registry.register("echo", |call| Ok::<_, String>(call.args.to_vec())).unwrap();
+    let passes = Passes::builder(folder.path()).registry(registry).workers(2);
+    let mesh = Mesh::builder("a").passes(passes).start().await.unwrap();
+    let page = serve(&mesh);
+    for collected in [0.0, 1.0] {
+        let text = ask(page.address(), "GET /metrics", &[]).await.1;
+        for (series, expected) in [
+            (r#"passes_collected_total{node="a"}"#, collected),
+            (r#"passes_in_flight{node="a",state="ready"}"#, 0.0),
+            (r#"pass_workers{node="a"}"#, 2.0),
+            (r#"pass_recoveries_total{node="a",outcome="poisoned"}"#, 0.0),
+        ] {
+            assert_eq!(value(&text, series), expected, "{series}");
+        }
+        let submit = Submit(Pass::named("echo", vec![1]));
+        mesh.passes().unwrap().submitter().send(submit).await.unwrap().unwrap();
+    }
+    mesh.shutdown(mesh.drain_limit()).await;
+}

@@ -128,11 +128,15 @@ pub struct TurnStats {
     pub queue_age: Duration,
     /// The largest `queue_age` seen so far.
     pub queue_age_max: Duration,
+    /// The sum of `queue_age` over the `mailbox_turns`.
+    pub queue_age_total: Duration,
+    /// The number of turns that took a message from the mailbox.
+    pub mailbox_turns: u64,
 }
 
-/// Where an actor writes them, and no one else.
+/// The [`TurnStats`] of one actor, which is their only writer.
 #[derive(Debug, Default)]
-pub(super) struct Recorder {
+pub struct Recorder {
     turns: AtomicU64,
     spent: AtomicU64,
     messages: AtomicU64,
@@ -140,6 +144,8 @@ pub(super) struct Recorder {
     longest_us: AtomicU64,
     age_us: AtomicU64,
     age_us_max: AtomicU64,
+    age_us_total: AtomicU64,
+    mailbox_turns: AtomicU64,
 }
 
 impl Recorder {
@@ -161,10 +167,13 @@ impl Recorder {
         if let Some(age) = age {
             self.age_us.store(micros(age), Ordering::Relaxed);
             raise(&self.age_us_max, micros(age));
+            add(&self.age_us_total, micros(age));
+            add(&self.mailbox_turns, 1);
         }
     }
 
-    fn read(&self) -> TurnStats {
+    /// Returns the current statistics.
+    pub fn read(&self) -> TurnStats {
         let number = |cell: &AtomicU64| cell.load(Ordering::Relaxed);
         let time = |cell: &AtomicU64| Duration::from_micros(number(cell));
         TurnStats {
@@ -175,6 +184,8 @@ impl Recorder {
             longest: time(&self.longest_us),
             queue_age: time(&self.age_us),
             queue_age_max: time(&self.age_us_max),
+            queue_age_total: time(&self.age_us_total),
+            mailbox_turns: number(&self.mailbox_turns),
         }
     }
 }

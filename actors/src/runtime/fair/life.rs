@@ -3,6 +3,7 @@
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,7 @@ use tokio::task::coop::unconstrained;
 
 use super::budget::{Streak, defer};
 use super::context::FairContext;
-use super::control::{ControlEnd, Order};
+use super::control::{ControlEnd, Order, Recorder};
 use crate::runtime::guard::guarded;
 
 /// The limit on how often a supervised actor is restarted after panics.
@@ -57,6 +58,10 @@ impl<A: Actor<Context = FairContext<A>>> FairLife<A> {
     /// Panics if `ctx` has already been used to run an actor.
     pub fn new(ctx: FairContext<A>, actor: A) -> Self {
         Self::with_lane(ctx, actor, ControlEnd::default())
+    }
+
+    pub(crate) fn recorded(ctx: FairContext<A>, actor: A, stats: Arc<Recorder>) -> Self {
+        Self::with_lane(ctx, actor, ControlEnd { orders: None, stats })
     }
 
     pub(super) fn with_lane(mut ctx: FairContext<A>, actor: A, lane: ControlEnd) -> Self {
