@@ -14,6 +14,9 @@ use serde_json::value::RawValue;
 
 use crate::web::refusal::Refusal;
 
+/// The only query parameter that takes a list.
+const LIST: &str = "status";
+
 /// The members of a JSON object, in their order and with any repetitions.
 pub(super) struct Members<'a>(pub(super) Vec<(String, &'a RawValue)>);
 
@@ -49,7 +52,12 @@ pub(super) struct Fields {
 
 impl Fields {
     pub(super) fn of_query(query: &str, known: &[&str]) -> Result<Self, Refusal> {
-        let Query(values) = Query::from_query(query).map_err(|e| Refusal::bad("query", e))?;
+        let Query::<Vec<(String, String)>>(mut values) =
+            Query::from_query(query).map_err(|e| Refusal::bad("query", e))?;
+        // Some generated clients repeat the parameter of a list, whatever the OpenAPI file says.
+        let items: Vec<_> =
+            values.extract_if(.., |(name, _)| name == LIST).map(|(_, it)| it).collect();
+        values.extend((!items.is_empty()).then(|| (LIST.into(), items.join(","))));
         Self { prefix: String::new(), values, is_json: false }.checked(known)
     }
 

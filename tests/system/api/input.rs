@@ -99,3 +99,14 @@ async fn bodies_are_bounded() {
     shop.api.expect(413, "POST /jobs", &" ".repeat((1 << 20) + (65 << 10))).await;
     shop.api.expect(413, "POST /jobs/bulk", &" ".repeat(65 << 10)).await;
 }
+
+#[actix::test]
+async fn statuses_may_be_joined_or_repeated() {
+    let shop = Shop::open().await;
+    shop.api.enqueue(json!({ "handler": "later" })).await;
+    shop.api.enqueue(json!({ "handler": "later", "delay": "1h" })).await;
+    for query in ["status=due,scheduled", "status=due&handler=later&status=dead,scheduled"] {
+        assert_eq!(shop.api.ok(&format!("GET /jobs/count?{query}")).await["count"], 2, "{query}");
+    }
+    assert_eq!(shop.api.expect(400, "GET /jobs?status=due&status=", "").await["field"], "status");
+}

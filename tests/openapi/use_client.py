@@ -1,0 +1,74 @@
+"""Calls every operation through the generated client. Usage: use_client.py URL TOKEN_FILE"""
+
+import sys
+from datetime import datetime, timedelta, timezone
+from importlib import import_module
+from pathlib import Path
+
+from generated import AuthenticatedClient
+from generated.models import Bulk, BulkAction, Filter, LimitScope, NewJob, NewLimit, Status
+
+client = AuthenticatedClient(sys.argv[1], Path(sys.argv[2]).read_text().strip())
+modules = {path.stem: ".".join(path.with_suffix("").parts) for path in Path("generated/api").glob("*/[a-z]*.py")}
+unused = set(modules)
+
+
+def call(operation, *path, expect=200, **parameters):
+    unused.discard(operation)
+    response = import_module(modules[operation]).sync_detailed(*path, client=client, **parameters)
+    assert response.status_code == expect and response.parsed is not None, (operation, response)
+    return response.parsed
+
+
+def enqueue(handler, wait_s=0, **fields):
+    return call("enqueue_job", body=NewJob(handler=handler, **fields), wait_s=wait_s, expect=201)
+
+
+assert call("get_session").role == "operator"
+assert call("get_open_api")["info"]["title"] == "meshwork"
+
+done = enqueue("echo", 30, arguments={"to": "zoë"})
+assert done.status == Status.SUCCEEDED, done
+detail = call("get_job", done.id)
+assert (detail.arguments, detail.result, detail.options.pinned) == ({"to": "zoë"}, done.result, False), detail
+assert call("enqueue_job", body=NewJob(handler="echo", id=done.id)).duplicate
+assert call("enqueue_job", body=NewJob(handler=""), expect=400).field == "handler"
+
+dead = enqueue("fail", 30, max_attempts=1)
+assert [group.example for group in call("group_dead_jobs").groups] == [dead.id]
+finished = [Status.SUCCEEDED, Status.DEAD]
+first = call("list_jobs", status=finished, limit=1)
+second = call("list_jobs", status=finished, cursor=first.next_)
+assert [job.id for job in first.jobs + second.jobs] == [dead.id, done.id]
+count = call("count_jobs", status=finished)
+bulk = Bulk(action=BulkAction.DELETE, filter_=Filter(status=finished), cursor=count.start)
+assert call("change_jobs", body=bulk).changed == count.count == 2
+
+queue = "mail/é"
+assert call("pause_queue", queue).changed
+later = enqueue("echo", queue=queue, at=datetime.now(timezone.utc) + timedelta(hours=1))
+dependant = enqueue("echo", after=[later.id])
+assert call("get_job", dependant.id).waits_for[0].job == later.id
+for operation in ["run_job_now", "cancel_job", "retry_job", "retry_dependants"]:
+    call(operation, later.id)
+assert [row.queue for row in call("list_queues").queues if row.paused_ms] == [queue]
+assert call("get_overview").store.ok
+assert call("resume_queue", queue).changed
+assert call("get_outcome", dependant.id, wait_s=30).status == Status.SUCCEEDED
+call("delete_job", dependant.id)
+call("get_job", dependant.id, expect=404)
+
+assert call("set_limit", body=NewLimit(scope=LimitScope.KEY, pattern="shop/*", concurrency=2)).changed
+assert [limit.concurrency for limit in call("list_limits").limits] == [2]
+assert call("remove_limit", scope=LimitScope.KEY, pattern="shop/*").changed
+
+assert call("pause_schedule", "yearly").changed
+assert call("list_schedules").schedules[0].paused_ms
+assert call("resume_schedule", "yearly").changed
+assert call("trigger_schedule", "yearly").outcome == "enqueued"
+
+assert [node.state for node in call("list_nodes").nodes] == ["alive"]
+call("drain_node", "absent", expect=404)
+
+assert not unused, f"add calls of {sorted(unused)}"
+print(f"all {len(modules)} operations work")
