@@ -559,8 +559,16 @@ impl JobTable {
         }
         self.note_write(&row);
         self.rows.insert(seq, row);
-        if self.finished.len() > REMEMBERED_MAX
-            && let Some((_, oldest)) = self.finished.pop_first()
+    }
+
+    /// Forgets the finished jobs beyond [`REMEMBERED_MAX`] whose completion is furthest from now.
+    /// After the clock has been set back, the oldest jobs have the latest times.
+    fn forget_excess(&mut self, now: StoreTime) {
+        while self.finished.len() > REMEMBERED_MAX
+            && let (Some(&first), Some(&last)) = (self.finished.first(), self.finished.last())
+            && let is_ahead =
+                last.0.saturating_sub(now.unix_ms) > now.unix_ms.saturating_sub(first.0)
+            && let Some((_, oldest)) = self.finished.take(if is_ahead { &last } else { &first })
             && let Some(forgotten) = self.rows.remove(&oldest)
         {
             self.note_write(&forgotten);
@@ -759,7 +767,7 @@ mod tests {
                 .apply(StoreTime::at(0), &Insert { owner: owner.clone(), jobs: vec![job(n)] })
                 .unwrap();
             table
-                .apply(StoreTime::at(0), &Cancel { jobs: vec![JobId::from_parts(n, [0; 10])] })
+                .apply(StoreTime::at(9), &Cancel { jobs: vec![JobId::from_parts(n, [0; 10])] })
                 .unwrap();
         }
         let ids = [0, 1, 2, jobs - 1].map(|n| JobId::from_parts(n, [0; 10]));
@@ -771,5 +779,12 @@ mod tests {
             jobs
         );
         assert_eq!((table.rows.len(), table.seqs.len()), (REMEMBERED_MAX, REMEMBERED_MAX));
+
+        // The clock is set back.
+        let (now, ids) = (StoreTime::at(0), vec![job(jobs).spec.id, job(jobs + 1).spec.id]);
+        table.apply(now, &Insert { owner, jobs: vec![job(jobs), job(jobs + 1)] }).unwrap();
+        table.apply(now, &Cancel { jobs: ids.clone() }).unwrap();
+        assert_eq!(table.apply(now, &Lookup { jobs: ids }).unwrap().len(), 2);
+        assert_eq!(table.rows.len(), REMEMBERED_MAX);
     }
 }

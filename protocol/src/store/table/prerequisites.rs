@@ -115,6 +115,7 @@ impl JobTable {
                 }
             }
         }
+        self.forget_excess(now);
     }
 
     fn release(&mut self, now: StoreTime, seq: u64) {
