@@ -117,6 +117,7 @@ cases! {
     nodes {
         a_node_is_listed_with_its_latest_report,
         a_report_ends_with_its_lease,
+        a_lease_that_ends_without_a_shutdown_is_listed_as_crashed,
         a_silent_node_becomes_unreachable_and_its_rates_decay,
         a_drain_request_reaches_only_the_current_lease,
     }
@@ -222,6 +223,8 @@ cases! {
         a_bulk_action_changes_each_job_once_although_it_fails_again,
         a_bulk_action_spares_jobs_accepted_after_the_count,
         pruning_stops_between_steps_and_counts_every_job,
+        a_corrected_clock_hides_no_job,
+        pruning_continues_after_the_clock_is_corrected,
         a_bulk_action_spares_jobs_that_finished_after_the_count,
         deleting_a_group_deletes_exactly_its_jobs,
     }
@@ -273,6 +276,7 @@ cases! {
         a_census_reads_the_newest_dead_jobs,
         a_scan_reads_no_more_jobs_than_it_is_asked_to,
         a_census_finds_unserved_jobs_and_reached_limits,
+        a_limit_is_not_blamed_while_its_jobs_wait_for_slots,
         one_reader_of_the_census_row_wins_the_right_to_count,
     }
     served {
