@@ -1,0 +1,58 @@
+//! The handlers that the benchmark measures.
+
+use std::time::Duration;
+
+use actix_rt::time::sleep;
+use meshwork::prelude::*;
+use meshwork::{Chunk, DurableActor, DurableContext, Handles, MeshBuilder};
+use serde::{Deserialize, Serialize};
+
+const CALL_TIME: Duration = Duration::from_millis(10);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Counter(u64);
+
+impl DurableActor for Counter {
+    const NAME: &'static str = "counter";
+}
+
+/// The reply is the name of the actor's node.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Add;
+
+impl Job for Add {
+    const NAME: &'static str = "add";
+    type Output = String;
+}
+
+impl Handles<Add> for Counter {
+    async fn handle(&mut self, _: Add, cx: &mut DurableContext<Self>) -> Result<String, JobError> {
+        self.0 += 1;
+        Ok(cx.job().node().to_string())
+    }
+}
+
+pub(crate) fn add(key: usize) -> Enqueue<Add> {
+    Counter::message(key.to_string(), &Add)
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Slow<const IS_CHUNKED: bool>;
+
+impl<const IS_CHUNKED: bool> Job for Slow<IS_CHUNKED> {
+    const NAME: &'static str = if IS_CHUNKED { "chunked" } else { "single" };
+    type Output = ();
+}
+
+pub(crate) fn register(node: MeshBuilder) -> MeshBuilder {
+    let chunked = async |jobs: Chunk<Slow<true>>| {
+        sleep(CALL_TIME).await;
+        Ok(jobs.iter().map(|_| Ok(())).collect())
+    };
+    node.actor::<Counter, Add>().job_chunked(chunked, JobOptions::new()).job(
+        async |_: Slow<false>| {
+            sleep(CALL_TIME).await;
+            Ok(())
+        },
+    )
+}

@@ -1,0 +1,150 @@
+//! Measures durable actors and batch handlers against ordinary jobs, on PostgreSQL and SQLite.
+//!
+//! Run with `cargo bench --bench actors [-- PART.. --quick --json]`. The parts `rates` and `moves` run by
+//! default. `memory` takes several minutes, and `river` builds that library. `--quick` runs one round
+//! instead of three. The JSON has the figures of PostgreSQL at the top, and the others under `sqlite`.
+
+#[path = "../common/cluster.rs"]
+mod cluster;
+mod counter;
+#[path = "../common/figures.rs"]
+mod figures;
+#[path = "../common/median.rs"]
+mod median;
+mod moves;
+#[path = "../common/report.rs"]
+mod report;
+
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use meshwork::prelude::*;
+use meshwork_test_support::postgres::Server;
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::prelude::*;
+
+use self::cluster::{Cluster, NODES, NoOp, database, is_chosen, resident_mb};
+use self::counter::{Slow, add, register};
+use self::figures::Figures;
+use self::median::median;
+
+const SENDERS: usize = 256;
+const KEYS: usize = 10_000;
+const JOBS: usize = 20_000;
+
+/// The number of states that nodes have read from the store.
+static LOADS: AtomicU32 = AtomicU32::new(0);
+
+/// Returns the rate of jobs whose senders enqueue one at a time.
+async fn sent<J: Job>(cluster: &Cluster, jobs: usize, make: impl Fn(usize) -> Enqueue<J>) -> f64 {
+    let send = async |sender: usize| {
+        for n in (sender..jobs).step_by(SENDERS) {
+            cluster.0[sender % NODES].enqueue(make(n)).await.expect("accepted");
+        }
+    };
+    cluster.rate(jobs, join_all((0..SENDERS).map(send))).await
+}
+
+async fn call_ms<J: Job>(node: &Mesh, job: Enqueue<J>) -> f64 {
+    actix_rt::time::sleep(Duration::from_millis(5)).await;
+    let began = Instant::now();
+    assert!(node.call(job).await.is_ok());
+    began.elapsed().as_secs_f64() * 1e3
+}
+
+async fn rates(cluster: &Cluster, it: &mut Figures) {
+    let noop = it.add("noop_per_s", sent(cluster, JOBS, |_| Enqueue::new(&NoOp)).await);
+    let serial =
+        it.add("serial_per_s", sent(cluster, JOBS / 20, |_| Enqueue::new(&NoOp).serial("s")).await);
+    let hot = it.add("hot_per_s", sent(cluster, JOBS, |_| add(0)).await);
+    LOADS.store(0, Ordering::Relaxed);
+    let many = it.add("many_per_s", sent(cluster, JOBS, |_| add(fastrand::usize(..KEYS))).await);
+    it.add("reads_per_message", f64::from(LOADS.load(Ordering::Relaxed)) / JOBS as f64);
+    it.add("hot_over_serial", hot / serial);
+    it.add("hot_over_noop", hot / noop);
+    it.add("many_over_noop", many / noop);
+
+    let (node, mut calls) = (&cluster.0[0], Vec::new());
+    for key in 0..100 {
+        let keyed = Enqueue::new(&NoOp).key(format!("counter/{key}"));
+        calls.push([
+            call_ms(node, add(key)).await,
+            call_ms(node, Enqueue::new(&NoOp)).await,
+            call_ms(node, keyed).await,
+        ]);
+    }
+    let [call, job, keyed] = [0, 1, 2].map(|nth| median(calls.iter().map(|it| it[nth])));
+    it.add("call_ms", call);
+    it.add("call_over_job", call / job);
+    it.add("call_over_keyed_job", call / keyed);
+
+    let single = it
+        .add("single_per_s", cluster.backlog(0..JOBS / 10, |_| Enqueue::new(&Slow::<false>)).await);
+    let batch =
+        it.add("batch_per_s", cluster.backlog(0..JOBS, |_| Enqueue::new(&Slow::<true>)).await);
+    it.add("batch_over_single", batch / single);
+}
+
+async fn memory(cluster: &Cluster, it: &mut Figures) {
+    let mut sizes = Vec::new();
+    for first in (0..1_000_000).step_by(KEYS) {
+        cluster.backlog(first..first + KEYS, add).await;
+        sizes.push(resident_mb());
+    }
+    it.add("memory_mb_per_node", sizes[99] / NODES as f64);
+    it.add("memory_1m_over_100k", sizes[99] / sizes[9]);
+}
+
+fn river(server: &Server, keys: usize, jobs: usize) -> f64 {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/peers/rows")).stderr(Stdio::inherit());
+    cargo.args(["run", "--release", "--quiet", "--", &database(server)]);
+    let output =
+        cargo.args([SENDERS, keys, jobs].map(|it| it.to_string())).output().expect("cargo runs");
+    serde_json::from_slice(&output.stdout).expect("River's jobs per second")
+}
+
+async fn measure(db: &str) -> Figures {
+    let (cluster, mut it) = (Cluster::start(db, register).await, Figures::default());
+    if is_chosen("memory", false) {
+        memory(&cluster, &mut it).await;
+    }
+    if is_chosen("rates", true) {
+        cluster.backlog(0..KEYS, add).await;
+        for _ in 0..if std::env::args().any(|it| it == "--quick") { 1 } else { 3 } {
+            rates(&cluster, &mut it).await;
+        }
+    }
+    if is_chosen("moves", true) {
+        // A process that can be killed takes the place of this node.
+        cluster.0[NODES - 1].shutdown(Duration::ZERO).await;
+        it.add("after_stop_s", moves::silence(&cluster.0[0], db, false).await);
+        it.add("after_kill_s", moves::silence(&cluster.0[0], db, true).await);
+    }
+    cluster.stop().await;
+    it
+}
+
+#[actix::main]
+async fn main() {
+    moves::serve_if_child().await;
+    let count = tracing_subscriber::fmt::layer().with_writer(|| {
+        LOADS.fetch_add(1, Ordering::Relaxed);
+        std::io::sink()
+    });
+    let loads = Targets::new().with_target("meshwork::actor_loads", LevelFilter::DEBUG);
+    tracing_subscriber::registry().with(count).with(loads).init();
+
+    let (folder, server) = (tempfile::tempdir().expect("a folder"), Server::start(true));
+    let sqlite = measure(&folder.path().join("jobs.db").to_string_lossy()).await.print("SQLite");
+    let mut postgres = measure(&database(&server)).await;
+    if is_chosen("river", false) {
+        postgres.add("river_hot_per_s", river(&server, 1, JOBS / 10));
+        postgres.add("river_many_per_s", river(&server, KEYS, JOBS / 2));
+    }
+    let mut json = postgres.print("PostgreSQL");
+    json["sqlite"] = sqlite;
+    report::print_json(&json);
+}

@@ -1,0 +1,202 @@
+//! Measures what steps, signals and waiting jobs cost on PostgreSQL.
+//!
+//! Run with `cargo bench --bench waits [-- PART.. --json]`. The parts `costs` and `crowd` run by default.
+//! With `costs dbos`, the same workloads also run on DBOS, for which `python3` needs the package `dbos`.
+
+#[path = "../common/cluster.rs"]
+mod cluster;
+#[path = "../peers/driver/src/load/cpu.rs"]
+mod cpu;
+#[path = "../common/figures.rs"]
+mod figures;
+#[path = "../common/median.rs"]
+mod median;
+#[path = "../common/report.rs"]
+mod report;
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Command, Stdio};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use actix_rt::time::sleep;
+use anyhow::{Context, Result};
+use futures_util::future::try_join_all;
+use meshwork::prelude::*;
+use meshwork::{JobState, MeshBuilder, SendSignal, Signal};
+use meshwork_test_support::postgres::Server;
+use serde::{Deserialize, Serialize};
+
+use self::cluster::{Cluster, NODES, NoOp, database, is_chosen, resident_mb};
+use self::cpu::ServerCpu;
+use self::figures::Figures;
+use self::median::median;
+
+const RUNNING: usize = 32;
+const STEPS: usize = 200;
+const WAITERS: usize = 1_024;
+const JOBS: usize = 30_000;
+
+static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// Runs this many steps, or else awaits a signal. The result is the time at which it has done so.
+#[derive(Serialize, Deserialize)]
+struct Flow(Option<usize>);
+
+impl Job for Flow {
+    const NAME: &'static str = "flow";
+    type Output = Duration;
+}
+
+impl Signal for NoOp {
+    const NAME: &'static str = "go";
+}
+
+fn register(node: MeshBuilder) -> MeshBuilder {
+    node.slots(RUNNING / NODES).job(async |Flow(steps), cx: JobContext| {
+        for n in 0..steps.unwrap_or(0) {
+            cx.step(&n.to_string(), async { Ok(n) }).await?;
+        }
+        if steps.is_none() {
+            cx.receive::<NoOp>("wait", Duration::from_secs(86_400)).await?;
+        }
+        Ok(EPOCH.elapsed())
+    })
+}
+
+/// Returns the server's CPU time during `work`, in microseconds per unit.
+async fn cost(cpu: &ServerCpu, units: usize, work: impl Future) -> Result<f64> {
+    let before = cpu.read()?;
+    work.await;
+    Ok(cpu.read()?.saturating_sub(before).as_secs_f64() * 1e6 / units as f64)
+}
+
+/// Returns jobs that have begun to wait.
+async fn waiters(cluster: &Cluster, count: usize) -> Result<Vec<Ticket<Flow>>> {
+    let jobs = (0..count).map(|n| cluster.0[n % NODES].enqueue(Enqueue::new(&Flow(None))));
+    let tickets = try_join_all(jobs).await?;
+    while cluster.0[0].counts().await?.of(JobState::Scheduled) < count as u64 {
+        sleep(Duration::from_millis(100)).await;
+    }
+    Ok(tickets)
+}
+
+/// Returns the cost of a step, and that of a signal with the end of its job.
+async fn costs(cluster: &Cluster, cpu: &ServerCpu, it: &mut Figures) -> Result<[f64; 2]> {
+    let noop = it
+        .add("noop_us", cost(cpu, JOBS, cluster.backlog(0..JOBS, |_| Enqueue::new(&NoOp))).await?);
+    let flows =
+        (0..RUNNING).map(|n| cluster.0[n % NODES].enqueue(Enqueue::new(&Flow(Some(STEPS)))));
+    let step = it.add(
+        "step_us",
+        cost(cpu, RUNNING * STEPS, cluster.rate(RUNNING, try_join_all(flows))).await?,
+    );
+    it.add("step_over_noop", step / noop);
+
+    let tickets = waiters(cluster, WAITERS).await?;
+    let send = async |sender: usize| {
+        for ticket in tickets.iter().skip(sender).step_by(RUNNING) {
+            cluster.0[sender % NODES].signal(SendSignal::new(ticket, &NoOp)).await?;
+        }
+        anyhow::Ok(())
+    };
+    let signals = cluster.rate(WAITERS, try_join_all((0..RUNNING).map(send)));
+    let signal = it.add("signal_us", cost(cpu, WAITERS, signals).await?);
+
+    let (node, mut delays) = (&cluster.0[0], Vec::new());
+    let rested = async || {
+        sleep(Duration::from_millis(10)).await;
+        EPOCH.elapsed()
+    };
+    for ticket in waiters(cluster, 100).await? {
+        let sent = rested().await;
+        node.signal(SendSignal::new(&ticket, &NoOp)).await?;
+        rested().await;
+        let resumed = node.outcome(&ticket).await?.into_result()? - sent;
+        let sent = rested().await;
+        delays.push([resumed, node.call(Enqueue::new(&Flow(Some(0)))).await? - sent]);
+    }
+    let [resume, start] =
+        [0, 1].map(|nth| median(delays.iter().map(|it| it[nth].as_secs_f64() * 1e3)));
+    it.add("resume_ms", resume);
+    it.add("resume_over_start", resume / start);
+    Ok([step, signal])
+}
+
+/// Returns the same two costs for DBOS.
+async fn dbos(server: &Server, cpu: &ServerCpu) -> Result<[f64; 2]> {
+    let mut python = Command::new("python3");
+    python.args([concat!(env!("CARGO_MANIFEST_DIR"), "/waits/peer.py"), &database(server)]);
+    python.args([RUNNING, STEPS, WAITERS].map(|it| it.to_string()));
+    let mut python = python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let (mut input, output) = python.stdin.take().zip(python.stdout.take()).context("no pipes")?;
+    let mut output = BufReader::new(output).lines();
+    let mut phase = async || {
+        writeln!(input).expect("DBOS runs");
+        assert!(output.any(|line| line.is_ok_and(|it| it == "done")), "DBOS has failed");
+    };
+    phase().await;
+    let step = cost(cpu, RUNNING * STEPS, phase()).await?;
+    phase().await;
+    let signal = cost(cpu, WAITERS, phase()).await?;
+    drop(input);
+    python.wait()?;
+    Ok([step, signal])
+}
+
+/// Copies the rows of one waiting job a million times, and alternates between that database and an empty one.
+async fn crowd(server: &Server, it: &mut Figures) -> Result<()> {
+    let (empty, crowded) = (database(server), database(server));
+    let clusters =
+        [Cluster::start(&empty, register).await, Cluster::start(&crowded, register).await];
+    let rate = async |nth: usize| clusters[nth].backlog(0..JOBS, |_| Enqueue::new(&NoOp)).await;
+    let job = waiters(&clusters[1], 1).await?[0].id();
+    for nth in [0, 1, 0, 1] {
+        rate(nth).await;
+    }
+    let (before, sql) = (resident_mb(), connect(&crowded).await?);
+    sql.batch_execute(&include_str!("crowd.sql").replace("{JOB}", &job.to_string())).await?;
+    for command in ["VACUUM ANALYZE", "CHECKPOINT"] {
+        sql.batch_execute(command).await?;
+    }
+    for _ in 0..5 {
+        it.add("crowded_over_empty", rate(1).await / rate(0).await);
+    }
+    it.add("crowded_memory_over_empty", resident_mb() / before);
+    for cluster in clusters {
+        cluster.stop().await;
+    }
+    Ok(())
+}
+
+async fn connect(url: &str) -> Result<tokio_postgres::Client> {
+    let (client, connection) = tokio_postgres::connect(url, tokio_postgres::NoTls).await?;
+    actix_rt::spawn(connection);
+    Ok(client)
+}
+
+#[actix::main]
+async fn main() -> Result<()> {
+    let (server, mut it) = (Server::start(true), Figures::default());
+    if is_chosen("costs", true) {
+        let url = database(&server);
+        let monitor = connect(&url).await?;
+        let backend: i32 = monitor.query_one("SELECT pg_backend_pid()", &[]).await?.get(0);
+        let cpu = ServerCpu::excluding(backend.cast_unsigned())?;
+        let peer = if is_chosen("dbos", false) { Some(dbos(&server, &cpu).await?) } else { None };
+        let cluster = Cluster::start(&url, register).await;
+        for _ in 0..3 {
+            let [step, signal] = costs(&cluster, &cpu, &mut it).await?;
+            if let Some(peer) = peer {
+                it.add("step_over_dbos", step / peer[0]);
+                it.add("signal_over_dbos", signal / peer[1]);
+            }
+        }
+        cluster.stop().await;
+    }
+    if is_chosen("crowd", true) {
+        crowd(&server, &mut it).await?;
+    }
+    report::print_json(&it.print("PostgreSQL"));
+    Ok(())
+}
