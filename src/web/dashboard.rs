@@ -11,7 +11,7 @@ use meshwork_actors::admin::Admin;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::{BulkAction, StoreResult};
 use prometheus_client::registry::Registry;
-use tokio::sync::{Mutex, Semaphore, SemaphorePermit, watch};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
 
 use crate::metrics::register_samples;
 use crate::node::{HealthReport, Mesh};
@@ -65,7 +65,7 @@ pub(super) struct Shared {
     lookups: Ration,
     /// Held by the one bulk action that runs. A bulk action paces itself.
     pub(super) bulk: Mutex<()>,
-    waiters: Semaphore,
+    waiters: Arc<Semaphore>,
     searchers: Semaphore,
 }
 
@@ -115,8 +115,8 @@ impl Shared {
         self.scans.run(None, async move { Ok(read(admin(&*source)).await?) }).await
     }
 
-    pub(super) fn admit_waiter(&self) -> Result<SemaphorePermit<'_>, Refusal> {
-        self.waiters.try_acquire().map_err(|_| {
+    pub(super) fn admit_waiter(&self) -> Result<OwnedSemaphorePermit, Refusal> {
+        self.waiters.clone().try_acquire_owned().map_err(|_| {
             let reason = format!(
                 "{WAITERS_MAX} requests are waiting for outcomes, which is this node's limit; \
                  nothing was done; retry, or leave out wait_s"
@@ -202,7 +202,7 @@ impl Dashboard {
             scans: Ration::default(),
             lookups: Ration::default(),
             bulk: Mutex::default(),
-            waiters: Semaphore::new(WAITERS_MAX),
+            waiters: Semaphore::new(WAITERS_MAX).into(),
             searchers: Semaphore::new(SEARCHERS_MAX),
         })))
     }

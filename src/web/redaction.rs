@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meshwork_actors::admin::Inspection;
+use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::search::before_quotes;
 use serde_json::Value;
 
@@ -19,6 +20,10 @@ pub enum JobPart {
     Result,
     /// The result of one of the job's [steps](crate::JobContext::step).
     Step,
+    /// The job's [metadata](crate::Enqueue::metadata). It is left out unless it remains an object of strings.
+    Metadata,
+    /// The state of a [durable actor](crate::DurableActor), whose name is given instead of a handler's.
+    ActorState,
 }
 
 pub(super) type Rule = Box<dyn Fn(&str, JobPart, &mut Value) + Send + Sync>;
@@ -67,11 +72,16 @@ impl Redaction {
         self.apply_to_errors(job.errors.iter_mut().map(|it| &mut it.error));
         let handler = &job.summary.handler;
         let steps = steps.iter_mut().filter_map(|step| step.result.as_mut());
+        let mut metadata = job.options.metadata.as_ref().map(|it| it.to_json().into());
         let parts = [(JobPart::Arguments, &mut job.arguments)]
             .into_iter()
             .chain(job.result.as_mut().map(|result| (JobPart::Result, result)))
+            .chain(metadata.as_mut().map(|json| (JobPart::Metadata, json)))
             .chain(steps.map(|result| (JobPart::Step, result)));
-        parts.fold(false, |hidden, (part, json)| self.apply(handler.as_str(), part, json) | hidden)
+        let hidden = parts
+            .fold(false, |hidden, (part, json)| self.apply(handler.as_str(), part, json) | hidden);
+        job.options.metadata = metadata.as_deref().and_then(Metadata::from_json);
+        hidden
     }
 
     /// Redacts the start of a job's arguments. Returns `None` if the preview is only a fragment, which the

@@ -5,6 +5,7 @@ use std::time::Duration;
 use meshwork_actors::admin::{Admin, Inspection};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::progress::Progress;
+use meshwork_protocol::store::mailbox::MailRecord;
 use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::{
     AttemptError, BulkAction, Describe, FoundJob, JobDetails, JobStatus, StepRecord,
@@ -34,6 +35,7 @@ struct Body<'a> {
     options: Value,
     errors: &'a [AttemptError],
     steps: &'a [StepRecord],
+    mailbox: Vec<Value>,
     waits_for: Vec<Value>,
     prerequisites: Vec<Value>,
     more_prerequisites: bool,
@@ -75,7 +77,7 @@ pub(super) async fn read(call: Call) -> Reply {
     let Stored { mut job, mut detail, prerequisites, dependants, has_cancelled_dependants } =
         call.page.look_up(async move |admin| Stored::read(admin, id).await).await?;
     let redacted = redaction.apply_to_job(&mut detail);
-    let Inspection { job: record, waits_for, steps, .. } = detail;
+    let Inspection { job: record, waits_for, steps, mailbox } = detail;
     redact(&mut job, redaction);
     // Lists may shorten the error.
     job.error = record.summary.error.clone().or(job.error);
@@ -96,6 +98,7 @@ pub(super) async fn read(call: Call) -> Reply {
         options: options(&record),
         errors: &record.errors,
         steps: &steps,
+        mailbox: mailbox.iter().map(mail).collect(),
         waits_for: waits_for.iter().map(wait).collect(),
         prerequisites: related(&prerequisites),
         more_prerequisites: prerequisites.len() > RELATED_MAX,
@@ -123,6 +126,12 @@ fn options(JobDetails { options, origin, .. }: &JobDetails) -> Value {
     all["backoff_max_ms"] = ms(options.backoff_max).into();
     all["origin"] = json!(origin);
     all
+}
+
+fn mail(entry: &MailRecord) -> Value {
+    let mut object = json!(entry);
+    object["status"] = entry.status().into();
+    object
 }
 
 fn wait(wait: &Wait) -> Value {

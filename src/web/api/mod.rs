@@ -10,6 +10,7 @@ mod detail;
 mod enqueue;
 mod fields;
 mod filter;
+mod flows;
 mod new_job;
 mod outcome;
 mod overview;

@@ -10,7 +10,7 @@ use meshwork_protocol::job::Recorded;
 use meshwork_protocol::store::{Describe, JobStatus};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
-use tokio::sync::SemaphorePermit;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::call::{Call, Reply, ok};
 use crate::node::Mesh;
@@ -23,9 +23,9 @@ use crate::web::refusal::Refusal;
 /// Many proxies and clients give up on a response after a minute.
 const WAIT_S_MAX: u64 = 60;
 
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 pub(super) struct Outcome {
-    id: JobId,
+    pub(super) id: JobId,
     status: JobStatus,
     finished: bool,
     #[serde(serialize_with = "embedded")]
@@ -65,7 +65,7 @@ impl Outcome {
         Ok(Self::unfinished(job.id, job.handler, JobStatus::Due).with(recorded))
     }
 
-    fn with(self, recorded: Option<Recorded>) -> Self {
+    pub(super) fn with(self, recorded: Option<Recorded>) -> Self {
         let cancelled = |why: &str| (JobStatus::Cancelled, None, Some(why.to_owned()));
         let (status, result, error) = match recorded {
             None => return self,
@@ -95,7 +95,7 @@ pub(super) struct Waiter<'a> {
     node: &'a Mesh,
     limit: Duration,
     client: ClientWatch,
-    _admitted: SemaphorePermit<'a>,
+    _admitted: OwnedSemaphorePermit,
 }
 
 impl<'a> Waiter<'a> {

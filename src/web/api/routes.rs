@@ -12,7 +12,7 @@ use meshwork_protocol::limits::ARGUMENT_BYTES_MAX;
 use super::call::{Call, Reply};
 use super::fields::Fields;
 use super::filter::FILTER;
-use super::{changes, controls, detail, enqueue, outcome, overview, schedules, search};
+use super::{changes, controls, detail, enqueue, flows, outcome, overview, schedules, search};
 use crate::web::access::OriginHeader;
 use crate::web::connection::{self, BODY_LIMIT};
 use crate::web::dashboard::Anybody;
@@ -60,10 +60,13 @@ const ROUTES: &[Route] = routes! {
     GET "/jobs/{id}" => detail::read,
     DELETE "/jobs/{id}" => changes::delete,
     GET "/jobs/{id}/outcome" [&["wait_s"]] => outcome::read,
+    GET "/jobs/{id}/events" => flows::events,
     POST "/jobs/{id}/retry" => changes::retry,
     POST "/jobs/{id}/retry-dependants" => changes::retry_dependants,
     POST "/jobs/{id}/cancel" => changes::cancel,
     POST "/jobs/{id}/run-now" => changes::run_now,
+    POST "/signals" body JOB_BYTES_MAX => flows::signal,
+    GET "/actors/{name}/{key}" [&["tenant"]] => flows::actor,
     GET "/queues" => overview::queues,
     POST "/queues/{name}/pause" => controls::pause_queue,
     POST "/queues/{name}/resume" => controls::resume_queue,

@@ -20,7 +20,7 @@ pub(super) fn of<'a>(
 ) -> Vec<Event<'a>> {
     let steps = steps.iter().map(|step| Event {
         at_ms: step.at_ms,
-        event: if step.wakes_in.is_some() { "sleep" } else { "step" },
+        event: if step.wakes_in.is_some() || !step.awaits.is_empty() { "sleep" } else { "step" },
         node: None,
         attempt: Some(step.attempt),
         text: Some(&step.name),

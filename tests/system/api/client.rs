@@ -69,12 +69,20 @@ impl Api {
         Response::read(self.open(request, 0).await).await
     }
 
-    /// Sends a request such as `GET /jobs`.
+    /// Sends a request such as `GET /jobs`. An event stream becomes the array of its data.
     pub(super) async fn send(&self, request: &str, body: &str) -> Response {
         let mut stream = self.open(&request.replacen(' ', " /api/v1", 1), body.len()).await;
         // An oversized body is refused before all of it is sent.
         let _ = stream.write_all(body.as_bytes()).await;
         let response = Response::read(stream).await;
+        if response.head.contains("content-type: text/event-stream") {
+            let data =
+                response.body.as_str().unwrap().lines().filter_map(|it| it.strip_prefix("data: "));
+            return Response {
+                body: data.map(|it| it.parse::<Value>().unwrap()).collect(),
+                ..response
+            };
+        }
         assert!(
             response.head.contains("content-type: application/json"),
             "{request}: {response:?}"

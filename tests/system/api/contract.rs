@@ -33,7 +33,9 @@ impl Contract {
                 parts.extend(operation.get("requestBody").map(|it| ("request".into(), it.clone())));
                 for (name, part) in parts {
                     let schema = &resolved(&part, &file)["content"]["application/json"]["schema"];
-                    bodies.push(((route.clone(), name), schema.clone()));
+                    bodies.extend(
+                        schema.is_object().then(|| ((route.clone(), name), schema.clone())),
+                    );
                 }
                 routes.push(route);
             }

@@ -5,6 +5,7 @@ mod binary;
 mod client;
 mod contract;
 mod controls;
+pub(crate) mod flows;
 mod input;
 mod jobs;
 mod options;

@@ -1,8 +1,9 @@
 //! Tests finding jobs, their URLs, and the actions on one job or many.
 
-use meshwork::JobState;
+use meshwork::{Enqueue, JobState};
 
 use super::shop::{LATER, charge, failing, node, open, until_stored};
+use crate::api::flows;
 
 #[actix::test]
 async fn filters_and_jobs_survive_a_reload_and_the_back_button() {
@@ -213,5 +214,25 @@ async fn unfinished_counts_are_shown_as_lower_bounds() {
     tab.shows("dialog h2", "Delete at least 1 job?").await;
     tab.shows("dialog", "also covers jobs with the same error").await;
     tab.shows("#bulk-state", "not counted yet").await;
+    tab.close().await;
+}
+
+#[actix::test]
+async fn an_operator_sends_the_signal_that_a_job_waits_for_and_reads_an_actor() {
+    let mesh = flows::node().start().await.unwrap();
+    let job = mesh.enqueue(Enqueue::new(&flows::Relay(2))).await.unwrap();
+    let (tab, _page) = open(&mesh).await;
+    tab.go(&format!("jobs/{}", job.id())).await;
+    tab.shows(".wait", "Step get 0 began to wait for signal line").await;
+    tab.press(".wait button").await;
+    tab.write("dialog [name=payload]", r#"["<b>", 9007199254740993]"#).await;
+    tab.confirm("Send the signal line?").await;
+    tab.shows(".wait", "Step get 1").await;
+    tab.fits_a_phone("waiting").await;
+    tab.press("#mailbox a").await;
+    tab.shows("#actor", "9007199254740993").await;
+    tab.go("jobs?key=diary%2Fa%2Fb").await;
+    tab.lists(1).await;
+    tab.shows("#actor", "<b>").await;
     tab.close().await;
 }

@@ -2,6 +2,8 @@
 
 import { jobButtons } from "./actions.js";
 import { resumeQueue } from "./controls.js";
+import { jsonBlock, parseExactly } from "./exact.js";
+import { actorState, mailbox, openWaits } from "./flow.js";
 import { Card, facts, jobLink, loaded, statusBadge } from "./parts.js";
 import { Fragment, h, useEffect, useState } from "./preact.js";
 import { REFRESH_MS, useResource } from "./resource.js";
@@ -21,15 +23,7 @@ const FINISHED_EVERY_MS = 15_000;
  * @param {string} json
  * @returns {Parsed}
  */
-function parse(json) {
-  const { rawJSON } = /** @type {{ rawJSON?: (text: string) => unknown }} */ (JSON);
-  /** @type {(key: string, value: unknown, context?: { source: string }) => unknown} */
-  const keepDigits = (_, value, context) => (typeof value === "number" && context && rawJSON ? rawJSON(context.source) : value);
-  return { ...JSON.parse(json), exact: JSON.parse(json, keepDigits) };
-}
-
-/** @param {unknown} value */
-const jsonBlock = (value) => h("pre", { tabIndex: 0 }, JSON.stringify(value, null, 2));
+const parse = (json) => ({ ...JSON.parse(json), exact: parseExactly(json) });
 
 /** @param {Wait} wait */
 function waitLine({ kind, text, job, queue, scope }) {
@@ -85,8 +79,8 @@ function steps({ steps, exact }) {
       {
         title: "Result",
         class: "wide",
-        cell: ({ result, wakes_in_ms: left }) =>
-          left === undefined ? h("pre", null, JSON.stringify(result)) : left > 0 ? `Sleeps for another ${span(left)}` : "Has slept",
+        cell: ({ result, awaits, wakes_in_ms: left }) => awaits ? `Waits for ${awaits.join(" or ")}`
+          : left === undefined ? h("pre", null, JSON.stringify(result)) : left > 0 ? `Sleeps for another ${span(left)}` : "Has slept",
       },
     ],
   }));
@@ -123,7 +117,7 @@ function details(job) {
     "At most once": options.at_most_once && "yes",
     Pinned: options.pinned && "yes",
     Trace: options.traceparent,
-    ...Object.fromEntries(Object.entries(options).filter(([name]) => !LABELLED.has(name)).map(([name, value]) => [name, String(value)])),
+    ...Object.fromEntries(Object.entries(options).filter(([name]) => !LABELLED.has(name)).map(([name, value]) => [name, typeof value === "string" ? value : JSON.stringify(value)])),
   });
 }
 
@@ -146,15 +140,18 @@ export function JobView({ id, listUrl }) {
         job.error && job.status !== "succeeded" &&
           h("pre", { id: "error", tabIndex: 0, class: `callout ${job.status === "cancelled" ? "muted" : "red"}` }, job.error),
         job.waits_for.map(waitLine),
+        openWaits(job),
         job.progress && progressLine(job.progress)),
       h("div", { class: "columns" },
         h("div", { class: "stack" },
           h(Card, { id: "arguments", title: "Arguments", tools: job.redacted && h("span", { class: "badge muted" }, "redacted") }, jsonBlock(job.exact.arguments)),
           job.status === "succeeded" && h(Card, { id: "result", title: "Result" }, jsonBlock(job.exact.result)),
           h(Card, { id: "timeline", title: "Timeline and attempts" }, h("ol", null, job.timeline.map(eventLine))),
-          steps(job)),
+          steps(job),
+          mailbox(job)),
         h("div", { class: "stack" },
           h(Card, { id: "details", title: "Details" }, details(job)),
+          actorState(job.options.serial, job.tenant),
           related("prerequisites", "Prerequisites", job.prerequisites, job.more_prerequisites),
           related("dependants", "Dependants", job.dependants, job.more_dependants))))));
 }

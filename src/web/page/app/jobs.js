@@ -1,6 +1,7 @@
 // The frame of the views of jobs: the search by id, the status tabs and the filter, above a list or the groups.
 
 import { FilterForm, STATUSES, filterOf } from "./filter.js";
+import { actorState } from "./flow.js";
 import { DeadGroups } from "./groups.js";
 import { JobList } from "./job-list.js";
 import { JobView } from "./job.js";
@@ -57,7 +58,8 @@ function Browser({ route: { view, params }, isShown }) {
       tabs(view, filter, overview),
       h(FilterForm, { view, filter, overview }),
       blank ? h("p", { class: "callout red", role: "alert" }, `The URL has no value for ${blank}. Give it one, or remove it.`)
-        : view === "dead" ? h(DeadGroups, { filter: { ...filter, status: "dead" } }) : h(JobList, { filter, isShown })));
+        : view === "dead" ? h(DeadGroups, { filter: { ...filter, status: "dead" } }) : h(JobList, { filter, isShown })),
+    isShown && actorState(filter.key, filter.tenant));
 }
 
 /**

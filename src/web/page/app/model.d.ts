@@ -22,6 +22,7 @@ export type Session = Schemas["Session"];
 export type Status = Schemas["Status"];
 export type Wait = Schemas["Wait"];
 
+export type Actor = Json<paths["/actors/{name}/{key}"]["get"]>;
 export type JobPage = Json<paths["/jobs"]["get"]>;
 export type JobCount = Json<paths["/jobs/count"]["get"]>;
 export type Groups = Json<paths["/jobs/groups"]["get"]>;

@@ -1,0 +1,102 @@
+//! The routes that send a signal, follow a job and read a durable actor.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use actix_rt::time::timeout;
+use actix_web::HttpResponse;
+use actix_web::http::{StatusCode, header};
+use actix_web::web::Bytes;
+use futures_util::stream::{self, StreamExt};
+use meshwork_actors::request::signal::{SignalError, SignalJson};
+use meshwork_protocol::durable::address;
+use meshwork_protocol::id::Tenant;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::call::{Call, Reply, ok};
+use super::fields::Fields;
+use super::outcome::Outcome;
+use crate::web::audit;
+use crate::web::redaction::JobPart;
+use crate::web::refusal::Refusal;
+
+/// A comment at this interval keeps proxies from closing a stream, and detects a client that has left.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
+
+pub(super) async fn signal(call: Call) -> Reply {
+    let known = ["signal", "payload", "id", "job", "handler", "unique", "tenant"];
+    let name = Fields::of_body(&call.body, &known)?.text::<String>("signal")?.unwrap_or_default();
+    audit::describe(&call.request, format!("signal: {name}"));
+    let signal: SignalJson = serde_json::from_slice(&call.body)
+        .map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+    let job = call.page.admin().signal(signal.into()).await.map_err(|error| {
+        let status = match error {
+            SignalError::NoSuchJob(_) => StatusCode::NOT_FOUND,
+            SignalError::Finished(_) => StatusCode::CONFLICT,
+            SignalError::Full(_) => StatusCode::TOO_MANY_REQUESTS,
+            SignalError::Store(_) => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::BAD_REQUEST,
+        };
+        Refusal::new(status, error.to_string())
+    })?;
+    ok(json!({ "done": format!("the signal was sent to job {job}"), "job": job }))
+}
+
+pub(super) async fn events(call: Call) -> Reply {
+    let (id, page) = (call.job()?, call.page);
+    let (place, closed) = (page.admit_waiter()?, page.closed());
+    let job = page.look_up(async move |admin| Outcome::read(admin, id).await).await?;
+    let events = crate::follow::rows(page.source.store(), job.id).map(move |row| match row {
+        Ok(row) if row.recorded.is_some() => {
+            event("outcome", &job.clone().with(row.recorded).redacted(page.access.redaction()))
+        }
+        Ok(row) => event("update", &json!({ "state": row.state, "progress": row.progress })),
+        Err(error) => event("failure", &json!({ "error": error.to_string() })),
+    });
+    let body = stream::unfold((events, place), async |(mut events, place)| {
+        let next = timeout(KEEP_ALIVE, events.next()).await.unwrap_or(Some(":\n\n".into()))?;
+        Some((Ok::<_, Infallible>(next), (events, place)))
+    });
+    Ok(HttpResponse::Ok()
+        .content_type("text/event-stream")
+        .insert_header(header::ContentEncoding::Identity)
+        .insert_header(("x-accel-buffering", "no"))
+        .streaming(body.take_until(closed)))
+}
+
+fn event(name: &str, data: &impl Serialize) -> Bytes {
+    // A stored result can have line breaks between its values.
+    let data =
+        serde_json::to_string(data).expect("all keys are strings").replace(['\n', '\r'], " ");
+    format!("event: {name}\ndata: {data}\n\n").into()
+}
+
+pub(super) async fn actor(call: Call) -> Reply {
+    #[derive(Deserialize)]
+    struct Path {
+        name: String,
+        key: String,
+    }
+    #[derive(Serialize)]
+    struct Body<T> {
+        actor: Option<T>,
+    }
+
+    let Path { name, key } =
+        call.request.match_info().load().map_err(|e| Refusal::bad("key", e))?;
+    if name.contains('/') {
+        return Err(Refusal::bad("name", "the name of an actor has no `/`"));
+    }
+    let (tenant, address) =
+        (call.query.text("tenant")?.unwrap_or_else(Tenant::default_tenant), address(&name, &key));
+    let mut actor =
+        call.page.look_up(async move |admin| Ok(admin.actor(tenant, &address).await?)).await?;
+    if let Some(record) = &mut actor {
+        let mut state = record.state.get().into();
+        call.page.access.redaction().apply(&name, JobPart::ActorState, &mut state);
+        record.state = RawValue::from_string((*state).into()).unwrap_or_default();
+    }
+    ok(Body { actor })
+}

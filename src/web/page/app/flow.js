@@ -1,0 +1,78 @@
+// What a job waits for, its signals and children, and the state of a durable actor.
+
+import { Failure, call } from "./client.js";
+import { ask } from "./dialog.js";
+import { jsonBlock, parseExactly } from "./exact.js";
+import { Card, jobLink } from "./parts.js";
+import { h } from "./preact.js";
+import { REFRESH_MS, useResource } from "./resource.js";
+import { ChangeButton } from "./session.js";
+import { table } from "./table.js";
+import { relative, span } from "./text.js";
+
+/** @import { Actor, Done, JobDetail } from "./model.js" */
+
+const SIGNAL = "signal ";
+
+/**
+ * @param {string} job
+ * @param {string} signal
+ */
+function askToSignal(job, signal) {
+  // Confirming again after a lost response must not deliver a second signal.
+  const id = `dashboard-${crypto.getRandomValues(new BigUint64Array(1))[0]}`;
+  /** @param {FormData} form */
+  async function run(form) {
+    let payload;
+    try {
+      payload = parseExactly(String(form.get("payload")).trim() || "null");
+    } catch {
+      throw new Failure("the payload is not JSON; a string needs double quotes");
+    }
+    return /** @type {Done} */ (await call("POST", "signals", { job, signal, payload, id })).done;
+  }
+  const input = h("input", { name: "payload", placeholder: "null", autocomplete: "off" });
+  ask({ title: `Send the signal ${signal}?`, verb: "Send signal", run, children: h("div", { class: "fields" }, h("label", null, "Payload, as JSON", input)) });
+}
+
+/** @param {JobDetail} job */
+export const openWaits = ({ id, steps, finished_ms }) => finished_ms == null && steps.map(({ name, awaits, at_ms, wakes_in_ms: left }) =>
+  awaits && h("div", { key: name, class: "callout blue more wait" },
+    h("p", null, `Step ${name} began to wait for ${awaits.join(" or ")} ${relative(at_ms)}.`, left ? ` It times out in ${span(left)}.` : ""),
+    awaits.filter((it) => it.startsWith(SIGNAL)).map((it) =>
+      h(ChangeButton, { key: it, onClick: () => askToSignal(id, it.slice(SIGNAL.length)), children: `Send ${it}` }))));
+
+/** @param {JobDetail} job */
+export const mailbox = ({ mailbox: rows }) => rows.length > 0 && h(Card, { id: "mailbox", title: "Signals, children and compensations" }, table({
+  label: "Mailbox",
+  rows,
+  key: (it) => `${it.source} ${it.id}`,
+  empty: null,
+  columns: [
+    { title: "Entry", class: "name", cell: (it) => h("span", null, it.source) },
+    { title: "Id", class: "name", cell: (it) => (it.source.startsWith(SIGNAL) || it.status === "registered" ? h("span", null, it.id) : jobLink(it.id)) },
+    { title: "Status", cell: (it) => it.status },
+    { title: "Added", cell: (it) => relative(it.at_ms) },
+  ],
+}));
+
+/** @param {{ path: string, address: string }} props */
+function ActorCard({ path, address }) {
+  const actor = /** @type {Actor | undefined} */ (useResource(path, REFRESH_MS, parseExactly).data)?.actor;
+  return actor && h(Card, { id: "actor", title: `State of ${address}` },
+    jsonBlock(actor.state),
+    actor.timers && h("p", { class: "muted" }, `Timers: ${Object.keys(actor.timers).join(", ")}`));
+}
+
+/**
+ * Shows the committed state if `address` is that of a durable actor.
+ * @param {string | null | undefined} address
+ * @param {string} tenant
+ */
+export function actorState(address, tenant = "default") {
+  const parts = address?.match(/^([^/]+)\/(.+)$/s)?.slice(1);
+  // A browser resolves these as segments of the path.
+  if (!address || !parts || parts.some((it) => it === "." || it === "..")) return null;
+  const path = `actors/${parts.map(encodeURIComponent).join("/")}?${new URLSearchParams({ tenant })}`;
+  return h(ActorCard, { key: path, path, address });
+}
