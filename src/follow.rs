@@ -38,6 +38,9 @@ pub(crate) fn rows(
     let rows = stream::unfold(first, move |state| async move {
         let (store, last, mut reads) = state?;
         let error = loop {
+            if crate::durable::effects::is_in_actor() {
+                break OutcomeError::InActor;
+            }
             if let Some(pauses) = reads.checked_sub(1) {
                 actix_rt::time::sleep(backoff(PAUSES.0, pauses, PAUSES.1)).await;
             }

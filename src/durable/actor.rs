@@ -154,6 +154,11 @@ impl<A: DurableActor> DurableContext<A> {
         Ok(())
     }
 
+    /// Returns the names of the timers. A timer whose message has died stays until it is set or cleared.
+    pub fn timers(&self) -> impl Iterator<Item = &str> {
+        self.timers.keys().map(String::as_str)
+    }
+
     /// Voids a timer, even if its message is already waiting.
     pub fn clear_timer(&mut self, name: &str) {
         self.timers.remove(name);

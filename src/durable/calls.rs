@@ -8,7 +8,7 @@ use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::StoreError;
 
 use super::actor::{DurableActor, decode};
-use super::message::EFFECTS;
+use super::effects::is_in_actor;
 use crate::outcome::JobFailed;
 
 /// The reason why [`Mesh::call`](crate::Mesh::call) has no reply.
@@ -40,7 +40,7 @@ pub enum StateError {
 
 /// Refuses to await a job from inside an actor, because that job may be waiting for the actor.
 pub(crate) fn may_await() -> Result<(), OutcomeError> {
-    EFFECTS.try_with(|_| Err(OutcomeError::InActor)).unwrap_or(Ok(()))
+    if is_in_actor() { Err(OutcomeError::InActor) } else { Ok(()) }
 }
 
 pub(crate) async fn state<A: DurableActor>(

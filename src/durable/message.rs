@@ -1,6 +1,5 @@
 //! Runs one message on the record of its actor.
 
-use std::cell::RefCell;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +13,9 @@ use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 use meshwork_protocol::store::limits::{STATE_BYTES_MAX, UNREADABLE_STATE_DELAY};
 
 use super::actor::{DurableActor, DurableContext, Handles, decode};
+use super::effects::EFFECTS;
 use crate::handler::options::JobOptions;
 use crate::handler::{JobContext, arguments, end_of};
-
-tokio::task_local! {
-    /// The record before a message, and its effects afterwards. This takes them past the middleware.
-    pub(super) static EFFECTS: RefCell<Handled>;
-}
 
 pub(crate) struct MessageRunner<A, M>(
     pub(crate) JobOptions,

@@ -1,9 +1,10 @@
 //! Drives the turns of durable actors, and of batch handlers whose jobs have a serial key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use actix_rt::time::timeout;
 use futures_util::future::{LocalBoxFuture, join_all};
 use meshwork_actors::jobs::attempt::attempted;
 use meshwork_actors::jobs::hooks::{Hooks, hooked};
@@ -12,17 +13,17 @@ use meshwork_actors::runtime::clock::{Clock, unix_ms};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::durable::{Action, Handled, StateCache, Turn, followers, timer_origin};
 use meshwork_protocol::fair::Sharing;
-use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, Due, JobSpec, RetryPolicy};
 use meshwork_protocol::jobs::executor::{ChunkRule, Seat};
 use meshwork_protocol::limits::LAPSE_PAUSE;
 use meshwork_protocol::store::NewJob;
-use meshwork_protocol::store::limits::CACHED_IDLE;
+use meshwork_protocol::store::limits::{CACHED_IDLE, CHUNK_JOBS_MAX, FOLLOWER_TIME_MAX};
 use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, StateKey};
 use tokio::sync::watch;
 
 use super::actor::message_of_timer;
-use super::message::EFFECTS;
+use super::effects::EFFECTS;
 use crate::handler::steps::store::{StepStore, ask};
 
 /// How the jobs of a handler share an attempt.
@@ -41,6 +42,8 @@ struct Turns {
     hooks: Hooks,
     sharing: Sharing,
     cache: Mutex<StateCache>,
+    /// The latest followers of chunks that have failed, of which the store knows nothing.
+    failed: Mutex<VecDeque<JobId>>,
 }
 
 /// Returns `handlers`, with each of `groups` as the leader of turns.
@@ -51,7 +54,14 @@ pub(crate) fn lead(
     sharing: Sharing,
 ) -> Arc<Handlers> {
     let mut all = Handlers::clone(&handlers);
-    let turns = Arc::new(Turns { handlers, groups, hooks, sharing, cache: Mutex::default() });
+    let turns = Arc::new(Turns {
+        handlers,
+        groups,
+        hooks,
+        sharing,
+        cache: Mutex::default(),
+        failed: Mutex::default(),
+    });
     for (name, group) in &turns.groups {
         let policy = turns.handlers[name].retry_policy();
         all.insert(name.clone(), Arc::new(Leader { turns: turns.clone(), group: *group, policy }));
@@ -161,6 +171,11 @@ impl Turns {
                     turn.read(Clock.now(), response, is_welcome)
                 }
                 Action::Handle(job, record) => {
+                    let limit = if Arc::ptr_eq(&job, &leader.job) {
+                        Duration::MAX
+                    } else {
+                        FOLLOWER_TIME_MAX
+                    };
                     let handled =
                         EFFECTS.scope(Handled { record, ..Handled::default() }.into(), async {
                             match self.run(leader, job, 0, 1).await {
@@ -170,7 +185,9 @@ impl Turns {
                                 end => Err(end),
                             }
                         });
-                    let handled = handled.await;
+                    let handled = timeout(limit, handled)
+                        .await
+                        .unwrap_or(Err(AttemptEnd::TimedOut { limit, after: None }));
                     tokio::task::consume_budget().await;
                     turn.handled(Clock.now(), handled)
                 }
@@ -194,9 +211,10 @@ impl Turns {
         rule: ChunkRule,
     ) -> AttemptEnd {
         let own = &leader.job.spec;
+        let failed = || self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_failed = leader.job.attempt > 1 || failed().contains(&own.id);
         // A job that has failed would otherwise repeat its followers with each retry.
-        let max =
-            if leader.job.attempt > 1 || own.terms.at_most_once { 0 } else { rule.max_jobs - 1 };
+        let max = if has_failed || own.terms.at_most_once { 0 } else { rule.max_jobs - 1 };
         let (_, next) =
             store.call(ReadTurn { max, ..ReadTurn::state(key) }).await.unwrap_or_default();
         let jobs = followers(&leader.job, next, |job| {
@@ -209,7 +227,11 @@ impl Turns {
         let (first, ran) = (ends.remove(0), Clock.now().saturating_since(began));
         let succeeded = jobs.into_iter().zip(ends).map_while(|(job, end)| match end {
             AttemptEnd::Succeeded(result) => Some((job, result, ran)),
-            _ => None,
+            _ => {
+                failed().push_front(job.spec.id);
+                failed().truncate(CHUNK_JOBS_MAX);
+                None
+            }
         });
         let mut followers: Vec<_> = succeeded.collect();
         let (AttemptEnd::Succeeded(result), false) = (first.clone(), followers.is_empty()) else {

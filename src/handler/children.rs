@@ -100,7 +100,7 @@ impl JobContext {
         request: Result<UntypedEnqueue, EnqueueError>,
     ) -> Result<NewJob, String> {
         let request = request.map_err(|error| error.to_string())?;
-        let (affinity, spec) = match self.enqueuer() {
+        let (affinity, spec) = match self.placer() {
             Ok(enqueuer) => enqueuer.place(request),
             Err(_) => (self.node().clone(), request.into_job(self.node(), 0, &Default::default())),
         };

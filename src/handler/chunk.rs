@@ -16,6 +16,7 @@ use meshwork_actors::jobs::runner::{Attempt, Runner};
 use meshwork_actors::runtime::guard::Guarded;
 use meshwork_protocol::job::{AttemptEnd, Claim, JobSpec, RetryPolicy};
 use meshwork_protocol::jobs::executor::Seat;
+use meshwork_protocol::limits::LAPSE_PAUSE;
 use tokio::sync::{mpsc, oneshot};
 
 use super::options::JobOptions;
@@ -138,12 +139,21 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
         match self.call(jobs).await {
             Ok(ends) => waiting.into_iter().zip(ends).for_each(|((_, to), end)| drop(to.send(end))),
             Err(shared) => {
-                for (attempt, to) in waiting {
+                let mut timeouts = 0;
+                for (attempt, to) in waiting.into_iter().filter(|(_, to)| !to.is_closed()) {
                     let is_wanted = !*attempt.cancelled.borrow();
                     let end = match is_shared && is_wanted && attempt.job.needs_own_call(&shared) {
+                        // The cause is not one job, and the slot must not be held for a timeout of each.
+                        true if timeouts > 1 && !attempt.job.spec.terms.at_most_once => {
+                            AttemptEnd::Snoozed {
+                                reason: "other jobs of its chunk timed out".into(),
+                                delay: LAPSE_PAUSE,
+                            }
+                        }
                         true => self.call_alone(&attempt).await,
                         false => shared.clone(),
                     };
+                    timeouts += usize::from(matches!(end, AttemptEnd::TimedOut { .. }));
                     let has_failed = !matches!(end, AttemptEnd::Succeeded(_));
                     drop(to.send(end));
                     if has_failed && attempt.job.spec.terms.serial.is_some() {

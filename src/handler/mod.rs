@@ -309,6 +309,15 @@ impl JobContext {
     }
 
     fn enqueuer(&self) -> Result<Arc<Enqueuer>, StoreError> {
+        if crate::durable::effects::is_in_actor() {
+            let remedy = "an actor's jobs must commit with its state; use DurableContext::send";
+            return Err(StoreError::Unusable(remedy.into()));
+        }
+        self.placer()
+    }
+
+    /// Returns the enqueuer to a caller that does not store a job with it.
+    fn placer(&self) -> Result<Arc<Enqueuer>, StoreError> {
         self.0.extensions.get().ok_or_else(|| {
             StoreError::Unusable(
                 "this JobContext is not attached to a node; create it with TestMesh::context"

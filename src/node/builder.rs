@@ -341,6 +341,7 @@ impl MeshBuilder {
 
     /// Without all that reaches beyond the process or acts by itself. Jobs that need that can still be enqueued.
     pub(crate) fn isolated(mut self) -> Self {
+        self.program.singletons.clear();
         #[cfg(feature = "periodic")]
         self.periodic.clear();
         #[cfg(all(feature = "periodic", feature = "settings"))]

@@ -16,7 +16,7 @@ use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::StoreClock;
 use meshwork_actors::store::messages::StoreRequest;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
-use meshwork_protocol::job::{ClaimedJob, Disposition, JobState};
+use meshwork_protocol::job::{AttemptEnd, ClaimedJob, Disposition, JobState};
 use meshwork_protocol::store::limits::LIST_MAX;
 use meshwork_protocol::store::{
     ClaimDue, Ended, Finish, JobFilter, JobSummary, ListJobs, Lookup, ReadJob, Register, Start,
@@ -191,7 +191,7 @@ impl TestMesh {
             let claim =
                 ClaimDue { owner: self.owner.clone(), max: 1, start: 0, except: Arc::default() };
             let Some(job) = self.ask(claim).await.pop() else { return drained };
-            match self.run(job).await {
+            match self.run(job, &mut drained).await {
                 Some(Disposition::Succeeded(_)) => drained.succeeded += 1,
                 Some(Disposition::RetryAfter { error, .. }) => drained.retried.push(error),
                 Some(
@@ -209,13 +209,16 @@ impl TestMesh {
         );
     }
 
-    async fn run(&self, job: ClaimedJob) -> Option<Disposition> {
+    async fn run(&self, job: ClaimedJob, drained: &mut Drained) -> Option<Disposition> {
         let (Runners { handlers, extensions, .. }, claim) = (&self.runners, job.claim());
         if self.ask(Start { owner: self.owner.clone(), claims: vec![claim] }).await != [true] {
             return None;
         }
         let attempt = attempt(job.clone(), self.mesh.id().clone(), extensions, false);
         let end = attempted(handlers.clone(), attempt, Duration::ZERO).await;
+        if let AttemptEnd::Led { followers, .. } = &end {
+            drained.succeeded += followers.len();
+        }
         let disposition = job.disposition(handlers[&job.spec.handler].retry_policy(), end);
         self.ask(Finish::new(vec![Ended { claim, disposition: disposition.clone() }])).await;
         Some(disposition)

@@ -54,6 +54,7 @@ impl<const V: u32> Handles<Edit> for Text<V> {
                 "grow" => self.0 = "x".repeat(1 << 20),
                 "fail" => return Err(JobError::retry_after(Duration::ZERO, "failed")),
                 "panic" => panic!("panicked"),
+                "enqueue" => _ = cx.job().enqueue(edit("other", "x")).await?,
                 "sleep" => cx.job().sleep("nap", HOUR).await?,
                 "call" => {
                     let mesh = cx.job().data::<Arc<OnceLock<Mesh>>>()?;
@@ -95,6 +96,7 @@ async fn a_message_that_fails_changes_and_sends_nothing_and_the_key_goes_on() {
         ("panic", "panicked"),
         ("grow", "split the actor"),
         ("sleep", "steps"),
+        ("enqueue", "DurableContext::send"),
         ("call", "actor"),
     ] {
         let bad = edit("k", &format!("b send timer {fault}")).max_attempts(1);
@@ -177,7 +179,14 @@ async fn a_state_is_upgraded_and_an_unreadable_one_holds_its_messages() {
         assert!(matches!(state, Err(StateError::NotDecoded(_))));
         mesh.shutdown(HOUR).await;
     }
-    assert_eq!(start(node::<1>("a")).await.call(held).await.as_deref(), Ok("Aab"));
+    // In one of these rounds, the old node owns the key.
+    for (old, new, job, reply) in [("a", "b", held, "Aab"), ("b", "a", edit("k", "c"), "Aabc")] {
+        let old = start(node::<0>(old)).await;
+        old.enqueue(job.clone()).await.unwrap();
+        let new = start(node::<1>(new).seed(old.gossip_addr().to_string())).await;
+        assert_eq!(new.call(job).await.as_deref(), Ok(reply));
+        tokio::join!(old.shutdown(HOUR), new.shutdown(HOUR));
+    }
 }
 
 /// Logs its token when it starts and when it is dropped. The first one panics.

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::id::FencingToken;
 use crate::job::{AttemptEnd, ClaimedJob, JobSpec, Permit};
 use crate::limits::LAPSE_PAUSE;
 use crate::store::limits::{BATCH_UNITS_MAX, TURN_MESSAGES_MAX, TURN_TIME_MAX};
@@ -32,8 +33,16 @@ pub fn followers(
             && job.terms.queue == leader.spec.terms.queue
             && is_welcome(job)
     };
-    let attempt =
-        |spec| ClaimedJob { spec, attempt: 1, has_steps: false, permit: Permit::None, ..*leader };
+    // Any later claim of a follower has a greater token.
+    let token = FencingToken(0);
+    let attempt = |spec| ClaimedJob {
+        spec,
+        token,
+        attempt: 1,
+        has_steps: false,
+        permit: Permit::None,
+        ..*leader
+    };
     jobs.into_iter().take_while(may_follow).map(attempt).map(Arc::new).collect()
 }
 

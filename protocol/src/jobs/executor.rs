@@ -482,7 +482,11 @@ impl Executor {
             (Disposition::RetryAfter { .. }, _) | (Disposition::GivenUp { .. }, true)
         );
         if let Some(peers) = self.peers.as_ref().filter(|_| moves) {
-            held.retry_on = peers.successor(spec).cloned();
+            // An actor's messages are pinned only for the sake of its cached state.
+            let is_message = spec.key.is_some() && spec.key == spec.terms.serial;
+            let pinned = spec.pinned && !(is_unfit && is_message);
+            held.retry_on =
+                peers.successor(&crate::job::JobSpec { pinned, ..(**spec).clone() }).cloned();
         }
         let may_wait = !held.is_cancelled && !held.is_urgent && may_delay(&held.job, &disposition);
         if held.job.permit == Permit::Scarce {
@@ -647,6 +651,8 @@ impl Executor {
     /// What has not begun on the shard is recalled, and what has does not count, but for the job that
     /// blocks it.
     fn make_room_beside(&mut self, shard: usize, serial: Serial) {
+        let seat = self.jobs.get(&serial).and_then(|held| held.seat);
+        let serial = seat.and_then(|seat| self.chunks.bearer(seat.chunk)).unwrap_or(serial);
         let mut repaid = 0;
         // The last one first: each comes back to the head of those that wait.
         for (other, held) in self.jobs.iter_mut().rev() {

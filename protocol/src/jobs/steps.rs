@@ -10,9 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::job::JobSpec;
 use crate::store::StepRecord;
 use crate::store::limits::{
     CHILDREN_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX, UNDECODABLE_PATIENCE,
+    UNDECODABLE_SERIAL_PATIENCE,
 };
 use crate::store::mailbox::Source;
 use crate::time::Instant;
@@ -292,9 +294,14 @@ pub fn undecodable_step(steps: &[StepRecord]) -> String {
     format!("{PREFIX}{})", passed.count())
 }
 
+/// Returns how long nodes pass on `job` if they cannot decode it.
+pub fn undecodable_patience(job: &JobSpec) -> Duration {
+    if job.terms.serial.is_some() { UNDECODABLE_SERIAL_PATIENCE } else { UNDECODABLE_PATIENCE }
+}
+
 /// Returns the delay before another node tries an undecodable job, or `None` if no time is `left`.
-pub fn undecodable_delay(left: Duration) -> Option<Duration> {
-    let delay = UNDECODABLE_PATIENCE.saturating_sub(left) / 4;
+pub fn undecodable_delay(patience: Duration, left: Duration) -> Option<Duration> {
+    let delay = patience.saturating_sub(left) / 4;
     (!left.is_zero()).then(|| delay.clamp(Duration::from_millis(100), Duration::from_secs(30)))
 }
 

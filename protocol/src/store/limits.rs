@@ -154,6 +154,9 @@ pub const WAIT_SNOOZE: Duration = Duration::from_secs(365 * 86_400);
 /// How long nodes pass on a job that they cannot decode. It outlasts a typical rolling deployment.
 pub const UNDECODABLE_PATIENCE: Duration = Duration::from_secs(15 * 60);
 
+/// The same for a job that blocks a serial key meanwhile. It is enough to visit a dozen nodes.
+pub const UNDECODABLE_SERIAL_PATIENCE: Duration = Duration::from_secs(10);
+
 /// The maximum number of jobs in one call of a batch handler, which is what one claim can bring.
 pub const CHUNK_JOBS_MAX: usize = CLAIM_MAX;
 
@@ -172,6 +175,9 @@ pub const TURN_MESSAGES_MAX: usize = 256;
 
 /// The time after which a turn begins no further message, which bounds the delay of the first reply.
 pub const TURN_TIME_MAX: Duration = Duration::from_millis(50);
+
+/// The time after which a follower is dropped, so that the messages before it commit. It then leads a turn.
+pub const FOLLOWER_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The maximum size of an actor's state as JSON. Each message decodes it, and each commit writes it.
 pub const STATE_BYTES_MAX: usize = 1 << 20;

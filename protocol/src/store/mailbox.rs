@@ -87,11 +87,12 @@ pub enum Parting {
 }
 
 impl Parting {
-    /// Decides for a job that has finished in `state`.
-    pub fn of(state: JobState, has_compensations: bool) -> Self {
+    /// Decides for a job that has finished in `state`. A dead one `is_abandoned` if it was cancelled while
+    /// it ran, or has compensations.
+    pub fn of(state: JobState, is_abandoned: bool) -> Self {
         match state {
             JobState::Cancelled => Self::Unwind,
-            JobState::Dead if has_compensations => Self::Unwind,
+            JobState::Dead if is_abandoned => Self::Unwind,
             _ => Self::Leave,
         }
     }
@@ -219,6 +220,14 @@ pub struct PostSignal {
     pub id: Arc<str>,
     /// JSON text.
     pub payload: Arc<str>,
+}
+
+impl PostSignal {
+    /// Identifies a signal to a unique key, so that a repeat does not reach the key's next holder.
+    pub fn address(&self) -> Option<String> {
+        let Receiver::Holder { handler, tenant, unique } = &self.to else { return None };
+        Some(format!("{handler} {tenant} {} {}\n{unique}", self.signal, self.id))
+    }
 }
 
 impl Request for PostSignal {

@@ -75,7 +75,7 @@ pub enum Refusal {
     /// This newer job of the same debounce key has replaced the job. It has not succeeded, and is
     /// not requeued by the same request.
     Replaced(JobId),
-    /// The job's compensations have been enqueued. A retry would skip the steps that they undo.
+    /// The compensations of the job or its parent have been enqueued. A retry would skip the steps that they undo.
     Compensated,
 }
 
@@ -98,7 +98,7 @@ impl fmt::Display for Refusal {
                  when it has succeeded"
             ),
             Self::Compensated => f.write_str(
-                "its compensations undo its steps, which a retry would skip; enqueue a new job instead",
+                "compensations undo its work or that of its parent; enqueue a new job instead",
             ),
             Self::Settling => f.write_str(
                 "the jobs that depend on it are still being updated; try again while a node is \

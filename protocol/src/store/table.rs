@@ -136,6 +136,8 @@ pub struct JobTable {
     bursts: Bursts,
     /// The jobs with a mailbox or a parent that have finished or stopped running in this request.
     unsettled_mail: BTreeSet<u64>,
+    /// The receivers of signals to unique keys. Entries of deleted jobs are dropped before the map grows.
+    keyed_signals: HashMap<String, u64>,
     /// The lowest token that a claim gets. It rises at a [failover](Self::fail_over).
     token_floor: u64,
     /// The nodes that have registered since commits were last found lost, if they ever were. The

@@ -19,7 +19,7 @@ use crate::handler::{JobContext, JobError};
 /// The children that one step has started. Await them with [`JobContext::outcomes`].
 pub struct Children<J: Job> {
     pub(super) source: Source,
-    parent: JobId,
+    parent: (JobId, u64),
     count: usize,
     job: PhantomData<fn() -> J>,
 }
@@ -63,8 +63,9 @@ impl<J: Job> fmt::Debug for Child<J> {
     }
 }
 
-fn tied_id(parent: JobId, Source(source): &Source, nth: usize) -> JobId {
-    parent.child(&format!("\n{source}\n{nth}"))
+/// The time distinguishes a parent from a deleted one with the same id, whose children may remain.
+fn tied_id((parent, enqueued_ms): (JobId, u64), Source(source): &Source, nth: usize) -> JobId {
+    parent.child(&format!("\n{source}\n{nth}\n{enqueued_ms}"))
 }
 
 impl JobContext {
@@ -150,7 +151,7 @@ impl JobContext {
         };
         Ok(Children {
             source: Source::of_step(name, tie),
-            parent: self.id(),
+            parent: (self.id(), self.0.job.spec.enqueued_ms),
             count,
             job: PhantomData,
         })
@@ -224,7 +225,7 @@ impl JobContext {
             return Err(refuse("a newer job could replace this one; remove its debounce key"));
         }
         let place = |(nth, job): (usize, Enqueue<J>)| {
-            let job = job.into_child(tied_id(own.id, &source, nth), &own.tenant);
+            let job = job.into_child(tied_id((own.id, own.enqueued_ms), &source, nth), &own.tenant);
             let job =
                 self.place(job.descend_from(&own.terms).into_untyped()).map_err(|e| refuse(&e))?;
             bytes += job.spec.arguments.len();
@@ -232,6 +233,8 @@ impl JobContext {
                 (&job.spec.tenant, &job.spec.terms.serial) == (&own.tenant, &own.terms.serial);
             if is_behind && own.terms.serial.is_some() && tie != Tie::Undo {
                 Err(refuse("a child with its parent's serial key cannot start; use another key"))
+            } else if tie == Tie::Undo && job.spec.terms.expires.is_some() {
+                Err(refuse("a compensation cannot expire"))
             } else if bytes > CHILDREN_BYTES_MAX {
                 Err(refuse("their arguments exceed 16 MiB; start them in several steps"))
             } else {

@@ -10,8 +10,7 @@ use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::runner::{Attempt, Runner};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::job::{AttemptEnd, Claim};
-use meshwork_protocol::jobs::steps::{undecodable_delay, undecodable_step};
-use meshwork_protocol::store::limits::UNDECODABLE_PATIENCE;
+use meshwork_protocol::jobs::steps::{undecodable_delay, undecodable_patience, undecodable_step};
 use meshwork_protocol::store::{Leases, ReadSteps, SaveStep, StepValue, StoreResult};
 
 use super::running::lock;
@@ -38,15 +37,16 @@ pub(crate) fn layer(
         let may_move = !job.spec.terms.at_most_once && extensions.get::<UnderTest>().is_none();
         let store = extensions.get::<StepStore>().filter(|_| may_move);
         let Some(StepStore::Node(store)) = store.as_deref() else { return end };
+        let patience = undecodable_patience(&job.spec);
         // If the store fails, the job gets the benefit of the doubt.
-        let left = Box::pin(time_left(store, job.claim())).await.unwrap_or(UNDECODABLE_PATIENCE);
-        let Some(delay) = undecodable_delay(left) else { return end };
+        let left = Box::pin(time_left(store, job.claim(), patience)).await.unwrap_or(patience);
+        let Some(delay) = undecodable_delay(patience, left) else { return end };
         let (minutes, node) = (left.as_secs().div_ceil(60), "another node may run the job within");
         AttemptEnd::NotStarted { error: format!("{error} ({node} {minutes} min)"), delay }
     })
 }
 
-async fn time_left(store: &StoreHandle, claim: Claim) -> StoreResult<Duration> {
+async fn time_left(store: &StoreHandle, claim: Claim, patience: Duration) -> StoreResult<Duration> {
     let steps = store.call(ReadSteps::all(claim.job)).await?;
     let name = undecodable_step(&steps);
     if let Some(deadline) = steps.iter().find(|step| *step.name == name) {
@@ -59,6 +59,6 @@ async fn time_left(store: &StoreHandle, claim: Claim) -> StoreResult<Duration> {
         runbook = "docs/RUNBOOK.md#undecodable-job",
         "failed to decode a job's arguments or steps; leaving the job to other nodes",
     );
-    let patience = StepValue::SleepMs(UNDECODABLE_PATIENCE.as_secs() * 1_000);
-    store.call(SaveStep::new(claim, &name, patience)).await.map(|_| UNDECODABLE_PATIENCE)
+    let deadline = StepValue::SleepMs(patience.as_secs() * 1_000);
+    store.call(SaveStep::new(claim, &name, deadline)).await.map(|_| patience)
 }

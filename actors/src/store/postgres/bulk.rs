@@ -29,7 +29,7 @@ const RUN_NOW: &str = "
     ),
     woken AS (
         UPDATE meshwork.steps SET wake_ms = (SELECT steady_ms FROM c)
-        WHERE job = ANY (ARRAY(SELECT id FROM early WHERE may_sleep)) AND wake_ms > (SELECT steady_ms FROM c)
+        WHERE job = ANY (ARRAY(SELECT id FROM early WHERE may_sleep)) AND awaits IS NULL AND wake_ms > (SELECT steady_ms FROM c)
     )
     UPDATE meshwork.job_states SET due_by = {STEADY_CLOCK}, due_ms = (SELECT steady_ms FROM c)
     WHERE id = ANY (ARRAY(SELECT id FROM early)) RETURNING id";

@@ -116,11 +116,15 @@ impl Worker {
     }
 
     async fn run(&mut self, batch: Vec<Work>) {
-        let (mut together, mut posts) = (Vec::new(), Vec::new());
+        // Posts go first, so that the end of a dropped handler does not overtake its last step.
+        let (mut together, mut posts, mut rest) = (Vec::new(), Vec::new(), Vec::new());
         for work in batch {
+            if let Work::Post(post) = work { posts.push(post) } else { rest.push(work) }
+        }
+        posts::send(&mut self.session, posts, self.role.lock_wait()).await;
+        for work in rest {
             match work {
-                // A handler awaits its step before it returns, so no change depends on an earlier post.
-                Work::Post(post) => posts.push(post),
+                Work::Post(_) => unreachable!("posts have been sent"),
                 Work::Change(change) if change.fits(&together) => together.push(change),
                 Work::Change(change) => self.exchange(replace(&mut together, vec![change])).await,
                 Work::Probe(probe) => {
@@ -134,7 +138,6 @@ impl Worker {
             }
         }
         self.exchange(together).await;
-        posts::send(&mut self.session, posts, self.role.lock_wait()).await;
     }
 
     async fn exchange(&mut self, changes: Vec<Change>) {

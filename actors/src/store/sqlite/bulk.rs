@@ -19,7 +19,8 @@ const RUN_NOW: &str = "
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (0, 5)
         AND (due_by = 0 AND due_ms > ?2 OR due_by = 1 AND due_ms > ?3)
     RETURNING seq, priority, state = 0 AND has_steps";
-const WAKE: &str = "UPDATE meshwork_steps SET wake_ms = ?2 WHERE job = ?1 AND wake_ms > ?2";
+const WAKE: &str =
+    "UPDATE meshwork_steps SET wake_ms = ?2 WHERE job = ?1 AND awaits IS NULL AND wake_ms > ?2";
 const UNSTARTED: &str = "
     SELECT 1 FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (0, 1, 2, 5)";
 /// A job's seq and state, and whether an unfinished job waits or has waited for it.

@@ -20,10 +20,10 @@ const TIE: &str = "
     VALUES (?1, ?2, ?3, (SELECT seq FROM jobs WHERE id = ?4), ?5, ?6, ?7)";
 const ANY: &str =
     "SELECT 1 FROM meshwork_mail INDEXED BY meshwork_open_mail WHERE ready_ms IS NULL";
-/// A finished job that may have a parent or a mailbox, and whether it has compensations.
+/// A finished job that may have a parent or a mailbox, and whether it was cancelled or has compensations.
 const FINISHED: &str = "
     SELECT j.id, s.state, s.attempts, s.error, s.result, s.cause, s.progress,
-        EXISTS (SELECT 1 FROM meshwork_mail WHERE job = ?1 AND source GLOB 'undo *')
+        s.cancelled OR EXISTS (SELECT 1 FROM meshwork_mail WHERE job = ?1 AND source GLOB 'undo *')
     FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq WHERE s.seq = ?1 AND s.finished_ms IS NOT NULL
         AND (s.has_steps OR EXISTS (SELECT 1 FROM meshwork_mail WHERE child = ?1 AND ready_ms IS NULL))";
 const REPORT: &str = "
@@ -86,12 +86,12 @@ pub(super) fn settle(tx: &Tx<'_>, jobs: &mut Vec<i64>) -> rusqlite::Result<()> {
 fn settle_one(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<Vec<i64>> {
     let mut read = tx.connection.prepare_cached(FINISHED)?;
     let found = read.query_row([seq], |row| Ok((reads::job(row)?, row.get(7)?))).optional()?;
-    let Some((job, has_compensations)) = found else { return Ok(Vec::new()) };
+    let Some((job, is_abandoned)) = found else { return Ok(Vec::new()) };
     let (unix_ms, steady_ms) = (number(tx.now.unix_ms), number(tx.now.steady_ms));
     let report = (seq, steady_ms, job.recorded.as_ref().map(outcome_json));
     let parent = tx.connection.prepare_cached(REPORT)?.query_row(report, |row| row.get(0));
     parent.optional()?.map_or(Ok(()), |parent| wake(tx, parent))?;
-    if Parting::of(job.state, has_compensations) == Parting::Leave {
+    if Parting::of(job.state, is_abandoned) == Parting::Leave {
         return tx
             .connection
             .prepare_cached(DROP_COMPENSATIONS)?

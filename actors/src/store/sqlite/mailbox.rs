@@ -25,7 +25,9 @@ const SIGNALS: &str = "
     SELECT count(*) FILTER (WHERE source = ?2 AND id = ?3) > 0, count(*) FILTER (WHERE NOT is_read)
     FROM meshwork_mail WHERE job = ?1 AND source GLOB 'signal *'";
 const POST: &str = "
-    INSERT INTO meshwork_mail (job, source, id, at_ms, ready_ms, payload) VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
+    INSERT INTO meshwork_mail (job, source, id, at_ms, ready_ms, payload, address) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
+const SENT: &str =
+    "SELECT j.id FROM meshwork_mail m CROSS JOIN jobs j ON j.seq = m.job WHERE m.address = ?1";
 const MARK: &str = "UPDATE job_states SET has_steps = 1 WHERE seq = ?1 AND NOT has_steps";
 /// The first and the last time. The null of an unfinished child comes first.
 const READY: &str = "
@@ -124,6 +126,11 @@ impl Operation for PostSignal {
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let address = self.address();
+        let sent = tx.connection.prepare_cached(SENT)?.query_row([&address], |row| row.get(0));
+        if let Some(job) = sent.optional()? {
+            return Ok(Ok(Posted::Stored(JobId::from_bytes(job))));
+        }
         let Some((seq, job, has_finished)) = find(tx, &self.to)? else {
             return Ok(Ok(Posted::Unknown));
         };
@@ -139,7 +146,7 @@ impl Operation for PostSignal {
             Posted::Full(job)
         } else {
             let (at_ms, ready_ms) = (number(tx.now.unix_ms), number(tx.now.steady_ms));
-            let entry = (seq, source, &self.id, at_ms, ready_ms, &self.payload);
+            let entry = (seq, source, &self.id, at_ms, ready_ms, &self.payload, address);
             tx.connection.prepare_cached(POST)?.execute(entry)?;
             tx.connection.prepare_cached(MARK)?.execute([seq])?;
             wake(tx, seq)?;

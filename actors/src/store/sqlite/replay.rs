@@ -27,7 +27,10 @@ pub(super) const CANDIDATE: &str = "
     ), EXISTS (SELECT 1 FROM untold u WHERE u.seq = s.seq),
     EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.awaited + 0 = 0)
         OR s.cause = 3 AND NOT EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.must_succeed),
-    s.replaced_by, EXISTS (SELECT 1 FROM meshwork_mail m WHERE m.job = s.seq AND m.source GLOB 'undo *')
+    s.replaced_by, EXISTS (SELECT 1 FROM meshwork_mail m WHERE m.job = s.seq AND m.source GLOB 'undo *') OR EXISTS (
+        SELECT 1 FROM meshwork_mail c CROSS JOIN meshwork_mail m ON m.job = c.job AND m.source GLOB 'undo *'
+        WHERE c.child = s.seq AND c.is_attached AND replace(c.id, '-', '') = lower(hex(j.id)) AND m.ready_ms IS NOT NULL
+    )
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (6, 7)";
 pub(super) const LINKS: &str = "
     SELECT p.nth, j.id, s.state, p.must_succeed FROM prerequisites p

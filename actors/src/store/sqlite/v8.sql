@@ -19,10 +19,14 @@ CREATE TABLE meshwork_mail (
     is_read INTEGER NOT NULL DEFAULT 0,
     at_ms INTEGER NOT NULL,
     ready_ms INTEGER,
-    payload TEXT
+    payload TEXT,
+    -- Identifies a signal that was sent to a unique key, among all jobs.
+    address TEXT
 ) STRICT;
 CREATE INDEX meshwork_mailboxes ON meshwork_mail (job, source, is_read, ready_ms);
 CREATE INDEX meshwork_open_mail ON meshwork_mail (child) WHERE ready_ms IS NULL;
+CREATE INDEX meshwork_children ON meshwork_mail (child) WHERE is_attached;
+CREATE INDEX meshwork_keyed_signals ON meshwork_mail (address) WHERE address IS NOT NULL;
 
 DROP TRIGGER meshwork_prune_steps;
 CREATE TRIGGER meshwork_prune_steps AFTER DELETE ON job_states WHEN old.has_steps BEGIN

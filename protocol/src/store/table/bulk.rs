@@ -18,7 +18,11 @@ impl JobTable {
         let priority = self.change_if(job, is_early, |row| {
             row.due = now.after(0);
             if row.state == JobState::Scheduled {
-                let sleeps = row.steps.iter_mut().filter_map(|step| step.wakes.as_mut());
+                let sleeps = row
+                    .steps
+                    .iter_mut()
+                    .filter(|step| step.awaits.is_empty())
+                    .filter_map(|step| step.wakes.as_mut());
                 sleeps.for_each(|wakes| *wakes = now.after(0).min(*wakes));
             }
             row.spec.priority

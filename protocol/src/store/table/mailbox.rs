@@ -26,7 +26,7 @@ impl Row {
         first_ready(wait.awaits.iter().map(|it| (it, ready_ms(it))), wait.wakes.map(|due| due.ms))
     }
 
-    pub(super) fn has_compensations(&self) -> bool {
+    fn has_compensations(&self) -> bool {
         self.mail.iter().any(|letter| matches!(letter.content, Content::Undo(_)))
     }
 }
@@ -62,6 +62,16 @@ impl JobTable {
         Ok(())
     }
 
+    pub(super) fn is_compensated(&self, row: &Row) -> bool {
+        let parent = row.parent.and_then(|(seq, nth)| Some((self.rows.get(&seq)?, nth)));
+        row.has_compensations()
+            || parent.is_some_and(|(it, nth)| {
+                let is_attached =
+                    matches!(it.mail[nth].content, Content::Child { is_attached: true, .. });
+                is_attached && it.state.is_final() && it.has_compensations()
+            })
+    }
+
     fn wake(&mut self, now: StoreTime, seq: u64) {
         let row = &self.rows[&seq];
         let is_answered = |it: &StoredStep| it.token == row.token && row.answer_to(it).is_some();
@@ -76,13 +86,13 @@ impl JobTable {
     pub(super) fn settle_mail(&mut self, now: StoreTime) {
         while !self.unsettled_mail.is_empty() {
             for seq in std::mem::take(&mut self.unsettled_mail) {
-                let Some(row) = self.rows.get_mut(&seq) else { continue };
+                let Some(row) = self.rows.get(&seq) else { continue };
                 let Some(outcome) = row.report().recorded else {
                     self.wake(now, seq);
                     continue;
                 };
-                if let Some((parent, nth)) = row.parent.take()
-                    && self.rows.contains_key(&parent)
+                if let Some((parent, nth)) = row.parent
+                    && self.rows.get(&parent).is_some_and(|it| it.mail[nth].ready_ms.is_none())
                 {
                     let letter = &mut self.mail(parent)[nth];
                     letter.ready_ms = Some(now.steady_ms);
@@ -96,7 +106,7 @@ impl JobTable {
 
     fn part(&mut self, now: StoreTime, seq: u64) {
         let row = &self.rows[&seq];
-        let parting = Parting::of(row.state, row.has_compensations());
+        let parting = Parting::of(row.state, row.is_cancelled || row.has_compensations());
         let (mut children, mut compensations) = (Vec::new(), Vec::new());
         for letter in self.mail(seq).iter_mut().filter(|letter| letter.ready_ms.is_none()) {
             match (&letter.content, parting) {
@@ -125,7 +135,11 @@ impl Apply<PostSignal> for JobTable {
                 self.unique.get(&(handler, tenant, unique))
             }
         };
-        let Some(&seq) = seq else { return Ok(Posted::Unknown) };
+        let first = m
+            .address()
+            .and_then(|it| self.keyed_signals.get(&it))
+            .filter(|it| self.rows.contains_key(it));
+        let Some(&seq) = first.or(seq) else { return Ok(Posted::Unknown) };
         let (row, source) = (&self.rows[&seq], Source::signal(&m.signal));
         let (job, mut unread) = (row.spec.id, 0);
         for letter in &row.mail {
@@ -141,6 +155,11 @@ impl Apply<PostSignal> for JobTable {
         if unread >= UNREAD_SIGNALS_MAX {
             return Ok(Posted::Full(job));
         }
+        if self.keyed_signals.len() == self.keyed_signals.capacity() {
+            self.keyed_signals.retain(|_, seq| self.rows.contains_key(seq));
+            self.keyed_signals.reserve(self.keyed_signals.len());
+        }
+        self.keyed_signals.extend(m.address().map(|it| (it, seq)));
         self.mail(seq).push(Letter {
             source,
             at_ms: now.unix_ms,

@@ -38,7 +38,7 @@ impl JobTable {
             unique: unique.map(|key| format!("{} {} {key}", spec.handler, spec.tenant)),
             holder: self.holder(spec).map(|holder| holder.spec.id),
             is_covered: newer.is_some_and(|newer| newer.state == JobState::Succeeded),
-            is_compensated: row.has_compensations(),
+            is_compensated: self.is_compensated(row),
             is_settling: false,
             replaced_by: row.replaced_by,
             has_missing_prerequisite: waits.is_some_and(|waits| waits.has_missing),

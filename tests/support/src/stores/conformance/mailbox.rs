@@ -221,3 +221,46 @@ pub(super) async fn only_a_crash_or_failure_with_compensations_unwinds_a_job(t: 
     assert_eq!(run(&t, &restarted).await, [id(21), id(22), id(13)]);
     assert_eq!(ask(&t.store, Replay { jobs: vec![id(2), id(3)] }).await, Ok(vec![id(2)]));
 }
+
+pub(super) async fn bulk_actions_neither_time_out_a_wait_nor_revive_the_child_of_an_undone_job(
+    t: Subject,
+) {
+    let a = running(&t).await;
+    for (n, how) in [(2, Tie::Undo), (3, Tie::Attached), (4, Tie::Detached)] {
+        tie(&t, claim(1, 1), &n.to_string(), how, vec![spec(n)]).await;
+    }
+    let waiting = poll(&t, claim(1, 1), "w", &["signal a"], Some(99)).await;
+    snooze(&t, claim(1, 1)).await;
+    ask(&t.store, RunNow { jobs: vec![id(1)] }).await.unwrap();
+    cancel(&t, [3, 4]).await;
+    assert_eq!(run(&t, &a).await, [id(1)]);
+    assert_eq!(poll(&t, claim(1, 2), "w", &["signal a"], Some(99)).await, waiting);
+    let refusals = async || ask(&t.store, CheckReplay { jobs: vec![id(3), id(4)] }).await.unwrap();
+    assert_eq!(refusals().await, []);
+    snooze(&t, claim(1, 2)).await;
+    cancel(&t, [1]).await;
+    assert_eq!(refusals().await, [(id(3), Refusal::Compensated)]);
+}
+
+pub(super) async fn a_cancelled_parent_that_dies_first_still_cancels_its_children(t: Subject) {
+    running(&t).await;
+    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(2)]).await;
+    cancel(&t, [1]).await;
+    finish(&t.store, vec![ended(1, Disposition::Dead("no".into()))]).await;
+    assert_eq!(state(&t.store, 2).await, JobState::Cancelled);
+}
+
+pub(super) async fn a_repeated_signal_does_not_reach_the_next_holder_of_a_unique_key(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let to =
+        Receiver::Holder { handler: spec(1).handler, tenant: spec(1).tenant, unique: "k".into() };
+    let send =
+        async |n| ask(&t.store, PostSignal { to: to.clone(), ..signal(0, "a", n) }).await.unwrap();
+    for n in [1, 2] {
+        insert(&t.store, &a, vec![unclaimed(unique(n, "k"), "a")]).await;
+        assert_eq!([send(1).await, send(n).await], [id(1), id(n)].map(Posted::Stored));
+        cancel(&t, [n]).await;
+    }
+    ask(&t.store, Delete { jobs: vec![id(1)] }).await.unwrap();
+    assert_eq!([send(1).await, send(2).await], [Posted::Unknown, Posted::Stored(id(2))]);
+}

@@ -194,6 +194,9 @@ cases! {
         cancelling_a_parent_cancels_its_attached_descendants,
         compensations_run_in_reverse_after_the_children_have_stopped,
         only_a_crash_or_failure_with_compensations_unwinds_a_job,
+        bulk_actions_neither_time_out_a_wait_nor_revive_the_child_of_an_undone_job,
+        a_cancelled_parent_that_dies_first_still_cancels_its_children,
+        a_repeated_signal_does_not_reach_the_next_holder_of_a_unique_key,
     }
     turns {
         a_turn_commits_once_and_whole_or_not_at_all,

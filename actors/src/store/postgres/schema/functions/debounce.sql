@@ -54,6 +54,10 @@ CREATE OR REPLACE FUNCTION meshwork.debounce(ids uuid[], source text) RETURNS uu
 {INDEX_PLANS} AS $$
 BEGIN
     IF source = 'replay' THEN
+        -- This is the only function that nodes of schema version 2 call when they retry a job.
+        IF EXISTS (SELECT FROM unnest(ids) u(id) WHERE meshwork.is_compensated(u.id)) THEN
+            RAISE invalid_parameter_value USING MESSAGE = 'a job has been compensated and cannot be retried; enqueue a new job instead';
+        END IF;
         DELETE FROM meshwork.debounced d WHERE d.job = ANY (ids);
     END IF;
     WITH hidden AS (

@@ -51,6 +51,15 @@ BEGIN
     RETURN CASE WHEN chain.jobs IS NOT NULL THEN (meshwork.add_jobs(chain.jobs, chain.arguments, chain.related)).followed END;
 END $$;
 
+-- Whether a dead or cancelled job has compensations, or is attached to a parent whose compensations are enqueued.
+CREATE OR REPLACE FUNCTION meshwork.is_compensated(it uuid) RETURNS boolean LANGUAGE plpgsql STABLE {INDEX_PLANS} AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM meshwork.mail m WHERE m.job = it AND m.source LIKE 'undo %') OR EXISTS (
+        SELECT FROM meshwork.mail m WHERE m.job = (SELECT c.job FROM meshwork.mail c WHERE c.child = it AND c.is_attached LIMIT 1)
+            AND m.source LIKE 'undo %' AND m.ready_ms IS NOT NULL
+    );
+END $$;
+
 -- Applies the end of a job whose row is locked. Returns the jobs to settle, and whether a locked child was skipped.
 CREATE OR REPLACE FUNCTION meshwork.end_family(it meshwork.job_states, OUT followed uuid[], OUT is_partial boolean)
 LANGUAGE plpgsql AS $$
@@ -69,7 +78,7 @@ BEGIN
         RETURN;
     ELSIF it.state = {SUCCEEDED} THEN
         DELETE FROM meshwork.mail m WHERE m.job = it.id AND m.source LIKE 'undo %';
-    ELSIF it.state = {CANCELLED} OR EXISTS (SELECT FROM meshwork.mail m WHERE m.job = it.id AND m.source LIKE 'undo %') THEN
+    ELSIF it.state = {CANCELLED} OR it.cancelled OR EXISTS (SELECT FROM meshwork.mail m WHERE m.job = it.id AND m.source LIKE 'undo %') THEN
         children := ARRAY(SELECT m.child FROM meshwork.mail m WHERE m.job = it.id AND m.is_attached AND m.ready_ms IS NULL);
         WITH changed AS (
             UPDATE meshwork.job_states s SET

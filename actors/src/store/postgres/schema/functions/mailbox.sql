@@ -83,7 +83,12 @@ CREATE OR REPLACE FUNCTION meshwork.post_signal(
     INOUT job uuid, handler text, tenant text, unique_key text, name text, id text, payload text, is_from_sql boolean, OUT outcome text
 ) LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
+DECLARE
+    sent_to text := handler || ' ' || tenant || ' ' || name || ' ' || id || chr(10) || unique_key;
 BEGIN
+    IF job IS NULL THEN
+        job := (SELECT m.job FROM meshwork.mail m WHERE m.address = sent_to LIMIT 1);
+    END IF;
     IF job IS NULL THEN
         SELECT s.id INTO job FROM meshwork.job_states s
         WHERE s.unique_of = handler AND s.tenant = tenant AND s.unique_key = unique_key AND s.state IN ({UNFINISHED});
@@ -95,8 +100,8 @@ BEGIN
         FROM meshwork.mail m WHERE m.job = job AND m.source LIKE 'signal %'
     ) m LEFT JOIN meshwork.job_states s ON s.id = job;
     IF outcome IS NULL THEN
-        INSERT INTO meshwork.mail (job, source, id, payload, is_from_sql, at_ms, ready_ms)
-        SELECT job, 'signal ' || name, id, payload, is_from_sql, c.unix_ms, c.steady_ms FROM meshwork.clock() c;
+        INSERT INTO meshwork.mail (job, source, id, payload, address, is_from_sql, at_ms, ready_ms)
+        SELECT job, 'signal ' || name, id, payload, sent_to, is_from_sql, c.unix_ms, c.steady_ms FROM meshwork.clock() c;
         outcome := 'stored';
     END IF;
 END $$;

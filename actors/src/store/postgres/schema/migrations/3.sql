@@ -31,9 +31,12 @@ CREATE TABLE meshwork.mail (
     source text COLLATE "C" NOT NULL,
     id text COLLATE "C" NOT NULL,
     payload text,
+    -- Identifies a signal that was sent to a unique key, among all jobs.
+    address text COLLATE "C",
     PRIMARY KEY (job, source, seq)
 );
-CREATE INDEX unfinished_children ON meshwork.mail (child) WHERE ready_ms IS NULL AND child IS NOT NULL;
+CREATE INDEX children ON meshwork.mail (child) WHERE child IS NOT NULL;
+CREATE INDEX keyed_signals ON meshwork.mail (address) WHERE address IS NOT NULL;
 
 -- The states of durable actors and the holders of singletons. `record` is JSON, and `version` identifies its write.
 CREATE TABLE meshwork.states (

@@ -1,0 +1,14 @@
+//! The effects of the message that the current task handles.
+
+use std::cell::RefCell;
+
+use meshwork_protocol::durable::Handled;
+
+tokio::task_local! {
+    /// The record before a message, and its effects afterwards. This takes them past the middleware.
+    pub(super) static EFFECTS: RefCell<Handled>;
+}
+
+pub(crate) fn is_in_actor() -> bool {
+    EFFECTS.try_with(|_| ()).is_ok()
+}
