@@ -344,7 +344,7 @@ pub(super) async fn a_corrected_clock_hides_no_job(t: Subject) {
         insert(&t.store, &a, vec![claimed(n, &a)]).await;
         start(&t.store, &a, vec![claim(n, 1)]).await;
         let (value, delay) = (StepValue::SleepMs(HOUR_MS), Duration::from_millis(HOUR_MS));
-        ask(&t.store, SaveStep { claim: claim(n, 1), name: "nap".into(), value }).await.unwrap();
+        ask(&t.store, SaveStep::new(claim(n, 1), "nap", value)).await.unwrap();
         finish(&t.store, vec![ended(n, Disposition::Snoozed { delay, reason: "nap".into() })])
             .await;
         add_run(&t, &a, [(spec(n + 1), Disposition::Dead("no".into()))]).await;
