@@ -57,7 +57,7 @@ impl<const V: u32> Handles<Edit> for Text<V> {
                 "enqueue" => _ = cx.job().enqueue(edit("other", "x")).await?,
                 "sleep" => cx.job().sleep("nap", HOUR).await?,
                 "call" => {
-                    let mesh = cx.job().data::<Arc<OnceLock<Mesh>>>()?;
+                    let mesh = cx.job().data::<Arc<OnceLock<Mesh>>>().unwrap();
                     mesh.get().unwrap().call(edit(cx.key(), "cycle")).await?;
                 }
                 "even" if self.0.len() % 2 == 1 => return Err(JobError::permanent("odd")),

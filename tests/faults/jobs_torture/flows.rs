@@ -104,7 +104,7 @@ pub(crate) async fn enqueue(front: &Mesh, caller: usize, is_over: &AtomicBool) -
             }
             if nth % 4 == 1 {
                 // Whether this takes effect shows in the job's state.
-                let _ = front.cancel(id).await;
+                let _ = front.cancel_all(vec![id]).await;
             }
         };
         let job = Enqueue::new(&Flow { fails: nth % 4 == 2 }).id(id);

@@ -75,7 +75,7 @@ async fn check(place: Place, db: &str, store: Store, execute: impl Fn(SendSignal
     api.until(&detail, "/steps/0/awaits/0", "signal line").await;
     api.until(&detail, "/progress/note", "relaying").await;
     let cli = |status, words: &str, says| {
-        place.says(status, &format!("meshwork {words} --db '{db}'"), says)
+        place.says(status, &format!("meshwork {words} --db '{db}'"), says);
     };
     cli(0, &format!("show {id}"), "signal line");
     cli(1, &format!("signal {id} line text"), "double quotes");

@@ -136,7 +136,7 @@ impl From<Pending<CommitTurn>> for Post {
 }
 
 /// Executes and answers `posts`, in their order.
-pub(super) async fn send(session: &mut Session, posts: Vec<Post>, lock_wait: Duration) {
+pub(super) async fn send_posts(session: &mut Session, posts: Vec<Post>, lock_wait: Duration) {
     let mut batches = vec![posts];
     let lock_ms = i32::try_from(millis(lock_wait)).unwrap_or(i32::MAX);
     while let Some(batch) = batches.pop().filter(|batch| !batch.is_empty()) {

@@ -10,7 +10,7 @@ use meshwork_protocol::store::{Insert, StoreError};
 
 use super::blocked::{Blocked, Probe};
 use super::exchange::{Change, exchange};
-use super::posts::{self, Post};
+use super::posts::{Post, send_posts};
 use super::requests::{Next, Pending, RequestQueue, Waits};
 use super::session::{Role, Session};
 use super::task::AnyTask;
@@ -121,7 +121,7 @@ impl Worker {
         for work in batch {
             if let Work::Post(post) = work { posts.push(post) } else { rest.push(work) }
         }
-        posts::send(&mut self.session, posts, self.role.lock_wait()).await;
+        send_posts(&mut self.session, posts, self.role.lock_wait()).await;
         for work in rest {
             match work {
                 Work::Post(_) => unreachable!("posts have been sent"),
