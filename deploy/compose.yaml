@@ -37,14 +37,15 @@ x-settings: &settings
   PGPASSWORD: &password ${DATABASE_PASSWORD:?run ./up, which writes it to .env}
 
 services:
-  # Generates the mesh key and the dashboard's token on the first start.
+  # Generates the mesh key and the dashboard's tokens on the first start.
   keygen:
     <<: *confined
     image: meshwork:local
     build: {context: .., dockerfile: deploy/Dockerfile}
     working_dir: /etc/meshwork
     entrypoint: [sh, -c]
-    command: ["set -e; for file in mesh.key operator.token; do test -e $$file || meshwork keygen --out $$file; done"]
+    command:
+      - set -e; for file in mesh.key operator.token read.token; do test -e $$file || meshwork keygen --out $$file; done
     volumes: ["keys:/etc/meshwork"]
     network_mode: none
     healthcheck: {disable: true}
@@ -73,7 +74,11 @@ services:
       <<: *settings
       MESHWORK_ID: node-1
       MESHWORK_ADVERTISE: 172.29.46.11:7946
-    command: [node, --http=0.0.0.0:9464, --http-token-file=/etc/meshwork/operator.token]
+    command:
+      - node
+      - --http=0.0.0.0:9464
+      - --http-token-file=/etc/meshwork/operator.token
+      - --http-read-token-file=/etc/meshwork/read.token
     ports: ["127.0.0.1:${DASHBOARD_PORT:-9464}:9464"]
     networks:
       mesh: {ipv4_address: 172.29.46.11}
