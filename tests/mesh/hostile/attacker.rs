@@ -78,7 +78,10 @@ impl Attacker {
         self.connections += 1;
         let source = Ipv4Addr::new(127, 1, 0, 1).to_bits() + self.connections % self.sources;
         let socket = TcpSocket::new_v4().unwrap();
-        socket.bind(SocketAddr::new(Ipv4Addr::from_bits(source).into(), 0)).unwrap();
+        // macOS has only one loopback address, which an unbound socket uses.
+        if let Err(error) = socket.bind(SocketAddr::new(Ipv4Addr::from_bits(source).into(), 0)) {
+            assert_eq!(error.kind(), std::io::ErrorKind::AddrNotAvailable);
+        }
         socket.set_nodelay(true).unwrap();
         let to = match port {
             Port::Gossip => self.target.gossip_addr(),

@@ -101,6 +101,7 @@ async fn damage_frame(attacker: &mut Attacker, port: Port, frame: &impl Serializ
 }
 
 #[actix::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "exceeds the handshake rate of one loopback address")]
 async fn no_frame_is_taken_with_a_bit_flipped_or_cut_short() {
     let cluster = Cluster::start(3, &[1]).await;
     let (mut attacker, mut sent) = (cluster.attacker(keyring(&[1])), 0);

@@ -23,6 +23,8 @@ async fn datagrams_that_are_not_its_meshs_are_counted_and_dropped() {
     let cluster = Cluster::start(1, &[]).await;
     let mut attacker = cluster.attacker(Keyring::default());
     let (good, mut random) = (attacker.ping(), fastrand::Rng::with_seed(7));
+    // macOS refuses a datagram that exceeds the send buffer, which has 9,216 bytes by default.
+    rustix::net::sockopt::set_socket_send_buffer_size(&attacker.udp, 1 << 17).unwrap();
     let mut rubbish = vec![
         Vec::new(),
         b"GET / HTTP/1.1\r\n\r\n".to_vec(),
