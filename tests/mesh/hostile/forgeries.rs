@@ -33,8 +33,11 @@ async fn a_node_with_a_wrong_key_or_none_stays_out_and_is_told_why() {
         assert!(!joining.joined && joining.unreachable[0].1.starts_with(why), "{joining:?}");
         assert_eq!(node.members().members.len(), 1, "it has learnt of nobody");
         node.shutdown(Duration::ZERO).await;
-        let twin = cluster.joiner("n1", keys).start().await;
-        assert!(matches!(twin, Err(StartError::IdInUse { .. })), "{twin:?}");
+        // A refusal is not authenticated, so it counts only if /proc shows that the holder is alive.
+        if cfg!(target_os = "linux") {
+            let twin = cluster.joiner("n1", keys).start().await;
+            assert!(matches!(twin, Err(StartError::IdInUse { .. })), "{twin:?}");
+        }
     }
     cluster.end_unharmed().await;
 }

@@ -125,7 +125,7 @@ async fn a_stall_of_the_server_is_not_charged_to_its_clients() {
     assert_eq!(status(&mut stream).await, 200);
 }
 
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 #[actix::test]
 async fn a_thousand_connections_and_readers_that_do_not_read_hold_nothing() {
     let limit = getrlimit(Resource::Nofile);
