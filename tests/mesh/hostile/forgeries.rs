@@ -33,8 +33,11 @@ async fn a_node_with_a_wrong_key_or_none_stays_out_and_is_told_why() {
         assert!(!joining.joined && joining.unreachable[0].1.starts_with(why), "{joining:?}");
         assert_eq!(node.members().members.len(), 1, "it has learnt of nobody");
         node.shutdown(Duration::ZERO).await;
-        let twin = cluster.joiner("n1", keys).start().await;
-        assert!(matches!(twin, Err(StartError::IdInUse { .. })), "{twin:?}");
+        // A refusal is not authenticated, so it counts only if /proc shows that the holder is alive.
+        if cfg!(target_os = "linux") {
+            let twin = cluster.joiner("n1", keys).start().await;
+            assert!(matches!(twin, Err(StartError::IdInUse { .. })), "{twin:?}");
+        }
     }
     cluster.end_unharmed().await;
 }
@@ -101,6 +104,7 @@ async fn damage_frame(attacker: &mut Attacker, port: Port, frame: &impl Serializ
 }
 
 #[actix::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "exceeds the handshake rate of one loopback address")]
 async fn no_frame_is_taken_with_a_bit_flipped_or_cut_short() {
     let cluster = Cluster::start(3, &[1]).await;
     let (mut attacker, mut sent) = (cluster.attacker(keyring(&[1])), 0);
