@@ -26,7 +26,11 @@ async fn add(_: WorkContext, job: Job<Add>) -> Result<WorkOutcome, BoxError> {
     let (mut tx, key) = (ROWS.wait().begin().await?, job.args.key);
     let read = query_scalar("SELECT value FROM counters WHERE key = $1 FOR UPDATE").bind(key);
     let value: i64 = read.fetch_one(&mut *tx).await?;
-    query("UPDATE counters SET value = $2 WHERE key = $1").bind(key).bind(value + 1).execute(&mut *tx).await?;
+    query("UPDATE counters SET value = $2 WHERE key = $1")
+        .bind(key)
+        .bind(value + 1)
+        .execute(&mut *tx)
+        .await?;
     tx.commit().await?;
     DONE.add_permits(1);
     Ok(WorkOutcome::Complete)
@@ -35,14 +39,20 @@ async fn add(_: WorkContext, job: Job<Add>) -> Result<WorkOutcome, BoxError> {
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let arguments: Vec<String> = std::env::args().collect();
-    let [_, url, senders, keys, jobs] = &arguments[..] else { return Err("give URL SENDERS KEYS JOBS".into()) };
+    let [_, url, senders, keys, jobs] = &arguments[..] else {
+        return Err("give URL SENDERS KEYS JOBS".into());
+    };
     let (senders, keys, jobs): (usize, i64, u32) = (senders.parse()?, keys.parse()?, jobs.parse()?);
-    let pool = |size| PgPoolOptions::new().test_before_acquire(false).max_connections(size).connect(url);
+    let pool =
+        |size| PgPoolOptions::new().test_before_acquire(false).max_connections(size).connect(url);
     // More connections would only queue for the lock of a hot row.
     let rows = pool(if keys == 1 { 4 } else { 16 }).await?;
     PostgresMigrator::new(rows.clone()).migrate_up().await?;
     query("CREATE TABLE counters (key bigint PRIMARY KEY, value bigint)").execute(&rows).await?;
-    query("INSERT INTO counters SELECT generate_series(0, $1), 0").bind(keys).execute(&rows).await?;
+    query("INSERT INTO counters SELECT generate_series(0, $1), 0")
+        .bind(keys)
+        .execute(&rows)
+        .await?;
     ROWS.get_or_init(|| rows);
 
     let (mut nodes, pause) = (Vec::new(), Duration::from_millis(20));
@@ -50,7 +60,8 @@ async fn main() -> Result<(), BoxError> {
         let mut handlers = Workers::new();
         handlers.add_fn(add)?;
         let node = Client::builder(pool(10).await?).workers(handlers).fetch_cooldown(pause);
-        let node = node.queue("default", QueueConfig::new(100).with_fetch_poll_interval(pause)).build()?;
+        let node =
+            node.queue("default", QueueConfig::new(100).with_fetch_poll_interval(pause)).build()?;
         let mut running = node.start()?;
         running.wait_ready().await?;
         running.detach();
