@@ -43,6 +43,12 @@ struct Connection {
 }
 
 impl Connection {
+    /// On macOS, shutting both directions at once fails if the client has shut one.
+    fn close(&self) {
+        self.shut(Shutdown::Write);
+        self.shut(Shutdown::Read);
+    }
+
     fn shut(&self, how: Shutdown) {
         self.is_shut.set(true);
         // The client may have gone.
@@ -80,7 +86,7 @@ pub(super) fn stop_reading_soon(stream: &dyn Any, data: &mut Extensions) {
         if let Some(silent) = open.upgrade().filter(|it| !it.has_asked.get()) {
             // The client may have gone.
             let _ = rustix::io::write(&silent.socket, HEAD_TOO_SLOW);
-            return silent.shut(Shutdown::Both);
+            return silent.close();
         }
         sleep(HEAD_LIMIT / 2).await;
         if open.upgrade().is_some_and(|it| it.awaits_body.get()) {
@@ -138,7 +144,7 @@ pub(super) async fn answer_once(
     if let Some(connection) = request.conn_data::<Rc<Connection>>()
         && connection.has_asked.replace(true)
     {
-        connection.shut(Shutdown::Both);
+        connection.close();
         return Err(actix_web::error::ErrorBadRequest(""));
     }
     next.call(request).await
