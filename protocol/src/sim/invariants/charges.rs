@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use crate::id::{JobId, NodeId};
+use crate::job::JobState;
 use crate::sim::store::Applied;
 use crate::sim::world::Invariant;
 use crate::sim::world::{Step, World};
 
 #[derive(Debug, Default)]
 pub(super) struct ChargedAlone {
-    /// The jobs that each node ran when it was seen last.
-    ran: BTreeMap<NodeId, Vec<JobId>>,
+    /// The jobs that each node ran when it was seen last, and whether each led a turn.
+    ran: BTreeMap<NodeId, Vec<(JobId, bool)>>,
 }
 
 impl Invariant for ChargedAlone {
@@ -25,7 +26,7 @@ impl Invariant for ChargedAlone {
     fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
         let host = &step.world.hosts()[step.host];
         if let Some(jobs) = host.machines.as_ref().and_then(|machines| machines.jobs.as_ref()) {
-            let running = jobs.running_jobs().map(|spec| spec.id);
+            let running = jobs.runs();
             match self.ran.get_mut(&host.id) {
                 Some(ran) => {
                     ran.clear();
@@ -37,7 +38,7 @@ impl Invariant for ChargedAlone {
         Ok(())
     }
 
-    fn check_store(&mut self, _: &World, applied: &Applied) -> Result<(), String> {
+    fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
         for change in &applied.changes {
             let (Some(before), Some(after)) = (&change.before, &change.after) else { continue };
             let Some(node) = before.owner.as_ref().filter(|_| after.crashes > before.crashes)
@@ -45,7 +46,11 @@ impl Invariant for ChargedAlone {
                 continue;
             };
             let ran = self.ran.get(node).into_iter().flatten();
-            if let Some(other) = ran.copied().find(|job| *job != change.job) {
+            // A committed turn only waits for the store's reply. Its handler has returned.
+            let is_committed =
+                |job| world.standing_of(job).is_some_and(|it| it.state == JobState::Succeeded);
+            let mut ran = ran.filter(|(job, is_turn)| !(*is_turn && is_committed(job)));
+            if let Some((other, _)) = ran.find(|(job, _)| *job != change.job) {
                 return Err(format!("{} is charged, and {other} ran beside it", change.job));
             }
         }

@@ -463,6 +463,11 @@ impl Jobs {
         self.runner.runs.values().map(|run| &*run.job.spec)
     }
 
+    /// Returns the running jobs, and for each whether it leads a turn.
+    pub(super) fn runs(&self) -> impl Iterator<Item = (crate::id::JobId, bool)> {
+        self.runner.runs.values().map(|run| (run.job.spec.id, run.turn.is_some()))
+    }
+
     /// The handlers and queues of this node.
     pub(super) fn handlers(&self) -> &HandlerSet {
         &self.handlers
