@@ -38,7 +38,7 @@ pub(crate) fn rows(
     let rows = stream::unfold(first, move |state| async move {
         let (store, last, mut reads) = state?;
         let error = loop {
-            if crate::durable::effects::is_in_actor() {
+            if crate::handler::effects::is_in_actor() {
                 break OutcomeError::InActor;
             }
             if let Some(pauses) = reads.checked_sub(1) {

@@ -8,7 +8,7 @@ use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::StoreError;
 
 use super::actor::{DurableActor, decode};
-use super::effects::is_in_actor;
+use crate::handler::effects::is_in_actor;
 use crate::outcome::JobFailed;
 
 /// The reason why [`Mesh::call`](crate::Mesh::call) has no reply.

@@ -13,7 +13,7 @@ use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 use meshwork_protocol::store::limits::{STATE_BYTES_MAX, UNREADABLE_STATE_DELAY};
 
 use super::actor::{DurableActor, DurableContext, Handles, decode};
-use super::effects::EFFECTS;
+use crate::handler::effects::EFFECTS;
 use crate::handler::options::JobOptions;
 use crate::handler::{JobContext, arguments, end_of};
 

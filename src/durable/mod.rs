@@ -2,7 +2,6 @@
 
 pub(crate) mod actor;
 pub(crate) mod calls;
-pub(crate) mod effects;
 pub(crate) mod message;
 pub(crate) mod singleton;
 pub(crate) mod turns;

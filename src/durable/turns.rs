@@ -23,7 +23,7 @@ use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, StateKey}
 use tokio::sync::watch;
 
 use super::actor::message_of_timer;
-use super::effects::EFFECTS;
+use crate::handler::effects::EFFECTS;
 use crate::handler::steps::store::{StepStore, ask};
 
 /// How the jobs of a handler share an attempt.

@@ -1,4 +1,4 @@
-//! The effects of the message that the current task handles.
+//! The effects of the durable actor's message that the current task handles.
 
 use std::cell::RefCell;
 
@@ -6,7 +6,7 @@ use meshwork_protocol::durable::Handled;
 
 tokio::task_local! {
     /// The record before a message, and its effects afterwards. This takes them past the middleware.
-    pub(super) static EFFECTS: RefCell<Handled>;
+    pub(crate) static EFFECTS: RefCell<Handled>;
 }
 
 pub(crate) fn is_in_actor() -> bool {

@@ -5,6 +5,7 @@ pub(crate) mod asynchronous;
 pub(crate) mod blocking;
 mod children;
 pub(crate) mod chunk;
+pub(crate) mod effects;
 pub(crate) mod enqueuer;
 mod error;
 pub(crate) mod hook;
@@ -309,7 +310,7 @@ impl JobContext {
     }
 
     fn enqueuer(&self) -> Result<Arc<Enqueuer>, StoreError> {
-        if crate::durable::effects::is_in_actor() {
+        if effects::is_in_actor() {
             let remedy = "an actor's jobs must commit with its state; use DurableContext::send";
             return Err(StoreError::Unusable(remedy.into()));
         }

@@ -243,7 +243,7 @@ impl Operation for Insert {
     }
 }
 
-macro_rules! posts {
+macro_rules! posted {
     ($($request:ident),*) => {
         $(impl Operation for $request {
             fn enter(queues: &RequestQueues, asked: Pending<Self>) {
@@ -254,7 +254,7 @@ macro_rules! posts {
     };
 }
 
-posts!(SaveStep, PostSignal, ReadTurn, CommitTurn);
+posted!(SaveStep, PostSignal, ReadTurn, CommitTurn);
 
 macro_rules! tasks {
     ($($role:ident, $precedence:ident: $($request:ident),*;)*) => {
