@@ -67,7 +67,7 @@ async fn run(mesh: &Mesh, jobs: &[Enqueue<Word>]) -> String {
 #[actix::test]
 async fn one_bad_job_fails_alone() {
     let (mesh, log) =
-        start(JobOptions::new().chunk(3, HOUR).timeout(Duration::from_millis(200))).await;
+        start(JobOptions::new().chunk(3, HOUR / 60).timeout(Duration::from_millis(200))).await;
     for fault in ["own", "all", "panic", "hang", "skip"] {
         assert_eq!(run(&mesh, &["a", fault, "b"].map(word)).await, "a-b");
         let calls = [&*format!("a {fault} b"), "a", fault, "b"];
@@ -80,7 +80,7 @@ async fn one_bad_job_fails_alone() {
 
 #[actix::test]
 async fn a_filling_chunk_holds_no_slot_has_one_tenant_and_loses_only_cancelled_jobs() {
-    let (mesh, log) = start(JobOptions::new().chunk(3, HOUR)).await;
+    let (mesh, log) = start(JobOptions::new().chunk(3, HOUR / 60)).await;
     let early = mesh.enqueue(word("early")).await.unwrap();
     let late = mesh.enqueue(word("cancel")).await.unwrap();
     mesh.enqueue(word("other").tenant("acme")).await.unwrap();

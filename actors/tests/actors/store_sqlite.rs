@@ -163,7 +163,7 @@ fn a_database_of_a_newer_version_is_refused_and_kept() {
     assert_eq!(
         error.to_string(),
         format!(
-            "{} has schema version 9, but this meshwork supports only up to 7; \
+            "{} has schema version 9, but this meshwork supports only up to 8; \
              use the newer meshwork that wrote it",
             path.display()
         )

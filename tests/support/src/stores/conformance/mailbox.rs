@@ -117,13 +117,13 @@ pub(super) async fn signals_are_refused_by_unknown_full_and_finished_jobs(t: Sub
     assert_eq!(send(&t, "a", 0).await, Posted::Unknown);
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![unclaimed(unique(1, "k"), "a")]).await;
-    let by_key = async |tenant: &str| {
+    let by_key = async |tenant: &str, n| {
         let (tenant, unique) = (Tenant::new(tenant).unwrap(), "k".into());
         let to = Receiver::Holder { handler: handler("digest"), tenant, unique };
-        ask(&t.store, PostSignal { to, ..signal(9, "a", 0) }).await.unwrap()
+        ask(&t.store, PostSignal { to, ..signal(9, "a", n) }).await.unwrap()
     };
     assert_eq!(
-        (by_key("other").await, by_key("default").await),
+        (by_key("other", 0).await, by_key("default", 0).await),
         (Posted::Unknown, Posted::Stored(id(1)))
     );
     let rest = (1..limits::UNREAD_SIGNALS_MAX as u64).map(|n| t.store.call(signal(1, "b", n)));
@@ -135,7 +135,8 @@ pub(super) async fn signals_are_refused_by_unknown_full_and_finished_jobs(t: Sub
     finish(&t.store, vec![succeeded(1, 1)]).await;
     assert_eq!(send(&t, "a", 1).await, Posted::Finished(id(1)));
     assert_eq!(send(&t, "a", 0).await, Posted::Stored(id(1)), "a repeat still succeeds");
-    assert_eq!(by_key("default").await, Posted::Unknown);
+    assert_eq!(by_key("default", 0).await, Posted::Stored(id(1)));
+    assert_eq!(by_key("default", 1).await, Posted::Unknown);
     assert_eq!(pending(&t).await.len(), limits::LISTED_MAIL_MAX);
     ask(&t.store, Delete { jobs: vec![id(1)] }).await.unwrap();
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
