@@ -115,6 +115,8 @@ mod job_pages {
     struct Handlers;
     #[doc = include_str!("../docs/jobs/batches.md")]
     struct Batches;
+    #[doc = include_str!("../docs/jobs/flows.md")]
+    struct Flows;
     #[cfg(feature = "postgres")]
     #[doc = include_str!("../docs/jobs/client.md")]
     struct Client;
