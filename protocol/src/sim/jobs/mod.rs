@@ -464,7 +464,7 @@ impl Jobs {
     }
 
     /// Returns the running jobs, and for each whether it leads a turn.
-    pub(super) fn runs(&self) -> impl Iterator<Item = (crate::id::JobId, bool)> {
+    pub(super) fn runs(&self) -> impl Iterator<Item = (JobId, bool)> {
         self.runner.runs.values().map(|run| (run.job.spec.id, run.turn.is_some()))
     }
 
