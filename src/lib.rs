@@ -73,6 +73,7 @@
 //! | `settings` | Settings from a TOML file and from environment variables. |
 //! | `metrics` | Prometheus metrics. |
 //! | `web` | The live dashboard, HTTP health checks, and tenant isolation for actix-web. Enables `metrics`. |
+//! | `logs` | Stores the `tracing` events of failed attempts. |
 //! | `otel` | OpenTelemetry traces. |
 //! | `cli` (default) | The `meshwork` binary. Enables `sqlite`, `postgres`, `settings` and `web`. |
 //!
@@ -170,6 +171,8 @@ mod durable;
 mod follow;
 mod handler;
 mod links;
+#[cfg(feature = "logs")]
+pub mod logs;
 #[cfg(feature = "metrics")]
 pub mod metrics;
 mod node;
@@ -245,6 +248,7 @@ pub use meshwork_protocol::progress::Progress;
 pub use meshwork_protocol::released::{JobRecord, JobSpec, Terms};
 #[cfg(feature = "periodic")]
 pub use meshwork_protocol::schedule::{CatchUp, ScheduleSource};
+pub use meshwork_protocol::store::attempts::AttemptRecord;
 pub use meshwork_protocol::store::debounce::DebounceError;
 pub use meshwork_protocol::store::mesh_limits::{
     InvalidLimit, Limit, LimitScope, LimitStatus, LimitTarget, LimitUse,

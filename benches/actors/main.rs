@@ -69,15 +69,19 @@ async fn rates(cluster: &Cluster, it: &mut Figures) {
     let (node, mut calls) = (&cluster.0[0], Vec::new());
     for key in 0..100 {
         let keyed = Enqueue::new(&NoOp).key(format!("counter/{key}"));
+        let owner = node.call(add(key)).await.expect("a reply");
+        let owner = cluster.0.iter().find(|it| it.id().as_str() == owner).expect("a node");
         calls.push([
             call_ms(node, add(key)).await,
             call_ms(node, Enqueue::new(&NoOp)).await,
             call_ms(node, keyed).await,
+            call_ms(owner, add(key)).await,
         ]);
     }
-    let [call, job, keyed] = [0, 1, 2].map(|nth| median(calls.iter().map(|it| it[nth])));
+    let [call, job, keyed, local] = [0, 1, 2, 3].map(|nth| median(calls.iter().map(|it| it[nth])));
     it.add("call_ms", call);
     it.add("call_over_job", call / job);
+    it.add("call_on_owner_over_job", local / job);
     it.add("call_over_keyed_job", call / keyed);
 
     let single = it

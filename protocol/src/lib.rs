@@ -28,6 +28,7 @@ pub mod durable;
 pub mod ewma;
 pub mod fair;
 pub mod handlers;
+pub mod history;
 pub mod id;
 pub mod job;
 pub mod jobs;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::attempt::timed;
+use meshwork_actors::jobs::attempt_log::{self, AttemptLog};
 use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::jobs::runner::{Attempt, Runner};
 use meshwork_actors::runtime::fair::BlockingPool;
@@ -93,11 +94,16 @@ impl<J: Job, Args: 'static, H: BlockingHandler<J, Args>> Runner for BlockingRunn
         let limit = self.options.limit(&attempt.job.spec);
         let at_most_once = attempt.job.spec.terms.at_most_once;
         let (begins, begun) = oneshot::channel();
+        let log = AttemptLog::current();
         let run = self.threads.pool.run(tenant, weight, move || {
             // The caller may have given up.
             let _ = begins.send(());
-            arguments::<J>(&attempt)
-                .map_or_else(|end| end, |job| end_of::<J>(handler.call(job, &JobContext(attempt))))
+            attempt_log::CURRENT.sync_scope(log, || {
+                arguments::<J>(&attempt).map_or_else(
+                    |end| end,
+                    |job| end_of::<J>(handler.call(job, &JobContext(attempt))),
+                )
+            })
         });
         Box::pin(run_in_thread(begun, at_most_once, limit, run))
     }

@@ -17,7 +17,8 @@ use meshwork_actors::store::sqlite::Durability;
 use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::membership::config::SwimConfig;
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
-use meshwork_protocol::store::retention::Retention;
+use meshwork_protocol::store::retention::{Retention, rules_of};
+use meshwork_protocol::store::retention_rules::RuleScope;
 use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring};
 use meshwork_protocol::wire::version::WireVersion;
 
@@ -830,6 +831,21 @@ impl MeshBuilder {
     /// setting, so use the same value on every node.
     pub fn retention(mut self, retention: Retention) -> Self {
         self.config.retention = retention;
+        self
+    }
+
+    /// Sets all three [retention](Self::retention) periods for the jobs of one handler, in any queue.
+    ///
+    /// They also apply to jobs that have already finished. Set them on every node, even on those without
+    /// the handler, because any node may be the one that deletes jobs.
+    pub fn handler_retention(mut self, handler: &str, retention: Retention) -> Self {
+        self.config.retention_rules.extend(rules_of(RuleScope::Handler, handler, retention));
+        self
+    }
+
+    /// Like [`handler_retention`](Self::handler_retention), for the other jobs of one queue.
+    pub fn queue_retention(mut self, queue: &str, retention: Retention) -> Self {
+        self.config.retention_rules.extend(rules_of(RuleScope::Queue, queue, retention));
         self
     }
 

@@ -22,7 +22,7 @@ use zeroize::Zeroizing;
 
 use crate::node::read_secret;
 use crate::web::audit;
-use crate::web::redaction::{JobPart, REDACTED, Redaction, hide_fields};
+use crate::web::redaction::{JobPart, REDACTED, Redaction, hide_fields, hide_mentions};
 use crate::web::refusal::Refusal;
 use crate::web::user::{Caller, Role, User};
 
@@ -281,7 +281,10 @@ impl Access {
         if names.is_empty() {
             return self;
         }
-        self.redact(move |_, _, value| hide_fields(&names, value))
+        self.redact(move |_, part, value| match part {
+            JobPart::Log => hide_mentions(&names, value),
+            _ => hide_fields(&names, value),
+        })
     }
 
     /// [Redacts](Self::redact) all arguments, results and step results. Each becomes `"[redacted]"`, also

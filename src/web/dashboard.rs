@@ -8,6 +8,7 @@ use actix_web::dev::Payload;
 use actix_web::{FromRequest, HttpRequest};
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::admin::Admin;
+use meshwork_protocol::history::MarkKind;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::{BulkAction, StoreResult};
 use prometheus_client::registry::Registry;
@@ -80,12 +81,16 @@ impl Shared {
         action: BulkAction,
         jobs: Vec<JobId>,
     ) -> StoreResult<Vec<JobId>> {
-        match action {
+        let changed = match action {
             // The demo records these two in its ledger.
             BulkAction::Retry => self.source.retry(jobs).await,
             BulkAction::Cancel => self.source.cancel(jobs).await,
             _ => self.admin().apply(action, jobs).await,
+        }?;
+        if !changed.is_empty() {
+            self.mark(action.mark().into());
         }
+        Ok(changed)
     }
 
     /// Runs a search, which reads a bounded number of jobs, when its turn has come.
@@ -145,6 +150,13 @@ impl Shared {
     /// Makes the next overview show an operator's change.
     pub(super) fn changed(&self) {
         self.source.overviews().invalidate();
+    }
+
+    /// Marks an operator's action on the charts.
+    pub(super) fn mark(&self, action: String) {
+        if let Some(node) = self.source.node() {
+            node.history().mark(MarkKind::Action, action);
+        }
     }
 
     /// Completes once [`Dashboard::close`] has been called.

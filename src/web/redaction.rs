@@ -24,6 +24,8 @@ pub enum JobPart {
     Metadata,
     /// The state of a [durable actor](crate::DurableActor), whose name is given instead of a handler's.
     ActorState,
+    /// The log of a failed attempt: an array of events, each with an object `fields` of strings.
+    Log,
 }
 
 pub(super) type Rule = Box<dyn Fn(&str, JobPart, &mut Value) + Send + Sync>;
@@ -54,7 +56,7 @@ impl Redaction {
         value != original
     }
 
-    /// Hides the end of decoding errors, where serde quotes the value that it rejected.
+    /// Hides the end of decoding errors, where serde quotes the value that it rejected, and a command's stderr.
     pub(super) fn apply_to_errors<'a>(&self, errors: impl IntoIterator<Item = &'a mut String>) {
         for error in errors.into_iter().filter(|_| self.is_active()) {
             if let Some(start) = before_quotes(error) {
@@ -64,7 +66,10 @@ impl Redaction {
     }
 
     /// Redacts a job and its steps in place. Returns whether any data was hidden.
-    pub(super) fn apply_to_job(&self, Inspection { job, steps, .. }: &mut Inspection) -> bool {
+    pub(super) fn apply_to_job(
+        &self,
+        Inspection { job, steps, started_attempts, .. }: &mut Inspection,
+    ) -> bool {
         if !self.is_active() {
             return false;
         }
@@ -77,6 +82,9 @@ impl Redaction {
             .into_iter()
             .chain(job.result.as_mut().map(|result| (JobPart::Result, result)))
             .chain(metadata.as_mut().map(|json| (JobPart::Metadata, json)))
+            .chain(
+                started_attempts.iter_mut().filter_map(|it| Some((JobPart::Log, it.log.as_mut()?))),
+            )
             .chain(steps.map(|result| (JobPart::Step, result)));
         let hidden = parts
             .fold(false, |hidden, (part, json)| self.apply(handler.as_str(), part, json) | hidden);
@@ -93,6 +101,17 @@ impl Redaction {
         let mut preview = preview.into();
         self.apply(handler, JobPart::Arguments, &mut preview);
         Some(preview)
+    }
+}
+
+/// Hides the values in a log that mention one of these lowercase names, as a job's `Debug` output does.
+pub(super) fn hide_mentions(names: &[String], log: &mut Value) {
+    let events = log.as_array_mut().into_iter().flatten();
+    for (field, value) in events.filter_map(|it| it.get_mut("fields")?.as_object_mut()).flatten() {
+        let text = format!("{field} {}", value.as_str().unwrap_or_default()).to_lowercase();
+        if names.iter().any(|name| text.contains(name)) {
+            *value = REDACTED.into();
+        }
     }
 }
 

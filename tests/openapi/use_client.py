@@ -6,7 +6,7 @@ from importlib import import_module
 from pathlib import Path
 
 from generated import AuthenticatedClient
-from generated.models import Bulk, BulkAction, Filter, LimitScope, NewJob, NewLimit, Status
+from generated.models import Bulk, BulkAction, Filter, LimitScope, NewJob, NewLimit, NewSignal, Status
 
 client = AuthenticatedClient(sys.argv[1], Path(sys.argv[2]).read_text().strip())
 modules = {path.stem: ".".join(path.with_suffix("").parts) for path in Path("generated/api").glob("*/[a-z]*.py")}
@@ -53,8 +53,12 @@ for operation in ["run_job_now", "cancel_job", "retry_job", "retry_dependants"]:
     call(operation, later.id)
 assert [row.queue for row in call("list_queues").queues if row.paused_ms] == [queue]
 assert call("get_overview").store.ok
+assert sum(point.succeeded for point in call("get_history").points) == 1
+assert call("send_signal", body=NewSignal(signal="go", job=later.id)).job == later.id
+assert call("get_actor", "account", "ada").actor is None
 assert call("resume_queue", queue).changed
 assert call("get_outcome", dependant.id, wait_s=30).status == Status.SUCCEEDED
+assert "event: outcome" in call("follow_job", dependant.id)
 call("delete_job", dependant.id)
 call("get_job", dependant.id, expect=404)
 

@@ -1,5 +1,6 @@
 //! Pauses queues, sets mesh-wide limits and drains nodes.
 
+use meshwork_protocol::history::{Mark, MarkKind, Rollup};
 use meshwork_protocol::id::{NameError, NodeId, QueueName};
 use meshwork_protocol::store::mesh_limits::{InvalidLimit, Limit, LimitTarget};
 use meshwork_protocol::store::{
@@ -7,6 +8,7 @@ use meshwork_protocol::store::{
 };
 
 use super::Admin;
+use crate::store::rollups::{self, Writer};
 
 /// An error returned when a queue is paused or resumed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,6 +73,17 @@ impl Admin<'_> {
             self.wake();
         }
         Ok(has_changed)
+    }
+
+    /// Marks an action on the charts if it `has_changed` anything. The action is done, so errors are ignored.
+    pub async fn mark(self, has_changed: bool, text: impl Into<String>) {
+        if has_changed && let Ok(at_ms) = rollups::now_ms(self.store).await {
+            let (mut writer, mut addition) = (Writer::default(), Rollup::default());
+            addition.at_ms = at_ms;
+            addition.mark(Mark { at_ms, kind: MarkKind::Action, text: text.into() });
+            writer.add(addition);
+            writer.flush(self.store, at_ms).await.unwrap_or_default();
+        }
     }
 
     /// Asks a node to shut down gracefully. Returns `false` if no running node has that name.

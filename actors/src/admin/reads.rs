@@ -7,6 +7,7 @@ use meshwork_protocol::id::{JobId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::limits::KEY_BYTES_MAX;
 use meshwork_protocol::options::EnqueueOptions;
+use meshwork_protocol::store::attempts::{AttemptRecord, ReadAttempts};
 use meshwork_protocol::store::limits::{LISTED_PREREQUISITES_MAX, PREREQUISITES_PAGE_MAX};
 use meshwork_protocol::store::mailbox::{MailRecord, ReadMailbox};
 use meshwork_protocol::store::mesh_limits::LimitStatus;
@@ -38,6 +39,8 @@ pub struct Inspection {
     /// The first of the job's signals, children and compensations.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mailbox: Vec<MailRecord>,
+    /// The last failed attempts, and the current or final one.
+    pub started_attempts: Vec<AttemptRecord>,
 }
 
 /// A job in a listing.
@@ -105,7 +108,18 @@ impl Admin<'_> {
             self.waits(&[(&job.summary, job.options.queue.as_ref())]).await?.remove(&id);
         let (waits_for, steps) = (waits_for.unwrap_or_default(), self.steps(id).await?);
         let mailbox = self.store.call(ReadMailbox { job: id }).await?;
-        Ok(Some(Inspection { job, waits_for, steps, mailbox }))
+        Ok(Some(Inspection {
+            job,
+            waits_for,
+            steps,
+            mailbox,
+            started_attempts: self.attempts(id).await?,
+        }))
+    }
+
+    /// Reads the last failed attempts of a job, and its current or final one.
+    pub async fn attempts(self, job: JobId) -> StoreResult<Vec<AttemptRecord>> {
+        self.store.call(ReadAttempts { job }).await
     }
 
     /// Adds to one page of jobs their options and what they wait for.

@@ -1,6 +1,7 @@
 //! The actors that accept, queue, steal and run jobs.
 
 pub mod attempt;
+pub mod attempt_log;
 mod callers;
 pub mod deque_owner;
 pub mod detached;

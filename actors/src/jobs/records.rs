@@ -7,6 +7,7 @@ use meshwork_protocol::id::{NodeId, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec, Recorded};
 use meshwork_protocol::jobs::deque::{DequeCounters, Plan, ServiceChange};
 use meshwork_protocol::jobs::quarantine::QuarantineChange;
+use meshwork_protocol::queue::queue_name;
 use meshwork_protocol::store::Inserted;
 
 use crate::jobs::enqueue::UntypedEnqueue;
@@ -80,6 +81,8 @@ pub(super) fn stolen(
 pub(super) fn started(metrics: &Metrics, attempt: &Attempt) {
     let (spec, waited) = (&attempt.job.spec, attempt.waited);
     metrics.jobs_started.increment();
+    let queue = queue_name(spec.terms.queue.as_ref());
+    metrics.history().update(spec.handler.as_str(), queue, |it| it.waits.observe(waited));
     metrics.jobs().tenants.row(spec.tenant.as_str()).waits.observe(waited);
     if let trace @ Some(_) = spec.terms.trace.as_ref() {
         traces::begin("wait", trace, waited, &[("job", &spec.id), ("node", &attempt.node)]);
@@ -103,6 +106,12 @@ pub(super) fn ended(
         None => metrics.jobs_retried.add(usize::from(error.is_some())),
     }
     let queue = job.terms.queue.as_ref();
+    if has_failed || matches!(recorded, Some(Recorded::Succeeded(_))) {
+        metrics.history().update(job.handler.as_str(), queue_name(queue), |it| {
+            it.runs.observe(ran);
+            it.failed += u64::from(has_failed);
+        });
+    }
     if matches!(recorded, Some(Recorded::Succeeded(_))) {
         metrics.attempts().succeeded(queue);
     } else if has_failed {

@@ -23,6 +23,7 @@ use meshwork_protocol::trace::TraceContext;
 use tracing::Instrument;
 
 use crate::jobs::attempt::{Leased, Polling, attempted};
+use crate::jobs::attempt_log::{self, AttemptLog};
 use crate::jobs::hooks::{AttemptResult, Hooked, Hooks};
 use crate::jobs::messages::{Answered, Begin, NewHandler};
 use crate::jobs::runner::Handlers;
@@ -150,11 +151,15 @@ impl TenantShard {
                 return;
             }
             let hooked = hooks.map(|(hooks, attempt)| Hooked::begin(hooks, attempt));
-            let end = leased.await;
+            let log = AttemptLog::if_enabled();
+            let end = attempt_log::CURRENT.scope(log.clone(), leased).await;
             let result = AttemptResult::of(end.as_ref());
             of_attempt.record("outcome", result.name());
             if let Some(error) = result.error() {
                 traces::fail(&of_attempt, error);
+                if let Some(log) = log.and_then(|it| it.to_json()) {
+                    answers.send(Input::Logged { serial, log });
+                }
             }
             if let Some(hooked) = hooked {
                 hooked.end(result);

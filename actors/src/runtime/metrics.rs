@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use meshwork_protocol::activity::{Activity, GossipActivity, JobActivity};
 use meshwork_protocol::fair::{Ledger, Usage};
+use meshwork_protocol::history::{Figures, Table};
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::report::Attempts;
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,7 @@ macro_rules! counters {
             pub tenants: Arc<Mutex<Ledger<Tenant>>>,
             jobs: Mutex<JobActivity>,
             attempts: Mutex<Attempts>,
+            history: Mutex<Table<Figures>>,
             gossip: Mutex<GossipActivity>,
         }
 
@@ -176,6 +178,11 @@ impl Metrics {
     /// The attempts that have finished since the node's last report.
     pub fn attempts(&self) -> MutexGuard<'_, Attempts> {
         self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the figures that have not been added to the history yet.
+    pub fn history(&self) -> MutexGuard<'_, Table<Figures>> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The tables of the failure detector.

@@ -6,6 +6,7 @@ use actix::prelude::*;
 use futures_util::FutureExt;
 use futures_util::future::Map;
 use meshwork_protocol::store::affinity::{ClaimAndReport, FinishAndClaim, Route};
+use meshwork_protocol::store::attempts::ReadAttempts;
 use meshwork_protocol::store::bulk::{CancelUnstarted, Delete, RunNow};
 use meshwork_protocol::store::census::{
     ClaimCensus, ListLanes, ReadBasis, ReadCensus, SampleArrivals, SampleJobs, ScanJobs,
@@ -16,6 +17,7 @@ use meshwork_protocol::store::nodes::{
     CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
+use meshwork_protocol::store::retention_rules::ListEnded;
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
@@ -147,6 +149,8 @@ store_handle! {
     write_report: WriteReport,
     list_nodes: ListNodes,
     list_crashed: ListCrashed,
+    list_ended: ListEnded,
+    read_attempts: ReadAttempts,
     check_writes: CheckWrites,
     request_drain: RequestDrain,
     claims_of: ClaimsOf,

@@ -56,6 +56,7 @@ use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, R
 use crate::limits::{LAPSE_PAUSE, RECORD_AGAIN, REJECTION_CHARS_MAX, STARTED_AHEAD_WAIT};
 use crate::machine::Machine;
 use crate::peers::Peers;
+use crate::store::attempts::Run;
 use crate::time::{Instant, micros};
 
 /// What an executor is built with.
@@ -87,6 +88,7 @@ struct Held {
     /// The other node that should run the retry of this failed attempt.
     retry_on: Option<NodeId>,
     seat: Option<Seat>,
+    run: Run,
     stage: Stage,
 }
 
@@ -262,6 +264,10 @@ impl Executor {
             is_cancelled: false,
             retry_on: None,
             seat: None,
+            run: Run {
+                ahead_ms: if is_started { Run::millis(waited) } else { 0 },
+                ..Run::default()
+            },
             stage: if is_started {
                 Stage::Ready { since: now }
             } else {
@@ -411,6 +417,10 @@ impl Executor {
 
     fn begin(&mut self, now: Instant, serial: Serial, shard: usize, seat: Option<Seat>) {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
+        if let Stage::Ready { since } = held.stage {
+            held.run.ahead_ms =
+                held.run.ahead_ms.saturating_add(Run::millis(now.saturating_since(since)));
+        }
         let has_slot = seat.is_none_or(|seat| seat.nth + 1 == seat.len);
         (held.stage, held.seat) =
             (Stage::Running { since: now, shard, has_slot, is_disowned: false }, seat);
@@ -455,6 +465,7 @@ impl Executor {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
         let Stage::Running { since, shard, has_slot, is_disowned } = held.stage else { return };
         let ran = now.saturating_since(since);
+        held.run.ran_ms = Run::millis(ran);
         if let Some(AttemptEnd::Renewed(_)) = end {
             Arc::make_mut(&mut held.job).attempt = 1;
         }
@@ -550,6 +561,7 @@ impl Executor {
             let Stage::Recording { disposition, .. } = &held.stage else { continue };
             held.is_handed_over = is_handed_over;
             all.serials.push(serial);
+            all.runs.push(held.run.clone());
             all.ended.push((held.job.claim(), disposition.clone()));
             all.reassigned.extend(held.retry_on.clone().map(|node| (held.job.claim(), node)));
         }
@@ -559,6 +571,7 @@ impl Executor {
     /// Replaces a result or error that the store has rejected. If it also rejects the replacement,
     /// the job is left to the next audits.
     fn record_rejection(&mut self, serial: Serial, reason: &str) {
+        self.jobs.entry(serial).and_modify(|held| held.run.log = None);
         match self.jobs.get_mut(&serial).map(|held| &mut held.stage) {
             Some(Stage::Recording { disposition, is_replaced: is_replaced @ false, .. }) => {
                 *is_replaced = true;
@@ -1021,6 +1034,9 @@ impl Machine for Executor {
                 self.record_again.push_back((now + RECORD_AGAIN, serial));
             }
             Input::StartFailed { serial } => self.start_answered(now, serial, false),
+            Input::Logged { serial, log } => {
+                self.jobs.entry(serial).and_modify(|held| held.run.log = Some(log));
+            }
             Input::Returned { serial, end } => self.left_slot(now, serial, Some(end)),
             Input::LeaseRanOut { serial } => self.left_slot(now, serial, None),
             Input::FinishAnswered { serial, outcome } => self.finish_answered(now, serial, outcome),

@@ -122,12 +122,31 @@ pub struct Attention {
     pub schedule: Option<String>,
     /// The limit concerned.
     pub limit: Option<LimitTarget>,
+    /// When the problem began or was first seen, in milliseconds since the Unix epoch. The mesh looks
+    /// at least once a minute. It is set in every item of an overview.
+    pub since_ms: Option<u64>,
 }
 
 impl Attention {
     pub(super) fn new(kind: AttentionKind, severity: Urgency, message: String) -> Self {
         let (queue, handler, node, schedule, limit) = Default::default();
-        Self { kind, severity, message, queue, handler, node, schedule, limit }
+        Self { kind, severity, message, queue, handler, node, schedule, limit, since_ms: None }
+    }
+
+    /// Identifies the problem from one overview to the next, while its figures change.
+    pub(super) fn subject(&self) -> String {
+        // The store can have an outage and an old snapshot.
+        let severity = (self.kind == AttentionKind::Store).then_some(self.severity);
+        serde_json::json!([
+            self.kind,
+            severity,
+            self.queue,
+            self.handler,
+            self.node,
+            self.schedule,
+            self.limit
+        ])
+        .to_string()
     }
 }
 
@@ -141,7 +160,11 @@ pub(super) fn paused_queue(row: &QueueOverview, now_ms: u64) -> Option<Attention
     let (queue, time, jobs) = (&row.queue, span(for_ms), due_jobs(&row.jobs));
     let message = format!("Queue {queue} has been paused for {time} and has {jobs}.");
     let queue = Some(queue.clone());
-    Some(Attention { queue, ..Attention::new(AttentionKind::PausedQueue, urgency, message) })
+    Some(Attention {
+        queue,
+        since_ms: row.paused_ms,
+        ..Attention::new(AttentionKind::PausedQueue, urgency, message)
+    })
 }
 
 pub(super) fn no_nodes(nodes: &[NodeOverview], totals: &Workload) -> Option<Attention> {
@@ -279,7 +302,8 @@ pub fn missed_schedule(ticks: Ticks, now_ms: u64) -> Option<Attention> {
         let ms = ticks.last_skipped_ms.filter(is_latest)?;
         format!("Schedule {name} skipped a run {} ago, and has not run since.", span(ago(ms)))
     };
-    Some(of_schedule(name, Some(ticks.handler), message))
+    let since_ms = ticks.overdue_ms.or(ticks.last_skipped_ms);
+    Some(Attention { since_ms, ..of_schedule(name, Some(ticks.handler), message) })
 }
 
 /// Reports a schedule whose ticks cannot be computed, so that none of them is ever overdue.

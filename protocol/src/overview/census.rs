@@ -1,7 +1,7 @@
 //! The census that the nodes share, and the rules for who counts and when.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::attention::Attention;
 use super::count::Findings;
 use super::figures::{QueueOverview, Workload};
+use crate::history::{Rollup, Table};
 use crate::id::QueueName;
 use crate::store::census::{CensusRow, ClaimCensus};
 
@@ -66,6 +67,11 @@ pub struct Census {
     pub size_bytes: Option<u64>,
     /// The age of the oldest snapshot.
     pub oldest_snapshot_ms: Option<u64>,
+    /// The due jobs by handler and queue. An older node does not count them.
+    pub due: Option<Table<u64>>,
+    /// When each item of the counter's overview was first seen. Each census hands these on to the next.
+    #[serde(default)]
+    pub onsets: BTreeMap<String, u64>,
 }
 
 /// Orders queues by their interest to an operator, the most interesting first.
@@ -112,7 +118,19 @@ impl Census {
             attention,
             size_bytes: findings.size_bytes,
             oldest_snapshot_ms: findings.oldest_snapshot_ms,
+            due: Some(findings.due),
+            onsets: BTreeMap::new(),
         }
+    }
+
+    /// Returns the backlog as an addition to the history.
+    pub(super) fn backlog(&self, now_ms: u64) -> Option<Rollup> {
+        let mut rollup = Rollup::default();
+        (rollup.at_ms, rollup.is_counted) = (now_ms, true);
+        for (handler, queue, jobs) in self.due.as_ref()?.iter() {
+            rollup.queues.update(handler, queue, |it| it.due += jobs);
+        }
+        Some(rollup)
     }
 
     /// Returns `true` if the census is too old to show without first trying for a newer one.

@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::attention::{self, Attention, ITEMS_MAX};
 use super::census::{Census, ForcedCounts};
 use super::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
+use crate::history::Rollup;
 use crate::id::{Generation, NodeId, QueueName};
 use crate::member::MemberState;
 use crate::store::nodes::{CRASH_LISTED_MS, NodeState, NodeStatus};
@@ -56,6 +57,10 @@ pub struct Overview {
     #[doc(hidden)]
     #[serde(skip)]
     pub labels: Vec<QueueName>,
+    /// The due jobs, if the count is current.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub backlog: Option<Arc<Rollup>>,
 }
 
 impl Overview {
@@ -97,6 +102,8 @@ pub struct Facts {
     pub error: Option<String>,
     /// The members that gossip has declared dead, with the time at which this was first noticed.
     pub dead: BTreeMap<NodeId, u64>,
+    /// The [`onsets`] of the previous overview.
+    pub onsets: BTreeMap<String, u64>,
 }
 
 impl Facts {
@@ -206,6 +213,12 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
     items.sort_by_key(|item| (item.severity, item.kind));
     let mut listed = BTreeMap::new();
     items.retain(|item| *listed.entry(item.kind).and_modify(|n| *n += 1).or_insert(1) <= ITEMS_MAX);
+    for item in &mut items {
+        let subject = item.subject();
+        let seen =
+            [&census.onsets, &facts.onsets].into_iter().filter_map(|it| it.get(&subject).copied());
+        item.since_ms.get_or_insert(seen.fold(facts.now_ms, u64::min));
+    }
 
     Overview {
         now_ms: facts.now_ms,
@@ -218,5 +231,11 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
         nodes,
         store,
         labels: census.labels.clone(),
+        backlog: census.backlog(facts.now_ms).filter(|_| facts.error.is_none()).map(Arc::new),
     }
+}
+
+/// Returns when each item of `overview` began, by its subject.
+pub fn onsets(overview: &Overview) -> BTreeMap<String, u64> {
+    overview.attention.iter().filter_map(|item| Some((item.subject(), item.since_ms?))).collect()
 }

@@ -14,6 +14,7 @@ use super::holds::Holds;
 use super::sample::{Cells, RATE_WINDOW_MS, cells};
 use super::sum::{Evidence, Sum};
 use crate::handlers::HandlerSet;
+use crate::history::Table;
 use crate::id::QueueName;
 use crate::store::JobStatus;
 use crate::store::census::{Basis, LANES_MAX, Lane, Part, ScanJobs, Tally};
@@ -61,6 +62,8 @@ pub struct Findings {
     pub queues: Vec<QueueOverview>,
     /// The sum of all queues.
     pub totals: Workload,
+    /// The due jobs by handler and queue.
+    pub due: Table<u64>,
     /// The jobs that no node can run, and the limits that hold jobs back.
     pub attention: Vec<Attention>,
     /// The size of the store.
@@ -302,10 +305,23 @@ impl Count {
             counted_ms: self.basis.now_ms,
             queues: queues.into_values().collect(),
             totals,
+            due: self.due_by_handler(),
             attention: holds.attention(),
             size_bytes: self.basis.size_bytes,
             oldest_snapshot_ms: self.basis.oldest_snapshot_ms,
             cost_max: Duration::from_micros(4 * self.rows as u64 + 100 * self.lookups as u64),
         }
+    }
+
+    fn due_by_handler(&self) -> Table<u64> {
+        let (mut sums, mut table) = (BTreeMap::<_, Sum>::new(), Table::default());
+        for (evidence, it) in self.evidence().filter(|(_, it)| it.status == JobStatus::Due) {
+            let handler = it.handler.as_ref().map_or(crate::activity::OTHER, |name| name.as_str());
+            sums.entry((handler, it.queue.as_str())).or_default().add(evidence, it.jobs);
+        }
+        for ((handler, queue), sum) in sums {
+            table.update(handler, queue, |jobs| *jobs += sum.jobs());
+        }
+        table
     }
 }

@@ -25,6 +25,16 @@ pub enum BulkAction {
 }
 
 impl BulkAction {
+    /// Describes the action for a mark in the history.
+    pub const fn mark(self) -> &'static str {
+        match self {
+            Self::Retry => "jobs were retried",
+            Self::Cancel => "jobs were cancelled",
+            Self::RunNow => "jobs were made due",
+            Self::Delete => "jobs were deleted",
+        }
+    }
+
     /// Returns `true` if the action can change jobs with `status`.
     pub const fn applies_to(self, status: JobStatus) -> bool {
         match self {

@@ -56,6 +56,18 @@ impl StoreTime {
         before_step.into_iter().chain(after_step).filter(|times| !times.is_empty())
     }
 
+    /// Like [`ended_ago`](Self::ended_ago), but from `from_ms` on, unless that is in the future.
+    pub fn ended_from(
+        self,
+        from_ms: u64,
+        age: Duration,
+    ) -> impl Iterator<Item = RangeInclusive<u64>> {
+        let from_ms = if from_ms > self.unix_ms { 0 } else { from_ms };
+        self.ended_ago(age)
+            .map(move |ms| from_ms.max(*ms.start())..=*ms.end())
+            .filter(|ms| !ms.is_empty())
+    }
+
     /// When a job is due again whose node's lease has run out.
     pub fn after_lapse(self) -> DueTime {
         self.after(micros(LAPSE_PAUSE) / 1_000)

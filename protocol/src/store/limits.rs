@@ -220,6 +220,15 @@ pub const PRUNE_PAUSE_MIN: Duration = Duration::from_millis(10);
 /// store.
 pub const RETENTION_MIN: Duration = Duration::from_secs(60);
 
+/// The maximum number of retention rules. Each job of a sweep is compared with all of them.
+pub const RETENTION_RULES_MAX: usize = 768;
+
+/// The number of jobs that one step of a sweep reads. Reading is much cheaper than deleting.
+pub const SWEEP_MAX: usize = 4 * PRUNE_MAX;
+
+/// The maximum size of the log that is stored with a failed attempt, which is twice that of its error.
+pub const ATTEMPT_LOG_BYTES_MAX: usize = 8 << 10;
+
 /// The largest integer that every database backend can store.
 pub const NUMBER_MAX: u64 = i64::MAX as u64;
 

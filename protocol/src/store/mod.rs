@@ -13,6 +13,7 @@
 //! to repeat one after a lost response.
 
 pub mod affinity;
+pub mod attempts;
 pub mod batch;
 pub mod bulk;
 pub mod census;
@@ -33,6 +34,7 @@ pub mod queues;
 pub mod replay;
 pub mod requests;
 pub mod retention;
+pub mod retention_rules;
 pub mod rules;
 pub mod schedules;
 pub mod search;

@@ -197,12 +197,14 @@ pub struct Finish {
     pub ended: Vec<Ended>,
     /// New affinities for some of these jobs, so that another node runs their retry.
     pub reassigned: Vec<(Claim, NodeId)>,
+    /// What the node has observed of each end, in their order. It is empty if nothing is known.
+    pub runs: Vec<super::attempts::Run>,
 }
 
 impl Finish {
     /// Creates a request that changes no affinity.
     pub fn new(ended: Vec<Ended>) -> Self {
-        Self { ended, reassigned: Vec::new() }
+        Self { ended, reassigned: Vec::new(), runs: Vec::new() }
     }
 }
 

@@ -3,10 +3,13 @@
 //! One node prunes for the whole mesh: the owner of [`PRUNE_KEY`] on the hash ring. During a
 //! membership change two nodes may both prune, which is redundant but harmless.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::limits::{PRUNE_EVERY, PRUNE_MAX, PRUNE_PAUSE_MIN};
+use super::limits::{PRUNE_EVERY, PRUNE_MAX, PRUNE_PAUSE_MIN, RETENTION_MIN, SWEEP_MAX};
 use super::operator::Prune;
+use super::retention_rules::{EndedJob, ListEnded, RetentionRule, RuleScope};
+use crate::id::JobId;
 use crate::job::JobState;
 use crate::time::Instant;
 
@@ -67,6 +70,16 @@ impl Retention {
         Self { succeeded: age.into(), ..self }
     }
 
+    /// Deletes a succeeded job as soon as its outcome has been delivered.
+    ///
+    /// The store does not know who awaits a job, so callers get one minute to read the outcome. A parent
+    /// keeps a copy, and the job stays while a dependant needs it. Afterwards its id no longer prevents a
+    /// duplicate.
+    #[must_use]
+    pub fn until_delivered(self) -> Self {
+        self.succeeded(RETENTION_MIN)
+    }
+
     /// Sets how long cancelled jobs are kept. Must be at least 1 minute, or `None` to keep them
     /// indefinitely. Defaults to 7 days.
     #[must_use]
@@ -83,13 +96,21 @@ impl Retention {
 
     /// Iterates over the states whose jobs are eventually deleted, each with its retention period.
     pub fn ages(&self) -> impl Iterator<Item = (JobState, Duration)> + use<> {
-        let ages = [
+        self.by_state().into_iter().filter_map(|(state, age)| Some((state, age?)))
+    }
+
+    fn by_state(&self) -> [(JobState, Option<Duration>); 3] {
+        [
             (JobState::Succeeded, self.succeeded),
             (JobState::Cancelled, self.cancelled),
             (JobState::Dead, self.dead),
-        ];
-        ages.into_iter().filter_map(|(state, age)| Some((state, age?)))
+        ]
     }
+}
+
+/// Returns the rules that give one handler or queue these periods.
+pub fn rules_of(scope: RuleScope, name: &str, retention: Retention) -> [RetentionRule; 3] {
+    retention.by_state().map(|(state, age)| RetentionRule { state, scope, name: name.into(), age })
 }
 
 /// Schedules the steps in which old jobs are deleted.
@@ -101,6 +122,8 @@ pub struct Pruner {
     /// Sorted by `next_step`.
     states: Vec<StateProgress>,
     paused_until: Instant,
+    /// In the order of rising precedence.
+    rules: Vec<RetentionRule>,
 }
 
 #[derive(Clone, Debug)]
@@ -109,14 +132,77 @@ struct StateProgress {
     next_step: Instant,
     /// When the current or next round is due. A round ends once no old job is left.
     round: Instant,
+    /// Set if some jobs of this state and age have to be kept.
+    sweep: Option<Sweep>,
+}
+
+#[derive(Clone, Debug)]
+struct Sweep {
+    /// Whether the period of the jobs without a rule is over at this age.
+    deletes_others: bool,
+    from_ms: u64,
+    /// When the cursor returns to the oldest job, for those that were locked or still needed.
+    rewinds: Instant,
 }
 
 impl Pruner {
     /// Creates a pruner whose first step is due at `start`.
-    pub fn new(retention: Retention, start: Instant) -> Self {
-        let steps = retention.ages().map(|(state, age)| Prune { state, age, max: PRUNE_MAX });
-        let states = steps.map(|step| StateProgress { step, next_step: start, round: start });
-        Self { states: states.collect(), paused_until: start }
+    pub fn new(retention: Retention, mut rules: Vec<RetentionRule>, start: Instant) -> Self {
+        rules.sort_by_key(|rule| rule.scope);
+        let mut states = Vec::new();
+        for (state, default) in retention.by_state() {
+            let ages = rules.iter().filter(|rule| rule.state == state).map(|rule| rule.age);
+            let ages: BTreeSet<_> = ages.chain([default]).collect();
+            states.extend(ages.iter().flatten().map(|&age| {
+                let is_over = |period: &Option<Duration>| period.is_some_and(|it| it <= age);
+                let sweep =
+                    Sweep { deletes_others: is_over(&default), from_ms: 0, rewinds: start + DAY };
+                let (step, sweep) = (
+                    Prune { state, age, max: PRUNE_MAX },
+                    (!ages.iter().all(is_over)).then_some(sweep),
+                );
+                StateProgress { step, next_step: start, round: start, sweep }
+            }));
+        }
+        Self { states, paused_until: start, rules }
+    }
+
+    /// Returns the request that replaces the next step if that must not delete every job.
+    ///
+    /// Delete the [`expired`](Self::expired) jobs of its response, and then call [`swept`](Self::swept).
+    pub fn sweep(&self) -> Option<ListEnded> {
+        let StateProgress { step: Prune { state, age, .. }, sweep, .. } = self.states.first()?;
+        Some(ListEnded {
+            state: *state,
+            age: *age,
+            from_ms: sweep.as_ref()?.from_ms,
+            max: SWEEP_MAX,
+        })
+    }
+
+    /// Selects the listed jobs whose own period is over.
+    pub fn expired(&self, listed: &[EndedJob]) -> Vec<JobId> {
+        let Some(StateProgress { step, sweep: Some(sweep), .. }) = self.states.first() else {
+            return Vec::new();
+        };
+        let is_expired = |job: &&EndedJob| {
+            let rule =
+                self.rules.iter().rfind(|rule| rule.state == step.state && rule.matches(job));
+            rule.map_or(sweep.deletes_others, |rule| rule.age.is_some_and(|age| age <= step.age))
+        };
+        listed.iter().filter(is_expired).map(|job| job.id).collect()
+    }
+
+    /// Moves the sweep past the listed jobs.
+    pub fn swept(&mut self, listed: &[EndedJob], took: Duration, now: Instant) {
+        let has_more = listed.len() >= SWEEP_MAX;
+        if let Some(sweep) = self.states.first_mut().and_then(|it| it.sweep.as_mut()) {
+            sweep.from_ms = listed.last().map_or(sweep.from_ms, |last| last.finished_ms + 1);
+            if !has_more && sweep.rewinds <= now {
+                (sweep.from_ms, sweep.rewinds) = (0, now + DAY);
+            }
+        }
+        self.removed(if has_more { PRUNE_MAX } else { 0 }, took, now);
     }
 
     /// Returns the next request and when to send it, or `None` if all jobs are kept.
@@ -156,8 +242,8 @@ impl Pruner {
 
     /// Returns how long the old jobs in `state` have been due for deletion without all being deleted.
     pub fn lag(&self, state: JobState, now: Instant) -> Duration {
-        let progress = self.states.iter().find(|it| it.step.state == state);
-        progress.map_or(Duration::ZERO, |it| now.saturating_since(it.round))
+        let progress = self.states.iter().filter(|it| it.step.state == state);
+        progress.map(|it| now.saturating_since(it.round)).max().unwrap_or_default()
     }
 
     /// Returns the pause after a step of pruning or [shrinking](super::Shrink) that took this long.
@@ -176,7 +262,7 @@ mod tests {
     fn states_take_turns_until_nothing_old_is_left() {
         let ms = Duration::from_millis;
         let mut pruner =
-            Pruner::new(Retention::new().succeeded(DAY).cancelled(None), Instant::ZERO);
+            Pruner::new(Retention::new().succeeded(DAY).cancelled(None), Vec::new(), Instant::ZERO);
         let (succeeded, dead) = ((JobState::Succeeded, DAY), (JobState::Dead, 30 * DAY));
         for ((state, age), at_ms, jobs, took_ms) in [
             (succeeded, 0, PRUNE_MAX, 30),
@@ -198,7 +284,7 @@ mod tests {
         let (took, hour) = (Duration::from_secs(1), Duration::from_secs(3_600));
         let end = Instant::ZERO + hour;
         for (stuck, fails) in STATES.into_iter().flat_map(|it| [(it, false), (it, true)]) {
-            let mut pruner = Pruner::new(Retention::new(), Instant::ZERO);
+            let mut pruner = Pruner::new(Retention::new(), Vec::new(), Instant::ZERO);
             while let Some((step, at)) = pruner.step().filter(|(_, at)| *at < end) {
                 match (step.state == stuck, fails) {
                     (true, true) => pruner.failed(at + took),
@@ -217,8 +303,42 @@ mod tests {
     }
 
     #[test]
+    fn each_job_is_deleted_at_the_age_of_its_handler_or_else_its_queue() {
+        let ages = [Some(DAY), Some(2 * DAY), Some(3 * DAY), None];
+        for nth in 0..64 {
+            let [handler, queue, default] = [1, 4, 16].map(|place| ages[nth / place % 4]);
+            let only = |age| Retention::indefinite().dead(age);
+            let rules = [
+                rules_of(RuleScope::Handler, "h", only(handler)),
+                rules_of(RuleScope::Queue, "q", only(queue)),
+            ];
+            for (names, expected) in
+                [(["h", "q"], handler), (["q", "q"], queue), (["q", "h"], default)]
+            {
+                let (handler, queue) = (names[0].parse().unwrap(), names[1].parse().unwrap());
+                let job =
+                    [EndedJob { finished_ms: 7, id: JobId::from_bytes([1; 16]), handler, queue }];
+                let mut pruner = Pruner::new(only(default), rules.concat(), Instant::ZERO);
+                let mut deleted_at = Vec::new();
+                for (now, from_ms) in
+                    [(Instant::ZERO, 0), (Instant::ZERO + DAY, 8), (Instant::ZERO + 2 * DAY, 0)]
+                {
+                    for _ in 0..pruner.states.len() {
+                        assert!(pruner.sweep().is_none_or(|it| it.from_ms == from_ms));
+                        if pruner.sweep().is_none() || !pruner.expired(&job).is_empty() {
+                            deleted_at.push(pruner.step().unwrap().0.age);
+                        }
+                        pruner.swept(&job, Duration::ZERO, now);
+                    }
+                }
+                assert_eq!(deleted_at.into_iter().min(), expected, "{nth} {names:?}");
+            }
+        }
+    }
+
+    #[test]
     fn what_is_kept_indefinitely_has_no_step() {
-        assert_eq!(Pruner::new(Retention::indefinite(), Instant::ZERO).step(), None);
+        assert_eq!(Pruner::new(Retention::indefinite(), Vec::new(), Instant::ZERO).step(), None);
         let ages: Vec<_> = Retention::default().ages().collect();
         let [week, month] = [7 * DAY, 30 * DAY];
         assert_eq!(

@@ -273,6 +273,8 @@ impl JobTable {
             token: FencingToken(if claim { self.token_floor.max(1) } else { 0 }),
             attempts: u32::from(start),
             started: if start { self.starts } else { 0 },
+            started_ms: start.then_some(now.unix_ms),
+            ran_ms: None,
             expires: job.spec.terms.expires.map(|expires| now.expiry(expires)),
             is_behind,
             is_after: false,
@@ -308,24 +310,30 @@ impl JobTable {
         self.rows.get(self.unique.get(&key)?)
     }
 
-    fn finish_one(&mut self, now: StoreTime, ended: &Ended) -> bool {
+    fn finish_one(
+        &mut self,
+        now: StoreTime,
+        ended: &Ended,
+        run: Option<&super::attempts::Run>,
+    ) -> bool {
         let running = |row: &Row| row.state == JobState::Running && row.token == ended.claim.token;
         let finished = self.change_if(&ended.claim.job, running, |row| match &ended.disposition {
             Disposition::Succeeded(result) => {
                 row.state = JobState::Succeeded;
                 row.error = None;
                 row.result = Some(result.clone());
+                (row.started_ms, row.ran_ms) = (row.began_ms(run), run.map(|it| it.ran_ms.into()));
                 row.finished_ms = now.unix_ms;
             }
             Disposition::RetryAfter { delay, error } => {
-                row.fail(now, error);
+                row.fail(now, error, run);
                 row.wait(now, JobState::Failed);
                 row.expires = None;
                 row.is_suspect = false;
                 row.due = now.after(micros(*delay).div_ceil(1_000));
             }
             Disposition::GivenUp { delay, error } => {
-                row.fail(now, error);
+                row.fail(now, error, run);
                 row.wait(now, JobState::Failed);
                 row.expires = None;
                 row.attempts -= 1;
@@ -343,13 +351,13 @@ impl JobTable {
                 row.due = now.after(micros(*delay).div_ceil(1_000));
             }
             Disposition::Dead(error) => {
-                row.fail(now, error);
+                row.fail(now, error, run);
                 row.state = JobState::Dead;
                 row.finished_ms = now.unix_ms;
             }
             Disposition::Interrupted(error) => {
                 row.state = JobState::Dead;
-                row.fail(now, error);
+                row.fail(now, error, run);
                 row.cause = Some(Cause::Interrupted);
                 row.finished_ms = now.unix_ms;
             }
@@ -625,7 +633,7 @@ impl Apply<Start> for JobTable {
                 }
                 let is_in_time = row.expires().is_none_or(|expires| now.until(expires) > 0);
                 if is_in_time {
-                    row.state = JobState::Running;
+                    (row.state, row.started_ms) = (JobState::Running, Some(now.unix_ms));
                     row.attempts += 1;
                     row.started = nth;
                 }
@@ -668,7 +676,12 @@ impl Apply<Finish> for JobTable {
             let runs = |row: &Row| row.state == JobState::Running && row.token == claim.token;
             self.change_if(&claim.job, runs, |row| row.affinity = node.clone());
         }
-        let finished = m.ended.iter().map(|ended| self.finish_one(now, ended)).collect();
+        let finished = m
+            .ended
+            .iter()
+            .enumerate()
+            .map(|(nth, ended)| self.finish_one(now, ended, m.runs.get(nth)))
+            .collect();
         self.settle(now);
         Ok(finished)
     }

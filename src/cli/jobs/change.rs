@@ -34,6 +34,7 @@ pub(super) async fn report(
     done: &[JobId],
     json: bool,
 ) -> Fallible<ExitCode> {
+    admin.mark(!done.is_empty(), action.mark()).await;
     let (is_cancel, mut changed) = (action == BulkAction::Cancel, done.to_vec());
     if is_cancel {
         let failed = |e| format!("{e}; {} jobs were cancelled before this error", done.len());
@@ -88,6 +89,7 @@ pub(crate) fn run_prune(args: &PruneArgs) -> ExitCode {
             return Ok(ExitCode::from(signals::exit_status(signal)));
         }
         has_pruned.set(removed > 0);
+        admin.mark(removed > 0, "old jobs were pruned").await;
         Ok(ExitCode::SUCCESS)
     });
     if has_pruned.get()

@@ -165,6 +165,7 @@ fn change(target: &LimitTarget, limit: Option<Limit>, args: &StoreArgs) -> ExitC
     }
     database::ask(args.db.as_ref(), async |admin| {
         let has_changed = admin.set_limit(target.clone(), limit).await?;
+        admin.mark(has_changed, format!("the limit of {target} was changed")).await;
         if limit.is_none() && !has_changed {
             return Err(
                 format!("there is no limit of {target}; `meshwork limits` lists them").into()

@@ -78,6 +78,7 @@ pub(crate) fn run_drain(args: &DrainArgs) -> ExitCode {
         if !admin.drain(node).await? {
             return Err(unknown().into());
         }
+        admin.mark(true, format!("node {node} was asked to drain")).await;
         let say = |text: &str| {
             if !args.store.json {
                 output::out(text);

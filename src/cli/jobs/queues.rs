@@ -74,11 +74,13 @@ pub(crate) fn run_resume(args: &ResumeArgs) -> ExitCode {
 fn set_paused(queue: &QueueName, is_paused: bool, args: &StoreArgs) -> ExitCode {
     database::ask(args.db.as_ref(), async |admin| {
         let (has_changed, is_unknown) = admin.set_paused_checked(queue.clone(), is_paused).await?;
+        let state = if is_paused { "paused" } else { "resumed" };
+        admin.mark(has_changed, format!("queue {queue} is {state}")).await;
         output::out(&if args.json {
             json!({ "queue": queue, "paused": is_paused, "changed": has_changed }).to_string()
         } else {
             let note = if has_changed { "" } else { " (no change)" };
-            format!("{queue} is {}{note}", if is_paused { "paused" } else { "resumed" })
+            format!("{queue} is {state}{note}")
         });
         if is_unknown {
             output::err(&format!(

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use meshwork::AttemptRecord;
 use meshwork::{JobId, JobState, QueueName, Recorded, TraceContext};
 use meshwork_actors::admin::{Inspection, Listed};
 use meshwork_protocol::options::OPTIONS;
@@ -141,7 +142,7 @@ fn then(Listed { summary: job, waits_for, .. }: &Listed, now_ms: u64) -> String 
 
 /// All of a job, a line each; then the first jobs that it waits for, or has.
 pub(super) fn record(
-    Inspection { job, waits_for, steps, mailbox }: &Inspection,
+    Inspection { job, waits_for, steps, mailbox, started_attempts }: &Inspection,
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
 ) -> String {
@@ -205,6 +206,10 @@ pub(super) fn record(
         ));
     }
     text.extend(mailbox.iter().map(mail));
+    if !started_attempts.is_empty() {
+        text.push_str("\nmost recent starts\n");
+    }
+    text.extend(started_attempts.iter().map(attempt));
     if !job.errors.is_empty() {
         text.push_str("\nmost recent failed attempts\n");
     }
@@ -215,6 +220,27 @@ pub(super) fn record(
             // Further lines are indented, so that none can pass for another attempt.
             clean(error).replace('\n', "\n    ")
         ));
+    }
+    text
+}
+
+fn attempt(it: &AttemptRecord) -> String {
+    let began = it.started_ms.map_or_else(|| "(not recorded)".into(), time);
+    let ran = it.duration_ms.map(|ms| format!(" after {:?}", Duration::from_millis(ms)));
+    let mut text = format!(
+        "  {began} #{} on {}, {}{}\n",
+        it.attempt,
+        it.node,
+        it.outcome,
+        ran.unwrap_or_default()
+    );
+    let events = it.log.as_deref().and_then(|log| serde_json::from_str::<Vec<Value>>(log).ok());
+    for event in events.unwrap_or_default() {
+        text.push_str(&clean(&format!(
+            "    {} {}\n",
+            event["level"].as_str().unwrap_or_default(),
+            event["fields"]
+        )));
     }
     text
 }

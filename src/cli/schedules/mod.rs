@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use meshwork::ScheduleChangeError;
 use meshwork::commands::{ScheduleAdmin, Template, Triggered};
+use meshwork_actors::admin::Admin;
 use serde_json::json;
 
 use self::args::{Change, Named, SchedulesArgs};
@@ -57,6 +58,7 @@ async fn apply(admin: ScheduleAdmin<'_>, change: &Change, json: bool) -> Fallibl
         }
         Change::Trigger(Named { name }) => return trigger(admin, name, json).await,
     };
+    Admin::new(admin.0, None).mark(has_changed, format!("schedule {name} is {state}")).await;
     output::out(&if json {
         json!({ "name": name, "changed": has_changed }).to_string()
     } else {
@@ -67,6 +69,7 @@ async fn apply(admin: ScheduleAdmin<'_>, change: &Change, json: bool) -> Fallibl
 
 async fn trigger(admin: ScheduleAdmin<'_>, name: &str, json: bool) -> Fallible<()> {
     let triggered = admin.trigger(name, async {}).await?;
+    Admin::new(admin.0, None).mark(true, format!("schedule {name} was triggered")).await;
     let id = triggered.job();
     let outcome = triggered.outcome();
     output::out(&if json {

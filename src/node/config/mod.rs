@@ -7,6 +7,7 @@
 pub(super) mod check;
 pub(super) mod keys;
 mod queues;
+mod retention;
 #[cfg(all(feature = "periodic", feature = "settings"))]
 pub(super) mod schedules;
 pub(super) mod settings;
@@ -26,6 +27,7 @@ use meshwork_protocol::jobs::lease::LeaseConfig;
 use meshwork_protocol::limits::{PASS_NO_WORKER_AFTER, PASS_ORPHANS_AFTER};
 use meshwork_protocol::membership::config::SwimConfig;
 use meshwork_protocol::store::retention::Retention;
+use meshwork_protocol::store::retention_rules::RetentionRule;
 use meshwork_protocol::tags::{Tags, TagsError};
 use meshwork_protocol::transport::keyring::{Encryption, Key, KeyringError};
 use meshwork_protocol::wire::version::WireVersion;
@@ -70,6 +72,7 @@ pub(crate) struct Config {
     pub(crate) cancel_grace: Duration,
     pub(crate) drain_limit: Duration,
     pub(crate) retention: Retention,
+    pub(crate) retention_rules: Vec<RetentionRule>,
     pub(crate) of_passes: PassSettings,
     pub(crate) swim: SwimConfig,
     /// By name, checked with the rest.
@@ -127,6 +130,7 @@ impl Config {
             cancel_grace: Duration::from_secs(5),
             drain_limit: Duration::from_secs(30),
             retention: Retention::default(),
+            retention_rules: Vec::new(),
             of_passes: PassSettings {
                 no_worker_after: PASS_NO_WORKER_AFTER,
                 orphans_after: PASS_ORPHANS_AFTER,

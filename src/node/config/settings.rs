@@ -17,10 +17,13 @@ use meshwork_protocol::limits::{
     STEAL_RATE_MAX, TAGS_BYTES_MAX, TENANT_WEIGHT_MAX, VIRTUAL_NODES_MAX,
 };
 use meshwork_protocol::store::limits::RETENTION_MIN;
+#[cfg(feature = "settings")]
+use meshwork_protocol::store::retention_rules::RetentionRule;
 use meshwork_protocol::transport::keyring::{Encryption, Key};
 #[cfg(feature = "settings")]
 use meshwork_protocol::{fair::Limits, id::NodeId};
 
+use crate::node::config::retention;
 use crate::node::config::store::Store;
 use crate::node::config::{Config, ConfigError};
 #[cfg(feature = "settings")]
@@ -64,6 +67,7 @@ enum Field {
     Tags(fn(&mut Config) -> &mut Vec<(String, String)>),
     Queues(fn(&mut Config) -> &mut Vec<String>),
     QueueSlots(fn(&mut Config) -> &mut Vec<(String, usize)>),
+    RetentionRules,
     Store(fn(&mut Config) -> &mut Store),
     #[cfg(feature = "sqlite")]
     Durability(fn(&mut Config) -> &mut Durability),
@@ -144,6 +148,9 @@ impl Setting {
                 format!("key=value pairs such as zone=eu, up to {TAGS_BYTES_MAX} bytes in total")
             }
             Field::Queues(_) => format!("a list of up to {NODE_QUEUES_MAX} queue names"),
+            Field::RetentionRules => {
+                "rules such as succeeded:handler:ping=1h or dead:queue:mail=none".into()
+            }
             Field::QueueSlots(_) => {
                 "queue=slots pairs such as mail=2, each with 1 to 65536 slots".into()
             }
@@ -172,6 +179,7 @@ impl Setting {
                 | Field::Keys(_)
                 | Field::Queues(_)
                 | Field::QueueSlots(_)
+                | Field::RetentionRules
         )
     }
 
@@ -194,6 +202,7 @@ impl Setting {
             Field::Number(at, range) => self.within(*at(config), range),
             Field::Limit(at, range) => at(config).map_or(Ok(()), |value| self.within(value, range)),
             Field::Time(at, range) => self.within(*at(config), range),
+            Field::RetentionRules => retention::check(&config.retention_rules),
             Field::OptionalTime(at, range) => {
                 at(config).map_or(Ok(()), |value| self.within(value, range))
             }
@@ -258,6 +267,11 @@ impl Setting {
                 *at(config) = names.map(Into::into).collect();
                 queues::served(at(config))?;
             }
+            Field::RetentionRules => {
+                let rules = text.split(',').map(str::trim).filter(|rule| !rule.is_empty());
+                config.retention_rules =
+                    rules.map(|rule| self.rule(rule)).collect::<Result<_, _>>()?;
+            }
             Field::QueueSlots(at) => {
                 let caps = text.split(',').map(str::trim).filter(|cap| !cap.is_empty());
                 *at(config) = caps
@@ -308,6 +322,22 @@ impl Setting {
             }
         }
         self.check(config)
+    }
+
+    fn rule(&self, text: &str) -> Result<RetentionRule, ConfigError> {
+        let wrong = || {
+            self.unreadable(
+                text,
+                "a rule such as succeeded:handler:ping=1h or dead:queue:mail=none",
+            )
+        };
+        let (selector, age) = text.rsplit_once('=').ok_or_else(wrong)?;
+        let age = match age.trim() {
+            NONE => None,
+            "delivered" => Some(RETENTION_MIN),
+            age => Some(self.time(age)?),
+        };
+        Ok(RetentionRule { age, ..retention::parse(selector).ok_or_else(wrong)? })
     }
 
     fn unreadable(&self, text: &str, expected: &'static str) -> ConfigError {
@@ -384,6 +414,16 @@ impl Field {
             Self::Tags(at) => {
                 let tags = at(config).iter().map(|(key, value)| quoted(&format!("{key}={value}")));
                 format!("[{}]", tags.collect::<Vec<_>>().join(", "))
+            }
+            Self::RetentionRules => {
+                let text = |rule: &RetentionRule| {
+                    let age = rule.age.map_or_else(|| NONE.into(), Amount::text);
+                    quoted(&format!("{}={age}", retention::selector(rule)))
+                };
+                format!(
+                    "[{}]",
+                    config.retention_rules.iter().map(text).collect::<Vec<_>>().join(", ")
+                )
             }
             Self::QueueSlots(at) => {
                 let caps =
@@ -806,6 +846,13 @@ static SETTINGS: &[Setting] = &[
         "retention.dead",
         Field::OptionalTime(|c| &mut c.retention.dead, RETENTION_MIN..=Duration::MAX),
         "How long dead jobs are kept for inspection and retry. `none` keeps them indefinitely.",
+    ),
+    Setting::new(
+        "retention.rules",
+        Field::RetentionRules,
+        "The periods of single handlers and queues, each as `STATE:handler:NAME=AGE` or \
+         `STATE:queue:NAME=AGE`. The age can also be `delivered` or `none`. A handler's rule \
+         takes precedence. Use the same rules on every node.",
     ),
     Setting::new(
         "passes.no_worker_after",

@@ -68,6 +68,7 @@ use crate::node::schedules::{
     declaration::Declaration,
     scheduler::{SchedulerHandle, Surroundings},
 };
+use crate::node::tasks::history::Recorder;
 use crate::node::tasks::{progress, report, retention};
 use crate::outcome::Outcome;
 use crate::wiring::record::WiringRecord;
@@ -114,6 +115,8 @@ struct Inner {
     store: StoreHandle,
     local: LocalNode,
     overviews: Overviews,
+    #[cfg(feature = "web")]
+    history: Arc<Recorder>,
     enqueuer: Enqueuer,
     seeds: usize,
     /// Weak, for a value may hold this handle.
@@ -180,7 +183,17 @@ impl Mesh {
             let actors = actors.map(|actor| (actor.name(), actor.turns())).collect();
             Instruments { actors, pruner: pruner.subscribe(), handlers: identity.handlers.clone() }
         };
+        let (me, table) = (identity.node.clone(), wired.table.clone());
+        let overviews = Overviews::new(store.clone(), move || {
+            let table = table.load();
+            let members = table.members.iter();
+            let members = members.map(|it| (it.id.clone(), (it.state, Some(it.generation))));
+            Viewpoint { node: Some(me.clone()), members: members.collect() }
+        });
+        let history = Recorder::new(identity.node.clone(), store.clone(), wired.metrics.clone());
+        let record = history.clone().run(overviews.clone(), wired.ring.clone());
         let end = End {
+            history: history.clone(),
             deaths: wired.deaths,
             running: wired.running,
             lease_keeper: Some(wired.lease_keeper),
@@ -201,7 +214,7 @@ impl Mesh {
         let report = report::publish(started.lease_term, wired.report);
         actix_rt::spawn(async move {
             tokio::select! {
-                _ = futures_util::future::join3(prune, progress, report) => {}
+                _ = futures_util::future::join4(prune, progress, report, record) => {}
                 // A store that others share lives on.
                 _ = ended.wait_for(Option::is_some) => {}
             }
@@ -239,13 +252,6 @@ impl Mesh {
             seeding: wired.seeding,
             faults: wired.stop,
         };
-        let (me, table) = (identity.node.clone(), wired.table.clone());
-        let overviews = Overviews::new(store.clone(), move || {
-            let table = table.load();
-            let members = table.members.iter();
-            let members = members.map(|it| (it.id.clone(), (it.state, Some(it.generation))));
-            Viewpoint { node: Some(me.clone()), members: members.collect() }
-        });
         Self(Arc::new(Inner {
             #[cfg(target_os = "linux")]
             passes,
@@ -255,6 +261,8 @@ impl Mesh {
             store,
             local,
             overviews,
+            #[cfg(feature = "web")]
+            history,
             enqueuer,
             seeds,
             late: started.late,
@@ -316,6 +324,11 @@ impl Mesh {
     /// For what asks it beside the node.
     pub(crate) fn store(&self) -> &StoreHandle {
         &self.0.store
+    }
+
+    #[cfg(feature = "web")]
+    pub(crate) fn history(&self) -> &Recorder {
+        &self.0.history
     }
 
     pub(crate) fn admin(&self) -> Admin<'_> {

@@ -34,6 +34,14 @@ impl Mesh {
         updates(self.store(), ticket.id())
     }
 
+    /// Returns the last 10 failed attempts of a job and its current or final one, oldest first.
+    ///
+    /// # Errors
+    /// Returns [`StoreError`] if the store request fails.
+    pub async fn attempts(&self, job: JobId) -> Result<Vec<crate::AttemptRecord>, StoreError> {
+        self.admin().attempts(job).await
+    }
+
     /// Returns the [steps](crate::JobContext::step) that a job has stored, oldest first.
     ///
     /// The list is empty if the job has no steps or is not in the store.

@@ -5,6 +5,7 @@
 //! and the node outlives its handles. A step that gets no reply counts as done. A second shutdown
 //! request can only shorten the deadline.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
@@ -28,6 +29,7 @@ use tokio::sync::watch;
 
 use crate::node::lifecycle::shutdown::Stopped;
 use crate::node::lifecycle::system;
+use crate::node::tasks::history::Recorder;
 use crate::node::tasks::pulse;
 use crate::wiring::node::DrainRecipients;
 use crate::wiring::placement::Arbiters;
@@ -41,6 +43,7 @@ pub(crate) struct End {
     pub(crate) lease_keeper: Option<Running>,
     pub(crate) recipients: DrainRecipients,
     pub(crate) arbiters: Arbiters,
+    pub(crate) history: Arc<Recorder>,
     /// How long an arbiter may be blocked before the node stops.
     pub(crate) stall_limit: Duration,
     /// The store that this node started: the last to end.
@@ -126,6 +129,9 @@ impl End {
             let owner = self.recipients.identity.owner();
             let retired = self.recipients.retire.call(Retire { owner });
             let _ = actix_rt::time::timeout(STOP_STEP_LIMIT, retired).await;
+        }
+        if shutdown.is_some() {
+            self.history.catch_up().await;
         }
         if let Some(store) = self.store {
             // A store that does not close in time has committed what it answered.

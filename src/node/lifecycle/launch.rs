@@ -28,6 +28,7 @@ use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::SetLimit;
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 use meshwork_protocol::store::retention::Retention;
+use meshwork_protocol::store::retention_rules::RetentionRule;
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, watch};
 
@@ -127,7 +128,7 @@ pub(crate) struct Started {
     pub(crate) stall_limit: Duration,
     pub(crate) lease_term: Duration,
     /// How long ended jobs are kept.
-    pub(crate) retention: Retention,
+    pub(crate) retention: (Retention, Vec<RetentionRule>),
     /// What users of the handle are told.
     pub(crate) drain_limit: Duration,
     /// Where the reason of its end is told.
@@ -344,7 +345,7 @@ pub(crate) async fn start_actors(
         arbiters,
         stall_limit: config.stall_limit,
         lease_term: config.lease_term,
-        retention: config.retention,
+        retention: (config.retention, config.retention_rules),
         drain_limit: config.drain_limit,
     };
     Ok((started, runners))

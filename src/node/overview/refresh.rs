@@ -10,9 +10,8 @@ use actix_rt::time::{sleep, timeout};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::census::take_census;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::id::QueueName;
 use meshwork_protocol::overview::census::{Census, claim};
-use meshwork_protocol::overview::compose::{Facts, compose};
+use meshwork_protocol::overview::compose::{Facts, Viewpoint, compose, onsets};
 use meshwork_protocol::overview::count::Budget;
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::census::{CensusRow, ClaimCensus, ReadCensus, WriteCensus};
@@ -39,7 +38,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Starts the thread. It ends when nobody watches any more, or when `shared` is dropped.
 pub(super) fn spawn(shared: &Arc<Shared>) {
     let (weak, changes) = (Arc::downgrade(shared), shared.counted_changes());
-    let refresher = Refresher { facts: shared.kept().clone(), changes, ..Refresher::default() };
+    let mut refresher = Refresher { facts: shared.kept().clone(), changes, ..Refresher::default() };
+    // A problem may have ended and returned while this node was not looking.
+    refresher.facts.onsets.clear();
     let thread = std::thread::Builder::new().name("overview".into()).spawn(move || {
         match tokio::runtime::Builder::new_current_thread().enable_time().build() {
             Ok(runtime) => runtime.block_on(refresher.run(&weak)),
@@ -83,7 +84,7 @@ impl Refresher {
             };
             let row = self.read(&shared.store, nodes_age_max).await;
             if let Some(row) = &row {
-                self.count_if_due(&shared.store, row, changes);
+                self.count_if_due(&shared, row, changes);
             }
             let is_outdated = self.publish(&shared);
             let is_awaited = is_outdated && self.facts.error.is_none() && self.counting.is_empty();
@@ -141,7 +142,7 @@ impl Refresher {
     }
 
     /// Starts a count if the census has expired, or if one of the `changes` on this node forces it.
-    fn count_if_due(&mut self, store: &StoreHandle, row: &CensusRow, changes: u64) {
+    fn count_if_due(&mut self, shared: &Shared, row: &CensusRow, changes: u64) {
         let has_failed =
             self.count_error.as_ref().is_some_and(|(_, at)| at.elapsed() < RETRY_AFTER);
         if has_failed || !self.counting.is_empty() {
@@ -155,8 +156,7 @@ impl Refresher {
         }
         let claim = claim(row, census).filter(|_| !is_forced);
         if is_forced || claim.is_some() {
-            let labels = census.map(|it| it.labels.clone()).unwrap_or_default();
-            let count = count(store.clone(), claim, self.facts.paused.clone(), labels);
+            let count = count(shared.store.clone(), claim, self.facts.clone(), (shared.view)());
             self.counting.spawn(async move { (changes, count.await) });
         }
     }
@@ -188,6 +188,7 @@ impl Refresher {
         let view = (shared.view)();
         facts.observe(&view);
         let overview = Arc::new(compose(facts, &view));
+        facts.onsets = onsets(&overview);
         let published =
             Published { overview, at: Instant::now(), changes: self.changes, is_outdated };
         shared.kept().clone_from(facts);
@@ -199,8 +200,8 @@ impl Refresher {
 async fn count(
     store: StoreHandle,
     claim: Option<ClaimCensus>,
-    paused: Vec<(QueueName, u64)>,
-    labels: Vec<QueueName>,
+    mut facts: Facts,
+    view: Viewpoint,
 ) -> Counted {
     if let Some(claim) = claim
         && !store.call(claim).await?
@@ -208,10 +209,14 @@ async fn count(
         return Ok(None);
     }
     let began = Instant::now();
-    let findings = take_census(&store, Budget::default(), &paused, &labels).await?;
+    let previous = facts.census.take().unwrap_or_default();
+    let findings = take_census(&store, Budget::default(), &facts.paused, &previous.labels).await?;
     #[cfg(feature = "periodic")]
     let findings = with_schedules(&store, findings).await?;
-    let census = Census::new(findings, began.elapsed(), &labels);
+    let mut census = Census::new(findings, began.elapsed(), &previous.labels);
+    facts.census = Some(Census { onsets: previous.onsets.clone(), ..census.clone() }.into());
+    facts.error = None;
+    census.onsets = onsets(&compose(&facts, &view));
     let record = serde_json::to_string(&census).expect("a census has only JSON types");
     let shared = store.call(WriteCensus { version: fastrand::i64(1..), record }).await;
     Ok(Some((census, shared)))

@@ -1,5 +1,6 @@
 //! Background tasks that run beside a node's actors until the node stops.
 
+pub(super) mod history;
 pub(super) mod progress;
 pub(super) mod pulse;
 pub(super) mod report;

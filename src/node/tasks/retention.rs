@@ -1,7 +1,7 @@
 //! Deletes finished jobs from the store when their retention period is over.
 //!
 //! Only the node that owns the retention key on the hash ring does this. It drives [`Pruner`],
-//! which deletes at most 512 jobs per step and uses at most a third of the store's time. After
+//! which deletes at most 512 jobs per request and uses at most a third of the store's time. After
 //! each step it lets the store return the freed disk space, at the same pace.
 
 use std::time::Duration;
@@ -9,8 +9,10 @@ use std::time::Duration;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::store::messages::AskStore;
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::store::limits::PRUNE_MAX;
 use meshwork_protocol::store::retention::{PRUNE_KEY, Pruner, Retention};
-use meshwork_protocol::store::{Prune, Shrink, StoreError, StoreResult};
+use meshwork_protocol::store::retention_rules::RetentionRule;
+use meshwork_protocol::store::{Delete, Prune, Shrink, StoreError, StoreResult};
 use tokio::sync::watch;
 
 use crate::wiring::node::RetentionRecipients;
@@ -19,8 +21,8 @@ use crate::wiring::node::RetentionRecipients;
 const FIRST_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns the pruner of a node that starts now, in a cell from which the metrics read its lag.
-pub(crate) fn pruner(retention: Retention) -> watch::Sender<Pruner> {
-    watch::Sender::new(Pruner::new(retention, Clock.now() + FIRST_AFTER))
+pub(crate) fn pruner((retention, rules): (Retention, Vec<RetentionRule>)) -> watch::Sender<Pruner> {
+    watch::Sender::new(Pruner::new(retention, rules, Clock.now() + FIRST_AFTER))
 }
 
 /// Runs until the store has stopped, or nothing is ever removed.
@@ -36,8 +38,8 @@ pub(crate) async fn prune(
             pruner.send_modify(|it| it.end_round(Clock.now()));
             continue;
         }
-        match run_step(step, &recipients).await {
-            Ok((jobs, took)) => pruner.send_modify(|it| it.removed(jobs, took, Clock.now())),
+        match run_step(step, &pruner, &recipients).await {
+            Ok(()) => {}
             Err(StoreError::Stopped | StoreError::Gone(_)) => return,
             Err(error) => {
                 tracing::warn!(
@@ -51,10 +53,24 @@ pub(crate) async fn prune(
     }
 }
 
-/// Deletes one batch of jobs and frees their space. Returns their number, and the time since the last pause.
-async fn run_step(step: Prune, recipients: &RetentionRecipients) -> StoreResult<(usize, Duration)> {
-    let mut began = Clock.now();
-    let jobs = recipients.prune.call(step).await?;
+/// Deletes one batch of jobs and frees their space.
+async fn run_step(
+    step: Prune,
+    pruner: &watch::Sender<Pruner>,
+    recipients: &RetentionRecipients,
+) -> StoreResult<()> {
+    let (mut began, mut jobs, sweep) = (Clock.now(), 0, pruner.borrow().sweep());
+    let listed = if let Some(sweep) = sweep {
+        let listed = recipients.list.call(sweep).await?;
+        let expired = pruner.borrow().expired(&listed);
+        for expired in expired.chunks(PRUNE_MAX) {
+            jobs += recipients.delete.call(Delete { jobs: expired.to_vec() }).await?.len();
+        }
+        Some(listed)
+    } else {
+        jobs = recipients.prune.call(step).await?;
+        None
+    };
     if jobs > 0 {
         tracing::debug!(jobs, state = %step.state, "deleted old finished jobs");
     }
@@ -62,5 +78,10 @@ async fn run_step(step: Prune, recipients: &RetentionRecipients) -> StoreResult<
         actix_rt::time::sleep(Pruner::pause_after(Clock.now().saturating_since(began))).await;
         began = Clock.now();
     }
-    Ok((jobs, Clock.now().saturating_since(began)))
+    let took = Clock.now().saturating_since(began);
+    pruner.send_modify(|it| match listed {
+        Some(listed) => it.swept(&listed, took, Clock.now()),
+        None => it.removed(jobs, took, Clock.now()),
+    });
+    Ok(())
 }

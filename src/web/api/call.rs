@@ -48,6 +48,9 @@ impl Call {
     /// Responds to an idempotent change, which `done` describes.
     pub(super) fn changed(&self, has_changed: bool, done: impl Display) -> Reply {
         self.page.changed();
+        if has_changed {
+            self.page.mark(done.to_string());
+        }
         let note = if has_changed { "" } else { " (no change)" };
         ok(json!({ "done": format!("{done}{note}"), "changed": has_changed }))
     }

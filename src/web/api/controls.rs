@@ -92,5 +92,6 @@ pub(super) async fn drain(call: Call) -> Reply {
         return Err(Refusal::not_found(format!("no running node is called {node}")));
     }
     call.page.changed();
+    call.page.mark(format!("node {node} was asked to drain"));
     ok(json!({ "done": format!("node {node} will finish its running jobs and stop") }))
 }

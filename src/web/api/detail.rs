@@ -5,6 +5,7 @@ use std::time::Duration;
 use meshwork_actors::admin::{Admin, Inspection};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::progress::Progress;
+use meshwork_protocol::store::attempts::AttemptRecord;
 use meshwork_protocol::store::mailbox::MailRecord;
 use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::{
@@ -34,6 +35,7 @@ struct Body<'a> {
     progress: Option<&'a Progress>,
     options: Value,
     errors: &'a [AttemptError],
+    started_attempts: Vec<AttemptRecord>,
     steps: &'a [StepRecord],
     mailbox: Vec<Value>,
     waits_for: Vec<Value>,
@@ -77,7 +79,7 @@ pub(super) async fn read(call: Call) -> Reply {
     let Stored { mut job, mut detail, prerequisites, dependants, has_cancelled_dependants } =
         call.page.look_up(async move |admin| Stored::read(admin, id).await).await?;
     let redacted = redaction.apply_to_job(&mut detail);
-    let Inspection { job: record, waits_for, steps, mailbox } = detail;
+    let Inspection { job: record, waits_for, steps, mailbox, started_attempts } = detail;
     redact(&mut job, redaction);
     // Lists may shorten the error.
     job.error = record.summary.error.clone().or(job.error);
@@ -97,6 +99,7 @@ pub(super) async fn read(call: Call) -> Reply {
         progress: record.progress.as_ref(),
         options: options(&record),
         errors: &record.errors,
+        started_attempts,
         steps: &steps,
         mailbox: mailbox.iter().map(mail).collect(),
         waits_for: waits_for.iter().map(wait).collect(),

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use meshwork_actors::store::rollups;
+use meshwork_protocol::history::{Period, Selection};
 use meshwork_protocol::overview::Overview;
 use serde_json::json;
 
@@ -28,6 +30,21 @@ pub(super) async fn session(Call { page, caller, request, .. }: Call) -> Reply {
 
 pub(super) async fn all(call: Call) -> Reply {
     ok(redacted(&call.page).await)
+}
+
+pub(super) async fn history(Call { page, query, .. }: Call) -> Reply {
+    let period = query
+        .text::<String>("period")?
+        .map_or(Ok(Period::Hour), |_| query.choice("period", &Period::ALL))?;
+    let selection = Selection { queue: query.text("queue")?, handler: query.text("handler")? };
+    let node = page.source.node().cloned();
+    let history = page.look_up(async move |admin| {
+        if let Some(node) = node {
+            node.history().catch_up().await;
+        }
+        Ok(rollups::read(admin.store(), period, &selection).await?)
+    });
+    ok(history.await?)
 }
 
 pub(super) async fn queues(call: Call) -> Reply {

@@ -52,6 +52,7 @@ macro_rules! routes {
 const ROUTES: &[Route] = routes! {
     GET "/session" => overview::session,
     GET "/overview" => overview::all,
+    GET "/history" [&["period", "queue", "handler"]] => overview::history,
     GET "/jobs" [FILTER, &["limit", "cursor"]] => search::list,
     POST "/jobs" [&["wait_s"]] body JOB_BYTES_MAX => enqueue::enqueue,
     GET "/jobs/count" [FILTER, &["cursor"]] => search::count,

@@ -6,6 +6,7 @@ mod client;
 mod contract;
 mod controls;
 pub(crate) mod flows;
+mod history;
 mod input;
 mod jobs;
 mod options;

@@ -1,9 +1,13 @@
-//! Walks through three incidents as an on-call engineer would, starting at the page's first view.
+//! Walks through incidents as an on-call engineer would, starting at the page's first view.
 
 use std::time::Duration;
 
 use meshwork::JobState;
 use meshwork::prelude::*;
+use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_actors::store::rollups::Writer;
+use meshwork_protocol::history::{Figures, Mark, MarkKind, Rollup, Table};
+use meshwork_test_support::stores::start_sqlite;
 use meshwork_test_support::wait::eventually;
 
 use super::shop::{charge, failing, node, open, until_stored};
@@ -147,5 +151,71 @@ async fn figures_are_dimmed_while_the_store_is_down() {
     server.stop(false);
     tab.shows("#connection", "Store unavailable").await;
     tab.until("getComputedStyle($('#tiles')).opacity < 1").await;
+    tab.close().await;
+}
+
+/// Stores the figures of six hours. From `onset_ms` on, `charge` is ten times slower on the node `worker`.
+async fn record_a_slowdown(folder: &tempfile::TempDir, onset_ms: u64) {
+    let (store, _arbiter) =
+        start_sqlite(&folder.path().join("jobs.db"), &meshwork::SqliteOptions::default());
+    let (mut writer, mut rng) = (Writer::default(), fastrand::Rng::with_seed(1));
+    for at_ms in (onset_ms - 18_000_000..unix_ms()).step_by(600_000) {
+        for node in ["web", "worker"] {
+            let (mut queues, is_slow) =
+                (Table::<Figures>::default(), at_ms >= onset_ms && node == "worker");
+            let due = at_ms.saturating_sub(onset_ms) / 2_000;
+            for (handler, run_ms) in [("mail", 30), ("charge", if is_slow { 2_000 } else { 200 })] {
+                queues.update(handler, "default", |it| {
+                    (it.due, it.failed) = (due, rng.u64(..3));
+                    for _ in 0..rng.u64(80_000..90_000) / run_ms {
+                        it.runs.observe(Duration::from_millis(run_ms));
+                        it.waits.observe(Duration::from_millis(rng.u64(..9 + 20 * due)));
+                    }
+                });
+            }
+            let mut addition = Rollup::of_node(&node.parse().unwrap(), queues);
+            (addition.at_ms, addition.is_counted) = (at_ms, true);
+            if is_slow && at_ms == onset_ms {
+                addition.mark(Mark {
+                    at_ms,
+                    kind: MarkKind::Start,
+                    text: "node worker started".into(),
+                });
+            }
+            writer.add(addition);
+        }
+    }
+    writer.flush(&store, unix_ms()).await.unwrap();
+}
+
+#[actix::test]
+async fn slow_handler_is_traced_to_its_node_and_its_beginning() {
+    let folder = tempfile::tempdir().unwrap();
+    record_a_slowdown(&folder, (unix_ms() / 600_000 - 6) * 600_000).await;
+    let (web, _worker) = pair(&folder, "worker").await;
+    let (tab, _page) = open(&web).await;
+    let finding = "Handler charge has become 10 times slower on node worker: 2 s per attempt instead of 200 ms.";
+    tab.shows("[data-kind=slowdown]", finding).await;
+    tab.shows("[data-kind=slowdown] .since", "began 1 h").await;
+    tab.screenshot("slowdown").await;
+
+    tab.press("[data-kind=slowdown] a").await;
+    tab.shows("[data-key='Mean run time by node']", "web 200 msworker 2 s").await;
+    tab.shows("#timeline li:last-child", "Node worker started1 h").await;
+    for (scheme, width, height) in
+        [("light", 360, 1_900), ("dark", 360, 1_900), ("dark", 1_440, 900), ("light", 1_440, 900)]
+    {
+        tab.prefers("color-scheme", scheme).await;
+        tab.resize(width, height).await;
+        tab.fits(&format!("history-{scheme}-{width}")).await;
+    }
+    tab.go("history?period=day&handler=mail").await;
+    tab.shows("[data-key='Mean run time by node']", "web 30 msworker 30 ms").await;
+
+    let job = web.enqueue(failing("ada", "declined")).await.unwrap();
+    tab.go(&format!("jobs/{}", job.id())).await;
+    tab.shows("#attempts", "failed").await;
+    tab.shows("#attempts [data-title=Ran]", "s").await;
+    tab.screenshot("attempts").await;
     tab.close().await;
 }

@@ -23,8 +23,8 @@ use serde_json::Value;
 use tokio::sync::{Mutex, MutexGuard};
 
 /// The views in the header, which end with the demo's first.
-const VIEWS: [&str; 8] =
-    ["overview", "jobs", "limits", "schedules", "nodes", "flow", "passes", "mesh"];
+const VIEWS: [&str; 9] =
+    ["overview", "jobs", "history", "limits", "schedules", "nodes", "flow", "passes", "mesh"];
 
 /// Repeats a search that a stall of the machine has cut short. The page leaves that to its user.
 const WHOLE_SEARCHES: &str = r"((real) => window.fetch = async (url, options) => {

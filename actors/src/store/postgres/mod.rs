@@ -21,6 +21,7 @@ mod bulk;
 mod census;
 mod connect;
 mod database;
+mod ended;
 mod exchange;
 mod history;
 mod insert;
@@ -61,6 +62,7 @@ use actix_rt::time::Instant;
 use futures_util::future::join_all;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::affinity::{ClaimAndReport, FinishAndClaim, Route};
+use meshwork_protocol::store::attempts::ReadAttempts;
 use meshwork_protocol::store::batch::Precedence;
 use meshwork_protocol::store::bulk::{CancelUnstarted, Delete, RunNow};
 use meshwork_protocol::store::census::{
@@ -74,6 +76,7 @@ use meshwork_protocol::store::nodes::{
     CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
+use meshwork_protocol::store::retention_rules::ListEnded;
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
@@ -270,8 +273,8 @@ tasks! {
     // Polling on the bulk connection would keep it open.
     Jobs, Write: ReadSchedules;
     Bulk, Write: SwapSchedule;
-    Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete;
-    Leases, Write: ReadCensus, CheckWrites;
+    Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete, ListEnded;
+    Leases, Write: ReadCensus, CheckWrites, ReadAttempts;
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;
     // These follow the changes that the node sent before them.
     Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;

@@ -41,8 +41,8 @@ const REQUEUE: &str = "
 const END_TRANSACTIONS: &str =
     "SELECT pg_terminate_backend(pid) FROM meshwork.attempt_holders($1) pid";
 const NOTE_ORPHANS: &str = "
-    INSERT INTO meshwork.attempt_errors (job, token, attempt, node, at_ms, error)
-    SELECT s.id, s.token, s.attempts, s.owner, c.unix_ms, u.error
+    INSERT INTO meshwork.attempt_errors (job, token, attempt, node, at_ms, error, started_ms)
+    SELECT s.id, s.token, s.attempts, s.owner, c.unix_ms, u.error, s.started_ms
     FROM unnest($1::uuid[], $2::text[]) u(id, error) CROSS JOIN meshwork.clock() c
     JOIN meshwork.job_states s ON s.id = u.id
     ON CONFLICT (job, token) DO UPDATE SET error = excluded.error, at_ms = excluded.at_ms";

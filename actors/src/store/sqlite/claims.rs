@@ -40,7 +40,7 @@ pub(super) const PROMOTE: &str = "
 pub(super) const CLAIM: &str =
     "UPDATE job_states SET state = 2, owner = ?2, token = token + 1 WHERE seq = ?1 AND state = 1";
 pub(super) const CLAIM_STARTED: &str = "
-    UPDATE job_states SET state = 3, owner = ?2, token = token + 1, attempts = attempts + 1, started = ?3
+    UPDATE job_states SET state = 3, owner = ?2, token = token + 1, attempts = attempts + 1, started = ?3, started_ms = ?4
     WHERE seq = ?1 AND state = 1";
 
 impl Operation for ClaimDue {
@@ -133,7 +133,12 @@ fn claim(
             Ok(mut job) => {
                 let is_started = at < request.start && job.may_start_at_once();
                 let changed = match is_started {
-                    true => claim_started.execute((seq, owner, tx.next_start()))?,
+                    true => claim_started.execute((
+                        seq,
+                        owner,
+                        tx.next_start(),
+                        number(tx.now.unix_ms),
+                    ))?,
                     false => claim.execute((seq, owner))?,
                 };
                 if changed == 1 {

@@ -64,8 +64,7 @@ pub(super) const PARKED_JOBS: &str = "
     ORDER BY priority DESC, due_ms, seq LIMIT ?3";
 const UNPARK: &str = "UPDATE job_states SET state = 1, due_by = 1, affinity = ?2 WHERE seq = ?1";
 const TAKE: &str = "UPDATE job_states SET state = 2, owner = ?2, token = token + 1 WHERE seq = ?1";
-const START: &str =
-    "UPDATE job_states SET state = 3, attempts = attempts + 1, started = ?2 WHERE seq = ?1";
+const START: &str = "UPDATE job_states SET state = 3, attempts = attempts + 1, started = ?2, started_ms = ?3 WHERE seq = ?1";
 const LANE: &str = "SELECT name, queue FROM handlers WHERE seq = ?1";
 
 /// Reads the first four columns of [`HELD_NAMES`] or [`NAMES`].
@@ -335,6 +334,6 @@ impl GatedJobs for Claiming<'_> {
     }
 
     fn start(&mut self, seq: u64) -> rusqlite::Result<()> {
-        self.write(START, (number(seq), self.tx.next_start()))
+        self.write(START, (number(seq), self.tx.next_start(), number(self.tx.now.unix_ms)))
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use meshwork_protocol::id::{FencingToken, JobId, NodeId, Owner, QueueName};
 use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Overrides};
 use meshwork_protocol::metadata::Metadata;
+use meshwork_protocol::store::attempts::Run;
 use meshwork_protocol::store::gates::{Admission, admit_insert};
 use meshwork_protocol::store::limits::{ATTEMPT_ERRORS_MAX, NUMBER_MAX};
 use meshwork_protocol::store::mailbox::Receiver;
@@ -59,14 +60,14 @@ const INSERT_JOB: &str = "
 const INSERT_STATE: &str = "
     INSERT INTO job_states (
         seq, state, affinity, priority, due_ms, owner, token, handler, due_by, tenant, unique_key,
-        expires_ms, expires_by, serial_key, attempts, started, unique_of, limit_key
-    ) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18)";
+        expires_ms, expires_by, serial_key, attempts, started, unique_of, limit_key, started_ms
+    ) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19)";
 pub(super) const HOLDER: &str = "
     SELECT j.id, s.seq, s.expires_ms IS NOT NULL
     FROM job_states s INDEXED BY unique_keys CROSS JOIN jobs j ON j.seq = s.seq
     WHERE s.unique_of = ?1 AND s.tenant = ?2 AND s.unique_key = ?3 AND s.state IN (0, 1, 2, 3, 5)";
 pub(super) const START: &str = concat!(
-    "UPDATE job_states SET state = 3, attempts = attempts + 1, started = ?4",
+    "UPDATE job_states SET state = 3, attempts = attempts + 1, started = ?4, started_ms = ?5",
     unstarted!(),
     " AND (expires_ms IS NULL OR expires_ms > iif(expires_by = 0, ?5, ?6))"
 );
@@ -101,7 +102,8 @@ pub(super) const HOLD_BACK: &str = concat!(
     )"
 );
 pub(super) const SUCCEED: &str = concat!(
-    "UPDATE job_states SET state = 4, error = NULL, result = ?3, finished_ms = ?4",
+    "UPDATE job_states SET state = 4, error = NULL, result = ?3, finished_ms = ?4,
+    started_ms = started_ms + ?5, ran_ms = ?6",
     of_job!(),
     " AND state = 3 AND token = ?2"
 );
@@ -137,8 +139,8 @@ pub(super) const RUNNING: &str =
 const NOTE_PROGRESS: &str =
     concat!("UPDATE job_states SET progress = ?3", of_job!(), " AND state = 3 AND token = ?2");
 const NOTE_ERROR: &str = "
-    INSERT OR REPLACE INTO attempt_errors (seq, token, attempt, node, at_ms, error)
-    SELECT seq, token, attempts, owner, ?2, ?3 FROM job_states
+    INSERT OR REPLACE INTO attempt_errors (seq, token, attempt, node, at_ms, error, started_ms, ran_ms, log)
+    SELECT seq, token, attempts, owner, ?2, ?3, started_ms + ?4, ?5, ?6 FROM job_states
     WHERE seq = ?1 AND owner IS NOT NULL";
 const FORGET_ERRORS: &str = "
     DELETE FROM attempt_errors WHERE seq = ?1 AND token <= (
@@ -304,6 +306,7 @@ fn insert(
         if is_started { tx.next_start() } else { 0 },
         spec.terms.unique.is_some().then_some(handler),
         spec.terms.limit,
+        is_started.then_some(number(tx.now.unix_ms)),
     ])?;
     debounce::inserted(tx, seq, spec)?;
     Ok(match owner {
@@ -402,7 +405,9 @@ impl Operation for Finish {
             let of = (claim.job.as_bytes(), number(claim.token.0), tx.node(node)?);
             tx.connection.prepare_cached(REASSIGN)?.execute(of)?;
         }
-        let finished = self.ended.iter().map(|Ended { claim, disposition }| {
+        let finished = self.ended.iter().enumerate().map(|(nth, Ended { claim, disposition })| {
+            let run = self.runs.get(nth);
+            let (ahead_ms, ran_ms) = (run.map_or(0, |it| it.ahead_ms), run.map(|it| it.ran_ms));
             let (job, token) = (claim.job.as_bytes(), number(claim.token.0));
             let change = |sql, of: &[&dyn ToSql]| {
                 let of = [&[&job as &dyn ToSql, &token], of].concat();
@@ -415,10 +420,12 @@ impl Operation for Finish {
                 let mut running = tx.connection.prepare_cached(RUNNING)?;
                 let running = running.query_row((job, token), |row| row.get(0)).optional()?;
                 let Some(seq) = running else { return Ok(false) };
-                note_error(tx, seq, disposition.text())?;
+                note_error(tx, seq, disposition.text(), run)?;
             }
             let changed = match disposition {
-                Disposition::Succeeded(result) => change(SUCCEED, &[result, &now_ms]),
+                Disposition::Succeeded(result) => {
+                    change(SUCCEED, &[result, &now_ms, &ahead_ms, &ran_ms])
+                }
                 Disposition::Dead(error) => change(DEAD_LETTER, &[error, &now_ms]),
                 Disposition::Interrupted(error) => change(INTERRUPT, &[error, &now_ms]),
                 Disposition::Cancelled => change(END_CANCELLED, &[&now_ms]),
@@ -463,9 +470,22 @@ impl Operation for NoteProgress {
 }
 
 /// Puts the error of the attempt that ends now on record. Before the job's row forgets whose it was.
-pub(super) fn note_error(tx: &Tx<'_>, seq: i64, error: &str) -> rusqlite::Result<()> {
+pub(super) fn note_error(
+    tx: &Tx<'_>,
+    seq: i64,
+    error: &str,
+    run: Option<&Run>,
+) -> rusqlite::Result<()> {
     let at_ms = number(tx.now.unix_ms);
-    tx.connection.prepare_cached(NOTE_ERROR)?.execute((seq, at_ms, error))?;
+    let Run { ahead_ms, ran_ms, log } = run.cloned().unwrap_or_default();
+    tx.connection.prepare_cached(NOTE_ERROR)?.execute((
+        seq,
+        at_ms,
+        error,
+        ahead_ms,
+        run.and(Some(ran_ms)),
+        log,
+    ))?;
     tx.connection.prepare_cached(FORGET_ERRORS)?.execute((seq, ATTEMPT_ERRORS_MAX as i64))?;
     Ok(())
 }

@@ -210,7 +210,7 @@ fn orphan(tx: &Tx<'_>, node: i64, end: LeaseEnd) -> rusqlite::Result<Reaped> {
         let cause = orphaned.cause().map_or(0, |cause| cause as u8);
         let Orphaned { state, had_begun, is_uncounted, charges, is_suspect, error } = orphaned;
         if let Some(error) = &error {
-            note_error(tx, seq, error)?;
+            note_error(tx, seq, error, None)?;
         }
         let finished_ms = state.is_final().then(|| number(tx.now.unix_ms));
         let due_ms = (state == JobState::Failed).then(|| number(tx.now.after_lapse().ms));

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::id::{HandlerName, JobId, NodeId, Tenant};
+use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::options::EnqueueOptions;
+use meshwork_protocol::store::attempts::{AttemptRecord, ReadAttempts};
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::limits::PRUNE_MAX;
+use meshwork_protocol::store::retention_rules::{EndedJob, ListEnded};
 use meshwork_protocol::store::rules::{Charges, failure};
 use meshwork_protocol::store::{AttemptError, JobRecord, JobSummary, Prune, ReadJob, ReadOptions};
 use rusqlite::{OptionalExtension, Row};
@@ -39,6 +41,17 @@ pub(super) const OLD: &str = "
         SELECT 1 FROM prerequisites p CROSS JOIN job_states w ON w.seq = p.job
         WHERE p.awaited = job_states.seq AND w.state IN (0, 1, 2, 3, 5)
     ) ORDER BY finished_ms LIMIT ?4";
+const ENDED: &str = "
+    SELECT s.finished_ms, j.id, h.name, h.queue
+    FROM job_states s INDEXED BY ended CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN handlers h ON h.seq = s.handler
+    WHERE s.state = ?1 AND s.finished_ms BETWEEN ?2 AND ?3 ORDER BY s.finished_ms";
+const ATTEMPTS: &str = "
+    SELECT a.attempt, n.id, a.state, a.started_ms, a.ran_ms, a.at_ms, a.log FROM (
+        SELECT token, attempt, node, 5 AS state, started_ms, ran_ms, at_ms, log FROM attempt_errors
+        WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)
+        UNION ALL SELECT NULL, attempts, owner, state, started_ms, ran_ms, finished_ms, NULL FROM job_states
+        WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (3, 4, 7) AND replaced_by IS NULL
+    ) a CROSS JOIN nodes n ON n.seq = a.node ORDER BY a.token NULLS LAST";
 const REMOVE: [&str; 3] = [
     "DELETE FROM attempt_errors WHERE seq = ?1",
     "DELETE FROM job_states WHERE seq = ?1",
@@ -129,6 +142,53 @@ impl Operation for ReadOptions {
             Ok(read.query_row([job.as_bytes()], decode).optional()?.unwrap_or_default())
         };
         self.jobs.iter().map(options).collect::<rusqlite::Result<_>>().map(Ok)
+    }
+}
+
+impl Operation for ReadAttempts {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let record = |row: &Row<'_>| {
+            let times = [3, 4, 5].map(|column| unsigned(row, column).ok());
+            Ok(AttemptRecord::new(
+                row.get(0)?,
+                name(row, 1, NodeId::new)?,
+                state(row, 2)?,
+                times,
+                row.get(6)?,
+            ))
+        };
+        let mut read = tx.connection.prepare_cached(ATTEMPTS)?;
+        read.query_map([self.job.as_bytes()], record)?.collect::<rusqlite::Result<_>>().map(Ok)
+    }
+}
+
+impl Operation for ListEnded {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let (mut select, mut jobs) = (tx.connection.prepare_cached(ENDED)?, Vec::new());
+        for times in tx.now.ended_from(self.from_ms, self.age) {
+            let mut rows = select.query((
+                self.state.number(),
+                number(*times.start()),
+                number(*times.end()),
+            ))?;
+            while let Some(row) = rows.next()?
+                && !self.is_full(&jobs, unsigned(row, 0)?)
+            {
+                let (handler, queue) =
+                    (name(row, 2, HandlerName::new)?, name(row, 3, QueueName::new)?);
+                jobs.push(EndedJob {
+                    finished_ms: unsigned(row, 0)?,
+                    id: JobId::from_bytes(row.get(1)?),
+                    handler,
+                    queue,
+                });
+            }
+        }
+        Ok(Ok(jobs))
     }
 }
 

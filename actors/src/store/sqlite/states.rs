@@ -23,10 +23,10 @@ const DELETE: &str = "DELETE FROM meshwork_states WHERE tenant = ?1 AND key = ?2
 const BEHIND: &str = "
     SELECT seq, due_by < 4 AND due_ms <= iif(due_by & 1, ?4, ?3) FROM job_states INDEXED BY serial_keys
     WHERE tenant = ?1 AND serial_key = ?2 AND state IN (0, 1, 2, 3, 5) AND due_by & 2 = 2 ORDER BY seq";
-const STANDING: &str =
-    "SELECT state, token, owner FROM job_states WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
+const STANDING: &str = "SELECT state, token, owner, started_ms FROM job_states WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
 const SUCCEED: &str = "
-    UPDATE job_states SET state = 4, result = ?2, error = NULL, attempts = max(attempts, 1), owner = ?3, finished_ms = ?4
+    UPDATE job_states SET state = 4, result = ?2, error = NULL, attempts = max(attempts, 1), owner = ?3, finished_ms = ?4,
+        started_ms = ?5
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
 
 fn read(tx: &Tx<'_>, StateKey { tenant, key }: &StateKey, known: i64) -> rusqlite::Result<State> {
@@ -68,20 +68,23 @@ impl Operation for CommitTurn {
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let standing = |job: &JobId| -> rusqlite::Result<Option<(JobState, i64, Option<i64>)>> {
-            let mut read = tx.connection.prepare_cached(STANDING)?;
-            read.query_row([job.as_bytes()], |row| Ok((state(row, 0)?, row.get(1)?, row.get(2)?)))
+        let standing =
+            |job: &JobId| -> rusqlite::Result<Option<(JobState, i64, [Option<i64>; 2])>> {
+                let mut read = tx.connection.prepare_cached(STANDING)?;
+                read.query_row([job.as_bytes()], |row| {
+                    Ok((state(row, 0)?, row.get(1)?, [row.get(2)?, row.get(3)?]))
+                })
                 .optional()
-        };
+            };
         let not_in = |state| -> rusqlite::Result<Vec<JobId>> {
             let other =
                 |job: &JobId| Ok(standing(job)?.is_none_or(|it| it.0 != state).then_some(*job));
             self.followers.iter().filter_map(|(job, _)| other(job).transpose()).collect()
         };
-        let mut owner = None;
+        let [mut owner, mut started_ms] = [None; 2];
         if let Some((claim, _)) = &self.leader {
             match standing(&claim.job)?.filter(|it| it.1 == number(claim.token.0)) {
-                Some((JobState::Running, _, node)) => owner = node,
+                Some((JobState::Running, _, attempt)) => [owner, started_ms] = attempt,
                 Some((JobState::Succeeded, ..)) => {
                     return Ok(Ok(Committed::Done { skipped: not_in(JobState::Succeeded)? }));
                 }
@@ -107,7 +110,7 @@ impl Operation for CommitTurn {
         let finished =
             followers.chain(self.leader.iter().map(|(claim, result)| (&claim.job, result)));
         for (job, result) in finished.clone().filter(|(job, _)| !skipped.contains(job)) {
-            let end = (job.as_bytes(), result, owner, number(tx.now.unix_ms));
+            let end = (job.as_bytes(), result, owner, number(tx.now.unix_ms), started_ms);
             tx.connection.prepare_cached(SUCCEED)?.execute(end)?;
         }
         may_have_ended(tx, finished.map(|(job, _)| job))?;

@@ -42,3 +42,11 @@ CREATE TABLE meshwork_states (
     record TEXT NOT NULL,
     PRIMARY KEY (tenant, key)
 ) STRICT;
+
+-- When the latest attempt began, and how long it ran if it succeeded. A failed attempt has both with its error, and
+-- its last events as a JSON array.
+ALTER TABLE job_states ADD COLUMN started_ms INTEGER;
+ALTER TABLE job_states ADD COLUMN ran_ms INTEGER;
+ALTER TABLE attempt_errors ADD COLUMN started_ms INTEGER;
+ALTER TABLE attempt_errors ADD COLUMN ran_ms INTEGER;
+ALTER TABLE attempt_errors ADD COLUMN log TEXT;

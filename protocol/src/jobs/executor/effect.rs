@@ -32,6 +32,13 @@ pub enum Input {
         /// Which job.
         serial: Serial,
     },
+    /// A handler is about to be reported as failed, and has logged these events.
+    Logged {
+        /// Which job.
+        serial: Serial,
+        /// The events, as a JSON array.
+        log: Arc<str>,
+    },
     /// A handler that was begun has returned.
     Returned {
         /// Which job.

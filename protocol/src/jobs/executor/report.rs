@@ -8,6 +8,7 @@ use crate::id::{Generation, NodeId};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
 use crate::jobs::nudge::Nudge;
 use crate::jobs::pace::Pace;
+use crate::store::attempts::Run;
 use crate::store::{Ended, Finish};
 
 /// The number of a job in one executor: in the order of arrival, never used again.
@@ -49,6 +50,8 @@ pub struct Completions {
     pub serials: Vec<Serial>,
     /// The claim that each job ran under, and what happens to the job.
     pub ended: Vec<(Claim, Disposition)>,
+    /// The times and the log of each attempt.
+    pub runs: Vec<Run>,
     /// The jobs whose retry should run on another node, and that node.
     pub reassigned: Vec<(Claim, NodeId)>,
     /// Whether they travel with a claim.
@@ -68,15 +71,16 @@ impl Completions {
     pub fn append(&mut self, mut later: Self) {
         self.serials.append(&mut later.serials);
         self.ended.append(&mut later.ended);
+        self.runs.append(&mut later.runs);
         self.reassigned.append(&mut later.reassigned);
         self.is_handed_over |= later.is_handed_over;
     }
 
     /// Returns the store request for them.
     pub fn into_request(self) -> (Receipt, Finish) {
-        let Self { serials, ended, reassigned, is_handed_over } = self;
+        let Self { serials, ended, runs, reassigned, is_handed_over } = self;
         let ended = ended.into_iter().map(|(claim, disposition)| Ended { claim, disposition });
-        (Receipt { serials, is_handed_over }, Finish { ended: ended.collect(), reassigned })
+        (Receipt { serials, is_handed_over }, Finish { ended: ended.collect(), reassigned, runs })
     }
 }
 

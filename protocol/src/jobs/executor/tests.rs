@@ -35,7 +35,7 @@ pub(super) fn effects(executor: &mut Executor) -> Vec<Effect> {
 }
 
 /// The dispatcher has no claim for completions. Credits are reduced to their number, and the reports
-/// of attempts are dropped.
+/// and times of attempts are dropped.
 fn effects_at(executor: &mut Executor, now: Instant) -> Vec<Effect> {
     let mut effects = Vec::new();
     while let Some(effect) = executor.poll_effect() {
@@ -46,6 +46,9 @@ fn effects_at(executor: &mut Executor, now: Instant) -> Vec<Effect> {
             }
             Effect::Report(Report::Credit { more, .. }) => effects.push(credit(more)),
             Effect::Report(Report::Attempt { .. }) => {}
+            Effect::Finish(it) => {
+                effects.push(Effect::Finish(Completions { runs: Vec::new(), ..it }))
+            }
             effect => effects.push(effect),
         }
     }

@@ -1,21 +1,32 @@
-//! Finds the part of a decoding error that may quote a job's data, so that a server which redacts that
-//! data can hide it.
+//! Finds the part of an error that may quote a job's data, so that a server which redacts that data can
+//! hide it. The leads contain no character that is special in a regular expression.
 
-/// The words that precede serde's message in the errors for arguments and step results. They contain no
-/// character that is special in a regular expression.
+/// The words that precede serde's message in the errors for arguments and step results.
 const LEADS: [&str; 3] = [
     "failed to decode the arguments: ",
     "cannot be decoded as ",
     "cannot be read back from its own JSON: ",
 ];
 
+/// The ways in which a command ends. Its stderr follows the next colon.
+const COMMAND_LEADS: [&str; 5] = [
+    "exit status: ",
+    "exit code: ",
+    "signal: ",
+    "handler timed out after ",
+    "the command was stopped ",
+];
+
 /// Returns the start of `error`, up to where it may quote data. Returns `None` for other errors.
 pub fn before_quotes(error: &str) -> Option<&str> {
-    let end = LEADS.iter().filter_map(|lead| Some(error.find(lead)? + lead.len())).min()?;
-    Some(&error[..end])
+    let ends = |lead: &'static str| error.match_indices(lead).map(|(at, lead)| at + lead.len());
+    let colons =
+        COMMAND_LEADS.into_iter().flat_map(ends).filter_map(|at| Some(at + error[at..].find(':')?));
+    let stderr = colons.filter(|at| error[*at..].starts_with(": ")).map(|at| at + 2);
+    Some(&error[..LEADS.into_iter().flat_map(ends).chain(stderr).min()?])
 }
 
 /// Returns a PostgreSQL regular expression that matches what [`before_quotes`] returns.
 pub fn before_quotes_pattern() -> String {
-    format!("^.*?(?:{})", LEADS.join("|"))
+    format!("^.*?(?:{}|(?:{})[^:]*: )", LEADS.join("|"), COMMAND_LEADS.join("|"))
 }

@@ -101,7 +101,7 @@ impl JobTable {
                 row.issue_token(floor);
                 let mut job = row.claimed(now);
                 if at < start && job.may_start_at_once() {
-                    row.state = JobState::Running;
+                    (row.state, row.started_ms) = (JobState::Running, Some(now.unix_ms));
                     row.attempts += 1;
                     row.started = nth;
                     job.started_in = Some(owner.generation);

@@ -226,9 +226,9 @@ impl GatedJobs for Claiming<'_> {
 
     fn start(&mut self, seq: u64) -> Result<(), Infallible> {
         self.table.starts += 1;
-        let nth = self.table.starts;
+        let (nth, now) = (self.table.starts, self.now);
         self.table.change(seq, |row| {
-            row.state = JobState::Running;
+            (row.state, row.started_ms) = (JobState::Running, Some(now.unix_ms));
             row.attempts += 1;
             row.started = nth;
         });

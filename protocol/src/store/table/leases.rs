@@ -39,7 +39,7 @@ impl JobTable {
             self.change(seq, |row| {
                 reaped.add(row.spec.id, &orphaned);
                 if let Some(error) = &orphaned.error {
-                    row.fail(now, error);
+                    row.fail(now, error, None);
                 }
                 if orphaned.state.is_final() {
                     row.finished_ms = now.unix_ms;

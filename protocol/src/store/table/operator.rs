@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use super::{Apply, JobTable, Row};
+use crate::id::QueueName;
 use crate::job::JobState;
+use crate::store::attempts::{AttemptRecord, ReadAttempts};
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::limits::PRUNE_MAX;
 use crate::store::operator::{JobRecord, JobSummary, Prune, ReadJob, Shrink};
+use crate::store::retention_rules::{EndedJob, ListEnded};
 
 impl Row {
     pub(super) fn summary(&self, now: StoreTime) -> JobSummary {
@@ -51,18 +54,66 @@ impl Apply<ReadJob> for JobTable {
             charges: row.charges,
             progress: row.progress.clone(),
             result: row.result.clone(),
-            errors: row.errors.clone(),
+            errors: row.errors.iter().map(|(error, _)| error.clone()).collect(),
             replaced_by: row.replaced_by,
         }))
     }
 }
 
+impl Apply<ReadAttempts> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &ReadAttempts) -> StoreResult<Vec<AttemptRecord>> {
+        use JobState::{Cancelled, Running, Succeeded};
+
+        let Some(row) = self.seqs.get(&m.job).map(|seq| &self.rows[seq]) else {
+            return Ok(Vec::new());
+        };
+        let has_run =
+            matches!(row.state, Running | Succeeded | Cancelled) && row.replaced_by.is_none();
+        let times = [row.started_ms, row.ran_ms, row.state.is_final().then_some(row.finished_ms)];
+        let last = row.owner.clone().filter(|_| has_run);
+        let last = last.map(|node| AttemptRecord::new(row.attempts, node, row.state, times, None));
+        Ok(row.errors.iter().map(|(_, failed)| failed.clone()).chain(last).collect())
+    }
+}
+
+impl JobTable {
+    /// Iterates over the old jobs that no unfinished job awaits, oldest first.
+    fn old(
+        &self,
+        now: StoreTime,
+        state: JobState,
+        age: Duration,
+        from_ms: u64,
+    ) -> impl Iterator<Item = u64> {
+        let times = now.ended_from(from_ms, age).map(|ms| (*ms.start(), 0)..=(*ms.end(), u64::MAX));
+        let old = times.flat_map(|times| self.finished.range(times)).map(|(_, seq)| *seq);
+        old.filter(move |seq| self.rows.get(seq).is_some_and(|row| row.state == state))
+    }
+}
+
+impl Apply<ListEnded> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &ListEnded) -> StoreResult<Vec<EndedJob>> {
+        let mut jobs = Vec::new();
+        for seq in self.old(now, m.state, m.age, m.from_ms) {
+            let Row { spec, finished_ms, .. } = &self.rows[&seq];
+            if m.is_full(&jobs, *finished_ms) {
+                break;
+            }
+            let queue = spec.terms.queue.clone().unwrap_or_else(QueueName::default_queue);
+            jobs.push(EndedJob {
+                finished_ms: *finished_ms,
+                id: spec.id,
+                handler: spec.handler.clone(),
+                queue,
+            });
+        }
+        Ok(jobs)
+    }
+}
+
 impl Apply<Prune> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Prune) -> StoreResult<usize> {
-        let times = now.ended_ago(m.age).map(|ms| (*ms.start(), 0)..=(*ms.end(), u64::MAX));
-        let old = times.flat_map(|times| self.finished.range(times)).map(|(_, seq)| *seq);
-        let old = old.filter(|seq| self.rows.get(seq).is_some_and(|row| row.state == m.state));
-        let old: Vec<u64> = old.take(m.max.min(PRUNE_MAX)).collect();
+        let old: Vec<u64> = self.old(now, m.state, m.age, 0).take(m.max.min(PRUNE_MAX)).collect();
         old.iter().for_each(|seq| self.remove(*seq));
         Ok(old.len())
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::id::{FencingToken, HandlerName, JobId, NodeId, Tenant};
 use crate::job::{Cause, ClaimedJob, JobSpec, JobState, Permit};
 use crate::progress::Progress;
+use crate::store::attempts::{AttemptRecord, Run};
 use crate::store::claims::DueJob;
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::defaults::Inherits;
@@ -37,6 +38,10 @@ pub(super) struct Row {
     pub(super) attempts: u32,
     /// Orders the jobs that run.
     pub(super) started: u64,
+    /// The wall-clock time of the latest start.
+    pub(super) started_ms: Option<u64>,
+    /// The duration of the successful attempt.
+    pub(super) ran_ms: Option<u64>,
     /// Nothing once a handler has begun it and it waits again.
     pub(super) expires: Option<DueTime>,
     /// Another of its serial key is ahead of it: it is scheduled, and not due at any time.
@@ -61,7 +66,7 @@ pub(super) struct Row {
     /// As its handler has said last.
     pub(super) progress: Option<Progress>,
     /// Of its last attempts.
-    pub(super) errors: Vec<AttemptError>,
+    pub(super) errors: Vec<(AttemptError, AttemptRecord)>,
     /// In the order in which they were stored.
     pub(super) steps: Vec<StoredStep>,
     /// The job's mailbox, oldest first.
@@ -136,14 +141,27 @@ impl Row {
     }
 
     /// Notes the error of the attempt that ends now. Before its owner and its number are forgotten.
-    pub(super) fn fail(&mut self, now: StoreTime, error: &str) {
+    pub(super) fn fail(&mut self, now: StoreTime, error: &str, run: Option<&Run>) {
         self.error = Some(error.into());
         let Some(node) = self.owner.clone() else { return };
         if self.errors.len() == ATTEMPT_ERRORS_MAX {
             self.errors.remove(0);
         }
         let (at_ms, attempt, error) = (now.unix_ms, self.attempts, error.into());
-        self.errors.push(AttemptError { at_ms, attempt, node, error });
+        let times = [self.began_ms(run), run.map(|it| it.ran_ms.into()), Some(at_ms)];
+        let record = AttemptRecord::new(
+            attempt,
+            node.clone(),
+            JobState::Failed,
+            times,
+            run.and_then(|it| it.log.clone()),
+        );
+        self.errors.push((AttemptError { at_ms, attempt, node, error }, record));
+    }
+
+    /// Returns when the handler of the latest attempt began.
+    pub(super) fn began_ms(&self, run: Option<&Run>) -> Option<u64> {
+        Some(self.started_ms? + run.map_or(0, |it| u64::from(it.ahead_ms)))
     }
 
     /// Returns the last error, but not the reason for a snooze.

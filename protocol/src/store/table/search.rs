@@ -43,7 +43,7 @@ impl Row {
             queue: self.spec.terms.queue.clone().unwrap_or_else(QueueName::default_queue),
             readiness: self.readiness(now),
             due_ms: now.wall_ms(self.due),
-            failed_on: self.errors.last().map(|error| error.node.clone()),
+            failed_on: self.errors.last().map(|(error, _)| error.node.clone()),
             preview: has_preview.then(|| preview(self.spec.arguments.as_bytes())),
         }
     }
@@ -63,7 +63,7 @@ impl Row {
             key: spec.key.as_deref(),
             accepted_ms: spec.enqueued_ms,
             owner: self.owner.as_ref().map(NodeId::as_str),
-            failed_on: self.errors.last().map(|error| error.node.as_str()),
+            failed_on: self.errors.last().map(|(error, _)| error.node.as_str()),
             arguments: &spec.arguments,
         };
         scanner.matches_head(&head) && scanner.matches_body(&body)

@@ -55,12 +55,14 @@ impl Apply<CommitTurn> for JobTable {
         self.insert_all(now, &Insert::by_store(m.jobs.clone()));
         self.edges.released =
             m.jobs.iter().map(|job| job.spec.priority).max().max(self.edges.released);
+        let started_ms =
+            m.leader.as_ref().and_then(|(claim, _)| self.rows[&self.seqs[&claim.job]].started_ms);
         let leader = m.leader.iter().map(|(claim, result)| (claim.job, result.clone()));
         for (job, result) in m.followers.iter().cloned().chain(leader) {
             let succeed = |row: &mut Row| {
                 (row.state, row.result, row.error) = (JobState::Succeeded, Some(result), None);
                 (row.attempts, row.finished_ms) = (row.attempts.max(1), now.unix_ms);
-                row.owner.clone_from(&owner);
+                (row.owner, row.started_ms) = (owner.clone(), started_ms);
             };
             self.change_if(&job, |_| !skipped.contains(&job), succeed);
         }

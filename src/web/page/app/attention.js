@@ -2,8 +2,10 @@
 
 import { drainNode, resumeQueue, triggerSchedule } from "./controls.js";
 import { editLimit } from "./limit-form.js";
+import { since } from "./parts.js";
 import { h } from "./preact.js";
 import { href } from "./route.js";
+import { useSlowdowns } from "./slowdowns.js";
 import { capital } from "./text.js";
 
 /** @import { ComponentChildren } from "preact" */
@@ -42,13 +44,15 @@ function remedies({ kind, queue, handler, node, schedule, limit }, overview) {
 
 /** @param {{ overview: Overview }} props */
 export function AttentionList({ overview }) {
-  const items = overview.attention.map((item) => {
+  const problems = overview.attention.map((item) => {
     const { kind, severity, queue, handler, node, schedule, limit } = item;
     return h("li", { key: JSON.stringify([kind, queue, handler, node, schedule, limit]), class: severity, "data-kind": kind },
       h("b", null, capital(severity)),
       h("p", { class: "error", title: item.message }, item.message),
+      since(item.since_ms),
       h("div", { class: "tools" }, ...remedies(item, overview)));
   });
+  const items = [...problems, ...useSlowdowns()];
   const folded = items.slice(UNFOLDED_MAX);
   const allClear = overview.counted_ms == null ? h("p", { class: "callout muted" }, "The jobs have not been counted yet.")
     : h("p", { class: "callout green" }, "Nothing needs attention.");

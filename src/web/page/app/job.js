@@ -1,6 +1,7 @@
 // The view of one job.
 
 import { jobButtons } from "./actions.js";
+import { attempts } from "./attempts.js";
 import { resumeQueue } from "./controls.js";
 import { jsonBlock, parseExactly } from "./exact.js";
 import { actorState, mailbox, openWaits } from "./flow.js";
@@ -146,7 +147,8 @@ export function JobView({ id, listUrl }) {
         h("div", { class: "stack" },
           h(Card, { id: "arguments", title: "Arguments", tools: job.redacted && h("span", { class: "badge muted" }, "redacted") }, jsonBlock(job.exact.arguments)),
           job.status === "succeeded" && h(Card, { id: "result", title: "Result" }, jsonBlock(job.exact.result)),
-          h(Card, { id: "timeline", title: "Timeline and attempts" }, h("ol", null, job.timeline.map(eventLine))),
+          attempts(job),
+          h(Card, { id: "timeline", title: "Timeline" }, h("ol", null, job.timeline.map(eventLine))),
           steps(job),
           mailbox(job)),
         h("div", { class: "stack" },

@@ -10,6 +10,7 @@ export type Attention = Schemas["Attention"];
 export type Done = Schemas["Done"];
 export type Event = Schemas["Event"];
 export type Group = Schemas["Group"];
+export type History = Schemas["History"];
 export type Job = Schemas["Job"];
 export type JobDetail = Schemas["JobDetail"];
 export type Limit = Schemas["Limit"];

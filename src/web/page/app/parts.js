@@ -2,7 +2,7 @@
 
 import { Fragment, h } from "./preact.js";
 import { href, jobHref } from "./route.js";
-import { date, decimal, estimate, relative, sentence, shortId, whole } from "./text.js";
+import { date, decimal, estimate, relative, sentence, shortId, span, whole } from "./text.js";
 
 /** @import { ComponentChildren } from "preact" */
 /** @import { Counts, Counted, Status } from "./model.js" */
@@ -41,6 +41,20 @@ export const statusBadge = (status) => h("span", { class: `badge ${COLOURS[statu
 
 /** @param {number | null | undefined} ms */
 export const time = (ms) => (ms == null ? "–" : h("time", { title: date(ms) }, relative(ms)));
+
+/** @param {number} ms When a problem began. */
+export const since = (ms) => h("small", { class: "since" }, "began ", time(ms));
+
+/**
+ * Describes where a backlog is heading, by the rates of the last minute.
+ * @param {Pick<import("./model.js").Queue, "due" | "enqueued_per_s" | "succeeded_per_s">} jobs
+ */
+export function trend({ due, enqueued_per_s: inflow, succeeded_per_s: outflow }) {
+  // A second's work is no backlog.
+  if (due <= outflow) return "";
+  if (Math.abs(inflow - outflow) <= 0.05 * outflow) return "not draining";
+  return inflow > outflow ? `grows ${decimal(inflow - outflow)}/s` : `drains in ${span((1000 * due) / (outflow - inflow))}`;
+}
 
 /** @param {string} id */
 export const jobLink = (id) => h("a", { class: "id", href: jobHref(id), title: id, "aria-label": `Job ${id}` }, shortId(id));

@@ -2,7 +2,7 @@
 
 import { node } from "./client.js";
 import { pauseQueue, resumeQueue } from "./controls.js";
-import { COUNTED, Card, countLink, rate } from "./parts.js";
+import { COUNTED, Card, countLink, rate, trend } from "./parts.js";
 import { h } from "./preact.js";
 import { href, replace } from "./route.js";
 import { useIsOperator } from "./session.js";
@@ -49,6 +49,7 @@ export function Queues({ overview: { queues, queues_omitted }, params }) {
     { title: "Queue", class: "name", cell: name, head: sortLink("Queue", "name"), sort: field ? undefined : "ascending" },
     ...FIGURES.map((it) => /** @type {Column<Queue>} */ (
       { ...it, class: "number", head: sortLink(it.title, it.field), sort: it.field === field ? "descending" : undefined })),
+    { title: "Trend", class: "number", cell: (it) => h("a", { href: href("history", { queue: it.queue }) }, trend(it) || "charts") },
     useIsOperator() && { title: "Actions", class: "tools", cell: (it) => (it.paused_ms == null ? pauseQueue(it.queue) : resumeQueue(it.queue, it)) },
   ];
   /** @param {{ currentTarget: HTMLInputElement }} event */

@@ -3,6 +3,7 @@
 import { connection, isStoreDown, node } from "./client.js";
 import { closeDialog, dialog } from "./dialog.js";
 import { keepFocusAcrossRenders } from "./focus.js";
+import { HistoryView } from "./history.js";
 import { JobsView } from "./jobs.js";
 import { LimitsView } from "./limits.js";
 import { NodesView } from "./nodes.js";
@@ -22,7 +23,9 @@ import { capital, sentence, shortId, timeOfDay } from "./text.js";
 /** @typedef {(name: string | undefined) => void} ShowLive */
 
 /** @type {Map<string, ComponentType<{ route: Route }>>} */
-const VIEWS = new Map(Object.entries({ overview: OverviewView, jobs: JobsView, limits: LimitsView, schedules: SchedulesView, nodes: NodesView }));
+const VIEWS = new Map(Object.entries({
+  overview: OverviewView, jobs: JobsView, history: HistoryView, limits: LimitsView, schedules: SchedulesView, nodes: NodesView,
+}));
 /** The views of the serving node's event stream, which main.js draws. */
 const LIVE_VIEWS = ["mesh", "flow", "passes"];
 const SESSION_EVERY_MS = 30_000;

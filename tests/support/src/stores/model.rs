@@ -159,18 +159,20 @@ fn some_debounced_job() -> impl Strategy<Value = NewJob> {
 fn debounce_step() -> impl Strategy<Value = Step> {
     let all = || (0..JOBS).map(|n| claim(n, 1)).collect::<Vec<_>>();
     prop_oneof![
-        6 => step(),
-        3 => proptest::collection::vec(some_debounced_job(), 1..3)
-            .prop_map(|jobs| Step::Insert(Insert { owner: owner("a", 1), jobs })),
-        3 => (1_u64..5).prop_map(Step::Wait),
-        3 => (0_usize..3).prop_map(|start| {
-            Step::Claim(ClaimDue { owner: owner("a", 1), max: 2, start, except: Arc::default() })
-        }),
-        2 => some_end().prop_map(move |disposition| {
-            let ended = |claim| Ended { claim, disposition: disposition.clone() };
-            Step::Finish(Finish::new(all().into_iter().map(ended).collect()))
-        }),
-    ]
+            6 => step(),
+            3 => proptest::collection::vec(some_debounced_job(), 1..3)
+                .prop_map(|jobs| Step::Insert(Insert { owner: owner("a", 1), jobs })),
+            3 => (1_u64..5).prop_map(Step::Wait),
+            3 => (0_usize..3).prop_map(|start| {
+                Step::Claim(ClaimDue { owner: owner("a", 1), max: 2, start, except: Arc::default() })
+            }),
+            2 => some_end().prop_map(move |disposition| {
+                let ended = |claim| Ended { claim, disposition: disposition.clone() };
+                let finish = Finish::new(all().into_iter().map(ended).collect());
+    let run = |n| attempts::Run { ahead_ms: n, ran_ms: n + 1, log: Some(format!("[{n}]").into()) };
+    Step::Finish(Finish { runs: (0..).map(run).take(finish.ended.len()).collect(), ..finish })
+            }),
+        ]
 }
 
 /// Steps in which the first two jobs and their descendants wait, start children and are undone.
@@ -650,7 +652,7 @@ type Overview = (
     Counts,
     Vec<LeaseRow>,
     [Upcoming; 2],
-    Vec<(Option<JobRecord>, PrerequisitePage)>,
+    Vec<(Option<JobRecord>, PrerequisitePage, Vec<attempts::AttemptRecord>)>,
     Vec<QueueStatus>,
     Vec<LimitStatus>,
     Vec<NodeStatus>,
@@ -662,7 +664,11 @@ async fn overview(t: &Subject) -> Overview {
     for n in 0..JOBS {
         let record = ask(&t.store, ReadJob { job: id(n) }).await.unwrap();
         let awaited = ReadPrerequisites { job: id(n), from: 0, max: 2 };
-        records.push((record, ask(&t.store, awaited).await.unwrap()));
+        let attempts = match record {
+            Some(_) => t.admin().attempts(id(n)).await.unwrap(),
+            None => Vec::new(),
+        };
+        records.push((record, ask(&t.store, awaited).await.unwrap(), attempts));
     }
     let next_due = async |name| ask(&t.store, NextDue { node: node(name) }).await.unwrap();
     (

@@ -1,13 +1,14 @@
 //! Builds the call of `meshwork.exchange` for a batch of requests.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, Disposition, JobState};
 use meshwork_protocol::store::Ended;
+use meshwork_protocol::store::attempts::Run;
 use uuid::Uuid;
 
 use super::change::{Change, needs_lease};
@@ -57,13 +58,14 @@ impl Claims {
 struct Ends<'a> {
     claims: Claims,
     states: Vec<i16>,
-    delays_ms: Vec<i64>,
+    delays_ms: Vec<Option<i64>>,
+    runs: Vec<Option<&'a Run>>,
     are_interrupted: Vec<bool>,
     texts: Vec<Cow<'a, str>>,
 }
 
 impl<'a> Ends<'a> {
-    fn push(&mut self, Ended { claim, disposition }: &'a Ended) {
+    fn push(&mut self, Ended { claim, disposition }: &'a Ended, run: Option<&'a Run>) {
         let (state, delay, is_interrupted) = match disposition {
             Disposition::Succeeded(_) => (JobState::Succeeded, Duration::ZERO, false),
             Disposition::Dead(_) => (JobState::Dead, Duration::ZERO, false),
@@ -75,9 +77,22 @@ impl<'a> Ends<'a> {
         };
         self.claims.push(claim);
         self.states.push(state.number().into());
-        self.delays_ms.push(i64::try_from(delay.as_micros().div_ceil(1_000)).unwrap_or(i64::MAX));
+        self.delays_ms
+            .push(Some(i64::try_from(delay.as_micros().div_ceil(1_000)).unwrap_or(i64::MAX)));
+        self.runs.push(run);
         self.are_interrupted.push(is_interrupted);
         self.texts.push(text(disposition.text()));
+    }
+
+    /// Appends the times of all attempts to the delays, as `finish_jobs` expects, and returns their logs.
+    fn close(&mut self) -> BTreeMap<usize, &'a str> {
+        let runs = || self.runs.iter().copied();
+        self.delays_ms.extend(runs().map(|run| Some(i64::from(run?.ahead_ms))));
+        self.delays_ms.extend(runs().map(|run| Some(i64::from(run?.ran_ms))));
+        runs()
+            .zip(1..)
+            .filter_map(|(run, position)| Some((position, run?.log.as_deref()?)))
+            .collect()
     }
 }
 
@@ -122,7 +137,9 @@ impl<'a> Call<'a> {
                 Change::ClaimDue(asked) => claim = Some(ClaimRow::new(&asked.request.0)),
                 Change::Start(asked) => asked.request.claims.iter().for_each(|it| starts.push(it)),
                 Change::Finish(asked) => {
-                    asked.request.ended.iter().for_each(|it| ends.push(it));
+                    for (nth, ended) in asked.request.ended.iter().enumerate() {
+                        ends.push(ended, asked.request.runs.get(nth));
+                    }
                     rare.reassigned.extend(asked.request.reassigned.iter().map(|(claim, node)| {
                         Reassigned {
                             id: uuid(&claim.job),
@@ -147,6 +164,7 @@ impl<'a> Call<'a> {
                 }
             }
         }
+        rare.logs = ends.close();
         rare.related = relate(&jobs, &mut rows);
         rare.debounced = debounced(&rows);
 

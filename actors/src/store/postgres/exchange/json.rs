@@ -265,6 +265,9 @@ pub(super) struct Rare<'a> {
     pub(super) released: Vec<Released>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) reassigned: Vec<Reassigned<'a>>,
+    /// The logs of failed attempts, by the positions of their ends.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) logs: BTreeMap<usize, &'a str>,
 }
 
 /// The request for a claim.

@@ -296,7 +296,7 @@ async fn pass_on(
         claim: job.claim(),
         disposition: Disposition::Succeeded("null".into()),
     };
-    let finish = Finish { ended: jobs.iter().map(end).collect(), reassigned: Vec::new() };
+    let finish = Finish::new(jobs.iter().map(end).collect());
     let yields_except = Some(overtaken.iter().cloned().collect());
     let except = AtLimit { yields_except, by_age: true, ..AtLimit::default() }.into();
     let claim = ClaimAndReport(ClaimDue { owner: owner.clone(), max: 9, start: 9, except });

@@ -11,6 +11,7 @@ mod crashes;
 mod debounce;
 mod defaults;
 mod fixtures;
+mod history;
 mod inserts;
 mod leases;
 mod mailbox;
@@ -197,6 +198,11 @@ cases! {
         bulk_actions_neither_time_out_a_wait_nor_revive_the_child_of_an_undone_job,
         a_cancelled_parent_that_dies_first_still_cancels_its_children,
         a_repeated_signal_does_not_reach_the_next_holder_of_a_unique_key,
+    }
+    history {
+        an_attempt_has_the_times_that_its_node_has_observed,
+        a_sweep_lists_old_jobs_and_never_splits_a_millisecond,
+        concurrent_additions_to_the_history_each_count_once,
     }
     turns {
         a_turn_commits_once_and_whole_or_not_at_all,

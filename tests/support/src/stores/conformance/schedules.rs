@@ -117,6 +117,7 @@ pub(super) async fn a_retry_is_reassigned_only_under_the_token_of_its_run(t: Sub
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
     let retry = Disposition::RetryAfter { delay: Duration::ZERO, error: "no space".into() };
     let finish = Finish {
+        runs: Vec::new(),
         ended: vec![ended(1, retry.clone()), ended(2, retry)],
         reassigned: vec![(claim(1, 7), b.node.clone()), (claim(2, 1), b.node.clone())],
     };

@@ -28,7 +28,7 @@ DECLARE
 BEGIN
     WITH changed AS (
         UPDATE meshwork.job_states s
-        SET started = first_stamp + u.nth, attempts = s.attempts + (s.started IS NULL)::integer
+        SET started = first_stamp + u.nth, started_ms = me.unix_ms, attempts = s.attempts + (s.started IS NULL)::integer
         FROM unnest(ids) WITH ORDINALITY u(id, nth)
         WHERE s.id = ANY (ARRAY[u.id]) AND s.token = tokens[u.nth] AND s.state + 0 = {CLAIMED} AND s.owner + 0 = me.node AND (
             s.started = first_stamp + u.nth OR s.started IS NULL AND coalesce(s.queue, 'default') <> ALL (me.paused)
@@ -49,15 +49,19 @@ END $$;
 -- Records the results of attempts. The new state is succeeded, failed, dead or cancelled, or
 -- scheduled after a snooze, whose reason is kept in `error`. An attempt that was interrupted does not count if the
 -- job is retried. `followed` has the jobs that others may wait for.
+--
+-- `exchange` cannot gain parameters while older nodes call it. So the delays may be followed by the `ahead_ms` and then
+-- the `ran_ms` of each attempt. `logs` is an object with positions as its keys.
 CREATE OR REPLACE FUNCTION meshwork.finish_jobs(
     me meshwork.caller, is_repeat boolean, ids uuid[], tokens bigint[], states smallint[], delays_ms bigint[],
-    are_interrupted boolean[], texts text[], OUT done bigint[], OUT followed uuid[]
+    are_interrupted boolean[], texts text[], logs jsonb, OUT done bigint[], OUT followed uuid[]
 ) LANGUAGE plpgsql AS $$
 BEGIN
     IF states && '{{FAILED}, {DEAD}}' THEN
         -- First, because a failed job has no owner.
-        INSERT INTO meshwork.attempt_errors (job, token, attempt, node, at_ms, error)
-        SELECT s.id, s.token, s.attempts, s.owner, me.unix_ms, u.text
+        INSERT INTO meshwork.attempt_errors (job, token, attempt, node, at_ms, error, log, started_ms, ran_ms)
+        SELECT s.id, s.token, s.attempts, s.owner, me.unix_ms, u.text, logs ->> u.ordinality::text,
+            s.started_ms + coalesce(delays_ms[cardinality(ids) + u.ordinality], 0), delays_ms[2 * cardinality(ids) + u.ordinality]
         FROM (
             SELECT DISTINCT ON (id, token) * FROM unnest(ids, tokens, states, texts) WITH ORDINALITY u(id, token, state, text)
             ORDER BY id, token, ordinality
@@ -80,6 +84,8 @@ BEGIN
             due_by = CASE WHEN e.is_retried THEN {STEADY_CLOCK} ELSE s.due_by END,
             expires_ms = CASE WHEN NOT e.is_retried THEN s.expires_ms END,
             suspect = false,
+            started_ms = s.started_ms + coalesce(CASE e.state WHEN {SUCCEEDED} THEN delays_ms[cardinality(ids) + u.nth] END, 0),
+            ran_ms = CASE e.state WHEN {SUCCEEDED} THEN delays_ms[2 * cardinality(ids) + u.nth] END,
             finished_ms = CASE WHEN NOT e.is_retried OR s.cancelled THEN me.unix_ms END,
             result = CASE WHEN e.state = {SUCCEEDED} THEN u.text END,
             error = CASE WHEN e.state = {CANCELLED} OR e.state = {SCHEDULED} AND s.cancelled THEN s.error WHEN e.state <> {SUCCEEDED} THEN u.text END

@@ -130,7 +130,7 @@ BEGIN
     WITH changed AS (
         UPDATE meshwork.job_states s SET
             state = {CLAIMED}, owner = me.node, token = greatest(s.token + 1, me.token_floor), stamp = first_stamp + u.ordinality,
-            due_by = s.due_by & {CLOCK_BIT},
+            due_by = s.due_by & {CLOCK_BIT}, started_ms = me.unix_ms,
             started = CASE WHEN u.ordinality <= starts AND meshwork.may_start(s, j, starts_serial) THEN first_stamp + u.ordinality END,
             attempts = s.attempts + (u.ordinality <= starts AND meshwork.may_start(s, j, starts_serial))::integer
         FROM unnest(chosen) WITH ORDINALITY u JOIN meshwork.jobs j ON j.id = ANY (ARRAY[u.id])

@@ -156,7 +156,7 @@ BEGIN
     END IF;
     IF end_ids IS NOT NULL THEN
         step := meshwork.finish_jobs(
-            me, is_repeat, end_ids, end_tokens, end_states, end_delays_ms, end_interrupted, end_texts
+            me, is_repeat, end_ids, end_tokens, end_states, end_delays_ms, end_interrupted, end_texts, lists -> 'logs'
         );
         ended := step.done;
         IF cardinality(step.followed) = 1 AND num_nonnulls(lists, unsettled) = 0 AND request IS NOT NULL AND me.is_live

@@ -78,7 +78,7 @@ BEGIN
     states AS (
         INSERT INTO meshwork.job_states AS s (
             id, has_key, stamp, inherits, handler, queue, affinity, priority, tenant, state, due_by, due_ms, token, owner, started,
-            attempts, expires_by, expires_ms, unique_of, unique_key, serial_key, waits_for, awaited, limit_key, cause, finished_ms
+            attempts, expires_by, expires_ms, unique_of, unique_key, serial_key, waits_for, awaited, limit_key, cause, finished_ms, started_ms
         )
         SELECT u.id, u.key IS NOT NULL, first_stamp + u.ordinality, u.inherits,
             coalesce(
@@ -101,7 +101,8 @@ BEGIN
             CASE WHEN u.expires_at_ms IS NOT NULL THEN {WALL_CLOCK} WHEN u.expires_after_ms IS NOT NULL THEN {STEADY_CLOCK} END,
             coalesce(u.expires_at_ms, meshwork.after(me.steady_ms, u.expires_after_ms)),
             CASE WHEN u.unique_key IS NOT NULL THEN u.handler END, u.unique_key, u.serial_key, u.waits_for,
-            u.awaited IS NOT NULL, u.limit_key, CASE WHEN due.is_stale THEN {EXPIRED} ELSE 0 END, CASE WHEN due.is_stale THEN me.unix_ms END
+            u.awaited IS NOT NULL, u.limit_key, CASE WHEN due.is_stale THEN {EXPIRED} ELSE 0 END, CASE WHEN due.is_stale THEN me.unix_ms END,
+            CASE WHEN mine.is_claimed THEN me.unix_ms END
         FROM u,
             LATERAL (SELECT u.serial_key IS NOT NULL AND it.are_in_front[u.ordinality] IS NOT TRUE AS is_behind) serial,
             LATERAL (

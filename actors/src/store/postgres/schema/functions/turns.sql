@@ -61,7 +61,7 @@ DECLARE
     leader record;
     skipped uuid[] := '{}';
 BEGIN
-    SELECT s.state, s.owner INTO leader FROM meshwork.job_states s
+    SELECT s.state, s.owner, s.started_ms INTO leader FROM meshwork.job_states s
     WHERE s.id = it.finished[1] AND s.token = it.token AND (s.state + 0 = {SUCCEEDED} OR s.state + 0 = {CLAIMED} AND s.started IS NOT NULL)
     FOR NO KEY UPDATE;
     IF NOT FOUND AND it.token IS NOT NULL THEN
@@ -82,7 +82,8 @@ BEGIN
     END IF;
     WITH changed AS (
         UPDATE meshwork.job_states s SET
-            state = {SUCCEEDED}, result = u.result, error = NULL, attempts = greatest(s.attempts, 1), owner = leader.owner, finished_ms = me.unix_ms
+            state = {SUCCEEDED}, result = u.result, error = NULL, attempts = greatest(s.attempts, 1), owner = leader.owner,
+            started_ms = leader.started_ms, finished_ms = me.unix_ms
         FROM unnest(it.finished, it.results) u(id, result) WHERE s.id = ANY (ARRAY[u.id]) AND u.id <> ALL (skipped)
         RETURNING s.id, s.awaited OR s.id = it.finished[1] AS is_followed
     )

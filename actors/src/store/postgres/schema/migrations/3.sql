@@ -14,6 +14,11 @@ LOCK TABLE meshwork.job_states;
 -- A JSON object of strings.
 ALTER TABLE meshwork.jobs ADD COLUMN metadata text;
 
+-- When the latest attempt began, and how long it ran if it succeeded. A failed attempt has both with its error, and
+-- its last events as a JSON array.
+ALTER TABLE meshwork.job_states ADD COLUMN ran_ms integer, ADD COLUMN started_ms bigint;
+ALTER TABLE meshwork.attempt_errors ADD COLUMN ran_ms integer, ADD COLUMN started_ms bigint, ADD COLUMN log text;
+
 -- The sources of an open wait, one per line. Its `token` is the one under which it was last polled.
 ALTER TABLE meshwork.steps ADD COLUMN awaits text;
 

@@ -1,0 +1,101 @@
+//! Reads and adds to the rollups of the [history](meshwork_protocol::history).
+
+use std::collections::VecDeque;
+
+use futures_util::future::try_join_all;
+use meshwork_protocol::history::{History, Period, Rollup, Selection};
+use meshwork_protocol::store::census::ReadCensus;
+use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn};
+use meshwork_protocol::store::{StoreError, StoreResult};
+
+use super::messages::StoreHandle;
+
+/// The additions that are kept during an outage, which cover half an hour.
+const UNWRITTEN_MAX: usize = 120;
+/// The swaps that a write may lose before it is left to the next.
+const CONFLICTS_MAX: usize = 8;
+/// The rollups in one round trip, which job traffic has to wait for.
+const READ_STEP: usize = 12;
+
+/// Returns the store's wall-clock time.
+pub async fn now_ms(store: &StoreHandle) -> StoreResult<u64> {
+    Ok(store.call(ReadCensus::default()).await?.now_ms)
+}
+
+/// Reads the history of a period that ends now.
+pub async fn read(
+    store: &StoreHandle,
+    period: Period,
+    selection: &Selection,
+) -> StoreResult<History> {
+    let (now_ms, mut rollups) = (now_ms(store).await?, Vec::new());
+    for starts in period.starts(now_ms).collect::<Vec<_>>().chunks(READ_STEP) {
+        let rows =
+            try_join_all(starts.iter().map(|at| store.call(ReadTurn::state(period.key(*at)))))
+                .await?;
+        rollups.extend(
+            rows.iter().zip(starts).map(|(row, at)| Rollup::read(row.0.record.as_deref(), *at)),
+        );
+    }
+    Ok(History::new(now_ms, period, &rollups, selection))
+}
+
+/// The additions of one process that the store may not have yet.
+#[derive(Debug)]
+pub struct Writer {
+    id: u64,
+    added: u64,
+    unwritten: VecDeque<(u64, Rollup)>,
+}
+
+impl Default for Writer {
+    fn default() -> Self {
+        Self { id: fastrand::u64(..), added: 0, unwritten: VecDeque::new() }
+    }
+}
+
+impl Writer {
+    /// Queues an addition. If too many are queued, the oldest is dropped.
+    pub fn add(&mut self, addition: Rollup) {
+        if self.unwritten.len() == UNWRITTEN_MAX {
+            self.unwritten.pop_front();
+        }
+        self.added += 1;
+        self.unwritten.push_back((self.added, addition));
+    }
+
+    /// Writes the queued additions. It is safe to repeat after an error or a cancellation.
+    pub async fn flush(&mut self, store: &StoreHandle, now_ms: u64) -> StoreResult<()> {
+        while let Some((nth, addition)) = self.unwritten.front() {
+            // One row per transaction, so that two nodes cannot deadlock.
+            for period in Period::ALL {
+                swap(store, addition, period, (self.id, *nth), now_ms).await?;
+            }
+            self.unwritten.pop_front();
+        }
+        Ok(())
+    }
+}
+
+async fn swap(
+    store: &StoreHandle,
+    addition: &Rollup,
+    period: Period,
+    id: (u64, u64),
+    now_ms: u64,
+) -> StoreResult<()> {
+    let key = period.key(addition.at_ms);
+    for _ in 0..CONFLICTS_MAX {
+        let (old, _) = store.call(ReadTurn::state(key.clone())).await?;
+        let Some(sum) = addition.added_to(old.record.as_deref(), period, id, now_ms) else {
+            return Ok(());
+        };
+        let change =
+            Some((key.clone(), old.version, old.with(Some(sum.into()), fastrand::i64(..))));
+        if store.call(CommitTurn { change, ..CommitTurn::default() }).await? != Committed::Conflict
+        {
+            return Ok(());
+        }
+    }
+    Err(StoreError::Busy("other nodes keep changing the history".into()))
+}

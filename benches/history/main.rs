@@ -1,0 +1,175 @@
+//! Compares a store that has 20,000,000 finished jobs with an empty one, on PostgreSQL and SQLite.
+//!
+//! Run with `cargo bench --bench history [-- postgres|sqlite --quick --json]`. It needs 20 GB in the
+//! temporary folder, and `--quick` stores 1,000,000 jobs instead. The JSON has the figures of PostgreSQL at
+//! the top, and the others under `sqlite`.
+//!
+//! The stores take turns, and each turn begins without the kernel's cache. The large one is measured twice:
+//! as it is, and while it prunes as many old jobs as it runs new ones.
+
+#[allow(dead_code, reason = "other benchmarks use the rest")]
+#[path = "../common/cluster.rs"]
+mod cluster;
+#[path = "../peers/driver/src/load/cpu.rs"]
+mod cpu;
+mod database;
+#[path = "../common/figures.rs"]
+mod figures;
+#[path = "../common/median.rs"]
+mod median;
+#[path = "../common/report.rs"]
+mod report;
+
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use actix_rt::time::{sleep, sleep_until};
+use futures_util::future::join_all;
+use meshwork::Retention;
+use meshwork::prelude::*;
+use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_test_support::postgres::Server;
+use serde::{Deserialize, Serialize};
+
+use self::cluster::{Cluster, NODES, builder, is_chosen};
+use self::cpu::ServerCpu;
+use self::database::Database;
+use self::figures::Figures;
+
+const JOBS: usize = 50_000;
+const ARGUMENT_BYTES: usize = 250;
+const STEADY_PER_S: u32 = 200;
+const OLDEST: &str =
+    "SELECT min(finished_ms) FROM meshwork.job_states WHERE state = 4 AND finished_ms IS NOT NULL";
+
+static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// Its result is the time of its start.
+#[derive(Serialize, Deserialize)]
+struct Order(String);
+
+impl Job for Order {
+    const NAME: &'static str = "order";
+    type Output = u64;
+}
+
+fn order(_: usize) -> Enqueue<Order> {
+    Enqueue::new(&Order("x".repeat(ARGUMENT_BYTES - 2)))
+}
+
+fn now_us() -> u64 {
+    EPOCH.elapsed().as_micros() as u64
+}
+
+async fn start(db: &Database<'_>) -> Cluster {
+    db.evict();
+    Cluster::start(&db.url, |node| node.job(async |_: Order| Ok(now_us()))).await
+}
+
+/// Deletes the oldest `jobs` as a node does, and returns their number per second.
+async fn prune(db: &Database<'_>, jobs: usize) -> f64 {
+    let until_ms = db.number(OLDEST) + jobs as f64;
+    // The node is alone on its ring, so it prunes. It begins a second after its start.
+    let age = Duration::from_millis(unix_ms() + 1_000 - until_ms as u64);
+    let node = builder("pruner", &db.url).slots(0).retention(Retention::new().succeeded(age));
+    let node = node.start().await.expect("a node starts");
+    sleep(Duration::from_secs(1)).await;
+    let began = Instant::now();
+    let last = meshwork::JobId::from_bytes((until_ms as u128 - 1).to_be_bytes());
+    while !node.lookup(vec![last]).await.expect("a lookup").is_empty() {
+        assert!(began.elapsed().as_secs() < 300, "the jobs were not pruned");
+        sleep(Duration::from_millis(50)).await;
+    }
+    let rate = jobs as f64 / began.elapsed().as_secs_f64();
+    node.shutdown(Duration::ZERO).await;
+    rate
+}
+
+/// Returns the p99 from enqueue to start at a steady rate, in milliseconds.
+async fn p99_ms(cluster: &Cluster) -> f64 {
+    let began = actix_rt::time::Instant::now();
+    let call = async |n: u32| {
+        sleep_until(began + Duration::from_secs(n.into()) / STEADY_PER_S).await;
+        let sent = now_us();
+        cluster.0[n as usize % NODES].call(order(0)).await.expect("it succeeds") - sent
+    };
+    let mut waits = join_all((0..5 * STEADY_PER_S).map(call)).await;
+    waits.sort_unstable();
+    waits[waits.len() * 99 / 100] as f64 / 1e3
+}
+
+/// Returns the jobs per second, the server's CPU time per job in microseconds, and the p99.
+async fn turn(db: &Database<'_>, cpu: &impl Fn() -> f64, prunes: bool) -> [f64; 3] {
+    let (cluster, pruning) =
+        (start(db).await, async |jobs| if prunes { prune(db, jobs).await } else { 0.0 });
+    cluster.backlog(0..2_000, order).await;
+    let before = cpu();
+    let backlog = async {
+        sleep(Duration::from_secs(prunes.into())).await;
+        cluster.backlog(0..JOBS, order).await
+    };
+    let (rate, _) = tokio::join!(backlog, pruning(JOBS));
+    let cpu_us = (cpu() - before) * 1e6 / JOBS as f64;
+    // One round of pruning deletes the jobs of a minute.
+    let (p99, _) = tokio::join!(p99_ms(&cluster), pruning(60 * STEADY_PER_S as usize));
+    cluster.stop().await;
+    [rate, cpu_us, p99]
+}
+
+async fn measure(server: Option<&Server>, cpu: impl Fn() -> f64) -> Figures {
+    let stored = if std::env::args().any(|it| it == "--quick") { 1_000_000 } else { 20_000_000 };
+    let (folder, mut it) = (tempfile::tempdir().expect("a folder"), Figures::default());
+    let large = Database::new(server, folder.path());
+    let (cluster, mut sizes) = (start(&large).await, Vec::new());
+    for _ in 0..20 {
+        cluster.backlog(0..JOBS / 10, order).await;
+        large.vacuum();
+        sizes.push(large.bytes());
+    }
+    cluster.stop().await;
+    let own =
+        ARGUMENT_BYTES as f64 + large.number("SELECT avg(length(result)) FROM meshwork.job_states");
+    it.add("overhead_bytes", (sizes[19] - sizes[9]) / JOBS as f64 - own);
+    large.fill(stored, unix_ms() - 86_400_000);
+    it.add("stored_jobs", stored as f64);
+    it.add("stored_gb", large.bytes() / 1e9);
+
+    for _ in 0..3 {
+        let empty = turn(&Database::new(server, folder.path()), &cpu, false).await;
+        it.add("empty_per_s", empty[0]);
+        it.add("empty_p99_ms", empty[2]);
+        for (prunes, names) in [
+            (false, ["unpruned_throughput_ratio", "unpruned_cpu_ratio", "unpruned_p99_ratio"]),
+            (true, ["throughput_ratio", "cpu_ratio", "p99_ratio"]),
+        ] {
+            let figures = turn(&large, &cpu, prunes).await;
+            for nth in (0..3).filter(|nth| empty[*nth] > 0.0) {
+                it.add(names[nth], figures[nth] / empty[nth]);
+            }
+        }
+        large.evict();
+        it.add("prune_ratio", prune(&large, 2 * JOBS).await / empty[0]);
+    }
+    it
+}
+
+#[actix::main]
+async fn main() -> anyhow::Result<()> {
+    let mut json = serde_json::json!({});
+    if is_chosen("postgres", true) {
+        let server = Server::start(true);
+        let (monitor, connection) =
+            tokio_postgres::connect(&server.tcp_url("postgres"), tokio_postgres::NoTls).await?;
+        actix_rt::spawn(connection);
+        let backend: i32 = monitor.query_one("SELECT pg_backend_pid()", &[]).await?.get(0);
+        let cpu = ServerCpu::excluding(backend.cast_unsigned())?;
+        json = measure(Some(&server), || cpu.read().expect("the server runs").as_secs_f64())
+            .await
+            .print("PostgreSQL");
+    }
+    if is_chosen("sqlite", true) {
+        json["sqlite"] = measure(None, || 0.0).await.print("SQLite");
+    }
+    report::print_json(&json);
+    Ok(())
+}

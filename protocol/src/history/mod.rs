@@ -1,0 +1,16 @@
+//! The figures of the last hour, day and week, which outlast nodes and jobs.
+//!
+//! Each [`Period`] is a ring of [`Rollup`]s, stored as [versioned states](crate::store::turns). A node
+//! adds its figures to the current rollup of each ring by compare-and-swap. A new rollup replaces the
+//! oldest, so the history has a fixed number of rows and needs no pruning.
+
+mod period;
+mod rollup;
+mod slowdown;
+#[cfg(test)]
+mod tests;
+mod view;
+
+pub use period::{Period, WRITE_EVERY_MS};
+pub use rollup::{Figures, Mark, MarkKind, Rollup, Table};
+pub use view::{History, Selection};

@@ -1,0 +1,56 @@
+//! The three rings of rollups, and their keys in the store.
+
+use serde::Serialize;
+
+use crate::id::Tenant;
+use crate::store::turns::StateKey;
+
+/// How often a node adds its figures. It divides a minute, so that no write spans two rollups.
+pub const WRITE_EVERY_MS: u64 = 20_000;
+
+/// The time that a history covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "the names say it all")]
+pub enum Period {
+    Hour,
+    Day,
+    Week,
+}
+
+impl Period {
+    /// All periods.
+    pub const ALL: [Self; 3] = [Self::Hour, Self::Day, Self::Week];
+
+    /// Returns the minutes of each rollup, and the number of rollups.
+    const fn shape(self) -> (u64, u64) {
+        match self {
+            Self::Hour => (1, 60),
+            Self::Day => (10, 144),
+            Self::Week => (120, 84),
+        }
+    }
+
+    /// Returns the time that each rollup covers.
+    pub const fn step_ms(self) -> u64 {
+        self.shape().0 * 60_000
+    }
+
+    pub(super) fn start_of(self, at_ms: u64) -> u64 {
+        at_ms - at_ms % self.step_ms()
+    }
+
+    /// Iterates over the starts of the rollups up to `now_ms`, oldest first.
+    pub fn starts(self, now_ms: u64) -> impl Iterator<Item = u64> {
+        (0..self.shape().1)
+            .rev()
+            .filter_map(move |n| self.start_of(now_ms).checked_sub(n * self.step_ms()))
+    }
+
+    /// Returns the key of the rollup for `at_ms`. It has no slash, unlike the address of an actor.
+    pub fn key(self, at_ms: u64) -> StateKey {
+        let (minutes, rollups) = self.shape();
+        let key = format!("history {minutes} {}", at_ms / self.step_ms() % rollups);
+        StateKey { tenant: Tenant::default_tenant(), key: key.into() }
+    }
+}

@@ -1,0 +1,74 @@
+//! Finds the handlers that have become much slower on a node, and when that began.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::rollup::{Rollup, Work};
+use crate::activity::OTHER;
+
+/// Load alone can double a run time.
+const FACTOR_MIN: f64 = 3.0;
+/// Shorter run times vary by that factor with the scheduling of threads.
+const SLOW_MS_MIN: f64 = 50.0;
+/// Fewer attempts, before or since, can be a few unusual jobs.
+const ATTEMPTS_MIN: u64 = 10;
+/// A node that has not run the handler for this many rollups is no longer reported.
+const RECENT: usize = 3;
+const LISTED_MAX: usize = 100;
+
+/// A lasting rise of a handler's mean run time on one node.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct Slowdown {
+    handler: String,
+    node: String,
+    since_ms: u64,
+    before_ms: f64,
+    after_ms: f64,
+}
+
+/// Lists the slowdowns of the handlers that are `wanted`, worst first.
+pub(super) fn slowdowns(rollups: &[Rollup], wanted: impl Fn(&str) -> bool) -> Vec<Slowdown> {
+    let (mut of_nodes, mut of_handlers) = (BTreeMap::new(), BTreeMap::new());
+    let idle = || vec![Work::default(); rollups.len()];
+    for (nth, rollup) in rollups.iter().enumerate() {
+        for (handler, node, work) in rollup.nodes.iter().filter(|it| it.0 != OTHER && wanted(it.0))
+        {
+            of_nodes.entry((handler, node)).or_insert_with(idle)[nth].add(*work);
+            of_handlers.entry(handler).or_insert_with(idle)[nth].add(*work);
+        }
+    }
+    let found = of_nodes.into_iter().filter_map(|((handler, node), own)| {
+        let (nth, before_ms, after_ms) = onset(&own, &of_handlers[handler])?;
+        Some(Slowdown {
+            handler: handler.into(),
+            node: node.into(),
+            since_ms: rollups[nth].at_ms,
+            before_ms,
+            after_ms,
+        })
+    });
+    let mut found: Vec<_> = found.collect();
+    found.sort_by(|a, b| (b.after_ms / b.before_ms).total_cmp(&(a.after_ms / a.before_ms)));
+    found.truncate(LISTED_MAX);
+    found
+}
+
+/// Returns the first rollup from which on all of a node's are slow, with the means before and since.
+///
+/// A node without a past, such as one that a deployment has added, is compared with `all` nodes.
+fn onset(own: &[Work], all: &[Work]) -> Option<(usize, f64, f64)> {
+    own.iter().rev().take(RECENT).find(|it| it.0 > 0)?;
+    let mut before = [Work::default(); 2];
+    (0..own.len()).find_map(|nth| {
+        let usual = before.into_iter().find(|it| it.0 >= ATTEMPTS_MIN);
+        before[0].add(own[nth]);
+        before[1].add(all[nth]);
+        let usual_ms = usual.filter(|_| own[nth].0 > 0)?.mean_ms()?.max(0.001);
+        let (slow_ms, mut since) = (SLOW_MS_MIN.max(FACTOR_MIN * usual_ms), Work::default());
+        for work in &own[nth..] {
+            work.mean_ms().is_none_or(|ms| ms >= slow_ms).then(|| since.add(*work))?;
+        }
+        Some((nth, usual_ms, since.mean_ms().filter(|_| since.0 >= ATTEMPTS_MIN)?))
+    })
+}

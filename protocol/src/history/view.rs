@@ -1,0 +1,122 @@
+//! Turns the rollups of a period into the series of charts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::period::Period;
+use super::rollup::{Figures, Mark, Rollup, Work};
+use super::slowdown::{Slowdown, slowdowns};
+use crate::activity::Histogram;
+use crate::time::micros;
+
+/// More lines cannot be told apart in one chart.
+const NODES_MAX: usize = 6;
+
+/// The jobs that a history is about. The default is all of them.
+#[derive(Clone, Debug, Default)]
+#[allow(missing_docs, reason = "described above")]
+pub struct Selection {
+    pub queue: Option<String>,
+    pub handler: Option<String>,
+}
+
+/// The body of `GET /api/v1/history`, whose fields the OpenAPI file describes.
+#[derive(Debug, Serialize)]
+pub struct History {
+    now_ms: u64,
+    step_ms: u64,
+    points: Vec<Point>,
+    nodes: Vec<NodeLine>,
+    marks: Vec<Mark>,
+    slowdowns: Vec<Slowdown>,
+    queues: BTreeSet<String>,
+    handlers: BTreeSet<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Point {
+    at_ms: u64,
+    succeeded: u64,
+    failed: u64,
+    due: Option<u64>,
+    wait_p50_ms: Option<f64>,
+    wait_p99_ms: Option<f64>,
+    run_p50_ms: Option<f64>,
+    run_p99_ms: Option<f64>,
+}
+
+#[derive(Debug, Serialize)]
+struct NodeLine {
+    node: String,
+    run_mean_ms: Vec<Option<f64>>,
+}
+
+impl Selection {
+    fn of<'a>(&self, rollup: &'a Rollup) -> impl Iterator<Item = (&'a str, &'a str, &'a Figures)> {
+        let admits =
+            |wanted: &Option<String>, name: &str| wanted.as_ref().is_none_or(|it| it == name);
+        rollup
+            .queues
+            .iter()
+            .filter(move |it| admits(&self.handler, it.0) && admits(&self.queue, it.1))
+    }
+
+    fn point(&self, rollup: &Rollup) -> Point {
+        let mut sum = Figures::default();
+        self.of(rollup).for_each(|(.., figures)| sum.add(figures, u64::saturating_add));
+        let ms = |times: &Histogram, share| times.quantile(share).map(|it| micros(it) as f64 / 1e3);
+        Point {
+            at_ms: rollup.at_ms,
+            succeeded: sum.runs.count().saturating_sub(sum.failed),
+            failed: sum.failed,
+            due: rollup.is_counted.then_some(sum.due),
+            wait_p50_ms: ms(&sum.waits, 0.5),
+            wait_p99_ms: ms(&sum.waits, 0.99),
+            run_p50_ms: ms(&sum.runs, 0.5),
+            run_p99_ms: ms(&sum.runs, 0.99),
+        }
+    }
+}
+
+impl History {
+    /// Describes `rollups`, of which there is one for each of the period's [starts](Period::starts).
+    pub fn new(now_ms: u64, period: Period, rollups: &[Rollup], selection: &Selection) -> Self {
+        let all = || rollups.iter().flat_map(|rollup| rollup.queues.iter());
+        let selected: BTreeSet<_> =
+            rollups.iter().flat_map(|it| selection.of(it)).map(|it| it.0).collect();
+        let mut marks: Vec<_> = rollups.iter().flat_map(|it| it.marks.clone()).collect();
+        marks.sort_by_key(|mark| mark.at_ms);
+        Self {
+            now_ms,
+            step_ms: period.step_ms(),
+            points: rollups.iter().map(|rollup| selection.point(rollup)).collect(),
+            nodes: slowest_nodes(rollups, &selected),
+            marks,
+            slowdowns: slowdowns(rollups, |handler| selected.contains(handler)),
+            queues: all().map(|it| it.1.into()).collect(),
+            handlers: all().map(|it| it.0.into()).collect(),
+        }
+    }
+}
+
+/// Returns the nodes whose latest mean is the highest, by name.
+fn slowest_nodes(rollups: &[Rollup], handlers: &BTreeSet<&str>) -> Vec<NodeLine> {
+    let mut nodes = BTreeMap::new();
+    for (nth, rollup) in rollups.iter().enumerate() {
+        for (_, node, work) in rollup.nodes.iter().filter(|it| handlers.contains(it.0)) {
+            nodes.entry(node).or_insert_with(|| vec![Work::default(); rollups.len()])[nth]
+                .add(*work);
+        }
+    }
+    let line = |(node, work): (&str, Vec<Work>)| NodeLine {
+        node: node.into(),
+        run_mean_ms: work.into_iter().map(Work::mean_ms).collect(),
+    };
+    let mut lines: Vec<_> = nodes.into_iter().map(line).collect();
+    let latest = |line: &NodeLine| line.run_mean_ms.iter().rev().find_map(|ms| *ms).unwrap_or(0.0);
+    lines.sort_by(|a, b| latest(b).total_cmp(&latest(a)));
+    lines.truncate(NODES_MAX);
+    lines.sort_by(|a, b| a.node.cmp(&b.node));
+    lines
+}

@@ -1,0 +1,95 @@
+//! When and for how long the attempts of a job ran, and what the failed ones logged.
+//!
+//! A store notes the time whenever it starts a job. The node corrects that with a [`Run`] at the end,
+//! because a started job may wait for a slot and its completion for a batch. The current or final attempt
+//! is kept in the job's row and a failed one with its error, so no attempt costs a further row.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Serialize, Serializer};
+use serde_json::value::RawValue;
+
+use super::requests::Request;
+use crate::id::{JobId, NodeId};
+use crate::job::JobState;
+
+/// What a node has observed of an attempt.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Run {
+    /// The time from the start in the store until the handler began.
+    pub ahead_ms: u32,
+    /// The time until the handler returned.
+    pub ran_ms: u32,
+    /// The events of a failed attempt, as a JSON array.
+    pub log: Option<Arc<str>>,
+}
+
+impl Run {
+    /// Converts a duration, of which stores keep at most 24 days.
+    pub fn millis(time: Duration) -> u32 {
+        i32::try_from(time.as_millis()).unwrap_or(i32::MAX).cast_unsigned()
+    }
+}
+
+/// Reads the last failed attempts of a job, and its current or final one.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadAttempts {
+    /// The job.
+    pub job: JobId,
+}
+
+impl Request for ReadAttempts {
+    /// Oldest first.
+    type Response = Vec<AttemptRecord>;
+}
+
+/// One attempt of a job. Times are in milliseconds since the Unix epoch, by the store's clock.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct AttemptRecord {
+    /// The number of the attempt. An interrupted attempt can share it with the next.
+    pub attempt: u32,
+    /// The node that ran the attempt.
+    pub node: NodeId,
+    /// `Running`, `Succeeded`, `Cancelled` or `Failed`.
+    pub outcome: JobState,
+    /// When the handler began, after its last snooze, sleep or wait. `None` if that was not recorded.
+    pub started_ms: Option<u64>,
+    /// How long the handler ran. `None` while it runs, or if its node was lost.
+    pub duration_ms: Option<u64>,
+    /// When the end was stored.
+    pub ended_ms: Option<u64>,
+    /// The last `tracing` events of a failed attempt, as the text of a JSON array.
+    #[serde(serialize_with = "embedded")]
+    pub log: Option<Arc<str>>,
+}
+
+impl AttemptRecord {
+    /// Creates a record from a store's columns.
+    #[doc(hidden)]
+    pub fn new(
+        attempt: u32,
+        node: NodeId,
+        outcome: JobState,
+        [started_ms, ran_ms, ended_ms]: [Option<u64>; 3],
+        log: Option<Arc<str>>,
+    ) -> Self {
+        // An attempt that commits its own result sends no `Run`, but its end is not delayed either.
+        let stored_ms = || ended_ms?.checked_sub(started_ms?).filter(|_| outcome.is_final());
+        Self {
+            attempt,
+            node,
+            outcome,
+            started_ms,
+            duration_ms: ran_ms.or_else(stored_ms),
+            ended_ms,
+            log,
+        }
+    }
+}
+
+#[allow(clippy::ref_option, reason = "serde passes a reference to the field")]
+fn embedded<S: Serializer>(json: &Option<Arc<str>>, to: S) -> Result<S::Ok, S::Error> {
+    json.as_deref().and_then(|json| serde_json::from_str::<&RawValue>(json).ok()).serialize(to)
+}

@@ -1,0 +1,129 @@
+//! Adds the node's figures to the mesh's [history](meshwork_protocol::history) every 20 s.
+//!
+//! The node that prunes also takes an overview once a minute. That adds the backlog, and notes when
+//! problems begin although nobody watches.
+
+use std::mem::{replace, take};
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use actix_rt::time::{sleep, timeout};
+use arc_swap::ArcSwap;
+use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_actors::runtime::metrics::Metrics;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::store::rollups::{self, Writer};
+use meshwork_protocol::history::{Mark, MarkKind, Period, Rollup, WRITE_EVERY_MS};
+use meshwork_protocol::id::NodeId;
+use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::store::retention::PRUNE_KEY;
+
+use crate::node::overview::Overviews;
+
+/// Nodes write at random within this time, so that their swaps rarely conflict.
+const SPREAD_MS: u64 = 5_000;
+/// How long a shutdown or a viewer waits for the node's latest figures to be stored.
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(2);
+
+pub(crate) struct Recorder {
+    node: NodeId,
+    store: StoreHandle,
+    metrics: Arc<Metrics>,
+    /// The new marks, by this machine's clock.
+    marks: Mutex<Rollup>,
+    /// The store's clock minus this machine's.
+    offset_ms: AtomicI64,
+    /// The additions, and when the last was taken.
+    writer: tokio::sync::Mutex<(Writer, Instant)>,
+}
+
+impl Recorder {
+    pub(crate) fn new(node: NodeId, store: StoreHandle, metrics: Arc<Metrics>) -> Arc<Self> {
+        let (marks, offset_ms) = Default::default();
+        Arc::new(Self {
+            node,
+            store,
+            metrics,
+            marks,
+            offset_ms,
+            writer: (Writer::default(), Instant::now()).into(),
+        })
+    }
+
+    pub(crate) fn mark(&self, kind: MarkKind, text: String) {
+        self.marks.lock().unwrap_or_else(PoisonError::into_inner).mark(Mark {
+            at_ms: unix_ms(),
+            kind,
+            text,
+        });
+    }
+
+    /// Stores the figures so far, unless the store is slow.
+    pub(crate) async fn catch_up(&self) {
+        let write = async {
+            self.collect().await;
+            self.flush().await;
+        };
+        timeout(CATCH_UP_LIMIT, write).await.unwrap_or_default();
+    }
+
+    pub(crate) async fn run(self: Arc<Self>, overviews: Overviews, ring: Arc<ArcSwap<HashRing>>) {
+        self.mark(MarkKind::Start, format!("node {} started", self.node));
+        self.catch_up().await;
+        sleep(Duration::from_millis(WRITE_EVERY_MS)).await;
+        let minute = || self.by_store(unix_ms()) / Period::Hour.step_ms();
+        let mut counted = minute();
+        loop {
+            sleep(Duration::from_millis(
+                WRITE_EVERY_MS - self.by_store(unix_ms()) % WRITE_EVERY_MS,
+            ))
+            .await;
+            self.collect().await;
+            sleep(Duration::from_millis(fastrand::u64(..SPREAD_MS))).await;
+            if ring.load().owner_of(PRUNE_KEY) == Some(&self.node)
+                && replace(&mut counted, minute()) != counted
+            {
+                self.count(&overviews).await;
+            }
+            self.flush().await;
+        }
+    }
+
+    fn by_store(&self, local_ms: u64) -> u64 {
+        local_ms.saturating_add_signed(self.offset_ms.load(Ordering::Relaxed))
+    }
+
+    /// Turns the figures since the last call into an addition. An idle node sends no request.
+    async fn collect(&self) {
+        let (writer, taken) = &mut *self.writer.lock().await;
+        let marks = || self.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let span_ms =
+            (replace(taken, Instant::now()).elapsed().as_millis() as u64).min(WRITE_EVERY_MS);
+        if marks().marks.is_empty() && self.metrics.history().iter().next().is_none() {
+            return;
+        }
+        let middle_ms = unix_ms().saturating_sub(span_ms / 2);
+        if let Ok(now_ms) = rollups::now_ms(&self.store).await {
+            self.offset_ms.store(now_ms.wrapping_sub(unix_ms()).cast_signed(), Ordering::Relaxed);
+        }
+        let mut addition = Rollup::of_node(&self.node, take(&mut *self.metrics.history()));
+        (addition.at_ms, addition.marks) = (self.by_store(middle_ms), take(&mut marks().marks));
+        addition.marks.iter_mut().for_each(|mark| mark.at_ms = self.by_store(mark.at_ms));
+        writer.add(addition);
+    }
+
+    async fn count(&self, overviews: &Overviews) {
+        if let Some(backlog) = overviews.get().await.backlog.as_deref() {
+            self.writer.lock().await.0.add(backlog.clone());
+        }
+    }
+
+    async fn flush(&self) {
+        if let Err(error) =
+            self.writer.lock().await.0.flush(&self.store, self.by_store(unix_ms())).await
+        {
+            tracing::debug!(%error, "failed to add this node's figures to the history; will retry");
+        }
+    }
+}

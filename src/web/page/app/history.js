@@ -1,0 +1,62 @@
+// The charts of the last hour, day or week, for the whole mesh or one queue or handler.
+
+import { Card, loaded } from "./parts.js";
+import { Plot } from "./plot.js";
+import { Fragment, h, useState } from "./preact.js";
+import { useResource } from "./resource.js";
+import { href, replace, withQuery } from "./route.js";
+import { slowdownItems } from "./slowdowns.js";
+import { capital, date, exactSpan, relative, span, whole } from "./text.js";
+
+/** @import { History } from "./model.js" */
+/** @import { Line } from "./plot.js" */
+
+/** Nodes store their figures this often. */
+const EVERY_MS = 20_000;
+const NODE_COLOURS = ["blue", "orange", "green", "purple", "red", "muted"];
+
+/** @param {{ history: History }} props */
+function Charts({ history }) {
+  const [cursor, setCursor] = useState(/** @type {number | undefined} */ (undefined));
+  /** @type {(name: string, colour: string, field: keyof History["points"][number]) => Line} */
+  const line = (name, colour, field) => ({ name, colour, values: history.points.map((it) => it[field]) });
+  /** @type {(title: string, format: typeof span, ...lines: Line[]) => import("preact").ComponentChildren} */
+  const plot = (title, format, ...lines) => h(Plot, { title, history, lines, format, isTime: format === span, cursor, setCursor });
+  const step = exactSpan(history.step_ms).replace(/^1 /, "");
+  return h("div", { id: "plots" },
+    plot(`Completions per ${step}`, whole, line("succeeded", "green", "succeeded")),
+    plot(`Failures per ${step}`, whole, line("failed attempts", "red", "failed")),
+    plot("Backlog", whole, line("most due jobs", "purple", "due")),
+    plot("Wait", span, line("median", "blue", "wait_p50_ms"), line("p99", "orange", "wait_p99_ms")),
+    plot("Run time", span, line("median", "blue", "run_p50_ms"), line("p99", "orange", "run_p99_ms")),
+    plot("Mean run time by node", span, ...history.nodes.map((it, at) => ({ name: it.node, colour: NODE_COLOURS[at], values: it.run_mean_ms }))));
+}
+
+/** @param {History["marks"][number]} mark */
+const markLine = ({ at_ms, kind, text }) => h("li", { class: kind === "start" ? "muted" : "yellow" },
+  h("p", null, capital(text)), h("small", null, `${relative(at_ms)} · ${date(at_ms)}`));
+
+/** @param {{ route: import("./route.js").Route }} props */
+export function HistoryView({ route: { params: { period = "hour", queue = "", handler = "" } } }) {
+  const params = { period, queue, handler };
+  const resource = /** @type {import("./resource.js").Resource<History>} */ (useResource(withQuery("history", params), EVERY_MS));
+  /** @type {(name: "queue" | "handler", known?: string[]) => import("preact").ComponentChildren} */
+  const choice = (name, known = []) => h("select", {
+    name, "aria-label": capital(name), value: params[name],
+    onChange: (/** @type {Event} */ { target }) => replace(href("history", { ...params, [name]: /** @type {HTMLSelectElement} */ (target).value })),
+  }, [...new Set(["", ...known, params[name]])].map((value) => h("option", { key: value, value }, value || `All ${name}s`)));
+
+  return h(Fragment, null,
+    h("div", { id: "selection", class: "more" },
+      h("nav", { "aria-label": "Period" }, ["hour", "day", "week"].map((it) =>
+        h("a", { href: href("history", { ...params, period: it }), "aria-current": it === period ? "page" : undefined }, `Last ${it}`))),
+      choice("queue", resource.data?.queues),
+      choice("handler", resource.data?.handlers)),
+    loaded(resource, (history) => h(Fragment, null,
+      history.slowdowns.length > 0 && h("section", { id: "attention", "aria-label": "Needs attention" }, h("ul", null, slowdownItems(history.slowdowns, period))),
+      h(Charts, { key: period, history }),
+      h("p", { id: "provenance", class: "muted" },
+        "The figures cover the whole mesh, and the last point is still growing. Dashed lines mark node starts and operators' actions. ",
+        "The last chart has the six slowest nodes, over all queues of the chosen handlers."),
+      history.marks.length > 0 && h(Card, { id: "timeline", title: "Node starts and actions" }, h("ol", null, history.marks.map(markLine).reverse())))));
+}

@@ -1,0 +1,39 @@
+// Finds and describes the handlers that have become slower, for the list of problems.
+
+import { since } from "./parts.js";
+import { h } from "./preact.js";
+import { useResource } from "./resource.js";
+import { href } from "./route.js";
+import { span, whole } from "./text.js";
+
+/** @import { History } from "./model.js" */
+/** @typedef {import("./resource.js").Resource<History>} Loaded */
+
+const EVERY_MS = 60_000;
+const NODES_NAMED = 3;
+
+/**
+ * Returns a list item for each handler, with the figures of its worst node.
+ * @param {History["slowdowns"]} slowdowns
+ * @param {string} period
+ */
+export function slowdownItems(slowdowns, period) {
+  return [...new Set(slowdowns.map((it) => it.handler))].map((handler) => {
+    const all = slowdowns.filter((it) => it.handler === handler);
+    const [{ before_ms, after_ms }, more] = [all[0], all.length - NODES_NAMED];
+    const nodes = all.slice(0, NODES_NAMED).map((it) => it.node).join(", ") + (more > 0 ? ` and ${more} more` : "");
+    return h("li", { key: handler, class: "warning", "data-kind": "slowdown" },
+      h("b", null, "Warning"),
+      h("p", null, `Handler ${handler} has become ${whole(after_ms / before_ms)} times slower on ${all.length > 1 ? "nodes" : "node"} ${nodes}: `,
+        `${span(after_ms)} per attempt instead of ${span(before_ms)}.`),
+      since(Math.min(...all.map((it) => it.since_ms))),
+      h("div", { class: "tools" }, h("a", { href: href("history", { period, handler }) }, "Show charts")));
+  });
+}
+
+/** A hook that returns the items of the last day. The last hour dates the recent ones more exactly. */
+export function useSlowdowns() {
+  const hour = /** @type {Loaded} */ (useResource("history?period=hour", EVERY_MS)).data?.slowdowns ?? [];
+  const day = /** @type {Loaded} */ (useResource("history?period=day", 5 * EVERY_MS)).data?.slowdowns ?? [];
+  return [...slowdownItems(hour, "hour"), ...slowdownItems(day.filter((old) => hour.every((it) => it.handler !== old.handler)), "day")];
+}

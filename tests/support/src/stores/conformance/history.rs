@@ -1,0 +1,80 @@
+//! The times of attempts, the sweeps of retention rules, and concurrent additions to the history.
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use meshwork_actors::store::rollups::{self, Writer};
+use meshwork_protocol::history::{Period, Rollup, Selection};
+use meshwork_protocol::job::{Disposition, JobState};
+use meshwork_protocol::store::attempts::{ReadAttempts, Run};
+use meshwork_protocol::store::retention_rules::ListEnded;
+use meshwork_protocol::store::*;
+
+use super::fixtures::*;
+use crate::stores::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+pub(super) async fn an_attempt_has_the_times_that_its_node_has_observed(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, (1..=5).map(|n| claimed(n, &a)).collect()).await;
+    t.clock.advance(SECOND);
+    start(&t.store, &a, (1..=4).map(|n| claim(n, 1)).collect()).await;
+    t.clock.advance(SECOND);
+    let ends = vec![succeeded(1, 1), ended(2, Disposition::Dead("no".into())), succeeded(3, 1)];
+    let run = |n| Run { ahead_ms: n, ran_ms: 10 * n, log: Some(format!("[{n}]").into()) };
+    ask(&t.store, Finish { runs: vec![run(1), run(2)], ..Finish::new(ends) }).await.unwrap();
+    let mut all = Vec::new();
+    for n in 1..=6 {
+        let attempts = ask(&t.store, ReadAttempts { job: id(n) }).await.unwrap().into_iter();
+        all.extend(
+            attempts
+                .map(|it| (it.outcome, it.started_ms.unwrap() - START_MS, it.duration_ms, it.log)),
+        );
+    }
+    let expected = [
+        (JobState::Succeeded, 1_001, Some(10), None),
+        (JobState::Failed, 1_002, Some(20), Some("[2]".into())),
+        (JobState::Succeeded, 1_000, Some(1_000), None),
+        (JobState::Running, 1_000, None, None),
+    ];
+    assert_eq!(all, expected);
+}
+
+pub(super) async fn a_sweep_lists_old_jobs_and_never_splits_a_millisecond(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, (1..=4).map(|n| claimed(n, &a)).collect()).await;
+    start(&t.store, &a, (1..=4).map(|n| claim(n, 1)).collect()).await;
+    for jobs in [1..=2, 3..=3, 4..=4] {
+        finish(&t.store, jobs.map(|n| succeeded(n, 1)).collect()).await;
+        t.clock.advance(SECOND);
+    }
+    for (from_ms, max, expected) in
+        [(0, 1, 1..=2), (START_MS + 1, 9, 3..=3), (2 * START_MS, 9, 1..=3)]
+    {
+        let mut jobs =
+            ask(&t.store, ListEnded { state: JobState::Succeeded, age: 2 * SECOND, from_ms, max })
+                .await
+                .unwrap();
+        jobs.sort();
+        assert!(jobs.iter().map(|it| it.id).eq(expected.map(id)), "{jobs:?}");
+        assert_eq!([jobs[0].handler.as_str(), jobs[0].queue.as_str()], ["digest", "default"]);
+    }
+}
+
+pub(super) async fn concurrent_additions_to_the_history_each_count_once(t: Subject) {
+    let add = async |failed| {
+        let (mut writer, mut addition) = (Writer::default(), Rollup::default());
+        addition.at_ms = START_MS;
+        addition.queues.update("h", "q", |it| it.failed = failed);
+        writer.add(addition);
+        writer.flush(&t.store, START_MS).await
+    };
+    try_join_all([1, 10, 100, 1_000].map(add)).await.unwrap();
+    for period in Period::ALL {
+        let history = serde_json::json!(
+            rollups::read(&t.store, period, &Selection::default()).await.unwrap()
+        );
+        assert_eq!(history["points"].as_array().unwrap().last().unwrap()["failed"], 1_111);
+    }
+}

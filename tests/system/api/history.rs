@@ -1,0 +1,125 @@
+//! Attempts and their logs, the history, and the beginning of problems.
+
+use std::time::Duration;
+
+use meshwork::prelude::*;
+use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::stores::SERVER;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tracing_subscriber::prelude::*;
+
+use super::client::{column, text};
+use super::shop::Shop;
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Noisy<const IS_BLOCKING: bool> {
+    pin: String,
+}
+
+impl<const IS_BLOCKING: bool> Job for Noisy<IS_BLOCKING> {
+    const NAME: &'static str = if IS_BLOCKING { "blocking" } else { "async" };
+    type Output = ();
+}
+
+/// Logs more than is kept, and fails its first attempt as a command would.
+#[allow(clippy::needless_pass_by_value, reason = "it is a handler")]
+fn noisy<const IS_BLOCKING: bool>(job: Noisy<IS_BLOCKING>, cx: JobContext) -> Result<(), JobError> {
+    // With only one subscriber, tracing lets another test's thread disable a callsite for all.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    let _default = tracing::subscriber::set_default(
+        tracing_subscriber::registry().with(meshwork::logs::layer()),
+    );
+    (0..20).for_each(|n| tracing::info!(n, "{}", "é".repeat(9_000)));
+    tracing::warn!(pin = job.pin, ?job, "a\0\nb");
+    std::thread::sleep(Duration::from_millis(20));
+    if cx.attempt() == 1 {
+        Err(JobError::retry(format!("exit status: 1: {}", job.pin)))
+    } else {
+        Ok(())
+    }
+}
+
+async fn check(place: Place, db: &str, store: impl Fn() -> Store) {
+    meshwork_actors::jobs::attempt_log::AttemptLog::enable();
+    let start = async |name| {
+        let node =
+            Mesh::builder(name).status_socket(None).store(store()).job_blocking(noisy::<true>);
+        let node = node.job(async |job: Noisy<false>, cx: JobContext| noisy(job, cx));
+        Shop::serve(node.start().await.unwrap(), |it| it.redact_fields(["pin"]))
+    };
+    let cli = |words: &str, says| place.says(0, &format!("meshwork {words} --db '{db}'"), says);
+    let a = start("a").await;
+    for (handler, max_attempts) in [("async", 2), ("blocking", 1)] {
+        let job = json!({ "handler": handler, "arguments": { "pin": "s3cret" }, "queue": "q", "max_attempts": max_attempts });
+        let id = text(&a.api.run(job).await["id"]);
+        let detail = a.api.ok(&format!("GET /jobs/{id}")).await;
+        assert!(!detail.to_string().contains("s3cret"), "{detail}");
+        assert_eq!(detail["errors"][0]["error"], "exit status: 1: [redacted]");
+        let attempts = &detail["started_attempts"];
+        assert_eq!(column(attempts, "outcome"), json!(["failed", "succeeded"][..max_attempts]));
+        for it in attempts.as_array().unwrap() {
+            let [started, ran, ended] =
+                ["started_ms", "duration_ms", "ended_ms"].map(|key| it[key].as_u64().unwrap());
+            assert!(ran >= 20 && started < ended, "{it}");
+        }
+        let log = column(&attempts[0]["log"], "fields");
+        assert_eq!(log[0]["n"], "13");
+        assert_eq!(
+            log[7],
+            json!({ "message": "a\0\nb", "pin": "[redacted]", "job": "[redacted]" })
+        );
+        assert!(attempts[1]["log"].is_null());
+        cli(&format!("jobs {id}"), "\n    WARN {");
+    }
+    assert_eq!(
+        [a.api.find("error=status").await.len(), a.api.find("error=s3c").await.len()],
+        [1, 0]
+    );
+    a.api.enqueue(json!({ "handler": "absent" })).await;
+    a.api.ok("POST /queues/q/pause").await;
+    a.api.until("GET /overview", "/attention/0/kind", "unserved").await;
+    a.mesh.shutdown(Duration::from_secs(9)).await;
+    cli("prune --older-than 0s --state succeeded,dead", "2");
+
+    let b = start("b").await;
+    for period in ["hour", "day", "week"] {
+        for (filter, expected) in [
+            ("", [1, 2]),
+            ("&handler=blocking", [0, 1]),
+            ("&queue=q", [1, 2]),
+            ("&queue=r", [0, 0]),
+        ] {
+            let history = b.api.ok(&format!("GET /history?period={period}{filter}")).await;
+            let sum = |key| {
+                history["points"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .filter_map(|it| it[key].as_u64())
+                    .sum::<u64>()
+            };
+            assert_eq!(["succeeded", "failed"].map(sum), expected, "{period}{filter}");
+        }
+    }
+    b.api.until("GET /history", "/marks/3/text", "node b started").await;
+    let marks = b.api.ok("GET /history").await["marks"].take();
+    assert_eq!(column(&marks, "kind"), json!(["start", "action", "action", "start"]));
+    let since_ms = b.api.ok("GET /overview").await["attention"][0]["since_ms"].as_u64().unwrap();
+    assert!(since_ms <= marks[2]["at_ms"].as_u64().unwrap(), "the problem is older than the node");
+    assert_eq!(b.api.expect(400, "GET /history?period=year", "").await["field"], "period");
+}
+
+#[actix::test]
+async fn attempts_are_recorded_and_their_figures_outlast_jobs_and_nodes_on_sqlite() {
+    let place = Place::new();
+    let path = place.0.path().join("jobs.db");
+    check(place, "jobs.db", || Store::sqlite(&path)).await;
+}
+
+#[actix::test]
+async fn attempts_are_recorded_and_their_figures_outlast_jobs_and_nodes_on_postgres() {
+    SERVER.create("history", None);
+    let url = SERVER.url("history");
+    check(Place::new(), &url, || Store::postgres(&url).unwrap()).await;
+}
