@@ -68,7 +68,7 @@ impl<'a> Database<'a> {
             ));
         };
         let fill = |table| {
-            (first..first + jobs)
+            (first..first + jobs);
                 .step_by(500_000)
                 .for_each(|from| copy(table, from, (from + 500_000).min(first + jobs)))
         };

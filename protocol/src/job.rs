@@ -320,8 +320,10 @@ impl ClaimedJob {
 
     /// Whether the job may share a chunk that the executor gathers. A serial key forms its own chunks, and
     /// a failed chunk may run a job twice.
-    pub fn may_be_gathered(&self) -> bool {
-        !self.is_suspect && !self.spec.terms.at_most_once && self.spec.terms.serial.is_none()
+    pub fn may_be_gathered(&self, is_turn: bool) -> bool {
+        !self.is_suspect
+            && !self.spec.terms.at_most_once
+            && (is_turn || self.spec.terms.serial.is_none())
     }
 
     /// Whether the job gets a call of its own after a call with other jobs has ended with `shared`.

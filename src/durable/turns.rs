@@ -118,7 +118,7 @@ impl Runner for Leader {
     }
 
     fn chunk_rule(&self) -> Option<ChunkRule> {
-        if let Group::Chunks(rule) = self.group { Some(rule) } else { None }
+        Some(if let Group::Chunks(rule) = self.group { rule } else { ChunkRule::TURNS })
     }
 }
 

@@ -68,7 +68,11 @@ impl Default for JobOptions {
             limits: Limits::default(),
             is_self_timed: false,
             renews_attempts: false,
-            chunk: ChunkRule { max_jobs: 100, max_wait: Duration::from_millis(100) },
+            chunk: ChunkRule {
+                max_jobs: 100,
+                max_wait: Duration::from_millis(100),
+                is_of_turns: false,
+            },
         }
     }
 }
@@ -112,7 +116,7 @@ impl JobOptions {
     /// most about 4 MiB of arguments. Other handlers ignore this option.
     #[must_use]
     pub fn chunk(mut self, max_jobs: usize, max_wait: Duration) -> Self {
-        self.chunk = ChunkRule { max_jobs, max_wait };
+        self.chunk = ChunkRule { max_jobs, max_wait, is_of_turns: false };
         self
     }
 

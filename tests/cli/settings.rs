@@ -60,6 +60,7 @@ tombstone_retention = "5h"
 succeeded = "1d"
 cancelled = "90s"
 dead = "none"
+rules = ["succeeded:handler:a:b=c=1m", "dead:queue:mail=none"]
 
 [passes]
 no_worker_after = "6s"

@@ -6,5 +6,6 @@ mod hostile;
 mod nodes;
 mod outlive;
 mod overview;
+mod retention;
 mod spans;
 mod web;

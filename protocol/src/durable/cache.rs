@@ -10,8 +10,8 @@ use crate::time::Instant;
 /// the old one. A turn takes its entry out, so an eviction never affects a busy actor.
 #[derive(Debug, Default)]
 pub struct StateCache {
-    young: HashMap<StateKey, State>,
-    old: HashMap<StateKey, State>,
+    young: HashMap<StateKey, (State, Instant)>,
+    old: HashMap<StateKey, (State, Instant)>,
     young_bytes: usize,
     young_since: Instant,
 }
@@ -21,9 +21,9 @@ fn size(state: &State) -> usize {
 }
 
 impl StateCache {
-    /// Removes and returns the state of `key`.
-    pub fn take(&mut self, key: &StateKey) -> Option<State> {
-        let young = self.young.remove(key).inspect(|state| self.young_bytes -= size(state));
+    /// Removes and returns the state of `key`, with the end of its last turn.
+    pub fn take(&mut self, key: &StateKey) -> Option<(State, Instant)> {
+        let young = self.young.remove(key).inspect(|(state, _)| self.young_bytes -= size(state));
         young.or(self.old.remove(key))
     }
 
@@ -32,7 +32,7 @@ impl StateCache {
         self.take(&key);
         self.evict(now);
         self.young_bytes += size(&state);
-        self.young.insert(key, state);
+        self.young.insert(key, (state, now));
     }
 
     /// Drops the old generation if the young one is full or has reached its age.
@@ -62,7 +62,7 @@ mod tests {
             let (mut cache, now) = (StateCache::default(), Instant::ZERO);
             for n in 0..2 * kept_max {
                 cache.put(now, key(n), state.clone());
-                let busy = cache.take(&key(0)).expect("it is used all the time");
+                let (busy, _) = cache.take(&key(0)).expect("it is used all the time");
                 cache.put(now, key(0), busy);
                 assert!(cache.young.len() + cache.old.len() <= kept_max);
             }

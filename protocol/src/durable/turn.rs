@@ -97,16 +97,18 @@ impl Turn {
         now: Instant,
         leader: Arc<ClaimedJob>,
         key: StateKey,
-        cached: Option<State>,
+        cached: Option<(State, Instant)>,
         random: i64,
     ) -> (Self, Action) {
-        // A job that its insert has started found its key empty. An at-most-once job cannot run again.
-        let is_idle = leader.due_for.is_zero() && !leader.spec.terms.at_most_once;
-        let is_trusted = is_idle && cached.is_some();
+        // A job that arrived well after the last turn probably has no followers. An at-most-once job cannot run again.
+        let is_idle = cached
+            .as_ref()
+            .is_some_and(|(_, ended)| leader.due_for <= now.saturating_since(*ended) / 2);
+        let is_trusted = is_idle && !leader.spec.terms.at_most_once;
         let mut turn = Self {
             key,
             jobs: vec![leader],
-            base: cached.unwrap_or_default(),
+            base: cached.unwrap_or_default().0,
             is_confirmed: false,
             failure: None,
             results: Vec::new(),

@@ -124,7 +124,7 @@ impl Rollup {
         let mut nodes = Table::<Work, 1_000>::default();
         for (handler, _, Figures { runs, .. }) in queues.iter().filter(|it| it.2.runs.count() > 0) {
             nodes.update(handler, node.as_str(), |it| {
-                it.add(Work(runs.count(), micros(runs.sum())))
+                it.add(Work(runs.count(), micros(runs.sum())));
             });
         }
         Self { queues, nodes, ..Self::default() }

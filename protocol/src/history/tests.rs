@@ -18,7 +18,7 @@ impl Ring {
     fn add(&mut self, [minute, now]: [u64; 2], [node, handler, queue]: [&str; 3], ms: u64) {
         let mut queues = Table::<Figures>::default();
         (0..10).for_each(|_| {
-            queues.update(handler, queue, |it| it.runs.observe(Duration::from_millis(ms)))
+            queues.update(handler, queue, |it| it.runs.observe(Duration::from_millis(ms)));
         });
         let mut rollup = Rollup::of_node(&node.parse().unwrap(), queues);
         (rollup.at_ms, self.1) = (minute * MINUTE + 5, self.1 + 1);

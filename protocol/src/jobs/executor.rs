@@ -405,7 +405,7 @@ impl Executor {
             };
             self.ready.remove(passed_by);
             match self.config.chunk_rules.get(&held.job.spec.handler) {
-                Some(rule) if rule.max_jobs > 1 && held.job.may_be_gathered() => {
+                Some(rule) if rule.max_jobs > 1 && held.job.may_be_gathered(rule.is_of_turns) => {
                     self.chunks.add(now, *rule, serial, &held.job.spec);
                     let is_owed = !std::mem::replace(&mut held.is_repaid, true);
                     self.take_back_credits(usize::from(is_owed));
@@ -940,6 +940,10 @@ impl Executor {
     }
 
     fn flush(&mut self, now: Instant) {
+        // A chunk that waits for nobody must not wait for a timer either.
+        if self.chunks.close(Some(now)) {
+            self.fill_slots(now);
+        }
         self.grant_credits();
         self.review_outbox(now);
         self.is_flush_requested = false;

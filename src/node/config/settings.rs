@@ -417,7 +417,7 @@ impl Field {
             }
             Self::RetentionRules => {
                 let text = |rule: &RetentionRule| {
-                    let age = rule.age.map_or_else(|| NONE.into(), Amount::text);
+                    let age = rule.age.map_or_else(|| NONE.into(), |age| age.text());
                     quoted(&format!("{}={age}", retention::selector(rule)))
                 };
                 format!(

@@ -248,6 +248,40 @@ async fn polls_beside_an_old_snapshot_skip_the_jobs_that_were_scheduled() {
 }
 
 #[actix::test]
+async fn floors_do_not_hide_the_next_job_of_a_serial_key() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    let user = client(&t).await;
+    user.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1 FROM meshwork.store")
+        .await
+        .unwrap();
+    insert(&t.store, &a, (100..4_000).map(|n| unclaimed(spec(n), "a")).collect()).await;
+    while !claim_due(&t.store, &a, 1_000).await.is_empty() {}
+    let terms = Terms { serial: Some("s".into()), ..Terms::default() };
+    let job = |n| NewJob {
+        claim: true,
+        start: true,
+        ..unclaimed(JobSpec { terms: terms.clone(), ..spec(n) }, "a")
+    };
+    insert(&t.store, &a, (0..21).map(job).collect()).await;
+    start(&t.store, &a, vec![claim(0, 1)]).await;
+    t.clock.advance(Duration::from_secs(1));
+    for n in 0..20 {
+        let next = ClaimDue { owner: a.clone(), max: 9, start: 9, except: Default::default() };
+        let claimed = if n % 2 == 0 {
+            let both = FinishAndClaim(Finish::new(vec![succeeded(n, 1)]), ClaimAndReport(next));
+            ask(&t.store, both).await.unwrap().1.unwrap().jobs
+        } else {
+            let turn =
+                turns::CommitTurn { leader: Some((claim(n, 1), "1".into())), ..Default::default() };
+            ask(&t.store, turn).await.unwrap();
+            ask(&t.store, next).await.unwrap()
+        };
+        assert_eq!(claimed.iter().map(ClaimedJob::claim).collect::<Vec<_>>(), [claim(n + 1, 1)]);
+    }
+}
+
+#[actix::test]
 async fn claim_does_not_look_into_each_of_many_queues() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;

@@ -35,6 +35,8 @@ pub(super) struct State {
     pub(super) memory: Option<String>,
     /// The stamps of exchanges whose outcome is unknown, and which still have to be undone.
     pub(super) doubts: Vec<(NodeId, RangeInclusive<i64>)>,
+    /// Whether a turn has advanced a serial key since the last claim.
+    pub(super) has_advanced: bool,
     /// Set if the store serves a node.
     pub(super) listener: Option<Listener>,
     /// The stamp of the next registration. It stays the same until one is confirmed, so that an
@@ -50,6 +52,7 @@ impl Database {
         // Random, so that two processes never use the same stamps.
         let last_stamp = fastrand::i64(0..1 << 62);
         let state = State {
+            has_advanced: false,
             history: History::default(),
             era: 0,
             memory: None,

@@ -26,10 +26,10 @@ mod exchange;
 mod history;
 mod insert;
 mod insert_batch;
-mod job_steps;
 mod leases;
 mod link;
 mod listings;
+mod mailbox;
 mod mesh_limits;
 mod migrate;
 mod nodes;
@@ -257,7 +257,8 @@ macro_rules! posted {
     };
 }
 
-posted!(SaveStep, PostSignal, ReadTurn, CommitTurn);
+// A read of steps uses the connection that started the job, so it cannot reach a lagging standby.
+posted!(ReadSteps, SaveStep, PostSignal, ReadTurn, CommitTurn);
 
 macro_rules! tasks {
     ($($role:ident, $precedence:ident: $($request:ident),*;)*) => {
@@ -278,8 +279,6 @@ tasks! {
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;
     // These follow the changes that the node sent before them.
     Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;
-    // A read of steps uses the connection that started the job, so it cannot reach a lagging standby.
-    Jobs, Write: ReadSteps;
     // A report never delays a renewal, and does not keep the bulk connection open.
     Jobs, Write: WriteReport, RequestDrain;
     // Behind a slow listing, these reads would time out and make the overview report an outage.

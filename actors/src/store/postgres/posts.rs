@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use meshwork_protocol::store::mailbox::{PostSignal, Source, Tie};
 use meshwork_protocol::store::turns::{CommitTurn, ReadTurn, State, StateKey};
-use meshwork_protocol::store::{Request, SaveStep, StepValue, StoreError, StoreResult};
+use meshwork_protocol::store::{
+    ReadSteps, Request, SaveStep, StepRecord, StepValue, StoreError, StoreResult,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
@@ -19,6 +21,8 @@ use super::step::step;
 
 /// A request to `meshwork.post` as JSON, and the function that answers its caller.
 pub(super) struct Post {
+    /// Whether `meshwork.post_steps` can execute it.
+    is_plain_step: bool,
     json: String,
     pub(super) answer: Box<dyn FnOnce(StoreResult<String>) + Send>,
 }
@@ -47,7 +51,11 @@ impl Post {
     ) -> Self {
         let unreadable = |error| StoreError::Failed(format!("a reply cannot be read: {error}"));
         let read = move |json: String| serde_json::from_str(&json).map(convert).map_err(unreadable);
-        Self { json, answer: Box::new(move |reply| asked.answer(reply.and_then(read))) }
+        Self {
+            is_plain_step: false,
+            json,
+            answer: Box::new(move |reply| asked.answer(reply.and_then(read))),
+        }
     }
 
     /// Returns the size of the request, in the units of a commit.
@@ -76,7 +84,24 @@ impl From<Pending<SaveStep>> for Post {
             tie,
             jobs: tie.map(|tie| AddedJobs::new(jobs, tie != Tie::Undo)),
         };
-        Self::new(to_json(&row), asked, identity)
+        let is_plain_step = room.is_none() && tie.is_none() && !renews_attempts;
+        Self { is_plain_step, ..Self::new(to_json(&row), asked, identity) }
+    }
+}
+
+impl From<Pending<ReadSteps>> for Post {
+    fn from(asked: Pending<ReadSteps>) -> Self {
+        type Row = (String, u32, u64, Option<String>, Option<i64>, Option<String>);
+
+        let json = serde_json::json!({ "job": asked.request.job, "name": asked.request.only });
+        Self::new(json.to_string(), asked, |rows: Vec<Row>| {
+            let record = |(name, attempt, at_ms, result, left_ms, awaits): Row| {
+                let left_ms = left_ms.map(|ms| u64::try_from(ms).unwrap_or(0));
+                StepRecord::new(name.into(), attempt, at_ms, result.map(Into::into), left_ms)
+                    .awaiting(awaits.as_deref())
+            };
+            rows.into_iter().map(record).collect()
+        })
     }
 }
 
@@ -142,13 +167,21 @@ pub(super) async fn send_posts(session: &mut Session, posts: Vec<Post>, lock_wai
     while let Some(batch) = batches.pop().filter(|batch| !batch.is_empty()) {
         let requests: Vec<&str> = batch.iter().map(|post| &*post.json).collect();
         let requests = format!("[{}]", requests.join(","));
+        let sql = if batch.iter().all(|post| post.is_plain_step) {
+            "SELECT meshwork.post_steps($1, $2, $3)"
+        } else {
+            "SELECT meshwork.post($1, $2, $3)"
+        };
         let call = async |link: &Link, _| {
             let epoch = link.database.epoch();
-            let call = step!("SELECT meshwork.post($1, $2, $3)", epoch, lock_ms, &*requests);
+            let call = step!(sql, epoch, lock_ms, &*requests);
             Ok(link.call(call).await?.try_get::<_, Vec<String>>(0)?)
         };
         match session.run(&mut Tries::new(Access::Idempotent, session.deadline()), call).await {
-            Ok(replies) => batch.into_iter().zip(replies).for_each(|(it, to)| (it.answer)(Ok(to))),
+            Ok(replies) => {
+                session.database.state().has_advanced |= replies.len() > batch.len();
+                batch.into_iter().zip(replies).for_each(|(it, to)| (it.answer)(Ok(to)));
+            }
             // The fault may lie with one request, which must not fail the others.
             Err(StoreError::Unusable(_)) if batch.len() > 1 => {
                 batches.extend(batch.into_iter().rev().map(|post| vec![post]));

@@ -29,6 +29,9 @@ const SUCCEED: &str = "
         started_ms = ?5
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
 
+/// A job's state, its token, and its owner and start time.
+type Standing = (JobState, i64, [Option<i64>; 2]);
+
 fn read(tx: &Tx<'_>, StateKey { tenant, key }: &StateKey, known: i64) -> rusqlite::Result<State> {
     let state = |row: &rusqlite::Row<'_>| Ok(State { version: row.get(0)?, record: row.get(1)? });
     let found = tx.connection.prepare_cached(READ)?.query_row((tenant.as_str(), key, known), state);
@@ -68,14 +71,13 @@ impl Operation for CommitTurn {
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let standing =
-            |job: &JobId| -> rusqlite::Result<Option<(JobState, i64, [Option<i64>; 2])>> {
-                let mut read = tx.connection.prepare_cached(STANDING)?;
-                read.query_row([job.as_bytes()], |row| {
-                    Ok((state(row, 0)?, row.get(1)?, [row.get(2)?, row.get(3)?]))
-                })
-                .optional()
-            };
+        let standing = |job: &JobId| -> rusqlite::Result<Option<Standing>> {
+            let mut read = tx.connection.prepare_cached(STANDING)?;
+            read.query_row([job.as_bytes()], |row| {
+                Ok((state(row, 0)?, row.get(1)?, [row.get(2)?, row.get(3)?]))
+            })
+            .optional()
+        };
         let not_in = |state| -> rusqlite::Result<Vec<JobId>> {
             let other =
                 |job: &JobId| Ok(standing(job)?.is_none_or(|it| it.0 != state).then_some(*job));

@@ -21,6 +21,13 @@ pub struct ChunkRule {
     pub max_jobs: usize,
     /// How long the first job waits for others.
     pub max_wait: Duration,
+    /// Whether the jobs are messages to different actors, which share the slot but no call.
+    pub is_of_turns: bool,
+}
+
+impl ChunkRule {
+    /// A turn mostly waits for its commit. With a slot each, too few turns could share one.
+    pub const TURNS: Self = Self { max_jobs: 64, max_wait: Duration::ZERO, is_of_turns: true };
 }
 
 /// The place of an attempt in its chunk.

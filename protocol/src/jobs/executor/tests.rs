@@ -47,7 +47,7 @@ fn effects_at(executor: &mut Executor, now: Instant) -> Vec<Effect> {
             Effect::Report(Report::Credit { more, .. }) => effects.push(credit(more)),
             Effect::Report(Report::Attempt { .. }) => {}
             Effect::Finish(it) => {
-                effects.push(Effect::Finish(Completions { runs: Vec::new(), ..it }))
+                effects.push(Effect::Finish(Completions { runs: Vec::new(), ..it }));
             }
             effect => effects.push(effect),
         }

@@ -208,7 +208,11 @@ impl Jobs {
         let at = |name| if handlers.contains(&name) { RunsAt::Here } else { RunsAt::Elsewhere };
         let known = Kind::ALL.map(|kind| (kind.handler(), at(kind.handler())));
         let policies = handlers.names().map(|name| (name.clone(), config.retry)).collect();
-        let chunk_rules = config.chunks.iter().map(|rule| (Kind::Rare.handler(), *rule)).collect();
+        let chunk_rules = config
+            .chunks
+            .iter()
+            .map(|rule| (if rule.is_of_turns { Kind::Common } else { Kind::Rare }.handler(), *rule))
+            .collect();
         let executor =
             ExecutorConfig { slots: config.slots, shards: config.shards, policies, chunk_rules };
         let capacity = config.deque.capacity;

@@ -18,7 +18,8 @@ fn every_payment_leaves_one_account_and_reaches_the_other_exactly_once() {
     let has_followers = AtomicBool::new(false);
     for_seeds(RUNS / 4, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::lossy(0.1), 3);
+        let config = JobsConfig { chunks: Some(ChunkRule::TURNS), ..small() };
+        let mut world = World::mesh_with_jobs(seed, swim(), config, Faults::lossy(0.1), 3);
         world.allow_false_deaths();
         *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.06);
         let mut sent = Vec::new();
@@ -74,7 +75,7 @@ fn applied(world: &mut World, key: &str, jobs: Vec<JobId>) -> Vec<JobId> {
 #[test]
 fn every_invariant_holds_for_jobs_that_run_in_chunks() {
     for_seeds(RUNS / 8, |seed| {
-        let chunks = Some(ChunkRule { max_jobs: 4, max_wait: ms(300) });
+        let chunks = Some(ChunkRule { max_jobs: 4, max_wait: ms(300), is_of_turns: false });
         let mut world = chaos_with(JobsConfig { chunks, ..small() }, seed, |world| {
             for n in 0..60 {
                 let play = Play { attempts: vec![(ms(n % 7 * 60), Act::Succeed)] };

@@ -171,7 +171,7 @@ impl<'a> Call<'a> {
         let owner = changes.iter().find_map(Change::owner);
         let claimed = claim.as_ref().map_or(0, |claim| claim.max);
         let stamps = database.stamps(jobs.len() + rare.taken.len() + starts.ids.len() + claimed);
-        let state = database.state();
+        let mut state = database.state();
         let doubts =
             state.doubts.iter().filter(|(node, _)| owner.is_some_and(|me| me.node == *node));
         rare.undo = doubts.map(|(_, of)| Undo { first: *of.start(), last: *of.end() }).collect();
@@ -179,6 +179,7 @@ impl<'a> Call<'a> {
             let is_in_window = state.listener.as_ref().is_some_and(Listener::is_in_window);
             claim.patience_ms = is_in_window.then(|| millis(AFFINITY_PATIENCE));
             claim.has_tidied = has_tidied;
+            claim.has_advanced = std::mem::take(&mut state.has_advanced);
         }
         drop(state);
         let is_plain =

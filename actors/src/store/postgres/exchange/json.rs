@@ -310,6 +310,9 @@ pub(super) struct ClaimRow<'a> {
     pub(super) patience_ms: Option<i64>,
     #[serde(skip_serializing_if = "Not::not")]
     pub(super) has_tidied: bool,
+    /// Whether a turn has advanced a serial key since the last claim.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_advanced: bool,
 }
 
 impl<'a> ClaimRow<'a> {
@@ -337,6 +340,7 @@ impl<'a> ClaimRow<'a> {
             need: except.reserve.map(|reserve| reserve.need.min(CLAIM_MAX)),
             patience_ms: None,
             has_tidied: false,
+            has_advanced: false,
         }
     }
 }

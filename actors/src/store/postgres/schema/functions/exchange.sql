@@ -190,7 +190,7 @@ BEGIN
             SELECT c.jobs, exchange.gates || c.gates, c.scarce INTO claimed, gates, scarce
             FROM meshwork.recall_claim(me, meshwork.stamps(claim_stamp, claim_stamp, request)) c;
         END IF;
-        IF claimed IS NULL THEN
+        WHILE claimed IS NULL LOOP
             step := meshwork.claim_jobs(
                 me, epoch, name, generation, is_locked, claim_stamp, request::jsonb,
                 meshwork.stamps(start_stamp, claim_stamp, request), memory::jsonb
@@ -202,7 +202,12 @@ BEGIN
             next_memory := step.memory;
             gates := gates || step.gates;
             scarce := step.scarce;
-        END IF;
+            EXIT WHEN claimed IS DISTINCT FROM '{}' OR is_untidy;
+            IF memory::jsonb ? 'until_ms' AND (request::jsonb ? 'has_advanced' OR current_setting('meshwork.has_advanced', true) = 'on') THEN
+                memory := memory::jsonb - 'until_ms';
+                claimed := NULL;
+            END IF;
+        END LOOP;
     END IF;
     IF me.limits_version > 0 THEN
         is_limited := me.limit_scopes > 0;

@@ -9,7 +9,8 @@
 -- that turns out to be expensive makes the next one note a *floor* for each range, the position of its
 -- oldest job. The following ones begin at the floors for a period, and probe only the gaps between
 -- the known ranges. A job that appears below a floor, such as one that another node releases, is
--- found when the period ends.
+-- found when the period ends. The next job of a serial key is nearly always below the floors, so
+-- a claim that finds nothing after its node has advanced a key ends the period.
 --
 -- The floors are part of the *memory*, a JSON value that a claim returns to its node, and that the
 -- node sends with its next request. The server keeps no state between calls.
@@ -91,9 +92,10 @@ BEGIN
     )) IS NOT TRUE;
 END $$;
 
--- Finds the next priority beyond `beyond` that may have jobs.
+-- Finds the next priority beyond `beyond` that may have jobs. If no job was queued at the last ANALYZE, the planner
+-- would as soon read and sort all of the other index of queued jobs, so this function and the next forbid sorting.
 CREATE OR REPLACE FUNCTION meshwork.next_level(search meshwork.search, beyond integer, is_descending boolean)
-RETURNS meshwork.due_level LANGUAGE plpgsql AS $$
+RETURNS meshwork.due_level LANGUAGE plpgsql SET enable_sort = off AS $$
 DECLARE
     sign integer := CASE WHEN is_descending THEN 1 ELSE -1 END;
     known integer[];
@@ -131,7 +133,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.first_queued(
     me meshwork.caller, lane integer, level smallint, low text, high text, floor jsonb,
     OUT tenant text, OUT due_ms bigint, OUT seq bigint
-) LANGUAGE plpgsql AS $$
+) LANGUAGE plpgsql SET enable_sort = off AS $$
 DECLARE
     from_ms bigint := coalesce((floor ->> 0)::bigint, 0);
     from_seq bigint := coalesce((floor ->> 1)::bigint, 0);

@@ -14,11 +14,18 @@ BEGIN
     RETURN NULL;
 END $$;
 
-DO $$ BEGIN
-    IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'meshwork.steps'::regclass AND tgname = 'fence') THEN
-        CREATE CONSTRAINT TRIGGER fence AFTER INSERT ON meshwork.steps DEFERRABLE INITIALLY DEFERRED
-            FOR EACH ROW EXECUTE FUNCTION meshwork.fence_step();
-    END IF;
+-- `post_steps` holds the rows' locks and needs no further check.
+DROP TRIGGER IF EXISTS fence ON meshwork.steps;
+CREATE CONSTRAINT TRIGGER fence AFTER INSERT ON meshwork.steps DEFERRABLE INITIALLY DEFERRED FOR EACH ROW
+    WHEN (current_setting('meshwork.is_fenced', true) IS DISTINCT FROM 'on') EXECUTE FUNCTION meshwork.fence_step();
+
+-- Returns the steps of a job, or only the one with this name, each as an array.
+CREATE OR REPLACE FUNCTION meshwork.read_steps(me meshwork.caller, of_job uuid, of_name text) RETURNS json LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN array_to_json(ARRAY(
+        SELECT json_build_array(s.name, s.attempt, s.at_ms, s.result, s.wake_ms - me.steady_ms, s.awaits)
+        FROM meshwork.steps s WHERE s.job = of_job AND (s.name = of_name) IS NOT FALSE ORDER BY s.seq
+    ));
 END $$;
 
 -- Stores a step in the caller's transaction. `step` is a JSON object with `job`, `token`, `name` and `result`, which

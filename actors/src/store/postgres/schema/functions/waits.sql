@@ -148,7 +148,7 @@ BEGIN
     IF overtaken IS NOT NULL AND meshwork.toggle_behind(overtaken, {BLOCKED}, NULL, NULL) <> '{}' THEN
         PERFORM meshwork.advance_keys(tenants, keys, queue_ms, lanes);
     ELSIF oldest IS NOT NULL THEN
-        oldest := meshwork.toggle_behind(oldest, {BEHIND}, queue_ms, lanes);
+        PERFORM meshwork.toggle_behind(oldest, {BEHIND}, queue_ms, lanes), set_config('meshwork.has_advanced', 'on', true);
     END IF;
 END $$;
 

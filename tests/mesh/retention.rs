@@ -1,0 +1,46 @@
+//! A node deletes each finished job at the age of its handler or queue.
+
+use std::time::Duration;
+
+use meshwork::{Mesh, Retention, Store};
+use meshwork_protocol::store::NewJob;
+use meshwork_protocol::store::limits::SWEEP_MAX;
+use meshwork_test_support::stores::*;
+use meshwork_test_support::wait::eventually;
+
+#[actix::test]
+async fn rules_delete_sooner_and_keep_longer_than_the_default() {
+    // The test's clock is years behind that of the node.
+    let (clock, folder) = (TestClock::new(), tempfile::tempdir().unwrap());
+    let options = meshwork::SqliteOptions { clock: clock.source(), ..Default::default() };
+    let path = folder.path().join("jobs.db");
+    let (store, _arbiter) = start_sqlite(&path, &options);
+    let [a] = register(&store, ["a"]).await;
+    let kept = SWEEP_MAX as u64;
+    for (numbers, of_handler, queue) in [
+        (0..kept, "digest", "audit"),
+        (kept..kept + 1, "ping", "audit"),
+        (kept + 1..kept + 2, "digest", "mail"),
+    ] {
+        let job = |n| {
+            let mut spec = spec(n);
+            (spec.handler, spec.terms.queue) = (handler(of_handler), queue.parse().ok());
+            NewJob { claim: true, start: true, ..unclaimed(spec, "a") }
+        };
+        insert(&store, &a, numbers.clone().map(job).collect()).await;
+        finish(&store, numbers.map(|n| succeeded(n, 1)).collect()).await;
+        clock.advance(Duration::from_secs(1));
+    }
+    store.close().await;
+
+    let node = Mesh::builder("b")
+        .store(Store::sqlite(path))
+        .queue_retention("audit", Retention::indefinite());
+    let mesh =
+        node.handler_retention("ping", Retention::new().until_delivered()).start().await.unwrap();
+    eventually("the last two are deleted", async || {
+        mesh.lookup(vec![id(kept), id(kept + 1)]).await.unwrap().is_empty()
+    })
+    .await;
+    assert_eq!(mesh.counts().await.unwrap().of(meshwork::JobState::Succeeded), kept);
+}
