@@ -68,9 +68,9 @@ impl<'a> Database<'a> {
             ));
         };
         let fill = |table| {
-            (first..first + jobs);
+            (first..first + jobs)
                 .step_by(500_000)
-                .for_each(|from| copy(table, from, (from + 500_000).min(first + jobs)))
+                .for_each(|from| copy(table, from, (from + 500_000).min(first + jobs)));
         };
         if self.server.is_none() {
             return ["jobs", "job_states"].into_iter().for_each(fill);

@@ -121,7 +121,6 @@ impl TestMesh {
 
             ..Config::new(builder.node_id())
         };
-        builder.config.retention_rules.clear();
         let kept = &mut builder.config.retention;
         (kept.succeeded, kept.cancelled, kept.dead) = (None, None, None);
         let builder = builder.isolated().placement(Placement::default().tenant_arbiters(1));

@@ -8,7 +8,8 @@ use actix_web::dev::Payload;
 use actix_web::{FromRequest, HttpRequest};
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::admin::Admin;
-use meshwork_protocol::history::MarkKind;
+use meshwork_actors::store::rollups;
+use meshwork_protocol::history::{History, MarkKind, Period, Selection};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::{BulkAction, StoreResult};
 use prometheus_client::registry::Registry;
@@ -64,6 +65,8 @@ pub(super) struct Shared {
     scans: Ration,
     /// Reads of single jobs and small tables, which do not queue behind the scans.
     lookups: Ration,
+    /// Reads of the history, which can be large and must not delay the others.
+    charts: Ration,
     /// Held by the one bulk action that runs. A bulk action paces itself.
     pub(super) bulk: Mutex<()>,
     waiters: Arc<Semaphore>,
@@ -109,6 +112,22 @@ impl Shared {
     ) -> Result<T, Refusal> {
         let source = self.source.clone();
         self.lookups.run(Some(PAUSE_MAX), async move { read(admin(&*source)).await }).await
+    }
+
+    /// Reads the history, including this node's latest figures.
+    pub(super) async fn history(
+        &self,
+        period: Period,
+        selection: Selection,
+    ) -> Result<History, Refusal> {
+        let source = self.source.clone();
+        let read = async move {
+            if let Some(node) = source.node() {
+                node.history().catch_up().await;
+            }
+            Ok(rollups::read(source.store(), period, &selection).await?)
+        };
+        self.charts.run(Some(PAUSE_MAX), read).await
     }
 
     /// Runs a read of the older routes, which may visit every job, in the queue of the [scans](Self::scan).
@@ -213,6 +232,7 @@ impl Dashboard {
             is_closed,
             scans: Ration::default(),
             lookups: Ration::default(),
+            charts: Ration::default(),
             bulk: Mutex::default(),
             waiters: Semaphore::new(WAITERS_MAX).into(),
             searchers: Semaphore::new(SEARCHERS_MAX),

@@ -24,7 +24,8 @@ pub enum JobPart {
     Metadata,
     /// The state of a [durable actor](crate::DurableActor), whose name is given instead of a handler's.
     ActorState,
-    /// The log of a failed attempt: an array of events, each with an object `fields` of strings.
+    /// The log of a failed attempt: an array of events, each with an object `fields` of strings. It is
+    /// hidden as a whole if anything was hidden in another part of the job.
     Log,
 }
 
@@ -82,14 +83,18 @@ impl Redaction {
             .into_iter()
             .chain(job.result.as_mut().map(|result| (JobPart::Result, result)))
             .chain(metadata.as_mut().map(|json| (JobPart::Metadata, json)))
-            .chain(
-                started_attempts.iter_mut().filter_map(|it| Some((JobPart::Log, it.log.as_mut()?))),
-            )
             .chain(steps.map(|result| (JobPart::Step, result)));
         let hidden = parts
             .fold(false, |hidden, (part, json)| self.apply(handler.as_str(), part, json) | hidden);
         job.options.metadata = metadata.as_deref().and_then(Metadata::from_json);
-        hidden
+        // An event may quote the hidden data in any form.
+        let logs = started_attempts.iter_mut().filter_map(|it| it.log.as_mut());
+        logs.fold(hidden, |any, log| {
+            if hidden {
+                *log = Value::from(REDACTED).to_string().into();
+            }
+            self.apply(handler.as_str(), JobPart::Log, log) | any
+        })
     }
 
     /// Redacts the start of a job's arguments. Returns `None` if the preview is only a fragment, which the

@@ -23,8 +23,7 @@ use meshwork_actors::runtime::overseer::{Overseer, Seeding, StopReason};
 use meshwork_actors::runtime::start::{Death, Deaths, Running};
 use meshwork_actors::store::messages::{Call, Close, StoreHandle};
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::store::bulk::Delete;
-use meshwork_protocol::store::retention_rules::ListEnded;
+use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::{
     Foretell, NoteProgress, Prune, Release, Retire, Shrink, WriteReport,
 };
@@ -125,7 +124,7 @@ pub(crate) struct DrainRecipients {
 pub(crate) struct RetentionRecipients {
     pub(crate) prune: Recipient<Call<Prune>>,
     pub(crate) list: Recipient<Call<ListEnded>>,
-    pub(crate) delete: Recipient<Call<Delete>>,
+    pub(crate) delete: Recipient<Call<PruneListed>>,
     pub(crate) shrink: Recipient<Call<Shrink>>,
     pub(crate) ring: Arc<ArcSwap<HashRing>>,
 }
@@ -201,7 +200,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     let retention = RetentionRecipients {
         prune: w.given("Retention", STORE, &store.prune),
         list: w.given("Retention", STORE, &store.list_ended),
-        delete: w.given("Retention", STORE, &store.delete),
+        delete: w.given("Retention", STORE, &store.prune_listed),
         shrink: w.given("Retention", STORE, &store.shrink),
         ring: w.reads("Retention", &shared.ring),
     };

@@ -95,7 +95,7 @@ async fn a_filling_chunk_holds_no_slot_has_one_tenant_and_loses_only_cancelled_j
     assert_eq!(tokio::join!(run(&mesh, &rest), cancel).0, "ab");
     assert!(mesh.outcome(&late).await.unwrap().succeeded().is_none());
     mesh.shutdown(HOUR).await;
-    assert_eq!(log.take(), ["cancel a b", "other"]);
+    assert_eq!(log.take(), ["cancel a b"], "a shutdown returns the jobs of a filling chunk");
 }
 
 #[actix::test]

@@ -78,6 +78,16 @@ pub(super) fn stolen(
     activity.steals.observe(took);
 }
 
+/// Counts the start of a job that has run in another job's turn.
+pub(super) fn followed(metrics: &Metrics, spec: &JobSpec) {
+    metrics.jobs_started.increment();
+    let (queue, waited) = (
+        queue_name(spec.terms.queue.as_ref()),
+        Duration::from_millis(unix_ms().saturating_sub(spec.enqueued_ms)),
+    );
+    metrics.history().update(spec.handler.as_str(), queue, |it| it.waits.observe(waited));
+}
+
 pub(super) fn started(metrics: &Metrics, attempt: &Attempt) {
     let (spec, waited) = (&attempt.job.spec, attempt.waited);
     metrics.jobs_started.increment();

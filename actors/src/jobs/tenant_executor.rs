@@ -466,7 +466,7 @@ impl Handler<Answered> for TenantExecutor {
         for input in &inputs {
             if let Input::Returned { end: AttemptEnd::Led { followers, .. }, .. } = input {
                 for (job, ..) in followers {
-                    self.setup.metrics.jobs_started.increment();
+                    records::followed(&self.setup.metrics, &job.spec);
                     let (job, waited) = (job.spec.id, Duration::ZERO);
                     self.events.push(JobEvent::Started { job, attempt: 1, stolen: false, waited });
                 }

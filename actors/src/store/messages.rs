@@ -17,7 +17,7 @@ use meshwork_protocol::store::nodes::{
     CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
-use meshwork_protocol::store::retention_rules::ListEnded;
+use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
@@ -150,6 +150,7 @@ store_handle! {
     list_nodes: ListNodes,
     list_crashed: ListCrashed,
     list_ended: ListEnded,
+    prune_listed: PruneListed,
     read_attempts: ReadAttempts,
     check_writes: CheckWrites,
     request_drain: RequestDrain,

@@ -67,7 +67,7 @@ impl Writer {
     /// Writes the queued additions. It is safe to repeat after an error or a cancellation.
     pub async fn flush(&mut self, store: &StoreHandle, now_ms: u64) -> StoreResult<()> {
         while let Some((nth, addition)) = self.unwritten.front() {
-            // One row per transaction, so that two nodes cannot deadlock.
+            // One at a time, so that no two nodes lock these rows in different orders.
             for period in Period::ALL {
                 swap(store, addition, period, (self.id, *nth), now_ms).await?;
             }

@@ -403,9 +403,16 @@ impl Executor {
                 passed_by += 1;
                 continue;
             };
+            let rule = self.config.chunk_rules.get(&held.job.spec.handler);
+            let rule =
+                rule.filter(|it| it.max_jobs > 1 && held.job.may_be_gathered(it.is_of_turns));
+            let free = self.config.slots - self.running - self.kept.len();
+            if self.chunks.close_before(now, free, rule.map(|_| &*held.job.spec)) {
+                continue;
+            }
             self.ready.remove(passed_by);
-            match self.config.chunk_rules.get(&held.job.spec.handler) {
-                Some(rule) if rule.max_jobs > 1 && held.job.may_be_gathered(rule.is_of_turns) => {
+            match rule {
+                Some(rule) => {
                     self.chunks.add(now, *rule, serial, &held.job.spec);
                     let is_owed = !std::mem::replace(&mut held.is_repaid, true);
                     self.take_back_credits(usize::from(is_owed));

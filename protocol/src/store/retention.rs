@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::limits::{PRUNE_EVERY, PRUNE_MAX, PRUNE_PAUSE_MIN, RETENTION_MIN, SWEEP_MAX};
 use super::operator::Prune;
-use super::retention_rules::{EndedJob, ListEnded, RetentionRule, RuleScope};
+use super::retention_rules::{EndedJob, ListEnded, PruneListed, RetentionRule, RuleScope};
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::time::Instant;
@@ -141,7 +141,11 @@ struct Sweep {
     /// Whether the period of the jobs without a rule is over at this age.
     deletes_others: bool,
     from_ms: u64,
-    /// When the cursor returns to the oldest job, for those that were locked or still needed.
+    /// Expired jobs that were locked or still needed. Each round tries them again.
+    spared: Vec<JobId>,
+    /// Whether more were spared than that list holds.
+    has_lost_some: bool,
+    /// When the cursor may next return to the oldest job, to find those.
     rewinds: Instant,
 }
 
@@ -155,8 +159,13 @@ impl Pruner {
             let ages: BTreeSet<_> = ages.chain([default]).collect();
             states.extend(ages.iter().flatten().map(|&age| {
                 let is_over = |period: &Option<Duration>| period.is_some_and(|it| it <= age);
-                let sweep =
-                    Sweep { deletes_others: is_over(&default), from_ms: 0, rewinds: start + DAY };
+                let sweep = Sweep {
+                    deletes_others: is_over(&default),
+                    from_ms: 0,
+                    spared: Vec::new(),
+                    has_lost_some: false,
+                    rewinds: start + DAY,
+                };
                 let (step, sweep) = (
                     Prune { state, age, max: PRUNE_MAX },
                     (!ages.iter().all(is_over)).then_some(sweep),
@@ -180,8 +189,8 @@ impl Pruner {
         })
     }
 
-    /// Selects the listed jobs whose own period is over.
-    pub fn expired(&self, listed: &[EndedJob]) -> Vec<JobId> {
+    /// Returns the requests that delete the listed jobs whose own period is over.
+    pub fn expired(&self, listed: &[EndedJob]) -> Vec<PruneListed> {
         let Some(StateProgress { step, sweep: Some(sweep), .. }) = self.states.first() else {
             return Vec::new();
         };
@@ -190,16 +199,31 @@ impl Pruner {
                 self.rules.iter().rfind(|rule| rule.state == step.state && rule.matches(job));
             rule.map_or(sweep.deletes_others, |rule| rule.age.is_some_and(|age| age <= step.age))
         };
-        listed.iter().filter(is_expired).map(|job| job.id).collect()
+        let mut jobs: Vec<_> = listed.iter().filter(is_expired).map(|job| job.id).collect();
+        jobs.extend(sweep.spared.iter().filter(|_| listed.len() < SWEEP_MAX));
+        let until_ms = listed.last().map_or(sweep.from_ms, |last| last.finished_ms);
+        jobs.chunks(PRUNE_MAX)
+            .map(|jobs| PruneListed { state: step.state, until_ms, jobs: jobs.to_vec() })
+            .collect()
     }
 
-    /// Moves the sweep past the listed jobs.
-    pub fn swept(&mut self, listed: &[EndedJob], took: Duration, now: Instant) {
+    /// Moves the sweep past the listed jobs. The store has kept the `spared` ones of those requests.
+    pub fn swept(&mut self, listed: &[EndedJob], spared: Vec<JobId>, took: Duration, now: Instant) {
         let has_more = listed.len() >= SWEEP_MAX;
         if let Some(sweep) = self.states.first_mut().and_then(|it| it.sweep.as_mut()) {
             sweep.from_ms = listed.last().map_or(sweep.from_ms, |last| last.finished_ms + 1);
-            if !has_more && sweep.rewinds <= now {
-                (sweep.from_ms, sweep.rewinds) = (0, now + DAY);
+            sweep.spared.retain(|_| has_more);
+            sweep.spared.extend(spared);
+            sweep.has_lost_some |= sweep.spared.len() > SWEEP_MAX;
+            sweep.spared.truncate(SWEEP_MAX);
+            if sweep.has_lost_some && !has_more && sweep.rewinds <= now {
+                *sweep = Sweep {
+                    from_ms: 0,
+                    spared: Vec::new(),
+                    has_lost_some: false,
+                    rewinds: now + DAY,
+                    ..*sweep
+                };
             }
         }
         self.removed(if has_more { PRUNE_MAX } else { 0 }, took, now);
@@ -320,19 +344,36 @@ mod tests {
                     [EndedJob { finished_ms: 7, id: JobId::from_bytes([1; 16]), handler, queue }];
                 let mut pruner = Pruner::new(only(default), rules.concat(), Instant::ZERO);
                 let mut deleted_at = Vec::new();
-                for (now, from_ms) in
-                    [(Instant::ZERO, 0), (Instant::ZERO + DAY, 8), (Instant::ZERO + 2 * DAY, 0)]
-                {
+                for (now, from_ms) in [(Instant::ZERO, 0), (Instant::ZERO + DAY, 8)] {
                     for _ in 0..pruner.states.len() {
                         assert!(pruner.sweep().is_none_or(|it| it.from_ms == from_ms));
                         if pruner.sweep().is_none() || !pruner.expired(&job).is_empty() {
                             deleted_at.push(pruner.step().unwrap().0.age);
                         }
-                        pruner.swept(&job, Duration::ZERO, now);
+                        pruner.swept(&job, Vec::new(), Duration::ZERO, now);
                     }
                 }
                 assert_eq!(deleted_at.into_iter().min(), expected, "{nth} {names:?}");
             }
+        }
+    }
+
+    #[test]
+    fn a_sweep_returns_to_the_jobs_that_were_spared() {
+        let rules = rules_of(RuleScope::Handler, "h", Retention::indefinite().dead(DAY));
+        let mut pruner = Pruner::new(Retention::indefinite(), rules.into(), Instant::ZERO);
+        let job = [EndedJob {
+            finished_ms: 7,
+            id: JobId::from_bytes([1; 16]),
+            handler: "h".parse().unwrap(),
+            queue: "q".parse().unwrap(),
+        }];
+        for (spared, retried, from_ms) in [(1, 1, 8), (0, 0, 8), (SWEEP_MAX + 1, 0, 0)] {
+            pruner.swept(&job, vec![job[0].id; spared], Duration::ZERO, Instant::ZERO + DAY);
+            assert_eq!(
+                (pruner.expired(&[]).len(), pruner.sweep().unwrap().from_ms),
+                (retried, from_ms)
+            );
         }
     }
 

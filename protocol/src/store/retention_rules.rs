@@ -70,3 +70,19 @@ pub struct EndedJob {
     pub handler: HandlerName,
     pub queue: QueueName,
 }
+
+/// Deletes listed jobs, except those that are still needed or have been retried since.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PruneListed {
+    /// The state in which they were listed.
+    pub state: JobState,
+    /// The completion time of the last listed job.
+    pub until_ms: u64,
+    /// At most [`PRUNE_MAX`](super::limits::PRUNE_MAX) jobs.
+    pub jobs: Vec<JobId>,
+}
+
+impl Request for PruneListed {
+    /// The deleted jobs.
+    type Response = Vec<JobId>;
+}

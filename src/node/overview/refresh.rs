@@ -133,9 +133,13 @@ impl Refresher {
         self.facts.paused = std::mem::take(&mut row.paused);
         // A record that this release cannot read is replaced like a missing one.
         let census = row.record.take().and_then(|json| serde_json::from_str::<Census>(&json).ok());
-        if let Some(census) = census
+        if let Some(mut census) = census
             && self.facts.census.as_ref().is_none_or(|held| census.replaces(held, row.now_ms))
         {
+            // An older node does not hand the onsets on.
+            if let (None, Some(held)) = (&census.due, &self.facts.census) {
+                census.onsets.clone_from(&held.onsets);
+            }
             self.facts.census = Some(census.into());
             self.count_error = None;
         }

@@ -4,15 +4,15 @@
 //! which deletes at most 512 jobs per request and uses at most a third of the store's time. After
 //! each step it lets the store return the freed disk space, at the same pace.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::store::messages::AskStore;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::store::limits::PRUNE_MAX;
 use meshwork_protocol::store::retention::{PRUNE_KEY, Pruner, Retention};
 use meshwork_protocol::store::retention_rules::RetentionRule;
-use meshwork_protocol::store::{Delete, Prune, Shrink, StoreError, StoreResult};
+use meshwork_protocol::store::{Prune, Shrink, StoreError, StoreResult};
 use tokio::sync::watch;
 
 use crate::wiring::node::RetentionRecipients;
@@ -62,11 +62,14 @@ async fn run_step(
     let (mut began, mut jobs, sweep) = (Clock.now(), 0, pruner.borrow().sweep());
     let listed = if let Some(sweep) = sweep {
         let listed = recipients.list.call(sweep).await?;
-        let expired = pruner.borrow().expired(&listed);
-        for expired in expired.chunks(PRUNE_MAX) {
-            jobs += recipients.delete.call(Delete { jobs: expired.to_vec() }).await?.len();
+        let (requests, mut spared) = (pruner.borrow().expired(&listed), Vec::new());
+        for request in requests {
+            let deleted: HashSet<_> =
+                recipients.delete.call(request.clone()).await?.into_iter().collect();
+            spared.extend(request.jobs.into_iter().filter(|job| !deleted.contains(job)));
+            jobs += deleted.len();
         }
-        Some(listed)
+        Some((listed, spared))
     } else {
         jobs = recipients.prune.call(step).await?;
         None
@@ -80,7 +83,7 @@ async fn run_step(
     }
     let took = Clock.now().saturating_since(began);
     pruner.send_modify(|it| match listed {
-        Some(listed) => it.swept(&listed, took, Clock.now()),
+        Some((listed, spared)) => it.swept(&listed, spared, took, Clock.now()),
         None => it.removed(jobs, took, Clock.now()),
     });
     Ok(())

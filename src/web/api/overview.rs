@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use meshwork_actors::store::rollups;
 use meshwork_protocol::history::{Period, Selection};
 use meshwork_protocol::overview::Overview;
 use serde_json::json;
@@ -37,14 +36,7 @@ pub(super) async fn history(Call { page, query, .. }: Call) -> Reply {
         .text::<String>("period")?
         .map_or(Ok(Period::Hour), |_| query.choice("period", &Period::ALL))?;
     let selection = Selection { queue: query.text("queue")?, handler: query.text("handler")? };
-    let node = page.source.node().cloned();
-    let history = page.look_up(async move |admin| {
-        if let Some(node) = node {
-            node.history().catch_up().await;
-        }
-        Ok(rollups::read(admin.store(), period, &selection).await?)
-    });
-    ok(history.await?)
+    ok(page.history(period, selection).await?)
 }
 
 pub(super) async fn queues(call: Call) -> Reply {

@@ -77,7 +77,7 @@ async fn check(place: Place, db: &str, store: Store, execute: impl Fn(SendSignal
     let cli = |status, words: &str, says| {
         place.says(status, &format!("meshwork {words} --db '{db}'"), says);
     };
-    cli(0, &format!("jobs {id}"), "signal line");
+    cli(0, &format!("jobs {id}"), "began to wait for the signal `line`");
     cli(1, &format!("signal {id} line text"), "double quotes");
 
     let signal = json!({ "job": id, "signal": "line", "payload": { "pin": "s3cret" }, "id": "e" })

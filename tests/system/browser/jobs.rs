@@ -225,10 +225,11 @@ async fn an_operator_sends_the_signal_that_a_job_waits_for_and_reads_an_actor() 
     tab.go(&format!("jobs/{}", job.id())).await;
     tab.shows(".wait", "Step get 0 began to wait for signal line").await;
     tab.press(".wait button").await;
+    tab.shows("dialog h2", "Send the signal line?").await;
     tab.write("dialog [name=payload]", r#"["<b>", 9007199254740993]"#).await;
-    tab.confirm("Send the signal line?").await;
     tab.shows(".wait", "Step get 1").await;
-    tab.fits_a_phone("waiting").await;
+    tab.resize(360, 1_400).await;
+    tab.fits("waiting").await;
     tab.press("#mailbox a").await;
     tab.shows("#actor", "9007199254740993").await;
     tab.go("jobs?key=diary%2Fa%2Fb").await;

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use actix_rt::time::Instant;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::store::limits::{PRUNE_MAX, SETTLE_MAX};
+use meshwork_protocol::store::retention_rules::PruneListed;
 use meshwork_protocol::store::{
     Cancel, Cancelled, NoteProgress, Prune, SetPaused, Shrink, StoreResult,
 };
@@ -13,7 +14,7 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::link::{Link, Trouble};
-use super::rows::{millis, number, uuid};
+use super::rows::{job_id, millis, number, uuid};
 use super::session::{Access, Session};
 use super::step::{Step, step};
 use super::task::Task;
@@ -94,6 +95,8 @@ const PRUNE: &str = delete!(
         AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - $2, steady_ms, '(]') FROM meshwork.clock())",
     "ORDER BY s.finished_ms LIMIT $3"
 );
+const PRUNE_LISTED: &str =
+    delete!("s.id = ANY ($2) AND s.state + 0 = $1 AND coalesce(s.finished_ms, 0) <= $3", "");
 /// Deletes the jobs `$2`.
 pub(super) const DELETE: &str = delete!("s.id = ANY ($2) AND s.state + 0 = $1", "");
 /// Waits for the exchanges that may have missed a pause or a limit. Later ones see it.
@@ -165,6 +168,19 @@ impl Task for Prune {
         }
         let (state, max) = (i16::from(self.state.number()), self.max.min(PRUNE_MAX) as i64);
         count(session, deadline, &[step!(PRUNE, state, millis(self.age), max)]).await
+    }
+}
+
+impl Task for PruneListed {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobId>> {
+        let (state, ids) =
+            (i16::from(self.state.number()), self.jobs.iter().map(uuid).collect::<Vec<_>>());
+        let prune = async |link: &Link| {
+            let rows =
+                link.commit(&[step!(PRUNE_LISTED, state, &*ids, number(self.until_ms))]).await?;
+            rows.iter().flatten().map(|row| Ok(job_id(row.try_get(0)?))).collect()
+        };
+        session.transact(Access::Idempotent, deadline, prune).await
     }
 }
 

@@ -23,6 +23,8 @@ use super::step::step;
 pub(super) struct Post {
     /// Whether `meshwork.post_steps` can execute it.
     is_plain_step: bool,
+    /// Limits how many large responses share a round trip.
+    response_units: usize,
     json: String,
     pub(super) answer: Box<dyn FnOnce(StoreResult<String>) + Send>,
 }
@@ -53,6 +55,7 @@ impl Post {
         let read = move |json: String| serde_json::from_str(&json).map(convert).map_err(unreadable);
         Self {
             is_plain_step: false,
+            response_units: 0,
             json,
             answer: Box::new(move |reply| asked.answer(reply.and_then(read))),
         }
@@ -60,7 +63,7 @@ impl Post {
 
     /// Returns the size of the request, in the units of a commit.
     pub(super) fn units(&self) -> usize {
-        1 + self.json.len() / 1_024
+        1 + self.response_units + self.json.len() / 1_024
     }
 }
 
@@ -94,14 +97,15 @@ impl From<Pending<ReadSteps>> for Post {
         type Row = (String, u32, u64, Option<String>, Option<i64>, Option<String>);
 
         let json = serde_json::json!({ "job": asked.request.job, "name": asked.request.only });
-        Self::new(json.to_string(), asked, |rows: Vec<Row>| {
+        let post = Self::new(json.to_string(), asked, |rows: Vec<Row>| {
             let record = |(name, attempt, at_ms, result, left_ms, awaits): Row| {
                 let left_ms = left_ms.map(|ms| u64::try_from(ms).unwrap_or(0));
                 StepRecord::new(name.into(), attempt, at_ms, result.map(Into::into), left_ms)
                     .awaiting(awaits.as_deref())
             };
             rows.into_iter().map(record).collect()
-        })
+        });
+        Self { response_units: 128, ..post }
     }
 }
 

@@ -6,9 +6,10 @@ use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::store::attempts::{AttemptRecord, ReadAttempts};
+use meshwork_protocol::store::bulk::Delete;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::limits::PRUNE_MAX;
-use meshwork_protocol::store::retention_rules::{EndedJob, ListEnded};
+use meshwork_protocol::store::retention_rules::{EndedJob, ListEnded, PruneListed};
 use meshwork_protocol::store::rules::{Charges, failure};
 use meshwork_protocol::store::{AttemptError, JobRecord, JobSummary, Prune, ReadJob, ReadOptions};
 use rusqlite::{OptionalExtension, Row};
@@ -45,6 +46,8 @@ const ENDED: &str = "
     SELECT s.finished_ms, j.id, h.name, h.queue
     FROM job_states s INDEXED BY ended CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN handlers h ON h.seq = s.handler
     WHERE s.state = ?1 AND s.finished_ms BETWEEN ?2 AND ?3 ORDER BY s.finished_ms";
+const IS_OLD: &str = "
+    SELECT 1 FROM job_states WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state = ?2 AND finished_ms <= ?3";
 const ATTEMPTS: &str = "
     SELECT a.attempt, n.id, a.state, a.started_ms, a.ran_ms, a.at_ms, a.log FROM (
         SELECT token, attempt, node, 5 AS state, started_ms, ran_ms, at_ms, log FROM attempt_errors
@@ -189,6 +192,26 @@ impl Operation for ListEnded {
             }
         }
         Ok(Ok(jobs))
+    }
+}
+
+impl Operation for PruneListed {
+    const PRECEDENCE: Precedence = Precedence::Write;
+
+    fn units(&self) -> usize {
+        self.jobs.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let (mut is_old, mut jobs) = (tx.connection.prepare_cached(IS_OLD)?, Vec::new());
+        for job in &self.jobs {
+            jobs.extend(
+                is_old
+                    .exists((job.as_bytes(), self.state.number(), number(self.until_ms)))?
+                    .then_some(*job),
+            );
+        }
+        Delete { jobs }.execute(tx)
     }
 }
 

@@ -51,6 +51,12 @@ struct Gathered {
     until: Option<Instant>,
 }
 
+impl Gathered {
+    fn is_for(&self, job: &JobSpec) -> bool {
+        (&self.first.handler, &self.first.tenant) == (&job.handler, &job.tenant)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Chunks {
     /// Oldest first.
@@ -67,10 +73,8 @@ impl Chunks {
         serial: Serial,
         job: &Arc<JobSpec>,
     ) {
-        let is_alike =
-            |it: &Gathered| (&it.first.handler, &it.first.tenant) == (&job.handler, &job.tenant);
         let (bytes, until) = (job.arguments.len(), Some(now + rule.max_wait));
-        match self.gathered.iter_mut().find(|it| it.until.is_some() && is_alike(it)) {
+        match self.gathered.iter_mut().find(|it| it.until.is_some() && it.is_for(job)) {
             Some(open) if open.bytes + bytes <= CHUNK_BYTES_MAX => {
                 open.jobs.push(serial);
                 open.bytes += bytes;
@@ -90,6 +94,20 @@ impl Chunks {
         if units.sum::<usize>() >= GATHERED_MAX {
             self.gathered.iter_mut().find_map(|it| it.until.take());
         }
+    }
+
+    /// Closes the chunks whose time is up if they need all `free` slots, unless `next` can join one of them.
+    ///
+    /// They would be closed at the end of the driver's turn, by when `next` would have taken their slot.
+    pub(super) fn close_before(
+        &mut self,
+        now: Instant,
+        free: usize,
+        next: Option<&JobSpec>,
+    ) -> bool {
+        let due = || self.gathered.iter().filter(|it| it.until.is_some_and(|until| until <= now));
+        let is_joined = next.is_some_and(|job| due().any(|it| it.is_for(job)));
+        due().count() >= free && !is_joined && self.close(Some(now))
     }
 
     /// Closes the chunks whose time is up, or all if `now` is `None`. Returns whether there were any.

@@ -919,3 +919,28 @@ fn undoing_the_start_of_a_limited_job_asks_for_its_rate_token() {
     let unstart = Effect::Unstart { serial: Serial(1), generation: NOW, claim: claim(1), due_for };
     assert_eq!(turns(&mut executor, [(1, Input::AwaitIdle)]), [unstart]);
 }
+
+#[test]
+fn turns_share_a_slot_and_do_not_lose_it_to_the_next_job() {
+    let mut executor = opened(1);
+    executor.config.chunk_rules.insert(spec(0).handler, ChunkRule::TURNS);
+    for n in 0..3 {
+        let mut spec = spec(n);
+        (spec.terms.serial, spec.terms.at_most_once) = (Some(n.to_string().into()), n == 2);
+        let job = ClaimedJob { started_in: Some(NOW), ..claimed(spec, 1) };
+        executor.handle(
+            at_ms(0),
+            Input::Run(Assignment {
+                job,
+                generation: NOW,
+                waited: Duration::ZERO,
+                stolen: false,
+                is_urgent: false,
+                has_credit: false,
+            }),
+        );
+    }
+    let begun =
+        |effect| if let Effect::Begin { serial, .. } = effect { Some(serial.0) } else { None };
+    assert_eq!(effects(&mut executor).into_iter().filter_map(begun).collect::<Vec<_>>(), [0, 1]);
+}

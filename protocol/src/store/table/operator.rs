@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use super::{Apply, JobTable, Row};
-use crate::id::QueueName;
+use crate::id::{JobId, QueueName};
 use crate::job::JobState;
 use crate::store::attempts::{AttemptRecord, ReadAttempts};
+use crate::store::bulk::Delete;
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::limits::PRUNE_MAX;
 use crate::store::operator::{JobRecord, JobSummary, Prune, ReadJob, Shrink};
-use crate::store::retention_rules::{EndedJob, ListEnded};
+use crate::store::retention_rules::{EndedJob, ListEnded, PruneListed};
 
 impl Row {
     pub(super) fn summary(&self, now: StoreTime) -> JobSummary {
@@ -108,6 +109,17 @@ impl Apply<ListEnded> for JobTable {
             });
         }
         Ok(jobs)
+    }
+}
+
+impl Apply<PruneListed> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &PruneListed) -> StoreResult<Vec<JobId>> {
+        let is_old = |row: &Row| row.state == m.state && row.finished_ms <= m.until_ms;
+        let jobs = m
+            .jobs
+            .iter()
+            .filter(|job| self.seqs.get(job).is_some_and(|seq| is_old(&self.rows[seq])));
+        self.apply(now, &Delete { jobs: jobs.copied().collect() })
     }
 }
 

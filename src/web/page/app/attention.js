@@ -52,7 +52,7 @@ export function AttentionList({ overview }) {
       since(item.since_ms),
       h("div", { class: "tools" }, ...remedies(item, overview)));
   });
-  const items = [...problems, ...useSlowdowns()];
+  const items = [...problems, ...useSlowdowns(overview.nodes)];
   const folded = items.slice(UNFOLDED_MAX);
   const allClear = overview.counted_ms == null ? h("p", { class: "callout muted" }, "The jobs have not been counted yet.")
     : h("p", { class: "callout green" }, "Nothing needs attention.");

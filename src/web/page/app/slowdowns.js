@@ -31,9 +31,12 @@ export function slowdownItems(slowdowns, period) {
   });
 }
 
-/** A hook that returns the items of the last day. The last hour dates the recent ones more exactly. */
-export function useSlowdowns() {
-  const hour = /** @type {Loaded} */ (useResource("history?period=hour", EVERY_MS)).data?.slowdowns ?? [];
-  const day = /** @type {Loaded} */ (useResource("history?period=day", 5 * EVERY_MS)).data?.slowdowns ?? [];
+/**
+ * A hook that returns the items of the last day. The last hour dates the recent ones more exactly.
+ * @param {import("./model.js").Node[]} nodes The nodes that are running.
+ */
+export function useSlowdowns(nodes) {
+  const loaded = /** @type {Loaded[]} */ ([useResource("history?period=hour", EVERY_MS), useResource("history?period=day", 5 * EVERY_MS)]);
+  const [hour, day] = loaded.map(({ data }) => data?.slowdowns.filter(({ node }) => nodes.some((it) => it.node === node)) ?? []);
   return [...slowdownItems(hour, "hour"), ...slowdownItems(day.filter((old) => hour.every((it) => it.handler !== old.handler)), "day")];
 }

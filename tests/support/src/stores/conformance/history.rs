@@ -7,7 +7,7 @@ use meshwork_actors::store::rollups::{self, Writer};
 use meshwork_protocol::history::{Period, Rollup, Selection};
 use meshwork_protocol::job::{Disposition, JobState};
 use meshwork_protocol::store::attempts::{ReadAttempts, Run};
-use meshwork_protocol::store::retention_rules::ListEnded;
+use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
@@ -59,6 +59,14 @@ pub(super) async fn a_sweep_lists_old_jobs_and_never_splits_a_millisecond(t: Sub
         jobs.sort();
         assert!(jobs.iter().map(|it| it.id).eq(expected.map(id)), "{jobs:?}");
         assert_eq!([jobs[0].handler.as_str(), jobs[0].queue.as_str()], ["digest", "default"]);
+    }
+    for (state, deleted) in [(JobState::Dead, vec![]), (JobState::Succeeded, vec![id(2)])] {
+        let prune = PruneListed { state, until_ms: START_MS, jobs: vec![id(2), id(3), id(9)] };
+        assert_eq!(
+            ask(&t.store, prune).await,
+            Ok(deleted),
+            "a job that has finished since is kept"
+        );
     }
 }
 
