@@ -85,7 +85,7 @@ async fn a_dead_counter_is_replaced_when_its_claim_expires() {
 }
 
 #[actix::test]
-async fn an_unwatched_mesh_takes_no_census() {
+async fn jobs_and_probes_cause_no_census() {
     let mut t = Subject::memory();
     let (counts, reads) = (spy(&mut t.store.basis), spy(&mut t.store.read_census));
     let store = Store::shared(t.store.clone());

@@ -10,11 +10,8 @@ use meshwork_test_support::wait::eventually;
 
 #[actix::test]
 async fn rules_delete_sooner_and_keep_longer_than_the_default() {
-    // The test's clock is years behind that of the node.
-    let (clock, folder) = (TestClock::new(), tempfile::tempdir().unwrap());
-    let options = meshwork::SqliteOptions { clock: clock.source(), ..Default::default() };
-    let path = folder.path().join("jobs.db");
-    let (store, _arbiter) = start_sqlite(&path, &options);
+    let t = Subject::sqlite();
+    let (store, clock) = (t.store.clone(), &t.clock);
     let [a] = register(&store, ["a"]).await;
     let kept = SWEEP_MAX as u64;
     for (numbers, of_handler, queue) in [
@@ -31,10 +28,10 @@ async fn rules_delete_sooner_and_keep_longer_than_the_default() {
         finish(&store, numbers.map(|n| succeeded(n, 1)).collect()).await;
         clock.advance(Duration::from_secs(1));
     }
-    store.close().await;
+    clock.advance(Duration::from_secs(8 * 86_400));
 
     let node = Mesh::builder("b")
-        .store(Store::sqlite(path))
+        .store(Store::shared(store))
         .queue_retention("audit", Retention::indefinite());
     let mesh =
         node.handler_retention("ping", Retention::new().until_delivered()).start().await.unwrap();

@@ -1,12 +1,21 @@
 """Calls every operation through the generated client. Usage: use_client.py URL TOKEN_FILE"""
 
 import sys
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from importlib import import_module
 from pathlib import Path
 
 from generated import AuthenticatedClient
-from generated.models import Bulk, BulkAction, Filter, LimitScope, NewJob, NewLimit, NewSignal, Status
+from generated.models import (
+    Bulk,
+    BulkAction,
+    Filter,
+    LimitScope,
+    NewJob,
+    NewLimit,
+    NewSignal,
+    Status,
+)
 
 client = AuthenticatedClient(sys.argv[1], Path(sys.argv[2]).read_text().strip())
 modules = {path.stem: ".".join(path.with_suffix("").parts) for path in Path("generated/api").glob("*/[a-z]*.py")}
@@ -46,7 +55,7 @@ assert call("change_jobs", body=bulk).changed == count.count == 2
 
 queue = "mail/é"
 assert call("pause_queue", queue).changed
-later = enqueue("echo", queue=queue, at=datetime.now(timezone.utc) + timedelta(hours=1))
+later = enqueue("echo", queue=queue, at=datetime.now(UTC) + timedelta(hours=1))
 dependant = enqueue("echo", after=[later.id])
 assert call("get_job", dependant.id).waits_for[0].job == later.id
 for operation in ["run_job_now", "cancel_job", "retry_job", "retry_dependants"]:

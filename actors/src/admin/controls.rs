@@ -2,13 +2,14 @@
 
 use meshwork_protocol::history::{Mark, MarkKind, Rollup};
 use meshwork_protocol::id::{NameError, NodeId, QueueName};
+use meshwork_protocol::store::census::ReadClock;
 use meshwork_protocol::store::mesh_limits::{InvalidLimit, Limit, LimitTarget};
 use meshwork_protocol::store::{
     RequestDrain, SetLimit, SetPaused, StoreError, StoreResult, WasQueueUsed,
 };
 
 use super::Admin;
-use crate::store::rollups::{self, Writer};
+use crate::store::rollups::Writer;
 
 /// An error returned when a queue is paused or resumed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -77,7 +78,7 @@ impl Admin<'_> {
 
     /// Marks an action on the charts if it `has_changed` anything. The action is done, so errors are ignored.
     pub async fn mark(self, has_changed: bool, text: impl Into<String>) {
-        if has_changed && let Ok(at_ms) = rollups::now_ms(self.store).await {
+        if has_changed && let Ok(at_ms) = self.store.call(ReadClock).await {
             let (mut writer, mut addition) = (Writer::default(), Rollup::default());
             addition.at_ms = at_ms;
             addition.mark(Mark { at_ms, kind: MarkKind::Action, text: text.into() });

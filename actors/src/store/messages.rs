@@ -8,6 +8,7 @@ use futures_util::future::Map;
 use meshwork_protocol::store::affinity::{ClaimAndReport, FinishAndClaim, Route};
 use meshwork_protocol::store::attempts::ReadAttempts;
 use meshwork_protocol::store::bulk::{CancelUnstarted, Delete, RunNow};
+use meshwork_protocol::store::census::ReadClock;
 use meshwork_protocol::store::census::{
     ClaimCensus, ListLanes, ReadBasis, ReadCensus, SampleArrivals, SampleJobs, ScanJobs,
     WriteCensus,
@@ -150,6 +151,7 @@ store_handle! {
     list_nodes: ListNodes,
     list_crashed: ListCrashed,
     list_ended: ListEnded,
+    read_clock: ReadClock,
     prune_listed: PruneListed,
     read_attempts: ReadAttempts,
     check_writes: CheckWrites,

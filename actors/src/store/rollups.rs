@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use futures_util::future::try_join_all;
 use meshwork_protocol::history::{History, Period, Rollup, Selection};
-use meshwork_protocol::store::census::ReadCensus;
+use meshwork_protocol::store::census::ReadClock;
 use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn};
 use meshwork_protocol::store::{StoreError, StoreResult};
 
@@ -17,18 +17,13 @@ const CONFLICTS_MAX: usize = 8;
 /// The rollups in one round trip, which job traffic has to wait for.
 const READ_STEP: usize = 12;
 
-/// Returns the store's wall-clock time.
-pub async fn now_ms(store: &StoreHandle) -> StoreResult<u64> {
-    Ok(store.call(ReadCensus::default()).await?.now_ms)
-}
-
 /// Reads the history of a period that ends now.
 pub async fn read(
     store: &StoreHandle,
     period: Period,
     selection: &Selection,
 ) -> StoreResult<History> {
-    let (now_ms, mut rollups) = (now_ms(store).await?, Vec::new());
+    let (now_ms, mut rollups) = (store.call(ReadClock).await?, Vec::new());
     for starts in period.starts(now_ms).collect::<Vec<_>>().chunks(READ_STEP) {
         let rows =
             try_join_all(starts.iter().map(|at| store.call(ReadTurn::state(period.key(*at)))))

@@ -53,7 +53,7 @@ pub struct AttemptRecord {
     /// The node that ran the attempt.
     pub node: NodeId,
     /// `Running`, `Succeeded`, `Cancelled` or `Failed`.
-    pub outcome: JobState,
+    pub status: JobState,
     /// When the handler began, after its last snooze, sleep or wait. `None` if that was not recorded.
     pub started_ms: Option<u64>,
     /// How long the handler ran. `None` while it runs, or if its node was lost.
@@ -71,16 +71,16 @@ impl AttemptRecord {
     pub fn new(
         attempt: u32,
         node: NodeId,
-        outcome: JobState,
+        status: JobState,
         [started_ms, ran_ms, ended_ms]: [Option<u64>; 3],
         log: Option<Arc<str>>,
     ) -> Self {
         // An attempt that commits its own result sends no `Run`, but its end is not delayed either.
-        let stored_ms = || ended_ms?.checked_sub(started_ms?).filter(|_| outcome.is_final());
+        let stored_ms = || ended_ms?.checked_sub(started_ms?).filter(|_| status.is_final());
         Self {
             attempt,
             node,
-            outcome,
+            status,
             started_ms,
             duration_ms: ran_ms.or_else(stored_ms),
             ended_ms,

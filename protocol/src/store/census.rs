@@ -23,6 +23,14 @@ pub const RULES_MAX: usize = 5_000;
 /// The most paused queues that [`ReadCensus`] returns.
 pub const PAUSED_MAX: usize = 10_000;
 
+/// Reads the store's wall-clock time.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadClock;
+
+impl Request for ReadClock {
+    type Response = u64;
+}
+
 /// Reads the shared row and the paused queues.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadCensus {

@@ -231,7 +231,7 @@ fn attempt(it: &AttemptRecord) -> String {
         "  {began} #{} on {}, {}{}\n",
         it.attempt,
         it.node,
-        it.outcome,
+        it.status,
         ran.unwrap_or_default()
     );
     let events = it.log.as_deref().and_then(|log| serde_json::from_str::<Vec<Value>>(log).ok());

@@ -13,10 +13,11 @@ use arc_swap::ArcSwap;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_actors::store::rollups::{self, Writer};
+use meshwork_actors::store::rollups::Writer;
 use meshwork_protocol::history::{Mark, MarkKind, Period, Rollup, WRITE_EVERY_MS};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::store::census::ReadClock;
 use meshwork_protocol::store::retention::PRUNE_KEY;
 
 use crate::node::overview::Overviews;
@@ -104,7 +105,7 @@ impl Recorder {
             return;
         }
         let middle_ms = unix_ms().saturating_sub(span_ms / 2);
-        if let Ok(now_ms) = rollups::now_ms(&self.store).await {
+        if let Ok(now_ms) = self.store.call(ReadClock).await {
             self.offset_ms.store(now_ms.wrapping_sub(unix_ms()).cast_signed(), Ordering::Relaxed);
         }
         let mut addition = Rollup::of_node(&self.node, take(&mut *self.metrics.history()));

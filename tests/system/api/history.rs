@@ -58,7 +58,7 @@ async fn check(place: Place, db: &str, store: impl Fn() -> Store) {
         assert_eq!(detail.to_string().contains("s3cret"), field == "plain", "{detail}");
         assert_eq!(detail["errors"][0]["error"], "exit status: 1: [redacted]");
         let attempts = &detail["started_attempts"];
-        assert_eq!(column(attempts, "outcome"), json!(["failed", "succeeded"][..max_attempts]));
+        assert_eq!(column(attempts, "status"), json!(["failed", "succeeded"][..max_attempts]));
         for it in attempts.as_array().unwrap() {
             let [started, ran, ended] =
                 ["started_ms", "duration_ms", "ended_ms"].map(|key| it[key].as_u64().unwrap());

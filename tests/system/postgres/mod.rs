@@ -14,6 +14,7 @@ mod guest;
 mod json;
 mod limits;
 mod lost_replies;
+mod meshes;
 mod overlaps;
 mod overview;
 mod periodic;

@@ -65,6 +65,7 @@ use meshwork_protocol::store::affinity::{ClaimAndReport, FinishAndClaim, Route};
 use meshwork_protocol::store::attempts::ReadAttempts;
 use meshwork_protocol::store::batch::Precedence;
 use meshwork_protocol::store::bulk::{CancelUnstarted, Delete, RunNow};
+use meshwork_protocol::store::census::ReadClock;
 use meshwork_protocol::store::census::{
     ClaimCensus, ListLanes, ReadBasis, ReadCensus, SampleArrivals, SampleJobs, ScanJobs,
     WriteCensus,
@@ -280,7 +281,7 @@ tasks! {
     // These follow the changes that the node sent before them.
     Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;
     // A report never delays a renewal, and does not keep the bulk connection open.
-    Jobs, Write: WriteReport, RequestDrain;
+    Jobs, Write: ReadClock, WriteReport, RequestDrain;
     // Behind a slow listing, these reads would time out and make the overview report an outage.
     Jobs, Write: ListNodes, ListCrashed;
     Leases, Lease: Renew;

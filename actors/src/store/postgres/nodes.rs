@@ -2,6 +2,7 @@
 
 use actix_rt::time::Instant;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
+use meshwork_protocol::store::census::ReadClock;
 use meshwork_protocol::store::nodes::{CRASH_LISTED_MS, CheckWrites, ListCrashed};
 use meshwork_protocol::store::rules::LeaseEnd;
 use meshwork_protocol::store::{
@@ -55,6 +56,16 @@ impl Task for RequestDrain {
         };
         // A repeat could mark the lease of a node that has been restarted since.
         session.transact(Access::Once, deadline, mark).await
+    }
+}
+
+impl Read for ReadClock {
+    fn query(&self) -> Step<'_> {
+        step!("SELECT meshwork.unix_ms()")
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<u64, RowError> {
+        unsigned(rows.first().ok_or("no row")?.try_get(0)?)
     }
 }
 

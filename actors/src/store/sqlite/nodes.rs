@@ -1,6 +1,7 @@
 //! Writes and lists the nodes' reports, and marks leases for a drain.
 
 use meshwork_protocol::id::{Generation, NodeId, Owner};
+use meshwork_protocol::store::census::ReadClock;
 use meshwork_protocol::store::nodes::{CRASH_LISTED_MS, CheckWrites, ListCrashed};
 use meshwork_protocol::store::rules::LeaseEnd;
 use meshwork_protocol::store::{ListNodes, NodeRow, RequestDrain, WriteReport};
@@ -45,6 +46,14 @@ impl Operation for CheckWrites {
 
     fn execute(&self, _: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         Ok(Ok(()))
+    }
+}
+
+impl Operation for ReadClock {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        Ok(Ok(tx.now.unix_ms))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{Apply, JobTable};
 use crate::id::NodeId;
+use crate::store::census::ReadClock;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::nodes::{
@@ -47,6 +48,12 @@ impl Apply<ListNodes> for JobTable {
             })
         });
         Ok(rows.map(|row| row.status(now.unix_ms)).collect())
+    }
+}
+
+impl Apply<ReadClock> for JobTable {
+    fn apply(&mut self, now: StoreTime, ReadClock: &ReadClock) -> StoreResult<u64> {
+        Ok(now.unix_ms)
     }
 }
 

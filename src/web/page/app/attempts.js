@@ -36,7 +36,7 @@ export function attempts({ started_attempts: all, accepted_ms }) {
       key: (it) => String(it.at),
       empty: null,
       columns: [
-        { title: "Attempt", class: "name", cell: (it) => [h("span", null, it.attempt), h("span", { class: `badge ${COLOURS[it.outcome]}` }, it.outcome)] },
+        { title: "Attempt", class: "name", cell: (it) => [h("span", null, it.attempt), h("span", { class: `badge ${COLOURS[it.status]}` }, it.status)] },
         { title: "Node", class: "wide", cell: (it) => it.node },
         { title: "Waited", class: "number", cell: (it) => h("span", { title: "Including delays, backoffs and sleeps" }, span(it.waited)) },
         { title: "Started", class: "number", cell: (it) => h("time", { title: date(it.started_ms) }, relative(it.started_ms)) },

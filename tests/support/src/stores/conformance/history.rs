@@ -29,7 +29,7 @@ pub(super) async fn an_attempt_has_the_times_that_its_node_has_observed(t: Subje
         let attempts = ask(&t.store, ReadAttempts { job: id(n) }).await.unwrap().into_iter();
         all.extend(
             attempts
-                .map(|it| (it.outcome, it.started_ms.unwrap() - START_MS, it.duration_ms, it.log)),
+                .map(|it| (it.status, it.started_ms.unwrap() - START_MS, it.duration_ms, it.log)),
         );
     }
     let expected = [

@@ -1,0 +1,43 @@
+//! One mesh per database, with tenants assigned to meshes.
+
+use meshwork::prelude::*;
+use meshwork::{Client, JobState};
+use meshwork_test_support::stores::SERVER;
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Where;
+
+impl Job for Where {
+    const NAME: &'static str = "where";
+    type Output = String;
+}
+
+#[actix::test]
+async fn each_tenant_is_served_only_by_its_mesh() {
+    let (names, mut meshes) = (["east", "west"], Vec::<(Mesh, Client)>::new());
+    for name in names {
+        SERVER.create(name, None);
+        let store = || Store::postgres(&SERVER.url(name)).unwrap();
+        let node = Mesh::builder(name).mesh_name(name).store(store()).status_socket(None);
+        // Even a seed of the wrong mesh does not join the two.
+        let node = node.seeds(meshes.iter().map(|(other, _)| other.gossip_addr().to_string()));
+        let node = node.job(async |Where, cx: JobContext| Ok(cx.node().to_string()));
+        meshes.push((node.start().await.unwrap(), Client::connect(store()).await.unwrap()));
+    }
+    // The last entry moves a tenant.
+    for (tenant, mesh) in [("acme", 0), ("globex", 1), ("initech", 0), ("acme", 1)] {
+        assert_eq!(
+            meshes[mesh].1.call(Enqueue::new(&Where).tenant(tenant)).await.unwrap(),
+            names[mesh]
+        );
+    }
+    for (node, client) in meshes {
+        assert_eq!(
+            (
+                node.members().present().count(),
+                client.counts().await.unwrap().of(JobState::Succeeded)
+            ),
+            (1, 2)
+        );
+    }
+}
