@@ -1,11 +1,11 @@
 //! Compares a store that has 20,000,000 finished jobs with an empty one, on PostgreSQL and SQLite.
 //!
 //! Run with `cargo bench --bench history [-- postgres|sqlite --quick --json]`. It needs 20 GB in the
-//! temporary folder, and `--quick` stores 1,000,000 jobs instead. The JSON has the figures of PostgreSQL at
+//! temporary folder, and `--quick` stores 4,000,000 jobs instead. The JSON has the figures of PostgreSQL at
 //! the top, and the others under `sqlite`.
 //!
 //! The stores take turns, and each turn begins without the kernel's cache. The large one is measured twice:
-//! as it is, and while it prunes as many old jobs as it runs new ones.
+//! as it is, and while a further node prunes it.
 
 #[allow(dead_code, reason = "other benchmarks use the rest")]
 #[path = "../common/cluster.rs"]
@@ -66,23 +66,28 @@ async fn start(db: &Database<'_>) -> Cluster {
     Cluster::start(&db.url, |node| node.job(async |_: Order| Ok(now_us()))).await
 }
 
-/// Deletes the oldest `jobs` as a node does, and returns their number per second.
-async fn prune(db: &Database<'_>, jobs: usize) -> f64 {
-    let until_ms = db.number(OLDEST) + jobs as f64;
+/// Starts a node that deletes the oldest `jobs`, and returns it when it begins to do so.
+async fn pruner(db: &Database<'_>, jobs: usize) -> Mesh {
+    let age = Duration::from_millis(unix_ms() + 1_000 - db.number(OLDEST) as u64 - jobs as u64);
     // The node is alone on its ring, so it prunes. It begins a second after its start.
-    let age = Duration::from_millis(unix_ms() + 1_000 - until_ms as u64);
-    let node = builder("pruner", &db.url).slots(0).retention(Retention::new().succeeded(age));
+    let node = builder("pruner", &db.url)
+        .slots(0)
+        .retention(Retention::new().succeeded((jobs > 0).then_some(age)));
     let node = node.start().await.expect("a node starts");
     sleep(Duration::from_secs(1)).await;
-    let began = Instant::now();
-    let last = meshwork::JobId::from_bytes((until_ms as u128 - 1).to_be_bytes());
-    while !node.lookup(vec![last]).await.expect("a lookup").is_empty() {
-        assert!(began.elapsed().as_secs() < 300, "the jobs were not pruned");
-        sleep(Duration::from_millis(50)).await;
-    }
-    let rate = jobs as f64 / began.elapsed().as_secs_f64();
+    node
+}
+
+/// Returns the jobs that a node deletes per second once it has been behind for a minute.
+async fn prune_rate(db: &Database<'_>, stored: usize) -> f64 {
+    let node = pruner(db, stored).await;
+    sleep(Duration::from_secs(60)).await;
+    let (before, began) = (db.number(OLDEST), Instant::now());
+    sleep(Duration::from_secs(8)).await;
+    let (jobs, took) = (db.number(OLDEST) - before, began.elapsed());
+    assert!(jobs > 0.0 && jobs < stored as f64, "the history ran out");
     node.shutdown(Duration::ZERO).await;
-    rate
+    jobs / took.as_secs_f64()
 }
 
 /// Returns the p99 from enqueue to start at a steady rate, in milliseconds.
@@ -100,24 +105,24 @@ async fn p99_ms(cluster: &Cluster) -> f64 {
 
 /// Returns the jobs per second, the server's CPU time per job in microseconds, and the p99.
 async fn turn(db: &Database<'_>, cpu: &impl Fn() -> f64, prunes: bool) -> [f64; 3] {
-    let (cluster, pruning) =
-        (start(db).await, async |jobs| if prunes { prune(db, jobs).await } else { 0.0 });
+    let (cluster, share) = (start(db).await, usize::from(prunes));
     cluster.backlog(0..2_000, order).await;
-    let before = cpu();
-    let backlog = async {
-        sleep(Duration::from_secs(prunes.into())).await;
-        cluster.backlog(0..JOBS, order).await
-    };
-    let (rate, _) = tokio::join!(backlog, pruning(JOBS));
+    let (node, before) = (pruner(db, share * JOBS).await, cpu());
+    let rate = cluster.backlog(0..JOBS, order).await;
+    // The rest of the pruning counts towards the CPU time.
+    sleep(Duration::from_secs(4 * share as u64)).await;
     let cpu_us = (cpu() - before) * 1e6 / JOBS as f64;
+    node.shutdown(Duration::ZERO).await;
     // One round of pruning deletes the jobs of a minute.
-    let (p99, _) = tokio::join!(p99_ms(&cluster), pruning(60 * STEADY_PER_S as usize));
+    let node = pruner(db, share * 60 * STEADY_PER_S as usize).await;
+    let p99 = p99_ms(&cluster).await;
+    node.shutdown(Duration::ZERO).await;
     cluster.stop().await;
     [rate, cpu_us, p99]
 }
 
 async fn measure(server: Option<&Server>, cpu: impl Fn() -> f64) -> Figures {
-    let stored = if std::env::args().any(|it| it == "--quick") { 1_000_000 } else { 20_000_000 };
+    let stored = if std::env::args().any(|it| it == "--quick") { 4_000_000 } else { 20_000_000 };
     let (folder, mut it) = (tempfile::tempdir().expect("a folder"), Figures::default());
     let large = Database::new(server, folder.path());
     let (cluster, mut sizes) = (start(&large).await, Vec::new());
@@ -134,9 +139,10 @@ async fn measure(server: Option<&Server>, cpu: impl Fn() -> f64) -> Figures {
     it.add("stored_jobs", stored as f64);
     it.add("stored_gb", large.bytes() / 1e9);
 
+    let mut highest = 0.0_f64;
     for _ in 0..3 {
         let empty = turn(&Database::new(server, folder.path()), &cpu, false).await;
-        it.add("empty_per_s", empty[0]);
+        highest = highest.max(it.add("empty_per_s", empty[0]));
         it.add("empty_p99_ms", empty[2]);
         for (prunes, names) in [
             (false, ["unpruned_throughput_ratio", "unpruned_cpu_ratio", "unpruned_p99_ratio"]),
@@ -147,9 +153,9 @@ async fn measure(server: Option<&Server>, cpu: impl Fn() -> f64) -> Figures {
                 it.add(names[nth], figures[nth] / empty[nth]);
             }
         }
-        large.evict();
-        it.add("prune_ratio", prune(&large, 2 * JOBS).await / empty[0]);
     }
+    large.evict();
+    it.add("prune_ratio", prune_rate(&large, stored).await / highest);
     it
 }
 

@@ -116,7 +116,8 @@ pub fn rules_of(scope: RuleScope, name: &str, retention: Retention) -> [Retentio
 /// Schedules the steps in which old jobs are deleted.
 ///
 /// The states take turns, so neither a backlog nor an error in one of them delays the others. Each step
-/// is followed by a pause of twice its duration, which leaves the store two thirds of its time.
+/// is followed by a pause of twice its duration, which leaves the store two thirds of its time. A round
+/// that lasts until the next is due does not keep up, so its pauses shrink to a quarter of a step.
 #[derive(Clone, Debug)]
 pub struct Pruner {
     /// Sorted by `next_step`.
@@ -236,7 +237,8 @@ impl Pruner {
 
     /// Records that the step has deleted this many `jobs`.
     pub fn removed(&mut self, jobs: usize, took: Duration, now: Instant) {
-        self.paused_until = now + Self::pause_after(took);
+        let is_behind = self.states.first().is_some_and(|it| it.round + PRUNE_EVERY + took <= now);
+        self.paused_until = now + Self::pause_after(took) / if is_behind { 8 } else { 1 };
         if jobs < PRUNE_MAX {
             self.end_round(now);
         } else {
@@ -295,7 +297,8 @@ mod tests {
             (dead, 110, PRUNE_MAX, 0),
             (dead, 120, 0, 0),
             (succeeded, 60_100, PRUNE_MAX, 120_000),
-            (dead, 240_100, 0, 0),
+            (dead, 240_100, PRUNE_MAX, 40),
+            (succeeded, 240_150, 0, 0),
         ] {
             let at = Instant::ZERO + ms(at_ms);
             assert_eq!(pruner.step(), Some((Prune { state, age, max: PRUNE_MAX }, at)));

@@ -1,7 +1,7 @@
 //! Deletes finished jobs from the store when their retention period is over.
 //!
 //! Only the node that owns the retention key on the hash ring does this. It drives [`Pruner`],
-//! which deletes at most 512 jobs per request and uses at most a third of the store's time. After
+//! which deletes at most 512 jobs per request and normally uses a third of the store's time. After
 //! each step it lets the store return the freed disk space, at the same pace.
 
 use std::collections::HashSet;
