@@ -104,6 +104,26 @@ async fn result(test: &TestMesh, ticket: &Ticket<Flow>) -> String {
 }
 
 #[actix::test]
+async fn a_handler_can_skip_a_malformed_signal() {
+    #[derive(Serialize, Deserialize)]
+    struct Empty;
+    impl Signal for Empty {
+        const NAME: &'static str = Paid::NAME;
+    }
+
+    let (test, ticket, _) = start(async |cx: JobContext| {
+        assert!(cx.receive::<Paid>("first", HOUR).await.unwrap_err().is_permanent());
+        Ok(format!("{:?}", cx.receive::<Paid>("second", HOUR).await?))
+    })
+    .await;
+    for signal in [SendSignal::new(&ticket, &Empty), SendSignal::new(&ticket, &Paid(5))] {
+        test.drain().await;
+        test.mesh().signal(signal).await.unwrap();
+    }
+    assert_eq!(result(&test, &ticket).await, "Some(Paid(5))");
+}
+
+#[actix::test]
 async fn a_timeout_is_stored_and_a_late_signal_goes_to_the_next_wait() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let mut got = Vec::new();

@@ -82,7 +82,7 @@ pub enum Tie {
 pub enum Parting {
     /// Children go on, and compensations are dropped. A dead job can be retried, and finds its children.
     Leave,
-    /// Attached children are cancelled, and then the compensations run, as a [`chain`].
+    /// Attached descendants are cancelled, and then the compensations run, as a [`chain`].
     Unwind,
 }
 

@@ -17,7 +17,7 @@ use crate::cli::text::print;
                   With --json, the output also has its format number and timers.",
     after_help = "Examples:\n  \
                   meshwork actor account/42 --db jobs.db\n  \
-                  meshwork enqueue deposit 100 --serial account/42 --key account/42"
+                  meshwork enqueue deposit 100 --serial account/42 --key account/42 --pinned"
 )]
 pub(crate) struct ActorArgs {
     /// Address of the actor, as NAME/KEY

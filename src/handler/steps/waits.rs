@@ -218,7 +218,7 @@ impl JobContext {
         let json = self.wait(name, sources.collect::<Result<_, _>>()?, limit).await?;
         events.choose(&json).map_err(|error| {
             let remedy =
-                "make the handler accept it, or rename the wait to wait again, and then retry";
+                "correct the sender or the type, or handle this error and wait under a new name";
             undecodable(self, &format!("the wait `{name}` cannot be decoded: {error}; {remedy}"))
         })
     }

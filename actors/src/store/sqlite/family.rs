@@ -34,7 +34,10 @@ const CANCEL_CHILDREN: &str = "
     UPDATE job_states SET cancelled = 1, state = iif(state = 3, 3, 7), owner = iif(state = 3, owner, NULL),
         finished_ms = iif(state = 3, NULL, ?2), error = iif(state = 0, NULL, error)
     WHERE finished_ms IS NULL AND seq IN (
-        SELECT child FROM meshwork_mail INDEXED BY meshwork_mailboxes WHERE job = ?1 AND is_attached AND ready_ms IS NULL
+        WITH RECURSIVE family (member) AS (
+            SELECT ?1 UNION SELECT m.child FROM family CROSS JOIN meshwork_mail m INDEXED BY meshwork_mailboxes
+            WHERE m.job = member AND m.is_attached AND m.ready_ms IS NULL
+        ) SELECT member FROM family
     ) RETURNING seq, iif(state = 3, (SELECT id FROM jobs j WHERE j.seq = job_states.seq), NULL)";
 /// The payload of a compensation is a JSON array: its origin, its affinity and the text of its JSON form.
 const TAKE_COMPENSATIONS: &str = "

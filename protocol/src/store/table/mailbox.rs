@@ -104,10 +104,29 @@ impl JobTable {
         }
     }
 
+    /// Returns the attached descendants that have not reported an outcome, oldest first.
+    fn descendants(&self, seq: u64) -> Vec<JobId> {
+        let (mut found, mut unvisited) = (std::collections::BTreeMap::new(), vec![seq]);
+        while let Some(parent) = unvisited.pop() {
+            for letter in self.rows[&parent].mail.iter().filter(|letter| letter.ready_ms.is_none())
+            {
+                if let Content::Child { id, is_attached: true } = letter.content
+                    && let Some(&child) = self.seqs.get(&id)
+                    && found.insert(child, id).is_none()
+                {
+                    unvisited.push(child);
+                }
+            }
+        }
+        found.into_values().collect()
+    }
+
     fn part(&mut self, now: StoreTime, seq: u64) {
         let row = &self.rows[&seq];
         let parting = Parting::of(row.state, row.is_cancelled || row.has_compensations());
-        let (mut children, mut compensations) = (Vec::new(), Vec::new());
+        let mut children =
+            if parting == Parting::Unwind { self.descendants(seq) } else { Vec::new() };
+        let mut compensations = Vec::new();
         for letter in self.mail(seq).iter_mut().filter(|letter| letter.ready_ms.is_none()) {
             match (&letter.content, parting) {
                 (Content::Undo(_), Parting::Leave) => letter.content = Content::Dropped,
@@ -115,7 +134,6 @@ impl JobTable {
                     compensations.push(job.clone());
                     letter.ready_ms = Some(now.steady_ms);
                 }
-                (Content::Child { id, is_attached: true }, Parting::Unwind) => children.push(*id),
                 _ => {}
             }
         }

@@ -208,6 +208,24 @@ pub(super) async fn compensations_run_in_reverse_after_the_children_have_stopped
     assert_eq!(*claim_due(&t.store, &a, 9).await[0].spec, first);
 }
 
+pub(super) async fn compensations_wait_for_the_running_descendants_of_every_generation(t: Subject) {
+    let a = running(&t).await;
+    tie(&t, claim(1, 1), "u", Tie::Undo, vec![spec(9)]).await;
+    for n in 1..4 {
+        tie(&t, claim(n, 1), "c", Tie::Attached, vec![spec(n + 1)]).await;
+        assert_eq!(run(&t, &a).await, [id(n + 1)]);
+    }
+    for n in [1, 2] {
+        snooze(&t, claim(n, 1)).await;
+    }
+    cancel(&t, [1]).await;
+    for n in [3, 4] {
+        assert_eq!(run(&t, &a).await, []);
+        finish(&t.store, vec![succeeded(n, 1)]).await;
+    }
+    assert_eq!(run(&t, &a).await, [id(9)]);
+}
+
 pub(super) async fn only_a_crash_or_failure_with_compensations_unwinds_a_job(t: Subject) {
     let a = running(&t).await;
     let fragile = JobSpec { max_attempts: 1, ..spec(3) };

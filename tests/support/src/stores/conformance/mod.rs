@@ -194,6 +194,7 @@ cases! {
         the_last_child_wakes_its_parent_and_deleted_children_do_not_start_again,
         cancelling_a_parent_cancels_its_attached_descendants,
         compensations_run_in_reverse_after_the_children_have_stopped,
+        compensations_wait_for_the_running_descendants_of_every_generation,
         only_a_crash_or_failure_with_compensations_unwinds_a_job,
         bulk_actions_neither_time_out_a_wait_nor_revive_the_child_of_an_undone_job,
         a_cancelled_parent_that_dies_first_still_cancels_its_children,

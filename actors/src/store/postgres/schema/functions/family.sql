@@ -79,7 +79,13 @@ BEGIN
     ELSIF it.state = {SUCCEEDED} THEN
         DELETE FROM meshwork.mail m WHERE m.job = it.id AND m.source LIKE 'undo %';
     ELSIF it.state = {CANCELLED} OR it.cancelled OR EXISTS (SELECT FROM meshwork.mail m WHERE m.job = it.id AND m.source LIKE 'undo %') THEN
-        children := ARRAY(SELECT m.child FROM meshwork.mail m WHERE m.job = it.id AND m.is_attached AND m.ready_ms IS NULL);
+        children := ARRAY(
+            WITH RECURSIVE family (id) AS (
+                SELECT it.id UNION SELECT c.child FROM family f CROSS JOIN LATERAL (
+                    SELECT m.child FROM meshwork.mail m WHERE m.job = f.id AND m.is_attached AND m.ready_ms IS NULL OFFSET 0
+                ) c
+            ) SELECT id FROM family WHERE id <> it.id
+        );
         WITH changed AS (
             UPDATE meshwork.job_states s SET
                 cancelled = true, error = CASE WHEN s.state <> {SCHEDULED} THEN s.error END,
