@@ -2,6 +2,7 @@
 
 use super::row::{Content, Letter, StoredStep};
 use super::{Apply, JobTable, Row};
+use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
