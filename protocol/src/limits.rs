@@ -508,7 +508,8 @@ pub const OUTCOME_POLL: Duration = Duration::from_secs(1);
 /// that a short job gains, and bounds the polls at 40 per second.
 pub const EARLY_LOOKUP_TICK: Duration = Duration::from_millis(25);
 
-/// How long finished jobs are batched before the node that accepted them is notified.
+/// The shortest interval between notifications of the nodes that accepted finished jobs. The first is sent
+/// at once, because a caller may be waiting for it.
 pub const TELL_AFTER: Duration = Duration::from_millis(2);
 
 const _: () = assert!(

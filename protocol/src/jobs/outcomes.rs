@@ -200,8 +200,10 @@ impl Outcomes {
 
     fn ended(&mut self, now: Instant, job: JobId, origin: NodeId, recorded: Recorded) {
         if self.node.as_ref().is_some_and(|node| node.me != origin) {
-            self.tell_at.get_or_insert(now + TELL_AFTER);
             self.to_tell.entry(origin).or_default().push(job);
+            if self.tell_at.is_none() {
+                self.tell_origins(now);
+            }
         }
         match recorded {
             Recorded::Succeeded(_) => self.succeeded(job, recorded),
@@ -287,7 +289,8 @@ impl Outcomes {
         }
     }
 
-    fn tell_origins(&mut self) {
+    fn tell_origins(&mut self, now: Instant) {
+        self.tell_at = (!self.to_tell.is_empty()).then_some(now + TELL_AFTER);
         for (node, jobs) in std::mem::take(&mut self.to_tell) {
             for jobs in jobs.chunks(FINISHED_IDS_MAX) {
                 self.effects.push_back(Effect::Tell { node: node.clone(), jobs: jobs.to_vec() });
@@ -312,8 +315,8 @@ impl Machine for Outcomes {
     }
 
     fn handle_timeout(&mut self, now: Instant) {
-        if self.tell_at.take_if(|at| *at <= now).is_some() {
-            self.tell_origins();
+        if self.tell_at.is_some_and(|at| at <= now) {
+            self.tell_origins(now);
         }
         if let Some(early) = &mut self.early {
             for job in early.take(now, |job| self.waiting.contains_key(job)) {

@@ -197,10 +197,13 @@ fn callers_are_refused_when_too_many_wait_until_some_have_left() {
 }
 
 #[test]
-fn origins_are_told_soon_in_messages_of_a_bounded_size() {
+fn origins_are_notified_at_once_and_then_in_bounded_batches() {
     let mut outcomes = outcomes();
     outcomes.handle(at_ms(10), ended(0, "me"));
     assert_eq!(outcomes.poll_timeout(), Some(at_ms(1_000)), "nobody is to be told");
+    let tell = |name, jobs: &[u64]| Effect::Tell { node: node(name), jobs: ids(jobs) };
+    outcomes.handle(at_ms(10), ended(1_000, "a"));
+    assert_eq!(effects(&mut outcomes), [tell("a", &[1_000])]);
     let jobs = FINISHED_IDS_MAX as u64 + 1;
     for n in 1..=jobs {
         outcomes.handle(at_ms(10), ended(n, "b"));
@@ -210,12 +213,13 @@ fn origins_are_told_soon_in_messages_of_a_bounded_size() {
     outcomes.handle_timeout(at_ms(11));
     assert_eq!(effects(&mut outcomes), []);
     outcomes.handle_timeout(at_ms(12));
-    let tell = |name, jobs: &[u64]| Effect::Tell { node: node(name), jobs: ids(jobs) };
     let first: Vec<u64> = (1..jobs).collect();
     assert_eq!(
         effects(&mut outcomes),
         [tell("a", &[jobs + 1]), tell("b", &first), tell("b", &[jobs])]
     );
+    outcomes.handle_timeout(at_ms(14));
+    assert_eq!(effects(&mut outcomes), []);
     assert_eq!(outcomes.poll_timeout(), Some(at_ms(1_000)));
 }
 
