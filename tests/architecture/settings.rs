@@ -10,7 +10,7 @@ use syn::{ImplItem, Item, Type, Visibility};
 use crate::sources::texts;
 
 /// Methods of the builder that set nothing which a text could say, or the same as another.
-const NO_SETTINGS: [(&str, &str); 31] = [
+const NO_SETTINGS: [(&str, &str); 33] = [
     ("data", "a value of the program"),
     ("wire_versions_ahead", "hidden, for upgrade tests"),
     ("data_later", "a type"),
@@ -36,6 +36,8 @@ const NO_SETTINGS: [(&str, &str); 31] = [
     ("periodic", "jobs of the program"),
     ("placement", "threads of the program"),
     ("seed", "one of `seeds`"),
+    ("handler_retention", "some of `retention.rules`"),
+    ("queue_retention", "some of `retention.rules`"),
     ("setting", "any of them, by its key"),
     ("settings_env", "all of them"),
     ("settings_file", "all of them"),

@@ -18,10 +18,13 @@ async fn each_tenant_is_served_only_by_its_mesh() {
     for name in names {
         SERVER.create(name, None);
         let store = || Store::postgres(&SERVER.url(name)).unwrap();
-        let node = Mesh::builder(name).mesh_name(name).store(store()).status_socket(None);
+        let node = || Mesh::builder(name).mesh_name(name).store(store()).status_socket(None);
         // Even a seed of the wrong mesh does not join the two.
-        let node = node.seeds(meshes.iter().map(|(other, _)| other.gossip_addr().to_string()));
-        let node = node.job(async |Where, cx: JobContext| Ok(cx.node().to_string()));
+        if let Some((other, _)) = meshes.first() {
+            let error = node().seed(other.gossip_addr().to_string()).start().await.unwrap_err();
+            assert!(error.to_string().contains("the peer's mesh has another name"), "{error}");
+        }
+        let node = node().job(async |Where, cx: JobContext| Ok(cx.node().to_string()));
         meshes.push((node.start().await.unwrap(), Client::connect(store()).await.unwrap()));
     }
     // The last entry moves a tenant.

@@ -147,7 +147,9 @@ fn an_urgent_job_overtakes_a_backlog_from_any_node() {
             let before = begun(&world);
             wait_of(&mut world, Order { priority: 100, ..order(1) });
             // Both slots may be refilled while it is on its way, and two jobs per slot start ahead.
-            let others = begun(&world) - before - 1;
+            let urgent = world.wanted().last().unwrap().1.begun.unwrap();
+            let earlier = world.wanted().filter(|(_, job)| job.begun.is_some_and(|at| at < urgent));
+            let others = earlier.count() - before;
             assert!(others <= 6, "{nodes}: {others} jobs began first");
         }
     });
