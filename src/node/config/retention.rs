@@ -35,10 +35,20 @@ pub(super) fn check(rules: &[RetentionRule]) -> Result<(), ConfigError> {
         });
     }
     rules.iter().try_for_each(|rule| {
+        let contradicts = |it: &RetentionRule| {
+            (it.state, it.scope, &it.name) == (rule.state, rule.scope, &rule.name)
+                && it.age != rule.age
+        };
         let problem = match (HandlerName::new(&rule.name), rule.age) {
             (Err(error), _) => error.to_string(),
             (_, Some(age)) if age < RETENTION_MIN => {
                 format!("the age is {age:?}, must be 1m or more")
+            }
+            _ if rule.name.ends_with('*') => {
+                "patterns are not supported; give the full name".into()
+            }
+            _ if rules.iter().any(contradicts) => {
+                "another rule has a different age; remove one".into()
             }
             _ => return Ok(()),
         };

@@ -332,12 +332,14 @@ impl Setting {
             )
         };
         let (selector, age) = text.rsplit_once('=').ok_or_else(wrong)?;
+        let rule = retention::parse(selector).ok_or_else(wrong)?;
+        let ages = "a rule with an age such as 7d, `none` or, for succeeded jobs, `delivered`";
         let age = match age.trim() {
             NONE => None,
-            "delivered" => Some(RETENTION_MIN),
-            age => Some(self.time(age)?),
+            "delivered" if rule.state == crate::JobState::Succeeded => Some(RETENTION_MIN),
+            age => Some(self.time(age).map_err(|_| self.unreadable(text, ages))?),
         };
-        Ok(RetentionRule { age, ..retention::parse(selector).ok_or_else(wrong)? })
+        Ok(RetentionRule { age, ..rule })
     }
 
     fn unreadable(&self, text: &str, expected: &'static str) -> ConfigError {
@@ -894,6 +896,19 @@ static SETTINGS: &[Setting] = &[
 #[cfg(feature = "settings")]
 mod tests {
     use super::*;
+
+    #[test]
+    fn retention_rules_that_would_delete_jobs_by_surprise_are_refused() {
+        for (rules, problem) in [
+            ("dead:queue:a=none,dead:queue:a=1m", "another rule has a different age"),
+            ("dead:queue:*=365d", "patterns are not supported"),
+            ("dead:queue:a=delivered", "for succeeded jobs"),
+            ("succeeded:queue:a=5", "succeeded:queue:a=5"),
+        ] {
+            let error = crate::Mesh::builder("a").setting("retention.rules", rules).err().unwrap();
+            assert!(error.to_string().contains(problem), "{error}");
+        }
+    }
 
     #[test]
     fn lengths_of_time_have_a_unit() {
