@@ -36,7 +36,7 @@ impl Page {
         let overviews = Overviews::new(store.clone(), move || {
             let seen = observed.lock().unwrap_or_else(PoisonError::into_inner);
             let members = seen.members.iter().map(|(node, it)| (node.clone(), (it.state, None)));
-            Viewpoint { node: seen.observer.clone(), members: members.collect() }
+            Viewpoint { node: seen.observer.clone(), members: members.collect(), unanswered_ms: 0 }
         });
         (Self { seen, overviews, store, run }, pressed)
     }

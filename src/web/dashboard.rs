@@ -91,7 +91,7 @@ impl Shared {
             _ => self.admin().apply(action, jobs).await,
         }?;
         if !changed.is_empty() {
-            self.mark(action.mark().into());
+            self.mark(action.mark(&changed));
         }
         Ok(changed)
     }

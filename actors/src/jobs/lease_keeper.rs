@@ -200,7 +200,10 @@ impl LeaseKeeper {
             return;
         }
         match input {
-            Input::Renewed { answer: Ok(_), .. } => self.store_health.renewed(self.driver.now()),
+            Input::Renewed { answer: Ok(_), .. } => {
+                *self.setup.metrics.unanswered() = None;
+                self.store_health.renewed(self.driver.now());
+            }
             Input::Renewed { answer: Err(error), .. } => {
                 self.store_health.failed(self.driver.now(), error);
             }
@@ -249,6 +252,7 @@ impl Carrier for LeaseKeeper {
                 identity.set_lease(Lease { generation, deadline });
             }
             Effect::Renew { generation, sent_at } => {
+                self.setup.metrics.unanswered().get_or_insert_with(std::time::Instant::now);
                 let renew = store.renew.call(Renew { owner: self.owner(generation) });
                 let notices = self.recipients.notices.clone();
                 Self::when(ctx, renew, move |answer| {

@@ -26,6 +26,7 @@ macro_rules! counters {
             jobs: Mutex<JobActivity>,
             attempts: Mutex<Attempts>,
             history: Mutex<Table<Figures>>,
+            unanswered: Mutex<Option<std::time::Instant>>,
             gossip: Mutex<GossipActivity>,
         }
 
@@ -183,6 +184,11 @@ impl Metrics {
     /// Returns the figures that have not been added to the history yet.
     pub fn history(&self) -> MutexGuard<'_, Table<Figures>> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Locks the time of the first lease renewal that was sent since the last successful one.
+    pub fn unanswered(&self) -> MutexGuard<'_, Option<std::time::Instant>> {
+        self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The tables of the failure detector.

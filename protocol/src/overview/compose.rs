@@ -77,6 +77,8 @@ pub struct Viewpoint {
     pub node: Option<NodeId>,
     /// The states of the members that it knows, with their generations if it has them.
     pub members: BTreeMap<NodeId, (MemberState, Option<Generation>)>,
+    /// For how long its lease renewals have gone unanswered, which dates an outage that nobody watched.
+    pub unanswered_ms: u64,
 }
 
 /// The latest that a node has read from the store.
@@ -217,7 +219,9 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
         let subject = item.subject();
         let seen =
             [&census.onsets, &facts.onsets].into_iter().filter_map(|it| it.get(&subject).copied());
-        item.since_ms.get_or_insert(seen.fold(facts.now_ms, u64::min));
+        let is_outage = item.kind == attention::AttentionKind::Store && facts.error.is_some();
+        let age_ms = if is_outage { view.unanswered_ms } else { 0 };
+        item.since_ms.get_or_insert(seen.fold(facts.now_ms.saturating_sub(age_ms), u64::min));
     }
 
     Overview {

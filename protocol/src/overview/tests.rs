@@ -338,7 +338,7 @@ fn a_crashed_node_is_listed_for_a_while_after_its_lease() {
     let states = [("a", MemberState::Suspect), ("b", MemberState::Dead), ("c", MemberState::Left)];
     let members = states.map(|(name, state)| (name.parse().unwrap(), (state, None))).into();
     let (view, mut facts) =
-        (Viewpoint { node: None, members }, facts(vec![node("a", 0.0, 0.0)], 0));
+        (Viewpoint { unanswered_ms: 0, node: None, members }, facts(vec![node("a", 0.0, 0.0)], 0));
     let mut after = |minutes: u64| {
         facts.now_ms = NOW_MS + minutes * MINUTE_MS;
         facts.observe(&view);
@@ -357,7 +357,7 @@ fn a_crash_that_only_the_store_knows_is_listed() {
     let members = [("left".parse().unwrap(), (MemberState::Left, None))].into();
     let crashed = ["back", "gone", "left"].map(|name| name.parse().unwrap()).into();
     let facts = Facts { crashed, ..facts(vec![node("back", 0.0, 0.0)], 0) };
-    let overview = compose(&facts, &Viewpoint { node: None, members });
+    let overview = compose(&facts, &Viewpoint { unanswered_ms: 0, node: None, members });
     let states: Vec<_> = overview.nodes.iter().map(|it| (it.node.as_str(), it.state)).collect();
     assert_eq!(states, [("back", NodeState::Alive), ("gone", NodeState::Unreachable)]);
     assert!(overview.attention.iter().map(|it| it.kind).eq([AttentionKind::UnreachableNode]));
@@ -371,7 +371,11 @@ fn gossip_about_another_generation_is_ignored() {
         (NodeState::Alive, 0, NodeState::Alive),
     ] {
         let dead = (MemberState::Dead, Some(Generation(generation)));
-        let view = Viewpoint { node: None, members: [("a".parse().unwrap(), dead)].into() };
+        let view = Viewpoint {
+            unanswered_ms: 0,
+            node: None,
+            members: [("a".parse().unwrap(), dead)].into(),
+        };
         let mut facts = facts(vec![NodeStatus { state: stored, ..node("a", 0.0, 0.0) }], 0);
         facts.observe(&view);
         assert!(compose(&facts, &view).nodes.iter().map(|it| it.state).eq([expected]));
@@ -427,4 +431,12 @@ fn a_schedule_is_missed_until_it_runs_again() {
         "Schedule nightly skipped a run 5 minutes ago, and has not run since."
     );
     assert_eq!([missed(None, Some(9), Some(5)), missed(None, Some(1_500), None)], [None, None]);
+}
+
+#[test]
+fn an_outage_dates_from_the_first_unanswered_renewal() {
+    let facts = Facts { error: Some("down".into()), ..facts(vec![node("a", 0.0, 0.0)], 0) };
+    let view = Viewpoint { unanswered_ms: MINUTE_MS, ..Viewpoint::default() };
+    let item = &compose(&facts, &view).attention[0];
+    assert_eq!((item.kind, item.since_ms), (AttentionKind::Store, Some(NOW_MS - MINUTE_MS)));
 }

@@ -5,32 +5,14 @@
 //! is kept in the job's row and a failed one with its error, so no attempt costs a further row.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::requests::Request;
+pub use super::requests::Run;
 use crate::id::{JobId, NodeId};
 use crate::job::JobState;
-
-/// What a node has observed of an attempt.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Run {
-    /// The time from the start in the store until the handler began.
-    pub ahead_ms: u32,
-    /// The time until the handler returned.
-    pub ran_ms: u32,
-    /// The events of a failed attempt, as a JSON array.
-    pub log: Option<Arc<str>>,
-}
-
-impl Run {
-    /// Converts a duration, of which stores keep at most 24 days.
-    pub fn millis(time: Duration) -> u32 {
-        i32::try_from(time.as_millis()).unwrap_or(i32::MAX).cast_unsigned()
-    }
-}
 
 /// Reads the last failed attempts of a job, and its current or final one.
 #[derive(Clone, Copy, Debug)]

@@ -25,13 +25,18 @@ pub enum BulkAction {
 }
 
 impl BulkAction {
-    /// Describes the action for a mark in the history.
-    pub const fn mark(self) -> &'static str {
-        match self {
-            Self::Retry => "jobs were retried",
-            Self::Cancel => "jobs were cancelled",
-            Self::RunNow => "jobs were made due",
-            Self::Delete => "jobs were deleted",
+    /// Describes the action on `jobs` for a mark in the history. It has no count, so that the batches of one
+    /// request share a mark.
+    pub fn mark(self, jobs: &[JobId]) -> String {
+        let done = match self {
+            Self::Retry => "retried",
+            Self::Cancel => "cancelled",
+            Self::RunNow => "made due",
+            Self::Delete => "deleted",
+        };
+        match jobs {
+            [job] => format!("job {job} was {done}"),
+            _ => format!("jobs were {done}"),
         }
     }
 

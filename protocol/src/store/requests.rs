@@ -190,6 +190,24 @@ pub struct Ended {
     pub disposition: Disposition,
 }
 
+/// What a node has observed of an attempt.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Run {
+    /// The time from the start in the store until the handler began.
+    pub ahead_ms: u32,
+    /// The time until the handler returned.
+    pub ran_ms: u32,
+    /// The events of a failed attempt, as a JSON array.
+    pub log: Option<Arc<str>>,
+}
+
+impl Run {
+    /// Converts a duration, of which stores keep at most 24 days.
+    pub fn millis(time: Duration) -> u32 {
+        i32::try_from(time.as_millis()).unwrap_or(i32::MAX).cast_unsigned()
+    }
+}
+
 /// Records ends. Needs no live lease: the token alone fences it.
 #[derive(Clone, Debug)]
 pub struct Finish {
@@ -198,7 +216,7 @@ pub struct Finish {
     /// New affinities for some of these jobs, so that another node runs their retry.
     pub reassigned: Vec<(Claim, NodeId)>,
     /// What the node has observed of each end, in their order. It is empty if nothing is known.
-    pub runs: Vec<super::attempts::Run>,
+    pub runs: Vec<Run>,
 }
 
 impl Finish {

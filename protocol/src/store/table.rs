@@ -310,12 +310,7 @@ impl JobTable {
         self.rows.get(self.unique.get(&key)?)
     }
 
-    fn finish_one(
-        &mut self,
-        now: StoreTime,
-        ended: &Ended,
-        run: Option<&super::attempts::Run>,
-    ) -> bool {
+    fn finish_one(&mut self, now: StoreTime, ended: &Ended, run: Option<&Run>) -> bool {
         let running = |row: &Row| row.state == JobState::Running && row.token == ended.claim.token;
         let finished = self.change_if(&ended.claim.job, running, |row| match &ended.disposition {
             Disposition::Succeeded(result) => {

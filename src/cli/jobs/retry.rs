@@ -36,7 +36,7 @@ pub(crate) fn run(args: &RetryArgs) -> ExitCode {
             _ => format!("{error}; {count} jobs were requeued before this error"),
         };
         result.map_err(failed)?;
-        admin.mark(count > 0, BulkAction::Retry.mark()).await;
+        admin.mark(count > 0, BulkAction::Retry.mark(&queued)).await;
         let of = if args.dependants { &[] } else { &queued[..] };
         let offered = admin.cancelled_because_of(of, OFFERED_MAX).await.map_err(failed)?;
         if !args.ids.is_empty() {

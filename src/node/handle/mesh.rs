@@ -183,12 +183,15 @@ impl Mesh {
             let actors = actors.map(|actor| (actor.name(), actor.turns())).collect();
             Instruments { actors, pruner: pruner.subscribe(), handlers: identity.handlers.clone() }
         };
-        let (me, table) = (identity.node.clone(), wired.table.clone());
+        let (me, table, metrics) =
+            (identity.node.clone(), wired.table.clone(), wired.metrics.clone());
         let overviews = Overviews::new(store.clone(), move || {
             let table = table.load();
             let members = table.members.iter();
             let members = members.map(|it| (it.id.clone(), (it.state, Some(it.generation))));
-            Viewpoint { node: Some(me.clone()), members: members.collect() }
+            let unanswered_ms =
+                metrics.unanswered().map_or(0, |at| at.elapsed().as_millis() as u64);
+            Viewpoint { node: Some(me.clone()), members: members.collect(), unanswered_ms }
         });
         let history = Recorder::new(identity.node.clone(), store.clone(), wired.metrics.clone());
         let record = history.clone().run(overviews.clone(), wired.ring.clone());

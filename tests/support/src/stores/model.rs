@@ -169,7 +169,7 @@ fn debounce_step() -> impl Strategy<Value = Step> {
             2 => some_end().prop_map(move |disposition| {
                 let ended = |claim| Ended { claim, disposition: disposition.clone() };
                 let finish = Finish::new(all().into_iter().map(ended).collect());
-    let run = |n| attempts::Run { ahead_ms: n, ran_ms: n + 1, log: Some(format!("[{n}]").into()) };
+    let run = |n| Run { ahead_ms: n, ran_ms: n + 1, log: Some(format!("[{n}]").into()) };
     Step::Finish(Finish { runs: (0..).map(run).take(finish.ended.len()).collect(), ..finish })
             }),
         ]
