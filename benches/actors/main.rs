@@ -59,13 +59,16 @@ async fn rates(cluster: &Cluster, it: &mut Figures) {
     let serial =
         it.add("serial_per_s", sent(cluster, JOBS / 20, |_| Enqueue::new(&NoOp).serial("s")).await);
     let hot = it.add("hot_per_s", sent(cluster, JOBS, |_| add(0)).await);
-    LOADS.store(0, Ordering::Relaxed);
     let call = async |n: usize| {
-        for _ in 0..100 {
-            call_ms(&cluster.0[n % NODES], add(fastrand::usize(..KEYS))).await;
+        for key in (n..1_000).step_by(10) {
+            call_ms(&cluster.0[n % NODES], add(key)).await;
         }
     };
-    join_all((0..10).map(call)).await;
+    // The first pass brings back the actors that an overload has moved away from their owners.
+    for _ in 0..2 {
+        LOADS.store(0, Ordering::Relaxed);
+        join_all((0..10).map(call)).await;
+    }
     it.add("reads_per_message", f64::from(LOADS.swap(0, Ordering::Relaxed)) / 1_000.0);
     let many = it.add("many_per_s", sent(cluster, JOBS, |_| add(fastrand::usize(..KEYS))).await);
     it.add("reads_per_message_overloaded", f64::from(LOADS.load(Ordering::Relaxed)) / JOBS as f64);

@@ -3,6 +3,8 @@ DO $$
 DECLARE
     it record;
 BEGIN
+    -- No attempt owns the copied steps.
+    PERFORM set_config('meshwork.is_fenced', 'on', true);
     FOR it IN
         SELECT t.name, t.key, string_agg(quote_ident(c.column_name), ', ') AS columns
         FROM (VALUES (1, 'jobs', 'id'), (2, 'job_states', 'id'), (3, 'steps', 'job')) t(nth, name, key)
