@@ -151,7 +151,8 @@ async fn crowd(server: &Server, it: &mut Figures) -> Result<()> {
         [Cluster::start(&empty, register).await, Cluster::start(&crowded, register).await];
     let rate = async |nth: usize| clusters[nth].backlog(0..JOBS, |_| Enqueue::new(&NoOp)).await;
     let job = waiters(&clusters[1], 1).await?[0].id();
-    for nth in [0, 1, 0, 1] {
+    // Memory grows during the first rounds, with or without waiting jobs.
+    for nth in [0, 1].repeat(9) {
         rate(nth).await;
     }
     let (before, sql) = (resident_mb(), connect(&crowded).await?);
@@ -159,7 +160,7 @@ async fn crowd(server: &Server, it: &mut Figures) -> Result<()> {
     for command in ["VACUUM ANALYZE", "CHECKPOINT"] {
         sql.batch_execute(command).await?;
     }
-    for _ in 0..5 {
+    for _ in 0..9 {
         it.add("crowded_over_empty", rate(1).await / rate(0).await);
     }
     it.add("crowded_memory_over_empty", resident_mb() / before);

@@ -46,7 +46,7 @@ macro_rules! delete {
     ($which:literal, $limit:literal) => {
         concat!("
     WITH old AS MATERIALIZED (
-        SELECT s.id, s.has_steps, s.finished_ms FROM meshwork.job_states s
+        SELECT s.id, s.has_steps, s.finished_ms, s.tenant, s.serial_key FROM meshwork.job_states s
         WHERE ", $which, "
             AND NOT (s.awaited AND EXISTS (
                 SELECT FROM (SELECT job FROM meshwork.prerequisites WHERE other = s.id OFFSET 0) p
@@ -57,13 +57,13 @@ macro_rules! delete {
     ),
     next AS (
         INSERT INTO meshwork.unsettled (job)
-        SELECT l.id FROM meshwork.job_states o
+        SELECT l.id FROM old o
         CROSS JOIN LATERAL (
             SELECT s.id, s.due_by FROM meshwork.job_states s
             WHERE s.tenant = o.tenant AND s.serial_key = o.serial_key AND s.state IN ({UNFINISHED})
             ORDER BY s.due_by & {BEHIND}, s.seq LIMIT 1
         ) l
-        WHERE o.id = ANY (ARRAY(SELECT id FROM old)) AND o.serial_key IS NOT NULL AND l.due_by & {BEHIND} = {BEHIND}
+        WHERE o.serial_key IS NOT NULL AND l.due_by & {BEHIND} = {BEHIND}
     ),
     waits AS (DELETE FROM meshwork.prerequisites WHERE job = ANY (ARRAY(SELECT id FROM old))),
     awaited AS (
@@ -86,12 +86,12 @@ macro_rules! delete {
             AND abs(meshwork.server_ms() - deleted_ms) > 1000
     ),
     bodies AS (DELETE FROM meshwork.jobs WHERE id = ANY (ARRAY(SELECT id FROM old)))
-    DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM old)) RETURNING id")
+    DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM old)) RETURNING id, finished_ms")
     };
 }
-/// Deletes up to `$3` jobs that finished at least `$2` ago, by the rule of `StoreTime::ended_ago`.
+/// Deletes up to `$3` jobs that finished from `$4` on and at least `$2` ago, by the rule of `StoreTime::ended_ago`.
 const PRUNE: &str = delete!(
-    "s.state = $1 AND s.finished_ms <= (SELECT unix_ms - $2 FROM meshwork.clock())
+    "s.state = $1 AND s.finished_ms >= $4 AND s.finished_ms <= (SELECT unix_ms - $2 FROM meshwork.clock())
         AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - $2, steady_ms, '(]') FROM meshwork.clock())",
     "ORDER BY s.finished_ms LIMIT $3"
 );
@@ -166,8 +166,25 @@ impl Task for Prune {
         if !self.state.is_final() {
             return Ok(0);
         }
-        let (state, max) = (i16::from(self.state.number()), self.max.min(PRUNE_MAX) as i64);
-        count(session, deadline, &[step!(PRUNE, state, millis(self.age), max)]).await
+        let (state, max) = (i16::from(self.state.number()), self.max.min(PRUNE_MAX));
+        let mut deleted = 0;
+        // The second search finds the jobs that were locked or needed when the cursor passed them.
+        for from_ms in session.pruned_ms.remove(&state).into_iter().chain([i64::MIN]) {
+            let left = (max - deleted) as i64;
+            let prune = async |link: &Link| {
+                let rows =
+                    link.commit(&[step!(PRUNE, state, millis(self.age), left, from_ms)]).await?;
+                rows.iter().flatten().map(|row| Ok(row.try_get(1)?)).collect()
+            };
+            let times: Vec<i64> = session.transact(Access::Idempotent, deadline, prune).await?;
+            deleted += times.len();
+            if deleted == max {
+                let last = times.into_iter().max().filter(|_| max == PRUNE_MAX);
+                session.pruned_ms.extend(last.map(|ms| (state, ms)));
+                break;
+            }
+        }
+        Ok(deleted)
     }
 }
 

@@ -5,6 +5,7 @@
 //! The repetition commits too, so its success also proves that the first commit is durable and has
 //! reached the synchronous standbys.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::error::Error as _;
 use std::future::pending;
@@ -86,12 +87,22 @@ pub(super) struct Session {
     /// The last failure, and the end of the backoff after it.
     outage: Option<(StoreError, Instant)>,
     has_warned: bool,
+    /// Where the next step of pruning continues in each state. From the start of the index, it would
+    /// pass every entry that was deleted since the last vacuum, which is rare on a large table.
+    pub(super) pruned_ms: HashMap<i16, i64>,
 }
 
 impl Session {
     pub(super) fn new(database: Database, role: Role) -> Self {
-        let session =
-            Self { database, role, link: None, failures: 0, outage: None, has_warned: false };
+        let session = Self {
+            database,
+            role,
+            link: None,
+            failures: 0,
+            outage: None,
+            has_warned: false,
+            pruned_ms: HashMap::new(),
+        };
         session.publish(Err(session.database.failed("no connection has been made yet")));
         session
     }

@@ -86,3 +86,20 @@ pub(super) async fn concurrent_additions_to_the_history_each_count_once(t: Subje
         assert_eq!(history["points"].as_array().unwrap().last().unwrap()["failed"], 1_111);
     }
 }
+
+pub(super) async fn pruning_returns_for_a_job_that_it_had_to_spare(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let (max, last) = (limits::PRUNE_MAX, limits::PRUNE_MAX as u64 + 3);
+    insert(&t.store, &a, vec![claimed(2, &a)]).await;
+    insert(&t.store, &a, vec![unclaimed(after(1, &[(2, true)]), "a")]).await;
+    insert(&t.store, &a, (3..=last).map(|n| claimed(n, &a)).collect()).await;
+    for jobs in [2..=2, 3..=last] {
+        start(&t.store, &a, jobs.clone().map(|n| claim(n, 1)).collect()).await;
+        finish(&t.store, jobs.map(|n| succeeded(n, 1)).collect()).await;
+        t.clock.advance(SECOND);
+    }
+    let prune = Prune { state: JobState::Succeeded, age: SECOND, max };
+    assert_eq!(ask(&t.store, prune).await, Ok(max));
+    ask(&t.store, Cancel { jobs: vec![id(1)] }).await.unwrap();
+    assert_eq!(ask(&t.store, prune).await, Ok(2));
+}

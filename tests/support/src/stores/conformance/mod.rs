@@ -203,6 +203,7 @@ cases! {
     history {
         an_attempt_has_the_times_that_its_node_has_observed,
         a_sweep_lists_old_jobs_and_never_splits_a_millisecond,
+        pruning_returns_for_a_job_that_it_had_to_spare,
         concurrent_additions_to_the_history_each_count_once,
     }
     turns {
