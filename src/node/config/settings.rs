@@ -17,7 +17,6 @@ use meshwork_protocol::limits::{
     STEAL_RATE_MAX, TAGS_BYTES_MAX, TENANT_WEIGHT_MAX, VIRTUAL_NODES_MAX,
 };
 use meshwork_protocol::store::limits::RETENTION_MIN;
-#[cfg(feature = "settings")]
 use meshwork_protocol::store::retention_rules::RetentionRule;
 use meshwork_protocol::transport::keyring::{Encryption, Key};
 #[cfg(feature = "settings")]
