@@ -61,8 +61,11 @@ pub(super) async fn list(
 ) -> Result<Json<Value>, Refusal> {
     let jobs = jobs.request(LISTED)?;
     let (mut jobs, next) = page.scan_all(async |admin| admin.list_annotated(jobs).await).await?;
-    let errors = jobs.iter_mut().filter_map(|it| it.summary.error.as_mut());
-    page.access.redaction().apply_to_errors(errors);
+    let redaction = page.access.redaction();
+    for job in &mut jobs {
+        redaction.apply_to_errors(&mut job.summary.error);
+        redaction.apply_to_options(job.summary.handler.as_str(), &mut job.options);
+    }
     Ok(Json(json!({ "jobs": jobs, "next": next })))
 }
 
@@ -127,8 +130,10 @@ pub(super) async fn change(page: &Shared, action: BulkAction, job: JobId) -> Don
     }
     page.changed();
     let mut answer = done(Ok(format!("the job {result}")))?;
+    // The retry is committed, so it is reported even if this count fails.
     if action == BulkAction::Retry
-        && let count @ 1.. = page.admin().cancelled_because_of(&[job], LIST_MAX).await?.len()
+        && let Ok(count @ 1..) =
+            page.admin().cancelled_because_of(&[job], LIST_MAX).await.map(|it| it.len())
     {
         answer["dependants"] = count.into();
     }

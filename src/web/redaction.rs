@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meshwork_actors::admin::Inspection;
 use meshwork_protocol::metadata::Metadata;
+use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::store::search::before_quotes;
 use serde_json::Value;
 
@@ -66,6 +67,15 @@ impl Redaction {
         }
     }
 
+    /// Redacts the metadata among a job's options. Returns whether any was hidden.
+    pub(super) fn apply_to_options(&self, handler: &str, options: &mut EnqueueOptions) -> bool {
+        let Some(metadata) = options.metadata.take_if(|_| self.is_active()) else { return false };
+        let mut json = metadata.to_json().into();
+        let is_hidden = self.apply(handler, JobPart::Metadata, &mut json);
+        options.metadata = Metadata::from_json(&json);
+        is_hidden
+    }
+
     /// Redacts a job and its steps in place. Returns whether any data was hidden.
     pub(super) fn apply_to_job(
         &self,
@@ -78,15 +88,13 @@ impl Redaction {
         self.apply_to_errors(job.errors.iter_mut().map(|it| &mut it.error));
         let handler = &job.summary.handler;
         let steps = steps.iter_mut().filter_map(|step| step.result.as_mut());
-        let mut metadata = job.options.metadata.as_ref().map(|it| it.to_json().into());
+        let hidden = self.apply_to_options(handler.as_str(), &mut job.options);
         let parts = [(JobPart::Arguments, &mut job.arguments)]
             .into_iter()
             .chain(job.result.as_mut().map(|result| (JobPart::Result, result)))
-            .chain(metadata.as_mut().map(|json| (JobPart::Metadata, json)))
             .chain(steps.map(|result| (JobPart::Step, result)));
         let hidden = parts
-            .fold(false, |hidden, (part, json)| self.apply(handler.as_str(), part, json) | hidden);
-        job.options.metadata = metadata.as_deref().and_then(Metadata::from_json);
+            .fold(hidden, |hidden, (part, json)| self.apply(handler.as_str(), part, json) | hidden);
         // An event may quote the hidden data in any form.
         let logs = started_attempts.iter_mut().filter_map(|it| it.log.as_mut());
         logs.fold(hidden, |any, log| {

@@ -586,8 +586,7 @@ impl Mesh {
     /// Returns a job's full record, or `None` if the job is not in the store.
     ///
     /// The record includes the options, the arguments, the result, and the errors of the last ten
-    /// unsuccessful attempts. It omits `after`, which can list thousands of jobs.
-    /// [`steps`](Self::steps) returns the job's steps.
+    /// unsuccessful attempts. [`steps`](Self::steps) returns the job's steps.
     ///
     /// # Errors
     ///

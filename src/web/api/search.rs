@@ -39,6 +39,7 @@ pub(super) async fn groups(Call { page, query, .. }: Call) -> Reply {
 
 pub(super) fn redact(job: &mut FoundJob, redaction: &Redaction) {
     redaction.apply_to_errors(&mut job.error);
+    redaction.apply_to_options(job.handler.as_str(), &mut job.options);
     let preview = job.arguments_preview.take();
     let preview = preview.and_then(|preview| redaction.preview(job.handler.as_str(), &preview));
     job.arguments_preview = preview.as_deref().map(Into::into);

@@ -18,7 +18,9 @@ async fn nothing_leaks(policy: impl FnOnce(Access) -> Access) -> Value {
     let (api, mut shown, mut detail) = (&shop.api, Vec::new(), Value::Null);
     for padding in [5_000, 0] {
         let arguments = json!({ "a": [{ "PassWord": SECRET }], "z": "x".repeat(padding) });
-        let outcome = api.run(json!({ "handler": "echo", "arguments": arguments })).await;
+        let metadata = json!({ "password": SECRET });
+        let job = json!({ "handler": "echo", "arguments": arguments, "metadata": metadata });
+        let outcome = api.run(job).await;
         let id = text(&outcome["id"]);
         let again = json!({ "handler": "other", "id": id }).to_string();
         shown.extend([outcome, api.expect(200, "POST /jobs", &again).await]);
