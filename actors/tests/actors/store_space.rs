@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::sqlite::{Rewrite, SqliteOptions, SqliteStore, make_shrinkable};
@@ -125,4 +126,23 @@ async fn the_log_shrinks_after_a_long_reader_and_never_waits_for_it() {
     check_idle().await;
     assert!(bytes(&log) <= MIB, "{} bytes", bytes(&log));
     assert_eq!(renew(&store, &a).await, Ok(vec![]));
+}
+
+#[actix::test]
+async fn the_log_starts_over_although_several_processes_keep_writing() {
+    let t = Subject::sqlite();
+    let log = t.path().with_extension("db-wal");
+    let write = async |writer: u64| {
+        let ((store, arbiter), mut largest) = (start_sqlite(&t.path(), &options()), 0);
+        for n in 0..150 {
+            let job = JobSpec { arguments: "1".repeat(200_000).into(), ..spec(1_000 * writer + n) };
+            insert(&store, &owner("a", 1), vec![unclaimed(job, "a")]).await;
+            largest = largest.max(bytes(&log));
+        }
+        store.close().await;
+        arbiter.stop();
+        largest
+    };
+    let largest = join_all((0..4).map(write)).await;
+    assert!(largest.iter().all(|it| *it < 100 * MIB), "of 120 MB, the log has held {largest:?}");
 }

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 
 use super::announcements;
 use super::clock::SteadyClock;
-use super::columns::number;
+use super::columns::{number, unsigned};
 use super::connection::Connection;
 use super::layout::Layout;
 use super::open::{self, OpenError, SqliteOptions};
@@ -27,7 +27,9 @@ use super::statistics::remove_statistics;
 use super::turns::Turns;
 use crate::runtime::clock::Clock;
 use crate::runtime::throttle::Throttle;
-use crate::store::limits::{CHECKPOINT_EVERY, FAILURES_EVERY, LOG_BYTES_IDLE, STATISTICS_EVERY};
+use crate::store::limits::{
+    CHECKPOINT_EVERY, FAILURES_EVERY, LOG_BYTES_IDLE, LOG_PAGES_MAX, STATISTICS_EVERY,
+};
 use crate::store::notices::Notices;
 
 /// A request that waits for its turn, whatever its kind.
@@ -58,6 +60,8 @@ pub(super) struct Database {
     turns_of_tenants: RefCell<ClaimTurns>,
     last_start: Cell<i64>,
     last_checkpoint: Cell<Option<Instant>>,
+    /// The size to which SQLite cuts the log back when it starts over.
+    log_bytes_max: u64,
     /// When a shared file was last checked for planner statistics.
     last_statistics: Cell<Option<Instant>>,
     /// Whether the file is waiting for a checkpoint to cut off the pages that were given up.
@@ -105,6 +109,9 @@ impl Database {
         let (connection, turns, place) = open::open(path, options)?;
         let clock = SteadyClock::open(options.clock.clone(), &connection)
             .map_err(|e| open::explain(path, &e))?;
+        let log_bytes_max = connection
+            .query_row("PRAGMA journal_size_limit", [], |row| unsigned(row, 0))
+            .map_err(|e| open::explain(path, &e))?;
         Ok(Self {
             connection,
             turns,
@@ -117,6 +124,7 @@ impl Database {
             turns_of_tenants: RefCell::default(),
             last_start: Cell::default(),
             last_checkpoint: Cell::default(),
+            log_bytes_max,
             last_statistics: Cell::default(),
             has_shrunk: Cell::default(),
             failures: Throttle::new(FAILURES_EVERY),
@@ -169,9 +177,33 @@ impl Database {
             }
             Ok(())
         };
-        self.run_batch(begin, batch);
+        if self.place.log_bytes() > self.log_bytes_max {
+            self.with_full_checkpoint(|| self.run_batch(begin, batch));
+        } else {
+            self.run_batch(begin, batch);
+        }
         if batch.len() == 1 {
             self.checkpoint_if_idle();
+        }
+    }
+
+    /// Runs `write`, and replaces its automatic checkpoint with one that keeps other writers out.
+    ///
+    /// The log starts over only if nobody writes during a checkpoint. With several busy processes that
+    /// never happens by itself, so the log would grow and each commit would run a checkpoint. This one
+    /// waits for nobody, but right after a commit the write lock is usually free.
+    fn with_full_checkpoint(&self, write: impl FnOnce()) {
+        let file = self.connection.file();
+        // A long reader may have left much to copy, for which other writers need not wait.
+        let prepared = file
+            .pragma_update(None, "wal_checkpoint", "PASSIVE")
+            .and_then(|()| file.pragma_update(None, "wal_autocheckpoint", 0));
+        write();
+        let moved =
+            self.turns.without_waiting(|| file.pragma_update(None, "wal_checkpoint", "FULL"));
+        let enabled = file.pragma_update(None, "wal_autocheckpoint", LOG_PAGES_MAX);
+        if let Err(error) = prepared.and(moved).and(enabled) {
+            tracing::debug!(%error, "WAL checkpoint failed; will retry");
         }
     }
 
