@@ -56,9 +56,9 @@ const ATTEMPTS: &str = "
         WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (3, 4, 7) AND replaced_by IS NULL
     ) a CROSS JOIN nodes n ON n.seq = a.node ORDER BY a.token NULLS LAST";
 const REMOVE: [&str; 3] = [
-    "DELETE FROM attempt_errors WHERE seq = ?1",
-    "DELETE FROM job_states WHERE seq = ?1",
-    "DELETE FROM jobs WHERE seq = ?1",
+    "DELETE FROM attempt_errors WHERE seq IN (SELECT value FROM json_each(?1))",
+    "DELETE FROM job_states WHERE seq IN (SELECT value FROM json_each(?1))",
+    "DELETE FROM jobs WHERE seq IN (SELECT value FROM json_each(?1))",
 ];
 
 /// Reads a summary from the first columns of [`RECORD`].
@@ -241,11 +241,10 @@ pub(super) fn remove(tx: &Tx<'_>, seqs: &mut Vec<i64>, state: JobState) -> rusql
     remove_sharing(tx, seqs)?;
     forget_prerequisites(tx, seqs, state)?;
     forget_duplicates(tx, seqs)?;
+    // A statement per job would open every index each time.
+    let seqs = serde_json::json!(seqs).to_string();
     for sql in REMOVE {
-        let mut remove = tx.connection.prepare_cached(sql)?;
-        for seq in &*seqs {
-            remove.execute([seq])?;
-        }
+        tx.connection.prepare_cached(sql)?.execute([&seqs])?;
     }
     Ok(())
 }
