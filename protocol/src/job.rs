@@ -63,6 +63,11 @@ pub struct JobSpec {
 }
 
 impl JobSpec {
+    /// Returns `true` if the job is addressed like a message to a durable actor.
+    pub fn is_message(&self) -> bool {
+        self.pinned && self.key.is_some() && self.key == self.terms.serial
+    }
+
     /// Returns the time of the tick or manual trigger that the job is for, if a schedule enqueued it.
     ///
     /// The time is the timestamp of the id, so it survives every store, steal and retry.

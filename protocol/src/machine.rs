@@ -28,3 +28,11 @@ pub trait Machine {
     /// nothing is due before the next input. It is asked again after every call.
     fn poll_timeout(&self) -> Option<Instant>;
 }
+
+/// Takes the messages for another machine, unless there are none.
+///
+/// They leave as one effect after all others, so the actors and the simulator cannot batch or order
+/// them differently.
+pub(crate) fn take_batch<T>(messages: &mut Vec<T>) -> Option<Vec<T>> {
+    Some(std::mem::take(messages)).filter(|batch| !batch.is_empty())
+}

@@ -38,7 +38,6 @@ use meshwork_protocol::id::{Generation, HandlerName};
 use meshwork_protocol::jobs::deque::{
     DequeCounters, Dispatcher, Effect, Input, InsertAnswer, InsertBatch, PendingInserts,
 };
-use meshwork_protocol::jobs::executor;
 use meshwork_protocol::jobs::nudge::Notice;
 use meshwork_protocol::jobs::placement::Refusal;
 use meshwork_protocol::jobs::roles::Colleague;
@@ -141,8 +140,6 @@ pub struct DequeOwner {
     counted: DequeCounters,
     /// What one turn has accepted.
     inserts: PendingInserts<Caller>,
-    /// The executor's inputs of the current dispatch.
-    next: Vec<executor::Input>,
     /// Keeps a flood of failed inserts away from the lease keeper's arbiter.
     failures: Throttle,
     recipients: Recipients,
@@ -159,7 +156,6 @@ impl DequeOwner {
             generation: None,
             counted: DequeCounters::default(),
             inserts: PendingInserts::default(),
-            next: Vec::new(),
             failures: Throttle::new(FAILED_INSERT_REPORTS_EVERY),
             recipients,
         }
@@ -259,7 +255,7 @@ impl Carrier for DequeOwner {
         let (Recipients { store, find_work, events, hints, .. }, metrics) =
             (&self.recipients, &self.setup.metrics);
         match effect {
-            Effect::Executor(input) => self.next.push(input),
+            Effect::Executor(inputs) => self.recipients.run.do_send(Run(inputs)),
             Effect::Claim { request, after } => {
                 let Recipients { finished, failed, .. } = &self.recipients;
                 answer(ctx, store.claim(request, after, finished, failed, metrics));
@@ -284,9 +280,6 @@ impl Carrier for DequeOwner {
     }
 
     fn publish(&mut self, _: &mut FairContext<Self>) {
-        if !self.next.is_empty() {
-            self.recipients.run.do_send(Run(std::mem::take(&mut self.next)));
-        }
         let dispatcher = self.driver.machine();
         let before = std::mem::replace(&mut self.counted, dispatcher.counters());
         records::dispatched(&self.setup.metrics, before, self.counted);

@@ -31,7 +31,7 @@ use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, LocalBoxFuture, Shared, ready};
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
-use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Report, Serial};
+use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
 use meshwork_protocol::limits::LOOK_FOR_LONG_POLLS;
 use meshwork_protocol::store::{Finish, Release, Start, StoreResult, Unstart};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -120,7 +120,6 @@ pub struct TenantExecutor {
     /// The handlers and events of the current dispatch. The handlers are listed by shard.
     begins: Vec<Vec<NewHandler>>,
     events: Vec<JobEvent>,
-    reports: Vec<Report>,
     idle_waiters: Vec<oneshot::Sender<()>>,
     recipients: Recipients,
 }
@@ -155,7 +154,6 @@ impl TenantExecutor {
             failures: records::Failures::default(),
             begins: begins.collect(),
             events: Vec::new(),
-            reports: Vec::new(),
             idle_waiters: Vec::new(),
             recipients,
         }
@@ -383,7 +381,7 @@ impl Carrier for TenantExecutor {
                     me.do_send(Answered(vec![Input::of_unstart(serial, &answer)]));
                 });
             }
-            Effect::Report(report) => self.reports.push(report),
+            Effect::Reports(reports) => self.recipients.reports.do_send(Reports(reports)),
             Effect::Ended { job, stolen, ran, recorded, again_in, error, failed } => {
                 let metrics = &self.setup.metrics;
                 records::ended(
@@ -426,9 +424,6 @@ impl Carrier for TenantExecutor {
             if !begins.is_empty() {
                 shard.do_send(Begin(std::mem::take(begins)));
             }
-        }
-        if !self.reports.is_empty() {
-            self.recipients.reports.do_send(Reports(std::mem::take(&mut self.reports)));
         }
         if !self.events.is_empty() {
             self.recipients.events.do_send(JobEvents(std::mem::take(&mut self.events)));

@@ -54,7 +54,7 @@ use crate::fair::HeldUp;
 use crate::id::{Generation, HandlerName, NodeId};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, RetryPolicy};
 use crate::limits::{LAPSE_PAUSE, RECORD_AGAIN, REJECTION_CHARS_MAX, STARTED_AHEAD_WAIT};
-use crate::machine::Machine;
+use crate::machine::{Machine, take_batch};
 use crate::peers::Peers;
 use crate::store::attempts::Run;
 use crate::time::{Instant, micros};
@@ -161,6 +161,7 @@ pub struct Executor {
     closed: bool,
     idle_awaited: bool,
     effects: VecDeque<Effect>,
+    reports: Vec<Report>,
 }
 
 impl Executor {
@@ -191,6 +192,7 @@ impl Executor {
             closed: false,
             idle_awaited: false,
             effects: VecDeque::new(),
+            reports: Vec::new(),
         };
         executor.grant_credits();
         executor
@@ -501,8 +503,7 @@ impl Executor {
         );
         if let Some(peers) = self.peers.as_ref().filter(|_| moves) {
             // An actor's messages are pinned only for the sake of its cached state.
-            let is_message = spec.key.is_some() && spec.key == spec.terms.serial;
-            let pinned = spec.pinned && !(is_unfit && is_message);
+            let pinned = spec.pinned && !(is_unfit && spec.is_message());
             held.retry_on =
                 peers.successor(&crate::job::JobSpec { pinned, ..(**spec).clone() }).cloned();
         }
@@ -517,7 +518,9 @@ impl Executor {
         held.stage = Stage::Recording { disposition, ran, is_replaced: false };
         self.shards.end(shard);
         self.running -= usize::from(has_slot);
-        let share = ran / held.seat.map_or(1, |seat| seat.len as u32);
+        let rule =
+            held.seat.and_then(|seat| Some((seat, self.config.chunk_rules.get(&spec.handler)?)));
+        let share = rule.map_or(ran, |(seat, rule)| rule.share(ran, seat.len));
         self.credits.observe_service(share);
         self.leave(serial, Some(share));
         if is_recorded {
@@ -923,7 +926,7 @@ impl Executor {
     /// Sends a report, unless the node is shutting down and takes no more jobs.
     fn report(&mut self, report: Report) {
         if !self.closed {
-            self.effects.push_back(Effect::Report(report));
+            self.reports.push(report);
         }
     }
 
@@ -1113,7 +1116,7 @@ impl Machine for Executor {
     }
 
     fn poll_effect(&mut self) -> Option<Effect> {
-        self.effects.pop_front()
+        self.effects.pop_front().or_else(|| take_batch(&mut self.reports).map(Effect::Reports))
     }
 
     fn poll_timeout(&self) -> Option<Instant> {

@@ -50,7 +50,7 @@ use crate::jobs::roles::{Colleague, Roles};
 use crate::limits::{
     AFFINITY_WAIT, DEQUE_CAPACITY_MAX, LIFELINES_MAX, OFFER_EXPIRY, RETAKE_RETRY, STEAL_BATCH_MAX,
 };
-use crate::machine::Machine;
+use crate::machine::{Machine, take_batch};
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use crate::peers::Peers;
 use crate::router::Router;
@@ -190,6 +190,7 @@ pub struct Dispatcher {
 
     counters: DequeCounters,
     effects: VecDeque<Effect>,
+    to_executor: Vec<executor::Input>,
 }
 
 impl Dispatcher {
@@ -246,6 +247,7 @@ impl Dispatcher {
             release_hidden_at: None,
             counters: DequeCounters::default(),
             effects: VecDeque::new(),
+            to_executor: Vec::new(),
             owner,
         }
     }
@@ -426,7 +428,7 @@ impl Dispatcher {
 
     fn update_peers(&mut self, now: Instant) {
         let peers = Arc::new(self.placement.runners().peers());
-        self.effects.push_back(Effect::Executor(executor::Input::Peers(peers.clone())));
+        self.to_executor.push(executor::Input::Peers(peers.clone()));
         self.router = Arc::new(Router::new(self.router.ring().clone(), peers));
         self.review_isolation(now);
     }
@@ -551,7 +553,7 @@ impl Machine for Dispatcher {
     }
 
     fn poll_effect(&mut self) -> Option<Effect> {
-        self.effects.pop_front()
+        self.effects.pop_front().or_else(|| take_batch(&mut self.to_executor).map(Effect::Executor))
     }
 
     fn poll_timeout(&self) -> Option<Instant> {

@@ -28,6 +28,15 @@ pub struct ChunkRule {
 impl ChunkRule {
     /// A turn mostly waits for its commit. With a slot each, too few turns could share one.
     pub const TURNS: Self = Self { max_jobs: 64, max_wait: Duration::ZERO, is_of_turns: true };
+
+    /// Returns one job's share of the time for which a chunk of `len` jobs has used its slot.
+    ///
+    /// Few turns wait as long for the store as many. If small chunks counted as slow jobs, the node would
+    /// start few at once, and its chunks would stay small.
+    pub(super) fn share(&self, ran: Duration, len: usize) -> Duration {
+        let is_store_bound = self.is_of_turns && len > 1;
+        ran / if is_store_bound { self.max_jobs } else { len } as u32
+    }
 }
 
 /// The place of an attempt in its chunk.

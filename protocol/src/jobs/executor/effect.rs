@@ -214,8 +214,8 @@ pub enum Effect {
         /// See [`Unstart::due_for`](crate::store::Unstart::due_for).
         due_for: Option<Duration>,
     },
-    /// Send this to the dispatcher.
-    Report(Report),
+    /// Send these to the dispatcher. This is the last effect of a turn.
+    Reports(Vec<Report>),
     /// An attempt is over, and its end recorded.
     Ended {
         /// The job.

@@ -41,11 +41,18 @@ fn effects_at(executor: &mut Executor, now: Instant) -> Vec<Effect> {
     while let Some(effect) = executor.poll_effect() {
         match effect {
             Effect::RequestFlush => executor.handle(now, Input::Flush),
-            Effect::Report(Report::Handover { completions, .. }) => {
-                executor.handle(now, Input::Record(completions.serials));
+            Effect::Reports(reports) => {
+                for report in reports {
+                    match report {
+                        Report::Handover { completions, .. } => {
+                            executor.handle(now, Input::Record(completions.serials));
+                        }
+                        Report::Credit { more, .. } => effects.push(credit(more)),
+                        Report::Attempt { .. } => {}
+                        report => effects.push(Effect::Reports(vec![report])),
+                    }
+                }
             }
-            Effect::Report(Report::Credit { more, .. }) => effects.push(credit(more)),
-            Effect::Report(Report::Attempt { .. }) => {}
             Effect::Finish(it) => {
                 effects.push(Effect::Finish(Completions { runs: Vec::new(), ..it }));
             }
@@ -58,20 +65,23 @@ fn effects_at(executor: &mut Executor, now: Instant) -> Vec<Effect> {
 /// Ends the turn, and returns its reports as they are.
 fn reports(executor: &mut Executor) -> Vec<Report> {
     executor.handle(at_ms(0), Input::Flush);
-    let report = |effect| if let Effect::Report(report) = effect { Some(report) } else { None };
-    std::iter::from_fn(|| executor.poll_effect()).filter_map(report).collect()
+    match std::iter::from_fn(|| executor.poll_effect()).last() {
+        Some(Effect::Reports(reports)) => reports,
+        _ => Vec::new(),
+    }
 }
 
 pub(super) fn credit(more: usize) -> Effect {
-    Effect::Report(Report::Credit { more, left: Vec::new(), pace: Pace::default() })
+    Effect::Reports(vec![Report::Credit { more, left: Vec::new(), pace: Pace::default() }])
 }
 
 fn credits_of(effect: &Effect) -> Option<usize> {
-    if let Effect::Report(Report::Credit { more, .. }) = effect { Some(*more) } else { None }
+    let Effect::Reports(reports) = effect else { return None };
+    if let [Report::Credit { more, .. }] = reports[..] { Some(more) } else { None }
 }
 
 fn requeued(due_in: Duration) -> Effect {
-    Effect::Report(Report::Requeued(Nudge { priority: 0, due_in }))
+    Effect::Reports(vec![Report::Requeued(Nudge { priority: 0, due_in })])
 }
 
 fn unstart(n: u64) -> Effect {
@@ -140,7 +150,7 @@ fn starts(jobs: std::ops::Range<u64>) -> Effect {
 /// Jobs of the common kind cannot begin, or can again.
 fn held_up(are_held_up: bool) -> Effect {
     let kind = are_held_up.then(|| (spec(0).tenant, spec(0).handler));
-    Effect::Report(Report::HeldUp(kind.into_iter().collect()))
+    Effect::Reports(vec![Report::HeldUp(kind.into_iter().collect())])
 }
 
 fn unstarted(n: u64) -> Input {
@@ -163,8 +173,8 @@ fn finishes(jobs: std::ops::Range<u64>, disposition: &Disposition) -> Effect {
 }
 
 /// The last effect of the turn, which is its batch of completions if it has one.
-fn last_effect(executor: &mut Executor) -> Effect {
-    effects(executor).pop().unwrap()
+fn last_request(executor: &mut Executor) -> Effect {
+    effects(executor).into_iter().rfind(|it| !matches!(it, Effect::Reports(_))).expect("a request")
 }
 
 fn succeeded() -> Disposition {
@@ -200,7 +210,7 @@ fn a_job_passes_its_stages_and_its_slot_is_free_before_its_end_is_recorded() {
     executor.handle(at_ms(9), returned(0));
     assert_eq!(
         effects(&mut executor),
-        [begin(1), credit(3), finish(0, succeeded())],
+        [begin(1), finish(0, succeeded()), credit(3)],
         "the next begins at once"
     );
     assert_eq!((executor.in_hand(), executor.service_us()), (1, 8_000));
@@ -218,7 +228,7 @@ fn a_job_passes_its_stages_and_its_slot_is_free_before_its_end_is_recorded() {
     // The second job turns out to be long.
     assert_eq!(executor.poll_timeout(), Some(at_ms(9) + STARTED_AHEAD_WAIT));
     executor.handle_timeout(at_ms(9) + STARTED_AHEAD_WAIT);
-    assert_eq!(effects(&mut executor), [Effect::Report(Report::Outlasted), credit(0)]);
+    assert_eq!(effects(&mut executor), [Effect::Reports(vec![Report::Outlasted]), credit(0)]);
     assert_eq!((executor.service_us(), executor.poll_timeout()), (250_000, None));
 }
 
@@ -244,7 +254,7 @@ fn an_end_becomes_what_the_policy_of_its_handler_says() {
     executor.handle(at_ms(0), Input::Returned { serial: Serial(0), end: failed("io") });
     let delay = spread(Duration::from_millis(8), &id(0), 1);
     let retry = Disposition::RetryAfter { delay, error: "io".into() };
-    assert_eq!(effects(&mut executor), [credit(3), finish(0, retry)]);
+    assert_eq!(effects(&mut executor), [finish(0, retry), credit(3)]);
     executor.handle(at_ms(0), finished(0, FinishOutcome::Recorded));
     let ended = |n, attempt, recorded: Option<Recorded>, error: &str| Effect::Ended {
         failed: true,
@@ -255,7 +265,7 @@ fn an_end_becomes_what_the_policy_of_its_handler_says() {
         recorded,
         error: Some(error.into()),
     };
-    assert_eq!(effects(&mut executor), [requeued(delay), ended(0, 1, None, "io")]);
+    assert_eq!(effects(&mut executor), [ended(0, 1, None, "io"), requeued(delay)]);
 
     executor.handle(at_ms(0), run(ClaimedJob { attempt: 2, ..job(1) }));
     executor.handle(at_ms(0), may_run(1));
@@ -305,7 +315,7 @@ fn a_job_whose_lease_ran_out_is_given_up_and_its_attempt_does_not_count() {
     executor.handle(at_ms(0), Input::LeaseRanOut { serial: Serial(0) });
     let error = "aborted because its node's lease expired".into();
     let again = Disposition::GivenUp { delay: Duration::from_secs(1), error };
-    assert_eq!(effects(&mut executor), [credit(3), finish(0, again)]);
+    assert_eq!(effects(&mut executor), [finish(0, again), credit(3)]);
 }
 
 #[test]
@@ -322,7 +332,7 @@ fn what_was_snoozed_goes_on_later_unless_it_runs_at_most_once() {
         effects(&mut executor);
         let end = AttemptEnd::Snoozed { reason: reason.clone(), delay };
         executor.handle(at_ms(0), Input::Returned { serial: Serial(0), end });
-        assert_eq!(last_effect(&mut executor), finish(0, expected));
+        assert_eq!(last_request(&mut executor), finish(0, expected));
     }
 }
 
@@ -447,7 +457,7 @@ fn cancelling_drops_every_handler_and_keeps_the_ends_that_are_being_recorded() {
     let abort = |n| Effect::Abort { serial: Serial(n) };
     let cancelled = effects(&mut executor);
     assert_eq!(cancelled[..2], [abort(1), abort(2)]);
-    assert!(matches!(cancelled[2..], [Effect::Report(Report::Credit { .. })]), "{cancelled:?}");
+    assert!(matches!(&cancelled[2..], [last] if credits_of(last).is_some()), "{cancelled:?}");
     assert_eq!(executor.in_hand(), 0);
     for late in [may_run(3), returned(1), Input::LeaseRanOut { serial: Serial(2) }] {
         executor.handle(at_ms(9), late);
@@ -525,7 +535,7 @@ fn who_stands_still_behind_a_blocking_handler_makes_room_for_others() {
     executor.handle(at_ms(51), Input::Blocked { shard: own, serial: Serial(0) });
     let recall = |n| Effect::Recall { serial: Serial(n) };
     let blocked = effects(&mut executor);
-    assert_eq!(blocked, [held_up(true), recall(2), recall(1), credit(2)]);
+    assert_eq!(blocked, [recall(2), recall(1), held_up(true), credit(2)]);
     // Jobs of its kind would block the next shard: they are the store's again.
     executor.handle(at_ms(51), Input::Recalled { serial: Serial(1) });
     let unstart = unstart(1);
@@ -546,7 +556,7 @@ fn who_stands_still_behind_a_blocking_handler_makes_room_for_others() {
     executor.handle(at_ms(60), Input::Unblocked { shard: own });
     executor.handle(at_ms(60), run(job(4)));
     executor.handle(at_ms(60), may_run(4));
-    assert_eq!(effects(&mut executor), [held_up(false), start(4)]);
+    assert_eq!(effects(&mut executor), [start(4), held_up(false)]);
     assert_eq!(executor.running, 3);
     for (n, credits) in [(0, 0), (2, 1), (3, 1), (4, 1)] {
         executor.handle(at_ms(61), returned(n));
@@ -614,9 +624,9 @@ fn a_handler_whose_job_is_cancelled_is_told_once_and_only_its_result_counts() {
     }
     let end = AttemptEnd::Retry { error: "told to leave off".into(), after: None };
     executor.handle(at_ms(3), Input::Returned { serial: Serial(0), end });
-    assert_eq!(last_effect(&mut executor), finish(0, Disposition::Cancelled));
+    assert_eq!(last_request(&mut executor), finish(0, Disposition::Cancelled));
     executor.handle(at_ms(3), returned(1));
-    assert_eq!(last_effect(&mut executor), finish(1, succeeded()));
+    assert_eq!(last_request(&mut executor), finish(1, succeeded()));
 }
 
 #[test]
@@ -697,7 +707,7 @@ fn backlogged(first: ClaimedJob) -> Executor {
     for job in [first, job(2), job(3), job(4)] {
         executor.handle(at_ms(100), overdue(job));
     }
-    assert_eq!(effects(&mut executor), [credit(8), starts(1..5)]);
+    assert_eq!(effects(&mut executor), [starts(1..5), credit(8)]);
     (1..5).for_each(|n| executor.handle(at_ms(100), may_run(n)));
     effects(&mut executor);
     executor
@@ -749,7 +759,7 @@ fn a_drain_or_a_suspect_ends_the_wait_of_completions() {
         executor.handle(at_ms(200), returned(1));
         assert_eq!(sent(&mut executor, 200), []);
         executor.handle(at_ms(201), input);
-        assert_eq!(last_effect(&mut executor), finish(1, succeeded()));
+        assert_eq!(last_request(&mut executor), finish(1, succeeded()));
     }
 }
 
@@ -943,4 +953,6 @@ fn turns_share_a_slot_and_do_not_lose_it_to_the_next_job() {
     let begun =
         |effect| if let Effect::Begin { serial, .. } = effect { Some(serial.0) } else { None };
     assert_eq!(effects(&mut executor).into_iter().filter_map(begun).collect::<Vec<_>>(), [0, 1]);
+    executor.handle(at_ms(64), returned(0));
+    assert_eq!(executor.service_us(), 1_000, "a full chunk would have waited no longer");
 }

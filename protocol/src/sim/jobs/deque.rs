@@ -82,10 +82,9 @@ impl Jobs {
     }
 
     pub(super) fn carry_deque(&mut self, now: Instant) {
-        let mut to_executor = Vec::new();
         while let Some(effect) = self.dispatcher.poll_effect() {
             match effect {
-                Effect::Executor(input) => to_executor.push(input),
+                Effect::Executor(inputs) => self.post(Part::Deque, Message::ExecutorBatch(inputs)),
                 Effect::Claim { request, after: None } => self.ask(Call::Claim(request)),
                 Effect::Claim { request, after: Some(completions) } => {
                     let (receipt, finish) = completions.into_request();
@@ -110,9 +109,6 @@ impl Jobs {
                 Effect::Service(change) => self.service_changes.push((now, change)),
                 Effect::Release(request) => self.ask(Call::Release(request)),
             }
-        }
-        if !to_executor.is_empty() {
-            self.post(Part::Deque, Message::ExecutorBatch(to_executor));
         }
     }
 

@@ -11,7 +11,6 @@ use crate::time::Instant;
 
 impl Jobs {
     pub(super) fn carry_executor(&mut self, now: Instant) {
-        let mut reports = Vec::new();
         while let Some(effect) = self.executor.poll_effect() {
             match effect {
                 Effect::RequestFlush => {
@@ -41,7 +40,10 @@ impl Jobs {
                     let (owner, claims) = (self.owner_in(generation), vec![claim]);
                     self.ask(Call::Unstart(serial, Unstart { owner, claims, due_for }));
                 }
-                Effect::Report(report) => reports.push(report),
+                Effect::Reports(reports) => {
+                    let reports = ToDeque::Input(deque::Input::Reports(reports));
+                    self.post(Part::Executor, Message::Deque(reports));
+                }
                 Effect::Ended { job, recorded, .. } => {
                     let (id, origin) = (job.spec.id, job.spec.origin.clone());
                     if let Some(recorded) = recorded {
@@ -55,12 +57,6 @@ impl Jobs {
                 }
                 Effect::Idle => {}
             }
-        }
-        if !reports.is_empty() {
-            self.post(
-                Part::Executor,
-                Message::Deque(ToDeque::Input(deque::Input::Reports(reports))),
-            );
         }
     }
 

@@ -230,7 +230,7 @@ impl Dispatcher {
     /// Lets the executor record the completions for which there is no claim to travel with.
     pub(super) fn return_handover(&mut self) {
         if let Some((completions, _)) = self.handover.take() {
-            self.effects.push_back(Effect::Executor(executor::Input::Record(completions.serials)));
+            self.to_executor.push(executor::Input::Record(completions.serials));
         }
     }
 

@@ -156,8 +156,8 @@ pub enum Input {
 /// What a dispatcher asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Give this input to the executor. Those of one turn are delivered together.
-    Executor(executor::Input),
+    /// Give these inputs to the executor. This is the last effect of a turn.
+    Executor(Vec<executor::Input>),
     /// Claim due jobs; [`Input::Claimed`] is the answer.
     Claim {
         /// The claim.

@@ -475,18 +475,25 @@ impl Model {
         self.config.capacity.saturating_sub(self.taken())
     }
 
+    fn execute(&mut self, input: executor::Input) {
+        match input {
+            executor::Input::Run(run) => {
+                let was = self.place.insert(run.job.spec.id, (Place::Executor, run.job.token));
+                assert_eq!(was, Some((Place::Deque, run.job.token)), "its token is not held");
+                assert!(run.has_credit || run.is_urgent || run.job.started_in.is_some());
+                self.credits -= usize::from(run.has_credit);
+                self.executor.push(run);
+            }
+            executor::Input::Record(jobs) => self.handovers -= jobs.len(),
+            executor::Input::Repaid(credits) => self.credits -= credits,
+            _ => {}
+        }
+    }
+
     fn follow(&mut self) {
         while let Some(effect) = self.it.poll_effect() {
             match effect {
-                Effect::Executor(executor::Input::Run(run)) => {
-                    let was = self.place.insert(run.job.spec.id, (Place::Executor, run.job.token));
-                    assert_eq!(was, Some((Place::Deque, run.job.token)), "its token is not held");
-                    assert!(run.has_credit || run.is_urgent || run.job.started_in.is_some());
-                    self.credits -= usize::from(run.has_credit);
-                    self.executor.push(run);
-                }
-                Effect::Executor(executor::Input::Record(jobs)) => self.handovers -= jobs.len(),
-                Effect::Executor(executor::Input::Repaid(credits)) => self.credits -= credits,
+                Effect::Executor(inputs) => inputs.into_iter().for_each(|it| self.execute(it)),
                 Effect::Claim { request, after } => {
                     assert!(request.max > 0 && request.start <= request.max, "{request:?}");
                     assert!(self.claim.replace(request).is_none(), "one claim at a time");
@@ -501,7 +508,7 @@ impl Model {
                         assert_eq!(was, Some((Place::Deque, claim.token)));
                     }
                 }
-                Effect::Executor(_) | Effect::Look(_) | Effect::Route(_) | Effect::Send(..) => {}
+                Effect::Look(_) | Effect::Route(_) | Effect::Send(..) => {}
                 Effect::Quarantine(_) | Effect::ReadUnserved { .. } => {}
                 Effect::ReadHandlers(_) | Effect::Service(_) => panic!("all run the same"),
             }

@@ -1,6 +1,6 @@
 //! Takes in the jobs that the node holds, and decides when each goes to the executor.
 
-use super::{Dispatcher, Effect};
+use super::Dispatcher;
 use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::jobs::deque::order::Entry;
 use crate::jobs::executor::{self, Assignment, Completions, Left, Report};
@@ -80,7 +80,7 @@ impl Dispatcher {
         }
         let (generation, has_credit) = (self.owner.generation, self.budget.enter(&job, is_urgent));
         let assignment = Assignment { job, generation, waited, stolen, is_urgent, has_credit };
-        self.effects.push_back(Effect::Executor(executor::Input::Run(assignment)));
+        self.to_executor.push(executor::Input::Run(assignment));
     }
 
     // The start budget.
@@ -146,7 +146,7 @@ impl Dispatcher {
             }
             Report::Outlasted => {
                 let repaid = executor::Input::Repaid(self.budget.take_credits());
-                self.effects.push_back(Effect::Executor(repaid));
+                self.to_executor.push(repaid);
             }
             Report::Handover { completions, priority } => {
                 let (all, highest) =

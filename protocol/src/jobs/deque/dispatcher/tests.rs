@@ -87,9 +87,16 @@ fn ring() -> Arc<HashRing> {
     Arc::new(HashRing::from_members(["a", "b", "c", "d"].map(node), 8))
 }
 
+/// Returns an effect for each input of the executor, followed by the other effects.
 fn effects(it: &mut Dispatcher) -> Vec<Effect> {
-    let is_peers = |effect: &Effect| matches!(effect, Effect::Executor(executor::Input::Peers(_)));
-    std::iter::from_fn(|| it.poll_effect()).filter(|effect| !is_peers(effect)).collect()
+    let mut effects: Vec<_> = std::iter::from_fn(|| it.poll_effect()).collect();
+    if let Some(Effect::Executor(mut inputs)) =
+        effects.pop_if(|it| matches!(it, Effect::Executor(_)))
+    {
+        inputs.retain(|input| !matches!(input, executor::Input::Peers(_)));
+        effects.splice(..0, inputs.into_iter().map(|input| Effect::Executor(vec![input])));
+    }
+    effects
 }
 
 /// Describes each effect in a few words. The nudges of one wake are one entry.
@@ -102,12 +109,16 @@ fn trace(it: &mut Dispatcher) -> Vec<String> {
 fn describe(effect: &Effect) -> String {
     let note = |holds: bool, text: &str| if holds { format!(" {text}") } else { String::new() };
     match effect {
-        Effect::Executor(executor::Input::Run(Assignment { job, is_urgent, .. })) => {
+        Effect::Executor(inputs)
+            if let [executor::Input::Run(Assignment { job, is_urgent, .. })] = &inputs[..] =>
+        {
             let (started, urgent) =
                 (note(job.started_in.is_some(), "started"), note(*is_urgent, "urgent"));
             format!("run {}{started}{urgent}", numbers([&job.spec.id])[0])
         }
-        Effect::Executor(executor::Input::Record(_)) => "record".into(),
+        Effect::Executor(inputs) if let [executor::Input::Record(_)] = &inputs[..] => {
+            "record".into()
+        }
         Effect::Claim { request, after } => {
             let start = note(request.start > 0, &format!("start {}", request.start));
             format!("claim {}{start}{}", request.max, note(after.is_some(), "with completions"))
@@ -178,7 +189,9 @@ fn inserted(
 
 fn runs(effects: &[Effect]) -> Vec<u64> {
     numbers(effects.iter().filter_map(|effect| match effect {
-        Effect::Executor(executor::Input::Run(run)) => Some(&run.job.spec.id),
+        Effect::Executor(inputs) if let [executor::Input::Run(run)] = &inputs[..] => {
+            Some(&run.job.spec.id)
+        }
         _ => None,
     }))
 }
@@ -281,10 +294,11 @@ fn inserts_push_what_was_claimed_and_nudge_each_owner_of_the_rest_once() {
         Unclaimed,
     ];
     inserted(&mut it, at_ms(7), plans, outcomes);
-    let found = effects(&mut it);
+    let mut found = effects(&mut it);
+    let nudges: Vec<_> = found.drain(1..4).collect();
     let later = Nudge { priority: 0, due_in: Duration::from_secs(8) }.to_peer();
-    assert_eq!(found[..3], [nudge("b"), nudge("c"), Effect::Send(node("d"), later)]);
-    assert_eq!(found[3..].iter().map(describe).collect::<Vec<_>>(), ["run 1", "claim 1"]);
+    assert_eq!(nudges, [nudge("b"), nudge("c"), Effect::Send(node("d"), later)]);
+    assert_eq!(found.iter().map(describe).collect::<Vec<_>>(), ["run 1", "claim 1"]);
     assert_eq!((it.reserved(), it.queued(), it.budget.credits()), (0, 0, 0));
 }
 
@@ -317,7 +331,7 @@ fn each_credit_runs_one_job_and_says_how_long_it_waited() {
         is_urgent: false,
         has_credit: true,
     });
-    assert_eq!(effects(&mut it), [Effect::Executor(run)]);
+    assert_eq!(effects(&mut it), [Effect::Executor(vec![run])]);
     push(&mut it, at_ms(30), [2, 3]);
     assert_eq!(runs(&effects(&mut it)), [3], "the second credit waited for a job");
     assert_eq!((it.queued(), it.budget.credits(), it.counters().local_pops), (1, 0, 2));
