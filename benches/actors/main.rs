@@ -72,6 +72,9 @@ async fn rates(cluster: &Cluster, it: &mut Figures) {
     it.add("reads_per_message", f64::from(LOADS.swap(0, Ordering::Relaxed)) / 1_000.0);
     let many = it.add("many_per_s", sent(cluster, JOBS, |_| add(fastrand::usize(..KEYS))).await);
     it.add("reads_per_message_overloaded", f64::from(LOADS.load(Ordering::Relaxed)) / JOBS as f64);
+    let addressed = |key: String| Enqueue::new(&NoOp).serial(&key).key(key).pinned();
+    let bare = sent(cluster, JOBS, |_| addressed(fastrand::usize(..KEYS).to_string())).await;
+    it.add("addressed_noop_over_noop", bare / noop);
     it.add("hot_over_serial", hot / serial);
     it.add("hot_over_noop", hot / noop);
     it.add("many_over_noop", many / noop);

@@ -114,6 +114,14 @@ pub const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(60);
 #[cfg(feature = "postgres")]
 pub const INSERT_APART: usize = 128;
 
+/// For an insert with this many serial keys, a further commit costs less than two updates per key.
+#[cfg(feature = "postgres")]
+pub const SERIAL_KEYS_APART: usize = 8;
+
+/// The most entries in the summary of an insert. It is sent even if no limit exists, so it has to be cheap.
+#[cfg(feature = "postgres")]
+pub const DEMANDS_MAX: usize = 8;
+
 /// How much longer than others a large insert may take, for each of its jobs: some ten times what one takes.
 #[cfg(feature = "postgres")]
 pub const INSERT_WAIT: Duration = Duration::from_micros(500);

@@ -40,7 +40,10 @@ impl StateCache {
         let is_full =
             self.young.len() >= CACHED_STATES_MAX / 2 || self.young_bytes >= CACHED_BYTES_MAX / 2;
         if is_full || now.saturating_since(self.young_since) >= CACHED_IDLE {
-            self.old = std::mem::take(&mut self.young);
+            std::mem::swap(&mut self.old, &mut self.young);
+            // A table that grew again in every generation would fragment the heap.
+            self.young.clear();
+            self.young.shrink_to(self.old.len());
             (self.young_bytes, self.young_since) = (0, now);
         }
     }

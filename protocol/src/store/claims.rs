@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use crate::fair::{AtLimit, HeldUp};
 use crate::id::{NodeId, Tenant};
-use crate::store::affinity::{LOOK_PAST, Left, SKIPPED_TENANTS_MAX};
+use crate::store::affinity::{LOOK_PAST, Left, MESSAGE_WAIT_MS, SKIPPED_TENANTS_MAX};
 use crate::store::limits::{LATE_PER_JOB, LATE_TENANTS_MAX};
 use crate::store::queues::HandlerQueue;
 
@@ -96,10 +96,11 @@ pub trait DueJobs {
     ) -> Result<Vec<DueJob>, Self::Error>;
 
     /// Returns the affinity of a due job, if the job has a key and the affinity is another node.
+    /// The flag is whether the job is a [message](crate::job::JobSpec::is_message).
     ///
     /// # Errors
     /// The store's.
-    fn reserved_for(&mut self, seq: u64) -> Result<Option<NodeId>, Self::Error>;
+    fn reserved_for(&mut self, seq: u64) -> Result<Option<(NodeId, bool)>, Self::Error>;
 }
 
 /// Every claim of this number takes one job from the other end of the order.
@@ -284,7 +285,8 @@ struct Selection<'a, D> {
 /// The reserved jobs that a claim has met.
 #[derive(Default)]
 struct Reserved {
-    seqs: HashSet<u64>,
+    /// From when each of them counts as due, by its number.
+    due_ms: BTreeMap<u64, u64>,
     /// The earliest due time, by affinity, priority and tenant.
     oldest_ms: BTreeMap<(NodeId, i16, Tenant), u64>,
     /// The tenants that were skipped because the claim could take none of their jobs.
@@ -366,7 +368,7 @@ impl<D: DueJobs> Selection<'_, D> {
         turns.truncate(room);
         if let Some(reserve) = self.tenants.reserve.filter(|_| is_alone) {
             while self.taken.len() + turns.len() > reserve.need
-                && turns.pop_if(|(.., seq)| self.reserved.seqs.contains(seq)).is_some()
+                && turns.pop_if(|(.., seq)| self.reserved.due_ms.contains_key(seq)).is_some()
             {
                 self.reserved.has_enough = true;
             }
@@ -391,15 +393,16 @@ impl<D: DueJobs> Selection<'_, D> {
         due_ms: u64,
     ) -> Result<bool, D::Error> {
         let Some(reserve) = self.tenants.reserve else { return Ok(false) };
-        if !self.reserved.seqs.contains(&seq) {
-            let Some(node) = self.due.reserved_for(seq)? else { return Ok(false) };
-            self.reserved.seqs.insert(seq);
+        if !self.reserved.due_ms.contains_key(&seq) {
+            let Some((node, is_message)) = self.due.reserved_for(seq)? else { return Ok(false) };
+            let due_ms = due_ms.saturating_add(MESSAGE_WAIT_MS * u64::from(is_message));
+            self.reserved.due_ms.insert(seq, due_ms);
             let range = (node, level.priority, tenant.clone());
             let oldest_ms = self.reserved.oldest_ms.entry(range).or_insert(due_ms);
             *oldest_ms = due_ms.min(*oldest_ms);
         }
-        let is_young = Duration::from_millis(self.now_ms.saturating_sub(due_ms)) < reserve.age;
-        Ok(is_young && self.reserved.skipped.len() < SKIPPED_TENANTS_MAX)
+        let age = Duration::from_millis(self.now_ms.saturating_sub(self.reserved.due_ms[&seq]));
+        Ok(age < reserve.age && self.reserved.skipped.len() < SKIPPED_TENANTS_MAX)
     }
 
     /// Returns up to `max` of a tenant's oldest jobs that the claim may take and has not taken yet.
@@ -459,7 +462,7 @@ pub(super) struct InMemory<'a> {
     pub(super) own: &'a BTreeMap<(NodeId, HandlerQueue), DueSet>,
     pub(super) any: &'a BTreeMap<HandlerQueue, DueSet>,
     /// The affinity of each job that has a key.
-    pub(super) keyed: &'a BTreeMap<u64, NodeId>,
+    pub(super) keyed: &'a BTreeMap<u64, (NodeId, bool)>,
     pub(super) node: &'a NodeId,
     /// Handlers of one tenant each, whose jobs are left out.
     pub(super) except: &'a HeldUp,
@@ -519,8 +522,8 @@ impl<'a> DueJobs for InMemory<'a> {
         Ok(due.map(|due| due.jobs(level, tenant, max, self.skipped)).unwrap_or_default())
     }
 
-    fn reserved_for(&mut self, seq: u64) -> Result<Option<NodeId>, Infallible> {
-        Ok(self.keyed.get(&seq).filter(|node| *node != self.node).cloned())
+    fn reserved_for(&mut self, seq: u64) -> Result<Option<(NodeId, bool)>, Infallible> {
+        Ok(self.keyed.get(&seq).filter(|(node, _)| node != self.node).cloned())
     }
 }
 
@@ -781,7 +784,8 @@ mod tests {
         let jobs: Vec<(u64, &str, i16, bool)> = jobs.collect();
         let Due { own, any, node, handler, .. } = &Due::new(&jobs);
         let owner = NodeId::new("b").unwrap();
-        let keyed: &BTreeMap<_, _> = &jobs.iter().map(|job| (job.0, owner.clone())).collect();
+        let keyed: &BTreeMap<_, _> =
+            &jobs.iter().map(|job| (job.0, (owner.clone(), false))).collect();
         let (except, skipped) = (&HeldUp::new(), &BTreeSet::new());
         let mut due = InMemory { own, any, keyed, node, except, skipped };
         let reserve = Some(crate::fair::Reserve { age: Duration::from_secs(2), need: 2 });

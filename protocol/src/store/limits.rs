@@ -185,8 +185,8 @@ pub const STATE_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of an actor's timers, which are stored with its state.
 pub const TIMERS_MAX: usize = 64;
 
-/// The maximum number of actors that a node keeps in memory. Small ones then take about 10 MB.
-pub const CACHED_STATES_MAX: usize = 1 << 15;
+/// The maximum number of actors that a node keeps in memory. Small ones then take about 6 MB.
+pub const CACHED_STATES_MAX: usize = 24_000;
 
 /// The size of their states at which a node evicts actors sooner.
 pub const CACHED_BYTES_MAX: usize = 64 << 20;

@@ -107,7 +107,7 @@ pub struct JobTable {
     /// Queued, and suspected of crashing a node.
     suspects: BTreeSet<u64>,
     /// The affinity of each queued job that has a key.
-    keyed: BTreeMap<u64, NodeId>,
+    keyed: BTreeMap<u64, (NodeId, bool)>,
     /// Whose turn it is at claims.
     turns: ClaimTurns,
     /// Scheduled and failed, by handler and queue, and by when they become due.
@@ -543,7 +543,12 @@ impl JobTable {
             }
             JobState::Queued => {
                 self.suspects.extend(row.is_suspect.then_some(seq));
-                self.keyed.extend(row.spec.key.as_ref().map(|_| (seq, row.affinity.clone())));
+                self.keyed.extend(
+                    row.spec
+                        .key
+                        .as_ref()
+                        .map(|_| (seq, (row.affinity.clone(), row.spec.is_message()))),
+                );
                 let (of, priority) = (HandlerQueue::of(&row.spec), row.spec.priority);
                 let due = self.due.entry(of.clone()).or_default();
                 due.insert(priority, row.due_job(seq));

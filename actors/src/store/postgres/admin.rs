@@ -45,15 +45,19 @@ const NOTE_PROGRESS: &str = "
 macro_rules! delete {
     ($which:literal, $limit:literal) => {
         concat!("
-    WITH old AS MATERIALIZED (
-        SELECT s.id, s.has_steps, s.finished_ms, s.tenant, s.serial_key FROM meshwork.job_states s
+    WITH locked AS MATERIALIZED (
+        SELECT s.ctid FROM meshwork.job_states s
         WHERE ", $which, "
             AND NOT (s.awaited AND EXISTS (
                 SELECT FROM (SELECT job FROM meshwork.prerequisites WHERE other = s.id OFFSET 0) p
                 JOIN meshwork.job_states w ON w.id = p.job WHERE w.state + 0 NOT IN ({FINISHED}) OFFSET 0
             ))
-            AND NOT (s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id AND d.role <> 3 OFFSET 0))
+            AND NOT (s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id AND d.role <> {DEAD_LEADER} OFFSET 0))
         ", $limit, " FOR UPDATE OF s SKIP LOCKED
+    ),
+    old AS (
+        DELETE FROM meshwork.job_states WHERE ctid = ANY (ARRAY(SELECT ctid FROM locked))
+        RETURNING id, has_steps, finished_ms, tenant, serial_key
     ),
     next AS (
         INSERT INTO meshwork.unsettled (job)
@@ -68,25 +72,25 @@ macro_rules! delete {
     waits AS (DELETE FROM meshwork.prerequisites WHERE job = ANY (ARRAY(SELECT id FROM old))),
     awaited AS (
         DELETE FROM meshwork.prerequisites p
-        WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended AND (NOT must_succeed OR $1 = 4
+        WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended AND (NOT must_succeed OR $1 = {SUCCEEDED}
             AND NOT EXISTS (SELECT FROM meshwork.job_states w WHERE w.id = p.job AND w.cause = {PREREQUISITE_FAILED} OFFSET 0))
     ),
     missing AS (
-        UPDATE meshwork.prerequisites p SET other = CASE WHEN $1 = 4 THEN gen_random_uuid() END
-        WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended AND must_succeed AND ($1 <> 4
+        UPDATE meshwork.prerequisites p SET other = CASE WHEN $1 = {SUCCEEDED} THEN gen_random_uuid() END
+        WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended AND must_succeed AND ($1 <> {SUCCEEDED}
             OR EXISTS (SELECT FROM meshwork.job_states w WHERE w.id = p.job AND w.cause = {PREREQUISITE_FAILED} OFFSET 0))
             AND job <> ALL (ARRAY(SELECT id FROM old))
     ),
     errors AS (DELETE FROM meshwork.attempt_errors WHERE job = ANY (ARRAY(SELECT id FROM old))),
     steps AS (DELETE FROM meshwork.steps WHERE job = ANY (ARRAY(SELECT id FROM old WHERE has_steps))),
-    leaders AS (DELETE FROM meshwork.debounced WHERE $1 = 6 AND job = ANY (ARRAY(SELECT id FROM old))),
+    leaders AS (DELETE FROM meshwork.debounced WHERE $1 = {DEAD} AND job = ANY (ARRAY(SELECT id FROM old))),
     noted AS (
         UPDATE meshwork.store SET deleted_ms = meshwork.server_ms()
         WHERE (SELECT max(finished_ms) FROM old) > (SELECT meshwork.unix_ms() - 45000)
             AND abs(meshwork.server_ms() - deleted_ms) > 1000
     ),
     bodies AS (DELETE FROM meshwork.jobs WHERE id = ANY (ARRAY(SELECT id FROM old)))
-    DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM old)) RETURNING id, finished_ms")
+    SELECT id, finished_ms FROM old")
     };
 }
 /// Deletes up to `$3` jobs that finished from `$4` on and at least `$2` ago, by the rule of `StoreTime::ended_ago`.
@@ -95,10 +99,9 @@ const PRUNE: &str = delete!(
         AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - $2, steady_ms, '(]') FROM meshwork.clock())",
     "ORDER BY s.finished_ms LIMIT $3"
 );
-const PRUNE_LISTED: &str =
+/// Deletes those of the jobs `$2` that finished by `$3`.
+pub(super) const DELETE: &str =
     delete!("s.id = ANY ($2) AND s.state + 0 = $1 AND coalesce(s.finished_ms, 0) <= $3", "");
-/// Deletes the jobs `$2`.
-pub(super) const DELETE: &str = delete!("s.id = ANY ($2) AND s.state + 0 = $1", "");
 /// Waits for the exchanges that may have missed a pause or a limit. Later ones see it.
 pub(super) const LOCK_LEASES: &str = "
     SELECT meshwork.lock_lease(id, true) FROM (SELECT id FROM meshwork.nodes WHERE NOT reaped ORDER BY seq) n";
@@ -193,8 +196,7 @@ impl Task for PruneListed {
         let (state, ids) =
             (i16::from(self.state.number()), self.jobs.iter().map(uuid).collect::<Vec<_>>());
         let prune = async |link: &Link| {
-            let rows =
-                link.commit(&[step!(PRUNE_LISTED, state, &*ids, number(self.until_ms))]).await?;
+            let rows = link.commit(&[step!(DELETE, state, &*ids, number(self.until_ms))]).await?;
             rows.iter().flatten().map(|row| Ok(job_id(row.try_get(0)?))).collect()
         };
         session.transact(Access::Idempotent, deadline, prune).await

@@ -7,6 +7,7 @@ use std::collections::HashSet;
 
 use actix_rt::time::Instant;
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::{CancelUnstarted, Delete, RunNow, StoreResult};
 use tokio_postgres::Row;
 use uuid::Uuid;
@@ -79,7 +80,10 @@ impl Task for Delete {
         settle_rest(session).await;
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
         let delete = async |link: &Link| {
-            let rows = link.commit(&[4_i16, 6, 7].map(|state| step!(DELETE, state, &*ids))).await?;
+            let states = [JobState::Succeeded, JobState::Dead, JobState::Cancelled];
+            let steps =
+                states.map(|state| step!(DELETE, i16::from(state.number()), &*ids, i64::MAX));
+            let rows = link.commit(&steps).await?;
             changed(&self.jobs, &rows)
         };
         session.transact(Access::Once, deadline, delete).await

@@ -19,10 +19,17 @@ use super::rows::{Whole, millis, number, saturated, uuid};
 use super::session::{Access, Session, Tries};
 use super::step::step;
 
+const POST: &str = "SELECT meshwork.post($1, $2, $3)";
+const POST_STEPS: &str = "SELECT meshwork.post_steps($1, $2, $3)";
+const POST_TURNS: &str = "SELECT meshwork.post_turns($1, $2, $3)";
+
+/// From this many simple turns on, a call of their own costs less than sharing one with other posts.
+const TURNS_APART: usize = 4;
+
 /// A request to `meshwork.post` as JSON, and the function that answers its caller.
 pub(super) struct Post {
-    /// Whether `meshwork.post_steps` can execute it.
-    is_plain_step: bool,
+    /// The cheapest call that can execute it.
+    call: &'static str,
     /// Limits how many large responses share a round trip.
     response_units: usize,
     json: String,
@@ -54,7 +61,7 @@ impl Post {
         let unreadable = |error| StoreError::Failed(format!("a reply cannot be read: {error}"));
         let read = move |json: String| serde_json::from_str(&json).map(convert).map_err(unreadable);
         Self {
-            is_plain_step: false,
+            call: POST,
             response_units: 0,
             json,
             answer: Box::new(move |reply| asked.answer(reply.and_then(read))),
@@ -87,8 +94,9 @@ impl From<Pending<SaveStep>> for Post {
             tie,
             jobs: tie.map(|tie| AddedJobs::new(jobs, tie != Tie::Undo)),
         };
-        let is_plain_step = room.is_none() && tie.is_none() && !renews_attempts;
-        Self { is_plain_step, ..Self::new(to_json(&row), asked, identity) }
+        let is_simple = room.is_none() && tie.is_none() && !renews_attempts;
+        let call = if is_simple { POST_STEPS } else { POST };
+        Self { call, ..Self::new(to_json(&row), asked, identity) }
     }
 }
 
@@ -160,31 +168,41 @@ impl From<Pending<CommitTurn>> for Post {
             record: changed.and_then(|(.., new)| new.record.as_deref()),
             jobs: (!jobs.is_empty()).then(|| AddedJobs::new(jobs, false)),
         };
-        Self::new(to_json(&row), asked, identity)
+        let is_update = row.record.is_some() && row.known != Some(0);
+        let is_simple = is_update && leader.is_some() && followers.is_empty() && jobs.is_empty();
+        let call = if is_simple { POST_TURNS } else { POST };
+        Self { call, ..Self::new(to_json(&row), asked, identity) }
     }
 }
 
-/// Executes and answers `posts`, in their order.
+/// Executes and answers `posts` in their order, except that simple turns may go first.
 pub(super) async fn send_posts(session: &mut Session, posts: Vec<Post>, lock_wait: Duration) {
-    let mut batches = vec![posts];
+    let is_turn = |post: &Post| post.call == POST_TURNS;
+    let are_apart = posts.iter().filter(|post| is_turn(post)).count() >= TURNS_APART;
+    let (turns, others) = posts.into_iter().partition(|post| are_apart && is_turn(post));
+    let mut batches: Vec<Vec<Post>> = vec![others, turns];
     let lock_ms = i32::try_from(millis(lock_wait)).unwrap_or(i32::MAX);
-    while let Some(batch) = batches.pop().filter(|batch| !batch.is_empty()) {
+    while let Some(batch) = batches.pop() {
+        let Some(first) = batch.first() else { continue };
         let requests: Vec<&str> = batch.iter().map(|post| &*post.json).collect();
         let requests = format!("[{}]", requests.join(","));
-        let sql = if batch.iter().all(|post| post.is_plain_step) {
-            "SELECT meshwork.post_steps($1, $2, $3)"
-        } else {
-            "SELECT meshwork.post($1, $2, $3)"
-        };
+        let sql = if batch.iter().all(|post| post.call == first.call) { first.call } else { POST };
         let call = async |link: &Link, _| {
             let epoch = link.database.epoch();
             let call = step!(sql, epoch, lock_ms, &*requests);
-            Ok(link.call(call).await?.try_get::<_, Vec<String>>(0)?)
+            Ok(link.call(call).await?.try_get::<_, Vec<Option<String>>>(0)?)
         };
         match session.run(&mut Tries::new(Access::Idempotent, session.deadline()), call).await {
             Ok(replies) => {
                 session.database.state().has_advanced |= replies.len() > batch.len();
-                batch.into_iter().zip(replies).for_each(|(it, to)| (it.answer)(Ok(to)));
+                let mut declined = Vec::new();
+                for (post, reply) in batch.into_iter().zip(replies) {
+                    match reply {
+                        None if sql == POST_TURNS => declined.push(Post { call: POST, ..post }),
+                        reply => (post.answer)(Ok(reply.unwrap_or_default())),
+                    }
+                }
+                batches.push(declined);
             }
             // The fault may lie with one request, which must not fail the others.
             Err(StoreError::Unusable(_)) if batch.len() > 1 => {

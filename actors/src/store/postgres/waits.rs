@@ -16,7 +16,7 @@ const WAITS: &str = "
     WITH live AS MATERIALIZED (SELECT DISTINCT n.handlers, n.queues FROM meshwork.nodes n WHERE NOT n.reaped),
     gating AS MATERIALIZED (
         SELECT s.limit_scopes AS scopes, c.steady_ms,
-            CASE WHEN s.limit_scopes & 14 > 0 THEN meshwork.count_held(s.limit_scopes, 'empty') END AS held
+            CASE WHEN s.limit_scopes & {KEYLESS_LIMITS} > 0 THEN meshwork.count_held(s.limit_scopes, 'empty') END AS held
         FROM meshwork.store s, meshwork.clock() c
     )
     SELECT s.id, CASE WHEN s.due_by & {BLOCKED} = {BLOCKED} THEN (
@@ -38,7 +38,7 @@ const WAITS: &str = "
         SELECT l.job FROM meshwork.debounced d CROSS JOIN LATERAL (
             SELECT l.job FROM meshwork.debounced l
             WHERE l.key = d.key AND l.role + 0 = {LEADER} AND (l.turn = d.turn) = (d.role = {REPLACED}) LIMIT 1
-        ) l WHERE d.job = s.id AND d.role <> 0
+        ) l WHERE d.job = s.id AND d.role <> {ARRIVED}
     ) END AS debounce,
     CASE WHEN NOT (
         SELECT bool_or(meshwork.may_claim(j.queue, '{}', live.queues)) FROM meshwork.handlers h CROSS JOIN live

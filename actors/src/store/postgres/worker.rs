@@ -1,5 +1,6 @@
 //! Serves the queue of one connection.
 
+use std::collections::HashSet;
 use std::mem::{replace, take};
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use super::posts::{Post, send_posts};
 use super::requests::{Next, Pending, RequestQueue, Waits};
 use super::session::{Role, Session};
 use super::task::AnyTask;
-use crate::store::limits::{GATHER, INSERT_APART};
+use crate::store::limits::{GATHER, INSERT_APART, SERIAL_KEYS_APART};
 
 /// A request in a queue.
 pub(super) enum Work {
@@ -141,11 +142,10 @@ impl Worker {
     }
 
     async fn exchange(&mut self, changes: Vec<Change>) {
-        if changes.is_empty() {
-            return;
-        }
-        for asked in exchange(&mut self.session, changes, self.role.lock_wait()).await {
-            self.queues.retry(asked);
+        for changes in split_off_inserts(changes).into_iter().filter(|it| !it.is_empty()) {
+            for asked in exchange(&mut self.session, changes, self.role.lock_wait()).await {
+                self.queues.retry(asked);
+            }
         }
     }
 
@@ -161,6 +161,22 @@ impl Worker {
             let _ = again.send(asked);
         }
     }
+}
+
+/// Returns the inserts that should have an exchange of their own, and the other changes.
+///
+/// Only an exchange of nothing but plain inserts can write the first job of a serial key in its final state.
+fn split_off_inserts(changes: Vec<Change>) -> [Vec<Change>; 2] {
+    let inserts = || {
+        changes.iter().filter_map(|it| match it {
+            Change::Insert(asked) => Some(&asked.request),
+            _ => None,
+        })
+    };
+    let jobs = inserts().flat_map(|it| &it.jobs);
+    let keys: HashSet<_> = jobs.filter_map(|job| job.spec.terms.serial.as_ref()).collect();
+    let are_apart = keys.len() >= SERIAL_KEYS_APART && inserts().all(Insert::is_plain);
+    changes.into_iter().partition(|it| are_apart && matches!(it, Change::Insert(_))).into()
 }
 
 /// Returns `true` if `batch` is part of a node's refill under a backlog, whose other part is about to

@@ -138,9 +138,19 @@ fn some_job() -> impl Strategy<Value = NewJob> {
             };
             let max_attempts = 1 + (n % 3) as u32;
             let handler = handler(name);
-            let key = (n % 3 < 2).then(|| "key".into());
-            let spec =
-                JobSpec { handler, key, priority, due, tenant, terms, max_attempts, ..spec(n) };
+            let key = (n % 3 < 2).then(|| ["s", "key"][n as usize % 3].into());
+            let pinned = n % 2 == 1;
+            let spec = JobSpec {
+                handler,
+                key,
+                pinned,
+                priority,
+                due,
+                tenant,
+                terms,
+                max_attempts,
+                ..spec(n)
+            };
             NewJob { claim, start: n % 2 == 0, ..unclaimed(spec, affinity) }
         },
     )

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::change::{Change, needs_lease};
 use super::json::{
-    ClaimRow, JobRow, Rare, Reassigned, Released, Taken, Undo, debounced, relate, to_json,
+    ClaimRow, JobRow, Rare, Reassigned, Released, Taken, Undo, debounced, demands, relate, to_json,
 };
 use crate::store::limits::AFFINITY_PATIENCE;
 use crate::store::postgres::database::Database;
@@ -167,6 +167,7 @@ impl<'a> Call<'a> {
         rare.logs = ends.close();
         rare.related = relate(&jobs, &mut rows);
         rare.debounced = debounced(&rows);
+        rare.demands = demands(&rows);
 
         let owner = changes.iter().find_map(Change::owner);
         let claimed = claim.as_ref().map_or(0, |claim| claim.max);

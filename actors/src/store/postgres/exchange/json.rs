@@ -12,6 +12,7 @@ use meshwork_protocol::trace::TraceContext;
 use serde::Serialize;
 use uuid::Uuid;
 
+use crate::store::limits::{DEMANDS_MAX, INSERT_APART};
 use crate::store::postgres::rows::{after_ms, at_ms, millis, saturated, uuid};
 
 pub(in super::super) fn to_json(value: &impl Serialize) -> String {
@@ -250,6 +251,35 @@ pub(super) struct Undo {
     pub(super) last: i64,
 }
 
+/// A number of consecutive new jobs that are alike to mesh-wide limits.
+#[derive(PartialEq, Serialize)]
+pub(super) struct Demand<'a> {
+    jobs: usize,
+    claim: bool,
+    limit_key: Option<&'a str>,
+    tenant: &'a str,
+    queue: Option<&'a str>,
+    handler: &'a str,
+}
+
+/// Summarizes a large and uniform insert, so that `guess_gates` need not parse its rows a second time.
+pub(super) fn demands<'a>(rows: &[JobRow<'a>]) -> Vec<Demand<'a>> {
+    let of = |&JobRow { claim, limit_key, tenant, queue, handler, .. }: &JobRow<'a>| Demand {
+        jobs: 1,
+        claim,
+        limit_key,
+        tenant,
+        queue,
+        handler,
+    };
+    let runs = || rows.chunk_by(|a, b| of(a) == of(b));
+    // A job that inherits its queue gets it on the server.
+    let is_useful = rows.len() > INSERT_APART
+        && runs().count() <= DEMANDS_MAX
+        && rows.iter().all(|row| row.inherits.is_none());
+    runs().take_while(|_| is_useful).map(|run| Demand { jobs: run.len(), ..of(&run[0]) }).collect()
+}
+
 /// The lists that most exchanges lack.
 #[derive(Default, Serialize)]
 pub(super) struct Rare<'a> {
@@ -268,6 +298,8 @@ pub(super) struct Rare<'a> {
     /// The logs of failed attempts, by the positions of their ends.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) logs: BTreeMap<usize, &'a str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) demands: Vec<Demand<'a>>,
 }
 
 /// The request for a claim.

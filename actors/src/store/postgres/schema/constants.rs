@@ -49,6 +49,15 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "REPLACED" => &2,
         "DEAD_LEADER" => &3,
 
+        // `limit_scopes` has a bit for each scope with a rule, and four places higher one for each with a rate.
+        "KEY_LIMITS" => &0b0001,
+        "TENANT_LIMITS" => &0b0010,
+        "QUEUE_LIMITS" => &0b0100,
+        "HANDLER_LIMITS" => &0b1000,
+        "LANE_LIMITS" => &0b1100,
+        "KEYLESS_LIMITS" => &0b1110,
+        "RATE_LIMITS" => &0b1111_0000,
+
         // The node `sql`, which is the affinity of jobs that were enqueued for no particular node.
         "ANY_NODE" => &1,
 
@@ -76,6 +85,7 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "NAME_BYTES_MAX" => &protocol::NAME_BYTES_MAX,
         "PREREQUISITES_MAX" => &protocol::PREREQUISITES_MAX,
         "LOOK_PAST" => &affinity::LOOK_PAST,
+        "MESSAGE_WAIT_MS" => &affinity::MESSAGE_WAIT_MS,
         "SKIPPED_TENANTS_MAX" => &affinity::SKIPPED_TENANTS_MAX,
         "RIVAL_CHECK_MS" => &const { protocol::RIVAL_CHECK.as_millis() },
         "ATTEMPT_ERRORS_MAX" => &limits::ATTEMPT_ERRORS_MAX,

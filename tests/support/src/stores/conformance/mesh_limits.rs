@@ -350,6 +350,20 @@ pub(super) async fn one_request_ends_a_serial_job_and_starts_the_next(t: Subject
     }
 }
 
+pub(super) async fn each_job_of_a_large_insert_counts_under_its_limits(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let gated = Inserted::Gated { token: FencingToken(1), is_started: false };
+    for (base, (target, job)) in (0..).step_by(1_000).zip(scopes()) {
+        set_limit(&t, target.clone(), Some(at_once(400))).await;
+        for (first, jobs, outcome) in [(base, 201, Inserted::Unclaimed), (base + 500, 200, gated)] {
+            let new = |n| NewJob { claim: n < 9, ..unclaimed(job(first + n), "a") };
+            let outcomes = insert(&t.store, &a, (0..jobs).map(new).collect()).await;
+            assert_eq!(outcomes[..9], [outcome; 9], "{target}, {jobs} jobs");
+            ask(&t.store, Cancel { jobs: (first..first + jobs).map(id).collect() }).await.unwrap();
+        }
+    }
+}
+
 pub(super) async fn an_insert_takes_places_and_tokens_only_while_half_of_them_stay_free(
     t: Subject,
 ) {

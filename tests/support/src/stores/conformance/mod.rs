@@ -73,6 +73,7 @@ cases! {
     affinity {
         a_keyed_job_is_left_to_its_node_until_it_is_old_and_needed,
         old_keyed_jobs_keep_their_tenants_turn,
+        a_message_waits_longer_for_its_node_than_other_keyed_jobs,
         a_route_gives_jobs_to_their_owners_and_overflow_to_the_sender,
     }
     claims {
@@ -209,6 +210,8 @@ cases! {
     turns {
         a_turn_commits_once_and_whole_or_not_at_all,
         a_state_is_replaced_and_deleted_only_at_its_version,
+        concurrent_turns_each_get_their_own_outcome,
+        a_claim_sees_the_serial_jobs_that_were_inserted_just_before_it,
     }
     steps {
         only_the_running_owner_stores_a_step_and_only_once,
@@ -260,6 +263,7 @@ cases! {
         one_request_ends_a_serial_job_and_starts_the_next,
         jobs_that_wait_for_a_limit_keep_their_order_and_can_end,
         an_insert_takes_places_and_tokens_only_while_half_of_them_stay_free,
+        each_job_of_a_large_insert_counts_under_its_limits,
         a_paused_queue_does_not_block_the_rest_of_a_limit_key,
         tenants_take_turns_at_a_shared_limit,
         tenant_limits_are_used_fully_above_many_limit_keys,

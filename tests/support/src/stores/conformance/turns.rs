@@ -1,5 +1,8 @@
 //! Turns and the states of durable actors.
 
+use std::sync::Arc;
+
+use futures_util::future::{join, join_all};
 use meshwork_protocol::job::{Due, JobSpec, JobState, Recorded};
 use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, State, StateKey};
 use meshwork_protocol::store::*;
@@ -73,5 +76,59 @@ pub(super) async fn a_state_is_replaced_and_deleted_only_at_its_version(t: Subje
         assert_eq!(ask(&t.store, ReadTurn::state(key())).await, Ok((version(stored), vec![])));
         let cached = ask(&t.store, ReadTurn { known: stored, ..ReadTurn::state(key()) }).await;
         assert_eq!(cached.unwrap().0, State { version: stored, record: None });
+    }
+}
+
+pub(super) async fn concurrent_turns_each_get_their_own_outcome(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let job = |n: u64| serial(n, &(n % 10).to_string());
+    let key = |n| StateKey::of(&job(n)).unwrap();
+    for n in 1..=5 {
+        insert(
+            &t.store,
+            &a,
+            [n, n + 10].map(|n| NewJob { claim: true, ..unclaimed(job(n), "a") }).into(),
+        )
+        .await;
+        assert_eq!(start(&t.store, &a, vec![claim(n, 1)]).await, [true]);
+        let create = CommitTurn { change: Some((key(n), 0, version(1))), ..CommitTurn::default() };
+        assert_eq!(ask(&t.store, create).await, Ok(DONE));
+    }
+    // The job, its token, the version that it has read, and the outcome. The last turn is sent twice.
+    let turns = [
+        (1, 1, 1, DONE),
+        (2, 2, 1, Committed::NotOwner),
+        (3, 1, 7, Committed::Conflict),
+        (4, 1, 1, DONE),
+        (5, 1, 1, DONE),
+        (5, 1, 1, DONE),
+    ];
+    let check = async |(n, token, known, outcome): (u64, _, _, _)| {
+        let result = n.to_string().into();
+        let (stored, recorded_as) = if outcome == DONE {
+            (2, Some(Recorded::Succeeded(Arc::clone(&result))))
+        } else {
+            (1, None)
+        };
+        let turn = CommitTurn {
+            leader: Some((claim(n, token), result)),
+            change: Some((key(n), known, version(2))),
+            ..CommitTurn::default()
+        };
+        assert_eq!(ask(&t.store, turn).await, Ok(outcome), "job {n}");
+        assert_eq!(ask(&t.store, ReadTurn::state(key(n))).await.unwrap().0, version(stored));
+        assert_eq!(recorded(&t, [n]).await, [recorded_as]);
+    };
+    join_all(turns.map(check)).await;
+    assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [11, 14, 15].map(|n| (id(n), 1, 1)));
+}
+
+pub(super) async fn a_claim_sees_the_serial_jobs_that_were_inserted_just_before_it(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    for keys in [2, 20] {
+        let job = |n| unclaimed(serial(n, &format!("{keys}/{}", n % keys)), "a");
+        let inserted = insert(&t.store, &a, (keys..3 * keys).map(job).collect());
+        let (_, claimed) = join(inserted, claim_due(&t.store, &a, 99)).await;
+        assert_eq!(brief(&claimed), (keys..2 * keys).map(|n| (id(n), 1, 1)).collect::<Vec<_>>());
     }
 }

@@ -31,11 +31,11 @@ BEGIN
         gating.retry_ms := me.steady_ms;
         nths := '{}';
     END IF;
-    IF me.limit_scopes & 14 = 0 THEN
+    IF me.limit_scopes & {KEYLESS_LIMITS} = 0 THEN
         SELECT f.ranges, f.floors INTO ranges, floors FROM meshwork.find_ranges(me, search, nths, level, resumed, most) f;
         RETURN;
     END IF;
-    IF me.limit_scopes & 12 > 0 THEN
+    IF me.limit_scopes & {LANE_LIMITS} > 0 THEN
         gating := meshwork.estimate_gates(me, gating, ARRAY(
             SELECT g FROM unnest(nths) nth, meshwork.lane_labels(search.lanes[nth]) v, meshwork.gate_of(v.scope, v.name) g
             WHERE NOT gating.rooms ? g.label
@@ -73,7 +73,7 @@ BEGIN
         found_now := meshwork.find_ranges(me, search, open, level, resumed, wanted);
         search.floors := found_now.floors;
         ranges := ranges || found_now.ranges;
-        EXIT WHEN me.limit_scopes & 2 = 0;
+        EXIT WHEN me.limit_scopes & {TENANT_LIMITS} = 0;
         gating := meshwork.estimate_gates(me, gating, ARRAY(
             SELECT g FROM (SELECT DISTINCT tenant FROM unnest(ranges)) r, meshwork.gate_of(1, r.tenant) g
             WHERE NOT gating.rooms ? g.label
@@ -97,7 +97,7 @@ BEGIN
     SELECT coalesce(array_agg(r.range), '{}'), array_agg(r.cap) INTO ranges, caps FROM (
         SELECT r AS range, row_number() OVER (PARTITION BY r.lane ORDER BY r.tenant) AS nth, least(
             (gating.rooms ->> ('1 ' || r.tenant))::integer,
-            (SELECT min((gating.rooms ->> v.label)::integer) FROM meshwork.lane_labels(r.lane) v WHERE me.limit_scopes & 12 > 0)
+            (SELECT min((gating.rooms ->> v.label)::integer) FROM meshwork.lane_labels(r.lane) v WHERE me.limit_scopes & {LANE_LIMITS} > 0)
         ) AS cap FROM unnest(ranges) r
     ) r WHERE r.nth <= most;
 END $$;
@@ -245,7 +245,7 @@ BEGIN
         SELECT v.scope, v.name, sum(s.jobs) AS jobs, bool_or(s.has_offered) AS has_offered FROM (
             SELECT s.limit_key, s.tenant, s.queue, s.handler, count(*)::integer AS jobs, bool_or(s.due_by = {PARKED}) AS has_offered
             FROM unnest(chosen) c JOIN meshwork.job_states s ON s.ctid = c.place
-            WHERE s.limit_key IS NOT NULL OR me.limit_scopes & 14 > 0 GROUP BY 1, 2, 3, 4
+            WHERE s.limit_key IS NOT NULL OR me.limit_scopes & {KEYLESS_LIMITS} > 0 GROUP BY 1, 2, 3, 4
         ) s, meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v
         GROUP BY 1, 2
     ) d, meshwork.gate_of(d.scope, d.name) g;
@@ -269,7 +269,7 @@ BEGIN
     gating.drawn := gating.drawn || admission.drawn;
     gating.contested := gating.contested || admission.contested;
     gating.rivals := gating.rivals || admission.rivals;
-    IF me.limit_scopes & 12 > 0 THEN
+    IF me.limit_scopes & {LANE_LIMITS} > 0 THEN
         gating := meshwork.note_turns(me, level, gating, gates, admission, cardinality(chosen));
     END IF;
     IF gating.is_contended AND admission.rejected IS NOT NULL AND (has_jobs OR admission.kept <> '{}') THEN
@@ -313,7 +313,7 @@ BEGIN
     END IF;
     memory := jsonb_build_object(
         'turns', CASE WHEN pg_column_size(gating.turns) > 8192 THEN '{}' ELSE gating.turns END,
-        'is_tight', (gating.is_tight OR gating.turns <> '{}') AND me.limit_scopes & 14 > 0,
+        'is_tight', (gating.is_tight OR gating.turns <> '{}') AND me.limit_scopes & {KEYLESS_LIMITS} > 0,
         'gate_ms', CASE WHEN gating.is_crowded THEN me.steady_ms ELSE gating.retry_ms END
     );
 END $$;
@@ -338,11 +338,12 @@ BEGIN
         array_agg(g) FILTER (WHERE o.is_open), array_agg(d.jobs + c.size - c.size / 2) FILTER (WHERE o.is_open), bool_or(d.jobs > c.size)
     INTO it.gates, it.closed, it.passed, it.needs, it.is_flood FROM (
         SELECT v.scope, v.name, sum(u.jobs) AS jobs, bool_or(u.is_wanted) AS is_wanted FROM (
-            SELECT u.limit_key, u.tenant, u.queue, u.handler, count(*)::integer AS jobs, bool_or(u.claim) AS is_wanted
-            FROM json_to_recordset(new_jobs) u(claim boolean, limit_key text, tenant text, queue text, handler text) GROUP BY 1, 2, 3, 4
+            SELECT u.limit_key, u.tenant, u.queue, u.handler, sum(coalesce(u.jobs, 1))::integer AS jobs, bool_or(u.claim) AS is_wanted
+            FROM json_to_recordset(new_jobs) u(jobs integer, claim boolean, limit_key text, tenant text, queue text, handler text)
+            GROUP BY 1, 2, 3, 4
         ) u, LATERAL (
-            SELECT * FROM meshwork.names_of(me.limit_scopes & 7, u.limit_key, u.tenant, u.queue, NULL)
-            UNION ALL SELECT 3, u.handler WHERE me.limit_scopes & 8 > 0
+            SELECT * FROM meshwork.names_of(me.limit_scopes & ~{HANDLER_LIMITS}, u.limit_key, u.tenant, u.queue, NULL)
+            UNION ALL SELECT 3, u.handler WHERE me.limit_scopes & {HANDLER_LIMITS} > 0
         ) v GROUP BY 1, 2
     ) d, meshwork.gate_of(d.scope, d.name) g, LATERAL (SELECT least(g.concurrency, g.burst) AS size) c, LATERAL (
         SELECT d.is_wanted AND is_plain AND d.jobs <= c.size / 2 AND NOT (

@@ -200,10 +200,10 @@ BEGIN
     END IF;
     FOR tries IN 1..9 LOOP
         INSERT INTO meshwork.job_states AS s (
-            id, has_key, due_ms, token, affinity, inherits, handler, priority, state, due_by, waits_for, tenant, unique_of, unique_key,
+            id, has_key, is_message, due_ms, token, affinity, inherits, handler, priority, state, due_by, waits_for, tenant, unique_of, unique_key,
             serial_key, expires_by, expires_ms, queue, limit_key, awaited
         ) VALUES (
-            job, enqueue.key IS NOT NULL,
+            job, enqueue.key IS NOT NULL, nullif(enqueue.pinned AND enqueue.key = enqueue.serial_key, false),
             CASE WHEN at_ms > unix_ms THEN at_ms ELSE meshwork.after(steady_ms, coalesce(delay_ms, 0)) END,
             0,
             coalesce((SELECT n.seq FROM meshwork.nodes n WHERE enqueue.node <> 'sql' AND n.id = enqueue.node), {ANY_NODE}),

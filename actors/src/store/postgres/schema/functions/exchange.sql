@@ -90,7 +90,7 @@ BEGIN
     PERFORM meshwork.await_durability();
     RETURN ARRAY(
         SELECT s.id FROM meshwork.job_states s
-        WHERE me.limit_scopes >= 16 AND s.state = {CLAIMED} AND s.owner = me.node AND s.started > stamp
+        WHERE me.limit_scopes & {RATE_LIMITS} > 0 AND s.state = {CLAIMED} AND s.owner = me.node AND s.started > stamp
     );
 END $$;
 
@@ -143,7 +143,7 @@ BEGIN
         IF me.node IS NULL OR generation = 0 THEN
             me.node := meshwork.admit_guest(name, generation, stamp, new_jobs);
         END IF;
-        new := meshwork.accept_jobs(me, stamp, is_repeat, new_jobs, arguments, lists -> 'related');
+        new := meshwork.accept_jobs(me, stamp, is_repeat, new_jobs, arguments, lists -> 'related', lists -> 'demands');
         unsettled := new.followed;
     END IF;
     IF lists IS NOT NULL THEN
@@ -160,7 +160,7 @@ BEGIN
         );
         ended := step.done;
         IF cardinality(step.followed) = 1 AND num_nonnulls(lists, unsettled) = 0 AND request IS NOT NULL AND me.is_live
-            AND me.limit_scopes & 14 = 0 AND NOT is_repeat
+            AND me.limit_scopes & {KEYLESS_LIMITS} = 0 AND NOT is_repeat
         THEN
             passed := meshwork.claim_successor(me, step.followed[1], claim_stamp, request::jsonb, memory::jsonb);
             claimed := passed.jobs;
@@ -212,12 +212,12 @@ BEGIN
     IF me.limits_version > 0 THEN
         is_limited := me.limit_scopes > 0;
         gates := gates || new.gates;
-        IF me.limit_scopes >= 16 AND (started IS NOT NULL OR 3 = ANY (inserted) OR claimed <> '{}' AND request::jsonb -> 'start' <> '0') THEN
+        IF me.limit_scopes & {RATE_LIMITS} > 0 AND (started IS NOT NULL OR 3 = ANY (inserted) OR claimed <> '{}' AND request::jsonb -> 'start' <> '0') THEN
             PERFORM meshwork.debit(me, meshwork.stamps(stamp, claim_stamp, request), debited);
         ELSIF claimed = '{}' THEN
             PERFORM meshwork.sweep_buckets(256);
         END IF;
-        IF me.limit_scopes >= 16 AND released IS NOT NULL THEN
+        IF me.limit_scopes & {RATE_LIMITS} > 0 AND released IS NOT NULL THEN
             PERFORM meshwork.refund(me, lists -> 'released', released);
         END IF;
     END IF;

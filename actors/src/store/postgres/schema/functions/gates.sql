@@ -21,10 +21,10 @@ $$;
 -- Returns a job's names in the scopes whose bits are set in `scopes`.
 CREATE OR REPLACE FUNCTION meshwork.names_of(scopes integer, limit_key text, tenant text, queue text, lane integer)
 RETURNS TABLE (scope integer, name text) LANGUAGE sql STABLE AS $$
-    SELECT 0, limit_key WHERE scopes & 1 > 0 AND limit_key IS NOT NULL
-    UNION ALL SELECT 1, tenant WHERE scopes & 2 > 0
-    UNION ALL SELECT 2, coalesce(queue, 'default') WHERE scopes & 4 > 0
-    UNION ALL SELECT 3, h.name FROM meshwork.handlers h WHERE scopes & 8 > 0 AND h.seq = lane
+    SELECT 0, limit_key WHERE scopes & {KEY_LIMITS} > 0 AND limit_key IS NOT NULL
+    UNION ALL SELECT 1, tenant WHERE scopes & {TENANT_LIMITS} > 0
+    UNION ALL SELECT 2, coalesce(queue, 'default') WHERE scopes & {QUEUE_LIMITS} > 0
+    UNION ALL SELECT 3, h.name FROM meshwork.handlers h WHERE scopes & {HANDLER_LIMITS} > 0 AND h.seq = lane
 $$;
 
 -- Returns the labels of all gates that a job may have.

@@ -35,11 +35,11 @@ CREATE TYPE meshwork.insertion AS (
 );
 
 -- Decides what unique keys, serial keys and limits mean for the new jobs.
-CREATE OR REPLACE FUNCTION meshwork.plan_insert(me meshwork.caller, new_jobs json, count integer, related jsonb)
+CREATE OR REPLACE FUNCTION meshwork.plan_insert(me meshwork.caller, new_jobs json, count integer, related jsonb, demands jsonb)
 RETURNS meshwork.insertion LANGUAGE plpgsql AS $$
 DECLARE
     is_plain boolean := strpos(new_jobs::text, '"is_plain":') > 0;
-    has_keys boolean := me.limit_scopes & 1 = 1 AND strpos(new_jobs::text, '"limit_key":') > 0;
+    has_keys boolean := me.limit_scopes & {KEY_LIMITS} > 0 AND strpos(new_jobs::text, '"limit_key":') > 0;
     plan meshwork.insertion;
 BEGIN
     IF strpos(new_jobs::text, '"unique_key":') > 0 THEN
@@ -49,8 +49,8 @@ BEGIN
         SELECT * INTO plan.heads, plan.are_in_front FROM meshwork.guess_fronts(related, count);
     END IF;
     plan.related := related;
-    IF (has_keys OR me.limit_scopes & 14 > 0) AND me.is_live AND strpos(new_jobs::text, '"needs_lease":') > 0 THEN
-        plan := meshwork.guess_gates(me, new_jobs, is_plain, plan);
+    IF (has_keys OR me.limit_scopes & {KEYLESS_LIMITS} > 0) AND me.is_live AND strpos(new_jobs::text, '"needs_lease":') > 0 THEN
+        plan := meshwork.guess_gates(me, coalesce(demands::json, new_jobs), is_plain, plan);
     END IF;
     IF has_keys AND (plan.is_flood IS NOT FALSE OR meshwork.has_wakes()) THEN
         plan.are_parked := meshwork.parks_new_jobs(me, new_jobs, count);
@@ -77,10 +77,10 @@ BEGIN
     ),
     states AS (
         INSERT INTO meshwork.job_states AS s (
-            id, has_key, stamp, inherits, handler, queue, affinity, priority, tenant, state, due_by, due_ms, token, owner, started,
+            id, has_key, is_message, stamp, inherits, handler, queue, affinity, priority, tenant, state, due_by, due_ms, token, owner, started,
             attempts, expires_by, expires_ms, unique_of, unique_key, serial_key, waits_for, awaited, limit_key, cause, finished_ms, started_ms
         )
-        SELECT u.id, u.key IS NOT NULL, first_stamp + u.ordinality, u.inherits,
+        SELECT u.id, u.key IS NOT NULL, u.pinned AND u.key = u.serial_key, first_stamp + u.ordinality, u.inherits,
             coalesce(
                 CASE WHEN u.inherits IS NOT NULL THEN meshwork.lane(u.handler, ' ') END,
                 (SELECT h.seq FROM meshwork.handlers h WHERE h.name = u.handler AND h.queue = coalesce(u.queue, 'default')),
@@ -177,15 +177,17 @@ BEGIN
     END IF;
 END $$;
 
--- Stores the new jobs of an exchange. `related` lists those with a serial key or prerequisites.
+-- Stores the new jobs of an exchange. `related` lists those with a serial key or prerequisites. `demands` may
+-- summarize all for `guess_gates`.
 CREATE OR REPLACE FUNCTION meshwork.accept_jobs(
-    me meshwork.caller, first_stamp bigint, is_repeat boolean, new_jobs text, arguments text[], related jsonb
+    me meshwork.caller, first_stamp bigint, is_repeat boolean, new_jobs text, arguments text[], related jsonb,
+    demands jsonb DEFAULT NULL
 ) RETURNS meshwork.insertion LANGUAGE plpgsql AS $$
 DECLARE
     jobs json := CASE WHEN strpos(new_jobs, '"inherits":') > 0 THEN meshwork.with_defaults(new_jobs::jsonb) ELSE new_jobs::json END;
     it meshwork.insertion := meshwork.insert_jobs(me, first_stamp, jobs, arguments, CASE
         WHEN me.limit_scopes > 0 OR related IS NOT NULL OR strpos(new_jobs, '"unique_key":') > 0
-        THEN meshwork.plan_insert(me, jobs, cardinality(arguments), related)
+        THEN meshwork.plan_insert(me, jobs, cardinality(arguments), related, demands)
     END);
 BEGIN
     IF it.heads IS NOT NULL THEN

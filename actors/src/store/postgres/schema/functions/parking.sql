@@ -164,7 +164,7 @@ BEGIN
             meshwork.measure(g, NULL, gating.pending, me.steady_ms) m
         WHERE m.room > 0
     ));
-    IF me.limit_scopes & 6 > 0 THEN
+    IF me.limit_scopes & ({TENANT_LIMITS} | {QUEUE_LIMITS}) > 0 THEN
         gating := meshwork.estimate_gates(me, gating, ARRAY(
             SELECT g FROM (
                 SELECT DISTINCT v.* FROM unnest(gating.served) b CROSS JOIN LATERAL (
@@ -173,7 +173,7 @@ BEGIN
                         WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
                         ORDER BY s.priority DESC, s.due_ms, s.seq LIMIT 257
                     ) s
-                ) s, meshwork.names_of(me.limit_scopes & 6, NULL, s.tenant, s.queue, NULL) v
+                ) s, meshwork.names_of(me.limit_scopes & ({TENANT_LIMITS} | {QUEUE_LIMITS}), NULL, s.tenant, s.queue, NULL) v
             ) v, meshwork.gate_of(v.scope, v.name) g
         ));
     END IF;

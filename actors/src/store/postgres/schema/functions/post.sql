@@ -1,5 +1,12 @@
 -- The call that carries the requests of handlers, in one round trip and one transaction.
 
+-- Settles `jobs`. The result has an element if a serial key has advanced.
+CREATE OR REPLACE FUNCTION meshwork.settle_posts(jobs uuid[]) RETURNS text[] LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM meshwork.settle(jobs, {SETTLE_MAX}, NULL);
+    RETURN array_remove(ARRAY[nullif(current_setting('meshwork.has_advanced', true), '')], NULL);
+END $$;
+
 -- Applies the steps, signals and turns that a process has collected, and returns the JSON form of each response.
 -- A further element follows if a serial key has advanced.
 CREATE OR REPLACE FUNCTION meshwork.post(epoch bigint, lock_ms integer, requests text, OUT responses text[]) LANGUAGE plpgsql
@@ -37,8 +44,7 @@ BEGIN
         unsettled := unsettled || meshwork.settle_mail(signalled, {SETTLE_MAX});
     END IF;
     IF unsettled <> '{}' THEN
-        PERFORM meshwork.settle(unsettled, {SETTLE_MAX});
-        responses := responses || array_remove(ARRAY[nullif(current_setting('meshwork.has_advanced', true), '')], NULL);
+        responses := responses || meshwork.settle_posts(unsettled);
     END IF;
 END $$;
 
@@ -69,5 +75,43 @@ BEGIN
     INTO responses, unmarked FROM steps;
     IF unmarked IS NOT NULL THEN
         UPDATE meshwork.job_states s SET has_steps = true WHERE s.id = ANY (unmarked);
+    END IF;
+END $$;
+
+-- Commits turns that each handle one message, change a stored state and send nothing, in one statement. The response is
+-- null if a turn has lost its claim or its state is stale. Nothing has changed then, and `post` finds the reason.
+CREATE OR REPLACE FUNCTION meshwork.post_turns(epoch bigint, lock_ms integer, requests text, OUT responses text[]) LANGUAGE plpgsql
+{INDEX_PLANS} {LOOKUP_JOINS} AS $$
+DECLARE
+    me meshwork.caller := meshwork.identify(epoch, NULL, NULL);
+    settings text := set_config('lock_timeout', lock_ms::text, true);
+    nths integer[];
+    nth integer;
+    jobs uuid[];
+BEGIN
+    WITH turns AS MATERIALIZED (
+        SELECT u.*, s.id FROM ROWS FROM (json_to_recordset(requests::json) AS (
+            token bigint, finished uuid[], results text[], tenant text, key text, known bigint, version bigint, record text
+        )) WITH ORDINALITY u CROSS JOIN LATERAL (
+            SELECT s.id FROM meshwork.job_states s
+            WHERE s.id = u.finished[1] AND s.token = u.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL FOR NO KEY UPDATE
+        ) s
+    ),
+    swapped AS (
+        UPDATE meshwork.states a SET version = u.version, record = u.record FROM turns u
+        WHERE a.ctid = (SELECT o.ctid FROM meshwork.states o WHERE o.tenant = u.tenant AND o.key = u.key) AND a.version = u.known
+        RETURNING u.ordinality, u.id, u.results[1] AS result
+    ),
+    changed AS (
+        UPDATE meshwork.job_states s SET state = {SUCCEEDED}, result = u.result, error = NULL, finished_ms = me.unix_ms
+        FROM swapped u WHERE s.id = ANY (ARRAY[u.id]) RETURNING u.ordinality, s.id
+    )
+    SELECT array_agg(ordinality), array_agg(id) INTO nths, jobs FROM changed;
+    responses := array_fill(NULL::text, ARRAY[json_array_length(requests::json)]);
+    IF jobs IS NOT NULL THEN
+        FOREACH nth IN ARRAY nths LOOP
+            responses[nth] := '{"done": {"skipped": []}}';
+        END LOOP;
+        responses := responses || meshwork.settle_posts(jobs);
     END IF;
 END $$;

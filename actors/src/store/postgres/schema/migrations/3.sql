@@ -19,6 +19,13 @@ ALTER TABLE meshwork.jobs ADD COLUMN metadata text;
 ALTER TABLE meshwork.job_states ADD COLUMN ran_ms integer, ADD COLUMN started_ms bigint;
 ALTER TABLE meshwork.attempt_errors ADD COLUMN ran_ms integer, ADD COLUMN started_ms bigint, ADD COLUMN log text;
 
+-- Whether the job is addressed like a message to an actor (`JobSpec::is_message`). Null means false.
+ALTER TABLE meshwork.job_states ADD COLUMN is_message boolean;
+
+-- Nearly all rows are finished jobs, which never use the free space. What is left lets about eight jobs per page start
+-- at once without a change to any index.
+ALTER TABLE meshwork.job_states SET (fillfactor = 80);
+
 -- The sources of an open wait, one per line. Its `token` is the one under which it was last polled.
 ALTER TABLE meshwork.steps ADD COLUMN awaits text;
 
