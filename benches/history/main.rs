@@ -19,6 +19,10 @@ mod figures;
 mod median;
 #[path = "../common/report.rs"]
 mod report;
+mod rollups;
+#[allow(dead_code, reason = "other benchmarks use the rest")]
+#[path = "../jobs/stores.rs"]
+mod stores;
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -35,6 +39,7 @@ use self::cluster::{Cluster, NODES, builder, is_chosen};
 use self::cpu::ServerCpu;
 use self::database::Database;
 use self::figures::Figures;
+use self::stores::Kind;
 
 const JOBS: usize = 50_000;
 const ARGUMENT_BYTES: usize = 250;
@@ -140,7 +145,7 @@ async fn measure(server: Option<&Server>, cpu: impl Fn() -> f64) -> Figures {
     it.add("stored_gb", large.bytes() / 1e9);
 
     let mut highest = 0.0_f64;
-    for _ in 0..3 {
+    for _ in 0..5 {
         let empty = turn(&Database::new(server, folder.path()), &cpu, false).await;
         highest = highest.max(it.add("empty_per_s", empty[0]));
         it.add("empty_p99_ms", empty[2]);
@@ -154,6 +159,8 @@ async fn measure(server: Option<&Server>, cpu: impl Fn() -> f64) -> Figures {
             }
         }
     }
+    let kind = if server.is_some() { Kind::Postgres } else { Kind::Sqlite };
+    it.add("rollup_percent", 100.0 * rollups::share(kind, highest).await);
     large.evict();
     it.add("prune_ratio", prune_rate(&large, stored).await / highest);
     it
