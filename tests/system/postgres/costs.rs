@@ -174,13 +174,11 @@ async fn a_start_writes_nothing_into_the_indexes() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (0..1_000).map(|n| claimed(n, &a)).collect()).await;
-    for from in (0..1_000).step_by(8) {
-        let claims = (from..from + 8).map(|n| claim(n, 1)).collect();
-        assert_eq!(start(&t.store, &a, claims).await, [true; 8]);
-    }
+    // A page has room for new versions of a quarter of its rows. More fit only once no snapshot needs the old ones.
+    let claims = (0..1_000).step_by(8).map(|n| claim(n, 1)).collect();
+    assert_eq!(start(&t.store, &a, claims).await, [true; 125]);
     let hot = "SELECT n_tup_hot_upd FROM pg_stat_user_tables WHERE relname = 'job_states'";
-    let hot = counted(&t, hot).await;
-    assert!(hot >= 900, "of 1,000 starts {hot}");
+    assert_eq!(counted(&t, hot).await, 125);
 }
 
 /// For as long as somebody may see the jobs as they were, the index entries of all that have gone stay in front of

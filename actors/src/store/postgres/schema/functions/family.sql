@@ -10,7 +10,7 @@ DECLARE
 BEGIN
     SELECT {ANY_NODE}, false, s.limit_scopes, s.limits_version, c.unix_ms, c.steady_ms
     INTO me.node, me.is_live, me.limit_scopes, me.limits_version, me.unix_ms, me.steady_ms FROM meshwork.store s, meshwork.clock() c;
-    it := meshwork.insert_jobs(me, 0, new_jobs, arguments, meshwork.plan_insert(me, new_jobs, cardinality(arguments), related));
+    it := meshwork.insert_jobs(me, 0, new_jobs, arguments, meshwork.plan_insert(me, new_jobs, cardinality(arguments), related, NULL));
     IF related <> '[]' THEN
         it.followed := meshwork.relate_jobs(related, it.made, NULL);
     END IF;

@@ -180,8 +180,7 @@ END $$;
 -- Stores the new jobs of an exchange. `related` lists those with a serial key or prerequisites. `demands` may
 -- summarize all for `guess_gates`.
 CREATE OR REPLACE FUNCTION meshwork.accept_jobs(
-    me meshwork.caller, first_stamp bigint, is_repeat boolean, new_jobs text, arguments text[], related jsonb,
-    demands jsonb DEFAULT NULL
+    me meshwork.caller, first_stamp bigint, is_repeat boolean, new_jobs text, arguments text[], related jsonb, demands jsonb
 ) RETURNS meshwork.insertion LANGUAGE plpgsql AS $$
 DECLARE
     jobs json := CASE WHEN strpos(new_jobs, '"inherits":') > 0 THEN meshwork.with_defaults(new_jobs::jsonb) ELSE new_jobs::json END;
