@@ -204,16 +204,18 @@ pub(crate) async fn register(
     let (node, over) = (id.clone(), Some(over));
     let register =
         Register { node, at_least, gossip: Some(gossip), over, ended, process, slots, handlers };
-    let registered = match store.call(register).await {
-        Err(StoreError::Taken(..)) => {
-            // Two processes started with this id at once: the other was a moment faster.
-            let row = store.call(LeaseOf { node: id.clone() }).await?;
-            let holder = row.and_then(|row| row.gossip).unwrap_or(gossip);
+    let mut answer = store.call(register.clone()).await;
+    if let Err(StoreError::Taken(..)) = answer {
+        let row = store.call(LeaseOf { node: id.clone() }).await?;
+        let holder = row.as_ref().and_then(|row| row.gossip).unwrap_or(gossip);
+        // Either a predecessor has given up on a commit that went through after all, or another process
+        // has started with this id at the same time and was faster.
+        let Some(row) = row.filter(|row| process_of(row).unwrap_or(holder == gossip)) else {
             return Err(StartError::IdInUse { id: id.clone(), holder });
-        }
-        registered => registered?,
-    };
-    Ok((registered, registered_at))
+        };
+        answer = store.call(Register { over: Some(row.owner.generation), ..register }).await;
+    }
+    Ok((answer?, registered_at))
 }
 
 /// Whether the process of a lease has ended, where that is known.

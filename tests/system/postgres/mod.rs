@@ -19,6 +19,7 @@ mod overlaps;
 mod overview;
 mod periodic;
 mod proxy;
+mod registration;
 mod released;
 mod schema;
 mod steps;
