@@ -45,6 +45,9 @@ install_missing() {
   missing=()
 }
 
+# from_conda FOLDER PACKAGE..: installs packages of conda-forge without their dependencies.
+from_conda() { micromamba create --quiet --yes --override-channels --channel conda-forge --no-deps --prefix "$@"; }
+
 # Unpacks promtool into target/tools. It is not installed, because its package may start a Prometheus server.
 unpack_promtool() (
   if command -v promtool >/dev/null || [ -x target/tools/usr/bin/promtool ]; then return; fi
