@@ -3,6 +3,9 @@
 //! Run with `cargo bench --bench actors [-- PART.. --quick --json]`. The parts `rates` and `moves` run by
 //! default. `memory` takes several minutes, and `river` builds that library. `--quick` runs one round
 //! instead of three. The JSON has the figures of PostgreSQL at the top, and the others under `sqlite`.
+//!
+//! `--only=sqlite` and `--only=postgres` select a store. Use one with `memory`, because the second store would
+//! reuse the heap of the first.
 
 #[path = "../common/cluster.rs"]
 mod cluster;
@@ -72,9 +75,6 @@ async fn rates(cluster: &Cluster, it: &mut Figures) {
     it.add("reads_per_message", f64::from(LOADS.swap(0, Ordering::Relaxed)) / 1_000.0);
     let many = it.add("many_per_s", sent(cluster, JOBS, |_| add(fastrand::usize(..KEYS))).await);
     it.add("reads_per_message_overloaded", f64::from(LOADS.load(Ordering::Relaxed)) / JOBS as f64);
-    let addressed = |key: String| Enqueue::new(&NoOp).serial(&key).key(key).pinned();
-    let bare = sent(cluster, JOBS, |_| addressed(fastrand::usize(..KEYS).to_string())).await;
-    it.add("addressed_noop_over_noop", bare / noop);
     it.add("hot_over_serial", hot / serial);
     it.add("hot_over_noop", hot / noop);
     it.add("many_over_noop", many / noop);
@@ -102,6 +102,14 @@ async fn rates(cluster: &Cluster, it: &mut Figures) {
     let batch =
         it.add("batch_per_s", cluster.backlog(0..JOBS, |_| Enqueue::new(&Slow::<true>)).await);
     it.add("batch_over_single", batch / single);
+}
+
+/// Measures the bound for messages to many keys: jobs that are ordered and routed alike, but have no state.
+async fn bound(cluster: &Cluster, it: &mut Figures) {
+    let noop = sent(cluster, JOBS, |_| Enqueue::new(&NoOp)).await;
+    let addressed = |key: String| Enqueue::new(&NoOp).serial(&key).key(key).pinned();
+    let bare = sent(cluster, JOBS, |_| addressed(fastrand::usize(..KEYS).to_string())).await;
+    it.add("addressed_noop_over_noop", bare / noop);
 }
 
 async fn memory(cluster: &Cluster, it: &mut Figures) {
@@ -133,6 +141,7 @@ async fn measure(db: &str) -> Figures {
         for _ in 0..if std::env::args().any(|it| it == "--quick") { 1 } else { 3 } {
             rates(&cluster, &mut it).await;
         }
+        bound(&cluster, &mut it).await;
     }
     if is_chosen("moves", true) {
         // A process that can be killed takes the place of this node.
@@ -155,8 +164,14 @@ async fn main() {
     tracing_subscriber::registry().with(count).with(loads).init();
 
     let (folder, server) = (tempfile::tempdir().expect("a folder"), Server::start(true));
-    let sqlite = measure(&folder.path().join("jobs.db").to_string_lossy()).await.print("SQLite");
-    let mut postgres = measure(&database(&server)).await;
+    let only = std::env::args().find_map(|it| it.strip_prefix("--only=").map(String::from));
+    let on = async |store: &str, db: &str| match &only {
+        Some(only) if only != store => Figures::default(),
+        _ => measure(db).await,
+    };
+    let sqlite =
+        on("sqlite", &folder.path().join("jobs.db").to_string_lossy()).await.print("SQLite");
+    let mut postgres = on("postgres", &database(&server)).await;
     if is_chosen("river", false) {
         postgres.add("river_hot_per_s", river(&server, 1, JOBS / 10));
         postgres.add("river_many_per_s", river(&server, KEYS, JOBS / 2));
