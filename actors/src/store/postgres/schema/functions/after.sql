@@ -1,8 +1,8 @@
 -- Gives privileges to the functions that this migration has created. Those that it has replaced keep their own.
 --
 -- A function cannot gain parameters, so a longer `enqueue` takes over the privileges of the one that it supersedes.
--- `reserve_keys` and `signal` get the same ones. Any other function gets the owner and the grants of `exchange`, so that the nodes
--- can go on without new grants.
+-- `reserve_keys` and `signal` get the same ones, and the steps of `enqueue_json` get that function's. All steps get the
+-- owner and the grants of `exchange`, so that the nodes can go on without new grants.
 DO $$
 DECLARE
     kept oid[] := current_setting('meshwork.kept_functions');
@@ -14,13 +14,12 @@ BEGIN
             o.proname = 'enqueue' AS is_for_applications,
             o.proowner::regrole AS owner, coalesce(n.proacl, acldefault('f', n.proowner)) AS new_grants,
             coalesce(o.proacl, acldefault('f', o.proowner)) AS old_grants
-        FROM pg_proc n JOIN pg_proc o ON o.oid = ANY (kept) AND CASE n.proname
-            WHEN 'enqueue' THEN o.proname = 'enqueue' AND o.proargtypes[1] = n.proargtypes[1]
+        FROM pg_proc n JOIN pg_proc o ON o.oid = ANY (kept) AND CASE
+            WHEN n.proname = 'enqueue' THEN o.proname = 'enqueue' AND o.proargtypes[1] = n.proargtypes[1]
                 AND o.proargnames[:4] = n.proargnames[:4]
-            WHEN 'reserve_keys' THEN o.proname = 'enqueue' AND o.proargtypes[1] = 'text'::regtype AND o.proargnames[1] = 'handler'
-            WHEN 'signal' THEN o.proname = 'enqueue' AND o.proargtypes[1] = 'text'::regtype AND o.proargnames[1] = 'handler'
-            WHEN 'json_reserve' THEN o.proname = 'enqueue_json' AND o.proargtypes[0] = 'text'::regtype
-            WHEN 'json_unmasked' THEN o.proname = 'enqueue_json' AND o.proargtypes[0] = 'text'::regtype
+            WHEN n.proname IN ('reserve_keys', 'signal') THEN
+                o.proname = 'enqueue' AND o.proargtypes[1] = 'text'::regtype AND o.proargnames[1] = 'handler'
+            WHEN starts_with(n.proname, 'json_') AND o.proname = 'enqueue_json' THEN o.proargtypes[0] = 'text'::regtype
             ELSE o.proname = 'exchange' AND o.proargnames[:4] = '{epoch, name, generation, stamp}'
         END
         WHERE n.pronamespace = 'meshwork'::regnamespace AND n.oid <> ALL (kept)

@@ -122,10 +122,10 @@ BEGIN
         meshwork.json_unmasked(json_build_array(u.item -> 'id', u.item -> 'handler', u.item -> 'tenant', u.item -> 'unique')::text, mask) job;
 END $$;
 
--- Enqueues a job, or an array of jobs, in the caller's transaction. Returns one row for each: its id, or the id of the
--- job that has its unique key.
-CREATE OR REPLACE FUNCTION meshwork.enqueue_json(jobs text) RETURNS SETOF uuid
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET standard_conforming_strings = on AS $$
+-- Checks the names and types of an item's fields. Returns its arguments as they were written, and its other fields in `job`.
+-- This function and the next three run with the settings of `enqueue_json`.
+CREATE OR REPLACE FUNCTION meshwork.json_fields(place text, item json, mask text, OUT job jsonb, OUT arguments text)
+LANGUAGE plpgsql STABLE AS $$
 DECLARE
     types constant jsonb := '{
         "handler": "string", "arguments": "any", "id": "string", "key": "string", "tenant": "string",
@@ -135,18 +135,128 @@ DECLARE
         "serial": "string", "limit": "string", "after": "array", "traceparent": "string", "tracestate": "string",
         "debounce": "string", "debounce_for": "string", "debounce_max": "string", "metadata": "object"
     }';
+    field record;
+    seen text[] := '{}';
+    value text;
+    problem text;
+BEGIN
+    IF json_typeof(item) <> 'object' THEN
+        RAISE invalid_parameter_value USING
+            MESSAGE = format('%sinvalid type: %s, expected an object', place, json_typeof(item));
+    END IF;
+    job := '{}';
+    arguments := 'null';
+    FOR field IN SELECT e.key, e.value, json_typeof(e.value) AS type FROM json_each(item) e LOOP
+        value := CASE WHEN mask IS NULL THEN field.value::text ELSE replace(field.value::text, mask, '\u') END;
+        problem := CASE
+            WHEN NOT types ? field.key THEN format(
+                'unknown field `%s`, expected one of %s', left(field.key, 40),
+                (SELECT string_agg(name, ', ' ORDER BY name) FROM jsonb_object_keys(types) name)
+            )
+            WHEN field.key = ANY (seen) THEN format('duplicate field `%s`', field.key)
+            WHEN field.key = 'arguments' OR field.type = 'null' THEN NULL
+            WHEN field.type <> types ->> field.key THEN
+                format('%s: invalid type: %s, expected %s', field.key, field.type, types ->> field.key)
+            WHEN field.type = 'number' AND value !~ '^(0|-?[1-9][0-9]{0,17})$' THEN
+                format('%s: expected an integer, not %s', field.key, left(value, 40))
+            WHEN field.key = 'after' AND value ~ '\{[^}]*,' THEN 'after: expected a job''s id, or {"end_of": ID}'
+        END;
+        IF problem IS NOT NULL THEN
+            RAISE invalid_parameter_value USING MESSAGE = place || problem;
+        END IF;
+        seen := seen || field.key;
+        IF field.key = 'arguments' THEN
+            arguments := value;
+        ELSIF field.type <> 'null' THEN
+            job := job || jsonb_build_object(
+                field.key, CASE WHEN mask IS NULL THEN value::jsonb ELSE meshwork.json_unmasked(field.value::text, mask) END
+            );
+        END IF;
+    END LOOP;
+END $$;
+
+-- Returns what is wrong with a job's options, or null. `prerequisites` counts those of the batch so far.
+CREATE OR REPLACE FUNCTION meshwork.json_problem(job jsonb, prerequisites integer) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN CASE
+        WHEN NOT job ? 'handler' THEN 'no handler: set `handler`'
+        WHEN (job ->> 'priority')::bigint NOT BETWEEN -32768 AND 32767 THEN
+            format('priority is %s, must be between -32768 and 32767', job -> 'priority')
+        WHEN (job ->> 'max_attempts')::bigint NOT BETWEEN 1 AND 4294967295 THEN
+            format('max_attempts is %s, must be between 1 and 4294967295', job -> 'max_attempts')
+        WHEN job ?& '{delay,at}' THEN 'delay and at cannot be used together'
+        WHEN job ?& '{expires_in,expires_at}' THEN 'expires_in and expires_at cannot be used together'
+        WHEN (job ? 'backoff') <> (job ? 'backoff_max') THEN 'give both backoff and backoff_max, or neither'
+        WHEN prerequisites > {PREREQUISITES_MAX} THEN
+            'the jobs have more than {PREREQUISITES_MAX} prerequisites in total; use fewer prerequisites or smaller batches'
+    END;
+END $$;
+
+-- Reads the field `after`. A job that waits for one of the earlier `duplicates` waits for the holder of its key.
+CREATE OR REPLACE FUNCTION meshwork.json_prerequisites(
+    place text, list jsonb, duplicates uuid[], holders uuid[], OUT awaited uuid[], OUT must_succeed boolean[]
+) LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    SELECT coalesce(array_agg(coalesce(d.holder, a.other) ORDER BY a.position), '{}'),
+        array_agg(a.is_id ORDER BY a.position)
+    INTO awaited, must_succeed
+    FROM (
+        SELECT e.position, jsonb_typeof(e.it) = 'string' AS is_id, meshwork.json_id(place, 'after', coalesce(
+            CASE WHEN jsonb_typeof(e.it) = 'string' THEN e.it #>> '{}' END,
+            CASE WHEN jsonb_typeof(e.it -> 'end_of') = 'string' THEN e.it ->> 'end_of' END, 'the value ' || e.it::text
+        )) AS other
+        FROM jsonb_array_elements(list) WITH ORDINALITY e(it, position) OFFSET 0
+    ) a
+    LEFT JOIN (
+        SELECT DISTINCT ON (u.other) u.other, u.holder
+        FROM unnest(duplicates, holders) WITH ORDINALITY u(other, holder, position)
+        ORDER BY u.other, u.position DESC
+    ) d ON d.other = a.other;
+END $$;
+
+-- Passes a checked job to `enqueue`.
+CREATE OR REPLACE FUNCTION meshwork.json_insert(place text, id uuid, job jsonb, arguments text, awaited uuid[], must_succeed boolean[])
+RETURNS uuid LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN meshwork.enqueue(
+        job ->> 'handler', arguments, id => id, key => job ->> 'key',
+        tenant => coalesce(job ->> 'tenant', 'default'),
+        queue => job ->> 'queue',
+        priority => coalesce((job ->> 'priority')::integer, 0),
+        run_at => meshwork.json_time(place, 'at', job ->> 'at'),
+        delay => meshwork.json_interval(meshwork.json_duration(place, 'delay', job ->> 'delay')),
+        expires_at => meshwork.json_time(place, 'expires_at', job ->> 'expires_at'),
+        expires_in => meshwork.json_interval(meshwork.json_duration(place, 'expires_in', job ->> 'expires_in')),
+        max_attempts => CASE WHEN job -> 'at_most_once' = 'true' THEN 1
+            ELSE (job ->> 'max_attempts')::bigint END,
+        timeout_ms => meshwork.json_duration(place, 'timeout', job ->> 'timeout'),
+        backoff_ms => meshwork.json_duration(place, 'backoff', job ->> 'backoff'),
+        backoff_max_ms => meshwork.json_duration(place, 'backoff_max', job ->> 'backoff_max'),
+        at_most_once => coalesce(job -> 'at_most_once' = 'true', false),
+        pinned => coalesce(job -> 'pinned' = 'true', false),
+        unique_key => job ->> 'unique', serial_key => job ->> 'serial', limit_key => job ->> 'limit',
+        debounce_key => job ->> 'debounce',
+        debounce_for => meshwork.json_interval(meshwork.json_duration(place, 'debounce_for', job ->> 'debounce_for')),
+        debounce_max => meshwork.json_interval(meshwork.json_duration(place, 'debounce_max', job ->> 'debounce_max')),
+        after_end => awaited, must_succeed => must_succeed,
+        traceparent => job ->> 'traceparent', tracestate => job ->> 'tracestate', metadata => job -> 'metadata'
+    );
+END $$;
+
+-- Enqueues a job, or an array of jobs, in the caller's transaction. Returns one row for each: its id, or the id of the
+-- job that has its unique key.
+CREATE OR REPLACE FUNCTION meshwork.enqueue_json(jobs text) RETURNS SETOF uuid
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET standard_conforming_strings = on AS $$
+DECLARE
     document json := jobs;
     mask text;
     items json[];
     item json;
     nth integer := 0;
     place text := '';
-    field record;
+    parsed record;
     job jsonb;
-    seen text[];
-    value text;
     problem text;
-    arguments text;
     awaited uuid[];
     must_succeed boolean[];
     prerequisites integer := 0;
@@ -182,100 +292,20 @@ BEGIN
             place := format('item %s: ', nth);
             nth := nth + 1;
         END IF;
-        IF json_typeof(item) <> 'object' THEN
-            RAISE invalid_parameter_value USING
-                MESSAGE = format('%sinvalid type: %s, expected an object', place, json_typeof(item));
-        END IF;
-        job := '{}';
-        seen := '{}';
-        arguments := 'null';
-        FOR field IN SELECT e.key, e.value, json_typeof(e.value) AS type FROM json_each(item) e LOOP
-            value := CASE WHEN mask IS NULL THEN field.value::text ELSE replace(field.value::text, mask, '\u') END;
-            problem := CASE
-                WHEN NOT types ? field.key THEN format(
-                    'unknown field `%s`, expected one of %s', left(field.key, 40),
-                    (SELECT string_agg(name, ', ' ORDER BY name) FROM jsonb_object_keys(types) name)
-                )
-                WHEN field.key = ANY (seen) THEN format('duplicate field `%s`', field.key)
-                WHEN field.key = 'arguments' OR field.type = 'null' THEN NULL
-                WHEN field.type <> types ->> field.key THEN
-                    format('%s: invalid type: %s, expected %s', field.key, field.type, types ->> field.key)
-                WHEN field.type = 'number' AND value !~ '^(0|-?[1-9][0-9]{0,17})$' THEN
-                    format('%s: expected an integer, not %s', field.key, left(value, 40))
-                WHEN field.key = 'after' AND value ~ '\{[^}]*,' THEN 'after: expected a job''s id, or {"end_of": ID}'
-            END;
-            IF problem IS NOT NULL THEN
-                RAISE invalid_parameter_value USING MESSAGE = place || problem;
-            END IF;
-            seen := seen || field.key;
-            IF field.key = 'arguments' THEN
-                arguments := value;
-            ELSIF field.type <> 'null' THEN
-                job := job || jsonb_build_object(
-                    field.key, CASE WHEN mask IS NULL THEN value::jsonb ELSE meshwork.json_unmasked(field.value::text, mask) END
-                );
-            END IF;
-        END LOOP;
+        parsed := meshwork.json_fields(place, item, mask);
+        job := parsed.job;
         prerequisites := prerequisites + coalesce(jsonb_array_length(job -> 'after'), 0);
-        problem := CASE
-            WHEN NOT job ? 'handler' THEN 'no handler: set `handler`'
-            WHEN (job ->> 'priority')::bigint NOT BETWEEN -32768 AND 32767 THEN
-                format('priority is %s, must be between -32768 and 32767', job -> 'priority')
-            WHEN (job ->> 'max_attempts')::bigint NOT BETWEEN 1 AND 4294967295 THEN
-                format('max_attempts is %s, must be between 1 and 4294967295', job -> 'max_attempts')
-            WHEN job ?& '{delay,at}' THEN 'delay and at cannot be used together'
-            WHEN job ?& '{expires_in,expires_at}' THEN 'expires_in and expires_at cannot be used together'
-            WHEN (job ? 'backoff') <> (job ? 'backoff_max') THEN 'give both backoff and backoff_max, or neither'
-            WHEN prerequisites > {PREREQUISITES_MAX} THEN
-                'the jobs have more than {PREREQUISITES_MAX} prerequisites in total; use fewer prerequisites or smaller batches'
-        END;
+        problem := meshwork.json_problem(job, prerequisites);
         IF problem IS NOT NULL THEN
             RAISE invalid_parameter_value USING MESSAGE = place || problem;
         END IF;
         awaited := '{}';
         must_succeed := NULL;
         IF job ? 'after' THEN
-            -- A job that waits for a duplicate earlier in the array waits for the holder of its key.
-            SELECT coalesce(array_agg(coalesce(d.holder, a.other) ORDER BY a.position), '{}'),
-                array_agg(a.is_id ORDER BY a.position)
-            INTO awaited, must_succeed
-            FROM (
-                SELECT e.position, jsonb_typeof(e.it) = 'string' AS is_id, meshwork.json_id(place, 'after', coalesce(
-                    CASE WHEN jsonb_typeof(e.it) = 'string' THEN e.it #>> '{}' END,
-                    CASE WHEN jsonb_typeof(e.it -> 'end_of') = 'string' THEN e.it ->> 'end_of' END, 'the value ' || e.it::text
-                )) AS other
-                FROM jsonb_array_elements(job -> 'after') WITH ORDINALITY e(it, position) OFFSET 0
-            ) a
-            LEFT JOIN (
-                SELECT DISTINCT ON (u.other) u.other, u.holder
-                FROM unnest(duplicates, holders) WITH ORDINALITY u(other, holder, position)
-                ORDER BY u.other, u.position DESC
-            ) d ON d.other = a.other;
+            SELECT * INTO awaited, must_succeed FROM meshwork.json_prerequisites(place, job -> 'after', duplicates, holders);
         END IF;
         id := meshwork.json_id(place, 'id', job ->> 'id');
-        stored := meshwork.enqueue(
-            job ->> 'handler', arguments, id => coalesce(reserved[nth - 1], id), key => job ->> 'key',
-            tenant => coalesce(job ->> 'tenant', 'default'),
-            queue => job ->> 'queue',
-            priority => coalesce((job ->> 'priority')::integer, 0),
-            run_at => meshwork.json_time(place, 'at', job ->> 'at'),
-            delay => meshwork.json_interval(meshwork.json_duration(place, 'delay', job ->> 'delay')),
-            expires_at => meshwork.json_time(place, 'expires_at', job ->> 'expires_at'),
-            expires_in => meshwork.json_interval(meshwork.json_duration(place, 'expires_in', job ->> 'expires_in')),
-            max_attempts => CASE WHEN job -> 'at_most_once' = 'true' THEN 1
-                ELSE (job ->> 'max_attempts')::bigint END,
-            timeout_ms => meshwork.json_duration(place, 'timeout', job ->> 'timeout'),
-            backoff_ms => meshwork.json_duration(place, 'backoff', job ->> 'backoff'),
-            backoff_max_ms => meshwork.json_duration(place, 'backoff_max', job ->> 'backoff_max'),
-            at_most_once => coalesce(job -> 'at_most_once' = 'true', false),
-            pinned => coalesce(job -> 'pinned' = 'true', false),
-            unique_key => job ->> 'unique', serial_key => job ->> 'serial', limit_key => job ->> 'limit',
-            debounce_key => job ->> 'debounce',
-            debounce_for => meshwork.json_interval(meshwork.json_duration(place, 'debounce_for', job ->> 'debounce_for')),
-            debounce_max => meshwork.json_interval(meshwork.json_duration(place, 'debounce_max', job ->> 'debounce_max')),
-            after_end => awaited, must_succeed => must_succeed,
-            traceparent => job ->> 'traceparent', tracestate => job ->> 'tracestate', metadata => job -> 'metadata'
-        );
+        stored := meshwork.json_insert(place, coalesce(reserved[nth - 1], id), job, parsed.arguments, awaited, must_succeed);
         IF stored <> id THEN
             duplicates := duplicates || id;
             holders := holders || stored;
