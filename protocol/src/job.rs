@@ -64,7 +64,7 @@ pub struct JobSpec {
 
 impl JobSpec {
     /// Returns `true` if the job is addressed like a message to a durable actor.
-    pub fn is_message(&self) -> bool {
+    pub(crate) fn is_message(&self) -> bool {
         self.pinned && self.key.is_some() && self.key == self.terms.serial
     }
 
