@@ -77,6 +77,30 @@ async fn requests_read_only_their_own_rows_whenever_their_plans_were_cached() {
     }
 }
 
+/// After a burst, the two indexes of queued jobs have many pages and few entries. Their estimated costs are then
+/// arbitrary, and stay so while the next backlog arrives.
+#[actix::test]
+async fn claims_read_no_backlog_whichever_index_seems_cheaper() {
+    for cheaper in ["due", "due_of"] {
+        let t = Subject::postgres().await;
+        let statistics = format!(
+            "ALTER TABLE meshwork.job_states SET (autovacuum_enabled = false); {OTHERS}; ANALYZE;
+            UPDATE pg_class SET reltuples = CASE relname WHEN '{cheaper}' THEN 0 ELSE 2 END
+            WHERE relname IN ('due', 'due_of')"
+        );
+        SERVER.ask(&t.database(), &statistics);
+        let [a, _] = register(&t.store, ["a", "b"]).await;
+        let jobs = (0..8).map(|n| unclaimed(spec(n), if n < 4 { "a" } else { "b" }));
+        insert(&t.store, &a, jobs.collect()).await;
+        for _ in 0..8 {
+            assert_eq!(claim_due(&t.store, &a, 1).await.len(), 1);
+        }
+        let read = "SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes WHERE relname = 'job_states'";
+        let read = counted(&t, read).await;
+        assert!(read < 1_000, "{cheaper}: read {read} entries, beside 10,000 queued jobs");
+    }
+}
+
 /// Sends every kind of request, about jobs with numbers from `first` on. Leaves no job open.
 async fn do_everything(t: &Subject, first: u64) {
     let store = &t.store;

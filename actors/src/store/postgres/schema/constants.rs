@@ -72,6 +72,9 @@ fn value(name: &str) -> Option<&'static dyn Display> {
             &"SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off \
               SET plan_cache_mode = force_generic_plan"
         }
+        // For functions that read queued jobs. If few were queued at the last ANALYZE, the planner would as soon read
+        // and sort all of the wrong one of their two indexes.
+        "INDEX_ORDER" => &"SET enable_sort = off",
         // Makes every join one lookup per row.
         "LOOKUP_JOINS" => {
             &"SET enable_hashjoin = off SET enable_mergejoin = off SET enable_material = off"

@@ -10,7 +10,7 @@ $$;
 
 -- Describes the reserved jobs among the oldest `most` of a range, as 'NODE PRIORITY MILLISECONDS TENANT'.
 CREATE OR REPLACE FUNCTION meshwork.reserved(me meshwork.caller, r meshwork.range, level smallint, most integer)
-RETURNS text[] LANGUAGE plpgsql AS $$
+RETURNS text[] LANGUAGE plpgsql {INDEX_ORDER} AS $$
 BEGIN
     RETURN ARRAY(
         SELECT concat_ws(
@@ -28,13 +28,13 @@ END $$;
 
 -- Names the other nodes for which SQL has enqueued jobs of a range after `fresh_ms`, as 'NODE PRIORITY'.
 CREATE OR REPLACE FUNCTION meshwork.fresh(me meshwork.caller, r meshwork.range, level smallint, fresh_ms bigint)
-RETURNS text[] LANGUAGE plpgsql AS $$
+RETURNS text[] LANGUAGE plpgsql {INDEX_ORDER} AS $$
 BEGIN
     RETURN ARRAY(
         SELECT (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.affinity) || ' ' || level FROM meshwork.job_states s
         WHERE s.state = {QUEUED} AND s.handler + 0 = r.lane AND s.priority = level AND s.tenant = r.tenant
             AND s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN ({ANY_NODE}, me.node) AND NOT s.has_key
-        LIMIT {LOOK_PAST}
+        ORDER BY s.due_ms, s.seq LIMIT {LOOK_PAST}
     );
 END $$;
 
@@ -55,7 +55,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.keyed_jobs(
     name text, nodes text[], levels smallint[], tenants text[], ages_ms bigint[], most integer
 ) RETURNS TABLE (nth bigint, id uuid, handler text, key text, queue text) LANGUAGE sql
-SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off {INDEX_ORDER} AS $$
     SELECT u.nth, o.id, j.handler, j.key, j.queue
     FROM unnest(nodes, levels, tenants, ages_ms) WITH ORDINALITY u(node, level, tenant, age_ms, nth)
     CROSS JOIN LATERAL (SELECT n.seq FROM meshwork.nodes n WHERE n.id = u.node OFFSET 0) n

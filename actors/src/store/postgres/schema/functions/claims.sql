@@ -48,7 +48,7 @@ CREATE TYPE meshwork.candidate AS (
 CREATE OR REPLACE FUNCTION meshwork.lock_oldest(
     me meshwork.caller, r meshwork.range, level smallint, own_from bigint[], most integer, fresh_ms bigint,
     reserved_ms bigint, skips_suspects boolean
-) RETURNS meshwork.candidate[] LANGUAGE plpgsql AS $$
+) RETURNS meshwork.candidate[] LANGUAGE plpgsql {INDEX_ORDER} AS $$
 DECLARE
     own meshwork.candidate[] := '{}';
 BEGIN

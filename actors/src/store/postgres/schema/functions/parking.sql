@@ -87,7 +87,7 @@ END $$;
 -- Parks the locked jobs `rejected`, and those behind them in their ranges whose keys have no room either. The more the
 -- claim has parked, the further it looks. The jobs in `admitted` are about to be claimed.
 CREATE OR REPLACE FUNCTION meshwork.park(me meshwork.caller, INOUT gating meshwork.gating, rejected uuid[], admitted uuid[])
-LANGUAGE plpgsql AS $$
+LANGUAGE plpgsql {INDEX_ORDER} AS $$
 BEGIN
     WITH firsts AS MATERIALIZED (
         SELECT f.*, least(64 + 4 * gating.moved, 1024) / count(*) OVER () AS look FROM (

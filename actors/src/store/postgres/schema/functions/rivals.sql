@@ -11,7 +11,7 @@ CREATE TYPE meshwork.rival AS (gate integer, place bigint[], lane text);
 CREATE OR REPLACE FUNCTION meshwork.queued_lanes() RETURNS TABLE (lane integer) LANGUAGE sql STABLE AS $$
     WITH RECURSIVE lanes(lane) AS (
         SELECT 0
-        UNION ALL SELECT (SELECT min(s.handler + 0) FROM meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 > l.lane)
+        UNION ALL SELECT (SELECT s.handler + 0 FROM meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 > l.lane ORDER BY 1 LIMIT 1)
         FROM lanes l WHERE l.lane IS NOT NULL
     )
     SELECT lane FROM lanes WHERE lane > 0
@@ -44,7 +44,7 @@ $$;
 
 -- Returns the rivals at those of `gates` that have little room. The shared lanes, whose jobs are of many queues, have none.
 CREATE OR REPLACE FUNCTION meshwork.find_rivals(gating meshwork.gating, gates meshwork.gate[], rooms integer[])
-RETURNS meshwork.rival[] LANGUAGE plpgsql AS $$
+RETURNS meshwork.rival[] LANGUAGE plpgsql {INDEX_ORDER} AS $$
 BEGIN
     RETURN ARRAY(
         SELECT ROW(n.gate, ARRAY[-w.priority::bigint, w.due_ms, w.seq], format('> %s %s %s %s', w.priority, w.seq, h.name, h.queue))::meshwork.rival

@@ -92,10 +92,9 @@ BEGIN
     )) IS NOT TRUE;
 END $$;
 
--- Finds the next priority beyond `beyond` that may have jobs. If no job was queued at the last ANALYZE, the planner
--- would as soon read and sort all of the other index of queued jobs, so this function and the next forbid sorting.
+-- Finds the next priority beyond `beyond` that may have jobs.
 CREATE OR REPLACE FUNCTION meshwork.next_level(search meshwork.search, beyond integer, is_descending boolean)
-RETURNS meshwork.due_level LANGUAGE plpgsql SET enable_sort = off AS $$
+RETURNS meshwork.due_level LANGUAGE plpgsql {INDEX_ORDER} AS $$
 DECLARE
     sign integer := CASE WHEN is_descending THEN 1 ELSE -1 END;
     known integer[];
@@ -133,7 +132,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.first_queued(
     me meshwork.caller, lane integer, level smallint, low text, high text, floor jsonb,
     OUT tenant text, OUT due_ms bigint, OUT seq bigint
-) LANGUAGE plpgsql SET enable_sort = off AS $$
+) LANGUAGE plpgsql {INDEX_ORDER} AS $$
 DECLARE
     from_ms bigint := coalesce((floor ->> 0)::bigint, 0);
     from_seq bigint := coalesce((floor ->> 1)::bigint, 0);
