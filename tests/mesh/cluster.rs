@@ -41,8 +41,23 @@ fn node(id: &str, store: &Store) -> MeshBuilder {
         .store(store.clone())
         .slots(2)
         .protocol_period(Duration::from_millis(100))
-        .lease_term(Duration::from_secs(2))
         .job(nap)
+}
+
+/// Runs until the test sends `true`.
+#[derive(Serialize, Deserialize)]
+struct Held;
+
+impl Job for Held {
+    const NAME: &'static str = "held";
+    type Output = ();
+}
+
+fn holding(builder: MeshBuilder, gate: &watch::Sender<bool>) -> MeshBuilder {
+    builder.data(gate.clone()).job(async |_: Held, gate: Data<watch::Sender<bool>>| {
+        gate.subscribe().wait_for(|is_open| *is_open).await?;
+        Ok(())
+    })
 }
 
 /// A store in memory that the nodes of one test share.
@@ -411,15 +426,24 @@ async fn what_has_not_started_is_given_back_at_a_drain() {
 #[actix::test]
 async fn a_node_whose_lease_was_taken_registers_again_and_every_job_is_done() {
     let handle = memory_store();
-    let mesh = node("stalled", &Store::shared(handle.clone())).start().await.unwrap();
+    let gate = watch::Sender::new(false);
+    let mesh =
+        holding(node("stalled", &Store::shared(handle.clone())), &gate).start().await.unwrap();
     let before = mesh.generation();
     let mut events = mesh.job_events(1_024);
-    let tickets = mesh.enqueue_all(naps(40, 100)).await.unwrap();
+    let tickets = mesh.enqueue_all((0..40).map(|_| Enqueue::new(&Held))).await.unwrap();
     while !matches!(events.next().await.unwrap(), Delivery::Event(JobEvent::Started { .. })) {}
     // What another node does when it saw the lease stand still for a term.
-    let lease = handle.call(Leases).await.unwrap().remove(0);
-    let reap = Reap { owner: lease.owner, renewals: lease.renewals, ended: false };
-    let reaped = handle.call(reap).await.unwrap().expect("it is reaped");
+    let reap = async || {
+        let lease = handle.call(Leases).await.unwrap().remove(0);
+        let reap = Reap { owner: lease.owner, renewals: lease.renewals, ended: false };
+        handle.call(reap).await.unwrap()
+    };
+    let reaped = match reap().await {
+        Some(reaped) => reaped,
+        None => reap().await.expect("only one renewal can fall between the requests"),
+    };
+    gate.send_replace(true);
     assert!(!reaped.buffered.is_empty() && !reaped.interrupted.is_empty(), "{reaped:?}");
     for ticket in tickets {
         let outcome = mesh.outcome(&ticket).await.unwrap();
@@ -542,22 +566,25 @@ async fn a_job_that_reaches_a_node_without_its_handler_costs_no_attempt() {
 #[actix::test]
 async fn a_node_outlives_its_handle_and_a_shutdown_its_caller() {
     let store = shared_store();
-    let first = node("first", &store).start().await.unwrap();
+    let gate = watch::Sender::new(false);
+    let first = holding(node("first", &store), &gate).start().await.unwrap();
     let guest = node("guest", &store).seed(first.gossip_addr().to_string()).start().await.unwrap();
     all_see(&first, 2).await;
     let mut events = first.events();
     drop(guest);
-    // Many periods pass, and nobody misses it.
-    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    let received = || first.metrics().datagrams_received;
+    let before = received();
+    eventually("the guest keeps gossiping", async || received() >= before + 20).await;
     assert_eq!(first.members().present().count(), 2);
 
     let mut jobs = first.job_events(64);
-    let tickets = first.enqueue_all(naps(4, 2_000)).await.unwrap();
+    let tickets = first.enqueue_all((0..4).map(|_| Enqueue::new(&Held))).await.unwrap();
     // A handler runs: a shutdown begins none.
     while !matches!(jobs.next().await.unwrap(), Delivery::Event(JobEvent::Started { .. })) {}
     let impatient =
         tokio::time::timeout(Duration::from_millis(50), first.shutdown(Duration::from_secs(10)));
-    assert!(impatient.await.is_err(), "the naps take longer");
+    assert!(impatient.await.is_err(), "the handlers are held");
+    gate.send_replace(true);
     let report = first.shutdown(Duration::from_secs(20)).await;
     assert!(report.finished && report.retired, "the earliest deadline counts: {report:?}");
     while events.next().await.is_some() {}
@@ -593,7 +620,9 @@ async fn of_two_nodes_started_at_once_with_one_id_one_lives() {
 #[actix::test]
 async fn a_node_whose_name_a_newer_generation_has_taken_stops_and_takes_it_not_back() {
     let handle = memory_store();
-    let mesh = node("frozen", &Store::shared(handle.clone())).start().await.unwrap();
+    // The node learns of its replacement at its next renewal.
+    let mesh = node("frozen", &Store::shared(handle.clone())).lease_term(Duration::from_secs(2));
+    let mesh = mesh.start().await.unwrap();
     // It was frozen, and somebody started a replacement.
     let at_least = meshwork::Generation(1);
     let (node, gossip, over) = (mesh.id().clone(), None, None);

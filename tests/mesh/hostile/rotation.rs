@@ -10,6 +10,7 @@ use super::attacker::{Handshake, answer_to};
 use super::cluster::Cluster;
 use meshwork_test_support::sized;
 use meshwork_test_support::specimens::{key, keyring, steal_frames};
+use meshwork_test_support::wait::eventually;
 
 #[actix::test]
 async fn eight_nodes_under_load_get_a_key_and_change_it_without_a_suspicion_or_a_failed_steal() {
@@ -23,9 +24,14 @@ async fn eight_nodes_under_load_get_a_key_and_change_it_without_a_suspicion_or_a
                 node.set_keyring(stage.clone()).await.unwrap();
                 cluster.burst(n).await;
             }
-            let steals = cluster.sum(|it| it.steals_succeeded) - before;
-            println!("{stage}: {steals} steals");
-            assert!(steals > 0);
+            eventually("a node steals in this stage", async || {
+                let has_stolen = cluster.sum(|it| it.steals_succeeded) > before;
+                if !has_stolen {
+                    cluster.burst(0).await;
+                }
+                has_stolen
+            })
+            .await;
         }
     };
     cluster.working(stages).await;

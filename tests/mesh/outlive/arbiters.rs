@@ -7,6 +7,7 @@ use std::time::Duration;
 use actix::Arbiter;
 use meshwork::prelude::*;
 use meshwork::{Placement, StopReason};
+use meshwork_test_support::folder_in_memory;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Barrier;
 
@@ -56,7 +57,7 @@ async fn ends_and_its_jobs_go_on(
     placement: Placement,
     strike: impl FnOnce(),
 ) -> StopReason {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let one = of("one", folder.path()).placement(placement).start().await.unwrap();
     let two = join(of("two", folder.path()), &one).await;
     let tickets = enqueue_in_order(&one, jobs).await;
@@ -111,7 +112,7 @@ async fn each_arbiter_that_stops_ends_its_node_by_name() {
 
 #[actix::test]
 async fn a_handler_that_blocks_its_arbiter_for_too_long_ends_its_node() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let one = of("one", folder.path()).stall_limit(Duration::from_secs(2));
     let one = one.start().await.unwrap();
     let two = join(of("two", folder.path()), &one).await;
@@ -140,7 +141,7 @@ async fn a_job_that_ends_its_node_wherever_it_runs_is_dead_after_three_of_them()
         std::future::pending().await
     }
 
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let front = node("front", folder.path()).slots(0).job_elsewhere::<Poison>();
     let front = front.start().await.unwrap();
     let ticket = front.enqueue(Enqueue::new(&Poison).max_attempts(50)).await.unwrap();
@@ -186,7 +187,7 @@ async fn those_beside_a_job_that_ends_its_nodes_are_begun_again_once_and_not_cha
         Ok(cx.attempt())
     }
 
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let front = node("front", folder.path()).slots(0).job_elsewhere::<Neighbour>();
     let front = front.start().await.unwrap();
     let job = |is_poison| Enqueue::new(&Neighbour { is_poison }).max_attempts(50);

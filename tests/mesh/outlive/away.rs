@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use meshwork::prelude::*;
+use meshwork_test_support::{folder_in_memory, sized};
 use serde::{Deserialize, Serialize};
 
 use super::common::{node, shut_down, values, within};
@@ -37,7 +38,7 @@ async fn counted(
 async fn nothing_begins_while_the_store_is_away_and_no_attempt_is_counted_for_it() {
     const SLOTS: usize = 4;
     const JOBS: u32 = 60;
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let begun = Arc::new(AtomicU32::default());
     let mesh = node("one", folder.path())
         .slots(SLOTS)
@@ -67,7 +68,7 @@ async fn nothing_begins_while_the_store_is_away_and_no_attempt_is_counted_for_it
     })
     .await;
     let at_loss = begun.load(Ordering::Relaxed);
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    tokio::time::sleep(Duration::from_millis(sized(500, 3_000))).await;
     assert_eq!(begun.load(Ordering::Relaxed), at_loss, "no handler begins without a lease");
     other.execute_batch("COMMIT").unwrap();
 
@@ -93,7 +94,7 @@ async fn while_the_store_stands_still_a_bounded_number_waits_for_it_and_the_othe
     const CALLERS: usize = 100;
     // 64 MiB of arguments.
     const WAITING: usize = 64;
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     // No request gives up while the store stands still.
     let mesh = node("one", folder.path())
         .lease_term(Duration::from_secs(90))

@@ -6,11 +6,12 @@ use meshwork::MeshBuilder;
 use meshwork::prelude::*;
 #[cfg(target_os = "linux")]
 use meshwork_protocol::limits::RESPONSE_TIMEOUT;
+use meshwork_test_support::folder_in_memory;
 
 use super::common::{node, shut_down, within};
 
 fn folders() -> [tempfile::TempDir; 2] {
-    [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()]
+    [folder_in_memory(), folder_in_memory()]
 }
 
 fn of(id: &str, folder: &Path) -> MeshBuilder {
@@ -76,13 +77,14 @@ async fn an_old_address_that_is_silent_delays_no_start() {
     use super::child::{ChildNode, play_child};
 
     play_child();
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let child = ChildNode::start(folder.path(), 1, 0);
     child.kill();
     let database = rusqlite::Connection::open(folder.path().join("jobs.db")).unwrap();
-    let address: String =
-        database.query_row("SELECT gossip FROM nodes", [], |row| row.get(0)).unwrap();
-    let silent = TcpListener::bind(&address).unwrap();
+    // Another test may have taken the child's own port by now.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    assert_eq!(database.execute("UPDATE nodes SET gossip = ?", [address]).unwrap(), 1);
     silent.set_nonblocking(true).unwrap();
     let mesh = of("child", folder.path()).start().await.unwrap();
     assert!(silent.accept().is_err(), "it connected to a process that it knows to be dead");
@@ -93,8 +95,8 @@ async fn an_old_address_that_is_silent_delays_no_start() {
 #[cfg(target_os = "linux")]
 #[actix::test]
 async fn two_that_come_back_on_each_others_address_do_not_wait_for_each_other() {
+    use meshwork_test_support::ports;
     use meshwork_test_support::wait::{eventually, within_ticks};
-    use meshwork_test_support::{folder_in_memory, ports};
 
     let folder = folder_in_memory();
     let [of_x, of_y] = [(); 2].map(|()| ports::reserved().to_string());
@@ -126,7 +128,7 @@ async fn two_that_come_back_on_each_others_address_do_not_wait_for_each_other() 
 async fn a_start_that_is_given_up_leaves_no_node_behind() {
     use std::time::Duration;
 
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     // Accepts, and says nothing.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let seed = silent.local_addr().unwrap().to_string();
@@ -145,7 +147,7 @@ async fn a_start_that_is_given_up_leaves_no_node_behind() {
 async fn nodes_of_different_lease_terms_do_not_take_each_other_for_dead() {
     use std::time::Duration;
 
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let one = of("one", folder.path()).start().await.unwrap();
     let short = of("two", folder.path()).lease_term(Duration::from_secs(1));
     let error = refused(short.seed(one.gossip_addr().to_string())).await;

@@ -45,7 +45,10 @@ fn program_with_a_server(arguments: &[&str]) {
         if way == "serve" {
             let server = server.disable_signals().run();
             let handle = server.handle();
-            let stop = move || handle.stop(true);
+            let stop = move || {
+                println!("stopping");
+                handle.stop(true)
+            };
             let served = join(mesh.serve(server, stop, deadline), say_ready()).await.0;
             let (served, report) = served.unwrap();
             println!("{served:?} {} {}", report.finished, report.retired);
@@ -105,10 +108,12 @@ fn a_signal_ends_the_server_and_then_the_node_with_its_handlers() {
 fn a_second_signal_ends_it_at_once() {
     role::play("server", program_with_a_server);
     let folder = tempfile::tempdir().unwrap();
-    let started = start(folder.path(), "serve", 600_000);
+    let mut started = start(folder.path(), "serve", 600_000);
     signal(&started.0, Signal::INT);
-    // Two that wait are one to the process: the second comes when the first has been taken.
-    std::thread::sleep(Duration::from_millis(300));
+    // Two pending signals would count as one.
+    while !started.2.contains("stopping\n") {
+        assert_ne!(started.1.read_line(&mut started.2).unwrap(), 0, "the process has exited");
+    }
     signal(&started.0, Signal::TERM);
     let said = rest(started);
     assert!(said.contains("Some(Ok(())) false true"), "{said}");

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use meshwork::prelude::*;
 use meshwork::{JobState, MeshBuilder};
 use meshwork_test_support::wait::eventually;
+use meshwork_test_support::{folder_in_memory, sized};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -82,7 +83,7 @@ async fn attempts(mesh: &Mesh, tickets: &[Ticket<Gated>]) -> (Vec<u32>, Vec<u32>
 
 #[actix::test]
 async fn one_slot_runs_one_job_and_a_drain_starts_none_and_takes_no_attempt() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let first = gate();
     let mesh = with(node("one", folder.path()).slots(1), &first).start().await.unwrap();
     let tickets = mesh.enqueue_all(jobs(5, 0)).await.unwrap();
@@ -107,7 +108,7 @@ async fn one_slot_runs_one_job_and_a_drain_starts_none_and_takes_no_attempt() {
 
 #[actix::test]
 async fn a_drain_takes_back_what_was_started_ahead() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let first = gate();
     let mesh = with(node("one", folder.path()).slots(1), &first).start().await.unwrap();
     // Jobs that take no time are started ahead.
@@ -129,7 +130,7 @@ async fn a_drain_takes_back_what_was_started_ahead() {
 #[actix::test]
 async fn a_kill_costs_an_attempt_of_what_had_begun_and_of_nothing_else() {
     play_child();
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let front = node("front", folder.path()).slots(0).lease_term(TERM).job_elsewhere::<Stuck>();
     let front = front.start().await.unwrap();
     let tickets = front.enqueue_all((0..5).map(|_| Enqueue::new(&Stuck))).await.unwrap();
@@ -146,7 +147,7 @@ async fn a_kill_costs_an_attempt_of_what_had_begun_and_of_nothing_else() {
 #[actix::test]
 async fn a_killed_attempt_that_was_the_only_one_is_told_from_a_failure() {
     play_child();
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let front = node("front", folder.path()).slots(0).lease_term(TERM).job_elsewhere::<Stuck>();
     let front = front.start().await.unwrap();
     let jobs = [Enqueue::new(&Stuck).at_most_once(), Enqueue::new(&Stuck).max_attempts(1)];
@@ -186,7 +187,7 @@ pub(crate) fn stop_between_writes(child: &ChildNode, database: &Path) {
 
 #[actix::test]
 async fn a_job_that_runs_for_many_terms_of_its_lease_is_begun_once() {
-    let (folder, gate) = (tempfile::tempdir().unwrap(), gate());
+    let (folder, gate) = (folder_in_memory(), gate());
     let start = |name| with(node(name, folder.path()), &gate).lease_term(TERM);
     let one = start("one").start().await.unwrap();
     let two = join(start("two"), &one).await;
@@ -198,7 +199,7 @@ async fn a_job_that_runs_for_many_terms_of_its_lease_is_begun_once() {
         let least = "SELECT min(renewals) FROM nodes WHERE generation > 0";
         database.query_row(least, [], |row| row.get(0)).unwrap()
     };
-    let until = renewals() + 12;
+    let until = renewals() + sized(5, 12);
     within(async {
         while renewals() < until {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -216,7 +217,7 @@ async fn a_job_that_runs_for_many_terms_of_its_lease_is_begun_once() {
 #[actix::test]
 async fn a_stopped_process_is_no_crash_and_a_killed_one_is() {
     play_child();
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     // It reaps, and runs nothing.
     let front = node("front", folder.path()).slots(0).lease_term(TERM).job_elsewhere::<Stuck>();
     let front = front.start().await.unwrap();
@@ -259,7 +260,7 @@ async fn a_stopped_process_is_no_crash_and_a_killed_one_is() {
 #[actix::test]
 async fn the_next_free_slot_takes_the_highest_priority_of_any_backlog() {
     for is_local in [true, false] {
-        let (folder, gate) = (tempfile::tempdir().unwrap(), gate());
+        let (folder, gate) = (folder_in_memory(), gate());
         let mesh = with(node("one", folder.path()).slots(2), &gate).start().await.unwrap();
         let front = node("front", folder.path()).slots(0).job_elsewhere::<Gated>();
         let front = join(front, &mesh).await;
@@ -285,7 +286,7 @@ async fn the_next_free_slot_takes_the_highest_priority_of_any_backlog() {
 
 #[actix::test]
 async fn a_short_delay_is_waited_for_and_not_polled_for() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let gate = gate();
     gate.open.add_permits(9);
     let mesh = with(node("one", folder.path()), &gate).start().await.unwrap();

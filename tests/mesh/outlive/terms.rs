@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use meshwork::JobState;
 use meshwork::prelude::*;
+use meshwork_test_support::folder_in_memory;
 use rustix::process::Signal;
 
 use super::child::{ChildNode, Stuck, TERM, play_child, stuck};
@@ -26,7 +27,7 @@ async fn another(folder: &Path) -> Mesh {
 #[actix::test]
 async fn a_kill_lets_no_job_of_a_serial_key_pass_the_one_that_ran() {
     play_child();
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let front = front(folder.path()).await;
     let jobs = (0..4).map(|_| Enqueue::new(&Stuck).serial("k"));
     let tickets = front.enqueue_all(jobs).await.unwrap();
@@ -41,7 +42,7 @@ async fn a_kill_lets_no_job_of_a_serial_key_pass_the_one_that_ran() {
 #[actix::test]
 async fn a_job_that_was_cancelled_on_a_node_that_hears_nothing_is_not_begun_again() {
     play_child();
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let front = front(folder.path()).await;
     let tickets = front.enqueue_all((0..2).map(|_| Enqueue::new(&Stuck))).await.unwrap();
     let child = ChildNode::start(folder.path(), 2, 2);
@@ -58,7 +59,7 @@ async fn a_job_that_was_cancelled_on_a_node_that_hears_nothing_is_not_begun_agai
 #[actix::test]
 async fn a_callback_comes_after_the_jobs_that_go_on_when_their_node_was_killed() {
     play_child();
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let front = front(folder.path()).await;
     let mut batch: Batch = (0..3).map(|_| Enqueue::new(&Stuck)).collect();
     let callback = batch.then(Enqueue::new(&Stuck));
@@ -76,7 +77,7 @@ async fn a_callback_comes_after_the_jobs_that_go_on_when_their_node_was_killed()
 #[actix::test]
 async fn a_unique_key_is_held_through_the_death_of_its_node() {
     play_child();
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_in_memory();
     let front = front(folder.path()).await;
     let job = || Enqueue::new(&Stuck).unique("k");
     let first = front.enqueue(job()).await.unwrap();
