@@ -6,6 +6,7 @@ use std::process::{Child, ChildStdout, Stdio};
 use std::time::Duration;
 
 use actix_web::{App, HttpServer};
+use futures_util::FutureExt;
 use futures_util::future::join;
 
 use meshwork::prelude::*;
@@ -45,10 +46,8 @@ fn program_with_a_server(arguments: &[&str]) {
         if way == "serve" {
             let server = server.disable_signals().run();
             let handle = server.handle();
-            let stop = move || {
-                println!("stopping");
-                handle.stop(true)
-            };
+            let stop = move || handle.stop(true).inspect(|()| println!("stopped"));
+            let server = server.inspect(|_| println!("stopped"));
             let served = join(mesh.serve(server, stop, deadline), say_ready()).await.0;
             let (served, report) = served.unwrap();
             println!("{served:?} {} {}", report.finished, report.retired);
@@ -110,8 +109,8 @@ fn a_second_signal_ends_it_at_once() {
     let folder = tempfile::tempdir().unwrap();
     let mut started = start(folder.path(), "serve", 600_000);
     signal(&started.0, Signal::INT);
-    // Two pending signals would count as one.
-    while !started.2.contains("stopping\n") {
+    // Once the server and the request to stop it have both completed, only the handler is awaited.
+    while started.2.matches("stopped\n").count() < 2 {
         assert_ne!(started.1.read_line(&mut started.2).unwrap(), 0, "the process has exited");
     }
     signal(&started.0, Signal::TERM);
