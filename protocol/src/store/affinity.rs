@@ -21,7 +21,7 @@ use crate::router::{Router, rank};
 /// How many reserved jobs of one tenant a claim looks past.
 pub const LOOK_PAST: usize = 64;
 
-/// A reserved [message](crate::job::JobSpec::is_message) counts as due this much later. Moving an actor
+/// A reserved message counts as due this much later. Moving an actor
 /// costs a read on each of two nodes and a wasted turn, so a short delay of its owner is no reason to.
 pub const MESSAGE_WAIT_MS: u64 = 250;
 

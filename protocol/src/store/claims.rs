@@ -96,7 +96,7 @@ pub trait DueJobs {
     ) -> Result<Vec<DueJob>, Self::Error>;
 
     /// Returns the affinity of a due job, if the job has a key and the affinity is another node.
-    /// The flag is whether the job is a [message](crate::job::JobSpec::is_message).
+    /// The flag is whether the job is a message to a durable actor.
     ///
     /// # Errors
     /// The store's.
