@@ -272,6 +272,12 @@ impl Pruner {
         progress.map(|it| now.saturating_since(it.round)).max().unwrap_or_default()
     }
 
+    /// Returns whether there is time to [shrink](super::Shrink) the store. Deleting comes first, because
+    /// new jobs reuse the free space.
+    pub fn may_shrink(&self, now: Instant) -> bool {
+        self.states.iter().all(|it| now < it.round + PRUNE_EVERY)
+    }
+
     /// Returns the pause after a step of pruning or [shrinking](super::Shrink) that took this long.
     pub fn pause_after(took: Duration) -> Duration {
         took.saturating_mul(2).clamp(PRUNE_PAUSE_MIN, PRUNE_EVERY)
@@ -320,12 +326,14 @@ mod tests {
                 }
             }
             assert_eq!(pruner.lag(stuck, end), hour);
+            assert!(!pruner.may_shrink(end));
             assert!(STATES.iter().all(|it| *it == stuck || pruner.lag(*it, end) < 10 * took));
             let later = end + PRUNE_EVERY;
             for _ in STATES {
                 pruner.end_round(later);
             }
             assert_eq!(STATES.map(|it| pruner.lag(it, later)), [Duration::ZERO; 3]);
+            assert!(pruner.may_shrink(later + PRUNE_EVERY));
         }
     }
 

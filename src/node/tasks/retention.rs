@@ -2,7 +2,7 @@
 //!
 //! Only the node that owns the retention key on the hash ring does this. It drives [`Pruner`],
 //! which deletes at most 512 jobs per request and normally uses a third of the store's time. After
-//! each step it lets the store return the freed disk space, at the same pace.
+//! each step it lets the store return the freed disk space, at the same pace, unless it is behind.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -77,7 +77,8 @@ async fn run_step(
     if jobs > 0 {
         tracing::debug!(jobs, state = %step.state, "deleted old finished jobs");
     }
-    while recipients.shrink.call(Shrink).await? {
+    let may_shrink = || pruner.borrow().may_shrink(Clock.now());
+    while may_shrink() && recipients.shrink.call(Shrink).await? {
         actix_rt::time::sleep(Pruner::pause_after(Clock.now().saturating_since(began))).await;
         began = Clock.now();
     }
