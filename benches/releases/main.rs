@@ -1,8 +1,8 @@
 //! Runs the headline workloads with this source tree and with an earlier release, in turns.
 //!
 //! Run with `cargo bench --bench releases [-- WORKLOAD.. --against=COMMIT --rounds=N --json]`. Each
-//! figure is the median of its rounds. Every run has its own process and database. The earlier
-//! release is exported with git and built in `target/releases`, which takes several minutes once.
+//! figure, the ratio too, is the median of its rounds. Every run has its own process and database. The
+//! earlier release is exported with git and built in `target/releases`, which takes several minutes once.
 //!
 //! `--profile` adds a run of this tree, and prints the SQL functions in which the server spent most time.
 
@@ -49,6 +49,7 @@ struct Row {
     workload: &'static str,
     previous: f64,
     current: f64,
+    ratio: f64,
 }
 
 /// Runs a command to its successful end, and returns its output.
@@ -156,8 +157,10 @@ fn main() -> ExitCode {
                 |_| programs.each_ref().map(|program| measure(&server, program, workload, false));
             let figures: Vec<[f64; 2]> = (0..rounds).map(round).collect();
             let [previous, current] = [0, 1].map(|nth| median(figures.iter().map(|it| it[nth])));
-            println!("{figure:<52}{previous:>10.1}{current:>10.1}{:>7.2}", current / previous);
-            rows.push(Row { workload, previous, current });
+            // The machine's speed changes less within a round than between rounds.
+            let ratio = median(figures.iter().map(|[previous, current]| current / previous));
+            println!("{figure:<52}{previous:>10.1}{current:>10.1}{ratio:>7.2}");
+            rows.push(Row { workload, previous, current, ratio });
             if flag("--profile").is_some() {
                 measure(&server, &programs[1], workload, true);
             }
