@@ -75,6 +75,15 @@ impl<'a> Database<'a> {
         if self.server.is_none() {
             return ["jobs", "job_states"].into_iter().for_each(fill);
         }
+        // A new job's row is shorter than a copy, so it could fit into the rest of every page. In a real
+        // history, new jobs have used up that room long ago.
+        let fillfactor = self.number(
+            "SELECT option_value FROM pg_class, pg_options_to_table(reloptions)
+            WHERE oid = 'meshwork.job_states'::regclass AND option_name = 'fillfactor'",
+        );
+        let set =
+            |it| self.ask(&format!("ALTER TABLE meshwork.job_states SET (fillfactor = {it})"));
+        set(fillfactor + 2.0);
         std::thread::scope(|threads| {
             for table in ["jobs", "job_states"] {
                 threads.spawn(move || {
@@ -88,6 +97,7 @@ impl<'a> Database<'a> {
                 });
             }
         });
+        set(fillfactor);
     }
 
     /// Returns the size of the tables of jobs, with their indexes.
