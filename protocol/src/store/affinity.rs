@@ -21,8 +21,8 @@ use crate::router::{Router, rank};
 /// How many reserved jobs of one tenant a claim looks past.
 pub const LOOK_PAST: usize = 64;
 
-/// A reserved message counts as due this much later. Moving an actor
-/// costs a read on each of two nodes and a wasted turn, so a short delay of its owner is no reason to.
+/// How much longer a message to a durable actor stays reserved for its owner. Waiting out a short
+/// delay is cheaper than moving the actor, which costs a read on each of two nodes and a wasted turn.
 pub const MESSAGE_WAIT_MS: u64 = 250;
 
 /// After a claim has skipped this many tenants because all their jobs are reserved, it takes reserved
