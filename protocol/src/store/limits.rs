@@ -203,6 +203,12 @@ pub const SINGLETON_POLL_EVERY: Duration = Duration::from_millis(500);
 /// The maximum number of old jobs that one request deletes, which takes a few milliseconds.
 pub const PRUNE_MAX: usize = 512;
 
+/// The size of a pruning step for which all other writers have to wait. It takes about as long as a commit.
+pub const PRUNE_SMALL: usize = 64;
+
+/// How long a round of pruning may use such steps. Full steps delete the rest, at less cost per job.
+pub const PRUNE_SMALL_FOR: Duration = Duration::from_secs(20);
+
 /// The maximum number of jobs in one page of prerequisites. Each result can be up to 1 MiB, though
 /// most are much smaller.
 pub const PREREQUISITES_PAGE_MAX: usize = 256;

@@ -6,7 +6,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::limits::{PRUNE_EVERY, PRUNE_MAX, PRUNE_PAUSE_MIN, RETENTION_MIN, SWEEP_MAX};
+use super::limits::{
+    PRUNE_EVERY, PRUNE_MAX, PRUNE_PAUSE_MIN, PRUNE_SMALL, PRUNE_SMALL_FOR, RETENTION_MIN, SWEEP_MAX,
+};
 use super::operator::Prune;
 use super::retention_rules::{EndedJob, ListEnded, PruneListed, RetentionRule, RuleScope};
 use crate::id::JobId;
@@ -123,6 +125,7 @@ pub struct Pruner {
     /// Sorted by `next_step`.
     states: Vec<StateProgress>,
     paused_until: Instant,
+    begins_small: bool,
     /// In the order of rising precedence.
     rules: Vec<RetentionRule>,
 }
@@ -174,7 +177,13 @@ impl Pruner {
                 StateProgress { step, next_step: start, round: start, sweep }
             }));
         }
-        Self { states, paused_until: start, rules }
+        Self { states, paused_until: start, begins_small: false, rules }
+    }
+
+    /// Sets whether each round begins with small steps, which suits a store with a single writer.
+    #[must_use]
+    pub fn begins_small(self, begins_small: bool) -> Self {
+        Self { begins_small, ..self }
     }
 
     /// Returns the request that replaces the next step if that must not delete every job.
@@ -203,7 +212,7 @@ impl Pruner {
         let mut jobs: Vec<_> = listed.iter().filter(is_expired).map(|job| job.id).collect();
         jobs.extend(sweep.spared.iter().filter(|_| listed.len() < SWEEP_MAX));
         let until_ms = listed.last().map_or(sweep.from_ms, |last| last.finished_ms);
-        jobs.chunks(PRUNE_MAX)
+        jobs.chunks(self.step_size())
             .map(|jobs| PruneListed { state: step.state, until_ms, jobs: jobs.to_vec() })
             .collect()
     }
@@ -232,14 +241,25 @@ impl Pruner {
 
     /// Returns the next request and when to send it, or `None` if all jobs are kept.
     pub fn step(&self) -> Option<(Prune, Instant)> {
-        self.states.first().map(|it| (it.step, it.next_step.max(self.paused_until)))
+        let state = self.states.first()?;
+        Some((
+            Prune { max: self.step_size(), ..state.step },
+            state.next_step.max(self.paused_until),
+        ))
+    }
+
+    fn step_size(&self) -> usize {
+        let is_early =
+            self.states.first().is_some_and(|it| it.next_step < it.round + PRUNE_SMALL_FOR);
+        if self.begins_small && is_early { PRUNE_SMALL } else { PRUNE_MAX }
     }
 
     /// Records that the step has deleted this many `jobs`.
     pub fn removed(&mut self, jobs: usize, took: Duration, now: Instant) {
+        let size = self.step_size();
         let is_behind = self.states.first().is_some_and(|it| it.round + PRUNE_EVERY + took <= now);
         self.paused_until = now + Self::pause_after(took) / if is_behind { 8 } else { 1 };
-        if jobs < PRUNE_MAX {
+        if jobs < size {
             self.end_round(now);
         } else {
             self.repeat_at(now);
@@ -309,6 +329,25 @@ mod tests {
             let at = Instant::ZERO + ms(at_ms);
             assert_eq!(pruner.step(), Some((Prune { state, age, max: PRUNE_MAX }, at)));
             pruner.removed(jobs, ms(took_ms), at + ms(took_ms));
+        }
+    }
+
+    #[test]
+    fn small_steps_grow_in_a_long_round_and_return_in_the_next() {
+        let retention = Retention::indefinite().dead(DAY);
+        let mut pruner = Pruner::new(retention, Vec::new(), Instant::ZERO).begins_small(true);
+        let took = PRUNE_SMALL_FOR / 3;
+        for (max, jobs) in [
+            (PRUNE_SMALL, PRUNE_SMALL),
+            (PRUNE_SMALL, PRUNE_SMALL),
+            (PRUNE_MAX, PRUNE_MAX),
+            (PRUNE_MAX, PRUNE_SMALL),
+            (PRUNE_SMALL, PRUNE_SMALL - 1),
+        ] {
+            let (step, at) = pruner.step().unwrap();
+            pruner.removed(jobs, took, at + took);
+            let has_ended = pruner.lag(JobState::Dead, at + took).is_zero();
+            assert_eq!((step.max, has_ended), (max, jobs < max));
         }
     }
 

@@ -210,6 +210,14 @@ impl Store {
         }
     }
 
+    pub(crate) fn is_sqlite(&self) -> bool {
+        match &self.0 {
+            #[cfg(feature = "sqlite")]
+            Kind::Sqlite { .. } => true,
+            _ => false,
+        }
+    }
+
     /// Returns the PostgreSQL schema in which `enqueue_in` looks for the store.
     #[cfg(feature = "postgres")]
     pub(crate) fn schema(&self) -> &str {

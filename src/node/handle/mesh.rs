@@ -170,13 +170,13 @@ impl Mesh {
         let passes = started.passes;
         let Started { identity, gossip, steal, store, own_store, seeds, wired, arbiters, .. } =
             started;
-        let (stall_limit, retention) = (started.stall_limit, started.retention);
+        let stall_limit = started.stall_limit;
         let drain_limit = started.drain_limit;
         let shutdown = started.shutdown;
         let requested = shutdown.subscribe();
         let (stopped_sender, stopped) = watch::channel(None);
         let named = arbiters.unblocked();
-        let pruner = retention::pruner(retention);
+        let pruner = watch::Sender::new(started.pruner);
         #[cfg(feature = "metrics")]
         let instruments = {
             let actors = wired.running.iter().chain([&wired.lease_keeper]).chain(&own_store);

@@ -27,8 +27,7 @@ use meshwork_protocol::jobs::nudge::Notice;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::SetLimit;
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
-use meshwork_protocol::store::retention::Retention;
-use meshwork_protocol::store::retention_rules::RetentionRule;
+use meshwork_protocol::store::retention::Pruner;
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, watch};
 
@@ -50,6 +49,7 @@ use crate::node::lifecycle::machines;
 use crate::node::lifecycle::registrations::{Registered, Registration, Registrations};
 use crate::node::lifecycle::start::{self, Opened, Ports};
 use crate::node::lifecycle::system;
+use crate::node::tasks::retention;
 #[cfg(target_os = "linux")]
 use crate::passes::{PassWorkers, Passes, PassesBuilder, WorkerRunner};
 use crate::wiring::node::{JobSetup, Parts, Wired, wire};
@@ -127,8 +127,8 @@ pub(crate) struct Started {
     /// How long an arbiter may be blocked.
     pub(crate) stall_limit: Duration,
     pub(crate) lease_term: Duration,
-    /// How long ended jobs are kept.
-    pub(crate) retention: (Retention, Vec<RetentionRule>),
+    /// Decides when finished jobs are deleted.
+    pub(crate) pruner: Pruner,
     /// What users of the handle are told.
     pub(crate) drain_limit: Duration,
     /// Where the reason of its end is told.
@@ -345,7 +345,7 @@ pub(crate) async fn start_actors(
         arbiters,
         stall_limit: config.stall_limit,
         lease_term: config.lease_term,
-        retention: (config.retention, config.retention_rules),
+        pruner: retention::pruner(config.retention, config.retention_rules, &config.store),
         drain_limit: config.drain_limit,
     };
     Ok((started, runners))

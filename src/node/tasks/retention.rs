@@ -15,14 +15,15 @@ use meshwork_protocol::store::retention_rules::RetentionRule;
 use meshwork_protocol::store::{Prune, Shrink, StoreError, StoreResult};
 use tokio::sync::watch;
 
+use crate::node::config::store::Store;
 use crate::wiring::node::RetentionRecipients;
 
 /// Time from a node's start to the first look: others come first.
 const FIRST_AFTER: Duration = Duration::from_secs(1);
 
-/// Returns the pruner of a node that starts now, in a cell from which the metrics read its lag.
-pub(crate) fn pruner((retention, rules): (Retention, Vec<RetentionRule>)) -> watch::Sender<Pruner> {
-    watch::Sender::new(Pruner::new(retention, rules, Clock.now() + FIRST_AFTER))
+/// Returns the pruner of a node that starts now.
+pub(crate) fn pruner(retention: Retention, rules: Vec<RetentionRule>, store: &Store) -> Pruner {
+    Pruner::new(retention, rules, Clock.now() + FIRST_AFTER).begins_small(store.is_sqlite())
 }
 
 /// Runs until the store has stopped, or nothing is ever removed.
