@@ -78,6 +78,11 @@ impl Roles {
         self.mesh_peers
     }
 
+    /// Returns `true` if `node` is this node or another present member.
+    pub fn is_member(&self, node: &NodeId) -> bool {
+        *node == self.me || self.groups.values().any(|group| group.binary_search(node).is_ok())
+    }
+
     /// Returns the other members of the group. Nodes without handlers form no group.
     pub fn group(&self) -> &[NodeId] {
         self.groups.get(&self.here).filter(|_| self.has_handlers).map_or(&[], Vec::as_slice)

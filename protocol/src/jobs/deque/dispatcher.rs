@@ -481,6 +481,11 @@ impl Machine for Dispatcher {
             Input::Inserted { plans, outcomes } => {
                 self.inserted(now, plans, outcomes.unwrap_or_default());
             }
+            // Peers place jobs here until the last handler has returned. Wakes are not passed on, because
+            // two closed nodes would send them back and forth.
+            Input::Nudged(nudge) if self.closed && nudge != Nudge::WAKE => {
+                self.nudge_groups(now, Nudge::WAKE, |_, _| true);
+            }
             Input::Nudged(nudge) => self.poller.nudged(now, nudge, &self.roles),
             Input::Notice(Notice::For(node, nudge)) if node != self.owner.node => {
                 self.nudge(now, node, nudge);
@@ -511,7 +516,11 @@ impl Machine for Dispatcher {
             }
             Input::Release(permits) => self.capacity.release(permits),
             Input::LowWater(jobs) => self.low_water = jobs,
-            Input::PeerEnded(node) => self.lifelines.forget(&node),
+            Input::PeerEnded(node) => {
+                self.lifelines.forget(&node);
+                // Nobody has acted on the last nudges that were sent to it.
+                self.poller.changed(None);
+            }
             Input::Settle { thief, offer, taken } => {
                 let ended = self.transit.settle(&thief, offer, &taken);
                 self.end_offer(now, ended);

@@ -195,6 +195,28 @@ fn jobs_of_a_crashed_owner_start_elsewhere_after_the_wait() {
 }
 
 #[test]
+fn a_job_that_is_enqueued_while_its_owner_leaves_waits_for_no_poll() {
+    for enqueued_at in 0..20 {
+        let mut mesh = Mesh::new(4);
+        let order = Order { key: Some(mesh.key_of(&node(3))), ..Order::default() };
+        // The owner acts on no further nudge.
+        (0..3).for_each(|host| mesh.world.cut(host, 3));
+        for tick in 0..20 {
+            if tick == enqueued_at {
+                mesh.world.submit(1, order.clone());
+            }
+            if tick == 10 {
+                mesh.world.leave(3);
+            }
+            mesh.world.run_for(Duration::from_micros(400));
+        }
+        settle(&mut mesh.world);
+        let wait = mesh.longest_wait();
+        assert!(wait < AFFINITY_WAIT, "at tick {enqueued_at}: {wait:?}");
+    }
+}
+
+#[test]
 fn thieves_take_jobs_without_a_key_first() {
     let mut mesh = Mesh::new(2);
     let key = mesh.key_of(&node(0));

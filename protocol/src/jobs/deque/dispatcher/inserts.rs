@@ -153,7 +153,13 @@ impl Dispatcher {
             }
         }
         for ((node, _), nudge) in nudges {
-            self.nudge(now, node, nudge);
+            if self.roles.is_member(&node) {
+                self.nudge(now, node, nudge);
+            } else {
+                // It has left since the job was placed. Whoever claims next finds the job a new owner.
+                self.poller.nudged(now, nudge, &self.roles);
+                self.nudge_groups(now, nudge, |_, is_own| !is_own);
+            }
         }
         self.add(now, entries);
     }

@@ -505,6 +505,7 @@ fn who_asked_unsuccessfully_is_told_when_there_is_work_and_not_at_every_job() {
     assert_eq!(effects(&mut it), [hint("t", 2), hint("u", 2)]);
     offer(&mut it, at_ms(3), &owner("u"), 1);
     it.handle(at_ms(3), Input::PeerEnded(node("v")));
+    assert!(matches!(effects(&mut it)[..], [Effect::Claim { .. }]), "v may have left jobs behind");
     push(&mut it, at_ms(4), [4, 5]);
     assert_eq!(effects(&mut it), [], "t was told of 2, there are 3, u and v do not wait");
     push(&mut it, at_ms(1_002), [6]);
@@ -526,6 +527,16 @@ fn nothing_is_given_out_after_the_close() {
     inserted(&mut it, at_ms(1), plans, [Inserted::Claimed(FencingToken(1))]);
     assert_eq!(trace(&mut it), ["release [1]", "release [7]", "release [9]"]);
     assert_eq!(it.enqueue(at_ms(0), 0, [spec(10)].into_iter()), Err(Refusal::Closed));
+}
+
+#[test]
+fn a_closed_node_wakes_one_peer_for_a_new_job_and_none_for_a_wake() {
+    let mut it = dispatcher(8);
+    it.close();
+    it.handle(at_ms(0), Input::Nudged(Nudge::WAKE));
+    assert_eq!(effects(&mut it), []);
+    it.handle(at_ms(0), Input::Nudged(Nudge::now(0)));
+    assert_eq!(effects(&mut it), [Effect::Send(node("b"), Nudge::WAKE.to_peer())]);
 }
 
 #[test]
