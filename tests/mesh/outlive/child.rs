@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use meshwork::prelude::*;
 use meshwork_test_support::role;
+use meshwork_test_support::wait::eventually;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde::{Deserialize, Serialize};
 
 use super::common::node;
 
-/// The term of a child's lease, and of those that wait for it.
+/// The lease term of a test that waits for a lease to expire.
 pub(crate) const TERM: Duration = Duration::from_secs(1);
 
 /// A job that never ends on the node "child", and elsewhere at once, with its attempt.
@@ -39,21 +40,34 @@ pub(crate) struct ChildNode {
 }
 
 impl ChildNode {
-    /// Starts it over the file in `folder`, and waits until it has begun `begun` jobs.
+    /// Starts it with a lease of [`TERM`] on the store in `folder`, and waits until it has begun `begun` jobs.
     pub(crate) fn start(folder: &Path, slots: usize, begun: usize) -> Self {
-        let mut process = role::command("child", &[folder.to_str().unwrap(), &slots.to_string()])
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        Self::spawn(&[folder.to_str().unwrap(), &slots.to_string()]).after_begun(begun)
+    }
+
+    /// Starts it with the default lease, which a slow machine does not lose. `seed` notices a kill
+    /// through gossip, and need not wait for the lease to expire.
+    pub(crate) async fn join(seed: &Mesh, folder: &Path, slots: usize, begun: usize) -> Self {
+        let address = seed.gossip_addr().to_string();
+        let child = Self::spawn(&[folder.to_str().unwrap(), &slots.to_string(), &address]);
+        eventually("the child joins", async || seed.members().present().count() == 2).await;
+        child.after_begun(begun)
+    }
+
+    fn spawn(arguments: &[&str]) -> Self {
+        let mut process = role::command("child", arguments).stdout(Stdio::piped()).spawn().unwrap();
         let stdout = BufReader::new(process.stdout.take().unwrap());
-        let mut child = Self { process, stdout };
-        if begun == 0 {
-            child.await_line("ready");
+        Self { process, stdout }
+    }
+
+    fn after_begun(mut self, jobs: usize) -> Self {
+        if jobs == 0 {
+            self.await_line("ready");
         }
-        for _ in 0..begun {
-            child.await_line("begun ");
+        for _ in 0..jobs {
+            self.await_line("begun ");
         }
-        child
+        self
     }
 
     pub(crate) fn await_line(&mut self, prefix: &str) {
@@ -97,7 +111,11 @@ pub(crate) fn play_child() {
 fn run_node(arguments: &[&str]) {
     let (folder, slots) = (arguments[0], arguments[1].parse().unwrap());
     actix::System::new().block_on(async {
-        let node = node("child", Path::new(folder)).slots(slots).lease_term(TERM).job(stuck);
+        let node = node("child", Path::new(folder)).slots(slots).job(stuck);
+        let node = match arguments.get(2) {
+            Some(seed) => node.seed(*seed),
+            None => node.lease_term(TERM),
+        };
         let mesh = node.poll_interval(Duration::from_millis(50)).start().await.unwrap();
         println!("ready");
         mesh.stopped().await;

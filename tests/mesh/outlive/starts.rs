@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use meshwork::prelude::*;
 use meshwork::{JobState, MeshBuilder};
+use meshwork_test_support::folder_in_memory;
 use meshwork_test_support::wait::eventually;
-use meshwork_test_support::{folder_in_memory, sized};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -131,11 +131,11 @@ async fn a_drain_takes_back_what_was_started_ahead() {
 async fn a_kill_costs_an_attempt_of_what_had_begun_and_of_nothing_else() {
     play_child();
     let folder = folder_in_memory();
-    let front = node("front", folder.path()).slots(0).lease_term(TERM).job_elsewhere::<Stuck>();
+    let front = node("front", folder.path()).slots(0).job_elsewhere::<Stuck>();
     let front = front.start().await.unwrap();
     let tickets = front.enqueue_all((0..5).map(|_| Enqueue::new(&Stuck))).await.unwrap();
-    ChildNode::start(folder.path(), 1, 1).kill();
-    let two = node("two", folder.path()).lease_term(TERM).job(stuck);
+    ChildNode::join(&front, folder.path(), 1, 1).await.kill();
+    let two = node("two", folder.path()).job(stuck);
     let two = two.poll_interval(Duration::from_millis(50)).start().await.unwrap();
     let mut attempts = values(&front, &tickets).await;
     attempts.sort_unstable();
@@ -148,12 +148,12 @@ async fn a_kill_costs_an_attempt_of_what_had_begun_and_of_nothing_else() {
 async fn a_killed_attempt_that_was_the_only_one_is_told_from_a_failure() {
     play_child();
     let folder = folder_in_memory();
-    let front = node("front", folder.path()).slots(0).lease_term(TERM).job_elsewhere::<Stuck>();
+    let front = node("front", folder.path()).slots(0).job_elsewhere::<Stuck>();
     let front = front.start().await.unwrap();
     let jobs = [Enqueue::new(&Stuck).at_most_once(), Enqueue::new(&Stuck).max_attempts(1)];
     let tickets = front.enqueue_all(jobs).await.unwrap();
-    ChildNode::start(folder.path(), 2, 2).kill();
-    let two = node("two", folder.path()).lease_term(TERM).job(stuck).start().await.unwrap();
+    ChildNode::join(&front, folder.path(), 2, 2).await.kill();
+    let two = node("two", folder.path()).job(stuck).start().await.unwrap();
     for ticket in &tickets {
         let Outcome::Interrupted { error, attempts: 1 } =
             within(front.outcome(ticket)).await.unwrap()
@@ -182,35 +182,6 @@ pub(crate) fn stop_between_writes(child: &ChildNode, database: &Path) {
             Err(_) => child.signal(Signal::CONT),
         }
         std::thread::sleep(Duration::from_millis(1));
-    }
-}
-
-#[actix::test]
-async fn a_job_that_runs_for_many_terms_of_its_lease_is_begun_once() {
-    let (folder, gate) = (folder_in_memory(), gate());
-    let start = |name| with(node(name, folder.path()), &gate).lease_term(TERM);
-    let one = start("one").start().await.unwrap();
-    let two = join(start("two"), &one).await;
-    let tickets = one.enqueue_all(jobs(1, 0)).await.unwrap();
-    gate.until_begun(1).await;
-    // Both renew three times a term, and look whether the other does.
-    let database = rusqlite::Connection::open(folder.path().join("jobs.db")).unwrap();
-    let renewals = || -> i64 {
-        let least = "SELECT min(renewals) FROM nodes WHERE generation > 0";
-        database.query_row(least, [], |row| row.get(0)).unwrap()
-    };
-    let until = renewals() + sized(5, 12);
-    within(async {
-        while renewals() < until {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    })
-    .await;
-    gate.open.add_permits(1);
-    assert_eq!(values(&one, &tickets).await, [1]);
-    assert_eq!(gate.begun(), [0]);
-    for mesh in [two, one] {
-        shut_down(&mesh).await;
     }
 }
 

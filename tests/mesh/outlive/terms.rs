@@ -6,21 +6,20 @@ use std::time::Duration;
 use meshwork::JobState;
 use meshwork::prelude::*;
 use meshwork_test_support::folder_in_memory;
-use rustix::process::Signal;
 
-use super::child::{ChildNode, Stuck, TERM, play_child, stuck};
+use super::child::{ChildNode, Stuck, play_child, stuck};
 use super::common::{node, shut_down, values, within};
 use super::starts::stop_between_writes;
 
 /// A node that runs nothing.
 async fn front(folder: &Path) -> Mesh {
-    let front = node("front", folder).slots(0).lease_term(TERM).job_elsewhere::<Stuck>();
+    let front = node("front", folder).slots(0).job_elsewhere::<Stuck>();
     front.start().await.unwrap()
 }
 
 /// A node on which no job is stuck.
 async fn another(folder: &Path) -> Mesh {
-    let two = node("two", folder).lease_term(TERM).job(stuck);
+    let two = node("two", folder).job(stuck);
     two.poll_interval(Duration::from_millis(50)).start().await.unwrap()
 }
 
@@ -32,7 +31,7 @@ async fn a_kill_lets_no_job_of_a_serial_key_pass_the_one_that_ran() {
     let jobs = (0..4).map(|_| Enqueue::new(&Stuck).serial("k"));
     let tickets = front.enqueue_all(jobs).await.unwrap();
     // It has four slots, and one job at a time to run.
-    ChildNode::start(folder.path(), 4, 1).kill();
+    ChildNode::join(&front, folder.path(), 4, 1).await.kill();
     let two = another(folder.path()).await;
     assert_eq!(values(&front, &tickets).await, [2, 1, 1, 1], "only the first had begun");
     shut_down(&two).await;
@@ -45,10 +44,10 @@ async fn a_job_that_was_cancelled_on_a_node_that_hears_nothing_is_not_begun_agai
     let folder = folder_in_memory();
     let front = front(folder.path()).await;
     let tickets = front.enqueue_all((0..2).map(|_| Enqueue::new(&Stuck))).await.unwrap();
-    let child = ChildNode::start(folder.path(), 2, 2);
+    let child = ChildNode::join(&front, folder.path(), 2, 2).await;
     stop_between_writes(&child, &folder.path().join("jobs.db"));
     assert_eq!(within(front.cancel(&tickets[0])).await, Ok(true));
-    child.signal(Signal::KILL);
+    child.kill();
     let two = another(folder.path()).await;
     assert_eq!(within(front.outcome(&tickets[0])).await, Ok(Outcome::Cancelled));
     assert_eq!(values(&front, &tickets[1..]).await, [2], "the other one goes on");
@@ -64,7 +63,7 @@ async fn a_callback_comes_after_the_jobs_that_go_on_when_their_node_was_killed()
     let mut batch: Batch = (0..3).map(|_| Enqueue::new(&Stuck)).collect();
     let callback = batch.then(Enqueue::new(&Stuck));
     let tickets = front.enqueue_batch(batch).await.unwrap();
-    ChildNode::start(folder.path(), 2, 2).kill();
+    ChildNode::join(&front, folder.path(), 2, 2).await.kill();
     let two = another(folder.path()).await;
     let callback = tickets.get(&callback).unwrap();
     assert_eq!(values(&front, &[callback]).await, [1]);
@@ -81,7 +80,7 @@ async fn a_unique_key_is_held_through_the_death_of_its_node() {
     let front = front(folder.path()).await;
     let job = || Enqueue::new(&Stuck).unique("k");
     let first = front.enqueue(job()).await.unwrap();
-    ChildNode::start(folder.path(), 1, 1).kill();
+    ChildNode::join(&front, folder.path(), 1, 1).await.kill();
     assert_eq!(front.enqueue(job()).await.unwrap().id(), first.id(), "it will go on");
     let two = another(folder.path()).await;
     assert_eq!(values(&front, std::slice::from_ref(&first)).await, [2]);
