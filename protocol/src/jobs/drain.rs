@@ -6,8 +6,8 @@
 //!    the remaining time.
 //! 3. The node stops renewing its lease and ends it locally. From here on no handler is polled and
 //!    no new generation is registered.
-//! 4. The node announces that it is leaving and retires the lease. The store requeues any jobs that
-//!    the node still holds.
+//! 4. The node retires the lease, and the store requeues any jobs that the node still holds. Only then
+//!    does it announce that it is leaving, because its peers claim when they hear that.
 //!
 //! A step that times out, or whose actor has stopped, counts as done, so shutdown always completes.
 //! Jobs that a failed step leaves behind go to other nodes when the lease expires. In particular,
@@ -76,10 +76,10 @@ pub enum Step {
     StopWorkers,
     /// Stop the keeper of the lease.
     StopKeeper,
-    /// Announce the leave.
-    AnnounceLeave,
     /// Retire the lease.
     Retire,
+    /// Announce the leave.
+    AnnounceLeave,
 }
 
 /// What a [`Drain`] asks for.
@@ -173,20 +173,17 @@ impl Drain {
             (Step::StopWorkers, _) => self.next(now, Step::StopKeeper),
             (Step::StopKeeper, _) => {
                 self.effects.push_back(Effect::EndLease);
-                self.next(now, Step::AnnounceLeave);
+                // A handler that could not be dropped may still run, so its lease has to expire.
+                self.next(now, if self.is_blocked { Step::AnnounceLeave } else { Step::Retire });
             }
-            // A handler that could not be dropped may run on: its lease has to run out.
-            (Step::AnnounceLeave, _) if self.is_blocked => {
-                self.effects.push_back(Effect::Ended(self.report));
-            }
-            (Step::AnnounceLeave, _) => self.next(now, Step::Retire),
             (Step::Retire, answer) => {
                 if let Some(Answer::Retired(jobs)) = answer {
                     self.report.released += jobs;
                     self.report.retired = true;
                 }
-                self.effects.push_back(Effect::Ended(self.report));
+                self.next(now, Step::AnnounceLeave);
             }
+            (Step::AnnounceLeave, _) => self.effects.push_back(Effect::Ended(self.report)),
         }
     }
 
@@ -278,13 +275,13 @@ mod tests {
         for (done, next) in [
             (Step::AwaitHandlers, vec![Effect::Do(Step::StopWorkers)]),
             (Step::StopWorkers, vec![Effect::Do(Step::StopKeeper)]),
-            (Step::StopKeeper, vec![Effect::EndLease, Effect::Do(Step::AnnounceLeave)]),
-            (Step::AnnounceLeave, vec![Effect::Do(Step::Retire)]),
+            (Step::StopKeeper, vec![Effect::EndLease, Effect::Do(Step::Retire)]),
         ] {
             assert_eq!(answer(&mut it, 3, Answer::Done(done)), next);
         }
         let report = Report { finished: true, released: 3, retired: true };
-        assert_eq!(answer(&mut it, 4, Answer::Retired(2)), [Effect::Ended(report)]);
+        assert_eq!(answer(&mut it, 4, Answer::Retired(2)), [Effect::Do(Step::AnnounceLeave)]);
+        assert_eq!(answer(&mut it, 4, Answer::Done(Step::AnnounceLeave)), [Effect::Ended(report)]);
         assert_eq!(it.poll_timeout(), None);
         begin(&mut it, 5, 9);
         assert_eq!(effects(&mut it), [], "it has ended");

@@ -1005,7 +1005,7 @@ impl Mesh {
     /// Shuts the node down gracefully, giving running handlers up to `deadline` to finish.
     ///
     /// The node stops accepting jobs, releases its unstarted jobs to the store, and waits for
-    /// running handlers. It then leaves the mesh, gives up its lease and stops. Jobs that handlers
+    /// running handlers. It then gives up its lease, leaves the mesh and stops. Jobs that handlers
     /// [enqueue](crate::JobContext::enqueue) during this time are stored and run on other nodes.
     ///
     /// The shutdown continues even if the returned future is dropped after its first poll. If this

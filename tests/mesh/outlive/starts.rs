@@ -128,6 +128,19 @@ async fn a_drain_takes_back_what_was_started_ahead() {
 }
 
 #[actix::test]
+async fn a_peer_takes_over_the_jobs_of_a_stopped_node_without_a_poll() {
+    let (folder, first, second) = (folder_in_memory(), gate(), gate());
+    let one = with(node("one", folder.path()), &first).start().await.unwrap();
+    let tickets = one.enqueue_all(jobs(2, 0)).await.unwrap();
+    first.until_begun(2).await;
+    second.open.add_permits(2);
+    let two = join(with(node("two", folder.path()), &second), &one).await;
+    assert!(within(one.shutdown(Duration::ZERO)).await.retired);
+    assert_eq!(values(&two, &tickets).await, [1, 1]);
+    shut_down(&two).await;
+}
+
+#[actix::test]
 async fn a_kill_costs_an_attempt_of_what_had_begun_and_of_nothing_else() {
     play_child();
     let folder = folder_in_memory();
