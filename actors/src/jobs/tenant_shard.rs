@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::prelude::*;
+use futures_util::FutureExt as _;
 use futures_util::future::Abortable;
 use meshwork_protocol::fair::Tenants;
 use meshwork_protocol::jobs::executor::Input;
@@ -130,7 +131,8 @@ impl TenantShard {
             }
         };
         let hooks = (!self.setup.hooks.is_empty()).then(|| self.setup.hooks.clone());
-        let hooks = hooks.map(|hooks| (hooks, attempt.clone()));
+        // Boxed, because the task is moved several times and most nodes have no hooks.
+        let hooks = hooks.map(|hooks| (hooks, Box::new(attempt.clone())));
         let leased = Leased {
             identity: self.setup.identity.clone(),
             generation,
@@ -150,7 +152,7 @@ impl TenantShard {
                 // It was recalled, and runs elsewhere.
                 return;
             }
-            let hooked = hooks.map(|(hooks, attempt)| Hooked::begin(hooks, attempt));
+            let hooked = hooks.map(|(hooks, attempt)| Box::new(Hooked::begin(hooks, *attempt)));
             let log = AttemptLog::if_enabled();
             let end = attempt_log::CURRENT.scope(log.clone(), leased).await;
             let result = AttemptResult::of(end.as_ref());
@@ -170,11 +172,8 @@ impl TenantShard {
             });
         };
         let run = Abortable::new(run.instrument(span), registration);
-        let spawned = self.executor.spawn(tenant, async move {
-            // Aborted or not, nobody waits for it any more.
-            let _ = run.await;
-            drop(alive);
-        });
+        // `map` drops the handler first. An async block would reserve space for `run` twice.
+        let spawned = self.executor.spawn(tenant, run.map(|_| drop(alive)));
         debug_assert!(spawned.is_ok(), "it has no bounds");
     }
 }
