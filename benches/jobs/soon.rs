@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use actix::System;
 use meshwork::prelude::*;
+use meshwork_protocol::limits::NUDGE_PAUSE;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
@@ -90,6 +91,8 @@ pub(crate) fn started_by_key_owner(kind: Kind) -> [f64; 2] {
         let keys = keys.filter(|key| here.hash_ring().owner_of(key) == Some(there.id()));
         let mut took = Vec::new();
         for key in keys.take(STARTS) {
+            // Otherwise a faster outcome would make the next job wait longer for its nudge.
+            actix_rt::time::sleep(2 * NUDGE_PAUSE).await;
             let job = Tell { sent_us: now_us(), work_ms: 0 };
             let ticket = here.enqueue(Enqueue::new(&job).key(&key)).await.expect("there is room");
             took.extend(starts.recv().await.map(|(_, us)| us));
