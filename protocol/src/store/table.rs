@@ -76,7 +76,8 @@ pub struct JobTable {
     /// The mesh whose store it is.
     mesh: Option<String>,
     nodes: BTreeMap<NodeId, LeaseRow>,
-    rows: HashMap<u64, Row>,
+    /// Boxed, because rows are large and every change takes one out and puts it back.
+    rows: HashMap<u64, Box<Row>>,
     seqs: HashMap<JobId, u64>,
     next_seq: u64,
     counts: Counts,
@@ -175,7 +176,7 @@ impl JobTable {
         let row = self.rows.get(self.seqs.get(job)?)?;
         let held = matches!(row.state, JobState::Claimed | JobState::Running);
         let owner = row.owner.clone().filter(|_| held);
-        let Row { state, token, is_cancelled, charges: Charges { crashes, .. }, .. } = *row;
+        let Row { state, token, is_cancelled, charges: Charges { crashes, .. }, .. } = **row;
         Some(Standing { state, owner, token, is_cancelled, crashes, replaced_by: row.replaced_by })
     }
 
@@ -295,7 +296,7 @@ impl JobTable {
         };
         let token = row.token;
         self.seqs.insert(job.spec.id, seq);
-        self.put(seq, row);
+        self.put(seq, Box::new(row));
         self.debounce(now, seq, false);
         if claim {
             Inserted::held(token, start, admission == Admission::Granted)
@@ -307,7 +308,7 @@ impl JobTable {
     /// The job that has the unique key of `spec`.
     fn holder(&self, spec: &JobSpec) -> Option<&Row> {
         let key = (spec.handler.clone(), spec.tenant.clone(), spec.terms.unique.clone()?);
-        self.rows.get(self.unique.get(&key)?)
+        self.rows.get(self.unique.get(&key)?).map(Box::as_ref)
     }
 
     fn finish_one(&mut self, now: StoreTime, ended: &Ended, run: Option<&Run>) -> bool {
@@ -470,7 +471,7 @@ impl JobTable {
     }
 
     /// Takes a row out of the table and of every order.
-    fn take(&mut self, seq: u64) -> Option<Row> {
+    fn take(&mut self, seq: u64) -> Option<Box<Row>> {
         let row = self.rows.remove(&seq)?;
         self.note_write(&row);
         self.counts.set(row.state, self.counts.of(row.state) - 1);
@@ -519,7 +520,7 @@ impl JobTable {
     }
 
     /// Puts a row into the table and the orders of its state.
-    fn put(&mut self, seq: u64, mut row: Row) {
+    fn put(&mut self, seq: u64, mut row: Box<Row>) {
         row.is_parked &= matches!(row.state, JobState::Scheduled | JobState::Failed);
         self.counts.set(row.state, self.counts.of(row.state) + 1);
         self.bursts.add(seq, &row);

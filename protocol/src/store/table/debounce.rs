@@ -38,7 +38,7 @@ impl JobTable {
     /// Updates the keys of the jobs that have finished or stopped running.
     pub(super) fn settle_bursts(&mut self) {
         for seq in std::mem::take(&mut self.bursts.changed) {
-            let Some(key) = self.rows.get(&seq).and_then(key_of) else { continue };
+            let Some(key) = self.rows.get(&seq).and_then(|row| key_of(row)) else { continue };
             let Some(mut bursts) = self.bursts.of.remove(&key) else { continue };
             let state = self.rows[&seq].state;
             let nth = bursts.iter().position(|burst| burst.leader == seq);
@@ -59,8 +59,11 @@ impl JobTable {
 
     /// Removes a replaced job that is being replayed from the burst in which it was cancelled.
     pub(super) fn leave_burst(&mut self, seq: u64) {
-        let bursts =
-            self.rows.get(&seq).and_then(key_of).and_then(|key| self.bursts.of.get_mut(&key));
+        let bursts = self
+            .rows
+            .get(&seq)
+            .and_then(|row| key_of(row))
+            .and_then(|key| self.bursts.of.get_mut(&key));
         for burst in bursts.into_iter().flatten() {
             burst.replaced.remove(&seq);
         }

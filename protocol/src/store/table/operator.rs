@@ -96,7 +96,7 @@ impl Apply<ListEnded> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &ListEnded) -> StoreResult<Vec<EndedJob>> {
         let mut jobs = Vec::new();
         for seq in self.old(now, m.state, m.age, m.from_ms) {
-            let Row { spec, finished_ms, .. } = &self.rows[&seq];
+            let Row { spec, finished_ms, .. } = &*self.rows[&seq];
             if m.is_full(&jobs, *finished_ms) {
                 break;
             }

@@ -105,7 +105,7 @@ impl JobTable {
                     continue;
                 };
                 let is_after = |row: &Row| row.state == JobState::Scheduled && row.is_after;
-                if !self.rows.get(&waits).is_some_and(is_after) {
+                if !self.rows.get(&waits).is_some_and(|row| is_after(row)) {
                     continue;
                 }
                 if must_succeed && state != JobState::Succeeded {
@@ -139,6 +139,6 @@ impl Apply<ReadPrerequisites> for JobTable {
         let edges: Vec<_> = edges.collect();
         let next = edges.last().filter(|_| edges.len() == max).map(|(nth, _)| *nth + 1);
         let rows = edges.iter().filter_map(|(_, edge)| self.rows.get(&edge.job));
-        Ok(PrerequisitePage { jobs: rows.map(Row::report).collect(), next })
+        Ok(PrerequisitePage { jobs: rows.map(|row| row.report()).collect(), next })
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{Apply, JobTable, Row};
+use super::{Apply, JobTable};
 use crate::handlers::HandlerSet;
 use crate::id::HandlerName;
 use crate::job::{Claim, JobState};
@@ -33,7 +33,7 @@ impl Apply<ClaimsOf> for JobTable {
 impl Apply<Lookup> for JobTable {
     fn apply(&mut self, _: StoreTime, m: &Lookup) -> StoreResult<Vec<JobRow>> {
         let rows = m.jobs.iter().filter_map(|id| self.rows.get(self.seqs.get(id)?));
-        Ok(rows.map(Row::report).collect())
+        Ok(rows.map(|row| row.report()).collect())
     }
 }
 

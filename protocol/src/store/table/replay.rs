@@ -48,7 +48,7 @@ impl JobTable {
 
     /// Gives a replaced job the result of the job `by`.
     fn cover(&mut self, job: JobId, by: JobId) {
-        let Row { result, finished_ms, .. } = self.rows[&self.seqs[&by]].clone();
+        let Row { result, finished_ms, .. } = *self.rows[&self.seqs[&by]].clone();
         self.change(self.seqs[&job], |row| {
             (row.state, row.result, row.finished_ms) = (JobState::Succeeded, result, finished_ms);
             (row.cause, row.error, row.replaced_by) = (None, None, Some(by));

@@ -79,7 +79,7 @@ impl Apply<Scan> for JobTable {
         let follows =
             |seq| if is_ascending { seq > m.from.seq_ascending() } else { seq < m.from.seq };
         let has_status = |row: &Row| m.has_status(JobStatus::of(row.state, row.readiness(now)));
-        let entries = self.rows.iter().map(|(seq, row)| (seq.cast_signed(), row));
+        let entries = self.rows.iter().map(|(seq, row)| (seq.cast_signed(), &**row));
         let mut entries: Vec<(i64, &Row)> = entries
             .filter(|(seq, row)| follows(*seq) && row.is_in(source) && has_status(row))
             .collect();

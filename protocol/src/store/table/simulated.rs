@@ -79,13 +79,13 @@ impl JobTable {
             self.rows.iter().filter(|(_, row)| is_due(row) && is_free(row)).collect();
         due.sort_unstable_by_key(|(seq, _)| **seq);
         let mut closed = closed_gate(&self.gates.rules, &rows, now.steady_ms);
-        let with_scopes = |(_, row): (_, &'a Row)| {
+        let mut with_scopes = |row: &'a Row| {
             let is_closed = |scope: &LimitScope| {
                 let names = scope.of(&row.spec).map(|name| Names::only(*scope, name));
                 names.is_some_and(|names| closed(names).is_ok_and(|gate| gate.is_some()))
             };
             (&*row.spec, LimitScope::ALL.into_iter().filter(is_closed).collect())
         };
-        due.into_iter().map(with_scopes).collect()
+        due.into_iter().map(|(_, row)| with_scopes(row)).collect()
     }
 }
