@@ -44,12 +44,17 @@ const WORKLOADS: [(&str, &str); 17] = [
     ("sql-flushes", "WAL flushes per 100 jobs from those clients"),
 ];
 
+/// The workloads that are also compared with plain jobs, which run again in each of their rounds.
+const WITH_OPTIONS: [&str; 4] =
+    ["serial-keys", "unreached-keys", "unreached-rate", "unreached-handler"];
+
 #[derive(Serialize)]
 struct Row {
     workload: &'static str,
     previous: f64,
     current: f64,
     ratio: f64,
+    of_plain: Option<f64>,
 }
 
 /// Runs a command to its successful end, and returns its output.
@@ -150,17 +155,25 @@ fn main() -> ExitCode {
     let programs = [build(&old, &["-p", "meshwork-benches"]), build(root, &[])];
 
     let (server, mut rows) = (Server::start(true), Vec::new());
-    println!("{:<52}{against:>10}{:>10}{:>7}", "", "this tree", "ratio");
+    println!("{:<52}{against:>10}{:>10}{:>7}{:>10}", "", "this tree", "ratio", "of plain");
     for (workload, figure) in WORKLOADS {
         if names.is_empty() || names.iter().any(|name| name == workload) {
-            let round =
-                |_| programs.each_ref().map(|program| measure(&server, program, workload, false));
+            let mut shares = Vec::new();
+            let round = |_| {
+                let pair = programs.each_ref().map(|it| measure(&server, it, workload, false));
+                if WITH_OPTIONS.contains(&workload) {
+                    shares.push(pair[1] / measure(&server, &programs[1], "postgres", false));
+                }
+                pair
+            };
             let figures: Vec<[f64; 2]> = (0..rounds).map(round).collect();
             let [previous, current] = [0, 1].map(|nth| median(figures.iter().map(|it| it[nth])));
             // The machine's speed changes less within a round than between rounds.
             let ratio = median(figures.iter().map(|[previous, current]| current / previous));
-            println!("{figure:<52}{previous:>10.1}{current:>10.1}{ratio:>7.2}");
-            rows.push(Row { workload, previous, current, ratio });
+            let of_plain = (!shares.is_empty()).then(|| median(shares));
+            let share = of_plain.map(|it| format!("{it:>10.2}")).unwrap_or_default();
+            println!("{figure:<52}{previous:>10.1}{current:>10.1}{ratio:>7.2}{share}");
+            rows.push(Row { workload, previous, current, ratio, of_plain });
             if flag("--profile").is_some() {
                 measure(&server, &programs[1], workload, true);
             }
