@@ -92,7 +92,7 @@ fn table(status: &Status) -> String {
     if !status.unserved.is_empty() {
         let rows = status.unserved.iter().map(|(handler, n)| format!("{handler} ({n})"));
         let rows = rows.collect::<Vec<_>>().join(", ");
-        text.push_str(&format!("jobs with no handler on any node: {rows}\n\n"));
+        text.push_str(&format!("jobs whose handler or queue no node serves: {rows}\n\n"));
     }
     for scope in &status.quarantined {
         let tenant =
@@ -239,7 +239,7 @@ mod tests {
                 "",
                 "store: 4 running",
                 "",
-                "jobs with no handler on any node: archive (3)",
+                "jobs whose handler or queue no node serves: archive (3)",
                 "",
                 " tenant  attempts  shed  avg queued ms  max queued ms  avg delay ms  max delay ms  busy ms  max poll ms  max debt ms  polls/wake",
                 " acme           7     0            1.2            0.0           0.0           0.0     34.0          0.0          0.0        0.00",

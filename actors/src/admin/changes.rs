@@ -191,6 +191,10 @@ impl Admin<'_> {
             let has_failed = matches!(state, JobState::Dead | JobState::Cancelled);
             let reason = match (action, refusal) {
                 (_, Some(refusal)) => refusal.to_string(),
+                (BulkAction::Retry, _) if state == JobState::Failed => {
+                    "it will be retried after its backoff, unless you run it now (`retry --now`)"
+                        .into()
+                }
                 (BulkAction::Retry, _) if !has_failed => {
                     "only dead or cancelled jobs can be retried".into()
                 }

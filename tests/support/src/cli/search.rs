@@ -41,4 +41,9 @@ pub fn search_and_run_now(db: &str) {
     place.says(1, &now(9), "was not found");
     assert_eq!(place.run(0, &now(3)), "queued: 1\n");
     until(4, "succeeded");
+
+    run(&format!("enqueue bad --id {} --backoff 1h --backoff-max 1h", id(5)));
+    place.until(&format!("{} | grep {}", command("jobs --json --state failed"), id(5)));
+    place.says(1, &command(&format!("retry {}", id(5))), "unless you run it now");
+    assert_eq!(place.run(0, &now(5)), "queued: 1\n");
 }
