@@ -93,6 +93,10 @@ pub(crate) struct PassSettings {
 
 impl Config {
     pub(crate) fn new(id: &str) -> Self {
+        Self::with_processors(id, std::thread::available_parallelism().map_or(4, usize::from))
+    }
+
+    fn with_processors(id: &str, processors: usize) -> Self {
         let deque = DequeConfig::default();
         Self {
             id: id.into(),
@@ -112,7 +116,7 @@ impl Config {
             wire_version: WireVersion::default(),
             #[cfg(all(feature = "periodic", feature = "settings"))]
             schedules: Vec::new(),
-            slots: std::thread::available_parallelism().map_or(4, usize::from),
+            slots: processors,
             queues: Vec::new(),
             queue_slots: Vec::new(),
             buffer: deque.capacity,
@@ -138,7 +142,7 @@ impl Config {
             swim: SwimConfig::default(),
             tenants: Vec::new(),
             other_tenants: TenantOptions::default(),
-            blocking_threads: std::thread::available_parallelism().map_or(4, usize::from),
+            blocking_threads: processors,
         }
     }
 

@@ -127,7 +127,8 @@ impl Setting {
 
     /// Returns the default as a TOML value, or a description if the default is not a fixed value.
     pub fn default(&self) -> String {
-        let value = || self.show(&mut Config::new("")).unwrap_or_default();
+        // Counting the CPUs reads several files. The defaults that depend on it have a description.
+        let value = || self.show(&mut Config::with_processors("", 1)).unwrap_or_default();
         self.default.map_or_else(value, Into::into)
     }
 
