@@ -22,7 +22,7 @@ use meshwork_test_support::wait::within_ticks;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::saturation::{Saturation, processors};
+use crate::saturation::{Saturation, processors_for_scenario};
 
 /// A machine that is busy with other tests may take this many times as long; who waits for less than that is told how
 /// long it took.
@@ -182,7 +182,7 @@ impl Cluster {
         let (begun, period, name) = (Instant::now(), self.scenario.period, self.scenario.name);
         let limit = SLOWER * periods;
         let is_so = async {
-            while !seen.is_so(&self.views()) {
+            while !self.sees(seen) {
                 self.changed.notified().await;
             }
         };
@@ -192,15 +192,14 @@ impl Cluster {
         assert!(is_so.is_some(), "{name}: {seen:?} not within {limit} periods");
     }
 
-    /// What the nodes that were not killed see, as a scenario asks for it.
-    fn views(&self) -> Vec<View> {
-        let living = self.nodes.iter().enumerate().filter(|(_, node)| !node.is_killed);
-        let seen = living.map(|(number, Node { mesh, .. })| {
+    fn sees(&self, seen: &Seen) -> bool {
+        let living: Vec<_> = (0..self.nodes.len()).filter(|n| !self.nodes[*n].is_killed).collect();
+        seen.is_so(&living, |number| {
+            let mesh = &self.nodes[number].mesh;
             let members = mesh.members();
             let present = members.present().map(|member| (member.id.to_string(), member.state));
-            View { number, present: present.collect(), is_isolated: mesh.health().is_isolated }
-        });
-        seen.collect()
+            View { present: present.collect(), is_isolated: mesh.health().is_isolated }
+        })
     }
 }
 
@@ -302,7 +301,7 @@ fn run_concurrently(names: &[&'static str], run: fn(&'static str)) -> Vec<&'stat
 /// A quick run has one small mesh for each kind of fault, and leaves the others to the simulator.
 #[test]
 fn what_befalls_some_costs_nobody_else_its_life() {
-    let _processors = processors();
+    let _processors = processors_for_scenario();
     let (latency, loss) = ("one-way latency is 300 ms", "30 % of datagrams");
     let quick: &[&[&str]] =
         &[&["1 of 6 nodes can send", "1 of 8 nodes can receive", "4 of 8 nodes stall"]];
@@ -325,7 +324,7 @@ fn what_befalls_some_costs_nobody_else_its_life() {
 /// A quick run kills 2 of 8 nodes. Detection takes longer in a larger mesh.
 #[test]
 fn of_64_nodes_48_agree_that_16_were_killed_while_every_processor_is_busy() {
-    let _processors = processors();
+    let _processors = processors_for_scenario();
     let mut scenario = scenario("16 of 64 nodes are killed");
     scenario.members = sized(8, scenario.members);
     let killed = scenario.members * 3 / 4..scenario.members;

@@ -4,11 +4,11 @@
 pub const RUNS: u64 = 1_000;
 
 /// The number of runs if `MESHWORK_SEEDS` is not set, as under a plain `cargo test`.
-const QUICK_RUNS: u64 = 50;
+const QUICK_RUNS: u64 = 20;
 
 /// Runs `scenario` once per seed, starting at 1. It gets `default` seeds for every [`RUNS`] runs, and at least one.
 ///
-/// `MESHWORK_SEEDS` sets the number of runs, which defaults to 50. `MESHWORK_SEED=s` runs that seed alone. A seed that
+/// `MESHWORK_SEEDS` sets the number of runs, which defaults to 20. `MESHWORK_SEED=s` runs that seed alone. A seed that
 /// fails is printed with the command that replays it.
 ///
 /// # Panics

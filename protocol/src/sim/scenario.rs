@@ -212,8 +212,9 @@ impl Scenario {
             Act::Continue(who) => who.clone().for_each(|host| world.resume(host)),
             Act::Kill(who) => who.clone().for_each(|host| world.crash(host)),
             Act::Await(seen, periods) => {
-                let took =
-                    world.run_until(*periods * self.period, |world| seen.is_so(&views(world)));
+                let took = world.run_until(*periods * self.period, |world| {
+                    seen.is_so(&running(world), |number| view(world, number))
+                });
                 took.ok_or_else(|| {
                     let name = self.name;
                     format!("{name}: {seen:?} not within {periods} periods: {:?}", converged(world))
@@ -234,28 +235,28 @@ impl Scenario {
     }
 }
 
-fn views(world: &World) -> Vec<View> {
-    let up = world.hosts().iter().enumerate().filter(|(_, host)| host.machines.is_some());
-    let views = up.map(|(number, host)| {
-        let seen = host.members().snapshot();
-        let present = seen.members.iter().map(|member| (member.id.to_string(), member.state));
-        View { number, present: present.collect(), is_isolated: seen.is_isolated }
-    });
-    views.collect()
+fn running(world: &World) -> Vec<usize> {
+    (0..world.hosts().len()).filter(|number| world.hosts()[*number].machines.is_some()).collect()
+}
+
+fn view(world: &World, number: usize) -> View {
+    let seen = world.hosts()[number].members().snapshot();
+    let present = seen.members.iter().map(|member| (member.id.to_string(), member.state));
+    View { present: present.collect(), is_isolated: seen.is_isolated }
 }
 
 impl Seen {
-    /// Whether it is so, by what all that run see.
-    pub fn is_so(&self, running: &[View]) -> bool {
-        let of = |number: &usize| running.iter().find(|view| view.number == *number);
+    /// Checks the condition for the `running` nodes. Views are costly, so it requests only those that it needs.
+    pub fn is_so(&self, running: &[usize], view: impl Fn(usize) -> View) -> bool {
+        let of = |number: &usize| running.contains(number).then(|| view(*number));
         match self {
             Self::Everybody => {
                 let mut all: Vec<_> = running
                     .iter()
-                    .map(|view| (format!("n{}", view.number), MemberState::Alive))
+                    .map(|number| (format!("n{number}"), MemberState::Alive))
                     .collect();
                 all.sort();
-                running.iter().all(|view| view.present == all)
+                running.iter().all(|number| view(*number).present == all)
             }
             Self::Nobody(it) => of(it).is_some_and(|view| view.present.len() == 1),
             Self::Isolated(it) => of(it).is_some_and(|view| view.is_isolated),
@@ -266,8 +267,6 @@ impl Seen {
 /// What one member sees.
 #[derive(Clone, Debug)]
 pub struct View {
-    /// Its number.
-    pub number: usize,
     /// The names of those that it takes to be present, in order.
     pub present: Vec<(String, MemberState)>,
     /// Whether it says that nobody answers it.

@@ -106,7 +106,7 @@ fn is_parked(world: &World, applied: &Applied, before: &Standing, after: &Standi
 /// Whether the job ends where another one fails.
 fn depends(world: &World, job: &JobId) -> bool {
     let needs = |terms: &Terms| terms.prerequisites().iter().any(|other| other.must_succeed);
-    world.wanted().any(|(id, wanted)| id == job && needs(&wanted.order.terms))
+    world.terms_of(job).is_some_and(needs)
 }
 
 fn has_failed_with_another(before: &Standing, after: &Standing) -> bool {
@@ -116,21 +116,19 @@ fn has_failed_with_another(before: &Standing, after: &Standing) -> bool {
 
 /// Whether the job may expire, and the request ends those that do: no other end comes of it then.
 fn expires(world: &World, applied: &Applied, job: &JobId, before: &Standing) -> bool {
-    let may_expire = |of: &JobId| {
-        world.wanted().any(|(id, wanted)| id == of && wanted.order.terms.expires.is_some())
-    };
-    (matches!(applied.call, Call::Claim(_) | Call::Renew(..)) || takes_its_key(world, applied, job))
+    world.terms_of(job).is_some_and(|terms| terms.expires.is_some())
+        && (matches!(applied.call, Call::Claim(_) | Call::Renew(..))
+            || takes_its_key(world, applied, job))
         && !matches!(before.state, JobState::Running | JobState::Succeeded | JobState::Dead)
         && applied.changes.iter().any(|change| {
             let is_over = |after: &Standing| after.state == JobState::Cancelled;
             change.job == *job && change.after.as_ref().is_some_and(is_over)
         })
-        && may_expire(job)
 }
 
 /// Whether the request has inserted a job with the unique key of `job`.
 fn takes_its_key(world: &World, applied: &Applied, job: &JobId) -> bool {
-    let key = || world.wanted().find(|(id, _)| *id == job)?.1.order.terms.unique.as_ref();
+    let key = || world.terms_of(job)?.unique.as_ref();
     let mut keys = applied.inserted().into_iter().filter_map(|spec| spec.terms.unique.as_ref());
     keys.any(|new| Some(new) == key())
 }

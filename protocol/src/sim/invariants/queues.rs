@@ -33,9 +33,10 @@ impl Invariant for ServedQueues {
             for change in &applied.changes {
                 let owner = change.after.as_ref().and_then(|after| after.owner.as_ref());
                 if owner == Some(&host.id)
-                    && let Some((job, wanted)) = world.wanted().find(|(job, _)| **job == change.job)
-                    && !jobs.handlers().serves(wanted.order.terms.queue.as_ref())
+                    && let Some(terms) = world.terms_of(&change.job)
+                    && !jobs.handlers().serves(terms.queue.as_ref())
                 {
+                    let job = change.job;
                     return Err(format!("{} holds {job}, whose queue it does not serve", host.id));
                 }
             }

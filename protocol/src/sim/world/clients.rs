@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::World;
 use crate::id::{Generation, JobId, NodeId, Owner};
-use crate::job::{Due, JobSpec};
+use crate::job::{Due, JobSpec, Terms};
 use crate::jobs::deque::{self, PendingInserts};
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::outcomes::{Answer, Input, WaiterId};
@@ -116,6 +116,11 @@ impl World {
     /// All jobs that clients want done.
     pub fn wanted(&self) -> impl Iterator<Item = (&JobId, &Wanted)> {
         self.with_jobs().clients.wanted.iter()
+    }
+
+    /// Returns the terms with which a client has submitted `job`.
+    pub(crate) fn terms_of(&self, job: &JobId) -> Option<&Terms> {
+        Some(&self.with_jobs().clients.wanted.get(job)?.order.terms)
     }
 
     fn submit_at(&mut self, host: HostIx, job: JobId) {
