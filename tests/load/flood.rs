@@ -338,19 +338,26 @@ async fn run_quiet_tenant(mesh: Mesh, tenant: String, over: Rc<Cell<bool>>) -> V
     waits_us
 }
 
-/// Enqueues jobs of one tenant as fast as the node takes them, and waits until all have ended.
+/// Enqueues jobs of one tenant as fast as the node accepts them, and waits until all have finished.
+///
+/// Half of them are stored beforehand, so there is a backlog even if the mesh runs jobs as fast as they arrive.
 async fn flood(mesh: &Mesh, jobs: usize) -> Flooded {
-    let began_us = now_us();
     let enqueue = async |_| {
         let enqueued_us = now_us();
-        let ticket = mesh.enqueue(Enqueue::new(&Small).tenant("loud")).await.unwrap();
-        (enqueued_us, ticket)
+        let job = Enqueue::new(&Small).tenant("loud").queue("flood");
+        (enqueued_us, mesh.enqueue(job).await.unwrap())
     };
-    let accepted: Vec<_> =
-        stream::iter(0..jobs).map(enqueue).buffer_unordered(CALLERS).collect().await;
+    let enqueue_many =
+        |count| stream::iter(0..count).map(enqueue).buffer_unordered(CALLERS).collect::<Vec<_>>();
+    mesh.pause_queue("flood").await.unwrap();
+    let mut accepted = enqueue_many(jobs / 2).await;
+    mesh.resume_queue("flood").await.unwrap();
+    let began_us = now_us();
+    accepted.extend(enqueue_many(jobs - jobs / 2).await);
     let accepted_us = now_us();
     let wait = async |(enqueued_us, ticket)| {
-        mesh.outcome(&ticket).await.unwrap().into_result().unwrap() - enqueued_us
+        let started_us: u64 = mesh.outcome(&ticket).await.unwrap().into_result().unwrap();
+        started_us.saturating_sub(began_us.max(enqueued_us))
     };
     let waits_us = stream::iter(accepted).map(wait).buffer_unordered(CALLERS).collect().await;
     Flooded { began_us, accepted_us, ended_us: now_us(), waits_us }
