@@ -28,7 +28,11 @@ pub(super) fn version_by_tables(
     file: &Connection,
     layout: Layout,
 ) -> rusqlite::Result<Option<u32>> {
-    let (found, blank, mut newest) = (parts(file)?, Connection::open_in_memory()?, None);
+    let found = parts(file)?;
+    if found.is_empty() {
+        return Ok(None);
+    }
+    let (blank, mut newest) = (Connection::open_in_memory()?, None);
     for (version, scripts) in (1..).zip(MIGRATIONS) {
         scripts.iter().try_for_each(|script| blank.execute_batch(&layout.adapt(script)))?;
         if parts(&blank)?.is_subset(&found) {
