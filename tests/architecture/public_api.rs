@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::sync::LazyLock;
 
 use quote::ToTokens;
 use syn::{Attribute, Fields, ImplItem, Item, TraitItem, Type, UseTree, Visibility};
@@ -305,17 +306,19 @@ fn listing() -> String {
     api.iter().map(|(name, about)| format!("{name}\n{about}\n")).collect()
 }
 
+static LISTING: LazyLock<String> = LazyLock::new(listing);
+
 #[test]
 fn the_public_api_is_as_it_was() {
-    let (text, path) = (listing(), workspace().join(GOLDEN));
+    let (text, path) = (&*LISTING, workspace().join(GOLDEN));
     if std::env::var_os("MESHWORK_BLESS").is_some() {
-        std::fs::write(&path, &text).unwrap();
+        std::fs::write(&path, text).unwrap();
     }
     let golden = std::fs::read_to_string(&path).unwrap_or_default();
     let entries = |text: &str| -> BTreeSet<String> {
         text.split("\n\n").map(|entry| entry.trim().to_owned()).collect()
     };
-    let (was, is) = (entries(&golden), entries(&text));
+    let (was, is) = (entries(&golden), entries(text));
     let gone: Vec<String> = was.difference(&is).map(|entry| format!("- {entry}\n")).collect();
     let new: Vec<String> = is.difference(&was).map(|entry| format!("+ {entry}\n")).collect();
     assert!(
@@ -467,7 +470,6 @@ fn removed(released: &str, current: &str) -> Vec<String> {
 
 #[test]
 fn released_public_api_exists() {
-    let current = listing();
     let folders = std::fs::read_dir(workspace().join("tests/released")).unwrap();
     let mut releases: Vec<_> = folders.map(|entry| entry.unwrap().path()).collect();
     releases.retain(|path| path.is_dir() && !path.ends_with("stores"));
@@ -476,7 +478,7 @@ fn released_public_api_exists() {
         let name = path.display();
         let released = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{name}: {e}"));
         assert!(!released.is_empty(), "{name} is empty");
-        let gone = removed(&released, &current);
+        let gone = removed(&released, &LISTING);
         assert!(gone.is_empty(), "in {name}, but removed or changed:\n{}", gone.join("\n"));
     }
 }

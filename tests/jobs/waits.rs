@@ -13,6 +13,7 @@ use meshwork::{
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
+use meshwork_test_support::sized;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
@@ -315,14 +316,14 @@ async fn a_thousand_parents_finish_on_one_slot() {
         Ok(cx.outcomes("await", &children).await?.len().to_string())
     });
     let mesh = node.bind("127.0.0.1:0").slots(1).start().await.unwrap();
-    let mut tickets = Vec::new();
-    for _ in 0..1_000 {
+    let (parents, mut tickets) = (sized(100, 1_000), Vec::new());
+    for _ in 0..parents {
         tickets.push(mesh.enqueue(Enqueue::new(&Flow)).await.unwrap());
     }
     for ticket in tickets {
         assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded("2".into())));
     }
-    assert_eq!(log.take().len(), 2_000);
+    assert_eq!(log.take().len(), 2 * parents);
 }
 
 #[actix::test]

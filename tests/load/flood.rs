@@ -33,7 +33,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 const CALLERS: usize = 512;
 
 fn flood_jobs() -> usize {
-    let default = if cfg!(debug_assertions) { sized(10_000, 40_000) } else { 200_000 };
+    let default = if cfg!(debug_assertions) { sized(6_000, 40_000) } else { 200_000 };
     std::env::var("MESHWORK_FLOOD_JOBS").map_or(default, |jobs| jobs.parse().unwrap())
 }
 

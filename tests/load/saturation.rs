@@ -1,23 +1,12 @@
 //! Tests nodes on a machine whose CPUs are saturated.
 
-use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, PoisonError, RwLock};
-
-use meshwork_test_support::sized;
-
-static PROCESSORS: RwLock<()> = RwLock::new(());
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Waits until no other test of this binary loads the CPUs, and excludes them while the guard lives.
-pub(crate) fn processors() -> Box<dyn Any> {
-    Box::new(PROCESSORS.write().unwrap_or_else(PoisonError::into_inner))
-}
-
-/// Like [`processors`], but the small scenarios of a quick run do not exclude each other.
-pub(crate) fn processors_for_scenario() -> Box<dyn Any> {
-    let shared: fn() -> Box<dyn Any> =
-        || Box::new(PROCESSORS.read().unwrap_or_else(PoisonError::into_inner));
-    sized(shared, processors)()
+pub(crate) fn processors() -> MutexGuard<'static, ()> {
+    static PROCESSORS: Mutex<()> = Mutex::new(());
+    PROCESSORS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Takes all processors that the machine gives it, until it is dropped.

@@ -22,7 +22,7 @@ use meshwork_test_support::wait::within_ticks;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::saturation::{Saturation, processors_for_scenario};
+use crate::saturation::{Saturation, processors};
 
 /// A machine that is busy with other tests may take this many times as long; who waits for less than that is told how
 /// long it took.
@@ -301,7 +301,7 @@ fn run_concurrently(names: &[&'static str], run: fn(&'static str)) -> Vec<&'stat
 /// A quick run has one small mesh for each kind of fault, and leaves the others to the simulator.
 #[test]
 fn what_befalls_some_costs_nobody_else_its_life() {
-    let _processors = processors_for_scenario();
+    let _processors = processors();
     let (latency, loss) = ("one-way latency is 300 ms", "30 % of datagrams");
     let quick: &[&[&str]] =
         &[&["1 of 6 nodes can send", "1 of 8 nodes can receive", "4 of 8 nodes stall"]];
@@ -321,10 +321,10 @@ fn what_befalls_some_costs_nobody_else_its_life() {
     assert_eq!(failed, [""; 0], "what went wrong is told above");
 }
 
-/// A quick run kills 2 of 8 nodes. Detection takes longer in a larger mesh.
+/// A quick run kills 2 of 8 nodes, beside the other tests. Detection takes longer in a larger mesh.
 #[test]
 fn of_64_nodes_48_agree_that_16_were_killed_while_every_processor_is_busy() {
-    let _processors = processors_for_scenario();
+    let _processors = sized(false, true).then(processors);
     let mut scenario = scenario("16 of 64 nodes are killed");
     scenario.members = sized(8, scenario.members);
     let killed = scenario.members * 3 / 4..scenario.members;

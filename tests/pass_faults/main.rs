@@ -25,8 +25,17 @@ use std::process::ExitCode;
 use meshwork_test_support::harness;
 
 /// The tests that spend seconds waiting for timers of the product.
-const WAITING: [&str; 4] =
-    ["blame::a_retry", "deadlines::a_pause", "memory::grows", "retention::the_time"];
+const WAITING: &[&str] = &[
+    "blame::passes_and_jobs",
+    "deadlines::a_job_behind",
+    "directory::every_process",
+    "memory::of_a_client",
+    "retention::a_client_learns",
+    "blame::a_retry",
+    "deadlines::a_pause",
+    "memory::grows",
+    "retention::the_time",
+];
 
 #[cfg(target_os = "linux")]
 fn main() -> ExitCode {
@@ -42,7 +51,7 @@ fn main() -> ExitCode {
         ]
         .concat(),
         &[hostile::ROLES, pool::ROLES, retention::ROLES, torture::ROLES].concat(),
-        &WAITING,
+        WAITING,
     )
 }
 

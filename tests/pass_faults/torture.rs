@@ -25,7 +25,7 @@
 //!   the token. This includes closures that hang on their first run until their worker is killed at
 //!   the deadline.
 //!
-//! `MESHWORK_TORTURE_S` sets the duration (5 s by default), and `MESHWORK_SEED` the order of the faults.
+//! `MESHWORK_TORTURE_S` sets the duration (5 s under `./tests/run`, otherwise 2 s), and `MESHWORK_SEED` the order of the faults.
 #![allow(clippy::zombie_processes, reason = "they are awaited by their number, with their status")]
 
 use std::collections::HashMap;
@@ -54,6 +54,7 @@ use meshwork_protocol::passes::layout::Geometry;
 use meshwork_protocol::passes::recovery::Input;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_test_support::harness::{self, Named, Role};
+use meshwork_test_support::sized;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::Pid;
@@ -475,7 +476,8 @@ impl Place {
 }
 
 fn torture() {
-    let seconds = std::env::var("MESHWORK_TORTURE_S").map_or(5, |text| text.parse().unwrap());
+    let seconds =
+        std::env::var("MESHWORK_TORTURE_S").map_or(sized(2, 5), |text| text.parse().unwrap());
     let seed = std::env::var("MESHWORK_SEED")
         .map_or_else(|_| fastrand::u64(..), |text| text.parse().unwrap());
     println!("MESHWORK_SEED={seed} MESHWORK_TORTURE_S={seconds}");

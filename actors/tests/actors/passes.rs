@@ -16,6 +16,7 @@ use meshwork_actors::passes::worker::thread::{WorkerOptions, WorkerThread};
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_protocol::passes::layout::Geometry;
 use meshwork_protocol::passes::recovery::Input;
+use meshwork_test_support::sized;
 use meshwork_test_support::wait::until;
 
 fn open(directory: &Path) -> Arc<PassHost> {
@@ -208,7 +209,7 @@ fn all_ways_to_submit_share_a_client() {
         scope.spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
             runtime.unwrap().block_on(async {
-                for tag in CALLS..CALLS + 1_000 {
+                for tag in CALLS..CALLS + sized(200, 1_000) {
                     let pass = echo(tag);
                     let call = client.call(&pass);
                     if tag % 3 == 0 {

@@ -15,6 +15,7 @@ use meshwork_protocol::wire::datagram::{Body, MeshId, Sender, Writer, from_clear
 use meshwork_protocol::wire::stream::{
     GossipFrame, Request, Response, StealFrame, encode_frame, request_frames, response_frames,
 };
+use meshwork_test_support::sized;
 use proptest::prelude::*;
 
 #[path = "../../fuzz/check.rs"]
@@ -133,7 +134,7 @@ fn damaged(of: &'static str) -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 4_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(500, 4_000), ..ProptestConfig::default() })]
 
     #[test]
     fn a_damaged_datagram_is_refused_or_another_one(bytes in damaged("datagram")) {

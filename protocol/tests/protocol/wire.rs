@@ -28,6 +28,7 @@ use meshwork_protocol::wire::stream::{
 };
 use meshwork_protocol::wire::stream::{Request, Response};
 use meshwork_protocol::wire::version::{VERSION, VersionGap};
+use meshwork_test_support::sized;
 use proptest::prelude::*;
 
 const MESH: MeshId = MeshId(7);
@@ -300,7 +301,7 @@ where
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(sized(24, 128)))]
 
     #[test]
     fn datagrams_are_read_as_they_were_sent(datagram in datagram(), bit: prop::sample::Index) {

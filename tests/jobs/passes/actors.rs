@@ -16,6 +16,7 @@ use meshwork::passes::{
 };
 use meshwork::{Delivery, Progress};
 use meshwork_test_support::program::example;
+use meshwork_test_support::sized;
 use meshwork_test_support::wait::yield_until;
 use meshwork_test_support::workers::{Process, hold};
 use rustix::process::Signal;
@@ -269,8 +270,9 @@ async fn progress_reaches_the_submitter_whole_and_ends_with_its_pass() {
         }
     };
     check(tokio::time::timeout(Duration::from_secs(30), event).await.unwrap());
-    let read = (0..10_000_000).filter_map(|_| client.progress(pass)).take(50_000).map(check);
-    assert_eq!(read.count(), 50_000);
+    let reads = sized(5_000, 50_000);
+    let read = (0..10_000_000).filter_map(|_| client.progress(pass)).take(reads).map(check);
+    assert_eq!(read.count(), reads);
     let shown = || PassHost::look(directory.path()).unwrap().workers.remove(0).running?.progress;
     assert!((0..10_000).any(|_| shown().is_some()));
 

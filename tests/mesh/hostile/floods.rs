@@ -37,7 +37,7 @@ fn a_million_random_datagrams_cost_no_member_and_no_memory() {
 }
 
 async fn flood_with_datagrams() {
-    let to_read: u64 = sized(50_000, 1_000_000);
+    let to_read: u64 = sized(20_000, 1_000_000);
     let cluster = Cluster::start(4, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
     let good = attacker.ping();

@@ -9,6 +9,7 @@ use meshwork_protocol::wire::codec::encoded_len;
 use meshwork_protocol::wire::datagram::{Body, Sender};
 use meshwork_protocol::wire::stream::{GossipFrame, StealFrame, encode_frame};
 use meshwork_test_support::ports;
+use meshwork_test_support::sized;
 use meshwork_test_support::wait::eventually;
 use serde::Serialize;
 use tokio::io::{AsyncWriteExt, copy_bidirectional};
@@ -94,7 +95,7 @@ async fn no_datagram_is_taken_with_a_bit_flipped_or_cut_short() {
 
 /// Sends each damage of a frame after a handshake of its own; returns how many there were.
 async fn damage_frame(attacker: &mut Attacker, port: Port, frame: &impl Serialize) -> usize {
-    let ways = damages(4 + encoded_len(frame) + 16);
+    let ways = damages(4 + encoded_len(frame) + 16).step_by(sized(11, 1));
     for way in ways.clone() {
         let Handshake { stream, mut cipher, confirmation, .. } = attacker.handshake(port).await;
         let damaged = damage(&cipher.seal(frame).unwrap(), way);

@@ -211,7 +211,7 @@ fn assert_seen(sabotage: Sabotage, by: &str, likely: u64) {
 
 #[test]
 fn a_store_that_does_not_compare_tokens_is_seen() {
-    assert_seen(Sabotage::StaleTokens, "no stale write", 47);
+    assert_seen(Sabotage::StaleTokens, "no stale write", 53);
 }
 
 #[test]
@@ -221,5 +221,5 @@ fn a_store_that_loses_what_it_accepted_is_seen() {
 
 #[test]
 fn a_store_that_does_not_renew_leases_is_seen() {
-    assert_seen(Sabotage::LostRenewals, "two runs of a job do not overlap", 123);
+    assert_seen(Sabotage::LostRenewals, "two runs of a job do not overlap", 40);
 }

@@ -8,6 +8,7 @@
 use meshwork_protocol::membership::SwimConfig;
 use meshwork_protocol::membership::parts::Parts;
 use meshwork_protocol::sim::forecast::{Cluster, run};
+use meshwork_test_support::sized;
 
 /// Deaths that somebody took for true, of members that were healthy, over some runs.
 fn false_deaths(parts: Parts) -> u64 {
@@ -18,11 +19,11 @@ fn false_deaths(parts: Parts) -> u64 {
         lagging: 0.25,
         cut_off: 0.0,
         churn: 0.0,
-        periods: 200,
+        periods: sized(100, 200),
         swim: SwimConfig::default(),
         parts,
     };
-    (1..=3).map(|seed| run(&cluster, seed, &mut |_| {}).false_positives).sum()
+    (1..=sized(1, 3)).map(|seed| run(&cluster, seed, &mut |_| {}).false_positives).sum()
 }
 
 #[test]

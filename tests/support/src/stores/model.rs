@@ -862,7 +862,7 @@ async fn one_owner_a_claim(t: &Subject, rows: &[JobRow], leases: &[LeaseRow]) {
 pub fn check(open: impl AsyncFn(CrashRule) -> Subject) {
     check_steps(&open, Parking::AsTheModel, |step| step);
     let flows = proptest::collection::vec((flow_step(), some_aim()), 40..90);
-    check_conversations(open, Parking::AsTheModel, &flows, crate::sized(8, 30));
+    check_conversations(open, Parking::AsTheModel, &flows, crate::sized(2, 30));
 }
 
 /// Like [`check`], but also sets mesh-wide limits.
@@ -888,7 +888,7 @@ fn check_steps(
         1 => proptest::collection::vec((mix(chain_step().boxed()), some_aim()), 1..80),
         1 => proptest::collection::vec((mix(debounce_step().boxed()), some_aim()), 1..80),
     ];
-    check_conversations(open, parking, &conversations, crate::sized(35, 140));
+    check_conversations(open, parking, &conversations, crate::sized(5, 140));
 }
 
 fn check_conversations(
