@@ -662,35 +662,31 @@ type Overview = (
     Counts,
     Vec<LeaseRow>,
     [Upcoming; 2],
+    Vec<(Option<JobRecord>, PrerequisitePage, Vec<attempts::AttemptRecord>)>,
     Vec<QueueStatus>,
     Vec<LimitStatus>,
     Vec<NodeStatus>,
 );
 
-type Details = (Option<JobRecord>, PrerequisitePage, Vec<attempts::AttemptRecord>);
-
-/// The number of steps between two comparisons of all jobs' details, which take three requests per job.
-/// The other steps compare the details that have changed in the model, and every job's state and outcome.
-const ALL_DETAILS_EVERY: usize = 10;
-
-async fn details(t: &Subject, job: JobId) -> Details {
-    let record = ask(&t.store, ReadJob { job }).await.unwrap();
-    let awaited = ask(&t.store, ReadPrerequisites { job, from: 0, max: 2 }).await.unwrap();
-    let attempts = match record {
-        Some(_) => t.admin().attempts(job).await.unwrap(),
-        None => Vec::new(),
-    };
-    (record, awaited, attempts)
-}
-
-/// Reads the listings and counts of a store.
+/// What a store says of itself as a whole.
 async fn overview(t: &Subject) -> Overview {
+    let mut records = Vec::new();
+    for n in 0..JOBS {
+        let record = ask(&t.store, ReadJob { job: id(n) }).await.unwrap();
+        let awaited = ReadPrerequisites { job: id(n), from: 0, max: 2 };
+        let attempts = match record {
+            Some(_) => t.admin().attempts(id(n)).await.unwrap(),
+            None => Vec::new(),
+        };
+        records.push((record, ask(&t.store, awaited).await.unwrap(), attempts));
+    }
     let next_due = async |name| ask(&t.store, NextDue { node: node(name) }).await.unwrap();
     (
         ask(&t.store, Lookup { jobs: (0..JOBS).map(id).collect() }).await.unwrap(),
         ask(&t.store, CountJobs).await.unwrap(),
         ask(&t.store, Leases).await.unwrap(),
         [next_due("a").await, next_due("c").await],
+        records,
         ask(&t.store, ListQueues).await.unwrap(),
         ask(&t.store, ListLimits::EXACT).await.unwrap(),
         ask(&t.store, ListNodes).await.unwrap(),
@@ -795,8 +791,7 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>, parking: Parking) {
         register(&t.store, ["a", "b"]).await;
     }
     let (mut newest, mut unused) = (Newest::new(), 2..JOBS);
-    let mut compared = BTreeMap::new();
-    for (steps_left, (step, how)) in (0..steps.len()).rev().zip(steps) {
+    for (step, how) in steps {
         let mut step = aim(step, how, &newest);
         if let (Step::Claim(ClaimDue { owner, .. }), Aim::True | Aim::Stale) = (&mut step, how) {
             let lease = ask(&model.store, LeaseOf { node: owner.node.clone() }).await.unwrap();
@@ -843,13 +838,6 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>, parking: Parking) {
         }
         let seen = overview(&model).await;
         assert_eq!(overview(&subject).await, seen, "after {step:?}");
-        for job in (0..JOBS).map(id) {
-            let expected = details(&model, job).await;
-            if steps_left % ALL_DETAILS_EVERY == 0 || compared.get(&job) != Some(&expected) {
-                assert_eq!(details(&subject, job).await, expected, "after {step:?}");
-                compared.insert(job, expected);
-            }
-        }
         let expected = explanations(&model).await;
         assert_eq!(explanations(&subject).await, expected, "after {step:?}");
         assert_no_cycle(&expected.0);
