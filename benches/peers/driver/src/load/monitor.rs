@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use tokio_postgres::{Client, Config, NoTls};
 
 use super::cpu::ServerCpu;
+use super::plan::Plan;
 
 /// Selects the client backends of the benchmark's database, except for the monitor's.
 const BACKENDS: &str = "FROM pg_stat_activity WHERE datname = current_database()
@@ -29,8 +30,8 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    pub(crate) async fn connect(url: &str) -> Result<Self> {
-        let client = connect(url).await?;
+    pub(crate) async fn connect(plan: &Plan) -> Result<Self> {
+        let client = connect(plan.direct_url.as_ref().unwrap_or(&plan.url)).await?;
         // Parallel workers would count as server CPU, and JIT compilation would delay the queries.
         client.batch_execute("SET max_parallel_workers_per_gather = 0; SET jit = off").await?;
         let backend: i32 = client.query_one("SELECT pg_backend_pid()", &[]).await?.get(0);

@@ -78,6 +78,9 @@ pub struct Plan {
     pub workload: Workload,
     /// An empty database on this machine, as postgres://USER@HOST:PORT/DATABASE.
     pub url: String,
+    /// The same database for the monitoring queries, if URL leads through a transaction pooler.
+    #[arg(long)]
+    pub(crate) direct_url: Option<String>,
     /// The number of nodes.
     #[arg(long, default_value_t = 4, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     pub nodes: usize,

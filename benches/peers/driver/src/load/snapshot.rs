@@ -16,7 +16,7 @@ use crate::jobs::BATCH;
 const UNFINISHED_MAX: usize = 10_000;
 
 pub(crate) async fn measure<Q: Queue>(plan: &Plan, queue: &mut Q) -> Result<Figures> {
-    let monitor = Monitor::connect(&plan.url).await?;
+    let monitor = Monitor::connect(plan).await?;
     queue.start(plan, &plan.url).await?;
     let holder = connect(&plan.url).await?;
     if plan.workload == Workload::Snapshot {

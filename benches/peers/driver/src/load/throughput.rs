@@ -20,7 +20,7 @@ use crate::jobs::BATCH;
 const NO_OP_CALLERS: usize = 4;
 
 pub(crate) async fn measure<Q: Queue>(plan: &Plan, queue: &mut Q) -> Result<Figures> {
-    let monitor = Monitor::connect(&plan.url).await?;
+    let monitor = Monitor::connect(plan).await?;
     let proxy = plan.proxy_delay().map(|delay| Proxy::start(&plan.url, delay)).transpose()?;
     let url = proxy.as_ref().map_or(&plan.url, |proxy| &proxy.url);
     queue.start(plan, url).await?;

@@ -22,7 +22,7 @@ pub(crate) async fn measure<Q: Queue>(plan: &Plan, queue: &mut Q) -> Result<Figu
         Workload::PlainInsert => "INSERT INTO outbox (arguments) VALUES ($1)".to_owned(),
         _ => format!("SELECT {}", Q::ENQUEUE_SQL.context("this library cannot enqueue by SQL")?),
     };
-    let monitor = Monitor::connect(&plan.url).await?;
+    let monitor = Monitor::connect(plan).await?;
     connect(&plan.url).await?.batch_execute(TABLES).await?;
     queue.start(plan, &plan.url).await?;
     let mut clients = try_join_all((0..CLIENTS).map(|_| connect(&plan.url))).await?;
