@@ -515,6 +515,7 @@ async fn a_job_that_comes_alone_costs_two_commits_of_a_few_small_pages() {
         assert_eq!(finish(&t.store, vec![succeeded(n, 1)]).await, [true]);
     }
     let bytes = fs::metadata(t.path().with_extension("db-wal")).unwrap().len() / jobs;
+    println!("{bytes} bytes of write-ahead log per job");
     assert!((6_000..18_000).contains(&bytes), "{bytes} bytes of the log a job");
 }
 
