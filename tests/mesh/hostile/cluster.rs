@@ -13,7 +13,7 @@ use meshwork::{Change, Keyring, MeshBuilder, MetricsSnapshot};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::store::Identify;
+use meshwork_protocol::store::{Delete, Identify};
 use meshwork_protocol::wire::datagram::MeshIdentity;
 use meshwork_test_support::wait::eventually;
 use rustix::time::{ClockId, clock_gettime};
@@ -121,6 +121,10 @@ impl Cluster {
         for (n, ticket) in (0..).zip(&tickets) {
             assert_eq!(node.outcome(ticket).await, Ok(Outcome::Succeeded(n)));
         }
+        // The store is in this process. Kept jobs would count as a flood's memory, and the slower
+        // the flood, the more of them there are.
+        let jobs = tickets.iter().map(Ticket::id).collect();
+        self.store.call(Delete { jobs }).await.unwrap();
     }
 
     /// Keeps the target busy until `other` is done.
