@@ -1,7 +1,7 @@
 //! Sends random request sequences to a store. Each reply must match the memory store's, and both
 //! must obey the rules for fencing tokens and job ownership.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -668,14 +668,14 @@ type Overview = (
     Vec<NodeStatus>,
 );
 
-/// What a store says of itself as a whole.
-async fn overview(t: &Subject) -> Overview {
+/// Reads the state of the whole store, and the full records of the jobs in `detailed`.
+async fn overview(t: &Subject, detailed: &BTreeSet<JobId>) -> Overview {
     let mut records = Vec::new();
-    for n in 0..JOBS {
-        let record = ask(&t.store, ReadJob { job: id(n) }).await.unwrap();
-        let awaited = ReadPrerequisites { job: id(n), from: 0, max: 2 };
+    for &job in detailed {
+        let record = ask(&t.store, ReadJob { job }).await.unwrap();
+        let awaited = ReadPrerequisites { job, from: 0, max: 2 };
         let attempts = match record {
-            Some(_) => t.admin().attempts(id(n)).await.unwrap(),
+            Some(_) => t.admin().attempts(job).await.unwrap(),
             None => Vec::new(),
         };
         records.push((record, ask(&t.store, awaited).await.unwrap(), attempts));
@@ -791,6 +791,9 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>, parking: Parking) {
         register(&t.store, ["a", "b"]).await;
     }
     let (mut newest, mut unused) = (Newest::new(), 2..JOBS);
+    // Reading records dominates the cost on PostgreSQL, so unused ids are read only at the end.
+    // Every overview still checks that they do not exist.
+    let mut used = BTreeSet::new();
     for (step, how) in steps {
         let mut step = aim(step, how, &newest);
         if let (Step::Claim(ClaimDue { owner, .. }), Aim::True | Aim::Stale) = (&mut step, how) {
@@ -836,12 +839,18 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>, parking: Parking) {
             assert_eq!(outcomes(&subject).await, outcomes(&model).await, "after {step:?}");
             continue;
         }
-        let seen = overview(&model).await;
-        assert_eq!(overview(&subject).await, seen, "after {step:?}");
+        let rows = ask(&model.store, Lookup { jobs: (0..JOBS).map(id).collect() }).await.unwrap();
+        used.extend(rows.iter().map(|row| row.id));
+        let seen = overview(&model, &used).await;
+        assert_eq!(overview(&subject, &used).await, seen, "after {step:?}");
         let expected = explanations(&model).await;
         assert_eq!(explanations(&subject).await, expected, "after {step:?}");
         assert_no_cycle(&expected.0);
         one_owner_a_claim(&model, &seen.0, &seen.2).await;
+    }
+    if parking == Parking::AsTheModel {
+        let all = (0..JOBS).map(id).collect();
+        assert_eq!(overview(&subject, &all).await, overview(&model, &all).await, "at the end");
     }
 }
 
