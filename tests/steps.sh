@@ -1,6 +1,9 @@
 # shellcheck shell=bash
 # Functions that the test scripts share: timed steps, and installing system packages.
 
+# Lets rustc's allocator use huge pages and reuse freed memory. Page faults are slow in a virtual machine.
+export MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always,dirty_decay_ms:-1}
+
 step_times=()
 
 minutes() { printf '%d:%02d' $(($1 / 60)) $(($1 % 60)); }
