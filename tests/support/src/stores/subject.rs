@@ -138,6 +138,12 @@ impl Subject {
         let database = format!("t{}", NEXT.fetch_add(1, Ordering::Relaxed));
         let server = postgres_template().await;
         server.create(&database, Some(TEMPLATE));
+        // A test may take its subject apart, so the database lasts as long as the runtime.
+        let guard = DatabaseGuard(database.clone());
+        actix::spawn(async move {
+            let _guard = guard;
+            std::future::pending::<()>().await;
+        });
         let clock = TestClock::new();
         clock.write_to(server.folder().join(&database));
         let mut options = PostgresOptions::new(&server.url(&database)).unwrap();
@@ -170,6 +176,17 @@ impl Drop for Subject {
 
 /// The server of this test program.
 pub static SERVER: LazyLock<Server> = LazyLock::new(|| Server::start(false));
+
+/// Drops a database of [`SERVER`]. A full run would otherwise leave gigabytes to write and delete.
+struct DatabaseGuard(String);
+
+impl Drop for DatabaseGuard {
+    fn drop(&mut self) {
+        let statement = format!("DROP DATABASE {} WITH (FORCE)", self.0);
+        // The statement waits for a checkpoint, which the next test need not do.
+        std::thread::spawn(move || SERVER.ask("postgres", &statement));
+    }
+}
 
 const TEMPLATE: &str = "with_test_clock";
 
