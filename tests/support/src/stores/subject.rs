@@ -138,7 +138,7 @@ impl Subject {
         let database = format!("t{}", NEXT.fetch_add(1, Ordering::Relaxed));
         let server = postgres_template().await;
         server.create(&database, Some(TEMPLATE));
-        // A test may take its subject apart, so the database lasts as long as the runtime.
+        // A store handle may outlive its subject, so the database is dropped with the runtime.
         let guard = DatabaseGuard(database.clone());
         actix::spawn(async move {
             let _guard = guard;
@@ -183,7 +183,7 @@ struct DatabaseGuard(String);
 impl Drop for DatabaseGuard {
     fn drop(&mut self) {
         let statement = format!("DROP DATABASE {} WITH (FORCE)", self.0);
-        // The statement waits for a checkpoint, which the next test need not do.
+        // The statement waits for a checkpoint, so it runs in the background.
         std::thread::spawn(move || SERVER.ask("postgres", &statement));
     }
 }
