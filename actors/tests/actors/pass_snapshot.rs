@@ -19,6 +19,7 @@ use meshwork_actors::passes::worker::thread::{WorkerOptions, WorkerThread};
 use meshwork_protocol::passes::ClosureId;
 use meshwork_protocol::passes::files::FILE_NAME;
 use meshwork_protocol::passes::layout::Geometry;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 fn open(directory: &Path) -> Arc<PassHost> {
     let geometry = Geometry { clients: 4, slots_per_client: 64, ..Geometry::default() };
@@ -135,6 +136,42 @@ fn the_dead_are_told_from_the_living_and_from_those_who_left() {
     host.leave_worker(alive);
     let seen = PassHost::look(directory.path()).unwrap();
     assert_eq!((seen.workers.len(), seen.clients.len()), (1, 2));
+}
+
+/// Takes snapshots while another thread runs `change`. Returns the first error.
+fn look_during(directory: &Path, change: impl FnOnce() + Send) -> Result<(), OpenError> {
+    std::thread::scope(|scope| {
+        let changer = scope.spawn(change);
+        while !changer.is_finished() {
+            PassHost::look(directory)?;
+        }
+        PassHost::look(directory).map(drop)
+    })
+}
+
+#[test]
+fn look_reports_a_directory_that_is_moved_meanwhile() {
+    let folder = tempfile::tempdir().unwrap();
+    let [directory, moved] = ["passes", "moved"].map(|name| folder.path().join(name));
+    drop(open(&directory));
+    for _ in 0..300 {
+        let result = look_during(&directory, || std::fs::rename(&directory, &moved).unwrap());
+        let error = result.unwrap_err().to_string();
+        assert!(error.contains("there is no such directory"), "{error}");
+        std::fs::rename(&moved, &directory).unwrap();
+    }
+}
+
+#[test]
+fn look_follows_a_directory_that_is_replaced_meanwhile() {
+    let folder = tempfile::tempdir().unwrap();
+    let [directory, other] = ["passes", "other"].map(|name| folder.path().join(name));
+    drop((open(&directory), open(&other)));
+    let swap = || renameat_with(CWD, &directory, CWD, &other, RenameFlags::EXCHANGE).unwrap();
+    for _ in 0..300 {
+        let result = look_during(&directory, swap);
+        assert!(result.is_ok(), "{result:?}");
+    }
 }
 
 #[test]

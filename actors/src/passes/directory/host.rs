@@ -153,13 +153,19 @@ impl PassHost {
     /// Returns [`OpenError::Nothing`] if the directory has no current pass file, or another
     /// [`OpenError`] if its files cannot be read.
     pub fn look(directory: &Path) -> Result<PassSnapshot, OpenError> {
-        let file = MappedFile::look(directory)?;
         let path = directory.join(LOCK_NAME);
-        let locks = LockFile::look(&path)?;
-        let is_of = locks.is_of(file.header().instance_id);
-        if !is_of.map_err(|source| OpenError::Io { doing: "read", path: path.clone(), source })? {
-            return Err(OpenError::LocksReplaced { path });
-        }
+        let open = || {
+            let file = MappedFile::look(directory)?;
+            let locks = LockFile::look(&path)?;
+            match locks.is_of(file.header().instance_id) {
+                Ok(true) => Ok((file, locks)),
+                Ok(false) => Err(OpenError::LocksReplaced { path: path.clone() }),
+                Err(source) => Err(OpenError::Io { doing: "read", path: path.clone(), source }),
+            }
+        };
+        // If the directory is moved or replaced between the two opens, the error wrongly blames the
+        // lock file. A second attempt sees the new state.
+        let (file, locks) = open().or_else(|_| open())?;
         let ring = PassRing::mapped(file);
         PassSnapshot::take(&ring, &locks).map_err(|source| OpenError::Io {
             doing: "inspect the locks of",
