@@ -151,6 +151,13 @@ pub const WAIT_POLL_EVERY: Duration = Duration::from_secs(1);
 /// The snooze of a wait without a timeout. A snoozed job needs some due time, and then waits again.
 pub const WAIT_SNOOZE: Duration = Duration::from_secs(365 * 86_400);
 
+/// The delay of a *halted* job, which waits for an operator in the state `Failed`. Nodes of every release
+/// understand it, and no clock overflows with it.
+pub const HALT_DELAY: Duration = Duration::from_secs(2_000 * 365 * 86_400);
+
+/// A failed job is halted if it is due in more than this time.
+pub const HALT_HORIZON: Duration = Duration::from_secs(1_000 * 365 * 86_400);
+
 /// How long nodes pass on a job that they cannot decode. It outlasts a typical rolling deployment.
 pub const UNDECODABLE_PATIENCE: Duration = Duration::from_secs(15 * 60);
 

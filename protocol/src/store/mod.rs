@@ -36,6 +36,7 @@ pub mod requests;
 pub mod retention;
 pub mod retention_rules;
 pub mod rules;
+pub mod runs;
 pub mod schedules;
 pub mod search;
 pub mod status;

@@ -32,13 +32,18 @@ pub struct SaveStep {
     pub tie: Tie,
     /// Whether the running attempt counts as the job's first from now on.
     pub renews_attempts: bool,
+    /// The version of the handler, which is stored as the flow's together with a new step.
+    pub version: Option<u32>,
+    /// The names of steps that are deleted together with the storing of a new step. Signals that they
+    /// have received stay received, even after a rewind.
+    pub forgets: Vec<Arc<str>>,
 }
 
 impl SaveStep {
     /// Returns a request that only stores `value`.
     pub fn new(claim: Claim, name: &str, value: StepValue) -> Self {
-        let (name, jobs, tie) = (name.into(), Vec::new(), Tie::default());
-        Self { claim, name, value, jobs, tie, renews_attempts: false }
+        let (name, jobs, tie, forgets) = (name.into(), Vec::new(), Tie::default(), Vec::new());
+        Self { claim, name, value, jobs, tie, renews_attempts: false, version: None, forgets }
     }
 
     /// Returns the size of the request, in the [units](super::limits::BATCH_UNITS_MAX) of a commit.
@@ -58,13 +63,15 @@ impl Request for SaveStep {
 pub enum Saved {
     /// The result or the sleep is stored.
     Stored,
+    /// The result or the sleep is stored, but the job has been cancelled and must begin no further step.
+    Last,
     /// The wait is open, and times out in this many milliseconds.
     Waiting(Option<u64>),
     /// The wait has this result: an [arrival](super::mailbox::Arrival) or a [timeout](super::mailbox::TIMED_OUT).
     Answered(Arc<str>),
     /// The wait stays open, because the values of its ready source exceed its room.
     TooLarge,
-    /// Nothing was stored, because a cancelled job starts no children.
+    /// Nothing was stored, because a cancelled job starts no children and polls no wait.
     Cancelled,
     /// Nothing was stored, because the job no longer runs under the claim.
     NotOwner,
@@ -83,7 +90,8 @@ pub enum StepValue {
         sources: Vec<Source>,
         /// The timeout, which counts from the first poll.
         timeout_ms: Option<u64>,
-        /// The maximum size of the values that answer the wait, in bytes.
+        /// The maximum size of the values that answer the wait, in bytes. The outcomes of children
+        /// that did not succeed are not counted.
         room: usize,
     },
 }
