@@ -28,6 +28,7 @@ pub trait Signal: Serialize + DeserializeOwned + 'static {
 pub struct SendSignal {
     request: Result<PostSignal, SignalError>,
     has_own_id: bool,
+    has_own_tenant: bool,
 }
 
 /// The reason why a signal was not sent.
@@ -107,7 +108,7 @@ impl SendSignal {
                 payload: payload.into(),
             })
         });
-        Self { request, has_own_id: false }
+        Self { request, has_own_id: false, has_own_tenant: false }
     }
 
     /// Sets the tenant of the unique key. This has no effect on a request for a job's id.
@@ -117,7 +118,13 @@ impl SendSignal {
             (Ok(new), Ok(PostSignal { to: Receiver::Holder { tenant, .. }, .. })) => *tenant = new,
             _ => {}
         }
-        self
+        Self { has_own_tenant: true, ..self }
+    }
+
+    /// Sets the tenant, unless the caller has.
+    #[doc(hidden)]
+    pub fn or_tenant(self, tenant: &Tenant) -> Self {
+        if self.has_own_tenant { self } else { self.tenant(tenant.as_str()) }
     }
 
     /// Sets the id of the signal, such as the id of a webhook's event: 1 to 256 bytes without control
@@ -128,7 +135,7 @@ impl SendSignal {
     #[doc(alias = "idempotency_key")]
     pub fn id(self, id: impl AsRef<str>) -> Self {
         let request = self.request.map(|it| PostSignal { id: id.as_ref().into(), ..it });
-        Self { request, has_own_id: true }
+        Self { request, has_own_id: true, ..self }
     }
 
     /// Sets the id, unless the caller has.
