@@ -49,7 +49,7 @@ impl Blocked {
     /// With a round trip for each insert, a long line would outlast its deadlines.
     pub(super) async fn retry(
         &self,
-        mut asked: Pending<Insert>,
+        asked: Pending<Insert>,
         submit: impl Fn(Probe),
     ) -> Option<Pending<Insert>> {
         let (keys, deadline) = (keys(&asked.request), asked.deadline);
@@ -58,22 +58,37 @@ impl Blocked {
         if *is_free {
             return Some(asked);
         }
-        for tries in 0.. {
-            let turn = if tries == 0 { &self.first_tries } else { &self.later_tries };
-            let (probing, began) = (turn.lock().await, Instant::now());
-            let (again, returned) = oneshot::channel();
-            submit(Probe { asked, again });
-            let Ok(returned) = returned.await else { break };
-            asked = returned;
-            sleep(3 * began.elapsed().min(LOCK_WAIT)).await;
-            drop(probing);
-            sleep(backoff(KEY_LOCK_WAIT, tries, LOCK_WAIT).mul_f64(fastrand::f64())).await;
-        }
+        let mut asked = Some(asked);
+        let probe = async || {
+            if let Some(blocked) = asked.take() {
+                let (again, returned) = oneshot::channel();
+                submit(Probe { asked: blocked, again });
+                asked = returned.await.ok();
+            }
+            asked.is_none().then_some(())
+        };
+        self.poll(probe).await;
         if Instant::now() < deadline {
             *is_free = true;
             self.lines.lock().unwrap_or_else(PoisonError::into_inner).remove(&keys);
         }
         None
+    }
+
+    /// Repeats an attempt that may be blocked, until it returns a value.
+    pub(super) async fn poll<T>(&self, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+        let mut tries = 0;
+        loop {
+            let turn = if tries == 0 { &self.first_tries } else { &self.later_tries };
+            let (probing, began) = (turn.lock().await, Instant::now());
+            if let Some(value) = attempt().await {
+                return value;
+            }
+            sleep(3 * began.elapsed().min(LOCK_WAIT)).await;
+            drop(probing);
+            sleep(backoff(KEY_LOCK_WAIT, tries, LOCK_WAIT).mul_f64(fastrand::f64())).await;
+            tries += 1;
+        }
     }
 
     fn line(&self, keys: u64) -> Arc<Line> {

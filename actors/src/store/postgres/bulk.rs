@@ -29,8 +29,10 @@ const RUN_NOW: &str = "
         FOR NO KEY UPDATE OF s SKIP LOCKED
     ),
     woken AS (
-        UPDATE meshwork.steps SET wake_ms = (SELECT steady_ms FROM c)
-        WHERE job = ANY (ARRAY(SELECT id FROM early WHERE may_sleep)) AND awaits IS NULL AND wake_ms > (SELECT steady_ms FROM c)
+        UPDATE meshwork.steps w SET wake_ms = (SELECT steady_ms FROM c) FROM early e CROSS JOIN LATERAL (
+            SELECT min(n.wake_ms) AS ms FROM meshwork.steps n WHERE n.job = e.id AND n.awaits IS NULL AND n.wake_ms > (SELECT steady_ms FROM c)
+        ) next
+        WHERE e.may_sleep AND w.job = ANY (ARRAY[e.id]) AND w.awaits IS NULL AND w.wake_ms = next.ms
     )
     UPDATE meshwork.job_states SET due_by = {STEADY_CLOCK}, due_ms = (SELECT steady_ms FROM c)
     WHERE id = ANY (ARRAY(SELECT id FROM early)) RETURNING id";

@@ -55,7 +55,7 @@ const REGISTER: &str = "
     UPDATE meshwork.nodes SET generation = $2, renewals = 0, reaped = false, gossip = $3, handlers = $4, slots = $5,
         process = $6, foretold = 0, stamp = $7, epoch = (SELECT s.epoch FROM meshwork.store s),
         queues = (SELECT q.queues FROM meshwork.set_queues q WHERE q.digest = $4),
-        must_drain = false, renewed_ms = meshwork.unix_ms()
+        must_drain = false, generation_of_4 = $2, renewed_ms = meshwork.unix_ms()
     WHERE seq = $1";
 /// Also records how the lease ended, which tells a shutdown from a crash.
 const END: &str = "

@@ -8,9 +8,12 @@ use super::rows::{RowError, unsigned, uuid};
 use super::step::{Step, step};
 
 const MAILBOX: &str = "
-    SELECT m.source, m.id, m.at_ms, m.ready_ms IS NULL OR m.source LIKE 'signal %' AND NOT m.is_read FROM (
-        SELECT DISTINCT ON (source, id) * FROM meshwork.mail WHERE job = $1 ORDER BY source, id, is_read DESC, seq
-    ) m ORDER BY 4 DESC, m.seq LIMIT {LISTED_MAIL_MAX}";
+    SELECT m.source, m.id, m.at_ms, m.is_pending, m.is_pending AND m.source LIKE 'signal %' AND EXISTS (
+        SELECT FROM meshwork.job_states s WHERE s.id = $1 AND s.state + 0 IN ({FINISHED})
+    ) FROM (
+        SELECT DISTINCT ON (source, id) source, id, at_ms, seq, meshwork.is_pending(m) FROM meshwork.mail m
+        WHERE job = $1 AND source <> '{ADOPTED}' ORDER BY source, id, is_read DESC, seq
+    ) m ORDER BY m.is_pending DESC, m.seq LIMIT {LISTED_MAIL_MAX}";
 
 impl Read for ReadMailbox {
     fn query(&self) -> Step<'_> {
@@ -20,7 +23,8 @@ impl Read for ReadMailbox {
     fn response(&self, rows: &[Row]) -> Result<Vec<MailRecord>, RowError> {
         let record = |row: &Row| {
             let (source, at_ms) = (Source(row.try_get(0)?), unsigned(row.try_get(2)?)?);
-            Ok(MailRecord { source, id: row.try_get(1)?, at_ms, pending: row.try_get(3)? })
+            let (pending, undelivered) = (row.try_get(3)?, row.try_get(4)?);
+            Ok(MailRecord { source, id: row.try_get(1)?, at_ms, pending, undelivered })
         };
         rows.iter().map(record).collect()
     }

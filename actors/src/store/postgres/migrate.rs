@@ -132,18 +132,28 @@ impl Stage {
             match migration {
                 Migration::Scripts(scripts) => stage.script.extend(scripts.iter().copied()),
                 Migration::Index { .. } if stage.to > version => break,
-                // An interrupted build leaves an invalid index behind.
-                Migration::Index { name, on } => {
-                    stage.concurrent = vec![
-                        format!("DROP INDEX CONCURRENTLY IF EXISTS meshwork.{name}"),
-                        format!("CREATE INDEX CONCURRENTLY {name} ON {on}"),
-                    ];
+                Migration::Index { name, on } => stage.build_first(name, on),
+                Migration::Indexed { indexes, scripts } => {
+                    for (name, on) in *indexes {
+                        if stage.to == version {
+                            stage.build_first(name, on);
+                        } else {
+                            let _ = writeln!(stage.script, "CREATE INDEX {name} ON {on};");
+                        }
+                    }
+                    stage.script.extend(scripts.iter().copied());
                 }
             }
             stage.to += 1;
         }
         let _ = write!(stage.script, "\nUPDATE meshwork.store SET version = {};", stage.to);
         stage
+    }
+
+    fn build_first(&mut self, name: &str, on: &str) {
+        // An interrupted build leaves an invalid index behind.
+        self.concurrent.push(format!("DROP INDEX CONCURRENTLY IF EXISTS meshwork.{name}"));
+        self.concurrent.push(format!("CREATE INDEX CONCURRENTLY {name} ON {on}"));
     }
 }
 
@@ -214,7 +224,9 @@ impl<'a> Migrator<'a> {
         let (known, mut tries) = (self.migrations.len(), 1);
         let is_index = |migration: &Migration| matches!(migration, Migration::Index { .. });
         let mut builder = None;
-        if self.migrations.iter().skip(found.version).any(is_index) {
+        if matches!(self.migrations.get(found.version), Some(Migration::Indexed { .. }))
+            || self.migrations.iter().skip(found.version).any(is_index)
+        {
             let connection = connect(self.options).await.map_err(|e| failed(self.options, e))?;
             // A concurrent build cannot run in a transaction, and a pooled session must stay as it is.
             if !connection.is_pooled {

@@ -41,12 +41,14 @@ mod reads;
 mod repair;
 mod replay;
 mod requests;
+mod rewind;
 mod rows;
 mod scan;
 mod schedules;
 mod schema;
 mod server;
 mod session;
+mod signals;
 mod step;
 mod task;
 mod transactions;
@@ -78,6 +80,7 @@ use meshwork_protocol::store::nodes::{
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
+use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
@@ -101,7 +104,6 @@ pub use self::options::{
     PASSWORD_VARIABLE, PostgresOptions, SCHEMA_DEFAULT, UrlError, check_schema,
     is_connection_string,
 };
-use self::posts::Post;
 use self::requests::Pending;
 pub use self::schema::{MIGRATIONS, Migration};
 pub use self::server::{Activity, ServerFacts, Snapshot};
@@ -247,19 +249,24 @@ impl Operation for Insert {
     }
 }
 
+impl Operation for PostSignal {
+    fn enter(queues: &RequestQueues, asked: Pending<Self>) {
+        signals::send_signal(queues, asked);
+    }
+}
+
 macro_rules! posted {
     ($($request:ident),*) => {
         $(impl Operation for $request {
             fn enter(queues: &RequestQueues, asked: Pending<Self>) {
-                let post = Post::from(asked);
-                queues.of(Role::Jobs).push(Precedence::Write, post.units(), Work::Post(post));
+                queues.post(asked.into());
             }
         })*
     };
 }
 
 // A read of steps uses the connection that started the job, so it cannot reach a lagging standby.
-posted!(ReadSteps, SaveStep, PostSignal, ReadTurn, CommitTurn);
+posted!(ReadSteps, ReadFlow, SaveStep, Continue, ReadTurn, CommitTurn);
 
 macro_rules! tasks {
     ($($role:ident, $precedence:ident: $($request:ident),*;)*) => {
@@ -274,7 +281,7 @@ macro_rules! tasks {
 tasks! {
     // Polling on the bulk connection would keep it open.
     Jobs, Write: ReadSchedules;
-    Bulk, Write: SwapSchedule;
+    Bulk, Write: SwapSchedule, Rewind;
     Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete, ListEnded, PruneListed;
     Leases, Write: ReadCensus, CheckWrites, ReadAttempts;
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;

@@ -1,4 +1,4 @@
-//! Turns PostgreSQL notifications about new jobs into notices for the node.
+//! Turns PostgreSQL notifications about new jobs and mail into notices for the node.
 //!
 //! A notification is only a hint. If it is lost, the job is found by the next poll.
 
@@ -8,6 +8,7 @@ use actix_rt::time::Instant;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::limits::ANNOUNCE_EVERY;
+use meshwork_protocol::store::mailbox::Source;
 use tokio::sync::mpsc;
 
 /// The affinity of jobs that belong to no node.
@@ -44,10 +45,17 @@ impl Listener {
     }
 }
 
-/// Parses `AFFINITY PRIORITY MILLISECONDS`, followed by a ticket in an announcement.
+/// Parses `AFFINITY PRIORITY MILLISECONDS`, followed by a ticket in an announcement, or `OWNER mail JOB SOURCE`.
 fn notice(payload: &str, me: &NodeId) -> Option<Notice> {
-    let mut words = payload.split(' ');
-    let affinity = words.next()?;
+    let (affinity, rest) = payload.split_once(' ')?;
+    if let Some(mail) = rest.strip_prefix("mail ") {
+        let (job, source) = mail.split_once(' ').filter(|_| affinity == me.as_str())?;
+        return Some(Notice::Mail {
+            job: job.parse().ok()?,
+            source: Source(source.into()).digest(),
+        });
+    }
+    let mut words = rest.split(' ');
     let (priority, due_in_ms) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
     let nudge = Nudge { priority, due_in: Duration::from_millis(due_in_ms) };
     let Some(ticket) = words.next() else {

@@ -4,6 +4,7 @@ use std::convert::identity;
 use std::time::Duration;
 
 use meshwork_protocol::store::mailbox::{PostSignal, Source, Tie};
+use meshwork_protocol::store::runs::{Continue, ReadFlow, StoredFlow};
 use meshwork_protocol::store::turns::{CommitTurn, ReadTurn, State, StateKey};
 use meshwork_protocol::store::{
     ReadSteps, Request, SaveStep, StepRecord, StepValue, StoreError, StoreResult,
@@ -19,12 +20,15 @@ use super::rows::{Whole, millis, number, saturated, uuid};
 use super::session::{Access, Session, Tries};
 use super::step::step;
 
-const POST: &str = "SELECT meshwork.post($1, $2, $3)";
+pub(super) const POST: &str = "SELECT meshwork.post($1, $2, $3)";
 const POST_STEPS: &str = "SELECT meshwork.post_steps($1, $2, $3)";
 const POST_TURNS: &str = "SELECT meshwork.post_turns($1, $2, $3)";
 
 /// From this many simple turns on, a call of their own costs less than sharing one with other posts.
 const TURNS_APART: usize = 4;
+
+/// The assumed size of the steps of one job, in the units of a commit.
+const STEPS_UNITS: usize = 128;
 
 /// A request to `meshwork.post` as JSON, and the function that answers its caller.
 pub(super) struct Post {
@@ -46,9 +50,21 @@ struct StepRow<'a> {
     awaits: Option<String>,
     room: Option<usize>,
     renews_attempts: bool,
+    /// Asks to be told of a cancellation, which nodes of schema version 3 do not expect.
+    stops: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u32>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    forgets: Vec<&'a str>,
     tie: Option<Tie>,
     #[serde(flatten)]
     jobs: Option<AddedJobs<'a>>,
+}
+
+/// Parses one response of `meshwork.post`.
+pub(super) fn read_reply<T: DeserializeOwned>(json: &str) -> StoreResult<T> {
+    let unreadable = |error| StoreError::Failed(format!("a reply cannot be read: {error}"));
+    serde_json::from_str(json).map_err(unreadable)
 }
 
 impl Post {
@@ -58,8 +74,7 @@ impl Post {
         asked: Pending<R>,
         convert: fn(T) -> R::Response,
     ) -> Self {
-        let unreadable = |error| StoreError::Failed(format!("a reply cannot be read: {error}"));
-        let read = move |json: String| serde_json::from_str(&json).map(convert).map_err(unreadable);
+        let read = move |json: String| read_reply(&json).map(convert);
         Self {
             call: POST,
             response_units: 0,
@@ -76,7 +91,8 @@ impl Post {
 
 impl From<Pending<SaveStep>> for Post {
     fn from(asked: Pending<SaveStep>) -> Self {
-        let SaveStep { claim, name, value, jobs, tie, renews_attempts } = &asked.request;
+        let SaveStep { claim, name, value, jobs, tie, renews_attempts, version, forgets } =
+            &asked.request;
         let (awaits, room) = match value {
             StepValue::Wait { sources, room, .. } => (Some(Source::join(sources)), Some(*room)),
             _ => (None, None),
@@ -91,29 +107,60 @@ impl From<Pending<SaveStep>> for Post {
             awaits,
             room,
             renews_attempts: *renews_attempts,
+            stops: true,
+            version: *version,
+            forgets: forgets.iter().map(|name| &**name).collect(),
             tie,
             jobs: tie.map(|tie| AddedJobs::new(jobs, tie != Tie::Undo)),
         };
-        let is_simple = room.is_none() && tie.is_none() && !renews_attempts;
+        let is_simple = room.is_none() && tie.is_none() && !renews_attempts && forgets.is_empty();
         let call = if is_simple { POST_STEPS } else { POST };
         Self { call, ..Self::new(to_json(&row), asked, identity) }
     }
 }
 
+/// An element of the result of `meshwork.read_steps`.
+type StoredStep = (String, u32, u64, Option<String>, Option<i64>, Option<String>);
+
+fn records(steps: Vec<StoredStep>) -> Vec<StepRecord> {
+    let record = |(name, attempt, at_ms, result, left_ms, awaits): StoredStep| {
+        let left_ms = left_ms.map(|ms| u64::try_from(ms).unwrap_or(0));
+        StepRecord::new(name.into(), attempt, at_ms, result.map(Into::into), left_ms)
+            .awaiting(awaits.as_deref())
+    };
+    steps.into_iter().map(record).collect()
+}
+
 impl From<Pending<ReadSteps>> for Post {
     fn from(asked: Pending<ReadSteps>) -> Self {
-        type Row = (String, u32, u64, Option<String>, Option<i64>, Option<String>);
-
         let json = serde_json::json!({ "job": asked.request.job, "name": asked.request.only });
-        let post = Self::new(json.to_string(), asked, |rows: Vec<Row>| {
-            let record = |(name, attempt, at_ms, result, left_ms, awaits): Row| {
-                let left_ms = left_ms.map(|ms| u64::try_from(ms).unwrap_or(0));
-                StepRecord::new(name.into(), attempt, at_ms, result.map(Into::into), left_ms)
-                    .awaiting(awaits.as_deref())
+        Self { response_units: STEPS_UNITS, ..Self::new(json.to_string(), asked, records) }
+    }
+}
+
+impl From<Pending<ReadFlow>> for Post {
+    fn from(asked: Pending<ReadFlow>) -> Self {
+        type Row = (u32, u32, u32, bool, bool, Vec<StoredStep>);
+
+        let json = serde_json::json!({ "flow": asked.request.job });
+        let post = Self::new(json.to_string(), asked, |row: Option<Row>| {
+            let flow = |(run, fresh_run, version, has_compensations, is_cancelled, steps): Row| {
+                let steps = records(steps);
+                StoredFlow { run, fresh_run, version, has_compensations, is_cancelled, steps }
             };
-            rows.into_iter().map(record).collect()
+            row.map(flow).unwrap_or_default()
         });
-        Self { response_units: 128, ..post }
+        Self { response_units: STEPS_UNITS, ..post }
+    }
+}
+
+impl From<Pending<Continue>> for Post {
+    fn from(asked: Pending<Continue>) -> Self {
+        let Continue { claim, run, arguments } = &asked.request;
+        let json = serde_json::json!({
+            "flow": claim.job, "token": number(claim.token.0), "run": run, "payload": &**arguments
+        });
+        Self::new(json.to_string(), asked, identity)
     }
 }
 

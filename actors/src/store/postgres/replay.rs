@@ -14,7 +14,7 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::admin::NUDGE;
-use super::link::Link;
+use super::link::{Link, Trouble};
 use super::reads::{Read, state};
 use super::rows::{RowError, job_id, unsigned, uuid};
 use super::session::{Access, Session};
@@ -123,8 +123,18 @@ fn plan(candidates: &[Row]) -> Result<Plan, RowError> {
     candidates.iter().map(candidate).collect::<Result<_, _>>().map(replay::plan)
 }
 
+/// Locks those of `jobs` that are dead or cancelled, and decides about them.
+pub(super) async fn lock_and_plan(link: &Link, jobs: &[Uuid]) -> Result<Plan, Trouble> {
+    let [locked, mut candidates] = link.run([step!(LOCK, jobs), step!(CANDIDATES, jobs)]).await?;
+    // A job that died after the lock statement is left out.
+    let locked = locked.iter().map(|row| row.try_get(0));
+    let locked = locked.collect::<Result<HashSet<Uuid>, _>>()?;
+    candidates.retain(|row| row.try_get(0).is_ok_and(|job: Uuid| locked.contains(&job)));
+    Ok(plan(&candidates)?)
+}
+
 /// Returns the statements that requeue the jobs of `plan`.
-fn revive(plan: &Plan) -> [Step<'static>; 4] {
+pub(super) fn revive(plan: &Plan) -> [Step<'static>; 4] {
     let jobs = || plan.revived.iter();
     let ids: Vec<Uuid> = jobs().map(|job| uuid(&job.id)).collect();
     let counts: Vec<i32> = jobs().map(|job| job.open.len() as i32).collect();
@@ -147,13 +157,7 @@ impl Task for Replay {
         let deadline = catch_up(session, &self.jobs, deadline).await?;
         let jobs = uuids(&self.jobs);
         let replay = async |link: &Link| {
-            let [locked, mut candidates] =
-                link.run([step!(LOCK, &*jobs), step!(CANDIDATES, &*jobs)]).await?;
-            // A job that died after the lock statement is left out.
-            let locked = locked.iter().map(|row| row.try_get(0));
-            let locked = locked.collect::<Result<HashSet<Uuid>, _>>()?;
-            candidates.retain(|row| row.try_get(0).is_ok_and(|job: Uuid| locked.contains(&job)));
-            let plan = plan(&candidates)?;
+            let plan = lock_and_plan(link, &jobs).await?;
             let [.., revived] = link.run(revive(&plan)).await?;
             let mut steps = vec![step!(SETTLE, followed(&revived)?, SETTLE_MAX as i32)];
             steps.extend((!revived.is_empty()).then(|| step!(NUDGE)));

@@ -41,7 +41,7 @@ impl Waits for Work {
 #[derive(Clone, Default)]
 pub(super) struct RequestQueues {
     by_role: [RequestQueue<Work>; 3],
-    blocked: Arc<Blocked>,
+    pub(super) blocked: Arc<Blocked>,
 }
 
 impl RequestQueues {
@@ -49,6 +49,10 @@ impl RequestQueues {
 
     pub(super) fn of(&self, role: Role) -> &RequestQueue<Work> {
         &self.by_role[role as usize]
+    }
+
+    pub(super) fn post(&self, post: Post) {
+        self.of(Role::Jobs).push(Precedence::Write, post.units(), Work::Post(post));
     }
 
     pub(super) fn insert(&self, asked: Pending<Insert>) {

@@ -7,6 +7,7 @@ use std::fmt::{Display, Write as _};
 
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::limits as protocol;
+use meshwork_protocol::store::mailbox::Source;
 use meshwork_protocol::store::{affinity, limits};
 
 fn value(name: &str) -> Option<&'static dyn Display> {
@@ -80,6 +81,7 @@ fn value(name: &str) -> Option<&'static dyn Display> {
             &"SET enable_hashjoin = off SET enable_mergejoin = off SET enable_material = off"
         }
 
+        "ADOPTED" => &Source::ADOPTED,
         "ANNOUNCE_EVERY_MS" => &const { protocol::ANNOUNCE_EVERY.as_millis() },
         "ARGUMENT_BYTES_MAX" => &protocol::ARGUMENT_BYTES_MAX,
         "INSERTS_MAX" => &protocol::INSERTS_MAX,
@@ -92,6 +94,8 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "SKIPPED_TENANTS_MAX" => &affinity::SKIPPED_TENANTS_MAX,
         "RIVAL_CHECK_MS" => &const { protocol::RIVAL_CHECK.as_millis() },
         "ATTEMPT_ERRORS_MAX" => &limits::ATTEMPT_ERRORS_MAX,
+        "CHILD_ERRORS_CHARS" => &limits::CHILD_ERRORS_CHARS,
+        "CHILD_ERROR_CHARS_MIN" => &limits::CHILD_ERROR_CHARS_MIN,
         "CHUNK_BYTES_MAX" => &limits::CHUNK_BYTES_MAX,
         "EXPIRE_MAX" => &limits::EXPIRE_MAX,
         "LATE_PER_JOB" => &limits::LATE_PER_JOB,

@@ -2,7 +2,7 @@
 //!
 //! All objects are in one schema, so an application can keep its own tables in the same database.
 //! The SQL calls it `meshwork`, and [`in_schema`] substitutes another name and expands the
-//! [constants]. `jobs` is append-only and holds each job's immutable data. `job_states` is narrow
+//! [constants]. `jobs` holds the data of each job that rarely or never changes. `job_states` is narrow
 //! and holds the mutable state under the same `id`.
 //!
 //! The files in `migrations` change tables and data, and the effect of a released one is frozen.
@@ -11,8 +11,8 @@
 //!
 //! Nodes of the previous release keep working during and after a migration. It therefore only adds
 //! to the tables, and every function that those nodes call keeps its signature. An index on an
-//! existing table is a [`Migration::Index`]. A migration that does break older nodes raises
-//! `store.oldest`, which makes them stop.
+//! existing table is a [`Migration::Index`] or part of a [`Migration::Indexed`]. A migration that does
+//! break older nodes raises `store.oldest`, which makes them stop.
 
 mod constants;
 
@@ -30,48 +30,82 @@ pub enum Migration {
         /// What follows `ON` in its definition.
         on: &'static str,
     },
+    /// Scripts that need indexes on columns of the previous version.
+    ///
+    /// An upgrade from that version builds the indexes first, without blocking writes. One from an
+    /// earlier version builds them in its transaction, because only the newest version has functions.
+    Indexed {
+        /// The name of each index, and what follows `ON` in its definition.
+        indexes: &'static [(&'static str, &'static str)],
+        /// Scripts that run in a transaction.
+        scripts: &'static [&'static str],
+    },
 }
+
+/// The indexes of version 4. Their keys are expressions, so that their queries match no other index.
+const FLOW_INDEXES: &[(&str, &str)] = &[
+    ("signal_ids", "meshwork.mail ((job::text || source || ' ' || id)) WHERE child IS NULL"),
+    (
+        "pending_mail",
+        "meshwork.mail ((job::text || source), seq) \
+         WHERE CASE WHEN source LIKE 'signal %' THEN NOT is_read ELSE ready_ms IS NULL END",
+    ),
+    (
+        "open_waits",
+        "meshwork.steps ((job::text || CASE WHEN strpos(awaits, chr(10)) = 0 THEN awaits ELSE '' END \
+         COLLATE \"C\"), (token + 0)) WHERE awaits IS NOT NULL",
+    ),
+    // Only the migration reads this one, and then drops it.
+    ("compensations", "meshwork.mail (job) WHERE source LIKE 'undo %'"),
+];
 
 /// The migrations of this version, in order. `store.version` is the number that have been applied.
 pub const MIGRATIONS: &[Migration] = &[
     Migration::Scripts(&[include_str!("migrations/1.sql")]),
     Migration::Scripts(&[include_str!("migrations/2.sql")]),
-    Migration::Scripts(&[
-        include_str!("migrations/3.sql"),
-        // A type, and a function in the language SQL, must follow everything that it refers to.
-        include_str!("functions/before.sql"),
-        include_str!("functions/clock.sql"),
-        include_str!("functions/views.sql"),
-        include_str!("functions/lanes.sql"),
-        include_str!("functions/locks.sql"),
-        include_str!("functions/caller.sql"),
-        include_str!("functions/steps.sql"),
-        include_str!("functions/limits.sql"),
-        include_str!("functions/gates.sql"),
-        include_str!("functions/defaults.sql"),
-        include_str!("functions/expiry.sql"),
-        include_str!("functions/inserts.sql"),
-        include_str!("functions/changes.sql"),
-        include_str!("functions/search.sql"),
-        include_str!("functions/parking.sql"),
-        include_str!("functions/claims.sql"),
-        include_str!("functions/rivals.sql"),
-        include_str!("functions/admission.sql"),
-        include_str!("functions/affinity.sql"),
-        include_str!("functions/waits.sql"),
-        include_str!("functions/mailbox.sql"),
-        include_str!("functions/family.sql"),
-        include_str!("functions/turns.sql"),
-        include_str!("functions/debounce.sql"),
-        include_str!("functions/post.sql"),
-        include_str!("functions/exchange.sql"),
-        include_str!("functions/polls.sql"),
-        include_str!("functions/unique.sql"),
-        include_str!("functions/enqueue.sql"),
-        include_str!("functions/announce.sql"),
-        include_str!("functions/enqueue_json.sql"),
-        include_str!("functions/after.sql"),
-    ]),
+    Migration::Scripts(&[include_str!("migrations/3.sql")]),
+    Migration::Indexed {
+        indexes: FLOW_INDEXES,
+        scripts: &[
+            include_str!("migrations/4.sql"),
+            // A type, and a function in the language SQL, must follow everything that it refers to.
+            include_str!("functions/before.sql"),
+            include_str!("functions/clock.sql"),
+            include_str!("functions/views.sql"),
+            include_str!("functions/lanes.sql"),
+            include_str!("functions/locks.sql"),
+            include_str!("functions/caller.sql"),
+            include_str!("functions/steps.sql"),
+            include_str!("functions/limits.sql"),
+            include_str!("functions/gates.sql"),
+            include_str!("functions/defaults.sql"),
+            include_str!("functions/expiry.sql"),
+            include_str!("functions/inserts.sql"),
+            include_str!("functions/changes.sql"),
+            include_str!("functions/search.sql"),
+            include_str!("functions/parking.sql"),
+            include_str!("functions/claims.sql"),
+            include_str!("functions/rivals.sql"),
+            include_str!("functions/admission.sql"),
+            include_str!("functions/affinity.sql"),
+            include_str!("functions/waits.sql"),
+            include_str!("functions/mailbox.sql"),
+            include_str!("functions/signals.sql"),
+            include_str!("functions/family.sql"),
+            include_str!("functions/unwinding.sql"),
+            include_str!("functions/runs.sql"),
+            include_str!("functions/turns.sql"),
+            include_str!("functions/debounce.sql"),
+            include_str!("functions/post.sql"),
+            include_str!("functions/exchange.sql"),
+            include_str!("functions/polls.sql"),
+            include_str!("functions/unique.sql"),
+            include_str!("functions/enqueue.sql"),
+            include_str!("functions/announce.sql"),
+            include_str!("functions/enqueue_json.sql"),
+            include_str!("functions/after.sql"),
+        ],
+    },
 ];
 
 /// Adapts the store's own SQL to `schema`, which needs no quoting. User data is never part of `sql`.

@@ -1,0 +1,97 @@
+//! Sends a signal, and starts its job if the unique key has no holder.
+//!
+//! An application's open transaction with the same key blocks the insert. The signal is therefore
+//! first posted without its job. Only if it finds no holder are both sent, in a call of their own that
+//! polls instead of waiting.
+
+use std::sync::Arc;
+
+use actix_rt::time::Instant;
+use meshwork_protocol::store::batch::Precedence;
+use meshwork_protocol::store::mailbox::{PostSignal, Posted};
+use meshwork_protocol::store::{NewJob, Request, StoreError, StoreResult};
+use serde::Serialize;
+use tokio::sync::oneshot;
+
+use super::exchange::{AddedJobs, to_json};
+use super::link::Link;
+use super::posts::{POST, read_reply};
+use super::requests::Pending;
+use super::rows::millis;
+use super::session::{Access, Role, Session, Tries};
+use super::step::step;
+use super::task::Task;
+use super::worker::{RequestQueues, Work};
+use crate::store::limits::{KEY_LOCK_WAIT, TASK_UNITS};
+
+#[derive(Serialize)]
+struct StartRow<'a> {
+    #[serde(flatten)]
+    signal: &'a PostSignal,
+    #[serde(flatten)]
+    job: AddedJobs<'a>,
+}
+
+/// One attempt at a signal with its job, as the requests of `meshwork.post`.
+#[derive(Clone, Debug)]
+struct StartAndSignal(Arc<str>);
+
+impl Request for StartAndSignal {
+    /// `None` if another transaction has the key.
+    type Response = Option<Posted>;
+}
+
+impl Task for StartAndSignal {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Option<Posted>> {
+        if Instant::now() >= deadline {
+            let reason = "timed out waiting for a lock that another transaction holds";
+            return Err(session.database.failed(reason));
+        }
+        let lock_ms = i32::try_from(millis(KEY_LOCK_WAIT)).unwrap_or(i32::MAX);
+        let call = async |link: &Link, _| {
+            let call = step!(POST, link.database.epoch(), lock_ms, &*self.0);
+            Ok(link.call(call).await?.try_get::<_, Vec<String>>(0)?)
+        };
+        let mut tries = Tries::new(Access::Idempotent, session.deadline());
+        tries.is_hasty = true;
+        match session.run(&mut tries, call).await {
+            Ok(replies) => read_reply(replies.first().map_or("", String::as_str)).map(Some),
+            Err(_) if tries.was_held_up => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Queues a signal.
+pub(super) fn send_signal(queues: &RequestQueues, mut asked: Pending<PostSignal>) {
+    let Some(job) = asked.request.start.take() else { return queues.post(asked.into()) };
+    let (caller, posted) = oneshot::channel();
+    let (request, deadline) = (asked.request.clone(), asked.deadline);
+    queues.post(Pending { request, deadline, caller: Some(caller) }.into());
+    let queues = queues.clone();
+    actix_rt::spawn(async move {
+        let answer = match posted.await.unwrap_or(Err(StoreError::Stopped)) {
+            Ok(Posted::Unknown) => start(&queues, &asked, job).await,
+            answer => answer,
+        };
+        asked.answer(answer);
+    });
+}
+
+async fn start(
+    queues: &RequestQueues,
+    asked: &Pending<PostSignal>,
+    job: NewJob,
+) -> StoreResult<Posted> {
+    let jobs = [NewJob { claim: false, start: false, ..job }];
+    let row = StartRow { signal: &asked.request, job: AddedJobs::new(&jobs, false) };
+    let request = StartAndSignal(to_json(&[row]).into());
+    let attempt = async || {
+        let (caller, posted) = oneshot::channel();
+        let task =
+            Pending { request: request.clone(), deadline: asked.deadline, caller: Some(caller) };
+        queues.of(Role::Leases).push(Precedence::Write, TASK_UNITS, Work::Task(Box::new(task)));
+        posted.await.unwrap_or(Err(StoreError::Stopped)).transpose()
+    };
+    queues.blocked.poll(attempt).await
+}
