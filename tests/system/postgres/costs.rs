@@ -14,6 +14,7 @@ use meshwork_test_support::postgres::Server;
 use meshwork_test_support::stores::*;
 
 use super::fixtures::*;
+use super::flows::{begin, poll, snooze, tie};
 use super::proxy::Proxy;
 
 /// What the server has counted of its tables. Each connection tells that at its end: the store is closed for it.
@@ -101,6 +102,63 @@ async fn claims_read_no_backlog_whichever_index_seems_cheaper() {
     }
 }
 
+/// Gives the one flow 5,000 each of answered waits, open waits, received signals and children. Half of the
+/// children belong to the step `20`.
+const LONG_AND_WIDE: &str = "
+    SET LOCAL session_replication_role = replica;
+    CREATE TEMP TABLE earlier AS SELECT job, n FROM (SELECT job FROM meshwork.steps LIMIT 1) f, generate_series(1, 5000) n;
+    INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result, awaits)
+        SELECT job, 2, 0, 1, 'a' || n, 'null', NULL FROM earlier UNION ALL SELECT job, 2, 0, 1, 'o' || n, NULL, 'children c' || n FROM earlier;
+    INSERT INTO meshwork.mail (job, at_ms, ready_ms, is_read, source, id) SELECT job, 0, 0, true, 'signal s', 'e' || n FROM earlier;
+    INSERT INTO meshwork.mail (job, at_ms, source, id, child)
+        SELECT job, 0, CASE n % 2 WHEN 0 THEN 'children 20' ELSE 'children c' || n END, n, md5(n::text)::uuid FROM earlier";
+
+#[actix::test]
+async fn signals_polls_and_children_read_no_more_in_a_long_and_wide_flow() {
+    for (before, after) in [("SELECT", "SELECT"), ("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
+        let t = Subject::postgres().await;
+        let (store, [a]) = (&t.store, register(&t.store, ["a"]).await);
+        SERVER.ask(&t.database(), before);
+        insert(store, &a, vec![NewJob { start: true, ..claimed(1, &a) }]).await;
+        for token in [1, 2] {
+            // Mail reaches the flow while it is snoozed, and then while it runs.
+            let (n, flow) = (10 * token, claim(1, token));
+            tie(store, flow, mailbox::Tie::Attached, n).await;
+            poll(store, flow, &format!("s{n}"), "signal s").await;
+            snooze(store, flow).await;
+            if token == 2 {
+                SERVER.ask(&t.database(), &format!("{LONG_AND_WIDE}; {after}"));
+            }
+            assert_eq!(begin(store, &a, 9).await, [claim(n, 1)]);
+            finish(store, vec![succeeded(n, 1)]).await;
+            ask(store, signal(1, "s", n)).await.unwrap();
+            let flow = begin(store, &a, 9).await[0];
+            poll(store, flow, &format!("s{n}"), "signal s").await;
+            poll(store, flow, &format!("wide{n}"), &format!("children {n}")).await;
+
+            let n = n + 1;
+            tie(store, flow, mailbox::Tie::Attached, n).await;
+            let both = async || {
+                let child = poll(store, flow, &format!("c{n}"), &format!("children {n}")).await;
+                [child, poll(store, flow, &format!("s{n}"), "signal s").await]
+            };
+            assert_eq!(both().await, [Saved::Waiting(None), Saved::Waiting(None)]);
+            begin(store, &a, 9).await;
+            finish(store, vec![succeeded(n, 1)]).await;
+            ask(store, signal(1, "s", n)).await.unwrap();
+            assert!(matches!(both().await, [Saved::Answered(_), Saved::Answered(_)]));
+        }
+        let read = "
+            SELECT (sum(seq_tup_read) + sum((
+                SELECT sum(idx_tup_read) FROM pg_stat_user_indexes i WHERE i.relid = t.relid
+            )))::bigint FROM pg_stat_user_tables t WHERE relname IN ('mail', 'steps')";
+        let read = counted(&t, read).await;
+        let most =
+            "SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes ORDER BY 2 DESC LIMIT 4";
+        assert!(read < 200, "{before}, {after}: read {read}: {}", SERVER.ask(&t.database(), most));
+    }
+}
+
 /// Sends every kind of request, about jobs with numbers from `first` on. Leaves no job open.
 async fn do_everything(t: &Subject, first: u64) {
     let store = &t.store;
@@ -171,7 +229,7 @@ async fn do_everything(t: &Subject, first: u64) {
     ask(store, ReadHorizon).await.unwrap();
     ask(store, Describe::Prerequisites { of: id(n5), max: 9 }).await.unwrap();
     ask(store, Describe::Dependants { of: id(n1), max: 9 }).await.unwrap();
-    ask(store, RunNow { jobs: vec![id(n4)] }).await.unwrap();
+    ask(store, RunNow { jobs: vec![id(n4)], only_halted: false }).await.unwrap();
     ask(store, CancelUnstarted { jobs: vec![id(n4)] }).await.unwrap();
     assert_eq!(ask(store, Delete { jobs: vec![id(n4)] }).await, Ok(vec![id(n4)]));
     assert!(ask(store, ReadJob { job: id(n2) }).await.unwrap().is_some());

@@ -10,6 +10,7 @@ mod defaults;
 mod doctor;
 mod failover;
 mod fixtures;
+mod flows;
 mod guest;
 mod json;
 mod limits;
@@ -31,6 +32,11 @@ mod conformance {
     use meshwork_test_support::stores::model;
 
     meshwork_test_support::conformance_tests!(Subject::postgres().await);
+
+    #[test]
+    fn answers_as_the_model_about_families() {
+        model::check_families(Subject::postgres_with);
+    }
 
     #[test]
     fn answers_as_the_model() {

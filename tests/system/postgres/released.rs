@@ -51,6 +51,11 @@ fn released_postgres_2_store_opens_and_runs() {
 }
 
 #[test]
+fn released_postgres_3_store_opens_and_runs() {
+    check_postgres(3, 1_798_716_900_000, &["yearly"]);
+}
+
+#[test]
 fn released_sql_interface_exists_in_a_new_store() {
     let server = Server::start(false);
     server.create("new", None);

@@ -136,7 +136,7 @@ async fn migrated_definitions(database: &str) -> Vec<String> {
 async fn new_and_migrated_databases_are_identical() {
     let new = migrated_definitions(&database(&SERVER)).await;
     assert!(new.iter().any(|line| line.starts_with("CREATE FUNCTION meshwork.exchange(")));
-    for version in [1, 2] {
+    for version in [1, 2, 3] {
         let migrated = migrated_definitions(&released_database(&SERVER, version)).await;
         let difference = new.iter().zip(&migrated).find(|(new, migrated)| new != migrated);
         assert_eq!((difference, migrated.len()), (None, new.len()), "from version {version}");

@@ -8,24 +8,26 @@ use std::collections::HashSet;
 use actix_rt::time::Instant;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::limits::HALT_HORIZON;
 use meshwork_protocol::store::{CancelUnstarted, Delete, RunNow, StoreResult};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::admin::{DELETE, NUDGE, change};
 use super::link::{Link, Trouble};
-use super::rows::uuid;
+use super::rows::{millis, uuid};
 use super::session::{Access, Session};
 use super::step::step;
 use super::task::Task;
 use super::upkeep::{catch_up, settle_rest};
 
+/// Unless `$2` is zero, it changes only the failed jobs that are due in more than that time.
 const RUN_NOW: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock()),
     early AS MATERIALIZED (
         SELECT s.id, s.state = {SCHEDULED} AND s.has_steps AS may_sleep FROM meshwork.job_states s
         WHERE s.id = ANY ($1) AND s.state + 0 IN ({SCHEDULED}, {FAILED}) AND s.due_by < {BEHIND}
-            AND s.due_ms > (SELECT CASE s.due_by WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END FROM c)
+            AND ($2 = 0 OR s.state + 0 = {FAILED}) AND s.due_ms > $2 + (SELECT CASE s.due_by WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END FROM c)
         FOR NO KEY UPDATE OF s SKIP LOCKED
     ),
     woken AS (
@@ -60,8 +62,9 @@ impl Task for RunNow {
         settle_rest(session).await;
         let deadline = catch_up(session, &self.jobs, deadline).await?;
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
+        let horizon_ms = if self.only_halted { millis(HALT_HORIZON) } else { 0 };
         let run_now = async |link: &Link| {
-            let rows = link.commit(&[step!(NUDGE), step!(RUN_NOW, &*ids)]).await?;
+            let rows = link.commit(&[step!(NUDGE), step!(RUN_NOW, &*ids, horizon_ms)]).await?;
             changed(&self.jobs, &rows[1..])
         };
         session.transact(Access::Once, deadline, run_now).await

@@ -113,7 +113,12 @@ impl From<Pending<SaveStep>> for Post {
             tie,
             jobs: tie.map(|tie| AddedJobs::new(jobs, tie != Tie::Undo)),
         };
-        let is_simple = room.is_none() && tie.is_none() && !renews_attempts && forgets.is_empty();
+        let is_simple = room.is_none()
+            && tie.is_none()
+            && !renews_attempts
+            && forgets.is_empty()
+            && version.is_none()
+            && !name.starts_with(char::is_control);
         let call = if is_simple { POST_STEPS } else { POST };
         Self { call, ..Self::new(to_json(&row), asked, identity) }
     }

@@ -1,9 +1,9 @@
 //! Rewinds a flow to one of its steps.
 
 use actix_rt::time::Instant;
-use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::limits::SETTLE_MAX;
+use meshwork_protocol::store::replay::Refusal;
 use meshwork_protocol::store::runs::{Rewind, Rewound};
 use tokio_postgres::Row;
 
@@ -11,14 +11,14 @@ use super::admin::NUDGE;
 use super::link::{Link, Trouble};
 use super::reads::state;
 use super::replay::{lock_and_plan, revive};
-use super::rows::uuid;
+use super::rows::{job_id, uuid};
 use super::session::{Access, Session};
 use super::step::step;
 use super::task::Task;
 use super::upkeep::{catch_up, followed, tidy};
 
 const LOCK: &str = "
-    SELECT s.state, s.started IS NOT NULL, coalesce(s.run, 1)::bigint FROM meshwork.job_states s WHERE s.id = $1 FOR NO KEY UPDATE";
+    SELECT s.state, s.started IS NOT NULL, coalesce(s.run, 1), s.replaced_by FROM meshwork.job_states s WHERE s.id = $1 FOR NO KEY UPDATE";
 const STEP: &str = "SELECT 1 FROM meshwork.steps WHERE job = $1 AND name = $2";
 const REWIND: &str = "SELECT 1 FROM meshwork.settle(meshwork.rewind($1, $2, $3) || meshwork.debounce($4, 'replay'), $5)";
 
@@ -34,15 +34,17 @@ async fn rewind(link: &Link, request: &Rewind) -> Result<Rewound, Trouble> {
     let (job, from) = (uuid(&request.job), &*request.from);
     let [rows, steps] = link.run([step!(LOCK, job), step!(STEP, job, from)]).await?;
     let Some(row) = rows.first() else { return Ok(Rewound::Unknown) };
-    if row.try_get::<_, i64>(2)? != i64::from(request.run) {
-        return Ok(Rewound::OtherRun);
+    let state = state(row.try_get(0)?, row.try_get(1)?)?;
+    if let Some(refusal) = request.refusal(row.try_get::<_, i32>(2)?.unsigned_abs(), state) {
+        return Ok(refusal);
     }
-    let has_finished = match state(row.try_get(0)?, row.try_get(1)?)? {
-        JobState::Succeeded => return Ok(Rewound::Succeeded),
-        JobState::Running => return Ok(Rewound::Running),
-        _ if steps.is_empty() => return Ok(Rewound::NoSuchStep),
-        state => state.is_final(),
-    };
+    if steps.is_empty() {
+        return Ok(Rewound::NoSuchStep);
+    }
+    if let Some(newer) = row.try_get(3)? {
+        return Ok(Rewound::Refused(Refusal::Replaced(job_id(newer))));
+    }
+    let has_finished = state.is_final();
     let mut revived: Vec<Row> = Vec::new();
     if has_finished {
         let plan = lock_and_plan(link, &[job]).await?;

@@ -52,11 +52,14 @@ const FLOW_INDEXES: &[(&str, &str)] = &[
     ),
     (
         "open_waits",
-        "meshwork.steps ((job::text || CASE WHEN strpos(awaits, chr(10)) = 0 THEN awaits ELSE '' END \
-         COLLATE \"C\"), (token + 0)) WHERE awaits IS NOT NULL",
+        "meshwork.steps ((job::text || CASE WHEN strpos(awaits, chr(10)) = 0 THEN awaits ELSE '' END) \
+         COLLATE \"C\", (token + 0)) WHERE awaits IS NOT NULL",
     ),
     // Only the migration reads this one, and then drops it.
-    ("compensations", "meshwork.mail (job) WHERE source LIKE 'undo %'"),
+    (
+        "ties_by_time",
+        "meshwork.mail ((coalesce(ready_ms, at_ms))) WHERE source NOT LIKE 'signal %'",
+    ),
 ];
 
 /// The migrations of this version, in order. `store.version` is the number that have been applied.

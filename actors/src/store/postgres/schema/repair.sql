@@ -5,7 +5,8 @@ LOCK TABLE meshwork.store;
 DO $$
 DECLARE
     -- The version was in the missing row.
-    found integer := CASE WHEN to_regtype('meshwork.insertion') IS NOT NULL AND to_regclass('meshwork.announced_ms') IS NOT NULL THEN 3
+    found integer := CASE WHEN to_regclass('meshwork.undo_waits') IS NOT NULL THEN 4
+        WHEN to_regtype('meshwork.insertion') IS NOT NULL AND to_regclass('meshwork.announced_ms') IS NOT NULL THEN 3
         WHEN to_regclass('meshwork.announced_ms') IS NOT NULL THEN 2 ELSE 1 END;
 BEGIN
     IF EXISTS (SELECT FROM meshwork.store) THEN

@@ -20,7 +20,7 @@ BEGIN
             SELECT s.affinity, s.has_key, meshwork.reserved_since(s.due_ms, s.is_message) AS due_ms FROM meshwork.job_states s
             WHERE s.state = {QUEUED} AND s.handler + 0 = r.lane AND s.priority = level
                 AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq)
-                AND meshwork.may_claim(s.queue, me.paused, me.queues)
+                AND meshwork.may_take(s, me)
             ORDER BY s.due_ms, s.seq LIMIT most
         ) o WHERE o.has_key AND o.affinity <> me.node GROUP BY o.affinity
     );

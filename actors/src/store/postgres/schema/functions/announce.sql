@@ -38,13 +38,16 @@ DO $$ BEGIN
     END IF;
 END $$;
 
--- Has the job of an application's signal settled, which wakes it.
+-- Has an application's signal delivered. The signal that it repeats is deleted only now, because that locks a row.
 CREATE OR REPLACE FUNCTION meshwork.announce_signal() RETURNS trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     now_ms bigint := meshwork.server_ms();
 BEGIN
-    INSERT INTO meshwork.unsettled (job) VALUES (NEW.job);
+    INSERT INTO meshwork.unsettled (job, source) VALUES (NEW.job, NEW.source);
+    IF NEW.address IS NOT NULL THEN
+        PERFORM meshwork.supersede_signal(NEW.address, NEW.job);
+    END IF;
     IF abs(now_ms - (SELECT last_value FROM meshwork.announced_ms)) >= {ANNOUNCE_EVERY_MS} AND meshwork.may_notify() THEN
         PERFORM setval('meshwork.announced_ms', now_ms), pg_notify('meshwork', format('sql -32768 0 %s', hashint8(now_ms) & 65535));
     END IF;

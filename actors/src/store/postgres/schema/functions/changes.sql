@@ -48,13 +48,13 @@ END $$;
 
 -- Records the results of attempts. The new state is succeeded, failed, dead or cancelled, or
 -- scheduled after a snooze, whose reason is kept in `error`. An attempt that was interrupted does not count if the
--- job is retried. `followed` has the jobs that others may wait for.
+-- job is retried. `followed` has the jobs that others may wait for, and `is_awaited` is whether any is so marked.
 --
 -- `exchange` cannot gain parameters while older nodes call it. So the delays may be followed by the `ahead_ms` and then
 -- the `ran_ms` of each attempt. `logs` is an object with positions as its keys.
 CREATE OR REPLACE FUNCTION meshwork.finish_jobs(
     me meshwork.caller, is_repeat boolean, ids uuid[], tokens bigint[], states smallint[], delays_ms bigint[],
-    are_interrupted boolean[], texts text[], logs jsonb, OUT done bigint[], OUT followed uuid[]
+    are_interrupted boolean[], texts text[], logs jsonb, OUT done bigint[], OUT followed uuid[], OUT is_awaited boolean
 ) LANGUAGE plpgsql AS $$
 BEGIN
     IF states && '{{FAILED}, {DEAD}}' THEN
@@ -92,9 +92,9 @@ BEGIN
         FROM unnest(texts) WITH ORDINALITY u(text, nth),
             LATERAL (SELECT states[u.nth] AS state, states[u.nth] IN ({SCHEDULED}, {FAILED}) AS is_retried) e
         WHERE s.id = ANY (ARRAY[ids[u.nth]]) AND s.token = tokens[u.nth] AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL
-        RETURNING u.nth, s.id, s.serial_key IS NOT NULL OR s.awaited AS is_followed
+        RETURNING u.nth, s.id, s.awaited, s.serial_key IS NOT NULL OR s.awaited AS is_followed
     )
-    SELECT array_agg(nth), array_agg(id) FILTER (WHERE is_followed) INTO done, followed FROM changed;
+    SELECT array_agg(nth), array_agg(id) FILTER (WHERE is_followed), bool_or(awaited) INTO done, followed, is_awaited FROM changed;
     IF is_repeat THEN
         -- Only a result ends a run without changing the token. A failed job may have been claimed again since.
         done := ARRAY(
@@ -144,7 +144,7 @@ BEGIN
                 s.stamp = first_stamp + u.ordinality OR s.token = u.token AND s.owner + 0 = (
                     SELECT n.seq FROM meshwork.nodes n WHERE n.id = u.node AND n.generation = u.generation
                 )
-            ) AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s))
+            ) AND (s.needs_4 IS NULL OR me.knows_4) AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s))
             RETURNING u.ordinality AS nth, s.token, CASE WHEN u.is_wanted THEN (
                 SELECT meshwork.whole(s, j, me.steady_ms) FROM meshwork.jobs j WHERE j.id = s.id
             ) END AS job

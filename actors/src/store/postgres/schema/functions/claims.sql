@@ -24,7 +24,7 @@ BEGIN
             SELECT s.id FROM meshwork.job_states s
             WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = late.lane AND s.due_by = late.due_by
                 AND s.due_ms BETWEEN coalesce(from_ms + late.now_ms - me.steady_ms, 0) AND late.now_ms
-                AND meshwork.may_claim(s.queue, me.paused, me.queues)
+                AND meshwork.may_take(s, me)
             ORDER BY s.due_ms LIMIT late.share FOR NO KEY UPDATE SKIP LOCKED
         ) l
     ),
@@ -57,7 +57,7 @@ BEGIN
             SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, true, r.tenant, false)::meshwork.candidate FROM meshwork.job_states s
             WHERE s.state = {QUEUED} AND s.handler = r.lane AND s.affinity = me.node AND s.priority = level
                 AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (own_from[1], own_from[2])
-                AND NOT (s.suspect AND skips_suspects) AND meshwork.may_claim(s.queue, me.paused, me.queues)
+                AND NOT (s.suspect AND skips_suspects) AND meshwork.may_take(s, me)
             ORDER BY s.due_ms, s.seq LIMIT most FOR NO KEY UPDATE SKIP LOCKED
         );
         IF cardinality(own) = most THEN
@@ -69,7 +69,7 @@ BEGIN
         FROM meshwork.job_states s
         WHERE s.state = {QUEUED} AND s.handler + 0 = r.lane AND s.priority = level
             AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq)
-            AND NOT (s.suspect AND skips_suspects) AND meshwork.may_claim(s.queue, me.paused, me.queues)
+            AND NOT (s.suspect AND skips_suspects) AND meshwork.may_take(s, me)
             AND (s.affinity = me.node AND s.id IN (SELECT o.id FROM unnest(own) o)) IS NOT TRUE
             AND CASE WHEN s.has_key THEN meshwork.reserved_since(s.due_ms, s.is_message) > reserved_ms AND s.affinity <> me.node
                 ELSE s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN ({ANY_NODE}, me.node) END IS NOT TRUE
@@ -414,7 +414,7 @@ BEGIN
                 ORDER BY n.due_by & {BEHIND}, n.seq LIMIT 1
             ) n WHERE f.id = finished AND NOT f.awaited
         ) AND s.state + 0 = {SCHEDULED} AND s.due_by = {STEADY_CLOCK} + {BEHIND} AND s.due_ms <= me.steady_ms AND NOT s.suspect
-            AND s.limit_key IS NULL AND meshwork.may_claim(s.queue, me.paused, me.queues) AND NOT memory -> 'cursors' ? s.priority::text
+            AND s.limit_key IS NULL AND meshwork.may_take(s, me) AND NOT memory -> 'cursors' ? s.priority::text
             AND (s.affinity = me.node OR NOT s.has_key AND (s.stamp IS NOT NULL OR s.affinity = {ANY_NODE}))
             AND NOT EXISTS (SELECT FROM meshwork.job_states q WHERE q.state = {QUEUED} AND q.handler + 0 > 0)
         FOR NO KEY UPDATE SKIP LOCKED;

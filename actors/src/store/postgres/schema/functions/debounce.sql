@@ -54,11 +54,12 @@ CREATE OR REPLACE FUNCTION meshwork.debounce(ids uuid[], source text) RETURNS uu
 {INDEX_PLANS} AS $$
 BEGIN
     IF source = 'replay' THEN
-        -- This is the only function that nodes of schema version 2 call when they retry a job.
-        IF EXISTS (SELECT FROM unnest(ids) u(id) WHERE meshwork.is_compensated(u.id)) THEN
+        -- Nodes of every schema version call this function when they retry a job, and those of version 2 no other.
+        IF EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = ANY (ids) AND (s.undone OR meshwork.has_compensations(s.id, false))) THEN
             RAISE invalid_parameter_value USING MESSAGE = 'a job has been compensated and cannot be retried; enqueue a new job instead';
         END IF;
         DELETE FROM meshwork.debounced d WHERE d.job = ANY (ids);
+        PERFORM meshwork.reopen_entries(ids);
     END IF;
     WITH hidden AS (
         UPDATE meshwork.job_states s SET state = {SCHEDULED}, due_by = {HIDDEN}, awaited = true
@@ -305,16 +306,24 @@ CREATE OR REPLACE FUNCTION meshwork.settle(jobs uuid[], most integer, queue_ms b
 {INDEX_PLANS} {LOOKUP_JOINS} AS $$
 DECLARE
     has_bursts boolean;
-    has_mail boolean;
+    has_parents boolean;
+    has_families boolean;
 BEGIN
+    -- A deleted job may still be unwinding.
     SELECT EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = ANY (jobs[:most])),
-        EXISTS (SELECT FROM meshwork.mail m WHERE m.job = ANY (jobs[:most]))
-            OR EXISTS (SELECT FROM meshwork.mail m WHERE m.child = ANY (jobs[:most]) AND m.child IS NOT NULL AND m.ready_ms IS NULL)
-    INTO has_bursts, has_mail;
+        EXISTS (SELECT FROM meshwork.mail m WHERE m.child = ANY (jobs[:most]) AND m.child IS NOT NULL AND m.ready_ms IS NULL),
+        EXISTS (SELECT FROM unnest(jobs[:most]) u(id) WHERE (SELECT meshwork.has_family(s) FROM meshwork.job_states s WHERE s.id = u.id) IS NOT FALSE)
+    INTO has_bursts, has_parents, has_families;
+    IF has_parents AND cardinality(jobs) <= most THEN
+        jobs := meshwork.report_successes(jobs);
+        IF jobs = '{}' THEN
+            RETURN;
+        END IF;
+    END IF;
     IF has_bursts THEN
         jobs := jobs || (meshwork.settle_bursts(jobs, most)).followed;
     END IF;
-    IF has_mail THEN
+    IF has_parents OR has_families THEN
         jobs := jobs || meshwork.settle_mail(jobs[:most], 2 * most);
     END IF;
     PERFORM meshwork.settle_waits(jobs, most, queue_ms);

@@ -160,7 +160,7 @@ BEGIN
         );
         ended := step.done;
         IF cardinality(step.followed) = 1 AND num_nonnulls(lists, unsettled) = 0 AND request IS NOT NULL AND me.is_live
-            AND me.limit_scopes & {KEYLESS_LIMITS} = 0 AND NOT is_repeat
+            AND me.limit_scopes & {KEYLESS_LIMITS} = 0 AND NOT is_repeat AND NOT step.is_awaited
         THEN
             passed := meshwork.claim_successor(me, step.followed[1], claim_stamp, request::jsonb, memory::jsonb);
             claimed := passed.jobs;

@@ -1,166 +1,195 @@
--- Children and compensations. `protocol/src/store/mailbox.rs` has the rules.
+-- Starts children, and applies the ends of parents and children. `protocol/src/store/mailbox.rs` has the rules.
 --
--- Parents and children are marked as `awaited`, so whatever finishes them also settles them.
+-- Parents, children and compensations are marked as `awaited`, so whatever finishes them also settles them.
 
--- Inserts unclaimed jobs for the store itself, in the form that `exchange` takes. `followed` has to be settled.
-CREATE OR REPLACE FUNCTION meshwork.add_jobs(new_jobs json, arguments text[], related jsonb, OUT it meshwork.insertion)
+-- Inserts unclaimed jobs for the store itself, in the form that `exchange` takes. Returns the jobs to settle.
+CREATE OR REPLACE FUNCTION meshwork.add_jobs(me meshwork.caller, new_jobs json, arguments text[], related jsonb) RETURNS uuid[]
 LANGUAGE plpgsql AS $$
 DECLARE
-    me meshwork.caller;
+    it meshwork.insertion := meshwork.insert_jobs(me, 0, new_jobs, arguments, CASE
+        WHEN me.limit_scopes > 0 OR strpos(new_jobs::text, '"unique_key":') > 0
+        THEN meshwork.plan_insert(me, new_jobs, cardinality(arguments), related, NULL)
+    END);
 BEGIN
-    SELECT {ANY_NODE}, false, s.limit_scopes, s.limits_version, c.unix_ms, c.steady_ms
-    INTO me.node, me.is_live, me.limit_scopes, me.limits_version, me.unix_ms, me.steady_ms FROM meshwork.store s, meshwork.clock() c;
-    it := meshwork.insert_jobs(me, 0, new_jobs, arguments, meshwork.plan_insert(me, new_jobs, cardinality(arguments), related, NULL));
-    IF related <> '[]' THEN
-        it.followed := meshwork.relate_jobs(related, it.made, NULL);
+    IF cardinality(arguments) = 1 THEN
+        PERFORM meshwork.nudge_node(s.affinity, s.handler, NULL, s.priority, s.due_ms - me.steady_ms)
+        FROM meshwork.job_states s WHERE s.id = (new_jobs -> 0 ->> 'id')::uuid;
+    ELSE
+        PERFORM meshwork.nudge(ARRAY(SELECT u.id FROM json_to_recordset(new_jobs) u(id uuid)), me.steady_ms);
     END IF;
-    PERFORM meshwork.nudge(ARRAY(SELECT u.id FROM json_to_recordset(new_jobs) u(id uuid)), me.steady_ms);
+    RETURN it.followed || CASE WHEN related <> '[]' THEN meshwork.relate_jobs(related, it.made, NULL) END;
 END $$;
 
--- Adds the jobs of a new step to the mailbox of `parent`, and inserts them if they are children. Returns the jobs to settle.
-CREATE OR REPLACE FUNCTION meshwork.tie_jobs(parent uuid, step text, tie text, new_jobs json, arguments text[], related jsonb)
-RETURNS uuid[] LANGUAGE plpgsql AS $$
+-- Adds the jobs of a new step to the mailbox of its job, and inserts them if they are children. Returns the jobs to settle.
+CREATE OR REPLACE FUNCTION meshwork.tie_jobs(me meshwork.caller, it record, may_undo boolean, OUT followed uuid[]) LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO meshwork.mail (job, at_ms, source, id, child, is_attached, payload)
-    SELECT parent, meshwork.unix_ms(), CASE tie WHEN 'undo' THEN 'undo ' ELSE 'children ' END || step, u.id,
-        CASE WHEN tie <> 'undo' THEN u.id END, tie = 'attached',
-        CASE tie WHEN 'undo' THEN new_jobs::jsonb -> 0 || jsonb_build_object('arguments', arguments[1]) END
-    FROM json_to_recordset(new_jobs) u(id uuid);
-    UPDATE meshwork.job_states s SET awaited = true WHERE s.id = parent AND NOT s.awaited;
-    RETURN CASE WHEN tie <> 'undo' THEN (meshwork.add_jobs(new_jobs, arguments, related)).followed END;
-END $$;
-
--- Enqueues the pending compensations of `parent` as a chain that begins after `children`. Returns the jobs to settle.
-CREATE OR REPLACE FUNCTION meshwork.compensate(parent uuid, children uuid[]) RETURNS uuid[] LANGUAGE plpgsql AS $$
-DECLARE
-    chain record;
-BEGIN
-    WITH taken AS (
-        UPDATE meshwork.mail m SET ready_ms = c.steady_ms FROM meshwork.clock() c
-        WHERE m.job = parent AND m.source LIKE 'undo %' AND m.ready_ms IS NULL
-        RETURNING m.seq, m.id::uuid, m.payload::jsonb || jsonb_build_object('enqueued_ms', c.unix_ms) AS job
-    )
-    SELECT json_agg(u.job - 'arguments' || jsonb_build_object('waits_for', cardinality(u.after)) ORDER BY u.nth) AS jobs,
-        array_agg(u.job ->> 'arguments' ORDER BY u.nth) AS arguments,
-        jsonb_agg(u.job - 'arguments' || jsonb_build_object(
-            'position', u.nth, 'after', ARRAY(SELECT jsonb_build_object('id', a, 'must_succeed', false) FROM unnest(u.after) a)
-        )) AS related
-    INTO chain FROM (
-        SELECT t.job, row_number() OVER w AS nth, lag(ARRAY[t.id], 1, children) OVER w AS after FROM taken t WINDOW w AS (ORDER BY t.seq DESC)
-    ) u;
-    RETURN CASE WHEN chain.jobs IS NOT NULL THEN (meshwork.add_jobs(chain.jobs, chain.arguments, chain.related)).followed END;
-END $$;
-
--- Whether a dead or cancelled job has compensations, or is attached to a parent whose compensations are enqueued.
-CREATE OR REPLACE FUNCTION meshwork.is_compensated(it uuid) RETURNS boolean LANGUAGE plpgsql STABLE {INDEX_PLANS} AS $$
-BEGIN
-    RETURN EXISTS (SELECT FROM meshwork.mail m WHERE m.job = it AND m.source LIKE 'undo %') OR EXISTS (
-        SELECT FROM meshwork.mail m WHERE m.job = (SELECT c.job FROM meshwork.mail c WHERE c.child = it AND c.is_attached LIMIT 1)
-            AND m.source LIKE 'undo %' AND m.ready_ms IS NOT NULL
-    );
-END $$;
-
--- Applies the end of a job whose row is locked. Returns the jobs to settle, and whether a locked child was skipped.
-CREATE OR REPLACE FUNCTION meshwork.end_family(it meshwork.job_states, OUT followed uuid[], OUT is_partial boolean)
-LANGUAGE plpgsql AS $$
-DECLARE
-    children uuid[];
-BEGIN
-    UPDATE meshwork.mail m SET ready_ms = meshwork.steady_ms(meshwork.unix_ms()), payload = CASE
-        WHEN it.state = {SUCCEEDED} THEN format('{"succeeded":%s}', it.result)
-        WHEN it.state = {DEAD} THEN format(
-            '{"%s":{"error":%s,"attempts":%s}}', CASE it.cause WHEN {INTERRUPTED} THEN 'interrupted' ELSE 'dead' END,
-            to_json(coalesce(it.error, '')), it.attempts
-        )
-        WHEN it.cause = {EXPIRED} THEN '"expired"' ELSE '"cancelled"'
-    END WHERE m.child = it.id AND m.ready_ms IS NULL RETURNING ARRAY[m.job] INTO followed;
-    IF it.has_steps IS NULL THEN
+    IF it.tie = 'undo' THEN
+        -- A step can run again after a rewind.
+        DELETE FROM meshwork.mail m WHERE m.job = it.job AND m.source = 'undo ' || it.name
+            AND m.payload::jsonb @> jsonb_build_object('handler', it.jobs -> 0 -> 'handler', 'arguments', it.arguments[1]);
+        INSERT INTO meshwork.mail (job, at_ms, source, id, payload)
+        VALUES (it.job, me.unix_ms, 'undo ' || it.name, it.jobs -> 0 ->> 'id', it.jobs::jsonb -> 0 || jsonb_build_object('arguments', it.arguments[1]));
         RETURN;
-    ELSIF it.state = {SUCCEEDED} THEN
-        DELETE FROM meshwork.mail m WHERE m.job = it.id AND m.source LIKE 'undo %';
-    ELSIF it.state = {CANCELLED} OR it.cancelled OR EXISTS (SELECT FROM meshwork.mail m WHERE m.job = it.id AND m.source LIKE 'undo %') THEN
-        children := ARRAY(
-            WITH RECURSIVE family (id) AS (
-                SELECT it.id UNION SELECT c.child FROM family f CROSS JOIN LATERAL (
-                    SELECT m.child FROM meshwork.mail m WHERE m.job = f.id AND m.is_attached AND m.ready_ms IS NULL OFFSET 0
-                ) c
-            ) SELECT id FROM family WHERE id <> it.id
-        );
-        WITH changed AS (
-            UPDATE meshwork.job_states s SET
-                cancelled = true, error = CASE WHEN s.state <> {SCHEDULED} THEN s.error END,
-                state = CASE WHEN s.started IS NULL THEN {CANCELLED} ELSE s.state END,
-                owner = CASE WHEN s.started IS NOT NULL THEN s.owner END,
-                finished_ms = CASE WHEN s.started IS NULL THEN meshwork.unix_ms() END
-            WHERE s.id = ANY (ARRAY(
-                SELECT f.id FROM meshwork.job_states f WHERE f.id = ANY (children) AND f.state + 0 IN ({UNFINISHED}) AND NOT f.cancelled
-                FOR NO KEY UPDATE SKIP LOCKED
-            )) RETURNING s.id
+    END IF;
+    INSERT INTO meshwork.mail (job, at_ms, source, id, child, is_attached)
+    SELECT it.job, me.unix_ms, 'children ' || it.name, u.id, u.id, it.tie = 'attached' FROM json_to_recordset(it.jobs) u(id uuid);
+    followed := meshwork.add_jobs(me, it.jobs, it.arguments, it.related);
+    IF may_undo THEN
+        WITH marked AS (
+            UPDATE meshwork.job_states s SET undoes = true
+            WHERE s.id = ANY (ARRAY(SELECT u.id FROM json_to_recordset(it.jobs) u(id uuid))) AND EXISTS (SELECT FROM meshwork.undoers u WHERE u.job = it.job)
+            RETURNING s.id, s.tenant, s.serial_key
         )
-        SELECT followed || array_agg(id) INTO followed FROM changed;
-        SELECT coalesce(array_agg(s.id ORDER BY s.seq), '{}'), bool_or(NOT s.cancelled) INTO children, is_partial
-        FROM meshwork.job_states s WHERE s.id = ANY (children) AND s.state + 0 IN ({UNFINISHED});
-        followed := followed || meshwork.compensate(it.id, children);
+        INSERT INTO meshwork.undoers (job, tenant, serial_key) SELECT * FROM marked ON CONFLICT DO NOTHING;
     END IF;
 END $$;
 
--- Wakes those of `jobs` that have a mailbox, and applies the ends of those that have finished. Returns the further jobs
--- that this has changed. It waits for no job's row, and leaves unsettled what is locked or exceeds `room`.
+-- Returns the form in which a mailbox keeps the outcome of a child that has not succeeded.
+CREATE OR REPLACE FUNCTION meshwork.failure_json(state smallint, cause smallint, error text, attempts integer) RETURNS text
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN CASE WHEN state = {DEAD} THEN format(
+        '{"%s":{"error":%s,"attempts":%s}}', CASE cause WHEN {INTERRUPTED} THEN 'interrupted' ELSE 'dead' END, to_json(coalesce(error, '')), attempts
+    ) WHEN cause = {EXPIRED} THEN '"expired"' ELSE '"cancelled"' END;
+END $$;
+
+CREATE OR REPLACE FUNCTION meshwork.outcome_json(s meshwork.job_states) RETURNS text LANGUAGE sql STABLE AS $$
+    SELECT CASE WHEN s.state = {SUCCEEDED} THEN format('{"succeeded":%s}', s.result) ELSE meshwork.failure_json(s.state, s.cause, s.error, s.attempts) END
+$$;
+
+-- Whether settling a job may involve more than its parent, its serial key and its dependants.
+CREATE OR REPLACE FUNCTION meshwork.has_family(s meshwork.job_states) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+    SELECT s.awaited AND (s.has_steps OR s.undone OR s.undoes) IS TRUE
+$$;
+
+-- Reports those of `jobs` that have succeeded to their parents, and returns the jobs that need more than that. A success
+-- is final, so this needs no lock on a child.
+CREATE OR REPLACE FUNCTION meshwork.report_successes(INOUT jobs uuid[]) LANGUAGE plpgsql AS $$
+DECLARE
+    it record;
+    delivered text;
+    is_sent boolean;
+BEGIN
+    -- The update is complete before the loop begins.
+    FOR it IN
+        UPDATE meshwork.mail m SET ready_ms = meshwork.steady_ms(meshwork.unix_ms()), payload = meshwork.outcome_json(s)
+        FROM meshwork.job_states s
+        WHERE s.id = ANY (jobs) AND s.state + 0 = {SUCCEEDED} AND m.child = ANY (ARRAY[s.id]) AND m.child IS NOT NULL AND m.ready_ms IS NULL
+        RETURNING m.job, m.source, s.id, s.serial_key IS NULL AND NOT meshwork.has_family(s)
+            AND NOT EXISTS (SELECT FROM meshwork.prerequisites p WHERE p.other = s.id OFFSET 0) AS is_done
+    LOOP
+        IF delivered IS DISTINCT FROM it.job::text || it.source THEN
+            delivered := it.job::text || it.source;
+            is_sent := meshwork.deliver(it.job, it.source);
+        END IF;
+        jobs := CASE WHEN it.is_done THEN array_remove(jobs, it.id) ELSE jobs END;
+    END LOOP;
+END $$;
+
+-- Copies the outcome of a finished job, whose row is locked, to its parent's mailbox. Returns what has to be delivered.
+CREATE OR REPLACE FUNCTION meshwork.report_end(it meshwork.job_states) RETURNS TABLE (parent uuid, of_source text) LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN QUERY UPDATE meshwork.mail m SET ready_ms = meshwork.steady_ms(meshwork.unix_ms()), payload = meshwork.outcome_json(it)
+    WHERE m.child = it.id AND m.ready_ms IS NULL RETURNING m.job, m.source;
+END $$;
+
+-- Applies the snooze, end, retry or deletion of one job. Returns the further jobs to settle, and whether this one has
+-- to be settled again because of another transaction's lock.
+CREATE OR REPLACE FUNCTION meshwork.settle_member(member uuid, OUT followed uuid[], OUT is_partial boolean) LANGUAGE plpgsql AS $$
+DECLARE
+    it meshwork.job_states;
+BEGIN
+    SELECT * INTO it FROM meshwork.job_states s WHERE s.id = member FOR NO KEY UPDATE SKIP LOCKED;
+    IF NOT FOUND THEN
+        is_partial := EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = member)
+            OR NOT pg_try_advisory_xact_lock(meshwork.lock_class('meshwork.undo_waits'), hashtext(member::text) & 1023);
+    ELSIF it.state IN ({FINISHED}) THEN
+        PERFORM meshwork.deliver(r.parent, r.of_source) FROM meshwork.report_end(it) r;
+        IF it.has_steps AND it.state = {SUCCEEDED} THEN
+            DELETE FROM meshwork.mail m WHERE m.job = member AND m.source LIKE 'undo %';
+        ELSIF it.has_steps AND meshwork.must_unwind(it) THEN
+            SELECT * INTO followed, is_partial FROM meshwork.unwind(it);
+        END IF;
+        IF it.state = {SUCCEEDED} AND NOT it.cancelled AND it.serial_key IS NULL AND it.undoes IS NULL THEN
+            RETURN;
+        END IF;
+    ELSIF it.due_by & {BEHIND} = 0 THEN
+        PERFORM meshwork.wake(member, it.token, NULL) WHERE it.state = {SCHEDULED} AND it.has_steps;
+        RETURN;
+    END IF;
+    IF is_partial IS NOT TRUE THEN
+        SELECT settle_member.followed || a.followed, a.is_partial INTO followed, is_partial FROM meshwork.advance_unwinding(member, it) a;
+    END IF;
+END $$;
+
+-- Settles those of `jobs` that belong to a family or are deleted, and returns the further jobs that this has changed. It
+-- waits for no job's row, and leaves unsettled what is locked or exceeds `room`.
 CREATE OR REPLACE FUNCTION meshwork.settle_mail(jobs uuid[], room integer, OUT followed uuid[]) LANGUAGE plpgsql AS $$
 DECLARE
-    now_ms bigint := meshwork.steady_ms(meshwork.unix_ms());
     next uuid[];
     rest uuid[];
-    woken uuid[];
-    job record;
-    it meshwork.job_states;
+    member uuid;
     step record;
 BEGIN
     WHILE jobs <> '{}' AND room > 0 LOOP
         next := jobs[room + 1:];
-        FOR job IN
-            SELECT * FROM (
-                SELECT DISTINCT u.id, (SELECT s.seq FROM meshwork.job_states s WHERE s.id = u.id) AS seq,
-                    EXISTS (SELECT FROM meshwork.mail m WHERE m.job = u.id OFFSET 0) AS has_mail
-                FROM unnest(jobs[:room]) u(id)
-            ) u WHERE u.has_mail OR EXISTS (SELECT FROM meshwork.mail m WHERE m.child = u.id AND m.ready_ms IS NULL OFFSET 0) ORDER BY u.seq
+        FOR member IN
+            SELECT DISTINCT ON (s.seq, u.id) u.id FROM unnest(jobs[:room]) u(id)
+            LEFT JOIN LATERAL (SELECT s.seq, s.state, meshwork.has_family(s) FROM meshwork.job_states s WHERE s.id = u.id OFFSET 0) s ON true
+            WHERE s.has_family IS NOT FALSE
+                OR s.state IN ({FINISHED}) AND EXISTS (SELECT FROM meshwork.mail m WHERE m.child = u.id AND m.ready_ms IS NULL OFFSET 0)
+            ORDER BY s.seq, u.id
         LOOP
-            SELECT * INTO it FROM meshwork.job_states s WHERE s.id = job.id FOR NO KEY UPDATE SKIP LOCKED;
-            IF job.seq IS NULL THEN
-                -- The job was deleted while a signal was uncommitted.
-                DELETE FROM meshwork.mail m WHERE m.job = job.id;
-            ELSIF it.id IS NULL THEN
-                rest := rest || job.id;
-            ELSIF job.has_mail AND meshwork.wake(it, now_ms) THEN
-                woken := woken || it.id;
-            ELSIF it.state IN ({FINISHED}) THEN
-                step := meshwork.end_family(it);
-                next := next || step.followed;
-                followed := followed || step.followed;
-                rest := rest || CASE WHEN step.is_partial THEN ARRAY[it.id] END;
-            END IF;
+            step := meshwork.settle_member(member);
+            next := next || step.followed;
+            followed := followed || step.followed;
+            rest := rest || CASE WHEN step.is_partial THEN ARRAY[member] END;
         END LOOP;
         room := room - cardinality(jobs);
         jobs := next;
     END LOOP;
-    IF woken IS NOT NULL THEN
-        PERFORM meshwork.nudge(woken, now_ms);
-    END IF;
     IF rest || jobs <> '{}' THEN
-        -- An application's transaction can keep an expired job locked, and nodes must not spin on that.
-        PERFORM meshwork.leave_unsettled(rest || jobs);
-        PERFORM pg_notify('meshwork', 'sql -32768 0') FROM meshwork.job_states s, meshwork.clock() c
-        WHERE s.id = ANY (rest || jobs) AND meshwork.is_expired(s, c.unix_ms, c.steady_ms) IS NOT TRUE LIMIT 1;
+        PERFORM meshwork.settle_soon(rest || jobs, NULL);
     END IF;
 END $$;
 
--- Deletes a mailbox with its job, also for nodes of schema version 2. The job's end may not have been settled yet.
-CREATE OR REPLACE FUNCTION meshwork.forget_mail() RETURNS trigger LANGUAGE plpgsql
-{INDEX_PLANS} AS $$
+-- Makes the entries of retried children pending again.
+CREATE OR REPLACE FUNCTION meshwork.reopen_entries(jobs uuid[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    IF OLD.awaited AND OLD.state IN ({FINISHED}) THEN
-        PERFORM meshwork.leave_unsettled((meshwork.end_family(OLD)).followed);
+    UPDATE meshwork.mail m SET ready_ms = NULL, payload = NULL WHERE m.child = ANY (jobs) AND m.child IS NOT NULL AND m.source <> '{ADOPTED}';
+END $$;
+
+-- Deletes a mailbox with its job, and hands the job's attached children over to its parent.
+CREATE OR REPLACE FUNCTION meshwork.forget_mail() RETURNS trigger LANGUAGE plpgsql
+{INDEX_PLANS} {LOOKUP_JOINS} AS $$
+DECLARE
+    entry meshwork.mail;
+    entries tid[];
+BEGIN
+    -- The lock keeps the parent from being deleted or continued without seeing the children that it adopts.
+    SELECT * INTO entry FROM meshwork.mail m WHERE m.child = OLD.id ORDER BY m.seq DESC LIMIT 1 FOR UPDATE;
+    IF FOUND AND entry.ready_ms IS NULL AND OLD.state IN ({FINISHED}) THEN
+        INSERT INTO meshwork.unsettled (job, source) SELECT * FROM meshwork.report_end(OLD);
     END IF;
+    -- The id can be used again. An ancestor needs it only to wait for the job's compensations.
+    IF entry.job IS NOT NULL AND NOT EXISTS (SELECT FROM meshwork.undo_waits w WHERE w.flow = OLD.id) THEN
+        IF entry.source = '{ADOPTED}' THEN
+            DELETE FROM meshwork.mail m WHERE m.child = OLD.id;
+        ELSE
+            UPDATE meshwork.mail m SET child = NULL, is_attached = false WHERE m.child = OLD.id;
+        END IF;
+    END IF;
+    -- A round may have waited for the deletion of a child, which can add entries.
+    WHILE EXISTS (SELECT FROM meshwork.mail m WHERE m.job = OLD.id AND m.is_attached) LOOP
+        entries := ARRAY(SELECT m.ctid FROM meshwork.mail m WHERE m.job = OLD.id AND m.is_attached FOR UPDATE);
+        -- A child that the same statement has deleted keeps its mailbox until its own trigger runs.
+        UPDATE meshwork.mail m SET job = entry.job, source = '{ADOPTED}', payload = NULL, ready_ms = 0
+        WHERE entry.is_attached AND entry.job <> OLD.id AND m.ctid = ANY (entries) AND EXISTS (
+            SELECT FROM meshwork.job_states s WHERE s.id = m.child UNION ALL SELECT FROM meshwork.undo_waits w WHERE w.flow = m.child
+            UNION ALL SELECT FROM meshwork.mail o WHERE o.job = m.child
+        );
+        DELETE FROM meshwork.mail m WHERE m.ctid = ANY (entries);
+    END LOOP;
     DELETE FROM meshwork.mail m WHERE m.job = OLD.id;
     RETURN NULL;
 END $$;

@@ -1,141 +1,188 @@
--- Signals and waits. `protocol/src/store/mailbox.rs` has the rules.
+-- Answers waits and wakes their jobs. `protocol/src/store/mailbox.rs` has the rules.
 --
--- The row of a job in `job_states` is the lock of its mailbox. An entry is added or completed first, and then the job is
--- woken under that lock. A job that is running then is marked as `awaited`, so that its snooze checks again.
+-- The row of a job in `job_states` is the lock of its mailbox. An entry is added or completed first, and then *delivered*
+-- under that lock. Of two children that finish at once, the second to get the lock therefore sees both outcomes. A job
+-- with mail is marked as `awaited`, so that its snooze checks its waits again.
 
--- Notifies the nodes that the jobs are placed on, or all nodes if that one cannot run its job.
-CREATE OR REPLACE FUNCTION meshwork.nudge(jobs uuid[], now_ms bigint) RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-    PERFORM pg_notify('meshwork', format('%s %s %s', coalesce((
-        SELECT n.id FROM meshwork.nodes n WHERE n.seq = u.affinity AND NOT n.reaped AND n.queues IS NULL
-            AND EXISTS (SELECT FROM meshwork.handlers_of_sets h WHERE h.digest = n.handlers AND h.handler = u.handler)
-    ), 'sql'), u.priority, greatest(u.due_ms - now_ms, 0))) FROM (
-        SELECT s.affinity, s.handler, max(s.priority) AS priority, min(s.due_ms) AS due_ms
-        FROM meshwork.job_states s WHERE s.id = ANY (jobs) GROUP BY 1, 2
-    ) u;
-END $$;
-
--- Returns the oldest unread signal of a source. Concurrent senders may have stored it twice.
-CREATE OR REPLACE FUNCTION meshwork.next_signal(of_job uuid, of_source text) RETURNS SETOF meshwork.mail LANGUAGE sql STABLE AS $$
-    SELECT * FROM meshwork.mail m WHERE m.job = of_job AND m.source = of_source AND NOT m.is_read AND NOT EXISTS (
-        SELECT FROM meshwork.mail r WHERE r.job = of_job AND r.source = of_source AND r.id = m.id AND r.is_read OFFSET 0
-    ) ORDER BY m.seq LIMIT 1
+-- The planner inlines these three, which match the indexes `pending_mail`, `signal_ids` and `open_waits`.
+CREATE OR REPLACE FUNCTION meshwork.is_pending(m meshwork.mail) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN m.source LIKE 'signal %' THEN NOT m.is_read ELSE m.ready_ms IS NULL END
 $$;
 
--- Returns the source that answers a wait, or null. Children tend to finish in order, so the search for an unfinished one
--- begins with the last.
-CREATE OR REPLACE FUNCTION meshwork.answer_to(wait meshwork.steps) RETURNS text LANGUAGE plpgsql AS $$
-BEGIN
-    RETURN (
-        SELECT u.source FROM unnest(string_to_array(wait.awaits, E'\n')) WITH ORDINALITY u(source, nth), LATERAL (SELECT CASE
-            WHEN u.source LIKE 'signal %' THEN (SELECT m.ready_ms FROM meshwork.next_signal(wait.job, u.source) m)
-            WHEN (
-                SELECT m.seq FROM meshwork.mail m WHERE m.job = wait.job AND m.source = u.source AND m.ready_ms IS NULL
-                ORDER BY m.seq DESC LIMIT 1
-            ) IS NULL THEN (SELECT max(m.ready_ms) FROM meshwork.mail m WHERE m.job = wait.job AND m.source = u.source)
-        END AS ms OFFSET 0) ready
-        WHERE ready.ms <= coalesce(wait.wake_ms, ready.ms) ORDER BY ready.ms, u.nth LIMIT 1
-    );
-END $$;
+CREATE OR REPLACE FUNCTION meshwork.is_signal(m meshwork.mail, job uuid, source text, id text) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+    SELECT m.child IS NULL AND m.job::text || m.source || ' ' || m.id = job::text || source || ' ' || id
+$$;
 
--- Polls the wait of a running job whose row is locked. Returns the JSON form of `Saved`.
-CREATE OR REPLACE FUNCTION meshwork.poll_wait(wait meshwork.steps, room bigint, now_ms bigint) RETURNS json LANGUAGE plpgsql AS $$
+-- The job of an open wait, followed by its source if it has only one.
+CREATE OR REPLACE FUNCTION meshwork.wait_key(w meshwork.steps) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+    SELECT w.job::text || CASE WHEN strpos(w.awaits, chr(10)) = 0 THEN w.awaits ELSE '' END
+$$;
+
+-- Notifies the node that a job is placed on, or all nodes if that one cannot run the job. Returns true.
+CREATE OR REPLACE FUNCTION meshwork.nudge_node(node integer, lane integer, needs_4 boolean, priority smallint, due_in_ms bigint)
+RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-    ready text := meshwork.answer_to(wait);
-    signal meshwork.mail;
-    payloads text;
+    target text;
 BEGIN
-    IF ready LIKE 'signal %' THEN
-        SELECT * INTO signal FROM meshwork.next_signal(wait.job, ready) m WHERE octet_length(m.payload) <= room;
-        UPDATE meshwork.mail m SET is_read = true, payload = NULL WHERE m.job = wait.job AND m.source = ready AND m.id = signal.id;
-        payloads := signal.payload;
-    ELSIF ready IS NOT NULL THEN
-        SELECT string_agg(m.payload, ',' ORDER BY m.seq) INTO payloads FROM meshwork.mail m WHERE m.job = wait.job AND m.source = ready
-            AND (SELECT sum(octet_length(o.payload)) FROM meshwork.mail o WHERE o.job = wait.job AND o.source = ready) <= room;
-    END IF;
-    wait.result := CASE WHEN ready IS NOT NULL THEN '{"source":' || to_json(ready) || ',"values":[' || payloads || ']}'
-        WHEN wait.wake_ms <= now_ms THEN 'null' END;
-    UPDATE meshwork.steps w SET token = wait.token, result = wait.result,
-        awaits = CASE WHEN wait.result IS NULL THEN wait.awaits END, wake_ms = CASE WHEN wait.result IS NULL THEN w.wake_ms END
-    WHERE w.job = wait.job AND w.name = wait.name AND (w.token, w.awaits, w.result) IS DISTINCT FROM (wait.token, wait.awaits, wait.result);
-    RETURN CASE WHEN wait.result IS NOT NULL THEN json_build_object('answered', wait.result)
-        WHEN ready IS NULL THEN json_build_object('waiting', wait.wake_ms - now_ms) ELSE '"too_large"' END;
+    SELECT n.id INTO target FROM meshwork.nodes n
+    WHERE n.seq = node AND NOT n.reaped AND n.queues IS NULL AND (needs_4 IS NULL OR n.generation_of_4 = n.generation)
+        AND EXISTS (SELECT FROM meshwork.handlers_of_sets h WHERE h.digest = n.handlers AND h.handler = lane);
+    RETURN pg_notify('meshwork', format('%s %s %s', coalesce(target, 'sql'), priority, greatest(due_in_ms, 0))) IS NOT NULL;
 END $$;
 
--- Makes a snoozed job due if one of its waits has a ready source, and returns whether it did. The job's row is locked.
-CREATE OR REPLACE FUNCTION meshwork.wake(it meshwork.job_states, now_ms bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION meshwork.nudge(jobs uuid[], now_ms bigint) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    IF it.state = {SCHEDULED} AND it.has_steps THEN
-        UPDATE meshwork.job_states s SET due_ms = now_ms WHERE s.id = it.id AND it.due_ms > now_ms AND EXISTS (
-            SELECT FROM meshwork.steps w WHERE w.job = it.id AND w.token = it.token
-                AND CASE WHEN w.awaits IS NOT NULL THEN meshwork.answer_to(w) IS NOT NULL END
-        );
-        RETURN FOUND;
-    END IF;
-    UPDATE meshwork.job_states s SET has_steps = true, awaited = s.awaited OR s.started IS NOT NULL
-    WHERE s.id = it.id AND (s.has_steps IS NULL OR s.started IS NOT NULL AND NOT s.awaited);
-    RETURN false;
+    PERFORM meshwork.nudge_node(s.affinity, s.handler, s.needs_4, max(s.priority), min(s.due_ms) - now_ms)
+    FROM meshwork.job_states s WHERE s.id = ANY (jobs) GROUP BY s.affinity, s.handler, s.needs_4;
 END $$;
 
--- Adds a signal to the mailbox of `job`, or else of the holder of a unique key. `outcome` names a variant of `Posted`.
--- This locks nothing, and the job has to be settled afterwards.
-CREATE OR REPLACE FUNCTION meshwork.post_signal(
-    INOUT job uuid, handler text, tenant text, unique_key text, name text, id text, payload text, is_from_sql boolean, OUT outcome text
-) LANGUAGE plpgsql AS $$
-#variable_conflict use_variable
+-- Children tend to finish in order, so the search for an unfinished one begins with the last.
+CREATE OR REPLACE FUNCTION meshwork.has_pending(of_job uuid, of_source text) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    PERFORM FROM meshwork.mail m WHERE meshwork.is_pending(m) AND m.job::text || m.source = of_job::text || of_source ORDER BY m.seq DESC LIMIT 1;
+    RETURN FOUND;
+END $$;
+
+-- Cuts the error in the outcome of a child to this many characters.
+CREATE OR REPLACE FUNCTION meshwork.shorten_outcome(outcome text, chars integer) RETURNS text LANGUAGE plpgsql STABLE AS $$
 DECLARE
-    sent_to text := handler || ' ' || tenant || ' ' || name || ' ' || id || chr(10) || unique_key;
+    kind text := split_part(outcome, '"', 2);
+    error text := outcome::json -> kind ->> 'error';
 BEGIN
-    IF job IS NULL THEN
-        job := (SELECT m.job FROM meshwork.mail m WHERE m.address = sent_to LIMIT 1);
-    END IF;
-    IF job IS NULL THEN
-        SELECT s.id INTO job FROM meshwork.job_states s
-        WHERE s.unique_of = handler AND s.tenant = tenant AND s.unique_key = unique_key AND s.state IN ({UNFINISHED});
-    END IF;
-    SELECT CASE WHEN m.is_known THEN 'stored' WHEN s.id IS NULL THEN 'unknown' WHEN s.state IN ({FINISHED}) THEN 'finished'
-        WHEN m.unread >= {UNREAD_SIGNALS_MAX} THEN 'full' END
-    INTO outcome FROM (
-        SELECT bool_or(m.source = 'signal ' || name AND m.id = id) AS is_known, count(*) FILTER (WHERE NOT m.is_read) AS unread
-        FROM meshwork.mail m WHERE m.job = job AND m.source LIKE 'signal %'
-    ) m LEFT JOIN meshwork.job_states s ON s.id = job;
-    IF outcome IS NULL THEN
-        INSERT INTO meshwork.mail (job, source, id, payload, address, is_from_sql, at_ms, ready_ms)
-        SELECT job, 'signal ' || name, id, payload, sent_to, is_from_sql, c.unix_ms, c.steady_ms FROM meshwork.clock() c;
-        outcome := 'stored';
+    RETURN CASE WHEN length(error) > chars THEN format(
+        '{"%s":{"error":%s,"attempts":%s}}', kind,
+        -- This encoding counts bytes, and could split a character.
+        to_json(CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN regexp_replace(left(error, chars), '[^[:ascii:]]+$', '') ELSE left(error, chars) END),
+        outcome::json -> kind -> 'attempts'
+    ) ELSE outcome END;
+END $$;
+
+-- Returns the source that answers a wait, if any, and the id of its signal. `payloads` is null if they exceed `room`.
+-- The function is stable so that it has one snapshot, because a retry can make the entry of a child pending again.
+CREATE OR REPLACE FUNCTION meshwork.answer_to(
+    of_job uuid, awaits text, deadline_ms bigint, room bigint, OUT ready text, OUT signal text, OUT payloads text
+) LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    of_source text;
+    next record;
+    first record;
+BEGIN
+    FOREACH of_source IN ARRAY string_to_array(awaits, chr(10)) LOOP
+        IF of_source LIKE 'signal %' THEN
+            -- Concurrent senders may have stored a signal twice.
+            SELECT m.ready_ms, m.id, m.payload, octet_length(m.payload)::bigint AS bytes, 1 AS count INTO next FROM meshwork.mail m
+            WHERE meshwork.is_pending(m) AND m.job::text || m.source = of_job::text || of_source
+                AND NOT EXISTS (SELECT FROM meshwork.mail r WHERE meshwork.is_signal(r, of_job, of_source, m.id) AND r.is_read OFFSET 0)
+            ORDER BY m.seq LIMIT 1;
+        ELSE
+            CONTINUE WHEN meshwork.has_pending(of_job, of_source);
+            SELECT max(m.ready_ms) AS ready_ms, NULL::text AS id, min(m.payload) FILTER (WHERE octet_length(m.payload) <= {CHILD_ERROR_CHARS_MIN}) AS payload,
+                sum(CASE WHEN starts_with(m.payload, '{"succeeded":') THEN octet_length(m.payload) ELSE 0 END) AS bytes, count(*)::integer
+            INTO next FROM meshwork.mail m WHERE m.job = of_job AND m.source = of_source;
+        END IF;
+        IF next.ready_ms <= coalesce(deadline_ms, next.ready_ms) THEN
+            ready := of_source;
+            first := next;
+            deadline_ms := next.ready_ms - 1;
+        END IF;
+    END LOOP;
+    IF ready IS NULL THEN
+        RETURN;
+    ELSIF first.bytes <= room AND first.count = 1 AND first.payload IS NOT NULL THEN
+        signal := first.id;
+        payloads := first.payload;
+    ELSIF first.bytes <= room THEN
+        SELECT string_agg(CASE WHEN starts_with(m.payload, '{"succeeded":') THEN m.payload
+            ELSE meshwork.shorten_outcome(m.payload, greatest({CHILD_ERROR_CHARS_MIN}, {CHILD_ERRORS_CHARS} / first.count)) END, ',' ORDER BY m.seq)
+        INTO payloads FROM meshwork.mail m WHERE m.job = of_job AND m.source = ready;
     END IF;
 END $$;
 
--- Sends a signal in the caller's transaction, and returns the id of its job. Give either `job`, or `handler` and
--- `unique_key`. Of several signals with one job, name and `id`, one is delivered. Like `enqueue`, it only adds rows.
-CREATE OR REPLACE FUNCTION meshwork.signal(
-    job uuid DEFAULT NULL, name text DEFAULT NULL, payload text DEFAULT 'null', id text DEFAULT NULL,
-    handler text DEFAULT NULL, unique_key text DEFAULT NULL, tenant text DEFAULT 'default'
-) RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-SET enable_seqscan = off SET jit = off SET standard_conforming_strings = on AS $$
+-- Polls an open wait of a running job whose row is locked, and stores the wait unless it is `known`. Returns the JSON
+-- form of `Saved`.
+CREATE OR REPLACE FUNCTION meshwork.poll_wait(me meshwork.caller, it record, known meshwork.steps, attempts integer) RETURNS json
+LANGUAGE plpgsql AS $$
 DECLARE
-    problem text := coalesce(meshwork.name_problem(name), CASE
-        WHEN num_nonnulls(handler, unique_key) <> 2 * (job IS NULL)::integer THEN 'give either job, or both handler and unique_key'
-        WHEN octet_length(payload) > {SIGNAL_BYTES_MAX} OR payload::json IS NULL THEN 'payload must be JSON of at most {SIGNAL_BYTES_MAX} bytes'
-        WHEN octet_length(id) NOT BETWEEN 1 AND {KEY_BYTES_MAX} OR meshwork.has_control(id) THEN
-            'id must be 1 to {KEY_BYTES_MAX} bytes without control characters'
-    END);
-    sent record;
+    deadline_ms bigint := CASE WHEN known.seq IS NULL THEN meshwork.after(me.steady_ms, it.sleep_ms) ELSE known.wake_ms END;
+    answer record := meshwork.answer_to(it.job, it.awaits, deadline_ms, it.room);
+    arrival text := CASE WHEN answer.ready IS NOT NULL THEN '{"source":' || to_json(answer.ready) || ',"values":[' || answer.payloads || ']}'
+        WHEN deadline_ms <= me.steady_ms THEN 'null' END;
 BEGIN
-    IF problem IS NOT NULL THEN
-        RAISE invalid_parameter_value USING MESSAGE = problem;
+    IF known.seq IS NULL THEN
+        INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result, wake_ms, awaits) VALUES (
+            it.job, it.token, me.unix_ms, attempts, it.name, arrival,
+            CASE WHEN arrival IS NULL THEN deadline_ms END, CASE WHEN arrival IS NULL THEN it.awaits END
+        ) RETURNING seq INTO known.seq;
+    ELSIF arrival IS NOT NULL OR known.token <> it.token OR known.awaits IS DISTINCT FROM it.awaits THEN
+        UPDATE meshwork.steps w SET token = it.token, result = arrival,
+            wake_ms = CASE WHEN arrival IS NULL THEN deadline_ms END, awaits = CASE WHEN arrival IS NULL THEN it.awaits END
+        WHERE w.job = it.job AND w.name = it.name;
     END IF;
-    sent := meshwork.post_signal(job, handler, tenant, unique_key, name, coalesce(id, gen_random_uuid()::text), payload, true);
-    IF sent.outcome = 'unknown' THEN
-        RAISE no_data_found USING MESSAGE = 'the signal was not sent: there is no ' || coalesce(
-            'job ' || job, format('unfinished `%s` job of tenant `%s` with the unique key %L', handler, tenant, left(unique_key, {KEY_BYTES_MAX}))
-        );
-    ELSIF sent.outcome = 'finished' THEN
-        RAISE object_not_in_prerequisite_state USING MESSAGE = format('the signal was not sent: job %s has finished', sent.job);
-    ELSIF sent.outcome = 'full' THEN
-        RAISE program_limit_exceeded USING MESSAGE = format(
-            'the signal was not sent: job %s has {UNREAD_SIGNALS_MAX} unread signals; send it again when the job has received some', sent.job
-        );
+    IF answer.signal IS NOT NULL THEN
+        UPDATE meshwork.mail m SET is_read = true, payload = NULL, read_by = known.seq WHERE meshwork.is_signal(m, it.job, answer.ready, answer.signal);
+        IF NOT FOUND THEN
+            RAISE serialization_failure USING MESSAGE = 'a repeat of the signal reached another job during the poll';
+        END IF;
     END IF;
-    RETURN sent.job;
+    RETURN CASE WHEN arrival IS NOT NULL THEN json_build_object('answered', arrival)
+        WHEN answer.ready IS NULL THEN json_build_object('waiting', deadline_ms - me.steady_ms) ELSE '"too_large"' END;
+END $$;
+
+-- Makes a snoozed job due if one of its waits has a ready source. Its row is locked. With `of_source`, only the waits for
+-- that source are tested.
+CREATE OR REPLACE FUNCTION meshwork.wake(of_job uuid, of_token bigint, of_source text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    now_ms bigint := meshwork.steady_ms(meshwork.unix_ms());
+    is_nudged boolean;
+BEGIN
+    IF of_source IS NULL THEN
+        PERFORM FROM meshwork.steps w
+        WHERE w.awaits IS NOT NULL AND meshwork.wait_key(w) COLLATE "C" BETWEEN of_job::text AND of_job::text || '~' AND w.token + 0 = of_token
+            AND (meshwork.answer_to(of_job, w.awaits, w.wake_ms, NULL)).ready IS NOT NULL LIMIT 1;
+    ELSE
+        PERFORM FROM meshwork.steps w
+        WHERE w.awaits IS NOT NULL AND meshwork.wait_key(w) COLLATE "C" = ANY (ARRAY[of_job::text, of_job::text || of_source]) AND w.token + 0 = of_token
+            AND of_source = ANY (string_to_array(w.awaits, chr(10))) AND (meshwork.answer_to(of_job, of_source, w.wake_ms, NULL)).ready IS NOT NULL LIMIT 1;
+    END IF;
+    IF FOUND THEN
+        UPDATE meshwork.job_states s SET due_ms = now_ms WHERE s.id = of_job AND s.due_ms + 0 > now_ms
+        RETURNING meshwork.nudge_node(s.affinity, s.handler, s.needs_4, s.priority, 0) INTO is_nudged;
+    END IF;
+END $$;
+
+-- Leaves jobs, or the delivery of their source, to the next claim of any node.
+CREATE OR REPLACE FUNCTION meshwork.settle_soon(jobs uuid[], of_source text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO meshwork.unsettled (job, source) SELECT DISTINCT unnest(jobs), of_source;
+    -- An application's transaction can keep an expired job locked, and nodes must not spin on that.
+    PERFORM pg_notify('meshwork', 'sql -32768 0') FROM unnest(jobs) u(id), meshwork.clock() c
+    WHERE (SELECT meshwork.is_expired(s, c.unix_ms, c.steady_ms) FROM meshwork.job_states s WHERE s.id = u.id) IS NOT TRUE LIMIT 1;
+END $$;
+
+-- Tells a job that an entry of a source has arrived: it wakes a snoozed job, and notifies the node of a running one.
+-- It waits for no job's row. Returns whether it has sent that notification, which nodes of schema version 3 ignore.
+CREATE OR REPLACE FUNCTION meshwork.deliver(of_job uuid, of_source text) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    it record;
+BEGIN
+    SELECT s.state, s.token, s.has_steps AND s.awaited AS is_marked,
+        (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.owner AND s.state = {CLAIMED} AND s.started IS NOT NULL) AS node
+    INTO it FROM meshwork.job_states s WHERE s.id = of_job FOR NO KEY UPDATE SKIP LOCKED;
+    IF NOT FOUND THEN
+        SELECT (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.owner AND s.state = {CLAIMED} AND s.started IS NOT NULL)
+        INTO it.node FROM meshwork.job_states s WHERE s.id = of_job;
+        IF FOUND THEN
+            PERFORM meshwork.settle_soon(ARRAY[of_job], of_source);
+        ELSE
+            -- The job was deleted while a signal was uncommitted.
+            DELETE FROM meshwork.mail m WHERE m.job = of_job;
+        END IF;
+    ELSIF it.is_marked IS NOT TRUE THEN
+        UPDATE meshwork.job_states s SET has_steps = true, awaited = true WHERE s.id = of_job;
+    END IF;
+    IF it.state = {SCHEDULED} THEN
+        PERFORM meshwork.wake(of_job, it.token, of_source);
+    END IF;
+    RETURN CASE WHEN it.node IS NOT NULL AND (of_source LIKE 'signal %' OR NOT meshwork.has_pending(of_job, of_source))
+        THEN pg_notify('meshwork', concat_ws(' ', it.node, 'mail', of_job, of_source)) IS NOT NULL ELSE false END;
 END $$;

@@ -57,6 +57,8 @@ DECLARE
     from_seq bigint := coalesce(meshwork.floor(memory::jsonb, 'unsettled'), 0);
     expired uuid[];
     rest uuid[];
+    receivers uuid[];
+    sources text[];
 BEGIN
     IF expires THEN
         expired := meshwork.expire_jobs(ARRAY(
@@ -71,9 +73,10 @@ BEGIN
     WITH taken AS (
         DELETE FROM meshwork.unsettled WHERE seq = ANY (ARRAY(
             SELECT u.seq FROM meshwork.unsettled u WHERE u.seq > from_seq ORDER BY u.seq LIMIT {SETTLE_MAX} FOR UPDATE SKIP LOCKED
-        )) RETURNING job
+        )) RETURNING job, source
     )
-    SELECT expired || array_agg(DISTINCT job) INTO rest FROM taken;
+    SELECT expired || array_agg(job) FILTER (WHERE source IS NULL), array_agg(job), array_agg(source)
+    INTO rest, receivers, sources FROM (SELECT DISTINCT * FROM taken ORDER BY job) t;
     -- `enqueue` creates no lanes, because that would make others wait for its caller's transaction.
     UPDATE meshwork.job_states s SET queue = j.queue,
         handler = meshwork.lane(j.handler, CASE WHEN s.inherits IS NULL THEN coalesce(j.queue, 'default') ELSE ' ' END)
@@ -82,6 +85,7 @@ BEGIN
     IF FOUND OR '00000000-0000-0000-0000-000000000000' = ANY (rest) THEN
         PERFORM meshwork.apply_defaults();
     END IF;
+    PERFORM meshwork.deliver(u.job, u.source) FROM unnest(receivers, sources) u(job, source) WHERE u.source IS NOT NULL;
     IF rest IS NOT NULL THEN
         PERFORM meshwork.settle(rest, {SETTLE_MAX});
     END IF;

@@ -13,42 +13,56 @@ CREATE OR REPLACE FUNCTION meshwork.post(epoch bigint, lock_ms integer, requests
 {INDEX_PLANS} {LOOKUP_JOINS} AS $$
 DECLARE
     me meshwork.caller := meshwork.identify(epoch, NULL, NULL);
+    settings text := set_config('lock_timeout', lock_ms::text, true) || set_config('meshwork.is_fenced', 'on', true);
     it record;
     step record;
     sent record;
-    signalled uuid[];
+    receivers uuid[];
+    sources text[];
+    is_sent boolean;
     unsettled uuid[];
 BEGIN
-    PERFORM set_config('lock_timeout', lock_ms::text, true);
     FOR it IN SELECT * FROM json_to_recordset(requests::json) u(
         job uuid, token bigint, name text, result text, sleep_ms bigint, awaits text, room bigint, renews_attempts boolean,
+        stops boolean, forgets text[], flow uuid, run bigint,
         tie text, jobs json, arguments text[], related jsonb, signal text, id text, payload text, handler text, tenant text, "unique" text,
         key text, known bigint, max integer, version bigint, record text, finished uuid[], results text[]
     ) LOOP
-        IF it.max IS NOT NULL THEN
-            responses := responses || meshwork.read_turn(me, it)::text;
-        ELSIF num_nonnulls(it.signal, it.token, it.finished) = 0 THEN
-            responses := responses || meshwork.read_steps(me, it.job, it.name)::text;
-        ELSIF it.signal IS NULL THEN
-            step := CASE WHEN it.finished IS NULL THEN meshwork.save_step(me, it) ELSE meshwork.commit_turn(me, it) END;
+        IF it.token IS NOT NULL OR it.finished IS NOT NULL THEN
+            step := CASE WHEN it.name IS NOT NULL THEN meshwork.save_step(me, it)
+                WHEN it.flow IS NULL THEN meshwork.commit_turn(me, it) ELSE meshwork.continue_flow(me, it) END;
             responses := responses || step.saved::text;
             unsettled := unsettled || step.followed;
+        ELSIF it.signal IS NULL THEN
+            responses := responses || CASE WHEN it.max IS NOT NULL THEN meshwork.read_turn(me, it)::text
+                WHEN it.flow IS NULL THEN meshwork.read_steps(me, it.job, it.name)::text ELSE meshwork.read_flow(me, it.flow) END;
         ELSE
             sent := meshwork.post_signal(it.job, it.handler, it.tenant, it."unique", it.signal, it.id, it.payload, false);
+            IF sent.outcome = 'unknown' AND it.jobs IS NOT NULL AND it.job IS NULL THEN
+                sent := meshwork.start_receiver(me, it);
+                unsettled := unsettled || sent.followed;
+            END IF;
             responses := responses || CASE sent.outcome WHEN 'unknown' THEN '"unknown"' ELSE json_build_object(sent.outcome, sent.job)::text END;
-            signalled := signalled || sent.job;
+            IF sent.outcome = 'stored' THEN
+                receivers := receivers || sent.job;
+                sources := sources || ('signal ' || it.signal);
+            END IF;
         END IF;
     END LOOP;
-    -- Every write locks a row, so a repeated one also waits for the durability of its first commit.
-    IF signalled IS NOT NULL THEN
-        unsettled := unsettled || meshwork.settle_mail(signalled, {SETTLE_MAX});
+    -- Deliveries lock the jobs of other nodes, so they follow all waits for rows. Every write locks a row, so a repeated
+    -- one also waits for the durability of its first commit.
+    IF receivers IS NOT NULL THEN
+        FOR nth IN 1..cardinality(receivers) LOOP
+            is_sent := meshwork.deliver(receivers[nth], sources[nth]);
+        END LOOP;
     END IF;
     IF unsettled <> '{}' THEN
         responses := responses || meshwork.settle_posts(unsettled);
     END IF;
 END $$;
 
--- Does the work of `post` in one statement, if all requests are steps without waits, jobs or a renewal of attempts.
+-- Does the work of `post` in one statement, if all requests are steps that only store a result or a sleep, and that
+-- nodes of schema version 3 can read.
 CREATE OR REPLACE FUNCTION meshwork.post_steps(epoch bigint, lock_ms integer, requests text, OUT responses text[]) LANGUAGE plpgsql
 {INDEX_PLANS} {LOOKUP_JOINS} AS $$
 DECLARE
@@ -57,10 +71,11 @@ DECLARE
     unmarked uuid[];
 BEGIN
     WITH steps AS MATERIALIZED (
-        SELECT u.*, s.attempts, s.has_steps
-        FROM ROWS FROM (json_to_recordset(requests::json) AS (job uuid, token bigint, name text, result text, sleep_ms bigint)) WITH ORDINALITY u
+        SELECT u.*, s.* FROM ROWS FROM (json_to_recordset(requests::json) AS (
+            job uuid, token bigint, name text, result text, sleep_ms bigint, stops boolean
+        )) WITH ORDINALITY u
         LEFT JOIN LATERAL (
-            SELECT s.attempts, s.has_steps FROM meshwork.job_states s
+            SELECT s.attempts, s.cancelled, s.has_steps IS NULL AS is_unmarked FROM meshwork.job_states s
             WHERE s.id = u.job AND s.token = u.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL FOR NO KEY UPDATE
         ) s ON true
     ),
@@ -70,8 +85,8 @@ BEGIN
         WHERE u.attempts IS NOT NULL AND NOT EXISTS (SELECT FROM meshwork.steps o WHERE o.job = u.job AND o.name = u.name OFFSET 0)
         ON CONFLICT DO NOTHING
     )
-    SELECT array_agg(CASE WHEN attempts IS NULL THEN '"not_owner"' ELSE '"stored"' END ORDER BY ordinality),
-        array_agg(job) FILTER (WHERE attempts IS NOT NULL AND has_steps IS NOT TRUE)
+    SELECT array_agg(CASE WHEN attempts IS NULL THEN '"not_owner"' WHEN cancelled AND stops THEN '"last"' ELSE '"stored"' END ORDER BY ordinality),
+        array_agg(job) FILTER (WHERE is_unmarked)
     INTO responses, unmarked FROM steps;
     IF unmarked IS NOT NULL THEN
         UPDATE meshwork.job_states s SET has_steps = true WHERE s.id = ANY (unmarked);

@@ -6,7 +6,7 @@ CREATE OR REPLACE FUNCTION meshwork.fence_step() RETURNS trigger LANGUAGE plpgsq
 SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
 AS $$
 BEGIN
-    UPDATE meshwork.job_states s SET has_steps = true
+    UPDATE meshwork.job_states s SET has_steps = true, needs_4 = s.needs_4 OR nullif(NEW.name ~ '^[[:cntrl:]]', false)
         WHERE s.id = NEW.job AND s.token = NEW.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL;
     IF NOT FOUND THEN
         RAISE 'the step `%` was not stored, because this attempt no longer owns the job', NEW.name USING ERRCODE = 'MW001';
@@ -14,13 +14,13 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- `post_steps` holds the rows' locks and needs no further check.
+-- `post` and `post_steps` hold the rows' locks and need no further check.
 DROP TRIGGER IF EXISTS fence ON meshwork.steps;
 CREATE CONSTRAINT TRIGGER fence AFTER INSERT ON meshwork.steps DEFERRABLE INITIALLY DEFERRED FOR EACH ROW
     WHEN (current_setting('meshwork.is_fenced', true) IS DISTINCT FROM 'on') EXECUTE FUNCTION meshwork.fence_step();
 
 -- Returns the steps of a job, or only the one with this name, each as an array.
-CREATE OR REPLACE FUNCTION meshwork.read_steps(me meshwork.caller, of_job uuid, of_name text) RETURNS json LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION meshwork.read_steps(me meshwork.caller, of_job uuid, of_name text) RETURNS json LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN array_to_json(ARRAY(
         SELECT json_build_array(s.name, s.attempt, s.at_ms, s.result, s.wake_ms - me.steady_ms, s.awaits)
@@ -52,37 +52,54 @@ BEGIN
     END IF;
 END $$;
 
--- Stores a step or polls a wait. Returns the JSON form of `Saved`, and the jobs to settle.
+-- Whether nodes of schema version 3 would misread a flow that stores a step with this name and version.
+CREATE OR REPLACE FUNCTION meshwork.needs_4(step text, version bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN version > 0 OR step ~ '^[[:cntrl:]]' THEN true END
+$$;
+
+-- Stores a step or polls a wait. Returns the JSON form of `Saved`, and the jobs to settle. Nodes of schema version 3 do
+-- not set `stops`, and learn of a cancellation only if they start children.
 CREATE OR REPLACE FUNCTION meshwork.save_step(me meshwork.caller, it record, OUT saved json, OUT followed uuid[])
 LANGUAGE plpgsql AS $$
 DECLARE
-    job record;
-    step meshwork.steps;
+    flow record;
+    known meshwork.steps;
 BEGIN
-    -- With this lock, the check at the commit cannot fail.
-    SELECT s.attempts, s.cancelled INTO job FROM meshwork.job_states s
+    SELECT s.attempts, s.cancelled, s.has_steps, s.awaited, s.undoes, s.needs_4, s.version, s.tenant,
+        CASE WHEN coalesce(it.tie, it.awaits) IS NOT NULL THEN s.serial_key END AS held_key
+    INTO flow FROM meshwork.job_states s
     WHERE s.id = it.job AND s.token = it.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL FOR NO KEY UPDATE;
-    IF NOT FOUND THEN
-        saved := '"not_owner"';
+    -- Only a new statement sees what the previous holder of the lock has stored.
+    SELECT * INTO known FROM meshwork.steps o WHERE o.job = it.job AND o.name = it.name;
+    IF flow.cancelled IS NULL OR flow.cancelled AND (it.stops AND it.awaits IS NOT NULL OR NOT FOUND AND it.tie <> 'undo') THEN
+        saved := CASE WHEN flow.cancelled THEN '"cancelled"' ELSE '"not_owner"' END;
         RETURN;
     END IF;
-    SELECT * INTO step FROM meshwork.steps o WHERE o.job = it.job AND o.name = it.name;
-    IF NOT FOUND THEN
-        IF job.cancelled AND it.tie <> 'undo' THEN
-            saved := '"cancelled"';
-            RETURN;
-        ELSIF it.tie IS NOT NULL THEN
-            followed := meshwork.tie_jobs(it.job, it.name, it.tie, it.jobs, it.arguments, it.related);
+    IF flow.has_steps IS NULL OR it.renews_attempts OR NOT flow.awaited AND coalesce(it.tie, flow.held_key) IS NOT NULL
+        OR it.version <> coalesce(flow.version, 0) OR flow.needs_4 IS NULL AND meshwork.needs_4(it.name, NULL)
+    THEN
+        it.version := CASE WHEN known.seq IS NULL THEN it.version END;
+        UPDATE meshwork.job_states s SET
+            has_steps = true, awaited = s.awaited OR coalesce(it.tie, flow.held_key) IS NOT NULL,
+            attempts = CASE WHEN it.renews_attempts THEN 1 ELSE s.attempts END,
+            version = nullif(coalesce(it.version, s.version), 0), needs_4 = s.needs_4 OR meshwork.needs_4(it.name, it.version)
+        WHERE s.id = it.job;
+    END IF;
+    IF flow.held_key IS NOT NULL THEN
+        INSERT INTO meshwork.holds VALUES (it.job, flow.tenant, flow.held_key) ON CONFLICT DO NOTHING;
+    END IF;
+    IF known.seq IS NULL THEN
+        IF it.forgets IS NOT NULL THEN
+            PERFORM meshwork.forget_steps(it.job, it.forgets);
         END IF;
-        INSERT INTO meshwork.steps (job, token, at_ms, wake_ms, attempt, name, result, awaits)
-        VALUES (it.job, it.token, me.unix_ms, meshwork.after(me.steady_ms, it.sleep_ms), job.attempts, it.name, it.result, it.awaits)
-        RETURNING * INTO step;
+        IF it.tie IS NOT NULL THEN
+            followed := meshwork.tie_jobs(me, it, flow.undoes);
+        END IF;
+        IF it.awaits IS NULL THEN
+            INSERT INTO meshwork.steps (job, token, at_ms, wake_ms, attempt, name, result)
+            VALUES (it.job, it.token, me.unix_ms, meshwork.after(me.steady_ms, it.sleep_ms), flow.attempts, it.name, it.result);
+        END IF;
     END IF;
-    IF it.renews_attempts THEN
-        UPDATE meshwork.job_states s SET attempts = 1 WHERE s.id = it.job;
-    END IF;
-    step.token := it.token;
-    step.awaits := it.awaits;
-    saved := CASE WHEN it.awaits IS NULL THEN '"stored"' WHEN step.result IS NOT NULL THEN json_build_object('answered', step.result)
-        ELSE meshwork.poll_wait(step, it.room, me.steady_ms) END;
+    saved := CASE WHEN flow.cancelled AND it.stops THEN '"last"' WHEN it.awaits IS NULL THEN '"stored"'
+        WHEN known.result IS NOT NULL THEN json_build_object('answered', known.result) ELSE meshwork.poll_wait(me, it, known, flow.attempts) END;
 END $$;

@@ -26,6 +26,7 @@ BEGIN
             FROM meshwork.jobs j WHERE j.id = s.id OFFSET 0
         ) j
         WHERE s.tenant = of_tenant AND s.serial_key = of_key AND s.state IN ({UNFINISHED}) AND s.due_by & {BEHIND} = {BEHIND}
+            AND NOT EXISTS (SELECT FROM meshwork.holds h WHERE h.tenant = of_tenant AND h.serial_key = of_key)
         ORDER BY s.due_by & {BEHIND}, s.seq LIMIT most
     LOOP
         bytes := bytes + next.bytes;
@@ -89,6 +90,6 @@ BEGIN
     )
     SELECT array_agg(id) INTO followed FROM changed WHERE is_followed;
     IF it.jobs IS NOT NULL THEN
-        followed := followed || (meshwork.add_jobs(it.jobs, it.arguments, it.related)).followed;
+        followed := followed || meshwork.add_jobs(me, it.jobs, it.arguments, it.related);
     END IF;
 END $$;

@@ -95,10 +95,14 @@ BEGIN
                 THEN s.due_ms ELSE c.steady_ms END
         FROM ends e CROSS JOIN meshwork.clock() c
         WHERE s.id = ANY (ARRAY(SELECT job FROM ends)) AND s.id = e.job AND s.state + 0 = {SCHEDULED} AND s.due_by >= {BLOCKED}
-        RETURNING s.id, s.state, s.waits_for, s.priority, (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.affinity) AS node
+        RETURNING s.id, s.state, s.waits_for, s.priority, meshwork.has_family(s), (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.affinity) AS node
     LOOP
         IF it.state = {CANCELLED} THEN
             failed := failed || it.id;
+            -- A flow that was retried can have children.
+            IF it.has_family THEN
+                PERFORM meshwork.settle_soon(ARRAY[it.id], NULL);
+            END IF;
         ELSIF it.waits_for = 0 THEN
             PERFORM pg_notify('meshwork', format('%s %s 0', it.node, it.priority));
         END IF;
@@ -144,7 +148,10 @@ BEGIN
         SELECT s.id, s.due_by, s.seq FROM meshwork.job_states s
         WHERE s.tenant = k.tenant AND s.serial_key = k.key AND s.state IN ({UNFINISHED})
         ORDER BY s.due_by & {BEHIND}, s.seq LIMIT 1
-    ) f;
+    ) f
+    WHERE CASE WHEN f.due_by & {BLOCKED} = {BLOCKED}
+        OR f.due_by & {BEHIND} = {BEHIND} AND EXISTS (SELECT FROM meshwork.holds h WHERE h.tenant = k.tenant AND h.serial_key = k.key OFFSET 0)
+        THEN NOT meshwork.advance_held_key(k.tenant, k.key) ELSE true END;
     IF overtaken IS NOT NULL AND meshwork.toggle_behind(overtaken, {BLOCKED}, NULL, NULL) <> '{}' THEN
         PERFORM meshwork.advance_keys(tenants, keys, queue_ms, lanes);
     ELSIF oldest IS NOT NULL THEN
@@ -291,7 +298,9 @@ BEGIN
             SELECT s.due_by FROM meshwork.job_states s WHERE s.tenant = h.tenant AND s.serial_key = h.key
                 AND s.state IN ({UNFINISHED}) AND s.due_by & {BEHIND} = 0 AND s.stamp IS DISTINCT FROM first_stamp + h.position LIMIT 1
         ) other ON true
-        WHERE CASE WHEN it.are_in_front[h.position] THEN other.due_by IS NOT NULL ELSE (other.due_by & {BLOCKED} = 0) IS NOT TRUE END
+        WHERE CASE WHEN it.are_in_front[h.position] THEN other.due_by IS NOT NULL
+                OR EXISTS (SELECT FROM meshwork.holds o WHERE o.tenant = h.tenant AND o.serial_key = h.key OFFSET 0)
+            ELSE (other.due_by & {BLOCKED} = 0) IS NOT TRUE END
     ),
     moved AS (
         UPDATE meshwork.job_states s SET state = {SCHEDULED}, due_by = s.due_by | {BEHIND}, owner = NULL, token = 0, started = NULL, attempts = 0

@@ -1,0 +1,118 @@
+-- The changes of schema version 4. Nodes of version 3 keep running, so this migration only adds.
+
+-- The serial keys that flows keep beyond their end, until their compensations have finished. The rows of this table and
+-- the next two are not deleted with their jobs.
+CREATE TABLE meshwork.holds (
+    flow uuid PRIMARY KEY,
+    tenant text COLLATE "C" NOT NULL,
+    serial_key text COLLATE "C" NOT NULL
+);
+CREATE INDEX holds_by_key ON meshwork.holds (tenant, serial_key);
+
+-- The unwinding of `flow` is not over until that of `job` is. `nth` is 0 for a descendant, and otherwise numbers the
+-- flow's compensations in the order in which they run.
+CREATE TABLE meshwork.undo_waits (
+    flow uuid NOT NULL,
+    job uuid NOT NULL,
+    nth integer NOT NULL,
+    PRIMARY KEY (flow, nth, job)
+);
+-- The expression keeps the planner from reading all of the primary key instead.
+CREATE INDEX undo_waits_by_job ON meshwork.undo_waits (uuid_send(job));
+
+-- The jobs that may pass a hold: compensations whose turn has come, and their descendants.
+CREATE TABLE meshwork.undoers (
+    job uuid PRIMARY KEY,
+    tenant text COLLATE "C" NOT NULL,
+    serial_key text COLLATE "C"
+);
+CREATE INDEX undoers_by_key ON meshwork.undoers (tenant, serial_key);
+
+-- The new tables get the owner and the grants of `steps`, so that nodes can go on without new grants.
+DO $$
+DECLARE
+    model pg_class := (SELECT c FROM pg_class c WHERE c.oid = 'meshwork.steps'::regclass);
+    name text;
+    it record;
+BEGIN
+    FOREACH name IN ARRAY '{meshwork.holds, meshwork.undo_waits, meshwork.undoers}'::text[] LOOP
+        EXECUTE format('ALTER TABLE %s OWNER TO %s', name, model.relowner::regrole);
+        FOR it IN SELECT * FROM aclexplode(model.relacl) LOOP
+            EXECUTE format('GRANT %s ON %s TO %s', it.privilege_type, name, coalesce(nullif(it.grantee, 0)::regrole::text, 'PUBLIC'));
+        END LOOP;
+    END LOOP;
+END $$;
+
+-- Gives the flows in flight their holds, and has the compensated ones settled again, which marks and cancels their
+-- descendants. The first pass blocks nobody. The second one has the locks, and reads only what has changed since.
+DO $$
+DECLARE
+    lock_wait CONSTANT text := current_setting('lock_timeout');
+    from_ms bigint := 0;
+    retried uuid[];
+BEGIN
+    SET LOCAL enable_seqscan = off;
+    SET LOCAL jit = off;
+    retried := ARRAY(
+        SELECT m.child FROM meshwork.mail m WHERE m.child IS NOT NULL AND m.ready_ms IS NOT NULL
+            AND (SELECT s.state IN ({UNFINISHED}) FROM meshwork.job_states s WHERE s.id = m.child)
+    );
+    FOR pass IN 1..2 LOOP
+        IF pass = 2 THEN
+            from_ms := date_part('epoch', now() - interval '1 min') * 1000;
+            -- Requests read `store` first, and `enqueue` locks `job_states` first.
+            LOCK TABLE meshwork.store, meshwork.job_states;
+            -- Whoever still has one of these may be waiting for `job_states`, and should not be the victim of a deadlock.
+            SET LOCAL lock_timeout = 200;
+            LOCK TABLE meshwork.mail, meshwork.unsettled, meshwork.nodes;
+            PERFORM set_config('lock_timeout', lock_wait, true);
+        END IF;
+        WITH flows AS MATERIALIZED (
+            SELECT f.*, s.* FROM (
+                SELECT m.job, bool_or(m.source LIKE 'undo %' AND m.ready_ms IS NULL) AS owes,
+                    bool_or(m.source LIKE 'undo %' AND m.ready_ms IS NOT NULL) AS is_compensated
+                FROM meshwork.mail m WHERE m.source NOT LIKE 'signal %' AND coalesce(m.ready_ms, m.at_ms) >= from_ms GROUP BY m.job
+            ) f CROSS JOIN LATERAL (SELECT s.state, s.due_by, s.tenant, s.serial_key FROM meshwork.job_states s WHERE s.id = f.job OFFSET 0) s
+        ),
+        held AS (
+            INSERT INTO meshwork.holds (flow, tenant, serial_key) SELECT f.job, f.tenant, f.serial_key FROM flows f
+            WHERE f.serial_key IS NOT NULL AND f.due_by & {BEHIND} = 0 AND (f.state IN ({UNFINISHED}) OR f.owes) ON CONFLICT DO NOTHING
+        )
+        INSERT INTO meshwork.unsettled (job) SELECT f.job FROM flows f WHERE f.is_compensated AND EXISTS (
+            SELECT FROM meshwork.mail m WHERE m.job = f.job AND CASE WHEN m.source NOT LIKE 'undo %' THEN m.is_attached
+                ELSE (SELECT s.state IN ({UNFINISHED}) FROM meshwork.job_states s WHERE s.id = m.id::uuid) END OFFSET 0
+        );
+    END LOOP;
+    -- The next outcome of a retried child replaces its first.
+    UPDATE meshwork.mail m SET ready_ms = NULL, payload = NULL WHERE m.child = ANY (retried) AND m.child IS NOT NULL
+        AND (SELECT s.state IN ({UNFINISHED}) FROM meshwork.job_states s WHERE s.id = m.child);
+    -- These flows have ended between the passes.
+    INSERT INTO meshwork.unsettled (job) SELECT h.flow FROM meshwork.holds h
+    WHERE (SELECT s.state IN ({UNFINISHED}) AND s.due_by & {BEHIND} = 0 FROM meshwork.job_states s WHERE s.id = h.flow) IS NOT TRUE;
+    SET LOCAL enable_seqscan = DEFAULT;
+END $$;
+DROP INDEX meshwork.ties_by_time;
+
+-- The flags are null or true.
+ALTER TABLE meshwork.job_states
+    -- The numbers of `StoredFlow`. Null means 1, 1 and 0.
+    ADD COLUMN run integer,
+    ADD COLUMN fresh_run integer,
+    ADD COLUMN version bigint,
+    -- An ancestor has been compensated or rewound, so the job can never be retried.
+    ADD COLUMN undone boolean,
+    -- The job is a compensation, or descends from one.
+    ADD COLUMN undoes boolean,
+    -- The token with which the job had ended when its family was last unwound.
+    ADD COLUMN unwound_token bigint,
+    -- Nodes of version 3 would misread the job's steps.
+    ADD COLUMN needs_4 boolean;
+
+-- The last generation that a process of version 4 or later has registered.
+ALTER TABLE meshwork.nodes ADD COLUMN generation_of_4 bigint;
+
+-- The `seq` of the step that has received a signal. Null if that happened before this migration.
+ALTER TABLE meshwork.mail ADD COLUMN read_by bigint;
+
+-- If set, all that remains to do is to tell the job that this source may be ready.
+ALTER TABLE meshwork.unsettled ADD COLUMN source text COLLATE "C";

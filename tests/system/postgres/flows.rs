@@ -1,0 +1,449 @@
+//! Flows beside concurrent transactions, nodes of schema version 3, and the migration from it.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use fastrand::Rng;
+use futures_util::future::{join, join_all};
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::id::{JobId, Owner};
+use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Terms};
+use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::store::mailbox::{PostSignal, Posted, ReadMailbox, Receiver, Source, Tie};
+use meshwork_protocol::store::runs::{Continue, Continued, Rewind, Rewound};
+use meshwork_protocol::store::*;
+use meshwork_test_support::sized;
+use meshwork_test_support::stores::*;
+use serde_json::{Value, json};
+
+use super::fixtures::*;
+
+fn step(claim: Claim, name: &str) -> SaveStep {
+    SaveStep::new(claim, name, StepValue::Result("0".into()))
+}
+
+/// Stores a step with one job. Both have the name `n`.
+pub(super) async fn tie(store: &StoreHandle, claim: Claim, tie: Tie, n: u64) -> Saved {
+    let jobs = vec![unclaimed(spec(n), "a")];
+    ask(store, SaveStep { jobs, tie, ..step(claim, &n.to_string()) }).await.unwrap()
+}
+
+pub(super) async fn poll(store: &StoreHandle, claim: Claim, name: &str, source: &str) -> Saved {
+    ask(store, SaveStep::new(claim, name, wait(&[source], None, 1_000))).await.unwrap()
+}
+
+pub(super) async fn snooze(store: &StoreHandle, claim: Claim) {
+    let delay = Duration::from_secs(86_400);
+    end(store, claim, Disposition::Snoozed { delay, reason: "waits".into() }).await;
+}
+
+async fn end(store: &StoreHandle, claim: Claim, disposition: Disposition) {
+    assert_eq!(finish(store, vec![Ended { claim, disposition }]).await, [true]);
+}
+
+async fn die(store: &StoreHandle, claim: Claim) {
+    end(store, claim, Disposition::Dead("no".into())).await;
+}
+
+/// Starts up to `max` due jobs.
+pub(super) async fn begin(store: &StoreHandle, owner: &Owner, max: usize) -> Vec<Claim> {
+    let due = ClaimDue { owner: owner.clone(), max, start: max, except: Default::default() };
+    ask(store, due).await.unwrap().iter().map(ClaimedJob::claim).collect()
+}
+
+async fn run(store: &StoreHandle, owner: &Owner) -> Vec<JobId> {
+    begin(store, owner, 99).await.iter().map(|it| it.job).collect()
+}
+
+/// Registers the node `a`, and starts those of `jobs` that are due.
+async fn running(store: &StoreHandle, jobs: impl IntoIterator<Item = JobSpec>) -> Owner {
+    let [a] = register(store, ["a"]).await;
+    insert(store, &a, jobs.into_iter().map(|job| unclaimed(job, "a")).collect()).await;
+    run(store, &a).await;
+    a
+}
+
+fn lock(n: u64) -> String {
+    format!("BEGIN; SELECT FROM meshwork.job_states WHERE id = '{}' FOR NO KEY UPDATE", id(n))
+}
+
+fn holder(n: u64) -> JobSpec {
+    JobSpec { terms: Terms { unique: Some("k".into()), ..Terms::default() }, ..spec(n) }
+}
+
+/// Sends a request as a node of schema version 3 does.
+fn post(database: &str, function: &str, request: &Value) -> String {
+    let call = format!("meshwork.{function}(epoch, 1000, '[{request}]')");
+    SERVER.ask(database, &format!("SELECT ({call})[1] FROM meshwork.store"))
+}
+
+#[actix::test]
+async fn a_locked_descendant_delays_the_compensations_the_serial_key_and_the_deletion() {
+    let t = Subject::postgres().await;
+    let (store, retry) = (&t.store, client(&t).await);
+    let a = running(store, [serial(1, "k"), serial(2, "k")]).await;
+    tie(store, claim(1, 1), Tie::Undo, 9).await;
+    tie(store, claim(1, 1), Tie::Attached, 3).await;
+    ask(store, Cancel { jobs: vec![id(3)] }).await.unwrap();
+
+    retry.batch_execute(&lock(3)).await.unwrap();
+    die(store, claim(1, 1)).await;
+    assert_eq!(run(store, &a).await, []);
+    assert_eq!(ask(store, Delete { jobs: vec![id(1)] }).await, Ok(vec![]));
+    let revive = "UPDATE meshwork.job_states SET state = 1, cancelled = false, finished_ms = NULL";
+    retry.batch_execute(&format!("{revive} WHERE id = '{}'; COMMIT", id(3))).await.unwrap();
+
+    assert_eq!(run(store, &a).await, [id(9)]);
+    assert_eq!(state(store, 3).await, JobState::Cancelled);
+    assert_eq!(ask(store, Delete { jobs: vec![id(1)] }).await, Ok(vec![id(1)]));
+    // The test that nodes of schema version 3 make before a retry.
+    let refused =
+        "SELECT id FROM meshwork.job_states WHERE awaited AND meshwork.is_compensated(id)";
+    assert_eq!(SERVER.ask(&t.database(), refused), id(3).to_string());
+    finish(store, vec![succeeded(9, 1)]).await;
+    assert_eq!(run(store, &a).await, [id(2)]);
+}
+
+#[actix::test]
+async fn mail_for_a_locked_flow_wakes_it_afterwards() {
+    for source in ["signal s", "children 2"] {
+        let t = Subject::postgres().await;
+        let (store, other) = (&t.store, client(&t).await);
+        let a = running(store, [spec(1)]).await;
+        tie(store, claim(1, 1), Tie::Attached, 2).await;
+        run(store, &a).await;
+        poll(store, claim(1, 1), "w", source).await;
+        snooze(store, claim(1, 1)).await;
+        other.batch_execute(&lock(1)).await.unwrap();
+        ask(store, signal(1, "s", 1)).await.unwrap();
+        finish(store, vec![succeeded(2, 1)]).await;
+        assert_eq!(ask(store, Delete { jobs: vec![id(2)] }).await, Ok(vec![id(2)]));
+        other.batch_execute("COMMIT").await.unwrap();
+        assert_eq!(run(store, &a).await, [id(1)], "{source}");
+    }
+}
+
+#[actix::test]
+async fn the_node_of_a_running_flow_is_notified_of_each_ready_source() {
+    let database = database(&SERVER);
+    let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
+    while notices.next().await != Some(Notice::Listening(true)) {}
+    let a = running(&store, [spec(1)]).await;
+    let jobs = [2, 3].map(|n| unclaimed(spec(n), "a")).into();
+    ask(&store, SaveStep { jobs, ..step(claim(1, 1), "b ö") }).await.unwrap();
+    run(&store, &a).await;
+    finish(&store, vec![succeeded(2, 1)]).await;
+    ask(&store, signal(1, "s", 1)).await.unwrap();
+    die(&store, claim(3, 1)).await;
+    SERVER.ask(&database, &format!("SELECT meshwork.signal('{}', 't')", id(1)));
+    run(&store, &a).await;
+    let mut mail = Vec::new();
+    while mail.len() < 3 {
+        mail.extend(notices.next().await.filter(|it| matches!(it, Notice::Mail { .. })));
+    }
+    let notice = |text: &str| Notice::Mail { job: id(1), source: Source(text.into()).digest() };
+    assert_eq!(mail, ["signal s", "children b ö", "signal t"].map(notice));
+}
+
+#[actix::test]
+async fn concurrent_signals_start_one_job_and_wait_for_an_open_transaction_with_its_key() {
+    for (ending, has_won) in [("COMMIT", true), ("ROLLBACK", false)] {
+        let t = Subject::postgres().await;
+        let (url, user) = (SERVER.url(&t.database()), client(&t).await);
+        let stores = join_all([(); 3].map(|()| open(&url))).await;
+        running(&stores[0], [spec(20)]).await;
+        let enqueue = "BEGIN; SELECT meshwork.enqueue('digest', '1', unique_key => 'k', id =>";
+        user.batch_execute(&format!("{enqueue} '{}')", id(21))).await.unwrap();
+        let send = |(n, store)| {
+            let JobSpec { handler, tenant, .. } = spec(n);
+            let to = Receiver::Holder { handler, tenant, unique: "k".into() };
+            let start = Some(unclaimed(holder(n), "a"));
+            ask(store, PostSignal { to, start, ..signal(0, "s", n) })
+        };
+        let others = async {
+            for n in 0..20 {
+                ask(&stores[0], step(claim(20, 1), &n.to_string())).await.unwrap();
+            }
+            user.batch_execute(ending).await.unwrap();
+        };
+        let (posted, ()) =
+            join(join_all((0..6).zip(stores.iter().cycle()).map(send)), others).await;
+        let Ok(Posted::Stored(job)) = posted[0] else { panic!("{posted:?}") };
+        assert_eq!((posted, job == id(21)), (vec![Ok(Posted::Stored(job)); 6], has_won));
+        assert_eq!(ask(&t.store, ReadMailbox { job }).await.unwrap().len(), 6);
+    }
+}
+
+#[actix::test]
+async fn a_repeat_from_sql_is_delivered_once_if_the_first_job_is_retried_before_its_commit() {
+    for is_received in [false, true] {
+        let t = Subject::postgres().await;
+        let (store, user) = (&t.store, client(&t).await);
+        let a = running(store, [holder(1)]).await;
+        let send = "SELECT meshwork.signal(name => 's', id => 'x', handler => 'digest', unique_key => 'k')";
+        user.batch_execute(send).await.unwrap();
+        die(store, claim(1, 1)).await;
+        insert(store, &a, vec![unclaimed(holder(2), "a")]).await;
+        user.batch_execute(&format!("BEGIN; {send}")).await.unwrap();
+        if is_received {
+            ask(store, Cancel { jobs: vec![id(2)] }).await.unwrap();
+            ask(store, Replay { jobs: vec![id(1)] }).await.unwrap();
+            poll(store, begin(store, &a, 1).await[0], "w", "signal s").await;
+        }
+        user.batch_execute("COMMIT").await.unwrap();
+        let receiver = id(if is_received { 1 } else { 2 });
+        assert_eq!(
+            SERVER.ask(&t.database(), "SELECT job FROM meshwork.mail"),
+            receiver.to_string()
+        );
+    }
+}
+
+#[actix::test]
+async fn older_nodes_neither_claim_nor_steal_the_flows_that_they_would_misread() {
+    let t = Subject::postgres().await;
+    let store = &t.store;
+    let a = running(store, (1..=5).map(spec)).await;
+    // An older process registers a generation, and leaves the other columns as they are.
+    register(store, ["old"]).await;
+    SERVER.ask(&t.database(), "UPDATE meshwork.nodes SET generation = 2 WHERE id = 'old'");
+    let old = owner("old", 2);
+
+    for (n, name, version) in
+        [(1, "s", Some(0)), (2, "s", Some(1)), (3, "\u{1}s", None), (4, "s", None)]
+    {
+        ask(store, SaveStep { version, ..step(claim(n, 1), name) }).await.unwrap();
+        snooze(store, claim(n, 1)).await;
+    }
+    let rewind = Rewind { job: id(4), run: 1, from: "s".into() };
+    assert_eq!(ask(store, rewind).await, Ok(Rewound::Done));
+    let next = Continue { claim: claim(5, 1), run: 1, arguments: "2".into() };
+    assert_eq!(ask(store, next).await, Ok(Continued::Done));
+    t.clock.advance(Duration::from_secs(86_400));
+    assert_eq!(run(store, &old).await, [id(1)]);
+    assert_eq!(ask(store, NextDue { node: node("old") }).await, Ok(Upcoming::default()));
+
+    let claims: Vec<_> = claim_due(store, &a, 9).await.iter().map(ClaimedJob::claim).collect();
+    let steal =
+        Transfer { from: a.clone(), to: old.clone(), claims: claims.clone(), fetch: vec![] };
+    assert!(ask(store, steal).await.unwrap().is_empty());
+    assert_eq!(ask(store, Release { owner: a, claims }).await, Ok(4));
+    assert_eq!(run(store, &old).await, []);
+    assert_eq!(ask(store, NextDue { node: node("old") }).await, Ok(Upcoming::default()));
+}
+
+#[actix::test]
+async fn older_nodes_get_the_replies_that_they_know_for_a_cancelled_job() {
+    let t = Subject::postgres().await;
+    running(&t.store, [spec(1)]).await;
+    ask(&t.store, Cancel { jobs: vec![id(1)] }).await.unwrap();
+    for function in ["post", "post_steps"] {
+        let step = json!({ "job": id(1), "token": 1, "name": function, "result": "1" });
+        assert_eq!(post(&t.database(), function, &step), r#""stored""#);
+    }
+    let wait = json!({ "job": id(1), "token": 1, "name": "w", "awaits": "signal s", "room": 9 });
+    assert_eq!(post(&t.database(), "post", &wait), r#"{"waiting" : null}"#);
+}
+
+/// A database of schema version 3, in which any job runs on request.
+struct Released(String);
+
+impl Released {
+    fn with_jobs(keys: &[&str]) -> Self {
+        let released = Self(released_database(&SERVER, 3));
+        SERVER.ask(&released.0, "UPDATE meshwork.store SET server = meshwork.server()");
+        for (job, key) in (1..).map(id).zip(keys) {
+            let job =
+                format!("meshwork.enqueue('digest', '1', id => '{job}', serial_key => '{key}')");
+            SERVER.ask(&released.0, &format!("SELECT meshwork.settle(ARRAY[{job}], 9)"));
+        }
+        released
+    }
+
+    fn set(&self, n: u64, columns: &str) {
+        let job = id(n);
+        let update = format!("UPDATE meshwork.job_states SET {columns} WHERE id = '{job}'");
+        SERVER.ask(&self.0, &format!("{update}; SELECT meshwork.settle('{{{job}}}', 99)"));
+    }
+
+    fn save(&self, n: u64, mut step: Value) {
+        self.set(n, "state = 2, started = 1, token = 1");
+        (step["job"], step["token"]) = (json!(id(n)), json!(1));
+        post(&self.0, "post", &step);
+    }
+
+    fn tie(&self, parent: u64, tie: &str, n: u64) {
+        let job = json!({
+            "id": id(n), "handler": "digest", "tenant": "default", "priority": 0, "max_attempts": 1,
+            "origin": "a", "affinity": "a", "enqueued_ms": 0, "claim": false,
+            "awaited": (tie != "undo").then_some(true),
+        });
+        let step = json!({
+            "name": n.to_string(), "result": "0", "tie": tie, "jobs": [job], "arguments": ["1"], "related": [],
+        });
+        self.save(parent, step);
+    }
+}
+
+#[actix::test]
+async fn the_migration_stops_stragglers_and_gives_flows_their_holds() {
+    let old = Released::with_jobs(&["a", "b", "b"]);
+    for (parent, tie, n) in
+        [(1, "undo", 11), (1, "undo", 12), (1, "attached", 4), (4, "attached", 5), (2, "undo", 21)]
+    {
+        old.tie(parent, tie, n);
+    }
+    old.set(4, "state = 4, result = '1', finished_ms = 1");
+    old.set(1, "state = 6, finished_ms = 1");
+
+    let store = &open(&SERVER.url(&old.0)).await;
+    let [a] = register(store, ["a"]).await;
+    insert(store, &a, vec![unclaimed(serial(6, "a"), "a")]).await;
+    ask(store, Delete { jobs: vec![id(1), id(4)] }).await.unwrap();
+    assert_eq!(state(store, 5).await, JobState::Cancelled);
+    assert_eq!(ask(store, Replay { jobs: vec![id(5)] }).await, Ok(vec![]));
+    for n in [12, 11, 6, 21, 3] {
+        if n == 21 {
+            end(store, claim(2, 1), Disposition::Cancelled).await;
+        }
+        let claims = begin(store, &a, 9).await;
+        assert_eq!(claims.iter().map(|it| it.job).collect::<Vec<_>>(), [id(n)]);
+        die(store, claims[0]).await;
+    }
+}
+
+#[actix::test]
+async fn a_rewind_restores_signals_that_were_received_before_the_migration() {
+    let old = Released::with_jobs(&["a"]);
+    for n in 1..=3 {
+        SERVER.ask(&old.0, &format!("SELECT meshwork.signal('{}', 's', '[{n}]', '{n}')", id(1)));
+        old.save(1, json!({ "name": n.to_string(), "awaits": "signal s", "room": 9 }));
+    }
+    let store = &open(&SERVER.url(&old.0)).await;
+    let [a] = register(store, ["a"]).await;
+    ask(store, SaveStep { forgets: vec!["1".into()], ..step(claim(1, 1), "x") }).await.unwrap();
+    snooze(store, claim(1, 1)).await;
+    assert_eq!(
+        ask(store, Rewind { job: id(1), run: 1, from: "3".into() }).await,
+        Ok(Rewound::Done)
+    );
+    let mail = ask(store, ReadMailbox { job: id(1) }).await.unwrap();
+    assert!(mail.iter().filter(|it| it.pending).map(|it| &it.id).eq(["3"]), "{mail:?}");
+    let answer = poll(store, begin(store, &a, 1).await[0], "3", "signal s").await;
+    assert_eq!(answer, Saved::Answered(r#"{"source":"signal s","values":[[3]]}"#.into()));
+}
+
+/// Families that are all undone in the end, and what their attempts have observed.
+///
+/// In the family of the root `10 * n`, the last digits 1 and 2 are children, 3 and 4 their children,
+/// 8 the compensation of the child 1, and 9 that of the root.
+#[derive(Default)]
+struct Families {
+    running: BTreeSet<u64>,
+    begun: BTreeSet<u64>,
+    /// The compensations that are registered and have not run.
+    owed: BTreeSet<u64>,
+    undone: BTreeSet<u64>,
+}
+
+const KEYS: u64 = 4;
+
+impl Families {
+    fn start(&mut self, n: u64) {
+        let family = n / 10;
+        assert!(!self.undone.contains(&family), "{n} runs after its family's compensation");
+        assert!(
+            family < KEYS || self.undone.contains(&(family - KEYS)),
+            "{n} runs before its turn"
+        );
+        self.owed.remove(&n);
+        if n % 10 == 9 {
+            let other = self.running.iter().chain(&self.owed).find(|it| *it / 10 == family);
+            assert_eq!(other, None, "{n} runs too early");
+            self.undone.insert(family);
+        }
+        self.running.insert(n);
+    }
+}
+
+async fn attempt(
+    store: &StoreHandle,
+    claim: Claim,
+    n: u64,
+    families: &RefCell<Families>,
+    dies: bool,
+) {
+    families.borrow_mut().start(n);
+    let mut waits = false;
+    if n.is_multiple_of(10) {
+        tie(store, claim, Tie::Undo, n + 9).await;
+        families.borrow_mut().begun.insert(n / 10);
+        tie(store, claim, Tie::Attached, n + 1).await;
+        tie(store, claim, Tie::Attached, n + 2).await;
+        waits =
+            poll(store, claim, "w", &format!("children {}", n + 2)).await == Saved::Waiting(None);
+    } else if n % 10 <= 2 {
+        tie(store, claim, Tie::Attached, n + 2).await;
+    }
+    if n % 10 == 1 {
+        tie(store, claim, Tie::Undo, n + 7).await;
+        families.borrow_mut().owed.insert(n + 7);
+        waits = !dies;
+    }
+    families.borrow_mut().running.remove(&n);
+    if waits {
+        snooze(store, claim).await;
+    } else if dies || n.is_multiple_of(10) {
+        die(store, claim).await;
+    } else {
+        finish(store, vec![Ended { claim, ..succeeded(n, 0) }]).await;
+    }
+}
+
+#[actix::test]
+async fn families_are_undone_in_order_beside_retries_cancellations_and_deletions() {
+    let (t, count, seed) = (Subject::postgres().await, sized(40, 200), fastrand::u64(..));
+    println!("seed {seed}");
+    let (families, rng) = (RefCell::new(Families::default()), RefCell::new(Rng::with_seed(seed)));
+    let below = |end: u64| rng.borrow_mut().u64(..end);
+    let is_over = || families.borrow().undone.len() as u64 == count;
+    let (url, nodes) = (SERVER.url(&t.database()), register(&t.store, ["a", "b", "c"]).await);
+    let root = |n: u64| unclaimed(serial(10 * n, &(n % KEYS).to_string()), "a");
+    insert(&t.store, &nodes[0], (0..count).map(root).collect()).await;
+    let work = async |owner| {
+        let (store, mut idle) = (open(&url).await, 0);
+        while !is_over() {
+            let claims = begin(&store, owner, 2).await;
+            idle = if claims.is_empty() { idle + 1 } else { 0 };
+            assert!(idle < 10_000, "stuck after {:?}", families.borrow().undone);
+            join_all(claims.into_iter().map(|claim| {
+                let n = (0..10 * count).find(|n| id(*n) == claim.job).unwrap();
+                attempt(&store, claim, n, &families, below(2) == 0)
+            }))
+            .await;
+        }
+    };
+    let operate = async |()| {
+        let store = open(&url).await;
+        while !is_over() {
+            let recent = families.borrow().begun.iter().rev().take(6).copied().collect::<Vec<_>>();
+            let members = recent.iter().flat_map(|family| 10 * family..10 * family + 5);
+            let mut jobs: Vec<_> = members.filter(|_| below(3) == 0).map(id).collect();
+            match below(4) {
+                0 => drop(ask(&store, Delete { jobs }).await.unwrap()),
+                1 => {
+                    jobs.truncate(1);
+                    ask(&store, Cancel { jobs }).await.unwrap();
+                }
+                _ => drop(ask(&store, Replay { jobs }).await.unwrap()),
+            }
+        }
+    };
+    join(join_all(nodes.iter().map(&work)), join_all([operate(()), operate(())])).await;
+    assert_eq!(run(&t.store, &nodes[0]).await, []);
+    let left = "
+        SELECT flow FROM meshwork.holds UNION ALL SELECT flow FROM meshwork.undo_waits
+        UNION ALL SELECT job FROM meshwork.undoers UNION ALL SELECT id FROM meshwork.job_states WHERE finished_ms IS NULL";
+    assert_eq!(SERVER.ask(&t.database(), left), "");
+}
