@@ -30,6 +30,11 @@ fn released_sqlite_7_store_opens_and_runs() {
 }
 
 #[test]
+fn released_sqlite_8_store_opens_and_runs() {
+    check_sqlite("sqlite-8", &["yearly"]);
+}
+
+#[test]
 fn doctor_prints_the_version_of_an_outdated_schema() {
     let sandbox = Sandbox::default();
     fs::write(sandbox.path("old.db"), fs::read(store_file("sqlite-6.db")).unwrap()).unwrap();

@@ -83,6 +83,11 @@ where
             // Where some wait to be read, one more says nothing new.
             let _ = notices.try_send(Notice::Nudge(Nudge::now(priority)));
         }
+        if let Some(notices) = &self.notices {
+            for (job, source) in self.table.take_mail() {
+                let _ = notices.try_send(Notice::Mail { job, source });
+            }
+        }
         MessageResult(answer)
     }
 }

@@ -19,6 +19,7 @@ use meshwork_protocol::store::nodes::{
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
+use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
@@ -132,6 +133,9 @@ store_handle! {
     progress: NoteProgress,
     save_step: SaveStep,
     steps: ReadSteps,
+    flow: ReadFlow,
+    continue_flow: Continue,
+    rewind: Rewind,
     read_turn: ReadTurn,
     commit_turn: CommitTurn,
     signal: PostSignal,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::id::NodeId;
+use crate::id::{JobId, NodeId};
 use crate::time::micros;
 use crate::wire::datagram::Body;
 
@@ -63,4 +63,11 @@ pub enum Notice {
     /// Whether announcements reach this node. They do not behind a connection pooler, or while the
     /// connection is down.
     Listening(bool),
+    /// A source in the mailbox of a running job has become ready. This is only a hint, and may be lost.
+    Mail {
+        /// The job.
+        job: JobId,
+        /// The [digest](crate::store::mailbox::Source::digest) of the source.
+        source: u32,
+    },
 }

@@ -194,6 +194,12 @@ impl StoreParty {
         }
     }
 
+    /// Iterates over the jobs of which `job` is an attached descendant, nearest first.
+    pub(super) fn ancestors(&self, job: &JobId) -> impl Iterator<Item = JobId> {
+        let parent = |job: &JobId| Some(self.tied.get(job).filter(|it| it.1 == Tie::Attached)?.0);
+        std::iter::successors(parent(job), parent)
+    }
+
     /// The row of a job.
     pub(super) fn standing(&self, job: &JobId) -> Option<Standing> {
         self.table.standing_of(job)

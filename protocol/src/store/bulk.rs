@@ -73,11 +73,14 @@ pub fn pause_after(step: Duration) -> Duration {
 /// stay as they are, and limits and paused queues still apply.
 ///
 /// A job that sleeps in a step also gets that sleep ended, because it would otherwise go back to
-/// sleep. A job that waits for other jobs is left alone, and so is one that is due already.
+/// sleep. Of several sleeps, only those with the earliest future deadline end. A job that waits for other
+/// jobs is left alone, and so is one that is due already.
 #[derive(Clone, Debug)]
 pub struct RunNow {
     /// The ids of the jobs.
     pub jobs: Vec<JobId>,
+    /// Whether only [halted](super::status::is_halted) jobs are changed.
+    pub only_halted: bool,
 }
 
 impl Request for RunNow {

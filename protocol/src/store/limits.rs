@@ -151,6 +151,15 @@ pub const WAIT_POLL_EVERY: Duration = Duration::from_secs(1);
 /// The snooze of a wait without a timeout. A snoozed job needs some due time, and then waits again.
 pub const WAIT_SNOOZE: Duration = Duration::from_secs(365 * 86_400);
 
+/// The characters that the errors of children share in the answer of one wait.
+pub const CHILD_ERRORS_CHARS: usize = 32_768;
+
+/// The characters of its error that each child keeps, however many children there are.
+pub const CHILD_ERROR_CHARS_MIN: usize = 256;
+
+/// The notices of mail that the in-memory table keeps until they are taken. They are only hints.
+pub const MAIL_NOTICES_MAX: usize = 256;
+
 /// The delay of a *halted* job, which waits for an operator in the state `Failed`. Nodes of every release
 /// understand it, and no clock overflows with it.
 pub const HALT_DELAY: Duration = Duration::from_secs(2_000 * 365 * 86_400);

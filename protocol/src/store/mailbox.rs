@@ -8,7 +8,10 @@
 //!   so a wait that the handler no longer reaches consumes none.
 //! - A snoozed job becomes due when a wait that its last attempt polled has a ready source. Stores
 //!   check this when an entry arrives and when the job snoozes, so no arrival is missed.
-//! - A child's first outcome is copied to its entry, so the child can be deleted at any time.
+//! - A child's outcome is copied to its entry, so the child can be deleted at any time. Retrying the
+//!   child makes the entry pending again.
+//! - A signal that is unread when its job finishes is *undelivered*, and its repeat counts as new. If
+//!   the repeat reaches another job, the first entry is deleted.
 //! - The end of a job decides about its children and compensations, by [`Parting`].
 //!
 //! A mailbox is deleted with its job.
@@ -19,6 +22,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::limits::{CHILD_ERROR_CHARS_MIN, CHILD_ERRORS_CHARS};
 use super::requests::{NewJob, Request};
 use crate::id::{HandlerName, JobId, SignalName, Tenant};
 use crate::job::{JobState, Prerequisite, Recorded};
@@ -27,11 +31,15 @@ use crate::job::{JobState, Prerequisite, Recorded};
 pub const TIMED_OUT: &str = "null";
 
 /// A part of a mailbox, in its stored form: `signal NAME`, `children STEP` or `undo STEP`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Source(pub String);
 
 impl Source {
+    /// The source of attached descendants that no step of the job names: the children of a deleted
+    /// child, and those of a discarded step. No wait lists it, and [`ReadMailbox`] omits it.
+    pub const ADOPTED: &str = "adopted";
+
     /// Returns the source of the signals called `name`.
     pub fn signal(name: &SignalName) -> Self {
         Self(format!("signal {name}"))
@@ -45,6 +53,12 @@ impl Source {
     /// Returns the name of the signal, if this is the source of one.
     pub fn signal_name(&self) -> Option<&str> {
         self.0.strip_prefix("signal ")
+    }
+
+    /// Returns the hash (FNV-1a) that stands for this source in a notice.
+    pub fn digest(&self) -> u32 {
+        let mix = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        self.0.bytes().fold(0x811c_9dc5, mix)
     }
 
     /// Returns the stored form of a list, which has one source per line.
@@ -82,7 +96,8 @@ pub enum Tie {
 pub enum Parting {
     /// Children go on, and compensations are dropped. A dead job can be retried, and finds its children.
     Leave,
-    /// Attached descendants are cancelled, and then the compensations run, as a [`chain`].
+    /// Attached descendants are cancelled, and then the compensations run, as a [`chain`]. See
+    /// [`unwinding`](super::unwinding).
     Unwind,
 }
 
@@ -141,6 +156,47 @@ impl Arrival<'_> {
     pub fn json(source: &Source, values: &[Arc<str>]) -> Arc<str> {
         format!(r#"{{"source":{},"values":[{}]}}"#, quoted(&source.0), values.join(",")).into()
     }
+
+    /// Returns the payload of the signal that a wait with this `result` has received.
+    pub fn payload(result: &str) -> Option<&str> {
+        result.split_once(r#","values":["#)?.1.strip_suffix("]}")
+    }
+}
+
+/// Returns the values that answer a wait, given the `count` payloads of its ready source, or `None` if
+/// they exceed `room`. The errors of children are shortened instead of counted.
+///
+/// # Errors
+/// Returns the first error among `payloads`.
+pub fn answer_values<E>(
+    source: &Source,
+    payloads: impl IntoIterator<Item = Result<Arc<str>, E>>,
+    count: usize,
+    mut room: usize,
+) -> Result<Option<Vec<Arc<str>>>, E> {
+    let error_chars = (CHILD_ERRORS_CHARS / count.max(1)).max(CHILD_ERROR_CHARS_MIN);
+    let mut values = Vec::with_capacity(count);
+    for payload in payloads {
+        let payload = payload?;
+        if source.signal_name().is_some() || payload.starts_with(r#"{"succeeded":"#) {
+            let Some(left) = room.checked_sub(payload.len()) else { return Ok(None) };
+            room = left;
+            values.push(payload);
+        } else {
+            values.push(shortened(&payload, error_chars).unwrap_or(payload));
+        }
+    }
+    Ok(Some(values))
+}
+
+/// Cuts the error of an outcome, if it has one of more than `chars` characters.
+fn shortened(json: &str, chars: usize) -> Option<Arc<str>> {
+    let mut outcome = read_outcome(json).ok()?;
+    let (Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. }) = &mut outcome else {
+        return None;
+    };
+    error.truncate(error.char_indices().nth(chars)?.0);
+    Some(outcome_json(&outcome))
 }
 
 fn quoted(text: &str) -> serde_json::Value {
@@ -220,9 +276,18 @@ pub struct PostSignal {
     pub id: Arc<str>,
     /// JSON text.
     pub payload: Arc<str>,
+    /// The job that is inserted unclaimed to receive the signal, if the signal is not a repeat and its
+    /// [key](Receiver::Holder) has no holder. It has that key, and no debounce key or prerequisites.
+    #[serde(skip)]
+    pub start: Option<NewJob>,
 }
 
 impl PostSignal {
+    /// Returns the response if there is no receiver. A job to `start` must have been stored before.
+    pub fn without_receiver(&self) -> Posted {
+        self.start.as_ref().map_or(Posted::Unknown, |job| Posted::Finished(job.spec.id))
+    }
+
     /// Identifies a signal to a unique key, so that a repeat does not reach the key's next holder.
     pub fn address(&self) -> Option<String> {
         let Receiver::Holder { handler, tenant, unique } = &self.to else { return None };
@@ -238,7 +303,7 @@ impl Request for PostSignal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Posted {
-    /// The signal is in the mailbox of this job. If it was there before, the job may have finished.
+    /// The signal is in the mailbox of this job. If the job has received it, the job may have finished.
     Stored(JobId),
     /// The store has no such job.
     Unknown,
@@ -271,12 +336,15 @@ pub struct MailRecord {
     pub at_ms: u64,
     /// Whether the signal is unread, the child unfinished, or the compensation not enqueued.
     pub pending: bool,
+    /// Whether this is an unread signal of a job that has finished.
+    pub undelivered: bool,
 }
 
 impl MailRecord {
     /// Returns the word for [`pending`](Self::pending) that suits the kind of entry.
     pub fn status(&self) -> &'static str {
         let (pending, done) = match self.source.0.split_once(' ') {
+            _ if self.undelivered => return "undelivered",
             Some(("signal", _)) => ("unread", "received"),
             Some(("children", _)) => ("unfinished", "finished"),
             _ => ("registered", "enqueued"),

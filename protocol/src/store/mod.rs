@@ -43,6 +43,7 @@ pub mod status;
 pub mod steps;
 mod table;
 pub mod turns;
+pub mod unwinding;
 pub mod waits;
 
 pub use affinity::{ClaimAndReport, FinishAndClaim, Route};

@@ -15,6 +15,8 @@
 //! - The *front* job of a serial key can be younger than a job behind it, because that one was
 //!   replayed or its transaction committed late. It keeps its place only if it has no unfinished
 //!   prerequisite. Otherwise the oldest job of the key moves to the front.
+//! - A compensation can also wait for the younger compensations of descendants. These
+//!   [pass](super::unwinding) the blocked jobs of their serial keys.
 //! - A debounced job waits only for a leader of its key, and has no prerequisites or serial key.
 //!
 //! A job is kept beyond its retention period until all its dependants have finished, because they

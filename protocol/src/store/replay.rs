@@ -19,6 +19,8 @@ use crate::job::JobState;
 /// A [debounced](super::debounce) job is requeued together with the jobs that have its outcome. A
 /// replaced job never runs. If its replacement has succeeded, it gets that result instead.
 ///
+/// The entry of a child in its parent's [mailbox](super::mailbox) becomes pending again.
+///
 /// Expired jobs are cancelled first, so that they hold no unique key.
 ///
 /// The store notifies the nodes, so that an idle one starts the job without waiting for its next poll.
@@ -75,7 +77,8 @@ pub enum Refusal {
     /// This newer job of the same debounce key has replaced the job. It has not succeeded, and is
     /// not requeued by the same request.
     Replaced(JobId),
-    /// The compensations of the job or its parent have been enqueued. A retry would skip the steps that they undo.
+    /// The compensations of the job or an ancestor have been enqueued, or an ancestor has been rewound past it.
+    /// A retry would skip steps that were undone, or do work that is no longer wanted.
     Compensated,
 }
 

@@ -19,7 +19,7 @@ pub trait Request: Send + 'static {
 }
 
 /// A job to insert.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewJob {
     /// The job.
     pub spec: Arc<JobSpec>,

@@ -9,7 +9,7 @@ use super::replay::Refusal;
 use super::requests::Request;
 use super::steps::StepRecord;
 use crate::id::JobId;
-use crate::job::Claim;
+use crate::job::{Claim, JobState};
 
 /// Reads everything that an attempt needs to resume a flow.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ pub struct StoredFlow {
     pub version: u32,
     /// Whether a compensation is registered and not yet enqueued.
     pub has_compensations: bool,
-    /// Whether the job was cancelled while it ran.
+    /// Whether the job is running, and has been cancelled.
     pub is_cancelled: bool,
     /// The steps, in the order in which they were stored.
     pub steps: Vec<StepRecord>,
@@ -62,6 +62,19 @@ pub struct Continue {
     pub run: u32,
     /// The arguments of the next run, as JSON text.
     pub arguments: Arc<str>,
+}
+
+impl Continue {
+    /// Returns the response if the request changes nothing, for a flow that is in `run`.
+    pub fn refusal(&self, run: u32, is_owner: bool, is_cancelled: bool) -> Option<Continued> {
+        if run > self.run {
+            Some(Continued::Done)
+        } else if run < self.run || !is_owner {
+            Some(Continued::NotOwner)
+        } else {
+            is_cancelled.then_some(Continued::Cancelled)
+        }
+    }
 }
 
 impl Request for Continue {
@@ -99,6 +112,18 @@ pub struct Rewind {
     pub run: u32,
     /// The name of the first step to discard.
     pub from: Arc<str>,
+}
+
+impl Rewind {
+    /// Returns the response if the flow's `run` or `state` rules the request out.
+    pub fn refusal(&self, run: u32, state: JobState) -> Option<Rewound> {
+        match state {
+            _ if run != self.run => Some(Rewound::OtherRun),
+            JobState::Succeeded => Some(Rewound::Succeeded),
+            JobState::Running => Some(Rewound::Running),
+            _ => None,
+        }
+    }
 }
 
 impl Request for Rewind {

@@ -46,6 +46,18 @@ impl SaveStep {
         Self { claim, name, value, jobs, tie, renews_attempts: false, version: None, forgets }
     }
 
+    /// Returns `true` if a cancelled job gets [`Saved::Cancelled`] for this step.
+    pub fn is_refused_if_cancelled(&self, is_new: bool) -> bool {
+        let starts_children = is_new && !self.jobs.is_empty() && self.tie != Tie::Undo;
+        starts_children || matches!(self.value, StepValue::Wait { .. })
+    }
+
+    /// Returns `true` if the job [holds](super::unwinding) its serial key from this step on. A wait
+    /// counts, because a retried job finds the children of its earlier attempts.
+    pub fn takes_hold(&self) -> bool {
+        !self.jobs.is_empty() || matches!(self.value, StepValue::Wait { .. })
+    }
+
     /// Returns the size of the request, in the [units](super::limits::BATCH_UNITS_MAX) of a commit.
     pub fn size(&self) -> usize {
         let jobs: usize = self.jobs.iter().map(|job| insert_units(&job.spec)).sum();

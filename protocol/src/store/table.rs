@@ -12,8 +12,10 @@ mod debounce;
 mod defaults;
 mod due;
 mod edges;
+mod family;
 mod gates;
 mod leases;
+mod letters;
 mod limit_state;
 mod mailbox;
 mod node_notes;
@@ -25,14 +27,18 @@ mod queues;
 mod reads;
 mod replay;
 mod row;
+mod runs;
 mod schedule_rows;
 mod schedules;
 mod search;
 mod sets;
 #[cfg(feature = "sim")]
 mod simulated;
+mod step_list;
 mod steps;
 mod turns;
+mod unwinding;
+mod unwindings;
 mod waits;
 mod wakes;
 
@@ -41,9 +47,12 @@ use std::sync::Arc;
 
 use self::bursts::Bursts;
 use self::edges::Edges;
+use self::letters::Letters;
 use self::limit_state::Gates;
 use self::row::{Row, SerialKey, UniqueKey};
 use self::sets::remove_from;
+use self::step_list::StepList;
+use self::unwindings::Unwindings;
 use super::claims::{ClaimTurns, DueJob, DueSet};
 use super::clock::{DueTime, StoreTime};
 use super::error::{StoreError, StoreResult};
@@ -53,6 +62,7 @@ use super::prerequisites::waiting;
 use super::queues::HandlerQueue;
 use super::requests::*;
 use super::rules::{Charges, CrashRule, LeaseEnd};
+use super::unwinding::{Place, next_front};
 use crate::defaults::HandlerDefaults;
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, QueueName, StoreId};
@@ -137,8 +147,11 @@ pub struct JobTable {
     bursts: Bursts,
     /// The jobs with a mailbox or a parent that have finished or stopped running in this request.
     unsettled_mail: BTreeSet<u64>,
-    /// The receivers of signals to unique keys. Entries of deleted jobs are dropped before the map grows.
-    keyed_signals: HashMap<String, u64>,
+    /// The receivers and numbers of signals to unique keys. Those of deleted signals are dropped before the map grows.
+    keyed_signals: HashMap<String, (u64, u64)>,
+    /// See [`take_mail`](Self::take_mail).
+    mail_notices: Vec<(JobId, u32)>,
+    unwindings: Unwindings,
     /// The lowest token that a claim gets. It rises at a [failover](Self::fail_over).
     token_floor: u64,
     /// The nodes that have registered since commits were last found lost, if they ever were. The
@@ -236,7 +249,9 @@ impl JobTable {
         self.next_seq += 1;
         let (first, due) = now.first_state(job.spec.due);
         let serial = job.spec.terms.serial.clone().map(|key| (job.spec.tenant.clone(), key));
-        let is_behind = serial.is_some_and(|key| self.serial.contains_key(&key));
+        let is_behind = serial.is_some_and(|key| {
+            self.serial.contains_key(&key) || self.unwindings.holder(&key).is_some()
+        });
         let first = if is_behind { JobState::Scheduled } else { first };
         let is_free = job.spec.terms.prerequisites().is_empty();
         let is_due = first == JobState::Queued && is_free;
@@ -290,8 +305,12 @@ impl JobTable {
             finished_ms: 0,
             progress: None,
             errors: Vec::new(),
-            steps: Vec::new(),
-            mail: Vec::new(),
+            run: 1,
+            fresh_run: 1,
+            version: 0,
+            is_undone: false,
+            steps: StepList::default(),
+            mail: Letters::default(),
             parent: None,
         };
         let token = row.token;
@@ -434,7 +453,8 @@ impl JobTable {
             self.bursts.changed.push(seq);
         }
         let has_stopped = has_ended || (was_running && row.state == JobState::Scheduled);
-        if has_stopped && (row.parent.is_some() || !row.mail.is_empty()) {
+        let has_ties = row.parent.is_some() || row.mail.is_used();
+        if has_stopped && (has_ties || self.unwindings.involves(seq, &row.spec.id)) {
             self.unsettled_mail.insert(seq);
         }
         self.put(seq, row);
@@ -447,21 +467,19 @@ impl JobTable {
         Some(answer)
     }
 
-    /// Moves the oldest job of a serial key to the front, unless a job that has no unfinished
-    /// prerequisite is there.
+    /// Moves the [next job](next_front) of a serial key to the front.
     fn follow(&mut self, key: &SerialKey) {
-        let mut jobs = self.serial.get(key).into_iter().flatten().copied();
-        let oldest = match (jobs.next(), jobs.next()) {
-            (Some((true, oldest)), _) => oldest,
-            (Some((_, front)), Some((_, oldest)))
-                if oldest < front && self.rows[&front].is_after =>
-            {
-                self.change(front, |row| row.is_behind = true);
-                oldest
-            }
-            _ => return,
-        };
-        self.change(oldest, |row| row.is_behind = false);
+        let Some(jobs) = self.serial.get(key) else { return };
+        let place = |&(_, seq): &(bool, u64)| Place { seq, is_blocked: self.rows[&seq].is_after };
+        let front = jobs.first().filter(|(is_behind, _)| !is_behind).map(place);
+        let Some(behind) = jobs.range((true, 0)..).next().map(place) else { return };
+        let undoer = self.unwindings.undoers_of(key).find(|seq| jobs.contains(&(true, *seq)));
+        let is_held = self.unwindings.holder(key).is_some();
+        let Some(next) = next_front(front, behind, undoer, is_held) else { return };
+        if let Some(front) = front {
+            self.change(front.seq, |row| row.is_behind = true);
+        }
+        self.change(next, |row| row.is_behind = false);
     }
 
     fn note_write(&mut self, row: &Row) {
@@ -589,6 +607,7 @@ impl JobTable {
             self.dead.remove(&(forgotten.finished_ms, oldest));
             self.bursts.remove(oldest, &forgotten);
             self.edges.forget(oldest, forgotten.state);
+            self.hand_over(&forgotten);
         }
     }
 }

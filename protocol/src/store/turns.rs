@@ -71,6 +71,7 @@ impl ReadTurn {
 impl Request for ReadTurn {
     /// The followers are in order. They end before the first job that waits for anything but the key, is
     /// under a mesh-wide limit, or would exceed [`CHUNK_BYTES_MAX`](super::limits::CHUNK_BYTES_MAX).
+    /// A key with a [hold](super::unwinding) has none.
     type Response = (State, Vec<Arc<JobSpec>>);
 }
 

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::limits::HALT_HORIZON;
 use meshwork_protocol::store::{Cancel, CancelUnstarted, Delete, RunNow};
 use rusqlite::OptionalExtension;
 
@@ -14,13 +15,18 @@ use super::operation::{Operation, Precedence, Reply};
 use super::operator::remove;
 use super::reads::state;
 
-const RUN_NOW: &str = "
+/// If `?4` is not null, only jobs that are halted beyond that horizon are changed.
+const RUN_NOW: &str = sql!("
     UPDATE job_states SET due_by = 1, due_ms = ?3
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (0, 5)
         AND (due_by = 0 AND due_ms > ?2 OR due_by = 1 AND due_ms > ?3)
-    RETURNING seq, priority, state = 0 AND has_steps";
-const WAKE: &str =
-    "UPDATE meshwork_steps SET wake_ms = ?2 WHERE job = ?1 AND awaits IS NULL AND wake_ms > ?2";
+        AND (?4 IS NULL OR state = " FAILED " AND due_ms > ?3 + ?4)
+    RETURNING seq, priority, state = 0 AND has_steps");
+/// Ends the sleeps that have the earliest future deadline.
+const WAKE: &str = "
+    UPDATE meshwork_steps SET wake_ms = ?2 WHERE job = ?1 AND awaits IS NULL AND wake_ms = (
+        SELECT min(wake_ms) FROM meshwork_steps WHERE job = ?1 AND awaits IS NULL AND wake_ms > ?2
+    )";
 const UNSTARTED: &str = "
     SELECT 1 FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (0, 1, 2, 5)";
 /// A job's seq and state, and whether an unfinished job waits or has waited for it.
@@ -43,9 +49,10 @@ impl Operation for RunNow {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let (unix_ms, steady_ms) = (number(tx.now.unix_ms), number(tx.now.steady_ms));
+        let horizon_ms = self.only_halted.then_some(number(HALT_HORIZON.as_secs() * 1_000));
         let mut run_now = tx.connection.prepare_cached(RUN_NOW)?;
         let mut run_now = |job: &JobId| {
-            let of = (job.as_bytes(), unix_ms, steady_ms);
+            let of = (job.as_bytes(), unix_ms, steady_ms, horizon_ms);
             run_now.query_row(of, |row| <(i64, i16, bool)>::try_from(row)).optional()
         };
         let (mut changed, mut highest) = (Vec::new(), None);

@@ -9,7 +9,7 @@ use rusqlite::{CachedStatement, Params, Row, Statement};
 use super::layout::{Layout, prefixed};
 
 /// Statements kept prepared: more than there are.
-const STATEMENTS_MAX: usize = 256;
+const STATEMENTS_MAX: usize = 384;
 
 /// A connection that adapts statements to the [`Layout`] of its file.
 ///

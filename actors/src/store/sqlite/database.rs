@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use meshwork_protocol::id::{HandlerName, NodeId, Owner};
+use meshwork_protocol::id::{HandlerName, JobId, NodeId, Owner};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::store::claims::ClaimTurns;
 use meshwork_protocol::store::{CrashRule, StoreError, StoreTime};
@@ -452,6 +452,14 @@ impl Tx<'_> {
         if let Some(notices) = self.notices {
             // Where some wait to be read, one more says nothing new.
             let _ = notices.try_send(Notice::Nudge(Nudge::now(priority)));
+        }
+    }
+
+    /// Notifies this node that a source of a running job is ready. The poll that follows is executed
+    /// after the commit.
+    pub(super) fn mail_arrived(&self, job: JobId, source: u32) {
+        if let Some(notices) = self.notices {
+            let _ = notices.try_send(Notice::Mail { job, source });
         }
     }
 

@@ -7,7 +7,7 @@
 //! The `due_by` column has [`BEHIND`] added while a job waits for its serial key, and
 //! [`AFTER`](super::prerequisites::AFTER) while it waits for prerequisites. Both hide the job from
 //! queries for due jobs. Every request that can finish a job makes sure that the first unfinished
-//! job of each serial key is released.
+//! job of each serial key is released, unless a flow [holds](super::holds) the key.
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobSpec;
@@ -18,7 +18,7 @@ use rusqlite::OptionalExtension;
 use super::columns::number;
 use super::database::Tx;
 use super::prerequisites::{AFTER, settle};
-use super::{debounce, family};
+use super::{debounce, family, holds};
 
 /// Beside a clock in `due_by`. The statements here spell it out.
 pub(super) const BEHIND: u8 = 2;
@@ -70,7 +70,9 @@ const UNTOLD: &str = "SELECT seq FROM untold LIMIT ?1";
 /// Whether a job that is inserted now has another of its serial key ahead of it.
 pub(super) fn is_behind(tx: &Tx<'_>, spec: &JobSpec) -> rusqlite::Result<bool> {
     let Some(key) = &spec.terms.serial else { return Ok(false) };
-    tx.connection.prepare_cached(IS_BEHIND)?.exists((spec.tenant.as_str(), key))
+    let tenant = spec.tenant.as_str();
+    Ok(tx.connection.prepare_cached(IS_BEHIND)?.exists((tenant, key))?
+        || holds::is_held(tx, tenant, key)?)
 }
 
 /// These jobs may have ended, by their ids. One that goes on changes nothing here.
@@ -98,7 +100,8 @@ pub(super) fn rows_may_have_ended(
     rows: impl IntoIterator<Item = i64>,
 ) -> rusqlite::Result<()> {
     let (mut ended, mut room): (Vec<i64>, _) = (rows.into_iter().collect(), SETTLE_MAX);
-    if family::is_in_use(tx)? {
+    let has_flows = family::is_in_use(tx)?;
+    if has_flows {
         family::settle(tx, &mut ended)?;
     }
     let Some(behind) = greatest_behind(tx)? else { return Ok(()) };
@@ -106,9 +109,14 @@ pub(super) fn rows_may_have_ended(
     let replaced = debounce::settle(tx, &ended)?;
     ended.extend(replaced);
     while !ended.is_empty() {
-        ended.iter().try_for_each(|seq| follow.execute([seq]).map(drop))?;
+        if !has_flows {
+            ended.iter().try_for_each(|seq| follow.execute([seq]).map(drop))?;
+        }
         // They end others that depend on them.
-        ended = if behind < AFTER { Vec::new() } else { settle(tx, &ended, &mut room)? };
+        ended = if behind < AFTER { Vec::new() } else { settle(tx, &ended, &mut room, has_flows)? };
+        if has_flows {
+            family::settle(tx, &mut ended)?;
+        }
     }
     Ok(())
 }

@@ -4,41 +4,52 @@
 use std::collections::BTreeMap;
 
 use meshwork_protocol::id::{JobId, NodeId};
+use meshwork_protocol::job::JobSpec;
 use meshwork_protocol::store::mailbox::{Parting, Source, Tie, chain, outcome_json};
 use meshwork_protocol::store::{Insert, NewJob, SaveStep};
-use rusqlite::OptionalExtension;
+use rusqlite::{OptionalExtension, Row};
 
 use super::columns::{name, number};
 use super::database::Tx;
-use super::mailbox::wake;
+use super::mailbox::{arrived, remove_entry};
 use super::operation::{Operation, infallible};
-use super::reads;
+use super::unwinding::{Family, admit_undoer, advance, attached_children, is_undoer, line_up};
+use super::{holds, reads};
 use crate::request::json::{JobJson, write_spec};
 
 const TIE: &str = "
     INSERT INTO meshwork_mail (job, source, id, child, is_attached, at_ms, payload)
     VALUES (?1, ?2, ?3, (SELECT seq FROM jobs WHERE id = ?4), ?5, ?6, ?7)";
-const ANY: &str =
-    "SELECT 1 FROM meshwork_mail INDEXED BY meshwork_open_mail WHERE ready_ms IS NULL";
-/// A finished job that may have a parent or a mailbox, and whether it was cancelled or has compensations.
-const FINISHED: &str = "
+const ANY: &str = "
+    SELECT 1 FROM meshwork_mail INDEXED BY meshwork_open_mail WHERE ready_ms IS NULL
+    UNION ALL SELECT 1 FROM meshwork_holds UNION ALL SELECT 1 FROM meshwork_undo_waits
+    UNION ALL SELECT 1 FROM meshwork_undoers";
+/// A finished job that may have a parent, a mailbox or a part in an unwinding, and whether it was
+/// cancelled or has compensations.
+pub(super) const FINISHED: &str = "
     SELECT j.id, s.state, s.attempts, s.error, s.result, s.cause, s.progress,
         s.cancelled OR EXISTS (SELECT 1 FROM meshwork_mail WHERE job = ?1 AND source GLOB 'undo *')
-    FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq WHERE s.seq = ?1 AND s.finished_ms IS NOT NULL
-        AND (s.has_steps OR EXISTS (SELECT 1 FROM meshwork_mail WHERE child = ?1 AND ready_ms IS NULL))";
-const REPORT: &str = "
-    UPDATE meshwork_mail SET ready_ms = ?2, payload = ?3 WHERE child = ?1 AND ready_ms IS NULL RETURNING job";
+    FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq WHERE s.seq = ?1 AND s.finished_ms IS NOT NULL AND (
+        s.has_steps OR EXISTS (SELECT 1 FROM meshwork_mail WHERE child = ?1 AND ready_ms IS NULL)
+        OR EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE job = j.id)
+        OR EXISTS (SELECT 1 FROM meshwork_undoers WHERE seq = ?1)
+    )";
+pub(super) const REPORT: &str = "
+    UPDATE meshwork_mail SET ready_ms = ?2, payload = ?3 WHERE child = ?1 AND ready_ms IS NULL RETURNING job, source";
+const REOPEN: &str = "UPDATE meshwork_mail SET ready_ms = NULL, payload = NULL WHERE child = ?1";
+const WITH_PARENTS: &str = "SELECT value FROM json_each(?1) WHERE EXISTS (SELECT 1 FROM meshwork_mail WHERE child = value)";
+/// The entry of a deleted job is needed while a wait can name it, or its compensations are unfinished.
+const HAND_OVER: [&str; 3] = [
+    "UPDATE meshwork_mail AS m SET job = own.job, source = 'adopted', payload = NULL
+    FROM (SELECT job FROM meshwork_mail WHERE child = ?1 AND is_attached) own WHERE m.job = ?1 AND m.is_attached
+        AND (m.child IS NOT NULL OR EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE flow = unhex(m.id, '-')))",
+    "DELETE FROM meshwork_mail WHERE child = ?1 AND source = 'adopted'
+        AND NOT EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE flow = unhex(id, '-'))",
+    "UPDATE meshwork_mail SET child = NULL WHERE child = ?1",
+];
+const OF_SOURCE: &str = "SELECT seq, payload FROM meshwork_mail WHERE job = ?1 AND source = ?2";
 const DROP_COMPENSATIONS: &str =
     "DELETE FROM meshwork_mail WHERE job = ?1 AND source GLOB 'undo *'";
-const CANCEL_CHILDREN: &str = "
-    UPDATE job_states SET cancelled = 1, state = iif(state = 3, 3, 7), owner = iif(state = 3, owner, NULL),
-        finished_ms = iif(state = 3, NULL, ?2), error = iif(state = 0, NULL, error)
-    WHERE finished_ms IS NULL AND seq IN (
-        WITH RECURSIVE family (member) AS (
-            SELECT ?1 UNION SELECT m.child FROM family CROSS JOIN meshwork_mail m INDEXED BY meshwork_mailboxes
-            WHERE m.job = member AND m.is_attached AND m.ready_ms IS NULL
-        ) SELECT member FROM family
-    ) RETURNING seq, iif(state = 3, (SELECT id FROM jobs j WHERE j.seq = job_states.seq), NULL)";
 /// The payload of a compensation is a JSON array: its origin, its affinity and the text of its JSON form.
 const TAKE_COMPENSATIONS: &str = "
     UPDATE meshwork_mail INDEXED BY meshwork_mailboxes SET ready_ms = ?2
@@ -48,9 +59,15 @@ const TAKE_COMPENSATIONS: &str = "
 pub(super) fn tie_jobs(tx: &Tx<'_>, parent: i64, step: &SaveStep) -> rusqlite::Result<()> {
     if step.tie != Tie::Undo {
         insert(tx, step.jobs.clone())?;
+        if is_undoer(tx, parent)? {
+            step.jobs.iter().try_for_each(|job| admit_undoer(tx, job.spec.id))?;
+        }
     }
     let (Source(source), at_ms) = (Source::of_step(&step.name, step.tie), number(tx.now.unix_ms));
     for NewJob { spec, affinity, .. } in &step.jobs {
+        if step.tie == Tie::Undo {
+            drop_same_compensation(tx, parent, &source, spec)?;
+        }
         let json = (step.tie == Tie::Undo).then(|| write_spec(spec)).transpose();
         let payload = infallible(json)?
             .map(|json| serde_json::json!([spec.origin, affinity, json]).to_string());
@@ -68,13 +85,15 @@ pub(super) fn insert(tx: &Tx<'_>, jobs: Vec<NewJob>) -> rusqlite::Result<()> {
     infallible(Insert::by_store(jobs).execute(tx)?).map(drop)
 }
 
-/// Returns `true` if any child is unfinished or any compensation is pending.
+/// Returns `true` if any child or compensation is unfinished, or any serial key is held.
 pub(super) fn is_in_use(tx: &Tx<'_>) -> rusqlite::Result<bool> {
     tx.connection.prepare_cached(ANY)?.exists([])
 }
 
 /// Applies the ends of those of `jobs` that have finished, and adds the descendants that this cancels.
+/// Advances the serial keys of them all.
 pub(super) fn settle(tx: &Tx<'_>, jobs: &mut Vec<i64>) -> rusqlite::Result<()> {
+    jobs.iter().try_for_each(|seq| holds::follow(tx, *seq))?;
     let mut generation = jobs.clone();
     while !generation.is_empty() {
         generation.sort_unstable();
@@ -90,32 +109,76 @@ fn settle_one(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<Vec<i64>> {
     let mut read = tx.connection.prepare_cached(FINISHED)?;
     let found = read.query_row([seq], |row| Ok((reads::job(row)?, row.get(7)?))).optional()?;
     let Some((job, is_abandoned)) = found else { return Ok(Vec::new()) };
-    let (unix_ms, steady_ms) = (number(tx.now.unix_ms), number(tx.now.steady_ms));
-    let report = (seq, steady_ms, job.recorded.as_ref().map(outcome_json));
-    let parent = tx.connection.prepare_cached(REPORT)?.query_row(report, |row| row.get(0));
-    parent.optional()?.map_or(Ok(()), |parent| wake(tx, parent))?;
-    if Parting::of(job.state, is_abandoned) == Parting::Leave {
-        return tx
-            .connection
-            .prepare_cached(DROP_COMPENSATIONS)?
-            .execute([seq])
-            .map(|_| Vec::new());
+    let report = (seq, number(tx.now.steady_ms), job.recorded.as_ref().map(outcome_json));
+    let entry = tx.connection.prepare_cached(REPORT)?.query_row(report, |row| row.try_into());
+    if let Some((parent, source)) = entry.optional()? {
+        arrived(tx, parent, &Source(source))?;
     }
+    let cancelled = match Parting::of(job.state, is_abandoned) {
+        Parting::Unwind => unwind(tx, seq, job.id)?,
+        Parting::Leave => {
+            tx.connection.prepare_cached(DROP_COMPENSATIONS)?.execute([seq])?;
+            Vec::new()
+        }
+    };
+    advance(tx, seq, job.id)?;
+    Ok(cancelled)
+}
 
-    let mut cancel = tx.connection.prepare_cached(CANCEL_CHILDREN)?;
-    let children = cancel.query_map((seq, unix_ms), |row| row.try_into())?;
-    let children: BTreeMap<i64, Option<[u8; 16]>> = children.collect::<rusqlite::Result<_>>()?;
-    let running: Vec<JobId> =
-        children.values().flatten().map(|id| JobId::from_bytes(*id)).collect();
+/// Enqueues the compensations of a flow and cancels its descendants. Returns those that this finishes.
+fn unwind(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::Result<Vec<i64>> {
     let mut take = tx.connection.prepare_cached(TAKE_COMPENSATIONS)?;
-    let compensations = take.query_map((seq, steady_ms), |row| {
-        let (origin, affinity, json): (NodeId, NodeId, String) =
-            name(row, 1, serde_json::from_str)?;
-        let request = infallible(JobJson::parse(json.as_bytes()).and_then(JobJson::into_request))?;
-        let spec = request.into_job(&origin, 0, &BTreeMap::new()).into();
-        Ok((row.get(0)?, NewJob { spec, affinity, claim: false, start: false }))
-    })?;
-    let compensations: BTreeMap<i64, NewJob> = compensations.collect::<rusqlite::Result<_>>()?;
-    insert(tx, chain(compensations.into_values().collect(), &running, tx.now.unix_ms))?;
-    Ok(children.into_keys().collect())
+    let taken = take.query_map((seq, number(tx.now.steady_ms)), compensation)?;
+    let compensations: BTreeMap<i64, NewJob> = taken.collect::<rusqlite::Result<_>>()?;
+    let has_compensations = !compensations.is_empty();
+    let family = Family::cancel(tx, attached_children(tx, seq)?, has_compensations)?;
+    family.add_waits(tx, flow, has_compensations)?;
+    let jobs = chain(compensations.into_values().collect(), &family.running, tx.now.unix_ms);
+    insert(tx, jobs.clone())?;
+    jobs.iter().try_for_each(|job| line_up(tx, flow, job.spec.id))?;
+    Ok(family.ended)
+}
+
+/// Reads the columns `seq` and `payload` of a compensation's entry.
+fn compensation(row: &Row<'_>) -> rusqlite::Result<(i64, NewJob)> {
+    let (origin, affinity, json): (NodeId, NodeId, String) = name(row, 1, serde_json::from_str)?;
+    let request = infallible(JobJson::parse(json.as_bytes()).and_then(JobJson::into_request))?;
+    let spec = request.into_job(&origin, 0, &BTreeMap::new()).into();
+    Ok((row.get(0)?, NewJob { spec, affinity, claim: false, start: false }))
+}
+
+/// Drops the copy of a compensation that its step had registered before a rewind.
+fn drop_same_compensation(
+    tx: &Tx<'_>,
+    parent: i64,
+    source: &str,
+    new: &JobSpec,
+) -> rusqlite::Result<()> {
+    let mut read = tx.connection.prepare_cached(OF_SOURCE)?;
+    let earlier: Vec<_> =
+        read.query_map((parent, source), compensation)?.collect::<Result<_, _>>()?;
+    for (entry, NewJob { spec, .. }) in earlier {
+        if (&spec.handler, &spec.arguments) == (&new.handler, &new.arguments) {
+            remove_entry(tx, entry)?;
+        }
+    }
+    Ok(())
+}
+
+/// Makes the entry of a requeued child pending again.
+pub(super) fn reopen_entry(tx: &Tx<'_>, child: i64) -> rusqlite::Result<()> {
+    tx.connection.prepare_cached(REOPEN)?.execute([child]).map(drop)
+}
+
+/// Hands the attached children of jobs that are about to be deleted to the parents that those jobs are
+/// attached to. `seqs` is a JSON array.
+pub(super) fn hand_over(tx: &Tx<'_>, seqs: &str) -> rusqlite::Result<()> {
+    let mut read = tx.connection.prepare_cached(WITH_PARENTS)?;
+    let children: Vec<i64> = read.query_map([seqs], |row| row.get(0))?.collect::<Result<_, _>>()?;
+    for child in children {
+        for sql in HAND_OVER {
+            tx.connection.prepare_cached(sql)?.execute([child])?;
+        }
+    }
+    Ok(())
 }

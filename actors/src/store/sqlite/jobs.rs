@@ -435,7 +435,7 @@ impl Operation for Finish {
                 Disposition::Snoozed { delay, reason } => {
                     let changed = change(SNOOZE, &[reason, &now_ms, &due(delay)])?;
                     if let Some((seq, ..)) = mailbox::find(tx, &Receiver::Job { job: claim.job })? {
-                        mailbox::wake(tx, seq)?;
+                        mailbox::wake(tx, seq, None)?;
                     }
                     Ok(changed)
                 }
@@ -445,8 +445,10 @@ impl Operation for Finish {
             };
             Ok(changed? == 1)
         });
-        let finished = finished.collect::<rusqlite::Result<_>>()?;
-        may_have_ended(tx, self.ended.iter().map(|ended| &ended.claim.job))?;
+        let finished: Vec<bool> = finished.collect::<rusqlite::Result<_>>()?;
+        // A repeated request must not cancel the children that were retried since the first one.
+        let changed = self.ended.iter().zip(&finished).filter(|(_, is_changed)| **is_changed);
+        may_have_ended(tx, changed.map(|(ended, _)| &ended.claim.job))?;
         Ok(Ok(finished))
     }
 }

@@ -7,6 +7,9 @@
 //! A [`Batcher`] decides which requests are committed together. A reply is sent only after the
 //! commit that it depends on. Processes that share the file take turns writing.
 
+#[macro_use]
+mod named;
+
 mod admission;
 mod affinity;
 mod announcements;
@@ -25,6 +28,7 @@ mod duplicates;
 mod ends;
 mod family;
 mod gates;
+mod holds;
 mod inbox;
 mod jobs;
 mod layout;
@@ -44,15 +48,18 @@ mod queues;
 mod reads;
 mod remembered;
 mod replay;
+mod runs;
 mod scan;
 mod schedules;
 mod schema;
 mod served;
+mod signals;
 mod space;
 mod states;
 mod statistics;
 mod steps;
 mod turns;
+mod unwinding;
 mod v7;
 mod waits;
 mod whole;

@@ -19,6 +19,7 @@ use super::database::Tx;
 use super::debounce::remove_sharing;
 use super::duplicates::{forget_duplicates, holder_of};
 use super::ends::BEHIND;
+use super::family::hand_over;
 use super::jobs::whole;
 use super::operation::{Operation, Precedence, Reply};
 use super::prerequisites::{forget_prerequisites, named_by};
@@ -243,6 +244,7 @@ pub(super) fn remove(tx: &Tx<'_>, seqs: &mut Vec<i64>, state: JobState) -> rusql
     forget_duplicates(tx, seqs)?;
     // A statement per job would open every index each time.
     let seqs = serde_json::json!(seqs).to_string();
+    hand_over(tx, &seqs)?;
     for sql in REMOVE {
         tx.connection.prepare_cached(sql)?.execute([&seqs])?;
     }

@@ -18,9 +18,9 @@ use super::prerequisites::{AWAITED_BY, MAKE_DUE, NOTE_END, PREREQUISITES};
 use super::queues::OF_SET;
 use super::reads::{CLAIMS_OF, LOOKUP, NEXT_DUE, UNSERVED};
 use super::replay::{CANDIDATE, DEPENDANTS, LINKS};
-use super::scan;
 use super::waits::WAITS;
 use super::whole::{BY_ID, BY_SEQ};
+use super::{family, holds, mailbox, scan, signals, unwinding};
 
 fn plan(connection: &Connection, sql: &str) -> Vec<String> {
     let mut statement = connection.prepare(&format!("EXPLAIN QUERY PLAN {sql}")).unwrap();
@@ -265,5 +265,29 @@ fn explanations_and_polls_scan_only_the_tables_of_nodes_and_handlers() {
         let scans = plan.iter().filter_map(|step| step.strip_prefix("SCAN ")?.split(' ').next());
         assert_eq!(scans.collect::<Vec<_>>(), scanned, "{plan:#?}");
         assert!(!plan.iter().any(|step| step.contains("TEMP B-TREE")), "{plan:#?}");
+    }
+}
+
+#[test]
+fn signals_polls_and_ends_do_not_read_the_history_of_a_flow() {
+    let folder = tempfile::tempdir().unwrap();
+    let (connection, ..) = open(&folder.path().join("jobs.db"), &SqliteOptions::default()).unwrap();
+    for (sql, search) in [
+        (signals::SENT, "meshwork_keyed_signals (address=?)"),
+        (signals::IS_READ, "meshwork_signal_ids (job=? AND id=?"),
+        (signals::COUNT_UNREAD, "meshwork_unread_signals (job=?)"),
+        (mailbox::READY, "meshwork_mailboxes (job=? AND source=? AND is_read=?)"),
+        (mailbox::OPEN_WAITS, "meshwork_open_waits (job=? AND token=?)"),
+        (family::FINISHED, "meshwork_mailboxes (job=? AND source>? AND source<?)"),
+        (family::REPORT, "(child=?)"),
+        (holds::IS_HELD, "meshwork_held_keys (tenant=? AND serial_key=?)"),
+        (holds::PLACES, "serial_keys (tenant=? AND serial_key=?)"),
+        (holds::UNDOER, "meshwork_undoer_keys (tenant=? AND serial_key=?)"),
+        (unwinding::FIRST_WAIT, "PRIMARY KEY (flow=?)"),
+        (unwinding::END_WAITS, "meshwork_undo_awaited (job=?)"),
+    ] {
+        let plan = plan(&connection, sql).join("\n").replace("SCAN CONSTANT ROW", "");
+        assert!(plan.contains(search), "{sql}\n{plan}");
+        assert!(!plan.contains("SCAN") && !plan.contains("TEMP B-TREE"), "{sql}\n{plan}");
     }
 }

@@ -49,6 +49,10 @@ pub(super) const MAKE_DUE: &str = "
     WHERE seq = ?1 AND state = 0 AND due_by >= 4 AND NOT EXISTS (
         SELECT 1 FROM prerequisites INDEXED BY not_ended WHERE job = ?1 AND has_ended = 0
     ) RETURNING priority";
+pub(super) const CLOSE_LINKS: &str =
+    "UPDATE prerequisites SET has_ended = 1 WHERE job = ?1 AND has_ended = 0";
+/// Whether a job is a compensation that only its turn unblocks.
+const IS_IN_LINE: &str = "SELECT 1 FROM meshwork_undo_waits WHERE job = (SELECT id FROM jobs WHERE seq = ?1) AND nth > 0";
 const IS_AFTER: &str = "SELECT 1 FROM job_states WHERE seq = ?1 AND state = 0 AND due_by >= 4";
 pub(super) const PREREQUISITES: &str = "
     SELECT j.id, s.state, s.attempts, s.error, s.result, s.cause, s.progress, p.nth
@@ -98,7 +102,12 @@ pub(super) fn wait_for(tx: &Tx<'_>, waiting: &Waiting) -> rusqlite::Result<Optio
 
 /// Tells those who wait for jobs that may have ended, as many as there is `room` for; returns whom that ends. The
 /// others hear of it by the next claim or renewal.
-pub(super) fn settle(tx: &Tx<'_>, ended: &[i64], room: &mut usize) -> rusqlite::Result<Vec<i64>> {
+pub(super) fn settle(
+    tx: &Tx<'_>,
+    ended: &[i64],
+    room: &mut usize,
+    has_flows: bool,
+) -> rusqlite::Result<Vec<i64>> {
     let mut awaited_by = tx.connection.prepare_cached(AWAITED_BY)?;
     let mut note_end = tx.connection.prepare_cached(NOTE_END)?;
     // Those that have heard of an end, and whether it was one that ends them.
@@ -125,7 +134,11 @@ pub(super) fn settle(tx: &Tx<'_>, ended: &[i64], room: &mut usize) -> rusqlite::
     let mut release = tx.connection.prepare_cached(MAKE_DUE)?;
     let mut is_after = tx.connection.prepare_cached(IS_AFTER)?;
     let mut failed = Vec::new();
+    let mut is_in_line = tx.connection.prepare_cached(IS_IN_LINE)?;
     for (job, fails) in heard {
+        if has_flows && is_in_line.exists([job])? {
+            continue;
+        }
         if !fails {
             let released = release.query_row((job, unix_ms, steady_ms), |row| row.get(0));
             released.optional()?.into_iter().for_each(|priority| tx.released(priority));
@@ -135,6 +148,15 @@ pub(super) fn settle(tx: &Tx<'_>, ended: &[i64], room: &mut usize) -> rusqlite::
         }
     }
     Ok(failed)
+}
+
+/// Makes a blocked job due, whatever it has waited for.
+pub(super) fn unblock(tx: &Tx<'_>, job: i64) -> rusqlite::Result<()> {
+    tx.connection.prepare_cached(CLOSE_LINKS)?.execute([job])?;
+    let now = (job, number(tx.now.unix_ms), number(tx.now.steady_ms));
+    let released = tx.connection.prepare_cached(MAKE_DUE)?.query_row(now, |row| row.get(0));
+    released.optional()?.into_iter().for_each(|priority| tx.released(priority));
+    Ok(())
 }
 
 /// Removes the links of jobs that finished in `state` and are about to be deleted.

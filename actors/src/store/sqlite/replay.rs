@@ -11,8 +11,9 @@ use super::columns::{number, unsigned};
 use super::database::Tx;
 use super::debounce;
 use super::ends::{BEHIND, STEP_BACK, expire, may_have_ended};
+use super::family::reopen_entry;
 use super::operation::{Operation, Precedence, Reply};
-use super::prerequisites::AFTER;
+use super::prerequisites::{AFTER, CLOSE_LINKS};
 use super::reads::state;
 
 /// Older versions keep no link to a missing prerequisite. So one is also missing if a job was
@@ -27,16 +28,13 @@ pub(super) const CANDIDATE: &str = "
     ), EXISTS (SELECT 1 FROM untold u WHERE u.seq = s.seq),
     EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.awaited + 0 = 0)
         OR s.cause = 3 AND NOT EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.must_succeed),
-    s.replaced_by, EXISTS (SELECT 1 FROM meshwork_mail m WHERE m.job = s.seq AND m.source GLOB 'undo *') OR EXISTS (
-        SELECT 1 FROM meshwork_mail c CROSS JOIN meshwork_mail m ON m.job = c.job AND m.source GLOB 'undo *'
-        WHERE c.child = s.seq AND c.is_attached AND replace(c.id, '-', '') = lower(hex(j.id)) AND m.ready_ms IS NOT NULL
-    )
+    s.replaced_by, EXISTS (SELECT 1 FROM meshwork_mail m WHERE m.job = s.seq AND m.source GLOB 'undo *')
+        OR s.undone IS NOT NULL
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (6, 7)";
 pub(super) const LINKS: &str = "
     SELECT p.nth, j.id, s.state, p.must_succeed FROM prerequisites p
     CROSS JOIN job_states s ON s.seq = p.awaited CROSS JOIN jobs j ON j.seq = p.awaited
     WHERE p.job = ?1 ORDER BY p.nth";
-const CLOSE_LINKS: &str = "UPDATE prerequisites SET has_ended = 1 WHERE job = ?1 AND has_ended = 0";
 const OPEN_LINK: &str = "UPDATE prerequisites SET has_ended = 0 WHERE job = ?1 AND nth = ?2";
 /// `?3` is added to `due_by` for a serial key, and `?4` for unfinished prerequisites. A job that was
 /// cancelled because of its prerequisite keeps a start time that is still ahead.
@@ -118,6 +116,7 @@ impl Operation for Replay {
             let after = if open.is_empty() { 0 } else { AFTER };
             revive.execute((seq, due_ms, BEHIND, after, number(tx.now.unix_ms)))?;
             tx.connection.prepare_cached(STEP_BACK)?.execute([seq])?;
+            reopen_entry(tx, seq)?;
         }
         debounce::replayed(tx, plan.revived.iter().map(|job| number(job.seq)))?;
         // This releases the first job of each serial key.

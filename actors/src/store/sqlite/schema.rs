@@ -1,7 +1,7 @@
 //! The SQLite schema, as one migration per version.
 //!
-//! `jobs` is append-only and holds each job's immutable data. `job_states` is narrow and holds the
-//! mutable state under the same `seq`. Operators and other programs read the view `job`.
+//! `jobs` holds the data of a job that changes only if it continues. `job_states` is narrow and holds
+//! the mutable state under the same `seq`. Operators and other programs read the view `job`.
 //!
 //! The `state` column holds the number of a [`JobState`](meshwork_protocol::job::JobState). The
 //! partial indexes use these numbers as literals, so a statement must do the same in order to use
@@ -14,7 +14,7 @@ pub(super) const APPLICATION_ID: i32 = 0x4d45_5348;
 
 /// The migrations, in order. The first makes version 1 of an empty database; `PRAGMA user_version`
 /// is how many have run.
-pub(super) const MIGRATIONS: [&[&str]; 8] = [
+pub(super) const MIGRATIONS: [&[&str]; 9] = [
     &[VERSION_1],
     &[VERSION_2],
     &[VERSION_3],
@@ -23,6 +23,7 @@ pub(super) const MIGRATIONS: [&[&str]; 8] = [
     &[VERSION_6],
     VERSION_7,
     &[include_str!("v8.sql")],
+    &[include_str!("v9.sql")],
 ];
 
 const VERSION_1: &str = "

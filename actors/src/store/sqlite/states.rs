@@ -10,6 +10,7 @@ use super::columns::number;
 use super::database::Tx;
 use super::ends::may_have_ended;
 use super::family::insert;
+use super::holds::is_held;
 use super::operation::{Operation, Precedence, Reply};
 use super::reads::state;
 use super::whole::{BY_SEQ, claimed_job};
@@ -46,7 +47,8 @@ impl Operation for ReadTurn {
         let of = (tenant.as_str(), key, number(tx.now.unix_ms), number(tx.now.steady_ms));
         let (mut behind, mut followers, mut bytes) =
             (tx.connection.prepare_cached(BEHIND)?, Vec::new(), 0);
-        for next in behind.query_map(of, |row| <(i64, bool)>::try_from(row))?.take(self.max) {
+        let max = if self.max > 0 && is_held(tx, tenant.as_str(), key)? { 0 } else { self.max };
+        for next in behind.query_map(of, |row| <(i64, bool)>::try_from(row))?.take(max) {
             let (seq, true) = next? else { break };
             // A row that cannot be read is set aside when it is claimed.
             let job =

@@ -2,29 +2,30 @@
 
 use std::sync::Arc;
 
-use meshwork_protocol::store::mailbox::{Source, TIMED_OUT, Tie};
+use meshwork_protocol::store::mailbox::{Source, TIMED_OUT};
 use meshwork_protocol::store::{ReadSteps, SaveStep, Saved, StepRecord, StepValue};
 use rusqlite::{OptionalExtension, Row};
 
 use super::columns::{number, unsigned};
 use super::database::Tx;
 use super::family::tie_jobs;
+use super::holds;
 use super::mailbox::{answer_to, take};
 use super::operation::{Operation, Precedence, Reply};
 
 const RUNNING: &str = "
-    SELECT s.seq, s.attempts, s.cancelled, s.has_steps,
+    SELECT s.seq, s.attempts, s.cancelled, s.has_steps, s.serial_key IS NOT NULL,
         NOT EXISTS (SELECT 1 FROM meshwork_steps WHERE job = s.seq AND name = ?3)
     FROM job_states s WHERE s.seq = (SELECT seq FROM jobs WHERE id = ?1) AND s.state = 3 AND s.token = ?2";
-const MARK: &str =
-    "UPDATE job_states SET has_steps = 1, attempts = iif(?2, 1, attempts) WHERE seq = ?1";
+const MARK: &str = "
+    UPDATE job_states SET has_steps = 1, attempts = iif(?2, 1, attempts), version = coalesce(?3, version) WHERE seq = ?1";
+const FORGET: &str = "DELETE FROM meshwork_steps WHERE job = ?1 AND name = ?2";
 const SAVE: &str = "
     INSERT INTO meshwork_steps (job, name, attempt, at_ms, wake_ms, result) VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
 const POLL: &str = "
     UPDATE meshwork_steps SET awaits = iif(result IS NULL, ?3, NULL), token = ?4
     WHERE job = ?1 AND name = ?2 RETURNING seq, result, wake_ms";
-const ANSWER: &str =
-    "UPDATE meshwork_steps SET result = ?2, awaits = NULL, wake_ms = NULL WHERE seq = ?1";
+const ANSWER: &str = "UPDATE meshwork_steps SET result = ?2, received = ?3, awaits = NULL, wake_ms = NULL WHERE seq = ?1";
 const READ: &str = "
     SELECT name, attempt, at_ms, result, max(wake_ms - ?2, 0), awaits FROM meshwork_steps
     WHERE job = (SELECT seq FROM jobs WHERE id = ?1) AND (?3 IS NULL OR name = ?3) ORDER BY seq";
@@ -43,28 +44,35 @@ impl Operation for SaveStep {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let claim = (self.claim.job.as_bytes(), number(self.claim.token.0), &self.name);
-        let columns = |row: &Row<'_>| <(i64, i64, bool, bool, bool)>::try_from(row);
+        let columns = |row: &Row<'_>| <(i64, i64, bool, bool, bool, bool)>::try_from(row);
         let running =
             tx.connection.prepare_cached(RUNNING)?.query_row(claim, columns).optional()?;
-        let Some((job, attempt, is_cancelled, has_steps, is_new)) = running else {
+        let Some((job, attempt, is_cancelled, has_steps, is_serial, is_new)) = running else {
             return Ok(Ok(Saved::NotOwner));
         };
+        if is_cancelled && self.is_refused_if_cancelled(is_new) {
+            return Ok(Ok(Saved::Cancelled));
+        }
+        if is_serial && self.takes_hold() {
+            holds::take(tx, job, self.claim.job)?;
+        }
         if is_new && !self.jobs.is_empty() {
-            if is_cancelled && self.tie != Tie::Undo {
-                return Ok(Ok(Saved::Cancelled));
-            }
             tie_jobs(tx, job, self)?;
         }
         if is_new {
+            for name in &self.forgets {
+                tx.connection.prepare_cached(FORGET)?.execute((job, name))?;
+            }
             let wake_ms = self.value.sleep_ms().map(|ms| number(tx.now.after(ms).ms));
             let (at_ms, result) = (number(tx.now.unix_ms), self.value.result());
             let step = (job, &self.name, attempt, at_ms, wake_ms, result);
             tx.connection.prepare_cached(SAVE)?.execute(step)?;
         }
-        if !has_steps || self.renews_attempts {
-            tx.connection.prepare_cached(MARK)?.execute((job, self.renews_attempts))?;
+        let version = self.version.filter(|_| is_new);
+        if !has_steps || self.renews_attempts || version.is_some() {
+            tx.connection.prepare_cached(MARK)?.execute((job, self.renews_attempts, version))?;
         }
-        poll(tx, job, self).map(Ok)
+        if is_cancelled { Ok(Ok(Saved::Last)) } else { poll(tx, job, self).map(Ok) }
     }
 }
 
@@ -80,11 +88,11 @@ fn poll(tx: &Tx<'_>, job: i64, step: &SaveStep) -> rusqlite::Result<Saved> {
     let left_ms = deadline_ms.map(|ms| ms.unsigned_abs().saturating_sub(tx.now.steady_ms));
     let result = match answer_to(tx, job, &sources, deadline_ms)? {
         Some(source) => take(tx, job, &source, *room)?,
-        None if left_ms == Some(0) => Some(TIMED_OUT.into()),
+        None if left_ms == Some(0) => Some((TIMED_OUT.into(), None)),
         None => return Ok(Saved::Waiting(left_ms)),
     };
-    let Some(result) = result else { return Ok(Saved::TooLarge) };
-    tx.connection.prepare_cached(ANSWER)?.execute((seq, &result))?;
+    let Some((result, received)) = result else { return Ok(Saved::TooLarge) };
+    tx.connection.prepare_cached(ANSWER)?.execute((seq, &result, received))?;
     Ok(Saved::Answered(result))
 }
 

@@ -45,6 +45,10 @@ impl Invariant for Attempts {
         Ok(())
     }
 
+    fn retried(&mut self, job: JobId) {
+        self.begun.remove(&job);
+    }
+
     fn check_store(&mut self, _: &World, applied: &Applied) -> Result<(), String> {
         let gives_up = match &applied.call {
             Call::Finish(_, finish) => {

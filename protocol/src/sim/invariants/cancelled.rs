@@ -43,6 +43,10 @@ impl Invariant for CancelledJobs {
         Ok(())
     }
 
+    fn retried(&mut self, job: JobId) {
+        self.ran_by.remove(&job);
+    }
+
     fn check_store(&mut self, _: &World, applied: &Applied) -> Result<(), String> {
         for Change { job, after, .. } in &applied.changes {
             let is_over =

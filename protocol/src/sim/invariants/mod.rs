@@ -10,6 +10,7 @@ mod converged;
 mod debounce;
 mod epochs;
 mod expired;
+mod families;
 mod jobs_bounded;
 mod limits;
 mod liveness;
@@ -43,6 +44,7 @@ pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
         Box::<charges::ChargedAlone>::default(),
         Box::<debounce::DebouncedJobs>::default(),
         Box::<expired::ExpiredJobs>::default(),
+        Box::<families::UndoneFamilies>::default(),
         Box::new(jobs_bounded::JobsBounded),
         Box::new(limits::Limits),
         Box::<liveness::DueJobsStart>::default(),

@@ -242,24 +242,29 @@ fn is_live(leases: &[LeaseRow], owner: &Owner) -> bool {
     leases.iter().any(|lease| lease.owner == *owner)
 }
 
-/// A child is inserted by its parent's owner. Only the failure of its parent cancels it or inserts a
-/// compensation.
+/// A child is inserted by its parent's owner. Only the failure of an ancestor cancels it, and only
+/// that of its flow inserts a compensation.
 fn follows_parent(world: &World, applied: &Applied, change: &Change) -> bool {
     let Some((parent, tie)) = world.with_jobs().store.tied.get(&change.job) else { return false };
     let (Some(standing), Some(after)) = (world.standing_of(parent), &change.after) else {
         return false;
     };
-    let has_failed = matches!(standing.state, JobState::Dead | JobState::Cancelled)
-        && applied.changes.iter().any(|change| change.job == *parent);
+    let has_failed = |job: JobId| {
+        let state = world.standing_of(&job).map(|it| it.state);
+        matches!(state, Some(JobState::Dead | JobState::Cancelled))
+            && applied.changes.iter().any(|change| change.job == job)
+    };
     match (&change.before, tie, &applied.call) {
-        (None, Tie::Undo, _) => has_failed,
+        (None, Tie::Undo, _) => has_failed(*parent),
         (None, _, Call::Step(_, _, step)) => {
             standing.state == JobState::Running
                 && standing.token == step.claim.token
                 && !standing.is_cancelled
         }
         (Some(before), Tie::Attached, _) => {
-            has_failed && !before.state.is_final() && after.is_cancelled
+            world.with_jobs().store.ancestors(&change.job).any(has_failed)
+                && !before.state.is_final()
+                && after.is_cancelled
         }
         _ => false,
     }

@@ -25,6 +25,10 @@ impl Invariant for SerialJobs {
         true
     }
 
+    fn retried(&mut self, job: JobId) {
+        self.jobs.values_mut().for_each(|jobs| jobs.retain(|it| *it != job));
+    }
+
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
         for spec in applied.inserted() {
             let Some(key) = &spec.terms.serial else { continue };

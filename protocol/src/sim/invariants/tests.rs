@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{
-    attempts, cancelled, charges, debounce, expired, jobs_bounded, limits, no_stale_write,
-    one_owner, paused, permits, prerequisites, silence, ticks, tokens_grow, unique,
+    attempts, cancelled, charges, debounce, expired, families, jobs_bounded, limits,
+    no_stale_write, one_owner, paused, permits, prerequisites, silence, ticks, tokens_grow, unique,
 };
 use crate::fair::{Sharing, TenantOptions, Tenants};
 use crate::id::{FencingToken, Generation, Owner, QueueName};
@@ -26,6 +26,7 @@ use crate::sim::network::Faults;
 use crate::sim::state::Order;
 use crate::sim::store::{Applied, Change};
 use crate::sim::world::{Invariant, Step, Swap, World};
+use crate::store::mailbox::Tie;
 use crate::store::{LeaseRow, Leases, Standing};
 use crate::time::Instant;
 
@@ -381,4 +382,24 @@ fn lost_doubled_and_invented_ticks_are_detected() {
         let found = check(before, after, jobs).unwrap_err();
         assert!(found.contains(error), "{found}");
     }
+}
+
+#[test]
+fn starts_that_overtake_the_undoing_of_a_family_are_seen() {
+    let (mut world, mut rule) = (world(), families::UndoneFamilies::default());
+    let [flow, next, unrelated, child, undo] =
+        [Some("s"), Some("s"), Some("t"), None, None].map(|key| {
+            let terms = Terms { serial: key.map(Into::into), ..Terms::default() };
+            world.import(Order { terms, ..Order::default() }, node("a"))
+        });
+    let tied = [(child, (flow, Tie::Attached)), (undo, (flow, Tie::Undo))];
+    world.with_jobs_mut().store.tied.extend(tied);
+    let mut start = |job| {
+        let started = Change { job, ..change(None, held(JobState::Running, "a", 1)) };
+        rule.check_store(&world, &applied(&[], vec![started]))
+    };
+    assert!(start(child).unwrap_err().contains("is compensated"));
+    assert!(start(undo).unwrap_err().contains("Attached of"));
+    assert!(start(next).unwrap_err().contains("Undo of"));
+    assert_eq!(start(unrelated), Ok(()));
 }

@@ -3,7 +3,7 @@
 use super::messages::ToHandler;
 use super::play::Act;
 use super::runner::{Blocked, POLL_EVERY, Run, Turn};
-use super::{Call, Jobs, Message, Output, Part, flow};
+use super::{Call, Jobs, Message, Output, Part, family, flow};
 use crate::job::{AttemptEnd, ClaimedJob};
 use crate::jobs::executor::{Input, Serial};
 use crate::limits::LONG_POLL;
@@ -64,7 +64,7 @@ impl Jobs {
 
     fn send_step(&mut self, serial: Serial, job: &ClaimedJob, nth: usize) {
         match flow::step(job, nth) {
-            Some(step) => self.ask(Call::Step(serial, nth, step)),
+            Some(step) => self.ask(Call::Step(serial, nth, family::vary(&job.spec, step))),
             None => self.end(serial),
         }
     }

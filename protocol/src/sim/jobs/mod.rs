@@ -9,6 +9,7 @@
 mod account;
 mod deque;
 mod executor;
+mod family;
 mod flow;
 mod handlers;
 mod leases;

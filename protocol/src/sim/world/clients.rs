@@ -13,7 +13,7 @@ use crate::jobs::outcomes::{Answer, Input, WaiterId};
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{Call, Message, Part, Refused, ToDeque};
 use crate::sim::state::{ClientEvent, JobsEvent, Order, Process, Wanted};
-use crate::store::{Cancel, Insert, NewJob};
+use crate::store::{Cancel, Insert, NewJob, Replay};
 
 /// How long a client waits for a ticket before it submits the job again, and how often it looks
 /// whether the node at which it awaits the outcome still lives.
@@ -111,6 +111,27 @@ impl World {
     /// Has the client of a job withdraw it, if nobody has it by then.
     pub fn cancel(&mut self, job: JobId) {
         self.schedule_jobs(Duration::ZERO, JobsEvent::Client(ClientEvent::Cancel(job)));
+    }
+
+    /// Retries a job as an operator does, and returns `true` if it was requeued. A client keeps the
+    /// first outcome that it has received.
+    pub fn retry(&mut self, job: JobId) -> bool {
+        let is_requeued = self.ask(&Replay { jobs: vec![job] }) == [job];
+        // The changes must not be attributed to the next request.
+        self.with_jobs_mut().store.take_changes();
+        if is_requeued {
+            self.hold(0, |_, invariant| {
+                invariant.retried(job);
+                Ok(())
+            });
+            (0..self.hosts.len()).for_each(|host| self.notify(host, Notice::Nudge(Nudge::WAKE)));
+        }
+        is_requeued
+    }
+
+    /// Returns the children and compensations that handlers have tried to store.
+    pub fn tied_jobs(&self) -> Vec<JobId> {
+        self.with_jobs().store.tied.keys().copied().collect()
     }
 
     /// All jobs that clients want done.

@@ -96,6 +96,9 @@ pub trait Invariant: std::fmt::Debug {
         Ok(())
     }
 
+    /// Notes that an operator has requeued a job.
+    fn retried(&mut self, _: JobId) {}
+
     /// Checks a change of a schedule.
     ///
     /// # Errors

@@ -1,5 +1,7 @@
 //! Runs jobs early and deletes them in the in-memory table.
 
+use std::time::Duration;
+
 use super::{Apply, JobTable, Row};
 use crate::id::JobId;
 use crate::job::JobState;
@@ -7,23 +9,19 @@ use crate::store::bulk::{CancelUnstarted, Delete, RunNow};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::requests::Cancel;
-use crate::store::status::Readiness;
+use crate::store::status::{Readiness, is_halted};
 
 impl JobTable {
-    fn run_now(&mut self, now: StoreTime, job: &JobId) -> bool {
+    fn run_now(&mut self, now: StoreTime, job: &JobId, only_halted: bool) -> bool {
         let is_early = |row: &Row| {
             matches!(row.state, JobState::Scheduled | JobState::Failed)
                 && row.readiness(now) == Readiness::Early
+                && (!only_halted || is_halted(row.state, Duration::from_millis(now.until(row.due))))
         };
         let priority = self.change_if(job, is_early, |row| {
             row.due = now.after(0);
             if row.state == JobState::Scheduled {
-                let sleeps = row
-                    .steps
-                    .iter_mut()
-                    .filter(|step| step.awaits.is_empty())
-                    .filter_map(|step| step.wakes.as_mut());
-                sleeps.for_each(|wakes| *wakes = now.after(0).min(*wakes));
+                row.steps.end_next_sleeps(now);
             }
             row.spec.priority
         });
@@ -43,7 +41,7 @@ impl JobTable {
 
 impl Apply<RunNow> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &RunNow) -> StoreResult<Vec<JobId>> {
-        Ok(m.jobs.iter().copied().filter(|job| self.run_now(now, job)).collect())
+        Ok(m.jobs.iter().copied().filter(|job| self.run_now(now, job, m.only_halted)).collect())
     }
 }
 

@@ -41,6 +41,7 @@ impl JobTable {
         if let Some(row) = self.take(seq) {
             self.seqs.remove(&row.spec.id);
             self.edges.forget(seq, row.state);
+            self.hand_over(&row);
         }
     }
 }

@@ -14,6 +14,12 @@ impl JobTable {
         self.edges.released.take()
     }
 
+    /// Has the nodes notified of a job that may have become due.
+    pub(super) fn nudge_for(&mut self, seq: Option<u64>) {
+        let priority = seq.and_then(|seq| Some(self.rows.get(&seq)?.spec.priority));
+        self.edges.released = self.edges.released.max(priority);
+    }
+
     /// A job that was inserted now waits for others, or has failed with one of them.
     pub(super) fn wait_for(&mut self, now: StoreTime, Waiting { job, after }: &Waiting) {
         let Some(&seq) = self.seqs.get(job) else { return };
@@ -110,15 +116,16 @@ impl JobTable {
                 }
                 if must_succeed && state != JobState::Succeeded {
                     self.fail(now, waits);
-                } else if open == 0 {
+                } else if open == 0 && !self.unwindings.is_in_line(&self.rows[&waits].spec.id) {
                     self.release(now, waits);
                 }
             }
+            self.settle_mail(now);
         }
         self.forget_excess(now);
     }
 
-    fn release(&mut self, now: StoreTime, seq: u64) {
+    pub(super) fn release(&mut self, now: StoreTime, seq: u64) {
         let priority = self.change(seq, |row| {
             row.is_after = false;
             // By the steady clock: a time of day that is ahead, and then set right, would hold the job back.

@@ -38,7 +38,7 @@ impl JobTable {
             unique: unique.map(|key| format!("{} {} {key}", spec.handler, spec.tenant)),
             holder: self.holder(spec).map(|holder| holder.spec.id),
             is_covered: newer.is_some_and(|newer| newer.state == JobState::Succeeded),
-            is_compensated: self.is_compensated(row),
+            is_compensated: row.is_undone || row.mail.has_compensations(),
             is_settling: false,
             replaced_by: row.replaced_by,
             has_missing_prerequisite: waits.is_some_and(|waits| waits.has_missing),
@@ -58,6 +58,7 @@ impl JobTable {
     fn revive(&mut self, now: StoreTime, Revival { seq, open, .. }: &Revival) {
         self.edges.reopen(*seq, open);
         self.leave_burst(*seq);
+        self.reopen_entry(*seq);
         let serial = self.change(*seq, |row| {
             row.is_after = !open.is_empty();
             row.is_behind = row.spec.terms.serial.is_some();

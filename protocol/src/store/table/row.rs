@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::letters::Letters;
+use super::step_list::StepList;
 use crate::id::{FencingToken, HandlerName, JobId, NodeId, Tenant};
 use crate::job::{Cause, ClaimedJob, JobSpec, JobState, Permit};
 use crate::progress::Progress;
@@ -11,9 +13,8 @@ use crate::store::claims::DueJob;
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::defaults::Inherits;
 use crate::store::limits::ATTEMPT_ERRORS_MAX;
-use crate::store::mailbox::Source;
 use crate::store::operator::AttemptError;
-use crate::store::requests::{JobRow, NewJob};
+use crate::store::requests::JobRow;
 use crate::store::rules::{Charges, failure, outcome};
 
 /// A handler, a tenant, and a key of which they have one job at most.
@@ -46,7 +47,7 @@ pub(super) struct Row {
     pub(super) expires: Option<DueTime>,
     /// Another of its serial key is ahead of it: it is scheduled, and not due at any time.
     pub(super) is_behind: bool,
-    /// The same because jobs that it names have not ended.
+    /// The same because jobs that it names have not ended, or its turn as a compensation has not come.
     pub(super) is_after: bool,
     /// It is due, but hidden from claims until its limit key has room. It is scheduled or failed.
     pub(super) is_parked: bool,
@@ -67,57 +68,18 @@ pub(super) struct Row {
     pub(super) progress: Option<Progress>,
     /// Of its last attempts.
     pub(super) errors: Vec<(AttemptError, AttemptRecord)>,
+    /// See [`StoredFlow`](crate::store::runs::StoredFlow) for these three.
+    pub(super) run: u32,
+    pub(super) fresh_run: u32,
+    pub(super) version: u32,
+    /// An ancestor has been compensated or has discarded it, so it can never be retried.
+    pub(super) is_undone: bool,
     /// In the order in which they were stored.
-    pub(super) steps: Vec<StoredStep>,
+    pub(super) steps: StepList,
     /// The job's mailbox, oldest first.
-    pub(super) mail: Vec<Letter>,
-    /// The seq of the job's parent and the position in its mailbox, until the job has finished.
-    pub(super) parent: Option<(u64, usize)>,
-}
-
-/// An entry of a mailbox.
-#[derive(Clone, Debug)]
-pub(super) struct Letter {
-    pub(super) source: Source,
-    pub(super) at_ms: u64,
-    /// When the signal arrived, the child finished or the compensation was enqueued.
-    pub(super) ready_ms: Option<u64>,
-    pub(super) payload: Option<Arc<str>>,
-    pub(super) content: Content,
-}
-
-#[derive(Clone, Debug)]
-pub(super) enum Content {
-    Signal {
-        id: Arc<str>,
-        is_read: bool,
-    },
-    Child {
-        id: JobId,
-        is_attached: bool,
-    },
-    Undo(NewJob),
-    /// The compensation of a job that has succeeded.
-    Dropped,
-}
-
-impl Letter {
-    pub(super) fn is_unread_in(&self, source: &Source) -> bool {
-        self.source == *source && !matches!(self.content, Content::Signal { is_read: true, .. })
-    }
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct StoredStep {
-    pub(super) name: Arc<str>,
-    pub(super) attempt: u32,
-    pub(super) at_ms: u64,
-    pub(super) result: Option<Arc<str>>,
-    /// The deadline of a sleep or an open wait.
-    pub(super) wakes: Option<DueTime>,
-    /// The sources of an open wait, and the token under which it was last polled.
-    pub(super) awaits: Vec<Source>,
-    pub(super) token: FencingToken,
+    pub(super) mail: Letters,
+    /// The seq of the job's parent and the number of its entry there. The parent may have been deleted.
+    pub(super) parent: Option<(u64, u64)>,
 }
 
 impl Row {
@@ -180,7 +142,7 @@ impl Row {
             due_for,
             started_in: None,
             is_suspect,
-            has_steps: !self.steps.is_empty() || !self.mail.is_empty(),
+            has_steps: !self.steps.is_empty() || self.mail.is_used() || self.run > 1,
             permit: Permit::None,
         }
     }

@@ -15,7 +15,8 @@ impl Apply<ReadTurn> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &ReadTurn) -> StoreResult<(State, Vec<Arc<JobSpec>>)> {
         let mut state = self.states.get(&m.key).cloned().unwrap_or_default();
         state.record.take_if(|_| state.version == m.known);
-        let (jobs, mut bytes) = (self.serial.get(&(m.key.tenant.clone(), m.key.key.clone())), 0);
+        let (key, mut bytes) = ((m.key.tenant.clone(), m.key.key.clone()), 0);
+        let jobs = self.serial.get(&key).filter(|_| self.unwindings.holder(&key).is_none());
         let behind = jobs.into_iter().flat_map(|jobs| jobs.range((true, 0)..)).take(m.max);
         let followers = behind.map(|(_, seq)| &self.rows[seq]).take_while(|row| {
             bytes += row.spec.arguments.len();

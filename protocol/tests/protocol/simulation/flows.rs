@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::job::JobState;
+use meshwork_protocol::job::{JobState, Terms};
 use meshwork_protocol::sim::jobs::{Act, Play};
 use meshwork_protocol::sim::{Faults, Order, RUNS, StoreFaults, World, for_seeds};
 use meshwork_protocol::store::mailbox::{Arrival, PostSignal, Posted, ReadMailbox, Receiver};
+use meshwork_protocol::store::mesh_limits::Limit;
 use meshwork_protocol::store::{ReadJob, ReadSteps};
 
 use super::jobs_common::{calm, ms, settle_store, small, swim};
@@ -31,9 +32,7 @@ fn no_signal_is_lost_or_repeated_and_every_flow_ends_or_is_undone() {
                 (10, Some(job)) => world.cancel(job),
                 (..=25, Some(job)) => {
                     let id = rng.u8(..4).to_string();
-                    let (to, signal) = (Receiver::Job { job }, "go".parse().unwrap());
-                    let post = PostSignal { to, signal, id: (*id).into(), payload: (*id).into() };
-                    if world.ask(&post) == Posted::Stored(job) {
+                    if world.ask(&go(job, &id)) == Posted::Stored(job) {
                         sent.entry(job).or_default().insert(id);
                     }
                 }
@@ -52,6 +51,60 @@ fn no_signal_is_lost_or_repeated_and_every_flow_ends_or_is_undone() {
         }
     });
     assert_eq!(seen_states.into_inner().count_ones(), 3, "flows succeed, die and are cancelled");
+}
+
+/// The simulator's invariants check the order, and `settle_store` that nothing deadlocks.
+#[test]
+fn families_are_undone_in_order_under_serial_keys_limits_and_retries() {
+    let (retries, nested_compensations) = (AtomicU32::new(0), AtomicU32::new(0));
+    for_seeds(RUNS / 4, |seed| {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::lossy(0.1), 3);
+        world.allow_false_deaths();
+        world.set_limit("k".into(), Limit::new().concurrency(rng.u32(1..4)));
+        *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.06);
+        let mut flows = Vec::new();
+        for turn in 0..150 {
+            let (host, mut tied) = (rng.usize(..3), world.tied_jobs());
+            tied.retain(|job| world.standing_of(job).is_some());
+            let is_open =
+                |job: &JobId| world.standing_of(job).is_some_and(|it| !it.state.is_final());
+            let open: Vec<JobId> = flows.iter().chain(&tied).copied().filter(is_open).collect();
+            match (rng.u32(..40), rng.choice(open), rng.choice(tied)) {
+                _ if world.hosts()[host].machines.is_none() => world.start(host),
+                _ if turn % 20 == 0 => {
+                    let serial = rng.choice(["a", "b"]).map(Into::into);
+                    let terms =
+                        Terms { serial, limit: rng.bool().then(|| "k".into()), ..Terms::default() };
+                    let play = Play { attempts: vec![(ms(0), Act::Flow)] };
+                    flows.push(world.submit(host, Order { play, terms, ..Order::default() }));
+                }
+                (0, ..) => world.crash(host),
+                (1..=4, Some(job), _) => world.cancel(job),
+                (5..=20, Some(job), _) => _ = world.ask(&go(job, &turn.to_string())),
+                (21.., _, Some(job)) => {
+                    _ = retries.fetch_add(world.retry(job).into(), Ordering::Relaxed)
+                }
+                _ => {}
+            }
+            world.run_for(ms(if rng.bool() { rng.u64(..8) } else { rng.u64(..300) }));
+        }
+        calm(&mut world);
+        settle_store(&mut world);
+        for flow in flows {
+            let is_undone = |job: JobId| world.standing_of(&job.child("outer 0")).is_some();
+            if is_undone(flow) && is_undone(flow.child("parts 0")) {
+                nested_compensations.fetch_add(1, Ordering::Relaxed);
+                assert!(!world.retry(flow));
+            }
+        }
+    });
+    assert!(retries.into_inner() > 0 && nested_compensations.into_inner() > 0);
+}
+
+fn go(job: JobId, id: &str) -> PostSignal {
+    let (to, signal) = (Receiver::Job { job }, "go".parse().unwrap());
+    PostSignal { to, signal, id: id.into(), payload: id.into(), start: None }
 }
 
 fn check(world: &mut World, job: JobId, sent: &BTreeSet<String>) -> JobState {

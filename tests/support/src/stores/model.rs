@@ -37,6 +37,8 @@ enum Step {
     FinishAndClaim(Finish, ClaimDue),
     Save(SaveStep),
     Signal(mailbox::PostSignal),
+    Continue(runs::Continue),
+    Rewind(runs::Rewind),
     /// Each running job with a serial key commits a turn with up to this many followers.
     Turns(usize),
     Transfer(Transfer),
@@ -211,6 +213,45 @@ fn flow_step() -> impl Strategy<Value = Step> {
             Step::Finish(Finish::new(vec![Ended { claim: claim(n, 1), disposition }]))
         }),
         1 => few().prop_map(|n| Step::Cancel(Cancel { jobs: vec![id(n)] })),
+    ]
+}
+
+/// Steps in which flows have keys, begin new runs and are repaired, among the other steps of flows.
+fn family_step() -> impl Strategy<Value = Step> {
+    let (few, run) = (|| prop_oneof![0_u64..2, 0_u64..7], || select(vec![1, 1, 1, 2, 2, 3]));
+    let names = || select(vec!["x", "y", "z", "w0", "w1"]);
+    let job = || {
+        (0_u64..2, select(vec![None, Some("s"), Some("s"), Some("t")])).prop_map(|(n, key)| {
+            JobSpec { terms: Terms { serial: key.map(Into::into), ..Terms::default() }, ..spec(n) }
+        })
+    };
+    let ties = select(vec![mailbox::Tie::Attached, mailbox::Tie::Undo]);
+    let (version, forgets) = (proptest::option::of(0_u32..3), proptest::option::of(names()));
+    prop_oneof![
+        20 => flow_step(),
+        3 => Just(Step::Claim(ClaimDue { owner: owner("a", 1), max: 4, start: 4, except: Arc::default() })),
+        4 => job().prop_map(|job| {
+            let jobs = vec![NewJob { claim: true, start: true, ..unclaimed(job, "a") }];
+            Step::Insert(Insert { owner: owner("a", 1), jobs })
+        }),
+        9 => (few(), names(), ties, job(), version, forgets).prop_map(|(n, name, tie, job, version, forgets)| {
+            let step = SaveStep::new(claim(n, 1), name, StepValue::Result("0".into()));
+            let forgets = forgets.into_iter().map(Into::into).collect();
+            Step::Save(SaveStep { jobs: vec![unclaimed(job, "a")], tie, version, forgets, ..step })
+        }),
+        2 => (job(), 0_u64..3, any::<bool>()).prop_map(|(mut job, n, starts)| {
+            job.terms.unique = Some("k".into());
+            let to = mailbox::Receiver::Holder { handler: job.handler.clone(), tenant: job.tenant.clone(), unique: "k".into() };
+            Step::Signal(mailbox::PostSignal { to, start: starts.then(|| unclaimed(job, "a")), ..signal(0, "a", n) })
+        }),
+        1 => (few(), run()).prop_map(|(n, run)| {
+            Step::Continue(runs::Continue { claim: claim(n, 1), run, arguments: run.to_string().into() })
+        }),
+        4 => (few(), run(), names()).prop_map(|(n, run, from)| Step::Rewind(runs::Rewind { job: id(n), run, from: from.into() })),
+        4 => (few(), some_end()).prop_map(|(n, disposition)| Step::Finish(Finish::new(vec![Ended { claim: claim(n, 1), disposition }]))),
+        1 => some_jobs().prop_map(|jobs| Step::Cancel(Cancel { jobs })),
+        2 => some_jobs().prop_map(|jobs| Step::Replay(Replay { jobs })),
+        2 => some_jobs().prop_map(|jobs| Step::Delete(Delete { jobs })),
     ]
 }
 
@@ -403,7 +444,7 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(owner, claims)| Step::Readopt(Readopt { owner, claims })),
         1 => some_jobs().prop_map(|jobs| Step::Cancel(Cancel { jobs })),
         1 => some_jobs().prop_map(|jobs| Step::Replay(Replay { jobs })),
-        1 => some_jobs().prop_map(|jobs| Step::RunNow(RunNow { jobs })),
+        1 => some_jobs().prop_map(|jobs| Step::RunNow(RunNow { only_halted: jobs.len() == 1, jobs })),
         1 => some_jobs().prop_map(|jobs| Step::CancelUnstarted(CancelUnstarted { jobs })),
         1 => some_jobs().prop_map(|jobs| Step::Delete(Delete { jobs })),
         1 => subsequence(JobStatus::ALL.to_vec(), 0..4).prop_map(Step::Search),
@@ -500,6 +541,10 @@ fn aim(step: Step, how: Aim, newest: &Newest) -> Step {
             let claim = newest.get(&m.claim.job).map_or(m.claim, |(claim, _)| *claim);
             Step::Save(SaveStep { claim, ..m })
         }
+        Step::Continue(m) => {
+            let claim = newest.get(&m.claim.job).map_or(m.claim, |(claim, _)| *claim);
+            Step::Continue(runs::Continue { claim, ..m })
+        }
         step => step,
     }
 }
@@ -522,6 +567,13 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
         ($message:expr) => {{
             let _ = both!($message);
             vec![]
+        }};
+    }
+    macro_rules! changes_flow {
+        ($job:expr, $message:expr) => {{
+            let job = $job;
+            let _answers = (both!($message), both!(mailbox::ReadMailbox { job }));
+            gives_nothing!(runs::ReadFlow { job })
         }};
     }
     match step {
@@ -559,9 +611,12 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
         }
         Step::Save(m) => {
             let job = m.claim.job;
-            let _saved = (both!(m), both!(mailbox::ReadMailbox { job }));
+            let _saved =
+                (both!(m), both!(mailbox::ReadMailbox { job }), both!(runs::ReadFlow { job }));
             gives_nothing!(ReadSteps::all(job))
         }
+        Step::Continue(m) => changes_flow!(m.claim.job, m),
+        Step::Rewind(m) => changes_flow!(m.job, m),
         Step::Signal(m) => gives_nothing!(m),
         Step::Turns(max) => {
             for running in
@@ -804,7 +859,8 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>, parking: Parking) {
             let holdings = ask(&model.store, ClaimsOf { owner: owner("a", 1) }).await.unwrap();
             let runs = holdings.running.iter().any(|it| it.claim == m.claim);
             let numbers = unused.by_ref().take(if runs { m.jobs.len() } else { 0 });
-            m.jobs = numbers.map(|n| unclaimed(spec(n), "a")).collect();
+            let with_id = |(n, job): (_, &NewJob)| JobSpec { id: id(n), ..(*job.spec).clone() };
+            m.jobs = numbers.zip(&m.jobs).map(|it| unclaimed(with_id(it), "a")).collect();
         }
         let given = match step.clone() {
             Step::Claim(m) if parking == Parking::Own => claim_alike(&model, &subject, m).await,
@@ -871,7 +927,15 @@ async fn one_owner_a_claim(t: &Subject, rows: &[JobRow], leases: &[LeaseRow]) {
 pub fn check(open: impl AsyncFn(CrashRule) -> Subject) {
     check_steps(&open, Parking::AsTheModel, |step| step);
     let flows = proptest::collection::vec((flow_step(), some_aim()), 40..90);
-    check_conversations(open, Parking::AsTheModel, &flows, crate::sized(2, 30));
+    check_conversations(&open, Parking::AsTheModel, &flows, crate::sized(2, 30));
+    check_families(open);
+}
+
+/// The part of [`check`] in which families of flows are continued, rewound and undone.
+pub fn check_families(open: impl AsyncFn(CrashRule) -> Subject) {
+    let aim = prop_oneof![3 => Just(Aim::True), 1 => some_aim()];
+    let families = proptest::collection::vec((family_step(), aim), 1..160);
+    check_conversations(open, Parking::AsTheModel, &families, crate::sized(3, 40));
 }
 
 /// Like [`check`], but also sets mesh-wide limits.

@@ -153,7 +153,8 @@ pub async fn state(store: &StoreHandle, n: u64) -> JobState {
 /// A signal to the job `job`, whose id and payload are `n`.
 pub fn signal(job: u64, name: &str, n: u64) -> mailbox::PostSignal {
     let (to, text) = (mailbox::Receiver::Job { job: id(job) }, Arc::<str>::from(n.to_string()));
-    mailbox::PostSignal { to, signal: name.parse().unwrap(), id: text.clone(), payload: text }
+    let signal = name.parse().unwrap();
+    mailbox::PostSignal { to, signal, id: text.clone(), payload: text, start: None }
 }
 
 pub fn wait(sources: &[&str], timeout_ms: Option<u64>, room: usize) -> StepValue {

@@ -277,7 +277,10 @@ pub(super) async fn cancelling_a_replaced_job_of_a_long_burst_affects_no_other(t
     let [a] = register(&t.store, ["a"]).await;
     edit_long(&t, &a).await;
     cancel(&t, [SETTLE_MAX as u64]).await;
-    assert_eq!(ask(&t.store, RunNow { jobs: vec![id(LONG)] }).await, Ok(vec![id(LONG)]));
+    assert_eq!(
+        ask(&t.store, RunNow { jobs: vec![id(LONG)], only_halted: false }).await,
+        Ok(vec![id(LONG)])
+    );
     end(&t, run(&t, &a, LONG).await, Disposition::Succeeded("1".into())).await;
     assert_eq!(count(&t, JobState::Succeeded).await, LONG - 1);
 }

@@ -1,60 +1,15 @@
 //! Signals, waits, children and compensations.
 
-use std::time::Duration;
-
-use meshwork_protocol::id::{JobId, Owner, Tenant};
-use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Terms};
+use meshwork_protocol::id::Tenant;
+use meshwork_protocol::job::{Disposition, JobSpec, JobState, Terms};
 use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::mailbox::{PostSignal, Posted, ReadMailbox, Receiver, Tie};
 use meshwork_protocol::store::replay::Refusal;
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
+use super::flow_fixtures::*;
 use crate::stores::*;
-
-const MS: Duration = Duration::from_millis(1);
-
-/// Registers a node that runs the job 1.
-async fn running(t: &Subject) -> Owner {
-    let [a] = register(&t.store, ["a"]).await;
-    insert(&t.store, &a, vec![NewJob { start: true, ..claimed(1, &a) }]).await;
-    a
-}
-
-async fn send(t: &Subject, name: &str, n: u64) -> Posted {
-    ask(&t.store, signal(1, name, n)).await.unwrap()
-}
-
-async fn poll(t: &Subject, claim: Claim, name: &str, sources: &[&str], ms: Option<u64>) -> Saved {
-    ask(&t.store, SaveStep::new(claim, name, wait(sources, ms, 1_000))).await.unwrap()
-}
-
-fn answered(source: &str, values: &str) -> Saved {
-    Saved::Answered(format!(r#"{{"source":"{source}","values":[{values}]}}"#).into())
-}
-
-async fn tie(t: &Subject, claim: Claim, name: &str, tie: Tie, jobs: Vec<JobSpec>) -> Saved {
-    let jobs = jobs.into_iter().map(|job| unclaimed(job, "a")).collect();
-    let step = SaveStep::new(claim, name, StepValue::Result("0".into()));
-    ask(&t.store, SaveStep { jobs, tie, ..step }).await.unwrap()
-}
-
-async fn snooze(t: &Subject, claim: Claim) {
-    let disposition = Disposition::Snoozed { delay: 1_000_000 * MS, reason: "waits".into() };
-    assert_eq!(finish(&t.store, vec![Ended { claim, disposition }]).await, [true]);
-}
-
-/// Starts all due jobs.
-async fn run(t: &Subject, owner: &Owner) -> Vec<JobId> {
-    let jobs = claim_due(&t.store, owner, 99).await;
-    start(&t.store, owner, jobs.iter().map(ClaimedJob::claim).collect()).await;
-    jobs.iter().map(|job| job.spec.id).collect()
-}
-
-async fn pending(t: &Subject) -> Vec<String> {
-    let mail = ask(&t.store, ReadMailbox { job: id(1) }).await.unwrap().into_iter();
-    mail.filter(|it| it.pending).map(|it| format!("{} {}", it.source.0, it.id)).collect()
-}
 
 pub(super) async fn early_signals_are_kept_in_order_and_repeats_are_delivered_once(t: Subject) {
     running(&t).await;
@@ -132,6 +87,7 @@ pub(super) async fn signals_are_refused_by_unknown_full_and_finished_jobs(t: Sub
     }
     assert_eq!(send(&t, "a", 1).await, Posted::Full(id(1)));
     run(&t, &a).await;
+    poll(&t, claim(1, 1), "w", &["signal a"], None).await;
     finish(&t.store, vec![succeeded(1, 1)]).await;
     assert_eq!(send(&t, "a", 1).await, Posted::Finished(id(1)));
     assert_eq!(send(&t, "a", 0).await, Posted::Stored(id(1)), "a repeat still succeeds");
@@ -250,7 +206,7 @@ pub(super) async fn bulk_actions_neither_time_out_a_wait_nor_revive_the_child_of
     }
     let waiting = poll(&t, claim(1, 1), "w", &["signal a"], Some(99)).await;
     snooze(&t, claim(1, 1)).await;
-    ask(&t.store, RunNow { jobs: vec![id(1)] }).await.unwrap();
+    ask(&t.store, RunNow { jobs: vec![id(1)], only_halted: false }).await.unwrap();
     cancel(&t, [3, 4]).await;
     assert_eq!(run(&t, &a).await, [id(1)]);
     assert_eq!(poll(&t, claim(1, 2), "w", &["signal a"], Some(99)).await, waiting);
@@ -278,8 +234,96 @@ pub(super) async fn a_repeated_signal_does_not_reach_the_next_holder_of_a_unique
     for n in [1, 2] {
         insert(&t.store, &a, vec![unclaimed(unique(n, "k"), "a")]).await;
         assert_eq!([send(1).await, send(n).await], [id(1), id(n)].map(Posted::Stored));
-        cancel(&t, [n]).await;
+        run(&t, &a).await;
+        poll(&t, claim(n, 1), "w", &["signal a"], None).await;
+        die(&t, n).await;
     }
     ask(&t.store, Delete { jobs: vec![id(1)] }).await.unwrap();
     assert_eq!([send(1).await, send(2).await], [Posted::Unknown, Posted::Stored(id(2))]);
+}
+
+pub(super) async fn an_undelivered_signal_does_not_swallow_its_repeat(t: Subject) {
+    let a = begin(&t, [unique(1, "k")]).await;
+    for n in [1, 2] {
+        ask(&t.store, keyed(n)).await.unwrap();
+    }
+    let statuses = async || -> Vec<_> {
+        let mail = ask(&t.store, ReadMailbox { job: id(1) }).await.unwrap();
+        mail.iter().map(mailbox::MailRecord::status).collect()
+    };
+    die(&t, 1).await;
+    assert_eq!(send(&t, "a", 1).await, Posted::Finished(id(1)));
+    assert_eq!(ask(&t.store, keyed(1)).await, Ok(Posted::Unknown));
+    assert_eq!(statuses().await, ["undelivered"; 2]);
+
+    insert(&t.store, &a, vec![unclaimed(unique(2, "k"), "a")]).await;
+    assert_eq!(ask(&t.store, keyed(1)).await, Ok(Posted::Stored(id(2))));
+    run(&t, &a).await;
+    assert_eq!(poll(&t, claim(2, 1), "w", &["signal a"], None).await, answered("signal a", "1"));
+    die(&t, 2).await;
+    assert!(retry(&t, 1).await);
+    assert_eq!(ask(&t.store, keyed(1)).await, Ok(Posted::Stored(id(2))));
+    assert_eq!(ask(&t.store, keyed(2)).await, Ok(Posted::Stored(id(1))));
+    assert_eq!(statuses().await, ["unread"]);
+    assert_eq!(pending(&t).await, ["signal a 2"]);
+}
+
+pub(super) async fn signals_start_one_job_if_their_key_has_no_holder(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let send = |n, job| {
+        t.store.call(PostSignal { start: Some(unclaimed(unique(job, "k"), "a")), ..keyed(n) })
+    };
+    let posted = futures_util::future::join_all((1..4).map(|n| send(n, n))).await;
+    let [job] = run(&t, &a).await[..] else { panic!("not one job: {posted:?}") };
+    assert_eq!(posted, vec![Ok(Posted::Stored(job)); 3]);
+    let first = (1..4).find(|n| id(*n) == job).unwrap();
+    for name in ["x", "y", "z"] {
+        let saved = poll(&t, claim(first, 1), name, &["signal a"], None).await;
+        assert!(matches!(saved, Saved::Answered(_)), "{saved:?}");
+    }
+    die(&t, first).await;
+    assert_eq!(send(1, 4).await, Ok(Posted::Stored(job)), "a repeat starts nothing");
+    assert_eq!(send(5, first).await, Ok(Posted::Finished(job)));
+    assert_eq!(send(5, 5).await, Ok(Posted::Stored(id(5))));
+    assert_eq!(run(&t, &a).await, [id(5)]);
+}
+
+pub(super) async fn the_next_outcome_of_a_retried_child_replaces_the_earlier_one(t: Subject) {
+    let a = running(&t).await;
+    for (n, how) in [(2, Tie::Attached), (3, Tie::Detached)] {
+        let source = format!("children {n}");
+        let outcome = async |name: &str| {
+            poll(&t, claim(1, 1), &format!("{name} {n}"), &[&source], None).await
+        };
+        tie(&t, claim(1, 1), &n.to_string(), how, vec![spec(n)]).await;
+        cancel(&t, [n]).await;
+        let cancelled = answered(&source, r#""cancelled""#);
+        assert_eq!(outcome("first").await, cancelled);
+        assert!(retry(&t, n).await);
+        assert_eq!(outcome("second").await, Saved::Waiting(None));
+        run(&t, &a).await;
+        finish(&t.store, vec![succeeded(n, 2)]).await;
+        assert_eq!(outcome("second").await, answered(&source, &format!(r#"{{"succeeded":{n}}}"#)));
+        assert_eq!(outcome("first").await, cancelled);
+    }
+}
+
+pub(super) async fn the_errors_of_children_are_shortened_and_take_no_room(t: Subject) {
+    let a = running(&t).await;
+    for (first, count, chars) in [(100, 2, 1_000), (200, 64, 512), (300, 150, 256)] {
+        let (children, source) = (first..first + count, format!("children {first}"));
+        let jobs = children.clone().map(spec).collect();
+        tie(&t, claim(1, 1), &first.to_string(), Tie::Attached, jobs).await;
+        while !run(&t, &a).await.is_empty() {}
+        let dead = children.skip(1).map(|n| ended(n, Disposition::Dead("ö\"".repeat(500))));
+        finish(&t.store, dead.chain([succeeded(first, 1)]).collect()).await;
+        let value = format!(r#"{{"succeeded":{first}}}"#);
+        let error =
+            format!(r#",{{"dead":{{"error":"{}","attempts":1}}}}"#, r#"ö\""#.repeat(chars / 2));
+        let poll =
+            |room| ask(&t.store, SaveStep::new(claim(1, 1), &source, wait(&[&source], None, room)));
+        assert_eq!(poll(value.len() - 1).await, Ok(Saved::TooLarge));
+        let values = value.clone() + &error.repeat(count as usize - 1);
+        assert_eq!(poll(value.len()).await, Ok(answered(&source, &values)));
+    }
 }

@@ -11,6 +11,7 @@ mod crashes;
 mod debounce;
 mod defaults;
 mod fixtures;
+mod flow_fixtures;
 mod history;
 mod inserts;
 mod leases;
@@ -22,6 +23,7 @@ mod prerequisites;
 mod queues;
 mod reads;
 mod replay;
+mod runs;
 mod schedules;
 mod search;
 mod serial;
@@ -29,6 +31,7 @@ mod served;
 mod steps;
 mod transfers;
 mod turns;
+mod unwinding;
 mod waits;
 
 use futures_util::future::LocalBoxFuture;
@@ -200,6 +203,31 @@ cases! {
         bulk_actions_neither_time_out_a_wait_nor_revive_the_child_of_an_undone_job,
         a_cancelled_parent_that_dies_first_still_cancels_its_children,
         a_repeated_signal_does_not_reach_the_next_holder_of_a_unique_key,
+        an_undelivered_signal_does_not_swallow_its_repeat,
+        signals_start_one_job_if_their_key_has_no_holder,
+        the_next_outcome_of_a_retried_child_replaces_the_earlier_one,
+        the_errors_of_children_are_shortened_and_take_no_room,
+    }
+    runs {
+        continuing_keeps_keys_and_signals_and_drops_the_rest,
+        continuing_remembers_only_the_newest_received_signals,
+        a_cancelled_flow_stores_its_last_step_but_neither_polls_nor_continues,
+        rewinding_restores_the_signals_of_discarded_but_not_forgotten_waits,
+        rewinding_parts_with_later_children_and_keeps_compensations,
+        a_refused_rewind_changes_nothing_and_an_accepted_one_voids_the_claim,
+        run_now_ends_only_the_next_sleeps_and_resuming_ends_none,
+    }
+    unwinding {
+        descendants_below_finished_deleted_and_pruned_children_are_undone,
+        unwinding_spares_detached_families_and_the_successor_of_a_deleted_row,
+        the_child_of_a_cancelled_job_without_compensations_can_be_retried,
+        compensations_wait_for_those_of_descendants,
+        compensations_of_any_key_finish_before_the_next_job_of_their_flow,
+        cancelling_a_waiting_compensation_keeps_the_order_and_the_key,
+        flows_whose_compensations_have_each_others_keys_do_not_deadlock,
+        a_compensation_passes_only_the_blocked_jobs_of_another_key,
+        the_child_of_a_compensation_can_use_the_held_key,
+        a_key_waits_for_the_compensations_of_children_but_not_after_success,
     }
     history {
         an_attempt_has_the_times_that_its_node_has_observed,
@@ -222,6 +250,8 @@ cases! {
     search {
         a_search_finds_each_job_under_one_status,
         a_search_has_what_its_query_names,
+        a_search_finds_flows_by_version,
+        halted_flows_are_found_and_resumed,
         search_text_is_literal_and_ignores_case,
         search_pages_miss_and_repeat_nothing,
         a_scan_reads_a_bounded_part_of_the_right_index,
@@ -287,6 +317,7 @@ cases! {
     census {
         a_census_counts_each_status_of_each_queue,
         a_census_tells_many_queues_apart,
+        sleeping_jobs_do_not_hide_a_halted_flow,
         a_census_estimates_only_what_exceeds_its_budget,
         a_census_reads_the_newest_dead_jobs,
         a_scan_reads_no_more_jobs_than_it_is_asked_to,

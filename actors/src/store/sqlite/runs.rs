@@ -1,0 +1,173 @@
+//! Reads, continues and rewinds [flows](meshwork_protocol::store::runs).
+
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::limits::UNREAD_SIGNALS_MAX;
+use meshwork_protocol::store::mailbox::{Arrival, Source, Tie};
+use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::runs::{Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow};
+use meshwork_protocol::store::{CheckReplay, ReadSteps, Replay};
+use rusqlite::OptionalExtension;
+
+use super::columns::{number, unsigned};
+use super::database::Tx;
+use super::ends::{expire, rows_may_have_ended};
+use super::operation::{Operation, Precedence, Reply, infallible};
+use super::reads::state;
+use super::unwinding::{Family, member};
+
+const FLOW: &str = sql!("
+    SELECT seq, state, token, priority, replaced_by, coalesce(run, 1), coalesce(fresh_run, 1), coalesce(version, 0),
+        cancelled AND state = " RUNNING ", EXISTS (
+            SELECT 1 FROM meshwork_mail INDEXED BY meshwork_mailboxes
+            WHERE job = s.seq AND source GLOB 'undo *' AND ready_ms IS NULL
+        )
+    FROM job_states s WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
+/// Makes an unfinished job due, without the traces of its attempts. A parked job has a negative `due_by`.
+const RESTART: &str = sql!("
+    UPDATE job_states SET state = " SCHEDULED ", due_ms = ?2, due_by = max(due_by, 0) | " STEADY ", owner = NULL,
+        token = token + ?3, attempts = 0, crashes = 0, lapses = 0, suspect = 0, error = NULL, progress = NULL,
+        expires_ms = NULL
+    WHERE seq = ?1");
+const SET_ARGUMENTS: &str = "UPDATE jobs SET arguments = ?2 WHERE seq = ?1";
+const NEXT_RUN: &str = "UPDATE job_states SET run = coalesce(run, 1) + 1 WHERE seq = ?1";
+const START_AFRESH: [&str; 4] = [
+    NEXT_RUN,
+    "UPDATE job_states SET fresh_run = run, version = NULL, has_steps = 1 WHERE seq = ?1",
+    "DELETE FROM meshwork_steps WHERE job = ?1",
+    "DELETE FROM meshwork_mail WHERE job = ?1 AND source NOT GLOB 'signal *'",
+];
+const FORGET_SIGNALS: &str = "
+    DELETE FROM meshwork_mail WHERE seq IN (
+        SELECT seq FROM meshwork_mail INDEXED BY meshwork_mailboxes
+        WHERE job = ?1 AND is_read ORDER BY seq DESC LIMIT -1 OFFSET ?2
+    )";
+const STEP: &str = "SELECT seq FROM meshwork_steps WHERE job = ?1 AND name = ?2";
+const DISCARD: &str = "
+    DELETE FROM meshwork_steps WHERE job = ?1 AND seq + 0 >= ?2 RETURNING name, received, iif(received, result, NULL)";
+const RESTORE: &str = "UPDATE meshwork_mail SET is_read = 0, payload = ?2 WHERE seq = ?1";
+const DROP_DETACHED: &str =
+    "DELETE FROM meshwork_mail WHERE job = ?1 AND source = ?2 AND NOT is_attached";
+const ADOPT: &str = "
+    UPDATE meshwork_mail SET source = 'adopted', payload = NULL WHERE job = ?1 AND source = ?2 RETURNING child, id";
+
+/// The row of a flow.
+struct Flow {
+    seq: i64,
+    state: JobState,
+    token: u64,
+    priority: i16,
+    replaced_by: Option<JobId>,
+    /// Without the steps.
+    stored: StoredFlow,
+}
+
+fn read(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<Option<Flow>> {
+    let flow = tx.connection.prepare_cached(FLOW)?.query_row([job.as_bytes()], |row| {
+        Ok(Flow {
+            seq: row.get(0)?,
+            state: state(row, 1)?,
+            token: unsigned(row, 2)?,
+            priority: row.get(3)?,
+            replaced_by: row.get::<_, Option<_>>(4)?.map(JobId::from_bytes),
+            stored: StoredFlow {
+                run: row.get(5)?,
+                fresh_run: row.get(6)?,
+                version: row.get(7)?,
+                is_cancelled: row.get(8)?,
+                has_compensations: row.get(9)?,
+                steps: Vec::new(),
+            },
+        })
+    });
+    flow.optional()
+}
+
+impl Operation for ReadFlow {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let stored = read(tx, self.job)?.map(|flow| flow.stored).unwrap_or_default();
+        Ok(ReadSteps::all(self.job).execute(tx)?.map(|steps| StoredFlow { steps, ..stored }))
+    }
+}
+
+impl Operation for Continue {
+    const PRECEDENCE: Precedence = Precedence::Write;
+
+    fn units(&self) -> usize {
+        1 + self.arguments.len() / 1_024
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let Some(Flow { seq, state, token, priority, stored, .. }) = read(tx, self.claim.job)?
+        else {
+            return Ok(Ok(Continued::NotOwner));
+        };
+        let is_owner = state == JobState::Running && token == self.claim.token.0;
+        if let Some(refusal) = self.refusal(stored.run, is_owner, stored.is_cancelled) {
+            return Ok(Ok(refusal));
+        }
+        tx.connection.prepare_cached(RESTART)?.execute((seq, number(tx.now.steady_ms), 0))?;
+        tx.connection.prepare_cached(SET_ARGUMENTS)?.execute((seq, &self.arguments))?;
+        for sql in START_AFRESH {
+            tx.connection.prepare_cached(sql)?.execute([seq])?;
+        }
+        tx.connection.prepare_cached(FORGET_SIGNALS)?.execute((seq, UNREAD_SIGNALS_MAX as i64))?;
+        rows_may_have_ended(tx, [seq])?;
+        tx.released(priority);
+        Ok(Ok(Continued::Done))
+    }
+}
+
+impl Operation for Rewind {
+    const PRECEDENCE: Precedence = Precedence::Write;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        expire(tx)?;
+        let Some(flow) = read(tx, self.job)? else { return Ok(Ok(Rewound::Unknown)) };
+        if let Some(refusal) = self.refusal(flow.stored.run, flow.state) {
+            return Ok(Ok(refusal));
+        }
+        let mut step = tx.connection.prepare_cached(STEP)?;
+        let first = step.query_row((flow.seq, &self.from), |row| row.get(0)).optional()?;
+        let Some(first) = first else { return Ok(Ok(Rewound::NoSuchStep)) };
+        if let Some(newer) = flow.replaced_by {
+            return Ok(Ok(Rewound::Refused(Refusal::Replaced(newer))));
+        }
+        if flow.state.is_final() {
+            let mut refusals = infallible(CheckReplay { jobs: vec![self.job] }.execute(tx)?)?;
+            if let Some((_, refusal)) = refusals.pop() {
+                return Ok(Ok(Rewound::Refused(refusal)));
+            }
+            infallible(Replay { jobs: vec![self.job] }.execute(tx)?)?;
+        } else {
+            let restart = (flow.seq, number(tx.now.steady_ms), 1);
+            tx.connection.prepare_cached(RESTART)?.execute(restart)?;
+        }
+        tx.connection.prepare_cached(NEXT_RUN)?.execute([flow.seq])?;
+        discard(tx, flow.seq, first)?;
+        tx.wake_nodes(flow.priority)?;
+        Ok(Ok(Rewound::Done))
+    }
+}
+
+/// Deletes the steps from `first` on, restores the signals that they had received, and parts with their
+/// children.
+fn discard(tx: &Tx<'_>, flow: i64, first: i64) -> rusqlite::Result<()> {
+    let mut discard = tx.connection.prepare_cached(DISCARD)?;
+    let steps = discard.query_map((flow, first), |row| row.try_into())?;
+    let steps: Vec<(String, Option<i64>, Option<String>)> = steps.collect::<Result<_, _>>()?;
+    let mut attached = Vec::new();
+    for (name, received, result) in steps {
+        if let Some(payload) = result.as_deref().and_then(Arrival::payload) {
+            tx.connection.prepare_cached(RESTORE)?.execute((received, payload))?;
+        }
+        let Source(children) = Source::of_step(&name, Tie::Attached);
+        tx.connection.prepare_cached(DROP_DETACHED)?.execute((flow, &children))?;
+        for child in tx.connection.prepare_cached(ADOPT)?.query_map((flow, &children), member)? {
+            attached.push(child?);
+        }
+    }
+    rows_may_have_ended(tx, Family::cancel(tx, attached, true)?.ended)
+}

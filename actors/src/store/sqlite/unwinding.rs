@@ -1,0 +1,158 @@
+//! Cancels the descendants of flows, and gives compensations their turns.
+//! [`meshwork_protocol::store::unwinding`] has the rules.
+
+use std::collections::{BTreeSet, HashSet};
+
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::store::unwinding::waits_for;
+use rusqlite::{OptionalExtension, Row};
+
+use super::columns::{name, number};
+use super::database::Tx;
+use super::holds;
+use super::prerequisites::unblock;
+
+const CHILDREN: &str = "SELECT child, id FROM meshwork_mail INDEXED BY meshwork_mailboxes WHERE job = ?1 AND is_attached";
+const MARK_UNDONE: &str = sql!("UPDATE job_states SET undone = 1 WHERE seq = ?1 AND undone IS NULL AND state <> " SUCCEEDED);
+const CANCEL: &str = sql!("
+    UPDATE job_states SET cancelled = 1, state = iif(state = " RUNNING ", state, " CANCELLED "),
+        owner = iif(state = " RUNNING ", owner, NULL), finished_ms = iif(state = " RUNNING ", NULL, ?2),
+        error = iif(state = " SCHEDULED ", NULL, error)
+    WHERE seq = ?1 AND finished_ms IS NULL RETURNING state = " RUNNING);
+const OWES: &str = "
+    SELECT 1 FROM meshwork_undo_waits WHERE flow = ?2 UNION ALL
+    SELECT 1 FROM meshwork_mail INDEXED BY meshwork_mailboxes WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL";
+const AWAIT_DESCENDANT: &str =
+    "INSERT OR IGNORE INTO meshwork_undo_waits (flow, nth, job) VALUES (?1, 0, ?2)";
+const BLOCK: &str = sql!("
+    UPDATE job_states SET state = " SCHEDULED ", due_by = (due_by & (" STEADY " | " BEHIND ")) | " BLOCKED "
+    WHERE seq = (SELECT seq FROM jobs WHERE id = ?2) AND state IN (" SCHEDULED ", " QUEUED ")
+        AND EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE flow = ?1)");
+const AWAIT_COMPENSATION: &str = sql!("
+    INSERT INTO meshwork_undo_waits (flow, nth, job)
+    SELECT ?1, coalesce((SELECT max(nth) FROM meshwork_undo_waits WHERE flow = ?1), 0) + 1, ?2 FROM job_states
+    WHERE seq = (SELECT seq FROM jobs WHERE id = ?2) AND state IN (" SCHEDULED ", " QUEUED ")");
+/// The first job that a flow waits for, and whether it is a compensation.
+pub(super) const FIRST_WAIT: &str =
+    "SELECT job, nth > 0 FROM meshwork_undo_waits WHERE flow = ?1 ORDER BY nth LIMIT 1";
+pub(super) const END_WAITS: &str = "DELETE FROM meshwork_undo_waits WHERE job = ?1 RETURNING flow";
+const IS_UNDOER: &str = "SELECT 1 FROM meshwork_undoers WHERE seq = ?1";
+const ADD_UNDOER: &str = "
+    INSERT OR IGNORE INTO meshwork_undoers (seq, tenant, serial_key) SELECT seq, tenant, serial_key FROM job_states
+    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND finished_ms IS NULL RETURNING seq";
+const REMOVE_UNDOER: &str = "DELETE FROM meshwork_undoers WHERE seq = ?1";
+
+/// The seq of an attached descendant unless it has been deleted, and its id.
+pub(super) type Member = (Option<i64>, JobId);
+
+/// Reads the columns `child` and `id` of an entry.
+pub(super) fn member(row: &Row<'_>) -> rusqlite::Result<Member> {
+    Ok((row.get(0)?, name(row, 1, str::parse)?))
+}
+
+pub(super) fn attached_children(tx: &Tx<'_>, parent: i64) -> rusqlite::Result<Vec<Member>> {
+    tx.connection.prepare_cached(CHILDREN)?.query_map([parent], member)?.collect()
+}
+
+/// Jobs that have been cancelled together. The lists are oldest first.
+#[derive(Default)]
+pub(super) struct Family {
+    members: BTreeSet<Member>,
+    pub(super) running: Vec<JobId>,
+    /// The members that the cancellation has finished. The caller has to settle them.
+    pub(super) ended: Vec<i64>,
+}
+
+impl Family {
+    /// Cancels `children` and their attached descendants.
+    pub(super) fn cancel(
+        tx: &Tx<'_>,
+        mut children: Vec<Member>,
+        is_undone: bool,
+    ) -> rusqlite::Result<Self> {
+        let mut family = Self::default();
+        while let Some(member) = children.pop() {
+            if let (true, Some(seq)) = (family.members.insert(member), member.0) {
+                children.extend(attached_children(tx, seq)?);
+            }
+        }
+        let mut cancel = tx.connection.prepare_cached(CANCEL)?;
+        for (seq, id) in family.members.iter().filter_map(|&(seq, id)| Some((seq?, id))) {
+            if is_undone {
+                tx.connection.prepare_cached(MARK_UNDONE)?.execute([seq])?;
+            }
+            match cancel.query_row((seq, number(tx.now.unix_ms)), |row| row.get(0)).optional()? {
+                Some(true) => family.running.push(id),
+                Some(false) => {
+                    family.ended.push(seq);
+                    holds::follow(tx, seq)?;
+                }
+                None => {}
+            }
+        }
+        Ok(family)
+    }
+
+    /// Records the members that the unwinding of their ancestor `flow` waits for.
+    pub(super) fn add_waits(
+        &self,
+        tx: &Tx<'_>,
+        flow: JobId,
+        has_compensations: bool,
+    ) -> rusqlite::Result<()> {
+        if !has_compensations && !holds::has_hold(tx, flow)? {
+            return Ok(());
+        }
+        let running: HashSet<&JobId> = self.running.iter().collect();
+        for (seq, id) in &self.members {
+            let owes = tx.connection.prepare_cached(OWES)?.exists((seq, id.as_bytes()))?;
+            if waits_for(has_compensations, running.contains(id), owes) {
+                let wait = (flow.as_bytes(), id.as_bytes());
+                tx.connection.prepare_cached(AWAIT_DESCENDANT)?.execute(wait)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Adds a compensation to the undo waits of its flow, and blocks it unless it is the first.
+pub(super) fn line_up(tx: &Tx<'_>, flow: JobId, job: JobId) -> rusqlite::Result<()> {
+    for sql in [BLOCK, AWAIT_COMPENSATION] {
+        tx.connection.prepare_cached(sql)?.execute((flow.as_bytes(), job.as_bytes()))?;
+    }
+    Ok(())
+}
+
+/// Gives the next compensation of a finished job its turn. If the job has nothing left to wait for,
+/// releases its hold and does the same for the flows that wait for it.
+pub(super) fn advance(tx: &Tx<'_>, seq: i64, job: JobId) -> rusqlite::Result<()> {
+    tx.connection.prepare_cached(REMOVE_UNDOER)?.execute([seq])?;
+    let (mut first, mut flows) = (tx.connection.prepare_cached(FIRST_WAIT)?, BTreeSet::from([job]));
+    while let Some(flow) = flows.pop_first() {
+        match first.query_row([flow.as_bytes()], |row| row.try_into()).optional()? {
+            Some((job, true)) => admit_undoer(tx, JobId::from_bytes(job))?,
+            Some((_, false)) => {}
+            None => {
+                holds::release(tx, flow)?;
+                let mut end = tx.connection.prepare_cached(END_WAITS)?;
+                for waiting in end.query_map([flow.as_bytes()], |row| row.get(0))? {
+                    flows.insert(JobId::from_bytes(waiting?));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn is_undoer(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<bool> {
+    tx.connection.prepare_cached(IS_UNDOER)?.exists([seq])
+}
+
+/// Makes a job an undoer, unless it has finished.
+pub(super) fn admit_undoer(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<()> {
+    let seq =
+        tx.connection.prepare_cached(ADD_UNDOER)?.query_row([job.as_bytes()], |row| row.get(0));
+    let Some(seq) = seq.optional()? else { return Ok(()) };
+    unblock(tx, seq)?;
+    holds::follow(tx, seq)
+}

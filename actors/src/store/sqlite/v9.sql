@@ -1,0 +1,97 @@
+-- The migration to version 9 of the schema. The states here are 0 scheduled, 1 queued, 3 running, 4 succeeded and
+-- 7 cancelled. In `due_by`, 2 means behind in a serial key, and 4 blocked.
+
+-- The run of a flow, the run that last began without steps, and its handler's version. Null means 1, 1 and 0.
+ALTER TABLE job_states ADD COLUMN run INTEGER;
+ALTER TABLE job_states ADD COLUMN fresh_run INTEGER;
+ALTER TABLE job_states ADD COLUMN version INTEGER;
+-- Set if an ancestor was compensated or has discarded the job, which can then never be retried.
+ALTER TABLE job_states ADD COLUMN undone INTEGER;
+
+-- The seq of the entry whose signal a wait has received.
+ALTER TABLE meshwork_steps ADD COLUMN received INTEGER;
+CREATE INDEX meshwork_open_waits ON meshwork_steps (job, token) WHERE awaits IS NOT NULL;
+CREATE INDEX meshwork_signal_ids ON meshwork_mail (job, id, source) WHERE source GLOB 'signal *';
+CREATE INDEX meshwork_unread_signals ON meshwork_mail (job) WHERE source GLOB 'signal *' AND is_read = 0;
+
+-- `child` is null once the child is deleted, because a new job can get its seq.
+UPDATE meshwork_mail SET child = NULL WHERE child IS NOT NULL
+    AND NOT EXISTS (SELECT 1 FROM jobs j WHERE j.seq = child AND j.id = unhex(meshwork_mail.id, '-'));
+DROP INDEX meshwork_children;
+CREATE INDEX meshwork_children ON meshwork_mail (child) WHERE child IS NOT NULL;
+
+-- `protocol/src/store/unwinding.rs` describes these three tables. `flow` and `job` are ids, because the rows outlive
+-- their jobs. `nth` is 0 for a descendant, and numbers the compensations from 1.
+CREATE TABLE meshwork_holds (
+    flow BLOB PRIMARY KEY,
+    tenant TEXT NOT NULL,
+    serial_key TEXT NOT NULL
+) STRICT, WITHOUT ROWID;
+CREATE INDEX meshwork_held_keys ON meshwork_holds (tenant, serial_key);
+CREATE TABLE meshwork_undo_waits (
+    flow BLOB NOT NULL,
+    nth INTEGER NOT NULL,
+    job BLOB NOT NULL,
+    PRIMARY KEY (flow, nth, job)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX meshwork_undo_awaited ON meshwork_undo_waits (job);
+CREATE TABLE meshwork_undoers (
+    seq INTEGER PRIMARY KEY,
+    tenant TEXT NOT NULL,
+    serial_key TEXT
+) STRICT;
+CREATE INDEX meshwork_undoer_keys ON meshwork_undoers (tenant, serial_key);
+
+-- The rest brings the flows in flight up to date.
+
+-- Waits have received the signals of one name in order. Only a wait has a token, and its result begins with
+-- `{"source":`. The payload is not parsed, because it may be nested more deeply than SQLite allows.
+UPDATE meshwork_steps SET received = m.seq FROM (
+    SELECT seq, job, source, row_number() OVER (PARTITION BY job, source ORDER BY seq) AS nth FROM (
+        SELECT seq, job, substr(result, 11, instr(result, ',"values":[') - 11) AS source
+        FROM meshwork_steps WHERE token IS NOT NULL AND result GLOB '{"source":"signal *'
+    )
+) w JOIN (
+    SELECT seq, job, json_quote(source) AS source, row_number() OVER (PARTITION BY job, source ORDER BY seq) AS nth
+    FROM meshwork_mail WHERE is_read
+) m USING (job, source, nth) WHERE meshwork_steps.seq = w.seq;
+
+-- A child that is being retried reports its next outcome.
+UPDATE meshwork_mail SET ready_ms = NULL, payload = NULL WHERE ready_ms IS NOT NULL
+    AND EXISTS (SELECT 1 FROM job_states s WHERE s.seq = child AND s.finished_ms IS NULL);
+
+-- The attached descendants of compensated flows are undone. The next claim settles the jobs in `untold`.
+CREATE TEMP TABLE meshwork_families AS WITH RECURSIVE family (root, member) AS (
+    SELECT job, job FROM meshwork_mail WHERE source GLOB 'undo *' AND ready_ms IS NOT NULL
+    UNION SELECT root, m.child FROM family CROSS JOIN meshwork_mail m ON m.job = member WHERE m.is_attached
+) SELECT root, member FROM family WHERE member <> root;
+UPDATE job_states SET undone = 1 WHERE state <> 4 AND seq IN (SELECT member FROM meshwork_families);
+INSERT OR IGNORE INTO untold
+SELECT seq FROM job_states WHERE finished_ms IS NULL AND state <> 3 AND seq IN (SELECT member FROM meshwork_families);
+UPDATE job_states SET cancelled = 1, state = iif(state = 3, 3, 7), owner = iif(state = 3, owner, NULL),
+    finished_ms = iif(state = 3, NULL, unixepoch() * 1000), error = iif(state = 0, NULL, error)
+WHERE finished_ms IS NULL AND seq IN (SELECT member FROM meshwork_families);
+
+-- Unfinished compensations line up behind the descendants that run or have compensations to finish.
+INSERT INTO meshwork_undo_waits (flow, nth, job)
+SELECT f.id, row_number() OVER (PARTITION BY m.job ORDER BY m.seq DESC), c.id
+FROM meshwork_mail m CROSS JOIN jobs f ON f.seq = m.job CROSS JOIN jobs c ON c.id = unhex(m.id, '-')
+CROSS JOIN job_states s ON s.seq = c.seq WHERE m.source GLOB 'undo *' AND m.ready_ms IS NOT NULL AND s.finished_ms IS NULL;
+INSERT INTO meshwork_undo_waits (flow, nth, job)
+SELECT f.id, 0, d.id FROM meshwork_families CROSS JOIN jobs f ON f.seq = root CROSS JOIN jobs d ON d.seq = member
+CROSS JOIN job_states s ON s.seq = member WHERE f.id IN (SELECT flow FROM meshwork_undo_waits) AND (
+    s.finished_ms IS NULL OR d.id IN (SELECT flow FROM meshwork_undo_waits)
+    OR EXISTS (SELECT 1 FROM meshwork_mail m WHERE m.job = member AND m.source GLOB 'undo *' AND m.ready_ms IS NULL)
+);
+DROP TABLE meshwork_families;
+UPDATE job_states SET state = 0, due_by = (due_by & 3) | 4 WHERE state IN (0, 1) AND started_ms IS NULL AND seq IN (
+    SELECT j.seq FROM meshwork_undo_waits w CROSS JOIN jobs j ON j.id = w.job
+    WHERE EXISTS (SELECT 1 FROM meshwork_undo_waits e WHERE e.flow = w.flow AND e.nth < w.nth)
+);
+INSERT OR IGNORE INTO untold SELECT seq FROM jobs WHERE id IN (SELECT flow FROM meshwork_undo_waits);
+
+-- Those flows hold their serial keys, and so do the unfinished ones that have children or compensations.
+INSERT INTO meshwork_holds (flow, tenant, serial_key)
+SELECT j.id, s.tenant, s.serial_key FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq
+WHERE s.seq IN (SELECT job FROM meshwork_mail WHERE source NOT GLOB 'signal *') AND s.serial_key IS NOT NULL
+    AND (s.finished_ms IS NULL AND s.due_by < 2 OR j.id IN (SELECT flow FROM meshwork_undo_waits));

@@ -1,0 +1,158 @@
+//! Tests the notices of mail, and the migration of flows that are in flight in a SQLite store.
+
+use std::path::Path;
+
+use futures_util::FutureExt;
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::memory::MemoryStore;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::store::sqlite::{SqliteOptions, SqliteStore};
+use meshwork_protocol::id::{JobId, Owner};
+use meshwork_protocol::job::{ClaimedJob, Disposition, JobState};
+use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::store::mailbox::{Source, Tie};
+use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::runs::{Rewind, Rewound};
+use meshwork_protocol::store::*;
+use meshwork_test_support::stores::*;
+use rusqlite::Connection;
+
+async fn tie(store: &StoreHandle, parent: u64, tie: Tie, jobs: &[u64]) {
+    let step = SaveStep::new(claim(parent, 1), &jobs[0].to_string(), StepValue::Result("0".into()));
+    let jobs = jobs.iter().map(|n| unclaimed(spec(*n), "a")).collect();
+    assert_eq!(ask(store, SaveStep { jobs, tie, ..step }).await, Ok(Saved::Stored));
+}
+
+async fn run(store: &StoreHandle, owner: &Owner) -> Vec<JobId> {
+    let jobs = claim_due(store, owner, 99).await;
+    start(store, owner, jobs.iter().map(ClaimedJob::claim).collect()).await;
+    jobs.iter().map(|job| job.spec.id).collect()
+}
+
+async fn die(store: &StoreHandle, n: u64) {
+    let ended = Ended { claim: claim(n, 1), disposition: Disposition::Dead("no".into()) };
+    assert_eq!(finish(store, vec![ended]).await, [true]);
+}
+
+#[actix::test]
+async fn only_a_running_job_is_notified_and_only_of_a_ready_source() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut memory = MemoryStore::default();
+    let mut sqlite =
+        SqliteStore::open(folder.path().join("jobs.db"), &SqliteOptions::default()).unwrap();
+    for (mut notices, store) in [
+        (memory.notices(), StoreHandle::of(&memory.start_fair().into_addr())),
+        (sqlite.notices().unwrap(), StoreHandle::of(&sqlite.start_fair().into_addr())),
+    ] {
+        let [a] = register(&store, ["a"]).await;
+        insert(&store, &a, vec![unclaimed(spec(1), "a")]).await;
+        ask(&store, signal(1, "early", 0)).await.unwrap();
+        run(&store, &a).await;
+        tie(&store, 1, Tie::Attached, &[2, 3]).await;
+        run(&store, &a).await;
+        die(&store, 2).await;
+        ask(&store, signal(1, "a", 0)).await.unwrap();
+        die(&store, 3).await;
+        let all = std::iter::from_fn(|| notices.next().now_or_never()?);
+        let mail: Vec<_> = all.filter(|it| matches!(it, Notice::Mail { .. })).collect();
+        let notice = |text: &str| Notice::Mail { job: id(1), source: Source(text.into()).digest() };
+        assert_eq!(mail, ["signal a", "children 2"].map(notice));
+    }
+}
+
+fn open(path: &Path) -> StoreHandle {
+    let store = SqliteStore::open(path, &SqliteOptions::default()).unwrap();
+    StoreHandle::of(&store.start_fair().into_addr())
+}
+
+/// Takes the file back to schema version 8, applies `changes`, and opens it again.
+async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle {
+    store.close().await;
+    let revert = "
+        ALTER TABLE job_states DROP run; ALTER TABLE job_states DROP fresh_run; ALTER TABLE job_states DROP version;
+        ALTER TABLE job_states DROP undone; ALTER TABLE meshwork_steps DROP received;
+        DROP INDEX meshwork_open_waits; DROP INDEX meshwork_signal_ids; DROP INDEX meshwork_unread_signals;
+        DROP TABLE meshwork_holds; DROP TABLE meshwork_undo_waits; DROP TABLE meshwork_undoers;
+        PRAGMA user_version = 8";
+    Connection::open(path).unwrap().execute_batch(&format!("{revert}; {changes}")).unwrap();
+    open(path)
+}
+
+#[actix::test]
+async fn migration_undoes_the_stragglers_of_a_compensated_family() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    let store = open(&path);
+    let [a] = register(&store, ["a"]).await;
+    let serial = |n, key: &str| {
+        let mut job = spec(n);
+        job.terms.serial = Some(key.into());
+        unclaimed(job, "a")
+    };
+    insert(&store, &a, vec![serial(1, "s"), serial(20, "t"), serial(22, "t")]).await;
+    run(&store, &a).await;
+    for (flow, undo) in [(1, 12), (1, 11), (20, 21)] {
+        tie(&store, flow, Tie::Undo, &[undo]).await;
+    }
+    tie(&store, 1, Tie::Attached, &[2]).await;
+    run(&store, &a).await;
+    tie(&store, 2, Tie::Detached, &[3, 4]).await;
+    run(&store, &a).await;
+    tie(&store, 3, Tie::Undo, &[10]).await;
+    tie(&store, 3, Tie::Attached, &[5]).await;
+    finish(&store, vec![succeeded(2, 1)]).await;
+    die(&store, 4).await;
+    die(&store, 1).await;
+    // Version 8 left the children of a finished child alone, as if they were detached. It also kept the
+    // seq of a deleted child, which here is that of job 20.
+    let changes = format!(
+        "UPDATE meshwork_mail SET is_attached = 1 WHERE child IS NOT NULL;
+        INSERT INTO meshwork_mail (job, source, id, child, is_attached, at_ms, ready_ms, payload)
+        VALUES (1, 'children deleted', '{}', 2, 1, 0, 0, '\"cancelled\"')",
+        id(99)
+    );
+    let store = migrate(store, &path, &changes).await;
+
+    assert_eq!(state(&store, 5).await, JobState::Cancelled);
+    assert_eq!(renew(&store, &a).await, Ok(vec![claim(3, 1)]));
+    insert(&store, &a, vec![serial(13, "s")]).await;
+    assert_eq!(run(&store, &a).await, []);
+    for (ended, next) in [(3, 10), (10, 11), (11, 12), (12, 13), (20, 21), (21, 22)] {
+        die(&store, ended).await;
+        assert_eq!(run(&store, &a).await, [id(next)], "after {ended}");
+    }
+    let refusals = ask(&store, CheckReplay { jobs: vec![id(4), id(5)] }).await.unwrap();
+    assert_eq!(refusals, [4, 5].map(|n| (id(n), Refusal::Compensated)));
+    let left = "SELECT 1 FROM meshwork_holds UNION SELECT 1 FROM meshwork_undo_waits UNION SELECT 1 FROM meshwork_undoers";
+    assert_eq!(Connection::open(&path).unwrap().prepare(left).unwrap().exists([]), Ok(false));
+}
+
+#[actix::test]
+async fn rewind_restores_signals_that_were_received_before_the_migration() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    let store = open(&path);
+    let [a] = register(&store, ["a"]).await;
+    insert(&store, &a, vec![NewJob { start: true, ..claimed(1, &a) }]).await;
+    let receive = |token, n: u64| {
+        let source = ["signal a", "signal b"][n as usize % 2];
+        SaveStep::new(claim(1, token), &n.to_string(), wait(&[source], None, 99))
+    };
+    let mut answers = Vec::new();
+    for (n, name) in (0..).zip(["a", "b", "a", "b"]) {
+        ask(&store, signal(1, name, n)).await.unwrap();
+        answers.push(ask(&store, receive(1, n)).await);
+    }
+    die(&store, 1).await;
+    let store = migrate(store, &path, "").await;
+
+    assert_eq!(
+        ask(&store, Rewind { job: id(1), run: 1, from: "1".into() }).await,
+        Ok(Rewound::Done)
+    );
+    run(&store, &a).await;
+    for (n, answer) in (0..).zip(answers) {
+        assert_eq!(ask(&store, receive(3, n)).await, answer);
+    }
+    assert_eq!(ask(&store, receive(3, 4)).await, Ok(Saved::Waiting(None)));
+}

@@ -1,0 +1,26 @@
+//! Gives the simulated flows that have a serial key a family that is harder to undo.
+
+use std::sync::Arc;
+
+use crate::job::JobSpec;
+use crate::store::SaveStep;
+use crate::store::mailbox::Tie;
+
+/// Puts the jobs of a step under the limit key of their `flow`, makes the first child a flow too, and
+/// gives each compensation the serial key `a`, `b` or none.
+pub(super) fn vary(flow: &JobSpec, mut step: SaveStep) -> SaveStep {
+    if flow.terms.serial.is_none() {
+        return step;
+    }
+    for (nth, job) in step.jobs.iter_mut().enumerate() {
+        let spec = Arc::make_mut(&mut job.spec);
+        spec.terms.limit.clone_from(&flow.terms.limit);
+        if step.tie == Tie::Undo {
+            let key = [Some("a"), Some("b"), None][usize::from(spec.id.as_bytes()[15] % 3)];
+            spec.terms.serial = key.map(Into::into);
+        } else if nth == 0 {
+            spec.arguments = flow.arguments.clone();
+        }
+    }
+    step
+}

@@ -1,0 +1,138 @@
+//! Ties children and compensations to their parents in the in-memory table, and reports outcomes.
+
+use super::letters::{Content, Letter};
+use super::{Apply, JobTable, Row};
+use crate::store::clock::StoreTime;
+use crate::store::error::StoreResult;
+use crate::store::mailbox::{Parting, Source, Tie, outcome_json};
+use crate::store::requests::{Insert, NewJob};
+use crate::store::steps::SaveStep;
+
+impl JobTable {
+    /// Adds the jobs of a new step to the mailbox of its job, and inserts them if they are children.
+    pub(super) fn tie_jobs(
+        &mut self,
+        now: StoreTime,
+        seq: u64,
+        step: &SaveStep,
+    ) -> StoreResult<()> {
+        let source = Source::of_step(&step.name, step.tie);
+        let letter = |content| {
+            let (source, at_ms) = (source.clone(), now.unix_ms);
+            Letter { source, at_ms, ready_ms: None, payload: None, content }
+        };
+        if step.tie == Tie::Undo {
+            for job in &step.jobs {
+                self.drop_same_compensation(seq, &source, job);
+                self.mail(seq).push(letter(Content::Undo(job.clone())));
+            }
+            return Ok(());
+        }
+        self.apply(now, &Insert::by_store(step.jobs.clone()))?;
+        for id in step.jobs.iter().map(|job| job.spec.id) {
+            let Some(&child) = self.seqs.get(&id) else { continue };
+            let content = Content::Child { id, seq: child, is_attached: step.tie == Tie::Attached };
+            let nth = self.mail(seq).push(letter(content));
+            self.change(child, |child| child.parent = Some((seq, nth)));
+            self.nudge_for(Some(child));
+            if self.unwindings.is_undoer(seq) {
+                self.admit_undoer(now, &id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the copy of a compensation that its step had registered before a rewind.
+    fn drop_same_compensation(&mut self, seq: u64, source: &Source, NewJob { spec, .. }: &NewJob) {
+        let mail = self.mail(seq);
+        for nth in mail.next_of(source) {
+            if let Some(Letter { content: Content::Undo(old), .. }) = mail.get(nth)
+                && (&old.spec.handler, &old.spec.arguments) == (&spec.handler, &spec.arguments)
+            {
+                mail.remove(nth);
+            }
+        }
+    }
+
+    /// Removes an entry from a mailbox. If it is a child's, the child becomes an independent job.
+    pub(super) fn untie(&mut self, seq: u64, nth: u64) {
+        if let Some(Letter { content: Content::Child { seq, .. }, .. }) = self.mail(seq).remove(nth)
+            && let Some(child) = self.rows.get_mut(&seq)
+        {
+            child.parent = None;
+        }
+    }
+
+    /// Returns the seq of a job's parent, and the job's entry there with its number.
+    fn entry_of(&self, child: &Row) -> Option<(u64, u64, &Letter)> {
+        let (parent, nth) = child.parent?;
+        Some((parent, nth, self.rows.get(&parent)?.mail.get(nth)?))
+    }
+
+    /// Makes the entry of a requeued child pending again.
+    pub(super) fn reopen_entry(&mut self, child: u64) {
+        if let Some((parent, nth, _)) = self.entry_of(&self.rows[&child]) {
+            self.mail(parent).change(nth, |it| (it.ready_ms, it.payload) = (None, None));
+        }
+    }
+
+    /// Hands the attached children of a deleted job to the parent that it was attached to.
+    pub(super) fn hand_over(&mut self, deleted: &Row) {
+        let entry = self.entry_of(deleted).filter(|(.., entry)| entry.attached().is_some());
+        let Some((parent, nth, entry)) = entry else { return };
+        if entry.source.0 == Source::ADOPTED && !self.unwindings.has_waits(&deleted.spec.id) {
+            self.mail(parent).remove(nth);
+        }
+        for letter in deleted.mail.iter() {
+            let Some((child, id)) = letter.attached() else { continue };
+            if self.rows.contains_key(&child) || self.unwindings.has_waits(&id) {
+                let mut letter = letter.clone();
+                letter.adopt();
+                let nth = self.mail(parent).push(letter);
+                self.rows.entry(child).and_modify(|child| child.parent = Some((parent, nth)));
+            }
+        }
+    }
+
+    /// Applies the snoozes and ends of jobs that have a mailbox, a parent or a part in an unwinding.
+    pub(super) fn settle_mail(&mut self, now: StoreTime) {
+        while !self.unsettled_mail.is_empty() {
+            for seq in std::mem::take(&mut self.unsettled_mail) {
+                let Some(row) = self.rows.get(&seq) else { continue };
+                let Some(outcome) = row.report().recorded else {
+                    self.wake(now, seq, None);
+                    continue;
+                };
+                if let Some((parent, nth, Letter { source, ready_ms: None, .. })) =
+                    self.entry_of(row)
+                {
+                    let source = source.clone();
+                    self.mail(parent).change(nth, |letter| {
+                        letter.ready_ms = Some(now.steady_ms);
+                        letter.payload = Some(outcome_json(&outcome));
+                    });
+                    self.arrived(now, parent, &source);
+                }
+                self.part(now, seq);
+            }
+        }
+    }
+
+    fn part(&mut self, now: StoreTime, seq: u64) {
+        self.unwindings.remove_undoer(seq);
+        let row = &self.rows[&seq];
+        let job = row.spec.id;
+        let (numbers, compensations): (Vec<_>, _) =
+            row.mail.registered().map(|(nth, job)| (nth, job.clone())).unzip();
+        match Parting::of(row.state, row.is_cancelled || row.mail.has_compensations()) {
+            Parting::Leave => numbers.into_iter().for_each(|nth| self.untie(seq, nth)),
+            Parting::Unwind => {
+                for nth in numbers {
+                    self.mail(seq).change(nth, |it| it.ready_ms = Some(now.steady_ms));
+                }
+                self.unwind(now, seq, compensations);
+            }
+        }
+        self.advance(now, job);
+    }
+}

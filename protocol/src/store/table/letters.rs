@@ -1,0 +1,167 @@
+//! The entries of one job's mailbox in the in-memory table, with their indexes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::sets::remove_from;
+use crate::id::JobId;
+use crate::store::mailbox::Source;
+use crate::store::requests::NewJob;
+
+/// An entry of a mailbox.
+#[derive(Clone, Debug)]
+pub(super) struct Letter {
+    pub(super) source: Source,
+    pub(super) at_ms: u64,
+    /// When the signal arrived, the child finished or the compensation was enqueued.
+    pub(super) ready_ms: Option<u64>,
+    pub(super) payload: Option<Arc<str>>,
+    pub(super) content: Content,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Content {
+    Signal {
+        id: Arc<str>,
+        is_read: bool,
+    },
+    /// The `seq` tells a deleted child from a new job with its id.
+    Child {
+        id: JobId,
+        seq: u64,
+        is_attached: bool,
+    },
+    Undo(NewJob),
+}
+
+impl Letter {
+    pub(super) fn is_read(&self) -> bool {
+        matches!(self.content, Content::Signal { is_read: true, .. })
+    }
+
+    /// Returns the seq and id of the child, if this is the entry of an attached one.
+    pub(super) fn attached(&self) -> Option<(u64, JobId)> {
+        let Content::Child { id, seq, is_attached: true } = self.content else { return None };
+        Some((seq, id))
+    }
+
+    /// Makes this the entry of a descendant that no wait can name.
+    pub(super) fn adopt(&mut self) {
+        (self.source, self.payload) = (Source(Source::ADOPTED.into()), None);
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Letters {
+    /// Numbered in the order of their arrival. No number is used twice.
+    letters: BTreeMap<u64, Letter>,
+    next: u64,
+    /// All but the received signals, by the time at which they became ready.
+    unread: BTreeMap<Source, BTreeSet<(Option<u64>, u64)>>,
+    signals: BTreeMap<(Source, Arc<str>), u64>,
+    unread_signals: usize,
+    compensations: BTreeSet<u64>,
+}
+
+impl Letters {
+    /// Returns `true` if the mailbox has ever had an entry.
+    pub(super) fn is_used(&self) -> bool {
+        self.next > 0
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Letter> {
+        self.letters.values()
+    }
+
+    /// Returns the numbers of the entries that are wanted, oldest first.
+    pub(super) fn numbers(&self, is_wanted: impl Fn(&Letter) -> bool) -> Vec<u64> {
+        self.letters.iter().filter(|(_, it)| is_wanted(it)).map(|(nth, _)| *nth).collect()
+    }
+
+    pub(super) fn get(&self, nth: u64) -> Option<&Letter> {
+        self.letters.get(&nth)
+    }
+
+    pub(super) fn signal(&self, source: &Source, id: &Arc<str>) -> Option<&Letter> {
+        self.get(*self.signals.get(&(source.clone(), id.clone()))?)
+    }
+
+    pub(super) fn unread_signals(&self) -> usize {
+        self.unread_signals
+    }
+
+    /// Returns `true` if a compensation is registered or enqueued.
+    pub(super) fn has_compensations(&self) -> bool {
+        !self.compensations.is_empty()
+    }
+
+    /// Iterates over the compensations that are not enqueued, oldest first.
+    pub(super) fn registered(&self) -> impl Iterator<Item = (u64, &NewJob)> {
+        self.compensations.iter().filter_map(|nth| match &self.letters[nth] {
+            Letter { content: Content::Undo(job), ready_ms: None, .. } => Some((*nth, job)),
+            _ => None,
+        })
+    }
+
+    /// Returns the time at which `source` became ready.
+    pub(super) fn ready_ms(&self, source: &Source) -> Option<u64> {
+        let unread = self.unread.get(source)?;
+        let first = unread.first()?.0?;
+        if source.signal_name().is_some() { Some(first) } else { unread.last()?.0 }
+    }
+
+    /// Returns the number of the oldest unread signal of `source`, or those of all its jobs in order.
+    pub(super) fn next_of(&self, source: &Source) -> Vec<u64> {
+        let count = if source.signal_name().is_some() { 1 } else { usize::MAX };
+        let unread = self.unread.get(source).into_iter().flatten();
+        let mut numbers: Vec<u64> = unread.take(count).map(|(_, nth)| *nth).collect();
+        numbers.sort_unstable();
+        numbers
+    }
+
+    /// Adds an entry, and returns its number.
+    pub(super) fn push(&mut self, letter: Letter) -> u64 {
+        self.next += 1;
+        self.insert(self.next, letter);
+        self.next
+    }
+
+    pub(super) fn change(&mut self, nth: u64, change: impl FnOnce(&mut Letter)) {
+        if let Some(mut letter) = self.remove(nth) {
+            change(&mut letter);
+            self.insert(nth, letter);
+        }
+    }
+
+    /// Makes a signal unread with this payload, or received without one.
+    pub(super) fn set_unread(&mut self, nth: u64, payload: Option<Arc<str>>) {
+        self.change(nth, |letter| {
+            if let Content::Signal { is_read, .. } = &mut letter.content {
+                (*is_read, letter.payload) = (payload.is_none(), payload);
+            }
+        });
+    }
+
+    pub(super) fn remove(&mut self, nth: u64) -> Option<Letter> {
+        let letter = self.letters.remove(&nth)?;
+        remove_from(&mut self.unread, &letter.source, &(letter.ready_ms, nth));
+        self.compensations.remove(&nth);
+        if let Content::Signal { id, is_read } = &letter.content {
+            self.signals.remove(&(letter.source.clone(), id.clone()));
+            self.unread_signals -= usize::from(!is_read);
+        }
+        Some(letter)
+    }
+
+    fn insert(&mut self, nth: u64, letter: Letter) {
+        if !letter.is_read() {
+            self.unread.entry(letter.source.clone()).or_default().insert((letter.ready_ms, nth));
+        }
+        self.compensations.extend(matches!(letter.content, Content::Undo(_)).then_some(nth));
+        if let Content::Signal { id, is_read } = &letter.content {
+            self.signals.insert((letter.source.clone(), id.clone()), nth);
+            self.unread_signals += usize::from(!is_read);
+        }
+        self.letters.insert(nth, letter);
+    }
+}

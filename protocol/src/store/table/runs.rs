@@ -1,0 +1,121 @@
+//! Reads, continues and rewinds flows in the in-memory table.
+
+use std::sync::Arc;
+
+use super::letters::Letter;
+use super::step_list::{StepList, StoredStep};
+use super::{Apply, JobTable, Row};
+use crate::job::JobState;
+use crate::store::clock::StoreTime;
+use crate::store::error::StoreResult;
+use crate::store::limits::UNREAD_SIGNALS_MAX;
+use crate::store::mailbox::{Arrival, Source, Tie};
+use crate::store::replay::{CheckReplay, Refusal, Replay};
+use crate::store::rules::Charges;
+use crate::store::runs::{Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow};
+use crate::store::steps::ReadSteps;
+
+impl Row {
+    /// Makes an unfinished job due, without the traces of its attempts.
+    fn restart(&mut self, now: StoreTime) {
+        (self.state, self.due, self.owner) = (JobState::Scheduled, now.after(0), None);
+        (self.attempts, self.charges) = (0, Charges::default());
+        (self.is_suspect, self.is_parked) = (false, false);
+        (self.error, self.progress, self.expires) = (None, None, None);
+    }
+}
+
+impl JobTable {
+    /// Restores the signals that discarded steps had received, and parts with their children.
+    fn discard(&mut self, now: StoreTime, seq: u64, steps: Vec<StoredStep>) {
+        let mut attached = Vec::new();
+        for step in steps {
+            if let (Some(nth), Some(result)) = (step.received, &step.result) {
+                self.mail(seq).set_unread(nth, Arrival::payload(result).map(Into::into));
+            }
+            for nth in self.mail(seq).next_of(&Source::of_step(&step.name, Tie::Attached)) {
+                if let Some(child) = self.mail(seq).get(nth).and_then(Letter::attached) {
+                    attached.push(child);
+                    self.mail(seq).change(nth, Letter::adopt);
+                } else {
+                    self.untie(seq, nth);
+                }
+            }
+        }
+        self.cancel_family(now, attached, true);
+    }
+}
+
+impl Apply<ReadFlow> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &ReadFlow) -> StoreResult<StoredFlow> {
+        let steps = self.apply(now, &ReadSteps::all(m.job))?;
+        let row = self.seqs.get(&m.job).map(|seq| &self.rows[seq]);
+        Ok(row.map_or_else(StoredFlow::default, |row| StoredFlow {
+            run: row.run,
+            fresh_run: row.fresh_run,
+            version: row.version,
+            has_compensations: row.mail.registered().next().is_some(),
+            is_cancelled: row.is_cancelled && row.state == JobState::Running,
+            steps,
+        }))
+    }
+}
+
+impl Apply<Continue> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &Continue) -> StoreResult<Continued> {
+        let Some(&seq) = self.seqs.get(&m.claim.job) else { return Ok(Continued::NotOwner) };
+        let row = &self.rows[&seq];
+        let is_owner = row.state == JobState::Running && row.token == m.claim.token;
+        if let Some(refusal) = m.refusal(row.run, is_owner, row.is_cancelled) {
+            return Ok(refusal);
+        }
+        let tied = row.mail.numbers(|letter| letter.source.signal_name().is_none());
+        let old = row.mail.numbers(Letter::is_read).into_iter().rev().skip(UNREAD_SIGNALS_MAX);
+        old.chain(tied).for_each(|nth| self.untie(seq, nth));
+        self.change(seq, |row| {
+            row.restart(now);
+            row.run += 1;
+            (row.fresh_run, row.version, row.steps) = (row.run, 0, StepList::default());
+            Arc::make_mut(&mut row.spec).arguments = m.arguments.clone();
+        });
+        self.nudge_for(Some(seq));
+        self.settle(now);
+        Ok(Continued::Done)
+    }
+}
+
+impl Apply<Rewind> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &Rewind) -> StoreResult<Rewound> {
+        self.expire(now);
+        let Some(&seq) = self.seqs.get(&m.job) else { return Ok(Rewound::Unknown) };
+        let row = &self.rows[&seq];
+        if let Some(refusal) = m.refusal(row.run, row.state) {
+            return Ok(refusal);
+        }
+        if row.steps.get(&m.from).is_none() {
+            return Ok(Rewound::NoSuchStep);
+        }
+        if let Some(newer) = row.replaced_by {
+            return Ok(Rewound::Refused(Refusal::Replaced(newer)));
+        }
+        if row.state.is_final() {
+            if let Some((_, refusal)) = self.apply(now, &CheckReplay { jobs: vec![m.job] })?.pop() {
+                return Ok(Rewound::Refused(refusal));
+            }
+            self.apply(now, &Replay { jobs: vec![m.job] })?;
+        } else {
+            self.change(seq, |row| {
+                row.restart(now);
+                row.token = row.token.next();
+            });
+        }
+        let discarded = self.change(seq, |row| {
+            row.run += 1;
+            row.steps.split_off(&m.from)
+        });
+        self.discard(now, seq, discarded.unwrap_or_default());
+        self.nudge_for(Some(seq));
+        self.settle(now);
+        Ok(Rewound::Done)
+    }
+}

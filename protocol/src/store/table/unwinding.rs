@@ -1,0 +1,111 @@
+//! [Undoes](crate::store::unwinding) families in the in-memory table.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::JobTable;
+use super::letters::Letter;
+use crate::id::JobId;
+use crate::job::JobState;
+use crate::store::clock::StoreTime;
+use crate::store::mailbox::chain;
+use crate::store::requests::{Insert, NewJob};
+use crate::store::unwinding::waits_for;
+
+impl JobTable {
+    /// Cancels `children` and their attached descendants. Returns them all, deleted or not, by seq.
+    pub(super) fn cancel_family(
+        &mut self,
+        now: StoreTime,
+        mut children: Vec<(u64, JobId)>,
+        is_undone: bool,
+    ) -> BTreeMap<u64, JobId> {
+        let mut family = BTreeMap::new();
+        while let Some((seq, id)) = children.pop() {
+            if family.insert(seq, id).is_none()
+                && let Some(row) = self.rows.get(&seq)
+            {
+                children.extend(row.mail.iter().filter_map(Letter::attached));
+            }
+        }
+        for (seq, id) in &family {
+            let Some(row) = self.rows.get_mut(seq) else { continue };
+            row.is_undone |= is_undone && row.state != JobState::Succeeded;
+            self.cancel(now, id);
+        }
+        family
+    }
+
+    /// Cancels the descendants of a finished flow, and enqueues its `compensations`.
+    pub(super) fn unwind(&mut self, now: StoreTime, seq: u64, compensations: Vec<NewJob>) {
+        let (row, has_compensations) = (&self.rows[&seq], !compensations.is_empty());
+        let (flow, children) =
+            (row.spec.id, row.mail.iter().filter_map(Letter::attached).collect());
+        let family = self.cancel_family(now, children, has_compensations);
+        if !has_compensations && !self.unwindings.has_hold(&flow) {
+            return;
+        }
+        let mut running = Vec::new();
+        for (member, id) in family {
+            let row = self.rows.get(&member);
+            let is_unfinished = row.is_some_and(|it| !it.state.is_final());
+            let owes = self.unwindings.has_waits(&id)
+                || row.is_some_and(|it| it.mail.registered().next().is_some());
+            running.extend(is_unfinished.then_some(id));
+            if waits_for(has_compensations, is_unfinished, owes) {
+                self.unwindings.await_descendant(flow, id);
+            }
+        }
+        let insert = Insert::by_store(chain(compensations, &running, now.unix_ms));
+        self.insert_all(now, &insert);
+        for NewJob { spec, .. } in &insert.jobs {
+            self.line_up(flow, spec.id);
+            self.edges.released = self.edges.released.max(Some(spec.priority));
+        }
+    }
+
+    /// Adds a compensation to the undo waits of its flow, and blocks it unless it is the first.
+    fn line_up(&mut self, flow: JobId, job: JobId) {
+        let seq = self.seqs[&job];
+        if !matches!(self.rows[&seq].state, JobState::Scheduled | JobState::Queued) {
+            return;
+        }
+        if self.unwindings.has_waits(&flow) {
+            self.change(seq, |row| {
+                (row.state, row.is_after, row.is_parked) = (JobState::Scheduled, true, false);
+            });
+        }
+        self.unwindings.await_compensation(flow, job);
+    }
+
+    /// Gives the next compensation of a finished job its turn. If the job has nothing left to wait for,
+    /// releases its hold and does the same for the flows that wait for it.
+    pub(super) fn advance(&mut self, now: StoreTime, job: JobId) {
+        let mut flows = BTreeSet::from([job]);
+        while let Some(flow) = flows.pop_first() {
+            if let Some(compensation) = self.unwindings.turn(&flow) {
+                self.admit_undoer(now, &compensation);
+            } else if !self.unwindings.has_waits(&flow) {
+                if let Some(key) = self.unwindings.release(&flow) {
+                    self.follow(&key);
+                    self.nudge_for(self.serial.get(&key).and_then(|it| Some(it.first()?.1)));
+                }
+                flows.extend(self.unwindings.end_waits_for(flow));
+            }
+        }
+    }
+
+    /// Makes a job an undoer, unless it has finished.
+    pub(super) fn admit_undoer(&mut self, now: StoreTime, job: &JobId) {
+        let seq = self.seqs.get(job).copied().filter(|seq| !self.rows[seq].state.is_final());
+        let Some(seq) = seq else { return };
+        let key = self.rows[&seq].serial_key();
+        self.unwindings.add_undoer(seq, key.clone());
+        if self.rows[&seq].is_after {
+            self.edges.reopen(seq, &[]);
+            self.release(now, seq);
+        }
+        if let Some(key) = key {
+            self.follow(&key);
+        }
+    }
+}

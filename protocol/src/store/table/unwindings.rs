@@ -1,0 +1,109 @@
+//! The holds, undo waits and undoers of the in-memory table. [`crate::store::unwinding`] has the rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::row::SerialKey;
+use super::sets::remove_from;
+use crate::id::JobId;
+
+/// The position of descendants among the undo waits of a flow. Compensations count from 1.
+const DESCENDANT: u32 = 0;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Unwindings {
+    holds: BTreeMap<JobId, SerialKey>,
+    holders: BTreeMap<SerialKey, BTreeSet<JobId>>,
+    /// The positions and jobs that each flow waits for.
+    waits: BTreeMap<JobId, BTreeSet<(u32, JobId)>>,
+    /// The positions and flows that wait for each job.
+    awaited: BTreeMap<JobId, BTreeSet<(u32, JobId)>>,
+    undoers: BTreeMap<u64, Option<SerialKey>>,
+    undoers_by_key: BTreeMap<SerialKey, BTreeSet<u64>>,
+}
+
+impl Unwindings {
+    /// Returns `true` if the end of the job changes any record.
+    pub(super) fn involves(&self, seq: u64, job: &JobId) -> bool {
+        self.has_hold(job) || self.awaited.contains_key(job) || self.is_undoer(seq)
+    }
+
+    pub(super) fn hold(&mut self, flow: JobId, key: SerialKey) {
+        let key = self.holds.entry(flow).or_insert(key);
+        self.holders.entry(key.clone()).or_default().insert(flow);
+    }
+
+    pub(super) fn has_hold(&self, flow: &JobId) -> bool {
+        self.holds.contains_key(flow)
+    }
+
+    /// Returns the lowest id of the flows that hold `key`.
+    pub(super) fn holder(&self, key: &SerialKey) -> Option<JobId> {
+        self.holders.get(key)?.first().copied()
+    }
+
+    pub(super) fn release(&mut self, flow: &JobId) -> Option<SerialKey> {
+        let key = self.holds.remove(flow)?;
+        remove_from(&mut self.holders, &key, flow);
+        Some(key)
+    }
+
+    pub(super) fn await_descendant(&mut self, flow: JobId, job: JobId) {
+        self.add_wait(flow, DESCENDANT, job);
+    }
+
+    pub(super) fn await_compensation(&mut self, flow: JobId, job: JobId) {
+        let last = self.waits.get(&flow).and_then(BTreeSet::last);
+        self.add_wait(flow, last.map_or(DESCENDANT, |(nth, _)| *nth) + 1, job);
+    }
+
+    fn add_wait(&mut self, flow: JobId, nth: u32, job: JobId) {
+        self.waits.entry(flow).or_default().insert((nth, job));
+        self.awaited.entry(job).or_default().insert((nth, flow));
+    }
+
+    pub(super) fn has_waits(&self, flow: &JobId) -> bool {
+        self.waits.contains_key(flow)
+    }
+
+    /// Returns the compensation of `flow` whose turn it is.
+    pub(super) fn turn(&self, flow: &JobId) -> Option<JobId> {
+        let (nth, job) = *self.waits.get(flow)?.first()?;
+        (nth != DESCENDANT).then_some(job)
+    }
+
+    /// Returns `true` if `job` is a compensation that only its turn unblocks.
+    pub(super) fn is_in_line(&self, job: &JobId) -> bool {
+        self.awaited.get(job).and_then(BTreeSet::last).is_some_and(|(nth, _)| *nth != DESCENDANT)
+    }
+
+    /// Removes the waits for `job`, and returns their flows.
+    pub(super) fn end_waits_for(&mut self, job: JobId) -> Vec<JobId> {
+        let flows = self.awaited.remove(&job).unwrap_or_default();
+        for (nth, flow) in &flows {
+            remove_from(&mut self.waits, flow, &(*nth, job));
+        }
+        flows.into_iter().map(|(_, flow)| flow).collect()
+    }
+
+    pub(super) fn is_undoer(&self, seq: u64) -> bool {
+        self.undoers.contains_key(&seq)
+    }
+
+    /// Iterates over the undoers that have `key`, oldest first.
+    pub(super) fn undoers_of(&self, key: &SerialKey) -> impl Iterator<Item = u64> {
+        self.undoers_by_key.get(key).into_iter().flatten().copied()
+    }
+
+    pub(super) fn add_undoer(&mut self, seq: u64, key: Option<SerialKey>) {
+        if let Some(key) = key.clone() {
+            self.undoers_by_key.entry(key).or_default().insert(seq);
+        }
+        self.undoers.insert(seq, key);
+    }
+
+    pub(super) fn remove_undoer(&mut self, seq: u64) {
+        if let Some(key) = self.undoers.remove(&seq).flatten() {
+            remove_from(&mut self.undoers_by_key, &key, &seq);
+        }
+    }
+}

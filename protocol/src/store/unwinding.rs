@@ -1,0 +1,52 @@
+//! The order in which a family of jobs is undone.
+//!
+//! A flow that [unwinds](super::mailbox::Parting::Unwind) cancels all its attached descendants, also
+//! those below a finished child. A deleted child has handed its own children
+//! [to its parent](super::mailbox::Source::ADOPTED). If the flow has compensations, each descendant that
+//! has not succeeded is marked as *undone* in its own row, and can never be retried.
+//!
+//! Three kinds of records order the rest. They outlive the rows of their jobs, so deleting a finished
+//! job changes nothing.
+//!
+//! - The *undo waits* of a flow list the [descendants](waits_for) that it waits for, and then its
+//!   compensations. A job leaves these lists once it has finished and its own list is empty. A
+//!   compensation is blocked until it is first in the list, which is its *turn*.
+//! - A *hold* keeps the other jobs of a flow's serial key behind. It is taken
+//!   [while the flow runs](super::SaveStep::takes_hold), so there is no gap after the flow's end. It is
+//!   released once the flow has finished and its list is empty.
+//! - The *undoers* are the unfinished compensations whose turn has come, and the children of undoers.
+//!   They [pass](next_front) holds and blocked jobs, either of which may be waiting for them.
+
+/// Returns `true` if an unwinding flow that has compensations or a hold waits for a descendant.
+///
+/// A descendant `owes` if it has undo waits, or compensations that are not enqueued yet.
+pub fn waits_for(has_compensations: bool, is_unfinished: bool, owes: bool) -> bool {
+    owes || has_compensations && is_unfinished
+}
+
+/// An unfinished job of a serial key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place {
+    /// The job's position in the order of insertion.
+    pub seq: u64,
+    /// Whether the job waits for a prerequisite, or for its turn as a compensation.
+    pub is_blocked: bool,
+}
+
+/// Returns the job that replaces the `front` of a serial key, if any, given the oldest job `behind` it
+/// and the key's oldest `undoer`.
+///
+/// On a key that makes progress, an undoer waits like any job, because it may undo an earlier one.
+pub fn next_front(
+    front: Option<Place>,
+    behind: Place,
+    undoer: Option<u64>,
+    is_held: bool,
+) -> Option<u64> {
+    if front.is_some_and(|it| !it.is_blocked) {
+        return None;
+    }
+    let oldest = front.filter(|it| it.seq < behind.seq).unwrap_or(behind);
+    let passing = undoer.filter(|_| is_held || oldest.is_blocked);
+    passing.or((!is_held && oldest == behind).then_some(behind.seq))
+}

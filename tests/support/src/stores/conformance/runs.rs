@@ -1,0 +1,213 @@
+//! Continuing, rewinding, cancelling and resuming flows.
+
+use meshwork_protocol::job::{Claim, Disposition, JobSpec, JobState};
+use meshwork_protocol::store::limits::{HALT_DELAY, UNREAD_SIGNALS_MAX};
+use meshwork_protocol::store::mailbox::Tie;
+use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::runs::{Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow};
+use meshwork_protocol::store::*;
+
+use super::fixtures::*;
+use super::flow_fixtures::*;
+use crate::stores::*;
+
+fn step(claim: Claim, name: &str) -> SaveStep {
+    SaveStep::new(claim, name, StepValue::Result("0".into()))
+}
+
+async fn flow(t: &Subject) -> StoredFlow {
+    ask(&t.store, ReadFlow { job: id(1) }).await.unwrap()
+}
+
+async fn names(t: &Subject) -> Vec<String> {
+    flow(t).await.steps.iter().map(|step| step.name.to_string()).collect()
+}
+
+async fn next_run(t: &Subject, claim: Claim, run: u32) -> Continued {
+    ask(&t.store, Continue { claim, run, arguments: run.to_string().into() }).await.unwrap()
+}
+
+async fn rewind(t: &Subject, n: u64, run: u32, from: &str) -> Rewound {
+    ask(&t.store, Rewind { job: id(n), run, from: from.into() }).await.unwrap()
+}
+
+pub(super) async fn continuing_keeps_keys_and_signals_and_drops_the_rest(t: Subject) {
+    assert_eq!(flow(&t).await, StoredFlow::default());
+    let a = begin(&t, [serial(1, "s"), serial(2, "s")]).await;
+    ask(&t.store, SaveStep { version: Some(7), ..step(claim(1, 1), "v") }).await.unwrap();
+    tie(&t, claim(1, 1), "u", Tie::Undo, vec![spec(9)]).await;
+    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(3)]).await;
+    run(&t, &a).await;
+    snooze(&t, claim(3, 1)).await;
+    for n in [1, 2] {
+        send(&t, "a", n).await;
+    }
+    poll(&t, claim(1, 1), "w", &["signal a"], None).await;
+    assert!(matches!(flow(&t).await, StoredFlow { version: 7, has_compensations: true, .. }));
+
+    for (stale, run) in [(claim(1, 2), 1), (claim(1, 1), 2), (claim(8, 1), 1)] {
+        assert_eq!(next_run(&t, stale, run).await, Continued::NotOwner);
+    }
+    for _ in 0..2 {
+        assert_eq!(next_run(&t, claim(1, 1), 1).await, Continued::Done);
+    }
+    assert_eq!(flow(&t).await, StoredFlow { run: 2, fresh_run: 2, ..StoredFlow::default() });
+    assert_eq!(finish(&t.store, vec![succeeded(1, 1)]).await, [false]);
+    send(&t, "a", 1).await;
+    assert_eq!(pending(&t).await, ["signal a 2"]);
+    let claimed = claim_due(&t.store, &a, 9).await;
+    assert_eq!(brief(&claimed), [(id(1), 2, 1)]);
+    assert_eq!((&*claimed[0].spec.arguments, claimed[0].has_steps), ("1", true));
+    cancel(&t, [1]).await;
+    assert_eq!(run(&t, &a).await, [id(2)]);
+    assert_eq!(state(&t.store, 3).await, JobState::Scheduled);
+}
+
+pub(super) async fn continuing_remembers_only_the_newest_received_signals(t: Subject) {
+    running(&t).await;
+    let numbers: Vec<u64> = (0..=UNREAD_SIGNALS_MAX as u64).collect();
+    for numbers in [&numbers[..1], &numbers[1..]] {
+        let sent = numbers.iter().map(|n| send(&t, "a", *n));
+        futures_util::future::join_all(sent).await;
+        let receive =
+            async |n: &u64| poll(&t, claim(1, 1), &n.to_string(), &["signal a"], None).await;
+        futures_util::future::join_all(numbers.iter().map(|n| Box::pin(receive(n)))).await;
+    }
+    assert_eq!(next_run(&t, claim(1, 1), 1).await, Continued::Done);
+    for n in [0, 1] {
+        send(&t, "a", n).await;
+    }
+    assert_eq!(pending(&t).await, ["signal a 0"]);
+}
+
+pub(super) async fn a_cancelled_flow_stores_its_last_step_but_neither_polls_nor_continues(
+    t: Subject,
+) {
+    running(&t).await;
+    send(&t, "a", 1).await;
+    cancel(&t, [1]).await;
+    assert_eq!(poll(&t, claim(1, 1), "w", &["signal a"], None).await, Saved::Cancelled);
+    assert_eq!(pending(&t).await, ["signal a 1"]);
+    for _ in 0..2 {
+        assert_eq!(ask(&t.store, step(claim(1, 1), "s")).await, Ok(Saved::Last));
+        assert_eq!(tie(&t, claim(1, 1), "u", Tie::Undo, vec![spec(9)]).await, Saved::Last);
+    }
+    assert_eq!(next_run(&t, claim(1, 1), 1).await, Continued::Cancelled);
+    assert_eq!(names(&t).await, ["s", "u"]);
+    assert!(matches!(
+        flow(&t).await,
+        StoredFlow { is_cancelled: true, has_compensations: true, .. }
+    ));
+}
+
+pub(super) async fn rewinding_restores_the_signals_of_discarded_but_not_forgotten_waits(
+    t: Subject,
+) {
+    let a = running(&t).await;
+    let odd = r#"{"b": "\u0000","values":[1.0]}"#;
+    for (n, payload) in (0..).zip(["0", odd, "2", "3"]) {
+        let signal = mailbox::PostSignal { payload: payload.into(), ..signal(1, "a", n) };
+        ask(&t.store, signal).await.unwrap();
+        poll(&t, claim(1, 1), &format!("w{n}"), &["signal a"], None).await;
+    }
+    send(&t, "a", 4).await;
+    // The second request is a repeat, and changes nothing.
+    for (forgotten, version) in [("w2", Some(7)), ("w3", Some(8))] {
+        let note =
+            SaveStep { forgets: vec![forgotten.into()], version, ..step(claim(1, 1), "note") };
+        ask(&t.store, note).await.unwrap();
+    }
+    assert_eq!(names(&t).await, ["w0", "w1", "w3", "note"]);
+    die(&t, 1).await;
+    assert_eq!(rewind(&t, 1, 1, "w1").await, Rewound::Done);
+    assert_eq!(names(&t).await, ["w0"]);
+    assert!(matches!(flow(&t).await, StoredFlow { run: 2, fresh_run: 1, version: 7, .. }));
+    assert_eq!(run(&t, &a).await, [id(1)]);
+    for (name, payload) in [("w1", odd), ("w2", "3"), ("w3", "4")] {
+        let saved = poll(&t, claim(1, 3), name, &["signal a"], None).await;
+        assert_eq!(saved, answered("signal a", payload));
+    }
+}
+
+pub(super) async fn rewinding_parts_with_later_children_and_keeps_compensations(t: Subject) {
+    let a = running(&t).await;
+    let (attached, undo) = (Tie::Attached, Tie::Undo);
+    for (n, how) in [(2, attached), (3, attached), (4, Tie::Detached), (11, undo), (12, undo)] {
+        tie(&t, claim(1, 1), &n.to_string(), how, vec![spec(n)]).await;
+    }
+    run(&t, &a).await;
+    tie(&t, claim(3, 1), "c", attached, vec![spec(5)]).await;
+    for n in [1, 2, 4] {
+        snooze(&t, claim(n, 1)).await;
+    }
+    assert_eq!(rewind(&t, 1, 1, "3").await, Rewound::Done);
+    let entries = [("children", 2), ("undo", 11), ("undo", 12)];
+    assert_eq!(pending(&t).await, entries.map(|(kind, n)| format!("{kind} {n} {}", id(n))));
+    assert!(!retry(&t, 5).await);
+    assert_eq!(run(&t, &a).await, [id(1)]);
+    assert_eq!(state(&t.store, 2).await, JobState::Scheduled);
+
+    tie(&t, claim(1, 3), "11", undo, vec![JobSpec { id: id(21), ..spec(11) }]).await;
+    tie(&t, claim(1, 3), "12", undo, vec![spec(22)]).await;
+    snooze(&t, claim(1, 3)).await;
+    cancel(&t, [1]).await;
+    assert_eq!(run(&t, &a).await, [], "the discarded child still runs");
+    die(&t, 3).await;
+    run_in_order(&t, &a, &[22, 21, 12]).await;
+    assert_eq!(run(&t, &a).await, []);
+    assert_eq!(state(&t.store, 4).await, JobState::Scheduled);
+}
+
+pub(super) async fn a_refused_rewind_changes_nothing_and_an_accepted_one_voids_the_claim(
+    t: Subject,
+) {
+    let a = begin(&t, [unique(1, "k"), spec(2), spec(3), spec(4)]).await;
+    for n in 1..5 {
+        ask(&t.store, step(claim(n, 1), "s")).await.unwrap();
+    }
+    tie(&t, claim(3, 1), "u", Tie::Undo, vec![spec(13)]).await;
+    die(&t, 1).await;
+    finish(&t.store, vec![succeeded(2, 1)]).await;
+    die(&t, 3).await;
+    insert(&t.store, &a, vec![unclaimed(unique(5, "k"), "a")]).await;
+    let before = flow(&t).await;
+    for (n, run, from, expected) in [
+        (9, 1, "s", Rewound::Unknown),
+        (2, 2, "s", Rewound::OtherRun),
+        (2, 1, "x", Rewound::Succeeded),
+        (4, 1, "x", Rewound::Running),
+        (1, 1, "x", Rewound::NoSuchStep),
+        (1, 1, "s", Rewound::Refused(Refusal::UniqueKeyHeld(id(5)))),
+        (3, 1, "s", Rewound::Refused(Refusal::Compensated)),
+    ] {
+        assert_eq!(rewind(&t, n, run, from).await, expected);
+    }
+    assert_eq!(flow(&t).await, before);
+
+    run(&t, &a).await;
+    let failure = Disposition::RetryAfter { delay: MS, error: "no".into() };
+    finish(&t.store, vec![ended(4, failure)]).await;
+    t.clock.advance(MS);
+    assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(4), 2, 2)]);
+    assert_eq!(rewind(&t, 4, 1, "s").await, Rewound::Done);
+    assert_eq!(start(&t.store, &a, vec![claim(4, 2)]).await, [false]);
+    let claimed = claim_due(&t.store, &a, 9).await;
+    assert_eq!((brief(&claimed), claimed[0].has_steps), (vec![(id(4), 4, 1)], true));
+}
+
+pub(super) async fn run_now_ends_only_the_next_sleeps_and_resuming_ends_none(t: Subject) {
+    let a = running(&t).await;
+    for (name, ms) in [("over", 0), ("late", 900), ("next", 50), ("also", 50)] {
+        ask(&t.store, SaveStep::new(claim(1, 1), name, StepValue::SleepMs(ms))).await.unwrap();
+    }
+    let halt = Disposition::GivenUp { delay: HALT_DELAY, error: "panicked".into() };
+    finish(&t.store, vec![ended(1, halt)]).await;
+    let run_now = |only_halted| ask(&t.store, RunNow { jobs: vec![id(1)], only_halted });
+    assert_eq!(run_now(true).await, Ok(vec![id(1)]));
+    run(&t, &a).await;
+    snooze(&t, claim(1, 2)).await;
+    assert_eq!(run_now(true).await, Ok(vec![]));
+    assert_eq!(run_now(false).await, Ok(vec![id(1)]));
+    let left: Vec<_> = flow(&t).await.steps.iter().map(|step| step.wakes_in).collect();
+    assert_eq!(left, [0, 900, 0, 0].map(|ms| Some(ms * MS)));
+}
