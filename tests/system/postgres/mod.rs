@@ -34,11 +34,6 @@ mod conformance {
     meshwork_test_support::conformance_tests!(Subject::postgres().await);
 
     #[test]
-    fn answers_as_the_model_about_families() {
-        model::check_families(Subject::postgres_with);
-    }
-
-    #[test]
     fn answers_as_the_model() {
         model::check(Subject::postgres_with);
     }

@@ -12,7 +12,7 @@ const MAILBOX: &str = "
         SELECT FROM meshwork.job_states s WHERE s.id = $1 AND s.state + 0 IN ({FINISHED})
     ) FROM (
         SELECT DISTINCT ON (source, id) source, id, at_ms, seq, meshwork.is_pending(m) FROM meshwork.mail m
-        WHERE job = $1 AND source <> '{ADOPTED}' ORDER BY source, id, is_read DESC, seq
+        WHERE job = $1 AND source NOT LIKE '{ADOPTED}%' ORDER BY source, id, is_read DESC, seq
     ) m ORDER BY m.is_pending DESC, m.seq LIMIT {LISTED_MAIL_MAX}";
 
 impl Read for ReadMailbox {

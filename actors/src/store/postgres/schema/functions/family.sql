@@ -156,7 +156,7 @@ END $$;
 -- Makes the entries of retried children pending again.
 CREATE OR REPLACE FUNCTION meshwork.reopen_entries(jobs uuid[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE meshwork.mail m SET ready_ms = NULL, payload = NULL WHERE m.child = ANY (jobs) AND m.child IS NOT NULL AND m.source <> '{ADOPTED}';
+    UPDATE meshwork.mail m SET ready_ms = NULL, payload = NULL WHERE m.child = ANY (jobs) AND m.child IS NOT NULL AND m.source NOT LIKE '{ADOPTED}%';
 END $$;
 
 -- Deletes a mailbox with its job, and hands the job's attached children over to its parent.
@@ -173,7 +173,7 @@ BEGIN
     END IF;
     -- The id can be used again. An ancestor needs it only to wait for the job's compensations.
     IF entry.job IS NOT NULL AND NOT EXISTS (SELECT FROM meshwork.undo_waits w WHERE w.flow = OLD.id) THEN
-        IF entry.source = '{ADOPTED}' THEN
+        IF entry.source LIKE '{ADOPTED}%' THEN
             DELETE FROM meshwork.mail m WHERE m.child = OLD.id;
         ELSE
             UPDATE meshwork.mail m SET child = NULL, is_attached = false WHERE m.child = OLD.id;
@@ -183,7 +183,7 @@ BEGIN
     WHILE EXISTS (SELECT FROM meshwork.mail m WHERE m.job = OLD.id AND m.is_attached) LOOP
         entries := ARRAY(SELECT m.ctid FROM meshwork.mail m WHERE m.job = OLD.id AND m.is_attached FOR UPDATE);
         -- A child that the same statement has deleted keeps its mailbox until its own trigger runs.
-        UPDATE meshwork.mail m SET job = entry.job, source = '{ADOPTED}', payload = NULL, ready_ms = 0
+        UPDATE meshwork.mail m SET job = entry.job, source = regexp_replace(entry.source, '^children', '{ADOPTED}'), payload = NULL, ready_ms = 0
         WHERE entry.is_attached AND entry.job <> OLD.id AND m.ctid = ANY (entries) AND EXISTS (
             SELECT FROM meshwork.job_states s WHERE s.id = m.child UNION ALL SELECT FROM meshwork.undo_waits w WHERE w.flow = m.child
             UNION ALL SELECT FROM meshwork.mail o WHERE o.job = m.child

@@ -89,9 +89,10 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.rewind(flow uuid, first_step text, is_revived boolean, OUT followed uuid[]) LANGUAGE plpgsql AS $$
 DECLARE
     first_seq bigint := (SELECT w.seq FROM meshwork.steps w WHERE w.job = flow AND w.name = first_step);
-    sources text[] := ARRAY(SELECT 'children ' || w.name FROM meshwork.steps w WHERE w.job = flow AND w.seq >= first_seq);
+    sources text[] := ARRAY(SELECT unnest(ARRAY['children ', '{ADOPTED} ']) || w.name FROM meshwork.steps w WHERE w.job = flow AND w.seq >= first_seq);
     children uuid[];
-    step record;
+    stopped uuid[];
+    skipped uuid[];
 BEGIN
     PERFORM meshwork.note_readers(flow);
     WITH gone AS (DELETE FROM meshwork.steps w WHERE w.job = flow AND w.seq >= first_seq RETURNING w.seq, w.result),
@@ -102,17 +103,13 @@ BEGIN
     UPDATE meshwork.mail m SET is_read = false, read_by = NULL, payload = (SELECT payloads FROM received) ->> m.read_by::text
     WHERE m.job = flow AND (SELECT payloads FROM received) ? m.read_by::text;
 
-    -- The locks keep the children from being deleted, which would hide their descendants among those of other steps.
-    children := ARRAY(
-        SELECT s.id FROM meshwork.job_states s
-        WHERE s.id = ANY (ARRAY(SELECT m.child FROM meshwork.mail m WHERE m.job = flow AND m.source = ANY (sources) AND m.is_attached))
-        ORDER BY s.id FOR NO KEY UPDATE
-    );
+    -- A child that is deleted meanwhile hands its own children over, so the entries are read until they stay the same.
     LOOP
-        step := meshwork.stop_stragglers(flow, children, true);
-        followed := followed || step.followed;
-        EXIT WHEN step.skipped = '{}';
-        PERFORM FROM meshwork.job_states s WHERE s.id = ANY (step.skipped) ORDER BY s.id FOR NO KEY UPDATE;
+        stopped := children;
+        children := ARRAY(SELECT m.child FROM meshwork.mail m WHERE m.job = flow AND m.source = ANY (sources) AND m.is_attached ORDER BY m.child);
+        EXIT WHEN children = stopped AND skipped = '{}';
+        PERFORM FROM meshwork.job_states s WHERE s.id = ANY (skipped) ORDER BY s.id FOR NO KEY UPDATE;
+        SELECT rewind.followed || s.followed, s.skipped INTO followed, skipped FROM meshwork.stop_stragglers(flow, children, true) s;
     END LOOP;
     DELETE FROM meshwork.mail m WHERE m.job = flow AND m.source = ANY (sources) AND NOT m.is_attached;
     UPDATE meshwork.mail m SET source = '{ADOPTED}', payload = NULL, ready_ms = 0 WHERE m.job = flow AND m.source = ANY (sources);
