@@ -206,7 +206,7 @@ pub use handler::steps::waits::FirstOf;
 pub use handler::transaction::PgTransaction;
 pub use handler::{Data, DataType, FromAttempt, JobContext, JobError};
 pub use links::{Connecting, Connector, DirectLinks, Links, Stream, TcpConnector, Transmit};
-pub use meshwork_actors::admin::{LimitError, QueueError};
+pub use meshwork_actors::admin::{LimitError, QueueError, RewindError};
 pub use meshwork_actors::jobs::hooks::AttemptResult;
 pub use meshwork_actors::jobs::messages::{
     Await, JobDelivery, JobEvent, OutcomeError, SubscribeJobs,

@@ -202,6 +202,14 @@ groups:
           summary: A node is failing far more jobs than its peers
           action: Run `meshwork nodes` to find the node and its latest error. Fix its machine, or take it out of service with `meshwork drain`.
 
+      - alert: MeshworkFlowsHalted
+        expr: max(meshwork_halted_flows) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Flows are halted, and wait for an operator
+          action: Read the errors with `meshwork jobs --halted`, fix the cause, and run `meshwork retry --halted`. Cancel a flow to compensate it instead.
+
       - alert: MeshworkScheduleMissed
         expr: max(meshwork_attention{kind="missed_schedule"}) > 0
         for: 2m

@@ -6,6 +6,7 @@ use comfy_table::{CellAlignment, Table};
 use meshwork::TenantMetrics;
 use meshwork::control::ndjson::to_line;
 use meshwork::control::protocol::{Request, Response, Status};
+use meshwork_protocol::overview::attention::HALT_REMEDY;
 
 use crate::cli::args::StatusArgs;
 use crate::cli::client::{self, Client};
@@ -93,6 +94,11 @@ fn table(status: &Status) -> String {
         let rows = status.unserved.iter().map(|(handler, n)| format!("{handler} ({n})"));
         let rows = rows.collect::<Vec<_>>().join(", ");
         text.push_str(&format!("jobs whose handler or queue no node serves: {rows}\n\n"));
+    }
+    if !status.halted.is_empty() {
+        let rows = status.halted.iter().map(|(handler, n)| format!("{handler} ({n})"));
+        let rows = rows.collect::<Vec<_>>().join(", ");
+        text.push_str(&format!("halted flows: {rows}\n{HALT_REMEDY}\n\n"));
     }
     for scope in &status.quarantined {
         let tenant =
@@ -220,6 +226,7 @@ mod tests {
             counters: BTreeMap::from([("local_pops".into(), 12)]),
             store: Some(BTreeMap::from([("queued".into(), 0), ("running".into(), 4)])),
             unserved: BTreeMap::from([("archive".into(), 3)]),
+            halted: BTreeMap::new(),
             quarantined: Vec::new(),
             tenants: vec![acme],
         };

@@ -1,7 +1,7 @@
 //! The methods of [`Client`] that look up and change jobs, queues and limits.
 
 use futures_util::stream::BoxStream;
-use meshwork_actors::admin::{Admin, LimitError, QueueError};
+use meshwork_actors::admin::{Admin, LimitError, QueueError, RewindError};
 use meshwork_actors::jobs::enqueue::{Enqueue, Job, Ticket};
 use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::request::signal::{SendSignal, SignalError};
@@ -18,7 +18,7 @@ use crate::durable::calls::{CallError, StateError, may_await, state};
 use crate::follow::{JobUpdate, updates};
 
 /// Each of these methods has the semantics and the errors of the [`Mesh`](crate::Mesh) method with the
-/// same name, and is safe to repeat after a store error.
+/// same name. Except for `rewind`, it is safe to repeat after a store error.
 impl Client {
     /// Sends a signal to a job, like [`Mesh::signal`](crate::Mesh::signal).
     ///
@@ -26,6 +26,22 @@ impl Client {
     /// Returns a [`SignalError`] if the signal is refused or the store fails.
     pub async fn signal(&self, signal: SendSignal) -> Result<JobId, SignalError> {
         self.admin()?.signal(signal).await
+    }
+
+    /// Signals a flow and starts it if there is none, like
+    /// [`Mesh::signal_or_start`](crate::Mesh::signal_or_start).
+    pub async fn signal_or_start<J: Job>(
+        &self,
+        signal: SendSignal,
+        job: Enqueue<J>,
+    ) -> Result<Ticket<J>, SignalError> {
+        let job = self.placer().await?.place(job.into_untyped()?)?;
+        Ok(Ticket::of_request(job.spec.id, self.admin()?.signal_or_start(signal, job).await?))
+    }
+
+    /// Runs a flow again from `step`, like [`Mesh::rewind`](crate::Mesh::rewind).
+    pub async fn rewind(&self, job: impl Into<JobId>, step: &str) -> Result<(), RewindError> {
+        self.admin()?.rewind(job.into(), step).await
     }
 
     /// Enqueues a job and waits for its result, like [`Mesh::call`](crate::Mesh::call).
@@ -89,12 +105,12 @@ impl Client {
         self.admin()?.apply(BulkAction::Cancel, jobs).await
     }
 
-    /// Requeues a dead or cancelled job. Returns `false` if the job was not requeued.
+    /// Requeues a dead, cancelled or halted job. Returns `false` if the job was not requeued.
     pub async fn retry<J: Job>(&self, ticket: &Ticket<J>) -> Result<bool, StoreError> {
         Ok(!self.retry_all(vec![ticket.id()]).await?.is_empty())
     }
 
-    /// Requeues several dead or cancelled jobs, and returns the ids of those that were requeued.
+    /// Requeues several dead, cancelled or halted jobs, and returns the ids of those that were requeued.
     pub async fn retry_all(&self, jobs: Vec<JobId>) -> Result<Vec<JobId>, StoreError> {
         self.admin()?.apply(BulkAction::Retry, jobs).await
     }

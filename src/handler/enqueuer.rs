@@ -73,7 +73,7 @@ impl Enqueuer {
     }
 
     /// Returns the affinity and the job of a request that is inserted in a transaction.
-    pub(super) fn place(
+    pub(crate) fn place(
         &self,
         request: meshwork_actors::jobs::enqueue::UntypedEnqueue,
     ) -> (meshwork_protocol::id::NodeId, meshwork_protocol::job::JobSpec) {

@@ -150,6 +150,9 @@ pub(super) async fn retry_dependants_of(page: &Shared, job: JobId) -> Done {
         page.admin().lookup(vec![job]).await?.pop().ok_or_else(|| not_found(job))?;
         return done(Err("no job is cancelled because of this job"));
     }
+    if let (0, Some((first, Some(skipped)))) = (retried, jobs.left.first()) {
+        return done(Err(format!("cannot retry the dependent job {first}: {}", skipped.reason)));
+    }
     page.changed();
     done(Ok(format!("{retried} of {all} dependent jobs were requeued")))
 }

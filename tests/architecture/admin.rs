@@ -5,12 +5,13 @@ use crate::sources::texts;
 const FRONT_ENDS: [&str; 4] = ["src/cli/", "src/client/", "src/node/handle/", "src/web/"];
 
 /// The store requests that change something for an operator.
-const REQUESTS: [&str; 8] = [
+const REQUESTS: [&str; 9] = [
     "Cancel",
     "CancelUnstarted",
     "Delete",
     "Replay",
     "RequestDrain",
+    "Rewind",
     "RunNow",
     "SetLimit",
     "SetPaused",

@@ -82,7 +82,7 @@ fn queues_are_paused_and_resumed_without_a_node() {
     let status = |queue, waiting| {
         json!({
             "queue": queue, "paused_ms": null, "waiting": waiting, "due": waiting, "scheduled": 0,
-            "running": 0, "retrying": 0, "dead": 0, "estimated": [], "oldest_due_age_ms": null,
+            "running": 0, "retrying": 0, "halted": 0, "dead": 0, "estimated": [], "oldest_due_age_ms": null,
             "enqueued_per_s": null, "succeeded_per_s": 0.0, "failed_per_s": 0.0,
         })
     };

@@ -16,14 +16,13 @@ use meshwork_protocol::store::replay::Refusal;
 use meshwork_protocol::store::search::{Scanned, Walk};
 use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::{
-    BulkAction, BulkProgress, Cancel, CancelUnstarted, Cancelled, CheckReplay, Delete, Describe,
+    BulkAction, BulkProgress, Cancel, CancelUnstarted, Cancelled, CheckReplay, Delete, FoundJob,
     JobQuery, JobStatus, Prune, ReadBursts, ReadWaits, Replay, RunNow, SearchCursor, Shrink,
     StoreError, StoreResult,
 };
 
 use super::Admin;
 use crate::jobs::messages::CancelJobs;
-use crate::request::signal::{SendSignal, SignalError};
 
 /// The pause between two steps of pruning, in which nodes can use the store.
 const PRUNE_PAUSE: Duration = Duration::from_millis(5);
@@ -35,6 +34,8 @@ const CHANGING: &str = "it was being changed by another request; try again";
 pub struct Skipped {
     /// The current state of the job.
     pub state: JobState,
+    /// Whether the job is a halted flow.
+    pub is_halted: bool,
     /// The rule that prevents a retry, if there is one.
     pub refusal: Option<Refusal>,
     /// The reason, as a clause about the job.
@@ -47,8 +48,8 @@ impl Admin<'_> {
     /// Without a local node, a cancelled job's node finds out at its next lease renewal.
     pub async fn apply(self, action: BulkAction, jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
         let changed = match (action, self.node) {
-            (BulkAction::Retry, _) => self.store.call(Replay { jobs }).await?,
-            (BulkAction::RunNow, _) => self.store.call(RunNow { jobs }).await?,
+            (BulkAction::Retry, _) => self.requeue(jobs).await?,
+            (BulkAction::RunNow, _) => self.run_now(jobs).await?,
             (BulkAction::Cancel, Some(node)) => {
                 node.cancel.send(CancelJobs(jobs)).await.unwrap_or(Err(StoreError::Stopped))?
             }
@@ -67,12 +68,35 @@ impl Admin<'_> {
         Ok(changed)
     }
 
-    /// Sends a signal, and returns the job that has it.
-    pub async fn signal(self, signal: SendSignal) -> Result<JobId, SignalError> {
-        let post = signal.into_post()?;
-        let job = SignalError::check(self.store.call(post.clone()).await?, &post.to)?;
-        self.wake();
-        Ok(job)
+    /// Requeues dead and cancelled jobs, and resumes halted flows.
+    async fn requeue(self, mut jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
+        let mut changed =
+            BTreeSet::from_iter(self.store.call(Replay { jobs: jobs.clone() }).await?);
+        let left: Vec<JobId> = jobs.iter().filter(|job| !changed.contains(job)).copied().collect();
+        let mut halted = Vec::new();
+        for (id, job) in self.resolve(&left).await? {
+            if job.halted {
+                halted.push(id);
+            } else if job.id != id
+                && !self.store.call(Replay { jobs: vec![job.id] }).await?.is_empty()
+            {
+                changed.insert(id);
+            }
+        }
+        if !halted.is_empty() {
+            changed.extend(self.store.call(RunNow { jobs: halted, only_halted: true }).await?);
+        }
+        jobs.retain(|job| changed.remove(job));
+        Ok(jobs)
+    }
+
+    /// Makes jobs due, except for flows that would only return to their wait.
+    async fn run_now(self, mut jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
+        let found = self.resolve(&jobs).await?.into_iter();
+        let found: HashMap<_, _> = found.map(|(id, job)| (id, job.id)).collect();
+        let awaiting = self.awaiting_events(found.values().copied().collect()).await?;
+        jobs.retain(|id| found.get(id).is_none_or(|job| !awaiting.contains_key(job)));
+        self.store.call(RunNow { jobs, only_halted: false }).await
     }
 
     /// Applies `action` to `jobs` in paced steps, and returns those that it has changed.
@@ -181,16 +205,18 @@ impl Admin<'_> {
         action: BulkAction,
         jobs: &[JobId],
     ) -> StoreResult<HashMap<JobId, Skipped>> {
-        let mut refusals = HashMap::new();
+        let (found, mut refusals) = (self.resolve(jobs).await?, HashMap::new());
         if action == BulkAction::Retry {
-            refusals.extend(self.store.call(CheckReplay { jobs: jobs.to_vec() }).await?);
+            let jobs = found.iter().map(|(_, job)| job.id).collect();
+            refusals.extend(self.store.call(CheckReplay { jobs }).await?);
         }
         let mut skipped = HashMap::new();
-        for row in self.lookup(jobs.to_vec()).await? {
-            let (state, refusal) = (row.state, refusals.get(&row.id).copied());
+        for (id, job) in found {
+            let (state, refusal) = (job.state, refusals.get(&job.id).copied());
             let has_failed = matches!(state, JobState::Dead | JobState::Cancelled);
             let reason = match (action, refusal) {
                 (_, Some(refusal)) => refusal.to_string(),
+                (BulkAction::Retry, _) if job.halted => CHANGING.into(),
                 (BulkAction::Retry, _) if state == JobState::Failed => {
                     "it will be retried after its backoff, unless you run it now (`retry --now`)"
                         .into()
@@ -202,20 +228,20 @@ impl Admin<'_> {
                     "only unfinished jobs can be cancelled".into()
                 }
                 (BulkAction::Retry | BulkAction::Cancel, _) => CHANGING.into(),
-                (BulkAction::RunNow | BulkAction::Delete, _) => {
-                    self.obstacle(action, row.id).await?
-                }
+                (BulkAction::RunNow | BulkAction::Delete, _) => self.obstacle(action, &job).await?,
             };
-            skipped.insert(row.id, Skipped { state, refusal, reason });
+            skipped.insert(id, Skipped { state, is_halted: job.halted, refusal, reason });
         }
         Ok(skipped)
     }
 
     /// Returns why a job cannot be run now, or be deleted.
-    async fn obstacle(self, action: BulkAction, job: JobId) -> StoreResult<String> {
-        let Some(job) = self.describe(Describe::Jobs(vec![job])).await?.pop() else {
-            return Ok(CHANGING.into());
-        };
+    async fn obstacle(self, action: BulkAction, job: &FoundJob) -> StoreResult<String> {
+        if (action, job.status) == (BulkAction::RunNow, JobStatus::Scheduled)
+            && let Some(wait) = self.awaiting_events(vec![job.id]).await?.get(&job.id)
+        {
+            return Ok(format!("it waits for {wait}; signal it, run its children, or cancel it"));
+        }
         let waits = self.store.call(ReadWaits { jobs: vec![job.id] }).await?;
         let mut waits = waits.into_iter().flat_map(|(_, waits)| waits);
         Ok(match (action, job.status, waits.find(|it| !matches!(it, Wait::Snooze { .. }))) {

@@ -1,12 +1,15 @@
 //! [`Admin`], the actions and queries of operators.
 //!
 //! `Mesh`, `Client`, the command line and the HTTP API only translate to and from these methods. A
-//! method that fails returns the error of its first failed store request, and is safe to repeat.
+//! method that fails returns the error of its first failed store request, and is safe to repeat,
+//! except for a rewind.
 
 mod changes;
 mod controls;
+mod flows;
 mod reads;
 mod retries;
+mod rewinds;
 mod search;
 
 use actix::Recipient;
@@ -15,6 +18,7 @@ pub use self::changes::Skipped;
 pub use self::controls::{LimitError, QueueError};
 pub use self::reads::{Inspection, Listed};
 pub use self::retries::{Retried, Retry};
+pub use self::rewinds::RewindError;
 pub use self::search::Pages;
 use crate::jobs::messages::CancelJobs;
 use crate::store::messages::StoreHandle;

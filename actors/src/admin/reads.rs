@@ -1,6 +1,7 @@
 //! Looks up jobs, and lists queues, limits and nodes.
 
 use std::collections::HashMap;
+use std::ops::Not;
 
 use meshwork_protocol::durable::Record;
 use meshwork_protocol::id::{JobId, QueueName, Tenant};
@@ -8,21 +9,24 @@ use meshwork_protocol::job::JobState;
 use meshwork_protocol::limits::KEY_BYTES_MAX;
 use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::store::attempts::{AttemptRecord, ReadAttempts};
-use meshwork_protocol::store::limits::{LISTED_PREREQUISITES_MAX, PREREQUISITES_PAGE_MAX};
+use meshwork_protocol::store::limits::{
+    LIST_MAX, LISTED_PREREQUISITES_MAX, PREREQUISITES_PAGE_MAX,
+};
 use meshwork_protocol::store::mailbox::{MailRecord, ReadMailbox};
 use meshwork_protocol::store::mesh_limits::LimitStatus;
-use meshwork_protocol::store::search::{Hit, Scan};
+use meshwork_protocol::store::search::{Hit, Scan, flow_version};
 use meshwork_protocol::store::turns::{ReadTurn, StateKey};
 use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::{
     CountJobs, Counts, Describe, FoundJob, JobDetails, JobPage, JobRecord, JobRow, JobStatus,
     JobSummary, ListJobs, ListLimits, ListNodes, ListPlace, ListQueues, Lookup, NodeStatus,
-    QueueStatus, ReadJob, ReadOptions, ReadPrerequisites, ReadSteps, ReadWaits, StepRecord,
-    StoreError, StoreResult,
+    QueueStatus, ReadJob, ReadOptions, ReadPrerequisites, ReadWaits, StepRecord, StoreError,
+    StoreResult,
 };
 use serde::Serialize;
 
 use super::Admin;
+use super::flows::listed_steps;
 
 /// One job, with what it waits for and its steps.
 #[derive(Debug, Serialize)]
@@ -30,6 +34,9 @@ pub struct Inspection {
     /// The job.
     #[serde(flatten)]
     pub job: JobDetails,
+    /// Whether the job is a halted flow, which is shown without a due time.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub halted: bool,
     /// The reasons why the job cannot start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<Wait>,
@@ -51,6 +58,9 @@ pub struct Listed {
     pub summary: JobSummary,
     /// The status of the job.
     pub status: JobStatus,
+    /// Whether the job is a halted flow, which is shown without a due time.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub halted: bool,
     /// The job's queue.
     pub queue: QueueName,
     /// The options that the job was enqueued with.
@@ -58,6 +68,12 @@ pub struct Listed {
     /// The reasons why the job cannot start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<Wait>,
+}
+
+/// Returns whether a job is halted, and if so removes the due time that stands for that.
+fn take_halt(job: &mut JobSummary) -> bool {
+    let is_halted = job.is_halted();
+    job.due_in.take_if(|_| is_halted).is_some()
 }
 
 impl Admin<'_> {
@@ -69,11 +85,6 @@ impl Admin<'_> {
     /// Reads a job's record. The id of a duplicate from the inbox gives the job that holds its key.
     pub async fn record(self, job: JobId) -> StoreResult<Option<JobRecord>> {
         self.store.call(ReadJob { job }).await
-    }
-
-    /// Reads the steps of a job, oldest first.
-    pub async fn steps(self, job: JobId) -> StoreResult<Vec<StepRecord>> {
-        self.store.call(ReadSteps::all(job)).await
     }
 
     /// Reads the committed record of the durable actor with this address.
@@ -91,27 +102,40 @@ impl Admin<'_> {
 
     /// Reads a job with its options, which include up to `after_max` prerequisites.
     pub async fn details(self, job: JobId, after_max: usize) -> StoreResult<Option<JobDetails>> {
+        Ok(self.with_steps(job, after_max).await?.map(|(job, _)| job))
+    }
+
+    async fn with_steps(
+        self,
+        job: JobId,
+        after_max: usize,
+    ) -> StoreResult<Option<(JobDetails, Vec<StepRecord>)>> {
         let Some(mut job) = self.record(job).await?.map(JobDetails::from) else { return Ok(None) };
         // Most jobs have none, and PostgreSQL reads options on the connection of slow listings.
         if !self.prerequisites(job.summary.id, after_max.min(1)).await?.is_empty() {
             let read = ReadOptions { jobs: vec![job.summary.id], after_max };
             job.options.after = self.store.call(read).await?.pop().and_then(|it| it.after);
         }
-        Ok(Some(job))
+        let flow = self.flow(job.summary.id).await?;
+        job.run = flow.run;
+        job.version = flow_version(flow.version, !flow.steps.is_empty(), flow.run > flow.fresh_run);
+        Ok(Some((job, flow.steps)))
     }
 
     /// Reads a job's [details](Self::details), what it waits for, and its steps.
     pub async fn inspect(self, job: JobId, after_max: usize) -> StoreResult<Option<Inspection>> {
-        let Some(job) = self.details(job, after_max).await? else { return Ok(None) };
+        let Some((mut job, steps)) = self.with_steps(job, after_max).await? else {
+            return Ok(None);
+        };
         let id = job.summary.id;
         let waits_for =
             self.waits(&[(&job.summary, job.options.queue.as_ref())]).await?.remove(&id);
-        let (waits_for, steps) = (waits_for.unwrap_or_default(), self.steps(id).await?);
         let mailbox = self.store.call(ReadMailbox { job: id }).await?;
         Ok(Some(Inspection {
+            halted: take_halt(&mut job.summary),
             job,
-            waits_for,
-            steps,
+            waits_for: waits_for.unwrap_or_default(),
+            steps: listed_steps(steps),
             mailbox,
             started_attempts: self.attempts(id).await?,
         }))
@@ -130,10 +154,10 @@ impl Admin<'_> {
         let queued: Vec<_> = jobs.iter().map(|job| (&job.summary, Some(&job.queue))).collect();
         let mut waits = self.waits(&queued).await?;
         let listed = jobs.into_iter().zip(options).map(|(hit, options)| {
-            let Hit { summary, queue, readiness, .. } = hit;
+            let Hit { mut summary, queue, readiness, .. } = hit;
             let status = JobStatus::of(summary.state, readiness);
             let waits_for = waits.remove(&summary.id).unwrap_or_default();
-            Listed { summary, status, queue, options, waits_for }
+            Listed { halted: take_halt(&mut summary), summary, status, queue, options, waits_for }
         });
         Ok(listed.collect())
     }
@@ -180,6 +204,25 @@ impl Admin<'_> {
     /// Reads jobs, or the jobs related to one, with their statuses but without their options.
     pub async fn describe(self, jobs: Describe) -> StoreResult<Vec<FoundJob>> {
         self.store.call(jobs).await
+    }
+
+    /// Pairs each known id with its job. The id of a duplicate from the inbox stands for the holder of
+    /// its key.
+    pub async fn resolve(self, ids: &[JobId]) -> StoreResult<Vec<(JobId, FoundJob)>> {
+        let mut pairs = Vec::new();
+        for ids in ids.chunks(LIST_MAX) {
+            let known: Vec<_> = self.lookup(ids.to_vec()).await?.iter().map(|row| row.id).collect();
+            let found = self.describe(Describe::Jobs(known.clone())).await?;
+            let mut found: HashMap<_, _> = found.into_iter().map(|job| (job.id, job)).collect();
+            for id in known {
+                let job = match found.remove(&id) {
+                    None => self.describe(Describe::Jobs(vec![id])).await?.pop(),
+                    job => job,
+                };
+                pairs.extend(job.map(|job| (id, job)));
+            }
+        }
+        Ok(pairs)
     }
 
     /// Lists one page of jobs by the released filter.

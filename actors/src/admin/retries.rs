@@ -27,6 +27,8 @@ pub enum Retry {
         /// Whether to include the jobs that were cancelled because of them.
         with_dependants: bool,
     },
+    /// The halted flows of a query.
+    Halted(JobQuery),
     /// The jobs of a query that were cancelled because of any prerequisite.
     Dependants(JobQuery),
     /// The jobs that were cancelled because of one job.
@@ -83,7 +85,7 @@ impl Admin<'_> {
     }
 
     /// Returns the jobs to requeue, in batches such that no job precedes the batch of its prerequisite.
-    async fn batches(self, jobs: Retry) -> StoreResult<Vec<Vec<JobId>>> {
+    pub async fn batches(self, jobs: Retry) -> StoreResult<Vec<Vec<JobId>>> {
         let with_roots = |batches: Vec<Vec<JobId>>, with_dependants| {
             (if with_dependants { batches.concat() } else { Vec::new() }, batches)
         };
@@ -91,6 +93,10 @@ impl Admin<'_> {
             Retry::Jobs { jobs, with_dependants } => with_roots(vec![jobs], with_dependants),
             Retry::Dead { query, with_dependants } => {
                 with_roots(self.failed(query, JobState::Dead).await?, with_dependants)
+            }
+            Retry::Halted(mut query) => {
+                query.halted = true;
+                return self.failed(query, JobState::Failed).await;
             }
             Retry::Dependants(query) => return self.failed(query, JobState::Cancelled).await,
             Retry::DependantsOf(job) => (vec![job], Vec::new()),
@@ -106,7 +112,8 @@ impl Admin<'_> {
         Ok(batches)
     }
 
-    /// Lists the dead jobs, or the jobs that a prerequisite cancelled, with the oldest page first.
+    /// Lists the jobs in `state`, with the oldest page first. Of cancelled jobs, it lists only those that
+    /// a prerequisite cancelled.
     async fn failed(self, mut query: JobQuery, state: JobState) -> StoreResult<Vec<Vec<JobId>>> {
         query.states = vec![state];
         let (mut pages, mut batches) = (self.pages(query), Vec::new());

@@ -2,14 +2,15 @@
 
 use meshwork_protocol::id::{HandlerName, JobId, NameError, SignalName, Tenant};
 use meshwork_protocol::limits::KEY_BYTES_MAX;
-use meshwork_protocol::store::StoreError;
 use meshwork_protocol::store::limits::{SIGNAL_BYTES_MAX, UNREAD_SIGNALS_MAX};
 use meshwork_protocol::store::mailbox::{PostSignal, Posted, Receiver};
+use meshwork_protocol::store::{NewJob, StoreError};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::enqueue::Job;
+use super::checks::checked_job;
+use super::enqueue::{EnqueueError, Job};
 
 /// A typed event that a job can wait for, with `JobContext::receive`.
 ///
@@ -68,6 +69,15 @@ impl SignalError {
     }
 }
 
+impl From<EnqueueError> for SignalError {
+    fn from(error: EnqueueError) -> Self {
+        match error {
+            EnqueueError::Store(error) => Self::Store(error),
+            error => Self::Invalid(format!("the job to start is invalid: {error}")),
+        }
+    }
+}
+
 fn bad_name(what: &str) -> impl FnOnce(NameError) -> SignalError {
     move |error| SignalError::Invalid(format!("{what}: {error}"))
 }
@@ -106,6 +116,7 @@ impl SendSignal {
                 signal,
                 id: JobId::new().to_string().into(),
                 payload: payload.into(),
+                start: None,
             })
         });
         Self { request, has_own_id: false, has_own_tenant: false }
@@ -142,6 +153,29 @@ impl SendSignal {
     #[doc(hidden)]
     pub fn or_id(self, id: &str) -> Self {
         if self.has_own_id { self } else { self.id(id) }
+    }
+
+    /// Like [`into_post`](Self::into_post), for a signal that starts `job` if its key has no holder.
+    pub(crate) fn into_start(self, job: NewJob) -> Result<PostSignal, SignalError> {
+        let spec = checked_job((*job.spec).clone())?;
+        let (post, terms) = (self.or_tenant(&spec.tenant).into_post()?, &spec.terms);
+        let holder =
+            |unique| Receiver::Holder { handler: spec.handler, tenant: spec.tenant, unique };
+        Err(SignalError::Invalid(match terms.unique.clone().map(holder) {
+            None => "the job to start has no unique key; give it the key of the signal".into(),
+            Some(holder) if holder != post.to => format!(
+                "the signal is for the {}, but would start an {holder}; give both the same \
+                 handler, tenant and unique key",
+                post.to
+            ),
+            _ if terms.debounce.is_some() || terms.at_most_once => {
+                "a debounced or at-most-once job cannot receive signals; remove that option".into()
+            }
+            _ if !terms.prerequisites().is_empty() => {
+                "a signal cannot start a job with prerequisites; enqueue the job first".into()
+            }
+            _ => return Ok(PostSignal { start: Some(job), ..post }),
+        }))
     }
 
     /// Validates the request, and returns it in the form that stores take.
@@ -184,6 +218,7 @@ pub struct SignalJson {
 
 impl From<SignalJson> for SendSignal {
     fn from(it: SignalJson) -> Self {
+        let has_own_tenant = it.tenant.is_some();
         let to = match (it.job, it.handler, it.unique, it.tenant) {
             (Some(job), None, None, None) => Ok(Receiver::Job { job }),
             (None, Some(handler), Some(unique), tenant) => {
@@ -192,7 +227,8 @@ impl From<SignalJson> for SendSignal {
             }
             _ => Err(SignalError::Invalid("give either `job`, or `handler` and `unique`".into())),
         };
-        it.id.iter().fold(Self::untyped(to, &it.signal, &it.payload), Self::id)
+        let signal = Self { has_own_tenant, ..Self::untyped(to, &it.signal, &it.payload) };
+        it.id.iter().fold(signal, Self::id)
     }
 }
 
@@ -231,7 +267,7 @@ impl SignalStatement {
             payload: &'a RawValue,
         }
 
-        let PostSignal { to, signal, id, payload } = signal.into_post()?;
+        let PostSignal { to, signal, id, payload, .. } = signal.into_post()?;
         let payload = serde_json::from_str(&payload).map_err(|e| not_json(&e))?;
         let row = Row { to, signal, id: &id, payload };
         Self::new("INSERT INTO meshwork_inbox (job) VALUES (?1)".into(), &row)

@@ -4,11 +4,13 @@
 //! only read, and do not share a snapshot: a job that changes its status meanwhile may be missed or
 //! counted twice.
 
-use meshwork_protocol::id::QueueName;
+use std::collections::BTreeMap;
+
+use meshwork_protocol::id::{HandlerName, QueueName};
 use meshwork_protocol::overview::count::{Budget, Count, Findings};
 use meshwork_protocol::overview::sample::{cells, landmarks, recent};
 use meshwork_protocol::store::census::{
-    Lane, ListLanes, ReadBasis, SampleArrivals, SampleJobs, Sampled,
+    LANES_MAX, Lane, ListLanes, Part, ReadBasis, SampleArrivals, SampleJobs, Sampled, ScanJobs,
 };
 use meshwork_protocol::store::{HandlersOf, StoreResult};
 
@@ -54,6 +56,24 @@ pub async fn take_census(
         }
     }
     Ok(count.finish(&sets, paused, known))
+}
+
+/// Counts the halted flows of each handler exactly, without reading other flows.
+pub(crate) async fn count_halted(store: &StoreHandle) -> StoreResult<BTreeMap<HandlerName, u64>> {
+    let (mut lanes, mut halted) = (lanes(store).await?, BTreeMap::new());
+    lanes.retain(|lane| lane.has_later);
+    for lanes in lanes.chunks(LANES_MAX).map(<[Lane]>::to_vec) {
+        let scan =
+            ScanJobs { part: Part::Distant, lanes, max: i32::MAX as usize, by_tenant: false };
+        for tally in store.call(scan).await? {
+            if tally.is_halted()
+                && let Some(handler) = tally.handler
+            {
+                *halted.entry(handler).or_default() += tally.jobs;
+            }
+        }
+    }
+    Ok(halted)
 }
 
 async fn lanes(store: &StoreHandle) -> StoreResult<Vec<Lane>> {

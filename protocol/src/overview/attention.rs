@@ -14,6 +14,10 @@ use crate::store::nodes::{NodeState, NodeStatus};
 /// The most items of one kind in an overview.
 pub const ITEMS_MAX: usize = 100;
 
+/// What an operator can do about halted flows.
+pub const HALT_REMEDY: &str = "Fix the cause and resume with `meshwork retry --halted`, or cancel \
+    to compensate; see docs/RUNBOOK.md#halted-flow";
+
 /// A pause with a backlog becomes critical after this long, because it may have been forgotten.
 const PAUSE_FORGOTTEN_MS: u64 = 3_600_000;
 
@@ -58,12 +62,14 @@ pub enum AttentionKind {
     MissedSchedule,
     /// A mesh-wide limit holds due jobs back.
     Limit,
+    /// A mistake in code or input has stopped flows that have compensations.
+    HaltedFlow,
 }
 
 impl AttentionKind {
     /// All kinds.
     #[doc(hidden)]
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Store,
         Self::NoNodes,
         Self::FailingNode,
@@ -73,6 +79,7 @@ impl AttentionKind {
         Self::PausedQueue,
         Self::MissedSchedule,
         Self::Limit,
+        Self::HaltedFlow,
     ];
 
     /// Returns the name of the kind, as shown in JSON and metrics.
@@ -87,6 +94,7 @@ impl AttentionKind {
             Self::PausedQueue => "paused_queue",
             Self::MissedSchedule => "missed_schedule",
             Self::Limit => "limit",
+            Self::HaltedFlow => "halted_flow",
         }
     }
 }

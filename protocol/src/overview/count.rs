@@ -64,7 +64,7 @@ pub struct Findings {
     pub totals: Workload,
     /// The due jobs by handler and queue.
     pub due: Table<u64>,
-    /// The jobs that no node can run, and the limits that hold jobs back.
+    /// The halted flows, the jobs that no node can run, and the limits that hold jobs back.
     pub attention: Vec<Attention>,
     /// The size of the store.
     pub size_bytes: Option<u64>,
@@ -100,7 +100,8 @@ impl Count {
     pub fn new(budget: Budget, basis: Basis, lanes: Vec<Lane>) -> Self {
         let mut open = BTreeSet::from([(Part::Held, None), (Part::Dead, None)]);
         for lane in &lanes {
-            let later = [Part::Overdue, Part::Parked, Part::Later].map(|it| (it, lane.has_later));
+            let later = [Part::Overdue, Part::Parked, Part::Distant, Part::Later];
+            let later = later.map(|it| (it, lane.has_later));
             let parts = later.into_iter().chain([(Part::Queued, lane.has_queued)]);
             open.extend(parts.filter(|(_, has)| *has).map(|(part, _)| (part, Some(lane.id))));
         }
@@ -142,7 +143,7 @@ impl Count {
         let is_deeper = depth > previous && (depth == range || depth >= 2 * previous);
         self.depth = is_deeper.then_some(depth);
         if is_deeper {
-            for part in [Part::Queued, Part::Overdue, Part::Parked, Part::Later] {
+            for part in [Part::Queued, Part::Overdue, Part::Parked, Part::Distant, Part::Later] {
                 self.plan(part, &self.open_lanes(part), depth, range);
             }
             // These two serve all queues, so they are not cut short in favour of a single lane.
@@ -165,7 +166,7 @@ impl Count {
     }
 
     fn plan(&mut self, part: Part, lanes: &[Lane], max: usize, per_request: usize) {
-        let by_tenant = self.by_tenant && part != Part::Later;
+        let by_tenant = self.by_tenant && !matches!(part, Part::Distant | Part::Later);
         for lanes in lanes.chunks((per_request / max).clamp(1, LANES_MAX)) {
             self.round.push_back(ScanJobs { part, lanes: lanes.to_vec(), max, by_tenant });
         }
@@ -244,7 +245,7 @@ impl Count {
     fn mark_estimates(&self, queues: &mut BTreeMap<QueueName, QueueOverview>) {
         for (part, lane) in &self.open {
             let statuses: &[JobStatus] = match part {
-                Part::Later => &[JobStatus::Scheduled, JobStatus::Retrying],
+                Part::Distant | Part::Later => &[JobStatus::Scheduled, JobStatus::Retrying],
                 Part::Held => &[JobStatus::Due, JobStatus::Running],
                 Part::Dead => &[JobStatus::Dead],
                 _ => &[JobStatus::Due],
@@ -269,7 +270,11 @@ impl Count {
     ) -> Findings {
         let mut holds = Holds::new(&self.basis.rules, sets, paused);
         let mut sums = BTreeMap::<(&QueueName, JobStatus), Sum>::new();
+        let mut halted = BTreeMap::<&QueueName, Sum>::new();
         for (evidence, tally) in self.evidence() {
+            if tally.is_halted() {
+                halted.entry(&tally.queue).or_default().add(evidence, tally.jobs);
+            }
             sums.entry((&tally.queue, tally.status)).or_default().add(evidence, tally.jobs);
             holds.add(evidence, tally);
         }
@@ -297,6 +302,8 @@ impl Count {
                 row.jobs.add(status, jobs, false);
                 totals.add(status, jobs, row.jobs.estimated.contains(&status));
             }
+            row.jobs.halted = halted.get(name).map_or(0, |sum| sum.jobs());
+            totals.halted += row.jobs.halted;
             row.jobs.enqueued_per_s = per_s(self.arrivals.get(name).copied().unwrap_or(0));
             row.paused_ms = paused.get(name).copied();
         }

@@ -18,6 +18,9 @@ pub struct Workload {
     pub running: u64,
     /// The number of jobs that are backing off after a failed attempt.
     pub retrying: u64,
+    /// The number of halted flows, which wait for an operator. They also count as `retrying`.
+    #[serde(default)]
+    pub halted: u64,
     /// The number of dead jobs that have not been deleted yet.
     pub dead: u64,
     /// The statuses whose numbers are estimates, because there were too many jobs to count.

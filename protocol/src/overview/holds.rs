@@ -1,9 +1,9 @@
-//! Finds the waiting jobs that no node can run, and those that a mesh-wide limit holds back.
+//! Finds the waiting jobs that are halted, that no node can run, or that a mesh-wide limit holds back.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::attention::{Attention, AttentionKind, ITEMS_MAX, Urgency};
+use super::attention::{Attention, AttentionKind, HALT_REMEDY, ITEMS_MAX, Urgency};
 use super::sum::{Evidence, Sum};
 use super::words::{counted, number, period};
 use crate::handlers::HandlerSet;
@@ -52,6 +52,7 @@ pub(super) struct Holds<'a> {
     is_served: BTreeMap<(&'a HandlerName, &'a QueueName), bool>,
     /// The waiting jobs, and whether any is due.
     unserved: BTreeMap<(&'a HandlerName, &'a QueueName), (Sum, bool)>,
+    halted: BTreeMap<(&'a HandlerName, &'a QueueName), Sum>,
     gates: BTreeMap<(LimitScope, &'a str), (Limit, Gate)>,
 }
 
@@ -66,8 +67,8 @@ impl<'a> Holds<'a> {
             rules.set(rule);
         }
         let paused = paused.iter().map(|(queue, _)| queue).collect();
-        let (is_served, unserved, gates) = Default::default();
-        Self { rules, sets, paused, is_served, unserved, gates }
+        let (is_served, unserved, halted, gates) = Default::default();
+        Self { rules, sets, paused, is_served, unserved, halted, gates }
     }
 
     pub(super) fn add(&mut self, evidence: Evidence, tally: &'a Tally) {
@@ -75,6 +76,9 @@ impl<'a> Holds<'a> {
         let is_held = tally.part == Part::Held;
         if tally.part == Part::Dead {
             return;
+        }
+        if tally.is_halted() {
+            self.halted.entry((handler, queue)).or_default().add(evidence, tally.jobs);
         }
         let is_served = *self.is_served.entry((handler, queue)).or_insert_with(|| {
             let of =
@@ -108,7 +112,22 @@ impl<'a> Holds<'a> {
             items.sort_by_key(|(jobs, _)| Reverse(*jobs));
             items.into_iter().take(ITEMS_MAX).map(|(_, item)| item)
         };
-        largest(self.unserved()).chain(largest(self.limits())).collect()
+        [self.halted(), self.unserved(), self.limits()].into_iter().flat_map(largest).collect()
+    }
+
+    fn halted(&self) -> Vec<(u64, Attention)> {
+        let mut items = Vec::new();
+        for (&(handler, queue), sum) in &self.halted {
+            let flows = counted(sum.jobs(), sum.is_estimate(), "halted flow");
+            let message = format!("Handler {handler} has {flows} in queue {queue}. {HALT_REMEDY}.");
+            let item = Attention {
+                queue: Some(queue.clone()),
+                handler: Some(handler.clone()),
+                ..Attention::new(AttentionKind::HaltedFlow, Urgency::Critical, message)
+            };
+            items.push((sum.jobs(), item));
+        }
+        items
     }
 
     fn unserved(&self) -> Vec<(u64, Attention)> {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::clock::StoreTime;
+use super::limits::HALT_HORIZON;
 use super::mesh_limits::SetLimit;
 use super::requests::Request;
 use super::status::{JobStatus, Readiness};
@@ -138,7 +139,7 @@ pub struct Lane {
     pub queue: Option<QueueName>,
     /// Whether the lane has jobs in [`Part::Queued`].
     pub has_queued: bool,
-    /// Whether it has jobs in [`Part::Overdue`], [`Part::Parked`] or [`Part::Later`].
+    /// Whether it has jobs in [`Part::Overdue`], [`Part::Parked`], [`Part::Distant`] or [`Part::Later`].
     pub has_later: bool,
 }
 
@@ -151,6 +152,9 @@ pub enum Part {
     Overdue,
     /// A lane's jobs that a limit has parked.
     Parked,
+    /// A lane's scheduled and failed jobs that are due after [`distant_ms`]. The failed ones are halted,
+    /// and this part keeps any number of sleeping flows from hiding them.
+    Distant,
     /// A lane's other scheduled and failed jobs.
     Later,
     /// The claimed and running jobs of all lanes.
@@ -173,6 +177,7 @@ impl Part {
         state: JobState,
         readiness: Readiness,
         is_parked: bool,
+        is_distant: bool,
     ) -> Option<(Self, JobStatus)> {
         let readiness = if is_parked { Readiness::Ready } else { readiness };
         let part = match (state, readiness) {
@@ -182,10 +187,16 @@ impl Part {
             (JobState::Dead, _) => Self::Dead,
             _ if is_parked => Self::Parked,
             (_, Readiness::Ready) => Self::Overdue,
+            (_, Readiness::Early) if is_distant => Self::Distant,
             _ => Self::Later,
         };
         Some((part, JobStatus::of(state, readiness)))
     }
+}
+
+/// Returns the time on the monotonic clock after which a job is in [`Part::Distant`].
+pub fn distant_ms(now: StoreTime) -> u64 {
+    now.after(HALT_HORIZON.as_millis() as u64).ms
 }
 
 /// Interprets the columns `due_by` and `due_ms` of the SQL stores. Returns the job's readiness, and
@@ -241,6 +252,13 @@ pub struct Tally {
     pub due_for: Duration,
     /// The span of the jobs' sequence numbers. A store may omit it for a few jobs.
     pub seqs: Option<RangeInclusive<u64>>,
+}
+
+impl Tally {
+    /// Returns `true` if the jobs are halted flows.
+    pub fn is_halted(&self) -> bool {
+        self.part == Part::Distant && self.status == JobStatus::Retrying
+    }
 }
 
 /// What a store found at some sequence numbers.

@@ -29,6 +29,10 @@ struct Record<'a> {
     replaced_by: Option<JobId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tick_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    run: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u32>,
     queue: &'a str,
     origin: &'a NodeId,
     affinity: &'a NodeId,
@@ -55,6 +59,8 @@ impl JobDetails {
             debounce: options.debounce.as_deref(),
             replaced_by: self.replaced_by,
             tick_ms: self.tick_ms,
+            run: (self.run > 1 || self.version.is_some()).then_some(self.run),
+            version: self.version,
             queue: options.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str),
             origin: &self.origin,
             affinity: &self.affinity,

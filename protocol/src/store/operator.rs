@@ -198,6 +198,10 @@ pub struct JobDetails {
     /// The tick or manual trigger that the job is for, in milliseconds since the Unix epoch, if a
     /// schedule enqueued the job.
     pub tick_ms: Option<u64>,
+    /// The number of the run. It starts at 1, and grows each time a flow continues or is rewound.
+    pub run: u32,
+    /// The version of the handler under which a flow began, or `None` before its first step.
+    pub version: Option<u32>,
 }
 
 impl From<JobRecord> for JobDetails {
@@ -216,6 +220,8 @@ impl From<JobRecord> for JobDetails {
             errors,
             replaced_by,
             tick_ms: spec.tick_ms(),
+            run: 1,
+            version: None,
         }
     }
 }

@@ -2,9 +2,12 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::limits::HALT_HORIZON;
+use super::operator::JobSummary;
 use crate::job::JobState;
 
 /// What a job is doing, as shown in overviews and selected by searches.
@@ -33,7 +36,8 @@ pub enum JobStatus {
     Scheduled,
     /// A node has started an attempt.
     Running,
-    /// An attempt failed, and the backoff before the next one has not ended.
+    /// An attempt failed, and the backoff before the next one has not ended. A
+    /// [halted](JobSummary::is_halted) flow has this status too.
     Retrying,
     /// The handler returned a result.
     Succeeded,
@@ -52,6 +56,21 @@ pub enum Readiness {
     Early,
     /// The job waits for other jobs, whatever its due time is.
     Blocked,
+}
+
+/// Returns `true` if a job in `state` that is due after `due_in` waits for an operator.
+pub fn is_halted(state: JobState, due_in: Duration) -> bool {
+    state == JobState::Failed && due_in > HALT_HORIZON
+}
+
+impl JobSummary {
+    /// Returns `true` if the job is a flow that a mistake in its code or input has stopped.
+    ///
+    /// A halted flow is in the state `Failed`, and its `due_in` has no meaning. A retry resumes it, and
+    /// a cancellation compensates it.
+    pub fn is_halted(&self) -> bool {
+        self.due_in.is_some_and(|due_in| is_halted(self.state, due_in))
+    }
 }
 
 impl JobStatus {

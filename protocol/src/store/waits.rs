@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -9,6 +10,7 @@ use super::mesh_limits::LimitScope;
 use super::nodes::NodeStatus;
 use super::operator::JobSummary;
 use super::requests::Request;
+use super::steps::StepRecord;
 use crate::id::{HandlerName, JobId, NodeId, QueueName};
 use crate::job::JobState;
 use crate::obstacle::Obstacle;
@@ -36,7 +38,7 @@ pub enum Wait {
     },
     /// Another job of the same serial key is ahead.
     SerialKey {
-        /// The job that is first in the key.
+        /// The job that is first in the key, or the job that the undoing of an earlier flow waits for.
         job: JobId,
     },
     /// Another job of the same debounce key has replaced the job, or has to finish first.
@@ -81,6 +83,12 @@ pub enum Wait {
 }
 
 impl Wait {
+    /// Returns the signals or children that a suspended flow waits for, as a phrase.
+    pub fn event(&self) -> Option<&str> {
+        let Self::Snooze { reason } = self else { return None };
+        reason.strip_prefix("waiting for the ").filter(|event| event.ends_with('`'))
+    }
+
     /// Returns the obstacles to a job in `queue` that `nodes` report, each for the first node that has
     /// it. Only the owner matters for a claimed job.
     pub fn of_nodes(
@@ -107,6 +115,15 @@ impl Wait {
     }
 }
 
+/// Returns `true` if a flow waits for a signal or for children and has no sleep to end, so that running
+/// it early would have no effect.
+pub fn awaits_event(waits: &[Wait], steps: &[StepRecord]) -> bool {
+    let is_wait = |step: &StepRecord| !step.awaits.is_empty();
+    waits.iter().any(|wait| wait.event().is_some())
+        && steps.iter().any(is_wait)
+        && !steps.iter().any(|step| !is_wait(step) && step.wakes_in > Some(Duration::ZERO))
+}
+
 /// Completes the phrase "waits for".
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -117,9 +134,9 @@ impl fmt::Display for Wait {
             Self::PausedQueue { queue } => write!(f, "paused queue {queue}"),
             Self::Handler { handler } => write!(f, "a node with handler {handler}"),
             Self::UnservedQueue { queue } => write!(f, "a node that serves queue {queue}"),
-            Self::Snooze { reason } => match reason.strip_prefix("waiting for the ") {
-                Some(event) if event.ends_with('`') => write!(f, "the {event}"),
-                _ => write!(f, "the end of its snooze: {reason}"),
+            Self::Snooze { reason } => match self.event() {
+                Some(event) => write!(f, "the {event}"),
+                None => write!(f, "the end of its snooze: {reason}"),
             },
             Self::Limit { scope, name } => write!(f, "the limit of {} {name}", scope.name()),
             Self::Node { node, obstacle } => write!(f, "a node: {node} {obstacle}"),

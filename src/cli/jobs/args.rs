@@ -123,7 +123,7 @@ fn parse_encoding(name: &str) -> Result<&'static Encoding, String> {
 )]
 pub(crate) struct JobsArgs {
     /// Id of the job to show
-    #[arg(conflicts_with_all = ["state", "handler", "tenant", "key", "status", "queue", "error", "arguments", "since", "older_than", "limit"])]
+    #[arg(conflicts_with_all = ["state", "handler", "tenant", "key", "status", "queue", "error", "arguments", "flow_version", "halted", "since", "older_than", "limit"])]
     pub(crate) id: Option<JobId>,
 
     /// Only jobs with this routing key
@@ -140,6 +140,10 @@ pub(crate) struct JobsArgs {
     /// handler and queue
     #[arg(long, value_name = "STATUS", value_delimiter = ',', conflicts_with = "state")]
     pub(crate) status: Vec<JobStatus>,
+
+    /// Only halted flows, which wait for an operator
+    #[arg(long)]
+    pub(crate) halted: bool,
 
     #[command(flatten)]
     pub(crate) of: OfArgs,
@@ -183,6 +187,10 @@ pub(crate) struct OfArgs {
     /// Only jobs whose arguments, as JSON, contain this text, ignoring case
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) arguments: Option<String>,
+
+    /// Only flows that began under this version of their handler; 0 if it declared none
+    #[arg(long, value_name = "N")]
+    pub(crate) flow_version: Option<u32>,
 }
 
 impl OfArgs {
@@ -196,6 +204,7 @@ impl OfArgs {
             queue: query.queue,
             error: query.error,
             arguments: query.arguments,
+            flow_version: query.version,
         } = self.clone();
         query
     }
@@ -203,11 +212,13 @@ impl OfArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Requeue dead or cancelled jobs",
+    about = "Requeue dead or cancelled jobs, and resume or rewind flows",
     long_about = "Requeues dead or cancelled jobs and resets their attempt count. A job waits again \
                   for its unfinished prerequisites. It is not requeued if a prerequisite that must \
                   succeed is dead, cancelled or missing, or while another unfinished job holds its \
-                  uniqueness key.\n\n\
+                  uniqueness key. A halted flow resumes after its last finished step.\n\n\
+                  With --from, discards that step and all later ones, so that they run again. This \
+                  also works on a waiting flow. The effects of those steps are not undone.\n\n\
                   With --now, makes delayed, snoozed or retrying jobs due at once. They keep their \
                   attempt count and their dependants, and do not overtake a prerequisite or an \
                   earlier job of their serial key.\n\n\
@@ -217,12 +228,14 @@ impl OfArgs {
                   meshwork retry --now 019b2a5e-3c1f-7000-8000-0123456789ab\n  \
                   meshwork retry --dead --error timeout   requeue those that timed out\n  \
                   meshwork retry --dead --handler resize  requeue all dead resize jobs\n  \
+                  meshwork retry --halted                 resume all halted flows\n  \
+                  meshwork retry --dead --from quote      run again from the step `quote`\n  \
                   meshwork retry --dead --dependants      also the jobs that they cancelled"
 )]
-#[command(mut_group("OfArgs", |group| group.requires("dead").conflicts_with("ids")))]
+#[command(mut_group("OfArgs", |group| group.requires("all").conflicts_with_all(["ids", "now"])))]
 pub(crate) struct RetryArgs {
     /// Ids of the jobs to requeue
-    #[arg(required_unless_present_any = ["dead", "dependants"], conflicts_with = "dead")]
+    #[arg(required_unless_present_any = ["dead", "halted", "dependants"], conflicts_with_all = ["dead", "halted"])]
     pub(crate) ids: Vec<JobId>,
 
     /// Also requeue the jobs that were cancelled because of these jobs. Without ids or --dead,
@@ -231,11 +244,19 @@ pub(crate) struct RetryArgs {
     pub(crate) dependants: bool,
 
     /// End the delay, snooze or backoff of unfinished jobs, so that they run now
-    #[arg(long, requires = "ids", conflicts_with_all = ["dead", "dependants"])]
+    #[arg(long, requires = "ids", conflicts_with_all = ["dead", "halted", "dependants"])]
     pub(crate) now: bool,
 
+    /// Rewind flows: discard this step and all later ones, and run them again
+    #[arg(long, value_name = "STEP", conflicts_with_all = ["now", "dependants"], value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) from: Option<String>,
+
+    /// Resume all halted flows, or those that match the options after --dead
+    #[arg(long, group = "all", conflicts_with = "dependants")]
+    pub(crate) halted: bool,
+
     /// Requeue all dead jobs, or those that match the following options
-    #[arg(long)]
+    #[arg(long, group = "all")]
     pub(crate) dead: bool,
 
     #[command(flatten)]

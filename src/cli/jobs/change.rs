@@ -50,9 +50,12 @@ pub(super) async fn report(
     // Unlike `output::out`, this does not truncate a long list of ids.
     print(format!("{result}\n").as_bytes())?;
     let mut seen: HashSet<&JobId> = done.iter().collect();
-    let left: Vec<JobId> = ids.iter().filter(|id| seen.insert(id)).copied().collect();
+    let mut left: Vec<JobId> = ids.iter().filter(|id| seen.insert(id)).copied().collect();
     // For the id of a duplicate from the inbox, `done` has the id of its holder.
-    if left.is_empty() || done.len() == ids.len() {
+    for (id, _) in admin.resolve(&left).await?.iter().filter(|(_, job)| done.contains(&job.id)) {
+        left.retain(|it| it != id);
+    }
+    if left.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
     let skipped = admin.explain(action, &left).await?;

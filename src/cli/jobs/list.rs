@@ -50,6 +50,7 @@ async fn list(admin: Admin<'_>, args: &JobsArgs) -> Fallible<ExitCode> {
     let now_ms = unix_ms();
     let mut query = args.of.query(&args.state);
     query.statuses.clone_from(&args.status);
+    query.halted = args.halted;
     query.key.clone_from(&args.key);
     query.accepted_from_ms = args.since.map(|past| past.unix_ms(now_ms));
     query.accepted_before_ms = args.older_than.map(|past| past.unix_ms(now_ms));

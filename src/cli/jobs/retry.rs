@@ -1,14 +1,14 @@
-//! Implements `meshwork retry`, which requeues dead and cancelled jobs.
+//! Implements `meshwork retry`, which requeues dead and cancelled jobs, and resumes and rewinds flows.
 
 use std::process::ExitCode;
 
 use meshwork::{JobId, JobState};
-use meshwork_actors::admin::{Retried, Retry, Skipped};
+use meshwork_actors::admin::{Admin, Retried, Retry, Skipped};
 use meshwork_protocol::store::replay::Refusal;
 use meshwork_protocol::store::{BulkAction, StoreError};
 use serde_json::json;
 
-use crate::cli::database;
+use crate::cli::database::{self, Fallible};
 use crate::cli::jobs::args::RetryArgs;
 use crate::cli::jobs::change;
 use crate::cli::output;
@@ -25,6 +25,9 @@ pub(crate) fn run(args: &RetryArgs) -> ExitCode {
             let due = admin.apply_all(BulkAction::RunNow, args.ids.clone()).await?;
             return change::report(admin, BulkAction::RunNow, &args.ids, &due, args.store.json)
                 .await;
+        }
+        if let Some(step) = &args.from {
+            return rewind(admin, args, step).await;
         }
         let mut done = Retried::default();
         let change = async |jobs| admin.apply(BulkAction::Retry, jobs).await;
@@ -53,10 +56,28 @@ pub(crate) fn run(args: &RetryArgs) -> ExitCode {
     })
 }
 
+async fn rewind(admin: Admin<'_>, args: &RetryArgs, step: &str) -> Fallible<ExitCode> {
+    let jobs = admin.batches(selection(args)).await?.concat();
+    let (mut queued, mut complaints) = (Vec::new(), Vec::new());
+    let result = admin.rewind_all(jobs, step, |result| match result {
+        Ok(job) => queued.push(job),
+        Err(refusal) => complaints.push(refusal.to_string()),
+    });
+    let result = result.await;
+    admin.mark(!queued.is_empty(), BulkAction::Retry.mark(&queued)).await;
+    let failed =
+        |e: StoreError| format!("{e}; {} flows were rewound before this error", queued.len());
+    result.map_err(failed)?;
+    let offered = admin.cancelled_because_of(&queued, OFFERED_MAX).await.map_err(failed)?;
+    report(args, &queued, &complaints, offered.len())?;
+    Ok(if complaints.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
 fn selection(args: &RetryArgs) -> Retry {
     let (query, with_dependants) = (args.of.query(&[]), args.dependants);
     match args.ids[..] {
         [] if args.dead => Retry::Dead { query, with_dependants },
+        [] if args.halted => Retry::Halted(query),
         [] => Retry::Dependants(query),
         _ => Retry::Jobs { jobs: args.ids.clone(), with_dependants },
     }
@@ -69,7 +90,7 @@ fn explain(args: &RetryArgs, left: Vec<(JobId, Option<Skipped>)>) -> (Vec<String
     let is_sweep = args.ids.is_empty() && !args.dead;
     let line = |(id, skipped)| {
         let is_named = args.ids.contains(&id);
-        let Some(Skipped { state, refusal, reason }) = skipped else {
+        let Some(Skipped { state, is_halted, refusal, reason }) = skipped else {
             return is_named.then(|| format!("{id} was not found"));
         };
         let is_expected = match refusal {
@@ -81,9 +102,11 @@ fn explain(args: &RetryArgs, left: Vec<(JobId, Option<Skipped>)>) -> (Vec<String
             Some(_) => true,
             None => {
                 matches!(state, JobState::Dead | JobState::Cancelled)
+                    || is_halted
                     || is_named && !args.dependants
             }
         };
+        let state = if is_halted { "halted" } else { state.name() };
         is_expected.then(|| format!("{id} is {state}: {reason}"))
     };
     (left.into_iter().filter_map(line).collect(), replaced)
@@ -113,7 +136,7 @@ fn report(
     }
     if offered > 0 {
         let count = if offered < OFFERED_MAX { "" } else { " or more" };
-        let command = if args.dead {
+        let command = if args.dead || args.halted || args.from.is_some() {
             "run `meshwork retry --dependants`"
         } else {
             "run this command again with --dependants"

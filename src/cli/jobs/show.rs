@@ -94,7 +94,7 @@ pub(super) fn table(jobs: &[Listed], now_ms: u64) -> String {
     for listed @ Listed { summary: job, .. } in jobs {
         table.add_row([
             job.id.to_string(),
-            job.state.to_string(),
+            state_name(job, listed.halted).into(),
             job.handler.to_string(),
             job.tenant.to_string(),
             format!("{}/{}", job.attempts, job.max_attempts),
@@ -112,18 +112,26 @@ pub(super) fn table(jobs: &[Listed], now_ms: u64) -> String {
 }
 
 fn paragraph(listed @ Listed { summary: job, .. }: &Listed, now_ms: u64) -> String {
-    let JobSummary { id, state, handler, tenant, attempts, max_attempts, .. } = job;
+    let JobSummary { id, handler, tenant, attempts, max_attempts, .. } = job;
     let (accepted, then) = (age(now_ms, job.accepted_ms), then(listed, now_ms));
     let more = format!(
         "tenant {tenant}, attempts {attempts}/{max_attempts}, accepted {accepted} ago, {then}"
     );
     let error =
         job.error.as_deref().map(|it| format!("    {}\n", error_line(it))).unwrap_or_default();
-    format!("{id}  {:<9}  {handler}\n    {}\n{error}", state.name(), more.trim_end_matches(", "))
+    let state = state_name(job, listed.halted);
+    format!("{id}  {state:<9}  {handler}\n    {}\n{error}", more.trim_end_matches(", "))
+}
+
+fn state_name(job: &JobSummary, is_halted: bool) -> &'static str {
+    if is_halted { "halted" } else { job.state.name() }
 }
 
 /// What comes next for a job, or came last.
-fn then(Listed { summary: job, waits_for, .. }: &Listed, now_ms: u64) -> String {
+fn then(Listed { summary: job, halted, waits_for, .. }: &Listed, now_ms: u64) -> String {
+    if *halted {
+        return "waits for an operator".into();
+    }
     let due = job.due_in.filter(|due| !due.is_zero()).map(|due| format!("due in {}", short(due)));
     let wait = waits_for.first().map(|wait| match wait {
         Wait::Snooze { reason } => format!("snoozed: {}", in_a_line(reason)),
@@ -142,14 +150,14 @@ fn then(Listed { summary: job, waits_for, .. }: &Listed, now_ms: u64) -> String 
 
 /// All of a job, a line each; then the first jobs that it waits for, or has.
 pub(super) fn record(
-    Inspection { job, waits_for, steps, mailbox, started_attempts }: &Inspection,
+    Inspection { job, halted, waits_for, steps, mailbox, started_attempts }: &Inspection,
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
 ) -> String {
     let JobDetails { summary, options, .. } = job;
     let outcome = recorded.map(outcome).filter(|outcome| *outcome != summary.state.name());
     let mut rows = vec![
-        ("state", summary.state.to_string()),
+        ("state", state_name(summary, *halted).to_owned()),
         ("handler", summary.handler.to_string()),
         ("tenant", summary.tenant.to_string()),
         ("attempts", format!("{} of {}", summary.attempts, summary.max_attempts)),
@@ -166,7 +174,10 @@ pub(super) fn record(
     let trace = options.traceparent.as_ref().and_then(|parent| TraceContext::new(parent, ""));
     let is_due = summary.due_in == Some(Duration::ZERO) && waits_for.is_empty();
     let waits: Vec<String> = waits_for.iter().map(|wait| clean(&wait.to_string())).collect();
+    let remedy = "fix the cause, then resume it with `meshwork retry`; cancelling compensates it";
     let optional = [
+        ("run", (job.run > 1 || job.version.is_some()).then(|| job.run.to_string())),
+        ("version", job.version.map(|n| n.to_string())),
         ("tick", job.tick_ms.map(time)),
         ("outcome", outcome.map(|outcome| outcome.replace('_', " "))),
         ("replaced", job.replaced_by.map(|newer| format!("by {newer}"))),
@@ -182,6 +193,7 @@ pub(super) fn record(
         ("arguments", Some(clean(&job.arguments))),
         ("result", job.result.as_deref().map(clean)),
         ("error", summary.error.as_deref().map(clean)),
+        ("remedy", halted.then(|| remedy.into())),
     ];
     rows.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value?))));
     let mut text = format!("{}\n", summary.id);
@@ -335,7 +347,14 @@ mod tests {
     fn listed(summary: JobSummary) -> Listed {
         let status = JobStatus::of(summary.state, Readiness::Early);
         let queue = QueueName::default_queue();
-        Listed { summary, status, queue, options: Default::default(), waits_for: vec![] }
+        Listed {
+            summary,
+            status,
+            halted: false,
+            queue,
+            options: Default::default(),
+            waits_for: vec![],
+        }
     }
 
     #[test]

@@ -3,14 +3,17 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use meshwork::{HandlerName, SendSignal, SignalError, Tenant};
+use meshwork::{HandlerName, SendSignal, SignalError, Tenant, UntypedEnqueue};
+use meshwork_actors::jobs::detached::Placer;
+use meshwork_protocol::store::Leases;
 use meshwork_protocol::store::mailbox::Receiver;
 use meshwork_protocol::store::mesh_limits::excerpt;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use crate::cli::database::{self, Fallible};
 use crate::cli::jobs::args::StoreArgs;
-use crate::cli::{database, output};
+use crate::cli::output;
 
 #[derive(Args, Clone, Debug)]
 #[command(
@@ -44,11 +47,28 @@ pub(crate) struct SignalArgs {
     #[arg(long, value_name = "NAME", requires = "handler")]
     tenant: Option<Tenant>,
 
+    /// If no unfinished job has the unique key, start one with these arguments, as JSON
+    #[arg(long, value_name = "ARGUMENTS", requires = "handler", allow_negative_numbers = true)]
+    start: Option<String>,
+
     #[command(flatten)]
     store: StoreArgs,
 }
 
 impl SignalArgs {
+    fn job_to_start(&self) -> Fallible<Option<UntypedEnqueue>> {
+        let (Some(arguments), Receiver::Holder { handler, tenant, unique }) =
+            (&self.start, self.receiver()?)
+        else {
+            return Ok(None);
+        };
+        let arguments: &RawValue = serde_json::from_str(arguments)
+            .map_err(|e| format!("--start is not JSON: {e}; a string needs double quotes"))?;
+        let mut job = UntypedEnqueue::new(handler.as_str(), arguments)?;
+        (job.tenant, job.terms.unique) = (tenant, Some(unique));
+        Ok(Some(job))
+    }
+
     fn receiver(&self) -> Result<Receiver, SignalError> {
         if let Some(handler) = self.handler.clone() {
             let tenant = self.tenant.clone().unwrap_or_else(Tenant::default_tenant);
@@ -68,7 +88,14 @@ pub(crate) fn run_signal(args: &SignalArgs) -> ExitCode {
         let payload: &RawValue = serde_json::from_str(&args.payload)
             .map_err(|e| format!("the payload is not JSON: {e}; a string needs double quotes"))?;
         let signal = SendSignal::untyped(args.receiver(), &args.name, &payload);
-        let job = admin.signal(args.id.iter().fold(signal, SendSignal::id)).await?;
+        let signal = args.id.iter().fold(signal, SendSignal::id);
+        let job = match args.job_to_start()? {
+            Some(job) => {
+                let job = Placer::new(admin.store().call(Leases).await?).place(job)?;
+                admin.signal_or_start(signal, job).await?
+            }
+            None => admin.signal(signal).await?,
+        };
         output::out(&match args.store.json {
             true => json!({ "job": job }).to_string(),
             false => format!("signalled: {job}"),

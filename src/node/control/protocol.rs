@@ -220,6 +220,9 @@ pub struct Status {
     /// The number of waiting jobs for each handler that no live node runs.
     #[serde(default)]
     pub unserved: BTreeMap<String, u64>,
+    /// The number of halted flows for each handler that has any.
+    #[serde(default)]
+    pub halted: BTreeMap<String, u64>,
     /// The jobs that this node leaves to its peers, because they fail here.
     #[serde(default)]
     pub quarantined: Vec<JobScope>,

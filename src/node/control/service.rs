@@ -150,7 +150,11 @@ impl Service {
             let row = |state: JobState| (state.name().into(), counts.of(state));
             JobState::ALL.into_iter().map(row).collect::<BTreeMap<_, _>>()
         });
-        let unserved = timeout(COUNT_LIMIT, mesh.unserved()).await;
+        let (unserved, halted) = tokio::join!(
+            timeout(COUNT_LIMIT, mesh.unserved()),
+            timeout(COUNT_LIMIT, mesh.admin().halted())
+        );
+        let halted = halted.ok().and_then(Result::ok).unwrap_or_default().into_iter();
         let unserved = unserved.ok().and_then(Result::ok).unwrap_or_default().into_iter();
         let round_trips = mesh.round_trips().await.into_iter();
         let metrics = mesh.metrics();
@@ -169,6 +173,7 @@ impl Service {
             counters: counters.collect(),
             store,
             unserved: unserved.map(|it| (it.handler.to_string(), it.waiting)).collect(),
+            halted: halted.map(|(handler, flows)| (handler.to_string(), flows)).collect(),
             quarantined: mesh.quarantined().await,
             tenants: metrics.tenants,
         }

@@ -334,6 +334,10 @@ impl Mesh {
         &self.0.history
     }
 
+    pub(super) fn enqueuer(&self) -> &Enqueuer {
+        &self.0.enqueuer
+    }
+
     pub(crate) fn admin(&self) -> Admin<'_> {
         Admin::new(&self.0.store, Some(&self.0.local))
     }
@@ -541,6 +545,8 @@ impl Mesh {
     /// Requeues a dead or cancelled job. The job is due immediately and gets its full number of
     /// attempts again.
     ///
+    /// This also resumes a [halted](crate::JobSummary::is_halted) flow, which keeps its attempt count.
+    ///
     /// The job waits again for its unfinished [prerequisites](Enqueue::after). Jobs that were
     /// cancelled because of it stay cancelled until they are retried too.
     ///
@@ -563,7 +569,7 @@ impl Mesh {
         self.retry_all(vec![ticket.id()]).await.map(|retried| !retried.is_empty())
     }
 
-    /// Requeues several dead or cancelled jobs as [`retry`](Self::retry) does, and returns the ids
+    /// Requeues several dead, cancelled or halted jobs as [`retry`](Self::retry) does, and returns the ids
     /// of those that were requeued. A job and its prerequisites may be given together, in any order.
     ///
     /// # Errors

@@ -60,7 +60,8 @@ impl Mesh {
     /// apply.
     ///
     /// A job is left alone if it waits for a prerequisite or for another job of its serial or
-    /// debounce key, or if it is due, running or finished.
+    /// debounce key, or if it is due, running or finished. So is a flow that waits for a signal or
+    /// for children and has no sleep to end.
     ///
     /// # Errors
     ///

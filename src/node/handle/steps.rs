@@ -1,11 +1,12 @@
-//! Reads the steps of a job, signals it and follows it, through the [`Mesh`] handle.
+//! Reads the steps of a job, and signals, rewinds and follows it, through the [`Mesh`] handle.
 
 use futures_util::stream::BoxStream;
+use meshwork_actors::admin::RewindError;
 use meshwork_actors::jobs::messages::OutcomeError;
-use meshwork_actors::request::enqueue::{Job, Ticket};
+use meshwork_actors::request::enqueue::{Enqueue, Job, Ticket};
 use meshwork_actors::request::signal::{SendSignal, SignalError};
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::store::{StepRecord, StoreError};
+use meshwork_protocol::store::{NewJob, StepRecord, StoreError};
 
 use crate::follow::{JobUpdate, updates};
 use crate::node::handle::mesh::Mesh;
@@ -20,6 +21,67 @@ impl Mesh {
     /// too many unread signals, or if the store fails.
     pub async fn signal(&self, signal: SendSignal) -> Result<JobId, SignalError> {
         self.admin().signal(signal).await
+    }
+
+    /// Sends a signal to the flow that holds a unique key, and starts `job` if there is none.
+    ///
+    /// The job and the signal are stored in one commit. Concurrent callers start one flow, which gets
+    /// all their signals, and a [repeated](SendSignal::id) signal starts nothing. The ticket is that of
+    /// the flow that has the signal, and [is a duplicate](Ticket::is_duplicate) unless that is `job`.
+    ///
+    /// `signal` must be [addressed](SendSignal::to_unique) to the job's type and unique key. Its tenant
+    /// defaults to the job's. A job whose handler no node has waits in the store.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SignalError::Invalid`] if the job is invalid, does not match the signal's address, has
+    /// prerequisites, or is debounced or at-most-once. The other errors are those of
+    /// [`signal`](Self::signal).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::{SendSignal, Signal, SignalError, prelude::*};
+    /// # async fn example<Chat: Job>(mesh: Mesh, chat: Chat, message: impl Signal) -> Result<(), SignalError> {
+    /// let signal = SendSignal::to_unique::<Chat>("ada", &message).id("event-81");
+    /// let session = mesh.signal_or_start(signal, Enqueue::new(&chat).unique("ada")).await?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "signal_with_start")]
+    pub async fn signal_or_start<J: Job>(
+        &self,
+        signal: SendSignal,
+        job: Enqueue<J>,
+    ) -> Result<Ticket<J>, SignalError> {
+        let (affinity, spec) = self.enqueuer().place(job.into_untyped()?);
+        let job = NewJob { spec: spec.into(), affinity, claim: false, start: false };
+        Ok(Ticket::of_request(job.spec.id, self.admin().signal_or_start(signal, job).await?))
+    }
+
+    /// Runs a flow again from `step`, by discarding that step and all that were stored after it.
+    ///
+    /// The flow may be waiting, halted, dead or cancelled. It is due at once, in a new run and with all
+    /// its attempts, and keeps its id, keys, arguments and version. The signals that the discarded steps
+    /// received are unread again, and their attached children are cancelled. Their effects are not
+    /// undone, and their compensations stay registered.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`RewindError`] if the flow or the step is unknown, or if the flow is running, has
+    /// succeeded or cannot be [retried](Self::retry). After a store error the flow may have been
+    /// rewound, so a second call could repeat the step once more.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # async fn example(mesh: meshwork::Mesh, order: meshwork::JobId) -> Result<(), meshwork::RewindError> {
+    /// // The stored quote has expired, so every retry fails.
+    /// mesh.rewind(order, "quote").await?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "reset")]
+    pub async fn rewind(&self, job: impl Into<JobId>, step: &str) -> Result<(), RewindError> {
+        self.admin().rewind(job.into(), step).await
     }
 
     /// Returns a stream of a job's states and progress, which ends with its outcome or an error.

@@ -1,12 +1,16 @@
-//! The routes that retry, cancel, delete and run jobs: one, a selection, or all that match a filter.
+//! The routes that retry, rewind, cancel, delete and run jobs: one, a selection, or all that match a filter.
 
-use meshwork_actors::admin::Admin;
+use meshwork_actors::admin::{Admin, RewindError};
+use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::limits::LIST_MAX;
-use meshwork_protocol::store::{BulkAction, BulkProgress};
+use meshwork_protocol::store::{BulkAction, BulkProgress, StoreResult};
+use serde_json::json;
 
 use super::call::{Call, Reply, ok};
 use super::fields::Fields;
 use super::filter::{self, FILTER};
+use crate::web::dashboard::Shared;
+use crate::web::refusal::Refusal;
 use crate::web::{audit, jobs};
 
 pub(super) const ACTIONS: [BulkAction; 4] =
@@ -18,6 +22,37 @@ pub(super) async fn retry(call: Call) -> Reply {
 
 pub(super) async fn retry_dependants(call: Call) -> Reply {
     ok(jobs::retry_dependants_of(&call.page, call.job()?).await?.0)
+}
+
+pub(super) async fn rewind(call: Call) -> Reply {
+    let (job, body) = (call.job()?, Fields::of_body(&call.body, &["from"])?);
+    let step = body.text::<String>("from")?;
+    let step = step.ok_or_else(|| body.bad("from", "missing; expected the name of a step"))?;
+    audit::describe(&call.request, body.to_string());
+    call.page.node("rewind flows")?.rewind(job, &step).await.map_err(|error| match error {
+        RewindError::Store(error) => error.into(),
+        RewindError::NoSuchJob(job) => jobs::not_found(job),
+        error => Refusal::conflict(error.to_string()),
+    })?;
+    call.page.changed();
+    call.page.mark(BulkAction::Retry.mark(&[job]));
+    ok(json!({ "done": "the flow was rewound" }))
+}
+
+/// Performs one step of a bulk action, which is a rewind if it has `from`.
+async fn apply(
+    page: &Shared,
+    action: BulkAction,
+    from: Option<&str>,
+    jobs: Vec<JobId>,
+) -> StoreResult<Vec<JobId>> {
+    let Some(step) = from else { return page.apply(action, jobs).await };
+    let mut rewound = Vec::new();
+    page.admin().rewind_all(jobs, step, |result| rewound.extend(result)).await?;
+    if !rewound.is_empty() {
+        page.mark(action.mark(&rewound));
+    }
+    Ok(rewound)
 }
 
 pub(super) async fn cancel(call: Call) -> Reply {
@@ -34,7 +69,7 @@ pub(super) async fn delete(call: Call) -> Reply {
 }
 
 pub(super) async fn many(Call { page, request, body, .. }: Call) -> Reply {
-    let body = Fields::of_body(&body, &["action", "ids", "filter", "cursor"])?;
+    let body = Fields::of_body(&body, &["action", "from", "ids", "filter", "cursor"])?;
     let action = body.choice("action", &ACTIONS)?;
     let filter = body.object("filter", FILTER)?;
     let filter = filter.map(|it| filter::read(&it, page.access.redaction())).transpose()?;
@@ -46,12 +81,19 @@ pub(super) async fn many(Call { page, request, body, .. }: Call) -> Reply {
     if ids.is_some() && cursor.is_some() {
         return Err(body.bad("cursor", "applies only to `filter`; leave it out"));
     }
+    let from = body.text::<String>("from")?;
+    if from.is_some() {
+        if action != BulkAction::Retry {
+            return Err(body.bad("from", "applies only to the action `retry`; leave it out"));
+        }
+        page.node("rewind flows")?;
+    }
     if action == BulkAction::Delete {
         page.node("delete jobs")?;
     }
     let _admitted = page.admit_searcher()?;
     let _turn = page.bulk.lock().await;
-    let change = |jobs| page.apply(action, jobs);
+    let change = |jobs| apply(&page, action, from.as_deref(), jobs);
     let mut progress = BulkProgress::default();
     if let Some(ids) = ids {
         progress.add(ids.len(), Admin::in_steps(action, ids, change).await?.len());

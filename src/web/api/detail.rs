@@ -7,7 +7,7 @@ use meshwork_protocol::id::JobId;
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::attempts::AttemptRecord;
 use meshwork_protocol::store::mailbox::MailRecord;
-use meshwork_protocol::store::waits::Wait;
+use meshwork_protocol::store::waits::{Wait, awaits_event};
 use meshwork_protocol::store::{
     AttemptError, BulkAction, Describe, FoundJob, JobDetails, JobStatus, StepRecord,
 };
@@ -32,6 +32,8 @@ struct Body<'a> {
     arguments: Option<&'a RawValue>,
     result: Option<&'a RawValue>,
     redacted: bool,
+    run: u32,
+    version: Option<u32>,
     progress: Option<&'a Progress>,
     options: Value,
     errors: &'a [AttemptError],
@@ -79,13 +81,17 @@ pub(super) async fn read(call: Call) -> Reply {
     let Stored { mut job, mut detail, prerequisites, dependants, has_cancelled_dependants } =
         call.page.look_up(async move |admin| Stored::read(admin, id).await).await?;
     let redacted = redaction.apply_to_job(&mut detail);
-    let Inspection { job: record, waits_for, steps, mailbox, started_attempts } = detail;
+    let Inspection { job: record, waits_for, steps, mailbox, started_attempts, .. } = detail;
     redact(&mut job, redaction);
     // Lists may shorten the error.
     job.error = record.summary.error.clone().or(job.error);
 
     let is_demo = call.page.source.node().is_none();
-    let is_offered = |it: &BulkAction| job.allows(*it) && !(is_demo && *it == BulkAction::Delete);
+    let is_offered = |action: &BulkAction| match action {
+        BulkAction::Delete if is_demo => false,
+        BulkAction::RunNow if awaits_event(&waits_for, &steps) => false,
+        _ => job.allows(*action),
+    };
     let mut actions: Vec<_> = ACTIONS.into_iter().filter(is_offered).map(|it| json!(it)).collect();
     // Dependants cannot be retried while this job is dead or cancelled.
     if has_cancelled_dependants && !matches!(job.status, JobStatus::Dead | JobStatus::Cancelled) {
@@ -96,6 +102,8 @@ pub(super) async fn read(call: Call) -> Reply {
         arguments: serde_json::from_str(&record.arguments).ok(),
         result: record.result.as_deref().and_then(|result| serde_json::from_str(result).ok()),
         redacted,
+        run: record.run,
+        version: record.version,
         progress: record.progress.as_ref(),
         options: options(&record),
         errors: &record.errors,
@@ -144,7 +152,12 @@ fn wait(wait: &Wait) -> Value {
 }
 
 fn related(jobs: &[FoundJob]) -> Vec<Value> {
-    let brief =
-        |job: &FoundJob| json!({ "id": job.id, "handler": job.handler, "status": job.status });
+    let brief = |job: &FoundJob| {
+        let mut brief = json!({ "id": job.id, "handler": job.handler, "status": job.status });
+        if job.halted {
+            brief["halted"] = true.into();
+        }
+        brief
+    };
     jobs.iter().take(RELATED_MAX).map(brief).collect()
 }

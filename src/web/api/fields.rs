@@ -140,6 +140,15 @@ impl Fields {
         chosen.ok_or_else(|| self.expected(name, format!("one of {}", names.join(", "))))
     }
 
+    /// Reads a condition that is `true` or absent. Ignoring a `false` would widen a filter.
+    pub(super) fn flag(&self, name: &str) -> Result<bool, Refusal> {
+        match self.given(name) {
+            None => Ok(false),
+            Some("true") => Ok(true),
+            Some(_) => Err(self.expected(name, "true")),
+        }
+    }
+
     /// Reads an integer.
     pub(super) fn number<T: FromStr + PartialOrd + Display>(
         &self,

@@ -20,6 +20,8 @@ pub(super) const FILTER: &[&str] = &[
     "arguments",
     "accepted_from_ms",
     "accepted_before_ms",
+    "halted",
+    "version",
 ];
 
 pub(super) fn read(fields: &Fields, redaction: &Redaction) -> Result<JobQuery, Refusal> {
@@ -35,6 +37,8 @@ pub(super) fn read(fields: &Fields, redaction: &Redaction) -> Result<JobQuery, R
     query.arguments = short_text(fields, "arguments")?;
     query.accepted_from_ms = fields.number("accepted_from_ms", 0..=NUMBER_MAX)?;
     query.accepted_before_ms = fields.number("accepted_before_ms", 0..=NUMBER_MAX)?;
+    query.halted = fields.flag("halted")?;
+    query.version = fields.number("version", 0..=u32::MAX)?;
     if query.arguments.is_some() && redaction.is_active() {
         let reason = "this server redacts arguments, and a search would reveal them; filter by \
                       tenant, key or error instead";

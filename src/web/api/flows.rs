@@ -1,5 +1,6 @@
 //! The routes that send a signal, follow a job and read a durable actor.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -8,15 +9,18 @@ use actix_web::HttpResponse;
 use actix_web::http::{StatusCode, header};
 use actix_web::web::Bytes;
 use futures_util::stream::{self, StreamExt};
+use meshwork_actors::jobs::detached::Placer;
 use meshwork_actors::request::signal::{SignalError, SignalJson};
 use meshwork_protocol::durable::address;
 use meshwork_protocol::id::Tenant;
+use meshwork_protocol::store::Leases;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::call::{Call, Reply, ok};
 use super::fields::Fields;
+use super::new_job;
 use super::outcome::Outcome;
 use crate::web::audit;
 use crate::web::redaction::JobPart;
@@ -25,13 +29,31 @@ use crate::web::refusal::Refusal;
 /// A comment at this interval keeps proxies from closing a stream, and detects a client that has left.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
+/// Divides a body into the signal and the job that it may start.
+fn split(body: &[u8]) -> serde_json::Result<(SignalJson, Option<&RawValue>)> {
+    let mut fields: BTreeMap<String, Option<&RawValue>> = serde_json::from_slice(body)?;
+    match fields.remove("start") {
+        Some(start) => Ok((serde_json::from_slice(&serde_json::to_vec(&fields)?)?, start)),
+        None => Ok((serde_json::from_slice(body)?, None)),
+    }
+}
+
 pub(super) async fn signal(call: Call) -> Reply {
-    let known = ["signal", "payload", "id", "job", "handler", "unique", "tenant"];
+    let known = ["signal", "payload", "id", "job", "handler", "unique", "tenant", "start"];
     let name = Fields::of_body(&call.body, &known)?.text::<String>("signal")?.unwrap_or_default();
     audit::describe(&call.request, format!("signal: {name}"));
-    let signal: SignalJson = serde_json::from_slice(&call.body)
+    let (signal, start) = split(&call.body)
         .map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
-    let job = call.page.admin().signal(signal.into()).await.map_err(|error| {
+    let sent = match start {
+        Some(job) => {
+            let admin = call.page.node("enqueue jobs over HTTP")?.admin();
+            let job = new_job::read(job.get().as_bytes()).map_err(|it| it.of_field("start"))?;
+            let job = Placer::new(admin.store().call(Leases).await?).place(job);
+            admin.signal_or_start(signal.into(), job.map_err(|e| Refusal::bad("start", e))?).await
+        }
+        None => call.page.admin().signal(signal.into()).await,
+    };
+    let job = sent.map_err(|error| {
         let status = match error {
             SignalError::NoSuchJob(_) => StatusCode::NOT_FOUND,
             SignalError::Finished(_) => StatusCode::CONFLICT,

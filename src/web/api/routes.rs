@@ -64,6 +64,7 @@ const ROUTES: &[Route] = routes! {
     GET "/jobs/{id}/events" => flows::events,
     POST "/jobs/{id}/retry" => changes::retry,
     POST "/jobs/{id}/retry-dependants" => changes::retry_dependants,
+    POST "/jobs/{id}/rewind" body BODY_BYTES_MAX => changes::rewind,
     POST "/jobs/{id}/cancel" => changes::cancel,
     POST "/jobs/{id}/run-now" => changes::run_now,
     POST "/signals" body JOB_BYTES_MAX => flows::signal,

@@ -23,7 +23,7 @@ impl Job for Relay {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Line(Value);
+pub(super) struct Line(pub(super) Value);
 
 impl Signal for Line {
     const NAME: &'static str = "line";

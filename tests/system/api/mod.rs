@@ -11,5 +11,7 @@ mod input;
 mod jobs;
 mod options;
 mod redaction;
+mod repairs;
 mod shop;
+mod starts;
 mod wakes;

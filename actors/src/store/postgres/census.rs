@@ -6,6 +6,7 @@ use actix_rt::time::Instant;
 use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::id::{HandlerName, QueueName};
 use meshwork_protocol::store::census::*;
+use meshwork_protocol::store::limits::HALT_HORIZON;
 use meshwork_protocol::store::{Request, SetLimit, StoreResult, StoreTime};
 use tokio_postgres::Row;
 
@@ -69,8 +70,12 @@ const OVERDUE: &str = tallies!(
     later!("s.due_by = {WALL_CLOCK} AND s.due_ms <= c.unix_ms")
 );
 const PARKED_JOBS: &str = tallies!(later!("s.due_by = {PARKED}"));
+/// `$4` is the distance of [`Part::Distant`].
+const DISTANT: &str = tallies!(later!("s.due_by = {STEADY_CLOCK} AND s.due_ms > c.steady_ms + $4"));
 const LATER: &str = tallies!(
-    later!("s.due_by = {STEADY_CLOCK} AND s.due_ms > c.steady_ms UNION ALL "),
+    later!(
+        "s.due_by = {STEADY_CLOCK} AND s.due_ms > c.steady_ms AND s.due_ms <= c.steady_ms + $4 UNION ALL "
+    ),
     later!("s.due_by = {WALL_CLOCK} AND s.due_ms > c.unix_ms UNION ALL "),
     later!("s.due_by >= {BEHIND} AND s.due_by < {PARKED} UNION ALL "),
     later!("s.due_by > {PARKED}")
@@ -181,9 +186,11 @@ fn tally(row: &Row) -> Result<Option<Tally>, RowError> {
     let text = |column| row.try_get::<_, Option<&str>>(column);
     let now = StoreTime { unix_ms: number("unix_ms")?, steady_ms: number("steady_ms")? };
     let due_by: i16 = row.try_get("due_by")?;
-    let (readiness, due_for) = read_due(now, due_by.into(), number("due_ms").unwrap_or(0));
+    let due_ms = number("due_ms").unwrap_or(0);
+    let (readiness, due_for) = read_due(now, due_by.into(), due_ms);
+    let is_distant = due_by == 1 && due_ms > distant_ms(now);
     let state = state(row.try_get("state")?, row.try_get("runs")?).ok();
-    let class = state.and_then(|state| Part::of(state, readiness, due_by == PARKED));
+    let class = state.and_then(|state| Part::of(state, readiness, due_by == PARKED, is_distant));
     // A row that somebody has damaged is skipped.
     let (Some((part, status)), Ok(queue)) = (class, queue(text("queue")?)) else { return Ok(None) };
     Ok(Some(Tally {
@@ -328,6 +335,7 @@ impl Read for ScanJobs {
             Part::Queued => QUEUED,
             Part::Overdue => OVERDUE,
             Part::Parked => PARKED_JOBS,
+            Part::Distant => DISTANT,
             Part::Later => LATER,
             Part::Held => HELD,
             Part::Dead => DEAD,
@@ -335,7 +343,7 @@ impl Read for ScanJobs {
         };
         let lanes = self.lanes.iter().filter_map(|lane| i32::try_from(lane.id).ok());
         let lanes: Vec<i32> = lanes.chain((!self.part.has_lanes()).then_some(0)).collect();
-        step!(sql, lanes, self.max as i64, self.by_tenant)
+        step!(sql, lanes, self.max as i64, self.by_tenant, HALT_HORIZON.as_millis() as i64)
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<Tally>, RowError> {

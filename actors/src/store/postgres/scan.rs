@@ -12,9 +12,11 @@
 //! | `$20`, `$21` | the horizon, and whether to return previews |
 //! | `$22` | a pattern for the part of an error that may be searched |
 //! | `$23` | the time after which a step excludes its job |
+//! | `$24`, `$25` | the least delay of a halted flow if only those match, and the version |
 
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::limits::HALT_HORIZON;
 use meshwork_protocol::store::search::{
     Hit, Horizon, Needle, Place, Scanned, Source, before_quotes_pattern, preview,
 };
@@ -61,6 +63,7 @@ macro_rules! scan {
                     SELECT ", $seq, " AS place, ", $lane, " AS lane, (", $rank, ")::integer AS rank, j.seq AS accepted,
                         s.id, s.state, s.started, s.attempts, s.due_by, s.due_ms, s.finished_ms, s.owner, s.error,
                         s.tenant, j.priority, j.handler, j.queue, j.key, j.max_attempts, j.enqueued_ms,
+                        s.has_steps, s.run, s.fresh_run, s.version,
                         CASE WHEN $21 OR $19 IS NOT NULL THEN j.arguments END AS arguments,
                         coalesce(octet_length(s.error), 0)
                             + CASE WHEN $19 IS NULL THEN 0 ELSE coalesce(octet_length(j.arguments), 0) END AS size
@@ -87,6 +90,9 @@ macro_rules! scan {
                         AND ($19 IS NULL OR lower(s.arguments COLLATE \"C\") ~ $19)
                         AND ($23 IS NULL OR NOT EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id AND t.at_ms > $23
                             AND t.at_ms <= (SELECT meshwork.unix_ms()) OFFSET 0))
+                        AND ($24 IS NULL OR s.state = {FAILED} AND s.due_ms > (SELECT steady_ms FROM c) + $24)
+                        AND ($25 IS NULL OR s.has_steps AND coalesce(s.version, 0) = $25 AND (s.run > coalesce(s.fresh_run, 1)
+                            OR EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id OFFSET 0)))
                     THEN true ELSE false END AS is_match
                     FROM entries s WHERE s.bytes - s.size < $2 OFFSET 0
                 ) m WHERE m.is_match OR m.is_last LIMIT $3
@@ -295,6 +301,8 @@ fn query(scan: &Scan) -> Step<'static> {
         scan.has_previews,
         query.ignores_quotes.then(before_quotes_pattern),
         scan.steps_until_ms,
+        query.halted.then_some(HALT_HORIZON.as_millis() as i64),
+        query.version.map(i64::from),
     )
 }
 

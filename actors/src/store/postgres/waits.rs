@@ -22,7 +22,10 @@ const WAITS: &str = "
     SELECT s.id, CASE WHEN s.due_by & {BLOCKED} = {BLOCKED} THEN (
         SELECT p.other FROM meshwork.prerequisites p WHERE p.job = s.id AND NOT p.has_ended ORDER BY p.nth LIMIT 1
     ) END, CASE WHEN s.due_by & {BEHIND} = {BEHIND} THEN nullif((
-        SELECT f.id FROM meshwork.job_states f
+        SELECT coalesce(CASE WHEN f.due_by & {BEHIND} = {BEHIND} THEN (
+            SELECT coalesce((SELECT w.job FROM meshwork.undo_waits w WHERE w.flow = k.flow ORDER BY w.nth, w.job LIMIT 1), k.flow)
+            FROM meshwork.holds k WHERE k.tenant = s.tenant AND k.serial_key = s.serial_key ORDER BY k.flow LIMIT 1
+        ) END, f.id) FROM meshwork.job_states f
         WHERE f.tenant = s.tenant AND f.serial_key = s.serial_key AND f.state IN ({UNFINISHED})
         ORDER BY f.due_by & {BEHIND}, f.seq LIMIT 1
     ), s.id) END,

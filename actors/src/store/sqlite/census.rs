@@ -53,8 +53,9 @@ const OVERDUE: &str = tallies!(
     later!("NULL", "due_by = 0 AND due_ms <= ?4")
 );
 const PARKED_JOBS: &str = tallies!(later!("limit_key", "due_by = -7"));
+const DISTANT: &str = tallies!(later!("NULL", "due_by = 1 AND due_ms > ?6"));
 const LATER: &str = tallies!(
-    later!("NULL", "due_by = 1 AND due_ms > ?5 UNION ALL "),
+    later!("NULL", "due_by = 1 AND due_ms > ?5 AND due_ms <= ?6 UNION ALL "),
     later!("NULL", "due_by = 0 AND due_ms > ?4 UNION ALL "),
     later!("NULL", "due_by >= 2")
 );
@@ -106,9 +107,12 @@ fn all<T>(
 
 fn tally(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<Option<Tally>> {
     let due_by: i64 = row.get(2)?;
-    let (readiness, due_for) = read_due(tx.now, due_by, unsigned(row, 6).unwrap_or(0));
+    let due_ms = unsigned(row, 6).unwrap_or(0);
+    let (readiness, due_for) = read_due(tx.now, due_by, due_ms);
+    let is_distant = due_by == 1 && due_ms > distant_ms(tx.now);
     let state = row.get(1).ok().and_then(JobState::from_number);
-    let class = state.and_then(|state| Part::of(state, readiness, due_by == i64::from(PARKED)));
+    let class =
+        state.and_then(|state| Part::of(state, readiness, due_by == i64::from(PARKED), is_distant));
     let Some((part, status)) = class else { return Ok(None) };
     Ok(Some(Tally {
         lane: row.get(0)?,
@@ -259,7 +263,8 @@ impl Operation for ScanJobs {
                 Part::Queued => (QUEUED, 3),
                 Part::Overdue => (OVERDUE, 5),
                 Part::Parked => (PARKED_JOBS, 3),
-                Part::Later => (LATER, 5),
+                Part::Distant => (DISTANT, 6),
+                Part::Later => (LATER, 6),
                 Part::Held => (HELD, 3),
                 Part::Dead => (DEAD, 3),
                 Part::Fronts => {
@@ -268,7 +273,8 @@ impl Operation for ScanJobs {
                 }
             };
             let (unix_ms, steady_ms) = (number(tx.now.unix_ms), number(tx.now.steady_ms));
-            let of = [lane, self.max as i64, self.by_tenant.into(), unix_ms, steady_ms];
+            let distant_ms = number(distant_ms(tx.now));
+            let of = [lane, self.max as i64, self.by_tenant.into(), unix_ms, steady_ms, distant_ms];
             let of = rusqlite::params_from_iter(&of[..parameters]);
             tallies.extend(all(tx, sql, of, |row| tally(tx, row))?.into_iter().flatten());
         }

@@ -4,12 +4,14 @@
 //! with one statement for each column of the index, from the last column to the first.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::limits::SCAN_ROWS_MAX;
-use meshwork_protocol::store::search::{Body, Head, Hit, Horizon, Place, Scanner, Source, preview};
+use meshwork_protocol::store::search::{
+    Body, Head, Hit, Horizon, Place, Scanner, Source, flow_version, preview,
+};
 use meshwork_protocol::store::{
     Describe, FoundJob, JobPage, JobStatus, ListJobs, ReadHorizon, Readiness, Scan,
 };
@@ -93,6 +95,10 @@ pub(super) const BODY: &str = "
     LEFT JOIN nodes o ON o.seq = s.owner WHERE s.seq = ?1";
 const STEPS_AFTER: &str =
     "SELECT 1 FROM meshwork_steps WHERE job = ?1 AND at_ms > ?2 AND at_ms <= ?3";
+const VERSION: &str = "
+    SELECT coalesce(version, 0), EXISTS (SELECT 1 FROM meshwork_steps WHERE job = ?1),
+        coalesce(run, 1) > coalesce(fresh_run, 1)
+    FROM job_states WHERE seq = ?1";
 const NEWEST: &str = "SELECT seq FROM jobs ORDER BY seq DESC LIMIT 1";
 const SEQ: &str = "SELECT seq FROM jobs WHERE id = ?1";
 const PREREQUISITES: &str = "
@@ -252,10 +258,12 @@ impl Reader<'_> {
             (place.rank, place.tenant) = (-i32::from(row.get::<_, i16>(4)?), tenant.into());
         }
         self.scanner.reach(place, 1);
+        let due_in_ms = due_ms.saturating_sub(due_until(self.tx, due_by));
         Ok(self.scanner.matches_head(&Head {
             seq,
             state: state(row, 1)?,
             readiness: readiness(self.tx, due_by, due_ms),
+            due_in: Duration::from_millis(due_in_ms.try_into().unwrap_or(0)),
             handler: row.get_ref(7)?.as_str()?,
             queue: row.get_ref(8)?.as_str()?,
             tenant,
@@ -270,11 +278,20 @@ impl Reader<'_> {
             owner: text(row, 11)?,
             failed_on: text(row, 16)?,
             arguments: row.get_ref(17)?.as_str()?,
+            version: self.version(row.get(0)?)?,
         };
         if self.scanner.matches_body(&body) && !self.has_new_steps(row.get(0)?)? {
             self.scanner.add(hit(self.tx, row, self.scan.has_previews)?);
         }
         Ok(())
+    }
+
+    fn version(&self, seq: i64) -> rusqlite::Result<Option<u32>> {
+        if self.scan.query.version.is_none() {
+            return Ok(None);
+        }
+        let version = |row: &Row<'_>| Ok(flow_version(row.get(0)?, row.get(1)?, row.get(2)?));
+        self.tx.connection.prepare_cached(VERSION)?.query_row([seq], version)
     }
 
     fn has_new_steps(&self, seq: i64) -> rusqlite::Result<bool> {

@@ -21,6 +21,8 @@ pub(super) const WAITS: &str = concat!("
         SELECT o.id FROM job_states f INDEXED BY serial_keys CROSS JOIN jobs o ON o.seq = f.seq
         WHERE f.tenant = s.tenant AND f.serial_key = s.serial_key AND f.state IN (0, 1, 2, 3, 5)
             AND f.due_by & 2 = 0
+        UNION ALL SELECT (SELECT u.job FROM meshwork_undo_waits u WHERE u.flow = k.flow ORDER BY u.nth, u.job)
+        FROM meshwork_holds k WHERE k.tenant = s.tenant AND k.serial_key = s.serial_key
     ), NULL), iif(s.state = 0, s.error, NULL),
     h.queue, EXISTS (SELECT 1 FROM paused p WHERE p.queue = h.queue),
     h.name, NOT EXISTS (

@@ -57,6 +57,8 @@ pub struct FoundJob {
     pub state: JobState,
     /// The status of the job.
     pub status: JobStatus,
+    /// Whether the job is a [halted](JobSummary::is_halted) flow.
+    pub halted: bool,
     /// The number of attempts started since the job was accepted or last retried by an operator.
     pub attempts: u32,
     /// The maximum number of attempts, including the first.
@@ -64,7 +66,7 @@ pub struct FoundJob {
     /// The time at which the job was accepted, in milliseconds since the Unix epoch.
     pub accepted_ms: u64,
     /// The time at which the job becomes or last became due, in milliseconds since the Unix epoch.
-    /// `None` if the job waits for other jobs or was cancelled.
+    /// `None` if the job waits for other jobs, is halted or was cancelled.
     pub due_ms: Option<u64>,
     /// The time at which the job finished, in milliseconds since the Unix epoch.
     pub finished_ms: Option<u64>,
@@ -83,13 +85,18 @@ impl FoundJob {
     /// Returns `true` if `action` fits the job as it was found. The store may still refuse it.
     #[doc(hidden)]
     pub fn allows(&self, action: BulkAction) -> bool {
-        action.applies_to(self.status) && (action != BulkAction::RunNow || self.due_ms.is_some())
+        match action {
+            BulkAction::Retry if self.halted => true,
+            BulkAction::RunNow if self.due_ms.is_none() => false,
+            _ => action.applies_to(self.status),
+        }
     }
 }
 
 impl From<Hit> for FoundJob {
     fn from(Hit { summary: job, queue, readiness, due_ms, failed_on, preview }: Hit) -> Self {
         let status = JobStatus::of(job.state, readiness);
+        let halted = job.is_halted();
         let is_blocked = status == JobStatus::Scheduled && readiness == Readiness::Blocked;
         Self {
             id: job.id,
@@ -100,10 +107,11 @@ impl From<Hit> for FoundJob {
             priority: job.priority,
             state: job.state,
             status,
+            halted,
             attempts: job.attempts,
             max_attempts: job.max_attempts,
             accepted_ms: job.accepted_ms,
-            due_ms: (!is_blocked && status != JobStatus::Cancelled).then_some(due_ms),
+            due_ms: (!is_blocked && !halted && status != JobStatus::Cancelled).then_some(due_ms),
             finished_ms: job.finished_ms,
             node: job.owner.or(failed_on),
             error: job.error,

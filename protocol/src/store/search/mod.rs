@@ -16,7 +16,7 @@ mod walk;
 pub use cursor::{BadCursor, Horizon, Place, ReadHorizon, SearchCursor, Source};
 pub use found::{BulkProgress, Describe, FoundJob, Hit, JobCount, SearchPage, preview};
 pub use groups::{ErrorGroup, ErrorGroups, GroupId, Grouper};
-pub use query::JobQuery;
+pub use query::{JobQuery, flow_version};
 pub use quotes::{before_quotes, before_quotes_pattern};
 pub use scan::{Body, Head, Scan, Scanned, Scanner};
 pub use text::Needle;

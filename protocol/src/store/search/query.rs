@@ -48,6 +48,11 @@ pub struct JobQuery {
     pub accepted_from_ms: Option<u64>,
     /// Matches jobs accepted before this time, in milliseconds since the Unix epoch.
     pub accepted_before_ms: Option<u64>,
+    /// Matches only halted flows, which wait for an operator. Their status is `Retrying`.
+    pub halted: bool,
+    /// Matches flows that began under this version of their handler, which is 0 if the handler
+    /// declared none. A job that has stored no step has no version.
+    pub version: Option<u32>,
     /// Matches jobs in any of these stored states, and lists them newest first.
     #[doc(hidden)]
     pub states: Vec<JobState>,
@@ -67,6 +72,12 @@ impl JobQuery {
     pub fn visible<'a>(&self, error: &'a str) -> &'a str {
         if self.ignores_quotes { before_quotes(error).unwrap_or(error) } else { error }
     }
+}
+
+/// Returns the version of a flow, given the stored number. The first step fixes the version, and a
+/// rewind keeps it even if no step remains.
+pub fn flow_version(stored: u32, has_steps: bool, is_rewound: bool) -> Option<u32> {
+    (has_steps || is_rewound).then_some(stored)
 }
 
 impl From<JobFilter> for JobQuery {

@@ -12,7 +12,7 @@ use crate::store::clock::StoreTime;
 use crate::store::limits::{LIST_LOOK_MAX, LIST_MAX};
 use crate::store::operator::{JobPage, ListJobs, ListPlace};
 use crate::store::requests::Request;
-use crate::store::status::{JobStatus, Readiness};
+use crate::store::status::{JobStatus, Readiness, is_halted};
 
 /// Reads the entries of an index that follow a place, and returns the jobs that match a query.
 ///
@@ -71,7 +71,9 @@ impl Source {
     /// Returns the sources that together hold each job of `query` once.
     pub(super) fn of(query: &JobQuery) -> Vec<Self> {
         let is_within = |states: &[JobState]| query.states.iter().all(|it| states.contains(it));
-        if query.states.is_empty() && !query.has_status(JobStatus::Succeeded) {
+        if query.halted {
+            vec![Self::SetAside]
+        } else if query.states.is_empty() && !query.has_status(JobStatus::Succeeded) {
             let is_needed = |source: &Self| query.statuses.iter().any(|it| source.has(*it));
             Self::ALL.into_iter().skip(1).filter(is_needed).collect()
         } else if query.states.is_empty() {
@@ -133,6 +135,7 @@ pub struct Head<'a> {
     pub seq: i64,
     pub state: JobState,
     pub readiness: Readiness,
+    pub due_in: Duration,
     pub handler: &'a str,
     pub queue: &'a str,
     pub tenant: &'a str,
@@ -149,6 +152,8 @@ pub struct Body<'a> {
     pub owner: Option<&'a str>,
     pub failed_on: Option<&'a str>,
     pub arguments: &'a str,
+    /// A store may omit it unless the query names a version.
+    pub version: Option<u32>,
 }
 
 /// Executes a [`Scan`] for a store that passes it the entries of the index one by one.
@@ -218,6 +223,7 @@ impl<'a> Scanner<'a> {
         self.bytes += job.error.map_or(0, str::len) as u64;
         job.seq <= scan.horizon.seq
             && scan.has_state(job.state)
+            && (!query.halted || is_halted(job.state, job.due_in))
             && scan.has_status(JobStatus::of(job.state, job.readiness))
             && query.handler.as_ref().is_none_or(|it| it.as_str() == job.handler)
             && query.queue.as_ref().is_none_or(|it| it.as_str() == job.queue)
@@ -233,6 +239,7 @@ impl<'a> Scanner<'a> {
         !self.is_since(job.accepted_ms, scan.horizon.accepted_ms)
             && query.accepted_from_ms.is_none_or(|from| job.accepted_ms >= from)
             && query.accepted_before_ms.is_none_or(|before| job.accepted_ms < before)
+            && query.version.is_none_or(|version| Some(version) == job.version)
             && query.key.as_deref().is_none_or(|key| Some(key) == job.key)
             && query.node.as_ref().is_none_or(|it| nodes.contains(&Some(it.as_str())))
             && self.arguments.as_ref().is_none_or(|it| it.is_in(job.arguments))

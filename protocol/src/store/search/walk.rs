@@ -49,7 +49,9 @@ impl Walk {
     /// keeps the order of serial keys. Running jobs early skips those that have stored a step since
     /// the horizon, because a job that it has woken may be asleep again further along the index.
     pub fn for_action(action: BulkAction, query: &JobQuery, cursor: SearchCursor) -> Self {
-        let applies = |status: &JobStatus| query.has_status(*status) && action.applies_to(*status);
+        // A retry covers halted flows only if the query asks for them.
+        let resumes = query.halted && action == BulkAction::Retry;
+        let applies = |it: &JobStatus| query.has_status(*it) && (resumes || action.applies_to(*it));
         let statuses: Vec<JobStatus> = JobStatus::ALL.into_iter().filter(applies).collect();
         let has_jobs = !statuses.is_empty();
         let walk = Self::new(JobQuery { statuses, ..query.clone() }, Some(cursor));

@@ -33,7 +33,8 @@ impl JobTable {
             0 => Readiness::Ready,
             _ => Readiness::Early,
         };
-        let (part, status) = Part::of(row.state, readiness, row.is_parked)?;
+        let is_distant = row.due.clock == ClockKind::Steady && row.due.ms > distant_ms(now);
+        let (part, status) = Part::of(row.state, readiness, row.is_parked, is_distant)?;
         let has_key = matches!(part, Part::Parked | Part::Held);
         Some(Tally {
             lane: lane_id(&HandlerQueue::of(&row.spec)),
@@ -50,15 +51,16 @@ impl JobTable {
     }
 
     fn in_lane<'a>(&'a self, now: StoreTime, part: Part, of: &'a HandlerQueue) -> Seqs<'a> {
-        let timed = move |is_overdue: bool| {
+        let timed = move || {
             let clocks = ClockKind::ALL.into_iter().rev().filter_map(move |clock| {
                 let at = |ms, seq| (DueTime { clock, ms }, seq);
-                let (from, to) = if is_overdue {
-                    (at(0, 0), at(now.by(clock), u64::MAX))
-                } else {
-                    (at(now.by(clock).saturating_add(1), 0), at(u64::MAX, u64::MAX))
+                let later_ms = if clock == ClockKind::Steady { distant_ms(now) } else { u64::MAX };
+                let (from_ms, to_ms) = match part {
+                    Part::Overdue => (0, now.by(clock)),
+                    Part::Distant => (later_ms.checked_add(1)?, u64::MAX),
+                    _ => (now.by(clock).saturating_add(1), later_ms),
                 };
-                Some(self.later.get(of)?.range(from..=to))
+                Some(self.later.get(of)?.range(at(from_ms, 0)..=at(to_ms, u64::MAX)))
             });
             clocks.flatten().map(|(_, seq)| *seq)
         };
@@ -68,7 +70,7 @@ impl JobTable {
         match part {
             Part::Queued => Box::new(lines.flatten().map(|(_, seq)| *seq)),
             Part::Fronts => Box::new(lines.filter_map(BTreeSet::first).map(|(_, seq)| *seq)),
-            Part::Overdue => Box::new(timed(true)),
+            Part::Overdue | Part::Distant => Box::new(timed()),
             Part::Parked => Box::new(lots.flatten().map(|(_, _, seq)| *seq)),
             Part::Later => {
                 let parked: usize = lots.map(BTreeSet::len).sum();
@@ -76,7 +78,7 @@ impl JobTable {
                     let is_blocked = move |seq: &&u64| !self.rows[*seq].is_parked;
                     behind.iter().filter(is_blocked).take(behind.len().saturating_sub(parked))
                 });
-                Box::new(timed(false).chain(behind.copied()))
+                Box::new(timed().chain(behind.copied()))
             }
             Part::Held | Part::Dead => Box::new(std::iter::empty()),
         }

@@ -1,6 +1,7 @@
 //! Searches the in-memory table.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::{Apply, JobTable, Row};
 use crate::id::{NodeId, QueueName};
@@ -11,7 +12,7 @@ use crate::store::error::StoreResult;
 use crate::store::operator::{JobPage, ListJobs, ReadOptions};
 use crate::store::search::{
     Body, Describe, FoundJob, Head, Hit, Horizon, Place, ReadHorizon, Scan, Scanned, Scanner,
-    Source, preview,
+    Source, flow_version, preview,
 };
 use crate::store::status::{JobStatus, Readiness};
 
@@ -54,6 +55,7 @@ impl Row {
             seq,
             state: self.state,
             readiness: self.readiness(now),
+            due_in: Duration::from_millis(now.until(self.due)),
             handler: spec.handler.as_str(),
             queue: spec.terms.queue.as_ref().map_or("default", QueueName::as_str),
             tenant: spec.tenant.as_str(),
@@ -65,6 +67,7 @@ impl Row {
             owner: self.owner.as_ref().map(NodeId::as_str),
             failed_on: self.errors.last().map(|(error, _)| error.node.as_str()),
             arguments: &spec.arguments,
+            version: flow_version(self.version, !self.steps.is_empty(), self.run > self.fresh_run),
         };
         scanner.matches_head(&head) && scanner.matches_body(&body)
     }

@@ -29,7 +29,10 @@ impl JobTable {
         let has_handler = self.any_live(|set| set.contains(handler));
         Some(Waits {
             prerequisite: open.and_then(|edge| id(edge.job)),
-            serial_key: serial.and_then(|key| id(self.serial.get(&key)?.first()?.1)),
+            serial_key: serial.and_then(|key| {
+                let first = self.rows.get(&self.serial.get(&key)?.first()?.1)?;
+                if first.is_behind { self.unwindings.ahead(&key) } else { Some(first.spec.id) }
+            }),
             debounce: self.debounced_behind(*seq),
             paused_queue: self
                 .is_paused(queue)

@@ -14,7 +14,7 @@ export const ACTIONS = {
     verb: "Retry",
     past: "retried",
     statuses: ["dead", "cancelled"],
-    effect: "A retried job is due at once, with all its attempts.",
+    effect: "A retried job is due at once, with all its attempts. A halted flow resumes where it stopped.",
   },
   "run-now": {
     verb: "Run now",
@@ -41,9 +41,10 @@ export const ACTIONS = {
 /**
  * Returns the actions that apply to any of the statuses.
  * @param {string[]} statuses
+ * @param {boolean} [hasHalted] Whether there are halted flows, which a retry resumes.
  */
-export const actionsFor = (statuses) => /** @type {Action[]} */ (Object.keys(ACTIONS))
-  .filter((action) => ACTIONS[action].statuses.some((it) => statuses.includes(it)))
+export const actionsFor = (statuses, hasHalted) => /** @type {Action[]} */ (Object.keys(ACTIONS))
+  .filter((action) => ACTIONS[action].statuses.some((it) => statuses.includes(it)) || (hasHalted && action === "retry"))
   .filter((action) => action !== "delete" || !session.value?.demo);
 
 /**

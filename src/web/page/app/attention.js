@@ -31,6 +31,8 @@ function remedies({ kind, queue, handler, node, schedule, limit }, overview) {
       return [link("Show node", "nodes", { node }), node && drainNode(node, overview.served_by)];
     case "failing_queue":
       return [link("Show jobs", "jobs", { status: "retrying,dead", queue })];
+    case "halted_flow":
+      return [link("Show flows", "jobs", { status: "retrying", halted: "true", queue, handler })];
     case "limit":
       return [link("Show limit", "limits", { ...limit }), limit && editLimit(limit)];
     case "missed_schedule":

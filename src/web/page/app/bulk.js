@@ -29,8 +29,9 @@ const IDS_MAX = 1000;
  * @returns {Target}
  */
 function matching(action, filter) {
-  const status = ACTIONS[action].statuses.filter((it) => statusesOf(filter).includes(it));
-  const times = Object.entries(filter).filter(([name]) => name.endsWith("_ms")).map(([name, ms]) => [name, Number(ms)]);
+  const status = (filter.halted ? ["retrying"] : ACTIONS[action].statuses).filter((it) => statusesOf(filter).includes(it));
+  const numbers = Object.entries(filter).filter(([name]) => name.endsWith("_ms") || name === "version").map(([name, n]) => [name, Number(n)]);
+  const halted = filter.halted ? true : undefined;
   /** @type {string | undefined} */
   let start;
   return {
@@ -47,7 +48,7 @@ function matching(action, filter) {
     async *steps() {
       for (let cursor = start ?? null; cursor !== null; ) {
         /** @type {BulkStep} */
-        const step = await call("POST", "jobs/bulk", { action, filter: { ...filter, status, ...Object.fromEntries(times) }, cursor });
+        const step = await call("POST", "jobs/bulk", { action, filter: { ...filter, status, halted, ...Object.fromEntries(numbers) }, cursor });
         // If this step's successor fails, a new attempt continues from here.
         start = step.next ?? start;
         cursor = step.next;
@@ -63,7 +64,7 @@ function matching(action, filter) {
  * @returns {Target}
  */
 function selected(action, jobs) {
-  const ids = jobs.filter((job) => ACTIONS[action].statuses.includes(job.status)).map((job) => job.id);
+  const ids = jobs.filter((job) => job.halted || ACTIONS[action].statuses.includes(job.status)).map((job) => job.id);
   const others = jobs.length - ids.length;
   return {
     description: { Selected: plural(jobs.length, "job"), "Left alone": others ? `${whole(others)}, because of their status` : undefined },

@@ -10,7 +10,7 @@ import { date } from "./text.js";
 /** @type {Status[]} */
 export const STATUSES = ["due", "scheduled", "running", "retrying", "succeeded", "dead", "cancelled"];
 
-/** @type {{ name: keyof Filter, label: string, maxLength?: number, isTime?: boolean, isExtra?: boolean }[]} */
+/** @type {{ name: keyof Filter, label: string, maxLength?: number, isTime?: boolean, isExtra?: boolean, isHidden?: boolean }[]} */
 const FIELDS = [
   { name: "queue", label: "Queue", maxLength: 64 },
   { name: "handler", label: "Handler", maxLength: 64 },
@@ -21,6 +21,8 @@ const FIELDS = [
   { name: "node", label: "Node", isExtra: true },
   { name: "accepted_from_ms", label: "Enqueued from", isTime: true, isExtra: true },
   { name: "accepted_before_ms", label: "Enqueued before", isTime: true, isExtra: true },
+  { name: "halted", label: "Halted", isHidden: true },
+  { name: "version", label: "Flow version", isHidden: true },
 ];
 
 /**
@@ -55,7 +57,7 @@ export function FilterForm({ view, filter, overview }) {
   const form = useRef(/** @type {HTMLFormElement | null} */ (null));
   const [isOpen, setOpen] = useState(false);
   const redacts = session.use()?.redacts;
-  const fields = FIELDS.filter(({ name }) => name !== "arguments" || !redacts);
+  const fields = FIELDS.filter(({ name, isHidden }) => !isHidden && (name !== "arguments" || !redacts));
   /** @param {string} name */
   const input = (name) => /** @type {HTMLInputElement} */ (form.current?.elements.namedItem(name));
 
@@ -71,7 +73,7 @@ export function FilterForm({ view, filter, overview }) {
       const { value } = input(name);
       return [name, isTime && value ? new Date(value).getTime() : value];
     });
-    location.hash = href(view, { status: filter.status, ...Object.fromEntries(entered) });
+    location.hash = href(view, { status: filter.status, halted: filter.halted, version: filter.version, ...Object.fromEntries(entered) });
   }
 
   /** @type {(id: string, names?: string[]) => import("preact").ComponentChildren} */

@@ -36,7 +36,7 @@ function columns(filter) {
     // The filter's form does the same, so these links would only triple the stops of the Tab key.
     h("a", { class: "quiet", tabIndex: -1, href: href("jobs", { ...filter, [field]: job[field] }), title: `Show only this ${field}` }, job[field]);
   return [
-    { title: "Job", class: "name", cell: (job) => [jobLink(job.id), statusBadge(job.status), narrow("handler", job)] },
+    { title: "Job", class: "name", cell: (job) => [jobLink(job.id), statusBadge(job), narrow("handler", job)] },
     { title: "Queue", cell: (job) => narrow("queue", job) },
     { title: "Tenant", cell: (job) => narrow("tenant", job) },
     { title: "Attempts", class: "number", cell: (job) => `${whole(job.attempts)} of ${whole(job.max_attempts)}` },
@@ -100,13 +100,13 @@ export function JobList({ filter, isShown }) {
     const canChangeAll = Object.keys(filter).length > 0 && (jobs.length > 0 || next !== null);
     const statuses = next === null ? jobs.map((job) => job.status) : statusesOf(filter);
     const buttons = chosen.length > 0
-      ? actionsFor(chosen.map((job) => job.status)).map((action) => h(ChangeButton, {
+      ? actionsFor(chosen.map((job) => job.status), chosen.some((job) => job.halted)).map((action) => h(ChangeButton, {
         key: action,
         id: `selected-${action}`,
         onClick: () => changeSelected(action, chosen, () => select([])),
         children: ACTIONS[action].verb,
       }))
-      : canChangeAll && actionsFor(statuses).map((action) =>
+      : canChangeAll && actionsFor(statuses, Boolean(filter.halted)).map((action) =>
         h(ChangeButton, { key: action, id: `all-${action}`, onClick: () => changeMatching(action, filter), children: phrase(action, "all") }));
 
     return [

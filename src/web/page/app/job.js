@@ -63,7 +63,7 @@ function eventLine({ at_ms, event, node, attempt, text }) {
  */
 function related(id, title, rows, hasMore) {
   return rows.length > 0 && h(Card, { id, title },
-    h("ul", { class: "related" }, rows.map((it) => h("li", { key: it.id }, jobLink(it.id), statusBadge(it.status), it.handler))),
+    h("ul", { class: "related" }, rows.map((it) => h("li", { key: it.id }, jobLink(it.id), statusBadge(it), it.handler))),
     hasMore && h("p", { class: "muted" }, `Only the first ${whole(rows.length)} are listed.`));
 }
 
@@ -105,6 +105,8 @@ function details(job) {
     Key: others("key"),
     Attempts: `${whole(job.attempts)} of ${whole(job.max_attempts)}`,
     Node: job.node && h("a", { href: href("nodes", { node: job.node }) }, job.node),
+    Run: (job.run > 1 || job.version != null) && job.run,
+    Version: job.version,
     Priority: job.priority,
     "Stored state": job.state !== job.status && job.state,
     "Replaced by": job.replaced_by && jobLink(job.replaced_by),
@@ -136,10 +138,11 @@ export function JobView({ id, listUrl }) {
   return h("div", { id: "job", class: "stack", tabIndex: -1 },
     h("a", { class: "back", href: listUrl }, "← Jobs"),
     loaded(resource, (job) => h(Fragment, null,
-      h(Card, { title: [job.handler, " ", statusBadge(job.status)], tools: h("div", { class: "tools" }, jobButtons(job, () => replace(listUrl))) },
+      h(Card, { title: [job.handler, " ", statusBadge(job)], tools: h("div", { class: "tools" }, jobButtons(job, () => replace(listUrl))) },
         h("code", { class: "whole-id" }, job.id),
         job.error && job.status !== "succeeded" &&
           h("pre", { id: "error", tabIndex: 0, class: `callout ${job.status === "cancelled" ? "muted" : "red"}` }, job.error),
+        job.halted && h("p", { class: "callout yellow" }, "This flow is halted. Fix the cause and retry it, or cancel it to run its compensations."),
         job.waits_for.map(waitLine),
         openWaits(job),
         job.progress && progressLine(job.progress)),

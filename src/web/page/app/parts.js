@@ -36,8 +36,8 @@ export function loaded({ data, error }, render) {
     data ? render(data) : !error && h("p", { class: "muted loading" }, "Loading…"));
 }
 
-/** @param {Status} status */
-export const statusBadge = (status) => h("span", { class: `badge ${COLOURS[status]}` }, status);
+/** @param {{ status: Status, halted?: boolean }} job */
+export const statusBadge = ({ status, halted }) => h("span", { class: `badge ${halted ? "red" : COLOURS[status]}` }, halted ? "halted" : status);
 
 /** @param {number | null | undefined} ms */
 export const time = (ms) => (ms == null ? "–" : h("time", { title: date(ms) }, relative(ms)));

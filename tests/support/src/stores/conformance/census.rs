@@ -11,6 +11,7 @@ use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
+use super::search::{add_run, backoff, delayed, halt};
 use crate::stores::*;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -256,4 +257,19 @@ pub(super) async fn one_reader_of_the_census_row_wins_the_right_to_count(t: Subj
     assert_eq!((row.version, row.claimed_until_ms, row.record.as_deref()), (7, 0, Some("{'é'}")));
     assert_eq!(row.paused, [("mail".parse().unwrap(), START_MS)]);
     assert_eq!(read(7).await, CensusRow { record: None, ..row });
+}
+
+pub(super) async fn sleeping_jobs_do_not_hide_a_halted_flow(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    add_run(&t, &a, [(spec(1), halt()), (spec(2), backoff(1_000))]).await;
+    store(&t, [delayed(3, limits::HALT_DELAY.as_millis() as u64)]).await;
+    store(&t, (10..310).map(|n| delayed(n, 60_000))).await;
+    assert_eq!(numbers(&census(&t, Budget::default()).await.totals), [0, 301, 0, 2, 0]);
+
+    let found = census(&t, SMALL).await;
+    assert_eq!((found.totals.halted, found.queues[0].jobs.halted), (1, 1));
+    let message = "Handler digest has 1 halted flow in queue default. Fix the cause and resume with \
+        `meshwork retry --halted`, or cancel to compensate; see docs/RUNBOOK.md#halted-flow.";
+    assert_eq!(messages(&found), [message]);
+    assert_eq!(t.admin().halted().await, Ok([(handler("digest"), 1)].into()));
 }

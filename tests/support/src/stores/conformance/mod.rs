@@ -214,6 +214,7 @@ cases! {
         a_cancelled_flow_stores_its_last_step_but_neither_polls_nor_continues,
         rewinding_restores_the_signals_of_discarded_but_not_forgotten_waits,
         rewinding_parts_with_later_children_and_keeps_compensations,
+        rewinding_cancels_the_descendants_of_deleted_children,
         a_refused_rewind_changes_nothing_and_an_accepted_one_voids_the_claim,
         run_now_ends_only_the_next_sleeps_and_resuming_ends_none,
     }

@@ -350,3 +350,58 @@ pub(super) async fn options_have_the_stored_prerequisites_in_their_order(t: Subj
     t.admin().apply(BulkAction::Delete, vec![named[0].job, named[1].job]).await.unwrap();
     assert_eq!(all(last).await.as_deref(), Some(&named[2..]));
 }
+
+pub(super) fn halt() -> Disposition {
+    Disposition::GivenUp { delay: limits::HALT_DELAY, error: "panicked".into() }
+}
+
+pub(super) async fn halted_flows_are_found_and_resumed(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let snooze = Disposition::Snoozed { delay: limits::HALT_DELAY, reason: "never".into() };
+    let ends = [halt(), backoff(60_000), snooze, Disposition::Dead("no".into()), halt(), halt()];
+    add_run(&t, &a, (1..).map(spec).zip(ends)).await;
+    let (admin, halted) = (t.admin(), query(|it| it.halted = true));
+    finds(&t, &halted, &[1, 5, 6]).await;
+    finds(&t, &query(|it| (it.halted, it.statuses) = (true, vec![JobStatus::Dead])), &[]).await;
+    let found = admin.describe(Describe::Jobs([1, 2, 3].map(id).into())).await.unwrap();
+    let found: Vec<_> = found.iter().map(|it| (it.halted, it.due_ms.is_some())).collect();
+    assert_eq!(found, [(true, false), (false, true), (false, true)]);
+
+    let retry = |jobs| admin.apply(BulkAction::Retry, jobs);
+    assert_eq!(retry([1, 2, 3, 4, 1, 9].map(id).into()).await, Ok(vec![id(1), id(4)]));
+    cancel(&t, [6]).await;
+    for (query, changed) in [(with_status(&[JobStatus::Retrying]), 0), (halted.clone(), 1)] {
+        let done = admin.apply_to_query(BulkAction::Retry, &query, None, retry).await.unwrap();
+        assert_eq!((done.changed, done.skipped), (changed, 0));
+    }
+    finds(&t, &halted, &[]).await;
+    finds(&t, &with_status(&[JobStatus::Due]), &[1, 4, 5]).await;
+}
+
+pub(super) async fn a_search_finds_flows_by_version(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, (1..=6).map(|n| claimed(n, &a)).collect()).await;
+    start(&t.store, &a, (1..=6).map(|n| claim(n, 1)).collect()).await;
+    for (n, version) in [(1, None), (2, Some(u32::MAX)), (3, None), (4, Some(7))] {
+        let step = SaveStep::new(claim(n, 1), "first", StepValue::Result("1".into()));
+        ask(&t.store, SaveStep { version, ..step }).await.unwrap();
+    }
+    // A rewind keeps the version, a new run has none yet, and a signal gives none.
+    finish(&t.store, vec![ended(3, halt())]).await;
+    t.admin().rewind(id(3), "first").await.unwrap();
+    ask(&t.store, runs::Continue { claim: claim(4, 1), run: 1, arguments: "0".into() })
+        .await
+        .unwrap();
+    ask(&t.store, signal(5, "early", 1)).await.unwrap();
+    for (version, jobs) in [(0, &[1, 3][..]), (u32::MAX, &[2]), (7, &[])] {
+        for statuses in [vec![], vec![JobStatus::Due, JobStatus::Running]] {
+            finds(&t, &query(|it| (it.version, it.statuses) = (Some(version), statuses)), jobs)
+                .await;
+        }
+    }
+    let shown = [(1, Some(0)), (1, Some(u32::MAX)), (2, Some(0)), (2, None), (1, None), (1, None)];
+    for (n, expected) in (1..).zip(shown) {
+        let job = t.admin().details(id(n), 0).await.unwrap().unwrap();
+        assert_eq!((job.run, job.version), expected, "job {n}");
+    }
+}

@@ -1,0 +1,80 @@
+//! Signals flows, and presents their steps to operators.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meshwork_protocol::id::{HandlerName, JobId};
+use meshwork_protocol::store::mailbox::PostSignal;
+use meshwork_protocol::store::runs::{ReadFlow, StoredFlow};
+use meshwork_protocol::store::waits::{Wait, awaits_event};
+use meshwork_protocol::store::{NewJob, ReadWaits, StepRecord, StoreResult};
+
+use super::Admin;
+use crate::request::signal::{SendSignal, SignalError};
+use crate::store::census::count_halted;
+
+/// Returns the stored steps as every listing shows them, without the handler's bookkeeping.
+pub(super) fn listed_steps(mut stored: Vec<StepRecord>) -> Vec<StepRecord> {
+    stored.retain(|step| !step.name.starts_with(char::is_control));
+    stored
+}
+
+/// Returns the stored name of the step that [listings](listed_steps) call `name`.
+pub(super) fn stored_name(stored: &[StepRecord], name: &str) -> Option<Arc<str>> {
+    let step = stored.iter().find(|step| *step.name == *name)?;
+    (!name.starts_with(char::is_control)).then(|| step.name.clone())
+}
+
+impl Admin<'_> {
+    /// Sends a signal, and returns the job that has it.
+    pub async fn signal(self, signal: SendSignal) -> Result<JobId, SignalError> {
+        self.post(signal.into_post()?).await
+    }
+
+    /// Sends a signal to the holder of the unique key of `job`, and inserts `job` if there is none.
+    /// Returns the job that has the signal.
+    pub async fn signal_or_start(
+        self,
+        signal: SendSignal,
+        job: NewJob,
+    ) -> Result<JobId, SignalError> {
+        self.post(signal.into_start(job)?).await
+    }
+
+    async fn post(self, post: PostSignal) -> Result<JobId, SignalError> {
+        let to = post.to.clone();
+        let job = SignalError::check(self.store.call(post).await?, &to)?;
+        self.wake();
+        Ok(job)
+    }
+
+    /// Reads the steps of a job, oldest first.
+    pub async fn steps(self, job: JobId) -> StoreResult<Vec<StepRecord>> {
+        Ok(listed_steps(self.flow(job).await?.steps))
+    }
+
+    /// Counts the halted flows of each handler.
+    pub async fn halted(self) -> StoreResult<BTreeMap<HandlerName, u64>> {
+        count_halted(self.store).await
+    }
+
+    pub(super) async fn flow(self, job: JobId) -> StoreResult<StoredFlow> {
+        self.store.call(ReadFlow { job }).await
+    }
+
+    /// Returns those of `jobs` that only a signal, a child or a timeout can advance, each with its wait.
+    pub(super) async fn awaiting_events(
+        self,
+        jobs: Vec<JobId>,
+    ) -> StoreResult<BTreeMap<JobId, Wait>> {
+        let mut awaiting = BTreeMap::new();
+        for (job, waits) in self.store.call(ReadWaits { jobs }).await? {
+            if let Some(wait) = waits.iter().find(|wait| wait.event().is_some())
+                && awaits_event(&waits, &self.flow(job).await?.steps)
+            {
+                awaiting.insert(job, wait.clone());
+            }
+        }
+        Ok(awaiting)
+    }
+}

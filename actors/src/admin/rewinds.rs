@@ -1,0 +1,89 @@
+//! Runs flows again from one of their steps.
+
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::store::mesh_limits::excerpt;
+use meshwork_protocol::store::runs::{Rewind, Rewound};
+use meshwork_protocol::store::{Describe, StoreError, StoreResult};
+
+use super::Admin;
+use super::flows::stored_name;
+
+/// The reason why a flow was not rewound. Nothing has changed, unless the store failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RewindError {
+    /// The store has no such job.
+    #[error("job {0} was not found; check the id, or enqueue a new job if it has been deleted")]
+    NoSuchJob(JobId),
+    /// The flow has not stored a step of this name.
+    #[error("job {job} has no step {:?}; `meshwork jobs {job}` lists its steps, and a plain retry \
+        repeats a step that has not finished", excerpt(.step))]
+    NoSuchStep {
+        /// The flow.
+        job: JobId,
+        /// The name that was given.
+        step: String,
+    },
+    /// An attempt of the flow is running.
+    #[error("job {0} is running; rewind it when it waits or has failed")]
+    Running(JobId),
+    /// The flow has succeeded.
+    #[error("job {0} has succeeded and cannot be rewound; enqueue a new job instead")]
+    Succeeded(JobId),
+    /// The flow continued or was rewound during the call.
+    #[error("job {0} has just begun another run; check its steps before you rewind it again")]
+    Changed(JobId),
+    /// The flow cannot be retried, for example because it has been compensated.
+    #[error("job {job} cannot be rewound: {reason}")]
+    Refused {
+        /// The flow.
+        job: JobId,
+        /// The reason and the remedy, for people.
+        reason: String,
+    },
+    /// The store failed, and may have rewound the flow. Check the flow's run before you try again.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl Admin<'_> {
+    /// Discards `step` and all later steps of a flow, and makes the flow due.
+    pub async fn rewind(self, job: JobId, step: &str) -> Result<(), RewindError> {
+        // The id of a duplicate from the inbox stands for the holder of its key.
+        let found = self.describe(Describe::Jobs(vec![job])).await?.pop();
+        let job = found.ok_or(RewindError::NoSuchJob(job))?.id;
+        let no_step = || RewindError::NoSuchStep { job, step: step.into() };
+        let flow = self.flow(job).await?;
+        let from = stored_name(&flow.steps, step).ok_or_else(no_step)?;
+        Err(match self.store.call(Rewind { job, run: flow.run, from }).await? {
+            Rewound::Done => {
+                self.wake();
+                return Ok(());
+            }
+            Rewound::Unknown => RewindError::NoSuchJob(job),
+            Rewound::OtherRun => RewindError::Changed(job),
+            Rewound::Succeeded => RewindError::Succeeded(job),
+            Rewound::Running => RewindError::Running(job),
+            Rewound::NoSuchStep => no_step(),
+            Rewound::Refused(refusal) => RewindError::Refused { job, reason: refusal.to_string() },
+        })
+    }
+
+    /// Rewinds each of `jobs` once, oldest first, and passes its result to `each`. Stops if the store fails.
+    pub async fn rewind_all(
+        self,
+        mut jobs: Vec<JobId>,
+        step: &str,
+        mut each: impl FnMut(Result<JobId, RewindError>),
+    ) -> StoreResult<()> {
+        jobs.sort_unstable();
+        jobs.dedup();
+        for job in jobs {
+            match self.rewind(job, step).await {
+                Err(RewindError::Store(error)) => return Err(error),
+                result => each(result.map(|()| job)),
+            }
+        }
+        Ok(())
+    }
+}

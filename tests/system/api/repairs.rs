@@ -1,0 +1,171 @@
+//! Finds, resumes and rewinds flows through every front end. No node has their handler, so they stay as
+//! an action leaves them.
+
+use meshwork::prelude::*;
+use meshwork::{Client, RewindError};
+use meshwork_protocol::job::Disposition;
+use meshwork_protocol::store::limits::HALT_DELAY;
+use meshwork_protocol::store::mailbox::Tie;
+use meshwork_protocol::store::{Ended, SaveStep, StepValue};
+use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::stores::{
+    SERVER, ask, claim, claimed, finish, id, insert, register, spec, start, unclaimed,
+};
+use serde_json::json;
+
+use super::client::column;
+use super::shop::Shop;
+
+/// Stores flows whose version is their number. 1 to 12 are halted, 13 is dead and 14 has succeeded.
+/// Flow 12 has the compensation 99.
+async fn store_flows(client: &Client) {
+    let store = client.store();
+    let [owner] = register(store, ["gone"]).await;
+    for n in 1..=14 {
+        let claim = claim(n, 1);
+        insert(store, &owner, vec![claimed(n, &owner)]).await;
+        start(store, &owner, vec![claim]).await;
+        for name in ["order", "quote", "charge"] {
+            let mut step = SaveStep::new(claim, name, StepValue::Result("1".into()));
+            if (n, name) == (12, "order") {
+                (step.tie, step.jobs) = (Tie::Undo, vec![unclaimed(spec(99), "gone")]);
+            }
+            ask(store, SaveStep { version: Some(n as u32), ..step }).await.unwrap();
+        }
+        assert_eq!(client.rewind(id(n), "quote").await, Err(RewindError::Running(id(n))));
+        let disposition = match n {
+            13 => Disposition::Dead("stale".into()),
+            14 => Disposition::Succeeded("1".into()),
+            _ => Disposition::GivenUp { delay: HALT_DELAY, error: "panicked".into() },
+        };
+        finish(store, vec![Ended { claim, disposition }]).await;
+    }
+}
+
+async fn check(place: &Place, db: &str) {
+    let client = Client::connect(db.parse().unwrap()).await.unwrap();
+    store_flows(&client).await;
+    let mut node = place.node(&format!("--queues other --db '{db}'"));
+    place.says(0, "meshwork status a", "halted flows: digest (12)\nFix the cause");
+    node.terminate();
+    node.wait();
+    let mesh = super::flows::node().store(db.parse().unwrap()).start().await.unwrap();
+    let Shop { api, mesh, .. } = &Shop::serve(mesh, |access| access);
+    let cli = |status, words: &str, says| {
+        place.says(status, &format!("meshwork {words} --db '{db}'"), says);
+    };
+
+    api.until("GET /overview", "/totals/halted", 12).await;
+    assert!(api.ok("GET /overview").await["attention"].to_string().contains("halted_flow"));
+    assert_eq!(api.find("halted=true").await.len(), 12);
+    api.expect(400, "GET /jobs?halted=false", "").await;
+    let job = api.ok(&format!("GET /jobs/{}", id(1))).await;
+    assert_eq!(json!([job["halted"], job["due_ms"]]), json!([true, null]));
+    assert_eq!(job["actions"], json!(["retry", "cancel", "delete"]));
+    cli(0, "jobs --halted", "halted  digest");
+    cli(0, "jobs --halted --json", r#""due_in_ms":null"#);
+    cli(0, "jobs --halted --flow-version 13", "no jobs");
+    cli(0, &format!("jobs {}", id(2)), "state      halted");
+    cli(0, &format!("jobs {}", id(2)), "run        1\n  version    2\n  arguments");
+
+    // No flag is ignored.
+    for flags in [
+        "--halted ID",
+        "--halted --dead",
+        "--halted --now",
+        "--halted --dependants",
+        "--from a",
+        "--from a --now ID",
+        "--from a --dependants",
+        "--flow-version 1 ID",
+        "--flow-version 1 --dependants",
+        "--flow-version 1 --now",
+    ] {
+        cli(2, &format!("retry {}", flags.replace("ID", &id(1).to_string())), "error");
+    }
+    let bulk =
+        |action, filter| json!({ "action": action, "from": "quote", "filter": filter }).to_string();
+    api.expect(400, "POST /jobs/bulk", &bulk("cancel", json!({}))).await;
+
+    assert_eq!(mesh.retry_all(vec![id(1)]).await, Ok(vec![id(1)]));
+    cli(0, &format!("retry {}", id(2)), "queued: 1");
+    cli(0, "retry --halted --flow-version 3", "queued: 1");
+    api.ok(&format!("POST /jobs/{}/retry", id(4))).await;
+    assert_eq!(api.bulk("retry", json!({ "halted": true, "version": 5 }), json!(null)).await, 1);
+
+    let rewind = async |status, n, from: Option<&str>| {
+        let body = json!({ "from": from }).to_string();
+        api.expect(status, &format!("POST /jobs/{}/rewind", id(n)), &body).await
+    };
+    mesh.rewind(id(6), "quote").await.unwrap();
+    client.rewind(id(7), "quote").await.unwrap();
+    cli(1, &format!("retry {0} {0} {1} --from quote", id(8), id(14)), "queued: 1");
+    cli(0, "retry --halted --flow-version 9 --from quote", "queued: 1");
+    rewind(200, 10, Some("quote")).await;
+    api.expect(200, "POST /jobs/bulk", &bulk("retry", json!({ "halted": true, "version": 11 })))
+        .await;
+    cli(1, "retry --dead --from qoute", "has no step \"qoute\"");
+    cli(0, "retry --dead --from quote", "queued: 1");
+    for n in (1..=11).chain([13]) {
+        let job = api.ok(&format!("GET /jobs/{}", id(n))).await;
+        let (run, steps) =
+            if n <= 5 { (1, json!(["order", "quote", "charge"])) } else { (2, json!(["order"])) };
+        assert_eq!(json!([job["status"], job["version"], job["run"]]), json!(["due", n, run]));
+        assert_eq!(column(&job["steps"], "name"), steps);
+    }
+
+    cli(0, &format!("cancel {}", id(12)), "cancelled: 1");
+    api.until(&format!("GET /jobs/{}", id(12)), "/mailbox/0/status", "enqueued").await;
+    for (status, n, from, says) in [
+        (409, 12, Some("quote"), "compensations"),
+        (409, 14, Some("quote"), "has succeeded"),
+        (409, 1, Some("a\0"), "has no step"),
+        (404, 15, Some("quote"), "not found"),
+        (400, 1, None, "missing"),
+    ] {
+        let refusal = rewind(status, n, from).await.to_string();
+        assert!(refusal.contains(says), "{refusal}");
+    }
+}
+
+#[actix::test]
+async fn flows_are_resumed_and_rewound_on_sqlite() {
+    let place = Place::new();
+    check(&place, place.0.path().join("jobs.db").to_str().unwrap()).await;
+}
+
+#[actix::test]
+async fn flows_are_resumed_and_rewound_on_postgres() {
+    SERVER.create("repairs", None);
+    check(&Place::new(), &SERVER.url("repairs")).await;
+}
+
+#[actix::test]
+async fn every_action_on_a_duplicate_from_the_inbox_reaches_the_holder() {
+    let place = Place::new();
+    let mesh = super::flows::node().store(Store::sqlite(place.0.path().join("meshwork.db")));
+    let Shop { api, .. } = &Shop::serve(mesh.start().await.unwrap(), |access| access);
+    let job = |n| json!({ "id": id(n), "handler": "relay", "arguments": 1, "unique": "k" });
+    let detail = format!("GET /jobs/{}", api.enqueue(job(1)).await);
+    api.until(&detail, "/status", "scheduled").await;
+    api.ok("POST /queues/default/pause").await;
+    let file = rusqlite::Connection::open(place.0.path().join("meshwork.db")).unwrap();
+    file.execute("INSERT INTO meshwork_inbox (job) VALUES (?1)", [job(2).to_string()]).unwrap();
+    api.ok(&format!("GET /jobs/{}", id(2))).await;
+
+    place.says(1, &format!("meshwork retry --now {}", id(2)), "waits for the signal");
+    let said = place.run(1, &format!("meshwork cancel {} {}", id(2), id(3)));
+    assert_eq!(said, format!("cancelled: 1\n{} was not found\n", id(3)));
+    place.run(0, &format!("meshwork retry {}", id(2)));
+    place.run(0, &format!("meshwork retry {} --from 'get 0'", id(2)));
+    assert_eq!(api.ok(&detail).await["run"], 2);
+}
+
+#[actix::test]
+async fn retrying_dependants_fails_if_none_is_requeued() {
+    let Shop { api, .. } = &Shop::open().await;
+    let first = api.enqueue(json!({ "handler": "echo", "arguments": { "error": "no" } })).await;
+    api.run(json!({ "handler": "echo", "after": [first] })).await;
+    let refusal = api.expect(409, &format!("POST /jobs/{first}/retry-dependants"), "").await;
+    assert!(refusal.to_string().contains("retry that job as well"), "{refusal}");
+}
