@@ -118,6 +118,8 @@ mod job_pages {
     struct Batches;
     #[doc = include_str!("../docs/jobs/flows.md")]
     struct Flows;
+    #[doc = include_str!("../docs/jobs/long-flows.md")]
+    struct LongFlows;
     #[cfg(feature = "postgres")]
     #[doc = include_str!("../docs/jobs/client.md")]
     struct Client;

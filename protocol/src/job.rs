@@ -10,9 +10,12 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::backoff::{backoff, spread};
 use crate::defaults::Inherits;
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant};
-use crate::limits::ERROR_BYTES_MAX;
+use crate::limits::{ERROR_BYTES_MAX, HALT_DELAY};
 use crate::metadata::Metadata;
 use crate::trace::TraceContext;
+
+/// The reason for the snooze that stands for [`AttemptEnd::Continued`].
+pub const CONTINUING: &str = "continuing in a new run";
 
 const SCHEDULE_ORIGIN: &str = "(schedule)";
 
@@ -293,7 +296,9 @@ impl ClaimedJob {
     pub fn disposition(&self, of_handler: RetryPolicy, end: AttemptEnd) -> Disposition {
         let policy = self.spec.overrides.retry.unwrap_or(of_handler);
         match policy.decide(&self.spec.id, self.attempt, self.spec.max_attempts, end) {
-            Disposition::GivenUp { delay, error } => self.spec.cut_off(error, delay),
+            Disposition::GivenUp { delay, error } if delay != HALT_DELAY => {
+                self.spec.cut_off(error, delay)
+            }
             Disposition::Snoozed { reason, .. } if self.spec.terms.at_most_once => {
                 Disposition::Interrupted(reason)
             }
@@ -499,6 +504,10 @@ pub enum AttemptEnd {
     },
     /// The job was cancelled, and the handler was dropped because it did not return by itself.
     Cancelled,
+    /// A flow has met an error that is no business failure, and waits for an operator.
+    Halted(String),
+    /// A flow has begun its next run, which is already committed.
+    Continued,
     /// The attempt ended in this way after a step had renewed the job's attempts, so it counts as the first.
     Renewed(Box<AttemptEnd>),
     /// The job has succeeded as the leader of a [turn](crate::store::turns), which is already committed.
@@ -623,6 +632,12 @@ impl RetryPolicy {
             }
             AttemptEnd::Renewed(end) => return self.decide(job, 1, max_attempts, *end),
             AttemptEnd::Cancelled => return Disposition::Cancelled,
+            AttemptEnd::Halted(error) => {
+                return Disposition::GivenUp { delay: HALT_DELAY, error: cut(error) };
+            }
+            AttemptEnd::Continued => {
+                return Disposition::Snoozed { delay: Duration::ZERO, reason: CONTINUING.into() };
+            }
             AttemptEnd::Snoozed { reason, delay } => {
                 return Disposition::Snoozed { delay, reason: cut(reason) };
             }
@@ -651,7 +666,7 @@ impl RetryPolicy {
 }
 
 /// Cuts an error to its bound, at a character.
-fn cut(mut error: String) -> String {
+pub(crate) fn cut(mut error: String) -> String {
     if error.len() > ERROR_BYTES_MAX {
         let mut end = ERROR_BYTES_MAX - '…'.len_utf8();
         while !error.is_char_boundary(end) {

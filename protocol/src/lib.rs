@@ -27,6 +27,7 @@ pub mod defaults;
 pub mod durable;
 pub mod ewma;
 pub mod fair;
+pub mod flow;
 pub mod handlers;
 pub mod history;
 pub mod id;

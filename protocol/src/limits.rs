@@ -412,6 +412,10 @@ pub const AHEAD_GAIN: u64 = 50;
 /// node has a valid lease again, or another node can take the job.
 pub const LAPSE_PAUSE: Duration = Duration::from_secs(1);
 
+/// The delay of a *halted* job, which waits for an operator in the state `Failed`. Nodes of every release
+/// understand it, and no clock overflows with it.
+pub const HALT_DELAY: Duration = Duration::from_secs(2_000 * 365 * 86_400);
+
 /// The longest time that a job suspected of crashing a node holds back other jobs. The limit
 /// applies once while it waits to run alone, and again while it runs. Most jobs that kill their
 /// process do so immediately, so waiting longer would cost more than it reveals.

@@ -7,12 +7,13 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::jobs::runner::{Attempt, Runner};
+use meshwork_protocol::flow::{Fault, Stop};
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 
 use super::options::JobOptions;
 use super::signature::{Arguments, Function};
 use super::steps::running::RenewsAttempts;
-use super::steps::suspend::supervise;
+use super::steps::supervisor::supervise;
 use super::{DataType, JobContext, JobError, arguments, end_of};
 #[cfg(feature = "postgres")]
 use super::{TRANSACTIONS, transaction};
@@ -65,6 +66,17 @@ where
     }
 }
 
+/// Like [`end_of`], but a result that cannot be stored is the mistake of a flow that has done its work.
+fn end_of_flow<J: Job>(cx: &JobContext, returned: Result<J::Output, JobError>) -> AttemptEnd {
+    let (has_result, end) = (returned.is_ok(), end_of::<J>(returned));
+    if let (true, AttemptEnd::Permanent(error)) = (has_result, &end)
+        && let Some(mut flow) = cx.0.steps.get()
+    {
+        flow.journal.stop(Stop::Fault(Fault::Mistake, error.clone()));
+    }
+    end
+}
+
 pub(crate) struct TypedRunner<J, Args, H> {
     handler: H,
     options: JobOptions,
@@ -91,16 +103,21 @@ impl<J: Job, Args: 'static, H: JobHandler<J, Args>> Runner for TypedRunner<J, Ar
         if self.options.renews_attempts && attempt.job.attempt > 1 {
             attempt.extensions = attempt.extensions.with(RenewsAttempts);
         }
+        let limit = self.options.limit(&attempt.job.spec);
+        attempt.steps.handler.get_or_init(|| (J::NAME, limit));
         match arguments::<J>(&attempt) {
             #[cfg(feature = "postgres")]
             Ok(job) if self.is_transacted => {
                 let handler = self.handler.clone();
-                let limit = self.options.limit(&attempt.job.spec);
                 Box::pin(transaction::run(attempt, limit, async move |attempt| {
-                    end_of::<J>(handler.call(job, &JobContext(attempt)).await)
+                    let cx = JobContext(attempt);
+                    end_of_flow::<J>(&cx, handler.call(job, &cx).await)
                 }))
             }
-            Ok(job) => Box::pin(self.handler.call(job, &JobContext(attempt)).map(end_of::<J>)),
+            Ok(job) => {
+                let cx = JobContext(attempt);
+                Box::pin(self.handler.call(job, &cx).map(move |it| end_of_flow::<J>(&cx, it)))
+            }
             Err(end) => Box::pin(std::future::ready(end)),
         }
     }
@@ -120,5 +137,9 @@ impl<J: Job, Args: 'static, H: JobHandler<J, Args>> Runner for TypedRunner<J, Ar
 
     fn backoff(&self, attempt: u32) -> Option<Duration> {
         self.options.own_backoff(attempt)
+    }
+
+    fn version(&self) -> u32 {
+        self.options.version
     }
 }

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::not_begun::not_begun;
 use super::options::JobOptions;
 use super::signature::{Arguments, Function};
-use super::steps::running::suspension;
+use super::steps::state::verdict;
 use super::{DataType, JobContext, JobError, arguments, end_of};
 
 /// A synchronous function that runs jobs of one type on a pool thread, which it may block.
@@ -49,7 +49,7 @@ where
 
     fn call(&self, job: J, cx: &JobContext) -> Result<J::Output, JobError> {
         let returned = self.apply(job, Args::extract(cx)?);
-        suspension(cx).map_or(returned, Err)
+        verdict(cx).map_or(returned, Err)
     }
 }
 
@@ -118,6 +118,10 @@ impl<J: Job, Args: 'static, H: BlockingHandler<J, Args>> Runner for BlockingRunn
 
     fn backoff(&self, attempt: u32) -> Option<Duration> {
         self.options.own_backoff(attempt)
+    }
+
+    fn version(&self) -> u32 {
+        self.options.version
     }
 }
 

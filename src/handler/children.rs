@@ -44,6 +44,7 @@ impl JobContext {
     pub async fn enqueue_batch(&self, batch: Batch) -> Result<Tickets, EnqueueError> {
         let batch = batch.descend_from(&self.0.job.spec.terms);
         let enqueuer = self.enqueuer()?;
+        self.check_successors(batch.requests())?;
         #[cfg(feature = "postgres")]
         if let Some(transaction) = self.transaction() {
             return enqueuer.enqueue_batch_in(&transaction, batch).await;
@@ -57,7 +58,8 @@ impl JobContext {
     /// The child's id is [derived](crate::JobId::child) from the current job's id and `name`. Every
     /// attempt therefore enqueues the same job, and only the first one stores it, with its arguments
     /// and options. This holds until the finished child is deleted by the retention policy. Give
-    /// each child of a job its own name, whatever its type.
+    /// each child of a job its own name, whatever its type. A flow that
+    /// [continues](Self::continue_with) gets new ids.
     ///
     /// The child belongs to the current job's tenant, unless `job` has a tenant other than `default`.
     /// To override that, call [`tenant`](Enqueue::tenant) on the result.
@@ -77,7 +79,12 @@ impl JobContext {
     /// ```
     #[must_use = "the child is not enqueued yet"]
     pub fn child<J: Job>(&self, name: impl AsRef<str>, job: Enqueue<J>) -> Enqueue<J> {
-        job.into_child(self.id().child(name.as_ref()), self.tenant())
+        // A rewind repeats the code outside steps, which must not enqueue its jobs again.
+        let parent = match self.0.steps.get().map_or(1, |flow| flow.journal.fresh_run) {
+            1 => self.id(),
+            run => self.id().child(&format!("\nrun {run}")),
+        };
+        job.into_child(parent.child(name.as_ref()), self.tenant())
     }
 
     /// Enqueues `job` as the [child](Self::child) called `name`, which inherits the tenant and is not
@@ -91,6 +98,25 @@ impl JobContext {
         job: Enqueue<J>,
     ) -> Result<Ticket<J>, EnqueueError> {
         self.enqueue(self.child(name, job)).await
+    }
+
+    /// Refuses a flow's successor if the flow itself holds its unique key, because it would vanish.
+    pub(super) fn check_successors<'a>(
+        &self,
+        jobs: impl IntoIterator<Item = &'a UntypedEnqueue>,
+    ) -> Result<(), EnqueueError> {
+        let own = &self.0.job.spec;
+        let has_own_key = |job: &UntypedEnqueue| {
+            (&job.handler, &job.tenant, &job.terms.unique)
+                == (&own.handler, &own.tenant, &own.terms.unique)
+        };
+        match self.0.steps.get() {
+            Some(mut flow) if own.terms.unique.is_some() && jobs.into_iter().any(has_own_key) => {
+                flow.journal.refuse(&EnqueueError::OwnUniqueKey.to_string(), Vec::new());
+                Err(EnqueueError::OwnUniqueKey)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Validates and places a job that the store inserts as part of another write, which can neither

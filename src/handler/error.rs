@@ -4,7 +4,12 @@ use std::error::Error;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use meshwork_protocol::job::AttemptEnd;
+use meshwork_protocol::flow::Origin;
+use meshwork_protocol::flow::notes::{Failure, FailureKind};
+use meshwork_protocol::job::{AttemptEnd, CONTINUING};
+use meshwork_protocol::time::micros;
+
+use super::polling;
 
 /// Causes of an error that are told.
 const CAUSES_MAX: usize = 16;
@@ -39,6 +44,17 @@ const CAUSES_MAX: usize = 16;
 pub struct JobError {
     error: String,
     again: Again,
+    origin: Tag,
+}
+
+/// Lets a flow recognise the error of a step. It takes no part in comparisons.
+#[derive(Clone, Copy, Debug, Eq)]
+struct Tag(Origin);
+
+impl PartialEq for Tag {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,15 +69,19 @@ enum Again {
 }
 
 impl JobError {
+    fn new(error: String, again: Again) -> Self {
+        Self { error, again, origin: Tag(polling::origin()) }
+    }
+
     /// Creates an error that retries the job after its backoff, if the job has attempts left.
     pub fn retry(error: impl fmt::Display) -> Self {
-        Self { error: error.to_string(), again: Again::Backoff }
+        Self::new(error.to_string(), Again::Backoff)
     }
 
     /// Creates an error that retries the job no sooner than `delay` from now, if the job has attempts
     /// left.
     pub fn retry_after(delay: Duration, error: impl fmt::Display) -> Self {
-        Self { error: error.to_string(), again: Again::After(delay) }
+        Self::new(error.to_string(), Again::After(delay))
     }
 
     /// Creates an error that retries the job no sooner than `time`, if the job has attempts left.
@@ -70,7 +90,7 @@ impl JobError {
     /// returns, the node converts `time` to a delay using its own wall clock. A time in the past means
     /// no delay.
     pub fn retry_at(time: SystemTime, error: impl fmt::Display) -> Self {
-        Self { error: error.to_string(), again: Again::At(time) }
+        Self::new(error.to_string(), Again::At(time))
     }
 
     /// Postpones the job by at least `delay` without counting the current attempt.
@@ -82,17 +102,17 @@ impl JobError {
     /// [`Outcome::Interrupted`](crate::Outcome::Interrupted).
     #[doc(alias = "postpone", alias = "reschedule")]
     pub fn snooze(delay: Duration, reason: impl fmt::Display) -> Self {
-        Self { error: reason.to_string(), again: Again::Snooze(delay) }
+        Self::new(reason.to_string(), Again::Snooze(delay))
     }
 
     /// Creates an error that is the node's fault. It is recorded, but does not use up an attempt.
     pub(crate) fn not_started(delay: Duration, error: String) -> Self {
-        Self { error, again: Again::NotStarted(delay) }
+        Self::new(error, Again::NotStarted(delay))
     }
 
     /// Creates an error that fails the job permanently, even if it has attempts left.
     pub fn permanent(error: impl fmt::Display) -> Self {
-        Self { error: error.to_string(), again: Again::Never }
+        Self::new(error.to_string(), Again::Never)
     }
 
     /// Returns the error message, or the reason given to [`snooze`](Self::snooze).
@@ -127,6 +147,39 @@ impl JobError {
         }
     }
 
+    /// Marks the error as that of a setback, just before the handler gets it.
+    pub(super) fn of(self, setback: usize) -> Self {
+        polling::attribute(Some(setback));
+        Self { origin: Tag(Origin::Setback(setback)), ..self }
+    }
+
+    pub(super) fn origin(&self) -> Origin {
+        self.origin.0
+    }
+
+    /// Returns the form in which a flow stores the error.
+    pub(super) fn failure(&self) -> Failure {
+        let kind = match self.again {
+            Again::Backoff | Again::After(_) | Again::At(_) => FailureKind::Retry,
+            Again::Snooze(_) => FailureKind::Snoozed,
+            Again::NotStarted(_) => FailureKind::NotStarted,
+            Again::Never => FailureKind::Permanent,
+        };
+        let delay_ms = self.delay().map(|delay| micros(delay).div_ceil(1_000));
+        Failure { message: self.error.clone(), kind, delay_ms }
+    }
+
+    pub(super) fn replayed(Failure { message, kind, delay_ms }: Failure) -> Self {
+        let delay = delay_ms.map(Duration::from_millis);
+        let again = match kind {
+            FailureKind::Retry => delay.map_or(Again::Backoff, Again::After),
+            FailureKind::Snoozed => Again::Snooze(delay.unwrap_or_default()),
+            FailureKind::NotStarted => Again::NotStarted(delay.unwrap_or_default()),
+            FailureKind::Permanent => Again::Never,
+        };
+        Self::new(message, again)
+    }
+
     /// Returns the error that describes `end`, unless the attempt has succeeded.
     pub(crate) fn of_end(end: &AttemptEnd) -> Option<Self> {
         Some(match end {
@@ -135,7 +188,9 @@ impl JobError {
             AttemptEnd::Retry { error, after: Some(delay) } => Self::retry_after(*delay, error),
             AttemptEnd::Snoozed { reason, delay } => Self::snooze(*delay, reason),
             AttemptEnd::NotStarted { error, delay } => Self::not_started(*delay, error.clone()),
+            AttemptEnd::Continued => Self::snooze(Duration::ZERO, CONTINUING),
             AttemptEnd::Permanent(error)
+            | AttemptEnd::Halted(error)
             | AttemptEnd::BadArguments(error)
             | AttemptEnd::Panicked(error) => Self::permanent(error),
             AttemptEnd::TimedOut { limit, .. } => {

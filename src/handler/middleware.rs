@@ -8,7 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::runner::{Attempt, Runner};
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 
-use super::steps::running::suspension;
+use super::steps::state::verdict;
 use super::{JobContext, JobError};
 
 /// Code that runs around each attempt, and can prevent it or change its error.
@@ -79,7 +79,7 @@ pub(crate) fn layer(middleware: impl Middleware) -> Layer {
             let mut end = None;
             let returned =
                 middleware.around(&cx, Next { runner: &*runner, attempt, end: &mut end }).await;
-            match (suspension(&cx).map_or(returned, Err), end) {
+            match (verdict(&cx).map_or(returned, Err), end) {
                 (Ok(()), Some(end)) | (_, Some(end @ AttemptEnd::Recorded(_))) => end,
                 (Err(error), Some(end)) if JobError::of_end(&end).as_ref() == Some(&error) => end,
                 (Err(error), _) => error.into_end(),
@@ -111,5 +111,9 @@ impl Runner for Wrapped {
 
     fn backoff(&self, attempt: u32) -> Option<Duration> {
         self.0.backoff(attempt)
+    }
+
+    fn version(&self) -> u32 {
+        self.0.version()
     }
 }

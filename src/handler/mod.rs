@@ -13,6 +13,7 @@ pub(crate) mod late;
 pub(crate) mod middleware;
 pub(crate) mod not_begun;
 pub(crate) mod options;
+mod polling;
 pub(crate) mod prerequisites;
 pub(crate) mod progress;
 pub(crate) mod shutdown;
@@ -185,10 +186,13 @@ impl JobContext {
     /// the job is never cancelled, this future never completes.
     pub async fn cancelled(&self) {
         let mut cancelled = self.0.cancelled.clone();
-        if cancelled.wait_for(|cancelled| *cancelled).await.is_err() {
-            // The attempt is over, and nobody can cancel it any more.
-            std::future::pending::<()>().await;
-        }
+        polling::unseen(async {
+            if cancelled.wait_for(|cancelled| *cancelled).await.is_err() {
+                // The attempt is over, and nobody can cancel it any more.
+                std::future::pending::<()>().await;
+            }
+        })
+        .await;
     }
 
     /// Returns `true` if the job has been cancelled. Blocking handlers can poll this instead of awaiting
@@ -268,10 +272,12 @@ impl JobContext {
     /// [shutting down](Self::shutting_down). Other nodes run them.
     ///
     /// # Errors
-    /// Returns an [`EnqueueError`] if the job is invalid or rejected, or if the store fails.
+    /// Returns an [`EnqueueError`] if the job is invalid or rejected, or if the store fails. A job with
+    /// steps cannot enqueue one with its own unique key: use [`continue_with`](Self::continue_with).
     pub async fn enqueue<J: Job>(&self, job: Enqueue<J>) -> Result<Ticket<J>, EnqueueError> {
         let job = job.descend_from(&self.0.job.spec.terms);
         let enqueuer = self.enqueuer()?;
+        self.check_successors(job.request())?;
         #[cfg(feature = "postgres")]
         if let Some(transaction) = self.transaction() {
             return enqueuer.enqueue_in(&*transaction, job).await;

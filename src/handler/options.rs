@@ -42,6 +42,7 @@ pub struct JobOptions {
     /// The handler enforces all timeouts itself, so the node enforces none.
     pub(crate) is_self_timed: bool,
     pub(crate) renews_attempts: bool,
+    pub(crate) version: u32,
     pub(crate) chunk: ChunkRule,
 }
 
@@ -68,6 +69,7 @@ impl Default for JobOptions {
             limits: Limits::default(),
             is_self_timed: false,
             renews_attempts: false,
+            version: 0,
             chunk: ChunkRule {
                 max_jobs: 100,
                 max_wait: Duration::from_millis(100),
@@ -106,6 +108,18 @@ impl JobOptions {
     #[must_use]
     pub fn attempts_per_step(mut self) -> Self {
         self.renews_attempts = true;
+        self
+    }
+
+    /// Sets the version of the handler. Defaults to 0. Raise it with a change that flows in flight must
+    /// not see.
+    ///
+    /// A flow keeps the version with which its run began, and reads it with
+    /// [`JobContext::version`](crate::JobContext::version). Storing it takes one commit per run. A node
+    /// with a lower version leaves the flow to other nodes. If there are none, the flow halts.
+    #[must_use]
+    pub fn version(mut self, version: u32) -> Self {
+        self.version = version;
         self
     }
 

@@ -3,7 +3,7 @@
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
 
-use super::JobContext;
+use super::{JobContext, polling};
 
 /// Where handlers see until when they may return, once a shutdown is asked for.
 pub(crate) struct ShutdownRequested(pub(crate) watch::Receiver<Option<Instant>>);
@@ -38,13 +38,16 @@ impl JobContext {
     /// # let node = Mesh::builder("worker-1").job(import);
     /// ```
     pub async fn shutting_down(&self) {
-        if let Some(requested) = self.0.extensions.get::<ShutdownRequested>()
-            && requested.0.clone().wait_for(Option::is_some).await.is_ok()
-        {
-            return;
-        }
-        // Nobody holds the node any more who could shut it down.
-        std::future::pending::<()>().await;
+        polling::unseen(async {
+            if let Some(requested) = self.0.extensions.get::<ShutdownRequested>()
+                && requested.0.clone().wait_for(Option::is_some).await.is_ok()
+            {
+                return;
+            }
+            // Nobody holds the node any more who could shut it down.
+            std::future::pending::<()>().await;
+        })
+        .await;
     }
 
     /// Returns `true` if the node is shutting down. Blocking handlers and loops can poll this instead of

@@ -5,9 +5,11 @@ use std::time::{Duration, SystemTime};
 
 use meshwork_actors::jobs::enqueue::{Job, UntypedEnqueue};
 use meshwork_actors::jobs::runner::{Attempt, Extensions};
+use meshwork_protocol::flow::Journal;
 use meshwork_protocol::id::{FencingToken, JobId, NodeId, Tenant};
-use meshwork_protocol::job::{ClaimedJob, JobSpec, schedule_origin};
+use meshwork_protocol::job::{ClaimedJob, JobSpec, RetryPolicy, schedule_origin};
 use meshwork_protocol::store::StepRecord;
+use meshwork_protocol::store::runs::StoredFlow;
 use meshwork_protocol::time::Instant;
 use serde::Serialize;
 use tokio::sync::watch;
@@ -15,6 +17,7 @@ use tokio::sync::watch;
 use crate::handler::asynchronous::JobHandler;
 use crate::handler::blocking::BlockingHandler;
 use crate::handler::shutdown::ShutdownRequested;
+use crate::handler::steps::attempt::conclude;
 use crate::handler::steps::store::{StepStore, UnderTest};
 use crate::handler::{JobContext, JobError};
 
@@ -60,7 +63,7 @@ pub struct ContextBuilder {
     attempt: u32,
     extensions: Extensions,
     is_cancelled: bool,
-    steps: Vec<StepRecord>,
+    flow: StoredFlow,
     tick: Option<SystemTime>,
 }
 
@@ -68,7 +71,14 @@ impl ContextBuilder {
     pub(super) fn new(node: &NodeId, extensions: Extensions) -> Self {
         let spec =
             UntypedEnqueue::new("test", &()).expect("a job").into_job(node, 0, &Default::default());
-        Self { spec, attempt: 1, extensions, is_cancelled: false, steps: Vec::new(), tick: None }
+        Self {
+            spec,
+            attempt: 1,
+            extensions,
+            is_cancelled: false,
+            flow: StoredFlow::default(),
+            tick: None,
+        }
     }
 
     /// Adds a shared value that the handler can take as [`Data`](crate::Data).
@@ -87,6 +97,12 @@ impl ContextBuilder {
     /// attempt.
     pub fn attempt(mut self, attempt: u32) -> Self {
         self.attempt = attempt;
+        self
+    }
+
+    /// Sets the [version](JobContext::version) with which the flow began. Defaults to 0.
+    pub fn version(mut self, version: u32) -> Self {
+        self.flow.version = version;
         self
     }
 
@@ -126,13 +142,13 @@ impl ContextBuilder {
     #[track_caller]
     pub fn step(mut self, name: &str, result: &impl Serialize) -> Self {
         let json = serde_json::to_string(result).expect("failed to serialize the step's result");
-        self.steps.push(StepRecord::new(name.into(), 1, 0, Some(json.into()), None));
+        self.flow.steps.push(StepRecord::new(name.into(), 1, 0, Some(json.into()), None));
         self
     }
 
     /// Adds a [sleep](JobContext::sleep) that is already over.
     pub fn slept(mut self, name: &str) -> Self {
-        self.steps.push(StepRecord::new(name.into(), 1, 0, None, Some(0)));
+        self.flow.steps.push(StepRecord::new(name.into(), 1, 0, None, Some(0)));
         self
     }
 
@@ -166,8 +182,8 @@ impl ContextBuilder {
             permit: Default::default(),
             has_steps: false,
         };
-        let extensions = self.extensions.with(StepStore::Test(Mutex::new(self.steps)));
-        JobContext(attempt(job, node, &extensions, self.is_cancelled))
+        let extensions = self.extensions.with(StepStore::Test(Mutex::new(self.flow)));
+        next_run(&JobContext(attempt(job, node, &extensions, self.is_cancelled)))
     }
 }
 
@@ -208,7 +224,12 @@ pub async fn run<J: Job, Args>(
     job: &J,
     cx: &JobContext,
 ) -> Result<J::Output, JobError> {
-    handler.call(as_stored(job)?, &next_run(cx)).await
+    let cx = next_run(cx);
+    let returned = handler.call(as_stored(job)?, &cx).await;
+    if let Err(error) = &returned {
+        conclude(&cx, error.clone().into_end(), RetryPolicy::default()).await;
+    }
+    returned
 }
 
 /// Calls a [blocking handler](crate::MeshBuilder::job_blocking) once on the current thread. This is the
@@ -230,7 +251,10 @@ pub fn run_blocking<J: Job, Args>(
 
 /// Returns the context for another run of the handler, which has not reached any step yet.
 fn next_run(cx: &JobContext) -> JobContext {
-    JobContext(Attempt { steps: Arc::default(), ..cx.0.clone() })
+    let cx = JobContext(Attempt { steps: Arc::default(), ..cx.0.clone() });
+    let stored = cx.0.extensions.get::<StepStore>().and_then(|store| store.preset());
+    drop(cx.0.steps.get_or_init(|| Journal::new(stored.unwrap_or_default(), 0)));
+    cx
 }
 
 fn as_stored<J: Job>(job: &J) -> Result<J, JobError> {

@@ -17,13 +17,13 @@ use meshwork_actors::store::StoreClock;
 use meshwork_actors::store::messages::StoreRequest;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, Disposition, JobState};
-use meshwork_protocol::store::limits::LIST_MAX;
+use meshwork_protocol::store::limits::{HALT_DELAY, LIST_MAX};
 use meshwork_protocol::store::{
     ClaimDue, Ended, Finish, JobFilter, JobSummary, ListJobs, Lookup, ReadJob, Register, Start,
 };
 
 use crate::client::Client;
-use crate::handler::steps::store::StepStore;
+use crate::handler::steps::store::{StepStore, TestClock};
 use crate::node::{Config, Mesh, MeshBuilder, Runners, StartError, Store};
 use crate::outcome::Outcome;
 use crate::testing::context::{ContextBuilder, attempt};
@@ -101,6 +101,8 @@ pub struct Drained {
     pub snoozed: Vec<String>,
     /// The error messages of attempts whose jobs failed permanently, including panics.
     pub dead: Vec<String>,
+    /// The error messages of attempts whose flows have [halted](crate::JobContext::compensate).
+    pub halted: Vec<String>,
 }
 
 impl TestMesh {
@@ -125,7 +127,8 @@ impl TestMesh {
         (kept.succeeded, kept.cancelled, kept.dead) = (None, None, None);
         let builder = builder.isolated().placement(Placement::default().tenant_arbiters(1));
         let (mesh, mut runners) = builder.launch_on_own_thread().await?;
-        runners.extensions = runners.extensions.with(StepStore::of(mesh.store()));
+        runners.extensions =
+            runners.extensions.with(StepStore::of(mesh.store())).with(TestClock(now_ms.clone()));
         let node = NodeId::new("TestMesh::drain").expect("a name");
         let register = Register {
             node: node.clone(),
@@ -194,6 +197,9 @@ impl TestMesh {
             match self.run(job, &mut drained).await {
                 Some(Disposition::Succeeded(_)) => drained.succeeded += 1,
                 Some(Disposition::RetryAfter { error, .. }) => drained.retried.push(error),
+                Some(Disposition::GivenUp { error, delay: HALT_DELAY }) => {
+                    drained.halted.push(error)
+                }
                 Some(
                     Disposition::Snoozed { reason, .. }
                     | Disposition::GivenUp { error: reason, .. },

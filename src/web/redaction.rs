@@ -86,6 +86,7 @@ impl Redaction {
         }
         self.apply_to_errors(&mut job.summary.error);
         self.apply_to_errors(job.errors.iter_mut().map(|it| &mut it.error));
+        self.apply_to_errors(steps.iter_mut().filter_map(|it| it.error.as_mut()));
         let handler = &job.summary.handler;
         let steps = steps.iter_mut().filter_map(|step| step.result.as_mut());
         let hidden = self.apply_to_options(handler.as_str(), &mut job.options);

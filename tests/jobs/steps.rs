@@ -142,8 +142,15 @@ async fn misuse_is_a_permanent_error_that_names_the_step() {
 
 #[actix::test]
 async fn the_first_attempt_gets_the_value_that_later_attempts_get() {
+    #[derive(Serialize, Deserialize)]
+    struct Cached {
+        #[serde(skip)]
+        skipped: u8,
+    }
     let cx = testing::context().build();
-    assert_eq!(cx.step("lossy", async { Ok(Some(None::<u8>)) }).await, Ok(None));
+    assert_eq!(cx.step("cached", async { Ok(Cached { skipped: 7 }) }).await.unwrap().skipped, 0);
+    let lossy = cx.step("lossy", async { Ok(Some(None::<u8>)) }).await.unwrap_err();
+    assert!(lossy.is_permanent() && lossy.message().contains("becomes `None`"), "{lossy}");
 }
 
 /// A way for a handler to sleep, other than passing on an error.
@@ -217,13 +224,11 @@ async fn a_timeout_while_a_sleep_waits_for_a_step_uses_no_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_step_that_never_finishes_delays_a_sleep_only_for_the_grace() {
-    let grace = Duration::from_secs(30);
-    for (length, expected) in [(HOUR, Err(true)), (grace / 3, Ok((0, 0)))] {
+async fn a_sleep_passes_in_memory_while_another_step_runs() {
+    for length in [HOUR, Duration::from_secs(10)] {
         let began = tokio::time::Instant::now();
         let returned = testing::run(stuck, &Order(length), &testing::context().build()).await;
-        assert_eq!(returned.map_err(|error| error.is_snooze()), expected);
-        assert_eq!(began.elapsed().as_secs(), length.min(grace).as_secs());
+        assert_eq!((returned, began.elapsed().as_secs()), (Ok((0, 0)), length.as_secs()));
     }
 }
 

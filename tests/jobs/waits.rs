@@ -43,14 +43,14 @@ pub(crate) fn shared_store() -> Store {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Paid(u64);
+pub(crate) struct Paid(pub(crate) u64);
 
 impl Signal for Paid {
     const NAME: &'static str = "paid";
 }
 
 #[derive(Serialize, Deserialize)]
-struct Flow;
+pub(crate) struct Flow;
 
 impl Job for Flow {
     const NAME: &'static str = "flow";
@@ -59,18 +59,18 @@ impl Job for Flow {
 
 /// Logs its text, and returns its tenant and metadata. It fails if the text is empty.
 #[derive(Serialize, Deserialize)]
-struct Note(String);
+pub(crate) struct Note(pub(crate) String);
 
 impl Job for Note {
     const NAME: &'static str = "note";
     type Output = String;
 }
 
-fn note(text: &str) -> Enqueue<Note> {
+pub(crate) fn note(text: &str) -> Enqueue<Note> {
     Enqueue::new(&Note(text.into()))
 }
 
-fn node<F>(
+pub(crate) fn node<F>(
     name: &str,
     log: &Log,
     flow: impl Fn(JobContext) -> F + Clone + Send + Sync + 'static,
@@ -86,7 +86,7 @@ where
     Mesh::builder(name).data(log.clone()).job(note).job(move |Flow, cx: JobContext| flow(cx))
 }
 
-async fn start<F>(
+pub(crate) async fn start<F>(
     flow: impl Fn(JobContext) -> F + Clone + Send + Sync + 'static,
 ) -> (TestMesh, Ticket<Flow>, Log)
 where
@@ -99,7 +99,7 @@ where
     (test, ticket, log)
 }
 
-async fn result(test: &TestMesh, ticket: &Ticket<Flow>) -> String {
+pub(crate) async fn result(test: &TestMesh, ticket: &Ticket<Flow>) -> String {
     test.drain().await;
     test.outcome(ticket).await.unwrap().into_result().unwrap_or_else(|error| error.to_string())
 }

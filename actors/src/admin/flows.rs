@@ -1,8 +1,8 @@
 //! Signals flows, and presents their steps to operators.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
+use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::store::mailbox::PostSignal;
 use meshwork_protocol::store::runs::{ReadFlow, StoredFlow};
@@ -12,18 +12,6 @@ use meshwork_protocol::store::{NewJob, ReadWaits, StepRecord, StoreResult};
 use super::Admin;
 use crate::request::signal::{SendSignal, SignalError};
 use crate::store::census::count_halted;
-
-/// Returns the stored steps as every listing shows them, without the handler's bookkeeping.
-pub(super) fn listed_steps(mut stored: Vec<StepRecord>) -> Vec<StepRecord> {
-    stored.retain(|step| !step.name.starts_with(char::is_control));
-    stored
-}
-
-/// Returns the stored name of the step that [listings](listed_steps) call `name`.
-pub(super) fn stored_name(stored: &[StepRecord], name: &str) -> Option<Arc<str>> {
-    let step = stored.iter().find(|step| *step.name == *name)?;
-    (!name.starts_with(char::is_control)).then(|| step.name.clone())
-}
 
 impl Admin<'_> {
     /// Sends a signal, and returns the job that has it.
@@ -50,7 +38,7 @@ impl Admin<'_> {
 
     /// Reads the steps of a job, oldest first.
     pub async fn steps(self, job: JobId) -> StoreResult<Vec<StepRecord>> {
-        Ok(listed_steps(self.flow(job).await?.steps))
+        Ok(listed(&self.flow(job).await?.steps))
     }
 
     /// Counts the halted flows of each handler.

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::ops::Not;
 
 use meshwork_protocol::durable::Record;
+use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::{JobId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::limits::KEY_BYTES_MAX;
@@ -26,7 +27,6 @@ use meshwork_protocol::store::{
 use serde::Serialize;
 
 use super::Admin;
-use super::flows::listed_steps;
 
 /// One job, with what it waits for and its steps.
 #[derive(Debug, Serialize)]
@@ -135,7 +135,7 @@ impl Admin<'_> {
             halted: take_halt(&mut job.summary),
             job,
             waits_for: waits_for.unwrap_or_default(),
-            steps: listed_steps(steps),
+            steps: listed(&steps),
             mailbox,
             started_attempts: self.attempts(id).await?,
         }))

@@ -1,12 +1,12 @@
 //! Runs flows again from one of their steps.
 
+use meshwork_protocol::flow::notes::rewind_point;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::mesh_limits::excerpt;
 use meshwork_protocol::store::runs::{Rewind, Rewound};
 use meshwork_protocol::store::{Describe, StoreError, StoreResult};
 
 use super::Admin;
-use super::flows::stored_name;
 
 /// The reason why a flow was not rewound. Nothing has changed, unless the store failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,7 +54,7 @@ impl Admin<'_> {
         let job = found.ok_or(RewindError::NoSuchJob(job))?.id;
         let no_step = || RewindError::NoSuchStep { job, step: step.into() };
         let flow = self.flow(job).await?;
-        let from = stored_name(&flow.steps, step).ok_or_else(no_step)?;
+        let from = rewind_point(&flow.steps, step).ok_or_else(no_step)?;
         Err(match self.store.call(Rewind { job, run: flow.run, from }).await? {
             Rewound::Done => {
                 self.wake();

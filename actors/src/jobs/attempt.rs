@@ -18,7 +18,7 @@ use meshwork_protocol::limits::LONG_POLL;
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
 
-use crate::jobs::runner::{Attempt, Handlers, Runner, has_renewed, suspension};
+use crate::jobs::runner::{Attempt, Handlers, Runner};
 use crate::runtime::clock::Clock;
 use crate::runtime::guard::{Guarded, guarded};
 use crate::runtime::identity::Identity;
@@ -105,11 +105,16 @@ pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duratio
     };
     // A sleep uses up no attempt, even if the time ran out while it waited for other steps.
     if matches!(end, AttemptEnd::TimedOut { .. })
-        && let Some((reason, delay)) = suspension(&steps)
+        && let Some(snooze) = steps.get().and_then(|mut flow| flow.on_timeout.take())
     {
-        return AttemptEnd::Snoozed { reason, delay };
+        tracing::warn!(
+            runbook = "docs/RUNBOOK.md#dropped-branch",
+            "a flow timed out while one of its branches was in a sleep or a wait; its other \
+             branches begin again when it resumes",
+        );
+        return snooze;
     }
-    let has_renewed = has_renewed(&steps);
+    let has_renewed = steps.get().is_some_and(|flow| flow.journal.has_renewed);
     if let AttemptEnd::Retry { after, .. } | AttemptEnd::TimedOut { after, .. } = &mut end
         && after.is_none()
         && retry.is_none()

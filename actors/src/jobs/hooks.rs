@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_protocol::job::AttemptEnd;
+use meshwork_protocol::job::{AttemptEnd, CONTINUING};
 use meshwork_protocol::time::Instant;
 
 use crate::jobs::runner::Attempt;
@@ -46,12 +46,15 @@ impl<'a> AttemptResult<'a> {
                 Self::Succeeded
             }
             Some(AttemptEnd::Retry { error, .. }) => Self::Failed(error),
-            Some(AttemptEnd::Permanent(error) | AttemptEnd::BadArguments(error)) => {
-                Self::FailedForGood(error)
-            }
+            Some(
+                AttemptEnd::Permanent(error)
+                | AttemptEnd::BadArguments(error)
+                | AttemptEnd::Halted(error),
+            ) => Self::FailedForGood(error),
             Some(
                 AttemptEnd::Snoozed { reason, .. } | AttemptEnd::NotStarted { error: reason, .. },
             ) => Self::Snoozed(reason),
+            Some(AttemptEnd::Continued) => Self::Snoozed(CONTINUING),
             Some(AttemptEnd::Panicked(text)) => Self::Panicked(text),
             Some(AttemptEnd::TimedOut { .. }) => Self::TimedOut,
             Some(AttemptEnd::Cancelled) => Self::Cancelled,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use actix::WeakRecipient;
 use actix::prelude::*;
 use futures_util::future::AbortRegistration;
 use meshwork_protocol::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenant};
@@ -174,6 +175,35 @@ pub struct NewHandler {
     pub registration: AbortRegistration,
     /// Dropped with the handler.
     pub alive: mpsc::Sender<()>,
+}
+
+/// A flow gives up its slot while it waits in memory, or needs one again. The answer is whether that has
+/// happened.
+#[derive(Message)]
+#[rtype(result = "bool")]
+pub struct ChangeSlot {
+    pub(super) claim: Claim,
+    pub(super) is_wanted: bool,
+}
+
+/// The slots of `TenantExecutor`. Its handlers find this among their shared values.
+pub struct Slots(pub(super) WeakRecipient<ChangeSlot>);
+
+impl Slots {
+    /// Frees the slot of a running flow. Returns `false` if the flow may not stay in memory without it.
+    pub async fn release(&self, claim: Claim) -> bool {
+        self.change(ChangeSlot { claim, is_wanted: false }).await
+    }
+
+    /// Waits until that flow has a slot again. Returns `false` if the node no longer runs it.
+    pub async fn acquire(&self, claim: Claim) -> bool {
+        self.change(ChangeSlot { claim, is_wanted: true }).await
+    }
+
+    async fn change(&self, change: ChangeSlot) -> bool {
+        let Some(executor) = self.0.upgrade() else { return false };
+        executor.send(change).await.unwrap_or(false)
+    }
 }
 
 /// What `TenantExecutor` waits for: answers of the store and of shards, in their order.

@@ -14,6 +14,7 @@ pub mod runner;
 pub mod steal_listener;
 mod steal_session;
 pub mod stealer;
+pub mod steps;
 pub mod tenant_executor;
 pub mod tenant_shard;
 

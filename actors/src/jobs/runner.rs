@@ -2,17 +2,16 @@
 
 use std::any::{Any, TypeId};
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
 use meshwork_protocol::jobs::executor::{ChunkRule, Seat};
-use meshwork_protocol::jobs::steps::Journal;
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::watch;
 
-use crate::runtime::clock::Clock;
+use crate::jobs::steps::Steps;
 
 /// Values that handlers share, one of each type.
 #[derive(Clone, Default)]
@@ -60,20 +59,10 @@ pub struct Attempt {
     pub extensions: Extensions,
     /// Turns true when somebody cancels the job.
     pub cancelled: watch::Receiver<bool>,
-    /// The job's steps, which are loaded when the handler reaches its first one.
-    pub steps: Arc<OnceCell<Mutex<Journal>>>,
+    /// The job's steps.
+    pub steps: Arc<Steps>,
     /// Its place in a chunk or a turn. Such an attempt cannot be suspended, and has no steps.
     pub seat: Option<Seat>,
-}
-
-/// Returns the [suspension](Journal::suspension) of the attempt that has these steps.
-pub fn suspension(steps: &OnceCell<Mutex<Journal>>) -> Option<(String, Duration)> {
-    steps.get()?.lock().unwrap_or_else(PoisonError::into_inner).suspension(Clock.now())
-}
-
-/// Returns `true` if one of these steps has renewed the job's attempts.
-pub(super) fn has_renewed(steps: &OnceCell<Mutex<Journal>>) -> bool {
-    steps.get().is_some_and(|it| it.lock().unwrap_or_else(PoisonError::into_inner).has_renewed)
 }
 
 /// A registered handler.
@@ -87,6 +76,10 @@ pub trait Runner: Send + Sync {
     /// The pause after attempt number `attempt` failed, in place of that of the policy.
     fn backoff(&self, _attempt: u32) -> Option<Duration> {
         None
+    }
+    /// The version that new runs of a flow get.
+    fn version(&self) -> u32 {
+        0
     }
     /// When the executor closes the chunks of a batch handler.
     fn chunk_rule(&self) -> Option<ChunkRule> {

@@ -9,7 +9,7 @@
 //! - [`CancelAll`] when the lease is lost or a drain times out;
 //! - [`AwaitIdle`] during a drain;
 //! - [`CancelClaims`], [`AuditClaims`] and [`DisownClaims`] from the lease keeper;
-//! - [`Answered`] from the shards.
+//! - [`Answered`] from the shards, and [`ChangeSlot`] from their flows.
 //!
 //! It sends:
 //!
@@ -38,8 +38,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::jobs::attempt::Polling;
 use crate::jobs::messages::{
-    Answered, AuditClaims, AwaitIdle, Begin, CancelAll, CancelClaims, DisownClaims, Finished,
-    JobEvent, JobEvents, NewHandler, Reports, Run,
+    Answered, AuditClaims, AwaitIdle, Begin, CancelAll, CancelClaims, ChangeSlot, DisownClaims,
+    Finished, JobEvent, JobEvents, NewHandler, Reports, Run, Slots,
 };
 use crate::jobs::records;
 use crate::jobs::runner::{Attempt, Extensions, Handlers};
@@ -97,6 +97,8 @@ struct Handle {
     abort: AbortHandle,
     /// Tells the handler that its job is cancelled.
     cancel: watch::Sender<bool>,
+    /// Answers its [`ChangeSlot`].
+    slot: Option<oneshot::Sender<bool>>,
 }
 
 /// The actor.
@@ -183,7 +185,7 @@ impl TenantExecutor {
         let (abort, registration) = AbortHandle::new_pair();
         let (is_taken, alive) = (Arc::new(AtomicBool::new(false)), self.alive.clone());
         let job = attempt.job.clone();
-        let handle = Handle { job, is_taken: is_taken.clone(), abort, cancel };
+        let handle = Handle { job, is_taken: is_taken.clone(), abort, cancel, slot: None };
         self.running.insert(serial, handle);
         let begin = NewHandler { serial, attempt, generation, is_taken, registration, alive };
         self.begins[shard].push(begin);
@@ -283,6 +285,8 @@ impl Actor for TenantExecutor {
     type Context = FairContext<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        let slots = Slots(ctx.address().recipient().downgrade());
+        self.setup.extensions = self.setup.extensions.with(slots);
         self.dispatch(ctx);
     }
 
@@ -340,6 +344,12 @@ impl Carrier for TenantExecutor {
                     self.running.remove(&serial);
                     self.recalled.insert(serial);
                     ctx.notify(Answered(vec![Input::Recalled { serial }]));
+                }
+            }
+            Effect::Slot { serial, is_granted } => {
+                if let Some(flow) = self.running.get_mut(&serial).and_then(|it| it.slot.take()) {
+                    // The flow may have given up.
+                    let _ = flow.send(is_granted);
                 }
             }
             Effect::Cancel { serial } => {
@@ -471,6 +481,22 @@ impl Handler<Answered> for TenantExecutor {
             }
         }
         self.inputs(inputs, ctx);
+    }
+}
+
+impl Handler<ChangeSlot> for TenantExecutor {
+    type Result = ResponseFuture<bool>;
+
+    fn handle(&mut self, change: ChangeSlot, ctx: &mut Self::Context) -> Self::Result {
+        let (answer, answered) = oneshot::channel();
+        let flow = self.running.iter_mut().find(|(_, it)| it.job.claim() == change.claim);
+        if let Some((&serial, flow)) = flow {
+            flow.slot = Some(answer);
+            let input =
+                if change.is_wanted { Input::Resume { serial } } else { Input::Rest { serial } };
+            self.input(input, ctx);
+        }
+        Box::pin(async { answered.await.unwrap_or(false) })
     }
 }
 

@@ -133,6 +133,12 @@ impl Batch {
         Self { jobs: inherited.and(self.jobs) }
     }
 
+    /// Returns the jobs, or none if one of them is invalid.
+    #[doc(hidden)]
+    pub fn requests(&self) -> &[UntypedEnqueue] {
+        self.jobs.as_deref().unwrap_or_default()
+    }
+
     /// The jobs, or what is wrong with the first that cannot be accepted.
     pub(crate) fn into_jobs(self) -> Result<Vec<UntypedEnqueue>, EnqueueError> {
         self.jobs

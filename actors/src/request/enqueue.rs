@@ -523,6 +523,12 @@ impl<J: Job> Enqueue<J> {
         self.change(|request| request.descend_from(parent))
     }
 
+    /// Returns the request, unless it is invalid.
+    #[doc(hidden)]
+    pub fn request(&self) -> Option<&UntypedEnqueue> {
+        self.request.as_ref().ok()
+    }
+
     fn set(mut self, f: impl FnOnce(&mut UntypedEnqueue)) -> Self {
         if let Ok(request) = &mut self.request {
             f(request);

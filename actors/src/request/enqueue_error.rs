@@ -47,6 +47,12 @@ pub enum EnqueueError {
         /// The length of the key, in bytes.
         bytes: usize,
     },
+    /// A flow has tried to enqueue a job with its own handler, tenant and unique key.
+    #[error(
+        "the job would be dropped as a duplicate, because the flow that enqueues it holds its unique \
+         key; use JobContext::continue_with to begin a new run under that key"
+    )]
+    OwnUniqueKey,
     /// The limit key is empty, longer than 256 bytes, or has a control character.
     #[error("the limit key {0:?} is not valid; use {LIMIT_KEY_RULE}")]
     BadLimitKey(String),

@@ -1,5 +1,6 @@
 //! The [`Signal`] trait, the request that sends a signal, and its JSON and SQL forms.
 
+use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{HandlerName, JobId, NameError, SignalName, Tenant};
 use meshwork_protocol::limits::KEY_BYTES_MAX;
 use meshwork_protocol::store::limits::{SIGNAL_BYTES_MAX, UNREAD_SIGNALS_MAX};
@@ -85,20 +86,27 @@ fn bad_name(what: &str) -> impl FnOnce(NameError) -> SignalError {
 impl SendSignal {
     /// Creates a request for the job with this id or ticket.
     pub fn new<S: Signal>(job: impl Into<JobId>, signal: &S) -> Self {
-        Self::untyped(Ok(Receiver::Job { job: job.into() }), S::NAME, signal)
+        Self::typed(Ok(Receiver::Job { job: job.into() }), signal)
     }
 
     /// Creates a request for the unfinished job of type `J` that has this unique key.
     ///
     /// The job is looked up in the tenant `default`, unless you call [`tenant`](Self::tenant).
     pub fn to_unique<J: Job>(key: impl AsRef<str>, signal: &impl Signal) -> Self {
-        fn name<S: Signal>(_: &S) -> &'static str {
-            S::NAME
-        }
         let (tenant, unique) = (Tenant::default_tenant(), key.as_ref().into());
         let handler = HandlerName::new(J::NAME).map_err(bad_name("handler name"));
         let to = handler.map(|handler| Receiver::Holder { handler, tenant, unique });
-        Self::untyped(to, name(signal), signal)
+        Self::typed(to, signal)
+    }
+
+    fn typed<S: Signal>(to: Result<Receiver, SignalError>, signal: &S) -> Self {
+        let mut it = Self::untyped(to, S::NAME, signal);
+        if let Ok(PostSignal { payload, .. }) = &it.request
+            && let Err(error) = check_options(signal, payload)
+        {
+            it.request = Err(not_json(&error));
+        }
+        it
     }
 
     /// Creates a request from a name and any payload.

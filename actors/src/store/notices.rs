@@ -1,25 +1,78 @@
-//! Notifications from a store that jobs were inserted externally, or became due because other jobs
-//! finished.
+//! Notifications from a store: that jobs were inserted externally or became due, and that a running job
+//! has mail.
 
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use dashmap::DashMap;
+use meshwork_protocol::id::JobId;
 use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::store::limits::STEPS_MAX;
 use tokio::sync::mpsc;
 
 /// The maximum number of unread notices. It leaves room for one per node of a large mesh.
 const NOTICES_MAX: usize = 1_024;
 
-/// What a store says of jobs that its node could not know to be due. It is listened for as long as this is there.
+/// The notices of a store for its node. The store listens for them until this is dropped.
 #[derive(Debug)]
-pub struct Notices(mpsc::Receiver<Notice>);
+pub struct Notices(mpsc::Receiver<Notice>, Mailroom);
 
 impl Notices {
-    /// With the end that the store writes to.
+    /// Also returns the end that the store writes to.
     pub fn new() -> (mpsc::Sender<Notice>, Self) {
         let (sender, receiver) = mpsc::channel(NOTICES_MAX);
-        (sender, Self(receiver))
+        (sender, Self(receiver, Mailroom::default()))
     }
 
-    /// The next one; `None` when the store is closed.
+    /// Returns the place to which notices of mail are diverted.
+    pub fn mailroom(&self) -> Mailroom {
+        self.1.clone()
+    }
+
+    /// Returns the next notice that no waiting flow takes, or `None` when the store is closed.
     pub async fn next(&mut self) -> Option<Notice> {
-        self.0.recv().await
+        loop {
+            let notice = self.0.recv().await?;
+            let Notice::Mail { job, source } = notice else { return Some(notice) };
+            let Some(flow) = self.1.0.get(&job) else { return Some(notice) };
+            // A flow that misses a hint finds its mail when it is suspended.
+            let _ = flow.try_send(source);
+        }
+    }
+}
+
+/// Passes notices of mail to the flows that wait on this node.
+#[derive(Clone, Debug, Default)]
+pub struct Mailroom(Arc<DashMap<JobId, mpsc::Sender<u32>>>);
+
+impl Mailroom {
+    /// Subscribes to the notices for `job`.
+    pub fn subscribe(&self, job: JobId) -> Hints {
+        let (sender, digests) = mpsc::channel(STEPS_MAX);
+        self.0.insert(job, sender);
+        Hints { mailroom: self.clone(), job, digests }
+    }
+}
+
+/// The digests of the sources that have become ready for one job.
+#[derive(Debug)]
+pub struct Hints {
+    mailroom: Mailroom,
+    job: JobId,
+    digests: mpsc::Receiver<u32>,
+}
+
+impl Hints {
+    /// Returns the next digest. If there is none, `task` is woken when one arrives.
+    pub fn take(&mut self, task: &mut Context<'_>) -> Option<u32> {
+        if let Poll::Ready(digest) = self.digests.poll_recv(task) { digest } else { None }
+    }
+}
+
+impl Drop for Hints {
+    fn drop(&mut self) {
+        // A later attempt may have subscribed already.
+        self.digests.close();
+        self.mailroom.0.remove_if(&self.job, |_, sender| sender.is_closed());
     }
 }

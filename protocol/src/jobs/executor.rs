@@ -25,13 +25,15 @@
 //! they are not mistaken for jobs that ran.
 //!
 //! Invariant: a handler runs only after the store has confirmed its start. At most `slots` handlers
-//! or chunks (`chunks.rs`) run at once, not counting those that a blocked arbiter has stalled.
+//! or chunks (`chunks.rs`) run at once, not counting those that a blocked arbiter has stalled, or flows
+//! that wait in memory (`residents.rs`).
 
 mod chunks;
 mod effect;
 mod kept;
 mod outbox;
 mod report;
+mod residents;
 mod shards;
 mod solitude;
 
@@ -45,6 +47,7 @@ pub use self::effect::{Effect, FinishOutcome, Input};
 use self::kept::KeptSlots;
 use self::outbox::Outbox;
 pub use self::report::{Assignment, Completions, Left, Receipt, Report, Serial};
+use self::residents::Residents;
 use self::shards::Shards;
 use self::solitude::{First, Solitude};
 use super::audit::Audit;
@@ -79,6 +82,7 @@ struct Held {
     waited: Duration,
     stolen: bool,
     is_urgent: bool,
+    is_limited: bool,
     /// Whether its completion travels with a claim, which finds the jobs that it has kept waiting.
     is_handed_over: bool,
     /// Its credit was given back before it left.
@@ -145,6 +149,7 @@ pub struct Executor {
     ready: VecDeque<Serial>,
     kept: KeptSlots,
     chunks: Chunks,
+    residents: Residents,
     shards: Shards,
     /// As it was told last.
     held_up: HeldUp,
@@ -184,6 +189,7 @@ impl Executor {
             ready: VecDeque::new(),
             kept: KeptSlots::default(),
             chunks: Chunks::default(),
+            residents: Residents::default(),
             running: 0,
             began_at: Instant::ZERO,
             in_hand: 0,
@@ -213,6 +219,7 @@ impl Executor {
         let is_in_hand =
             |held: &&Held| !matches!(held.stage, Stage::Recording { .. } | Stage::Returning);
         self.jobs.values().filter(is_in_hand).filter(|held| held.is_repaid).count()
+            - self.residents.len()
     }
 
     /// Smoothed time that a job holds its slot, in microseconds; 0 while none has.
@@ -244,7 +251,8 @@ impl Executor {
     // From a job's arrival until its start is committed.
 
     fn run(&mut self, now: Instant, assignment: Assignment) {
-        let Assignment { job, generation, waited, stolen, is_urgent, has_credit } = assignment;
+        let Assignment { job, generation, waited, stolen, is_urgent, has_credit, is_limited } =
+            assignment;
         self.credits.take_again(usize::from(!has_credit));
         let serial = Serial(self.next_serial);
         self.next_serial += 1;
@@ -261,6 +269,7 @@ impl Executor {
             waited,
             stolen,
             is_urgent,
+            is_limited,
             is_handed_over: false,
             is_repaid: false,
             is_cancelled: false,
@@ -388,6 +397,14 @@ impl Executor {
     fn fill_slots(&mut self, now: Instant) {
         let mut passed_by = 0;
         while self.running + self.kept.len() < self.config.slots {
+            let ready_since = || match self.jobs.get(self.ready.get(passed_by)?)?.stage {
+                Stage::Ready { since } => Some(since),
+                _ => None,
+            };
+            if let Some(serial) = self.residents.pop(ready_since) {
+                self.resume(now, serial);
+                continue;
+            }
             if let Some((shard, jobs)) = self.chunks.take_closed(|job| self.shards.choose(job)) {
                 let (chunk, len) = (self.jobs[&jobs[0]].job.claim(), jobs.len());
                 for (nth, serial) in jobs.iter().enumerate() {
@@ -451,6 +468,39 @@ impl Executor {
         });
     }
 
+    /// Frees the slot of a flow that waits, if it may stay in memory.
+    fn rest(&mut self, now: Instant, serial: Serial) {
+        let Some(held) = self.jobs.get_mut(&serial) else { return };
+        let Stage::Running { since, has_slot, .. } = &mut held.stage else { return };
+        // Resuming does not pass the node's own limits.
+        let is_granted = *has_slot
+            && !(held.is_limited || self.closed || self.solitude.is_active())
+            && self.residents.has_room_for(&held.job, self.config.slots);
+        self.effects.push_back(Effect::Slot { serial, is_granted });
+        if is_granted {
+            let ran = now.saturating_since(*since);
+            (*has_slot, self.running) = (false, self.running - 1);
+            self.credits.observe_service(ran);
+            self.leave(serial, Some(ran));
+            self.residents.insert(serial);
+            self.fill_slots(now);
+        }
+    }
+
+    /// Gives a resident flow a slot again.
+    fn resume(&mut self, now: Instant, serial: Serial) {
+        let Some(held) = self.jobs.get_mut(&serial) else { return };
+        let Stage::Running { since, has_slot, .. } = &mut held.stage else { return };
+        (*since, *has_slot, held.is_repaid, held.is_urgent) = (now, true, false, false);
+        (self.running, self.in_hand, self.began_at) = (self.running + 1, self.in_hand + 1, now);
+        let job = held.job.clone();
+        self.credits.take_again(1);
+        // The dispatcher has to learn first that the flow had left.
+        self.grant_credits();
+        self.report(Report::Resumed(job));
+        self.effects.push_back(Effect::Slot { serial, is_granted: true });
+    }
+
     /// Passes the slot and the credit of a job that has returned to another job of its chunk.
     fn leave_chunk(&mut self, serial: Serial) -> Option<()> {
         let held = self.jobs.get_mut(&serial)?;
@@ -480,7 +530,10 @@ impl Executor {
         }
         let spec = &held.job.spec;
         let is_unfit = matches!(end, Some(AttemptEnd::NotStarted { .. }));
-        let is_recorded = matches!(end, Some(AttemptEnd::Recorded(_) | AttemptEnd::Led { .. }));
+        let is_recorded = matches!(
+            end,
+            Some(AttemptEnd::Recorded(_) | AttemptEnd::Led { .. } | AttemptEnd::Continued)
+        );
         let has_result = is_recorded || matches!(end, Some(AttemptEnd::Succeeded(_)));
         let disposition = match end {
             // It may have failed because it was told to leave off. A result is kept.
@@ -521,7 +574,9 @@ impl Executor {
         let rule =
             held.seat.and_then(|seat| Some((seat, self.config.chunk_rules.get(&spec.handler)?)));
         let share = rule.map_or(ran, |(seat, rule)| rule.share(ran, seat.len));
-        self.credits.observe_service(share);
+        if !self.residents.contains(serial) {
+            self.credits.observe_service(share);
+        }
         self.leave(serial, Some(share));
         if is_recorded {
             self.ended(serial);
@@ -712,6 +767,7 @@ impl Executor {
             if let Stage::Running { shard: of, has_slot, .. } = &mut held.stage
                 && held.seat.is_none_or(|seat| self.chunks.bearer(seat.chunk) == Some(*serial))
                 && *of == shard
+                && !self.residents.contains(*serial)
                 && !std::mem::replace(has_slot, true)
             {
                 self.running += 1;
@@ -890,6 +946,9 @@ impl Executor {
 
     /// Takes a job out of hand, after it held a slot for `ran` or without having run.
     fn leave(&mut self, serial: Serial, ran: Option<Duration>) {
+        if self.residents.remove(serial) {
+            return;
+        }
         let Some(held) = self.jobs.get_mut(&serial) else { return };
         let is_owed = !std::mem::replace(&mut held.is_repaid, true);
         self.left.push(Left { job: held.job.clone(), is_urgent: held.is_urgent, ran });
@@ -1052,6 +1111,11 @@ impl Machine for Executor {
                 self.jobs.entry(serial).and_modify(|held| held.run.log = Some(log));
             }
             Input::Returned { serial, end } => self.left_slot(now, serial, Some(end)),
+            Input::Rest { serial } => self.rest(now, serial),
+            Input::Resume { serial } => {
+                self.residents.resume(now, serial);
+                self.fill_slots(now);
+            }
             Input::LeaseRanOut { serial } => self.left_slot(now, serial, None),
             Input::FinishAnswered { serial, outcome } => self.finish_answered(now, serial, outcome),
             Input::Recalled { serial } => self.recalled(now, serial),

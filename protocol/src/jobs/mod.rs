@@ -17,4 +17,3 @@ pub mod quarantine;
 pub mod roles;
 pub mod runners;
 pub mod steal;
-pub mod steps;

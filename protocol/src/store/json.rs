@@ -83,7 +83,7 @@ impl Serialize for JobDetails {
 }
 
 /// Serializes the step as an object with `name`, `attempt` and `at_ms`, and either `result` as an
-/// embedded JSON value or `wakes_in_ms`. Intended for `serde_json`.
+/// embedded JSON value, `error` or `wakes_in_ms`. Intended for `serde_json`.
 impl Serialize for StepRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
@@ -95,6 +95,7 @@ impl Serialize for StepRecord {
         }
         match self.wakes_in {
             None if !self.awaits.is_empty() => {}
+            None if self.error.is_some() => map.serialize_entry("error", &self.error)?,
             Some(left) => map.serialize_entry("wakes_in_ms", &(micros(left) / 1_000))?,
             None => map.serialize_entry("result", &self.result.as_deref().and_then(in_a_line))?,
         }

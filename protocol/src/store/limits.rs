@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+pub use crate::limits::HALT_DELAY;
+
 use crate::limits::JOBS_AHEAD_MAX;
 
 /// The default number of node crashes, each while the job ran alone, after which a job is marked
@@ -118,8 +120,26 @@ pub const ATTEMPT_ERRORS_MAX: usize = 10;
 /// The maximum number of steps of one job. A resumed attempt reads them all in one request.
 pub const STEPS_MAX: usize = 1_024;
 
-/// How long a sleep lets concurrent steps finish before it suspends the job. There has to be a bound,
-/// because such a step may itself wait for the code after the sleep.
+/// The maximum size of the [notes](crate::flow::notes) of one run, which is several thousand failures.
+pub const NOTES_BYTES_MAX: usize = 4 << 20;
+
+/// How long a flow that waits for a signal or a child stays in memory. A longer wait dwarfs the cost of
+/// a suspension.
+pub const RESIDENCY: Duration = Duration::from_millis(100);
+
+/// An attempt that has lasted this long is suspended at its next wait, so that a paused queue or a new
+/// limit reaches even a busy flow.
+pub const RESIDENT_RUN_MAX: Duration = Duration::from_secs(10);
+
+/// The maximum number of flows that wait in a node's memory, for each of its slots.
+pub const RESIDENTS_PER_SLOT: usize = 8;
+
+/// How long a suspension is put off if a combinator may hide a branch that awaits something outside a
+/// step. Most wide joins have no such branch.
+pub const HIDDEN_GRACE: Duration = Duration::from_secs(2);
+
+/// How long a suspension is put off for a branch that awaits something outside a step. There has to be
+/// a bound, because the branch may itself wait for the code after the sleep.
 pub const SUSPEND_GRACE: Duration = Duration::from_secs(30);
 
 /// The maximum size of the results of one job's steps together, as JSON. It equals the largest page
@@ -159,10 +179,6 @@ pub const CHILD_ERROR_CHARS_MIN: usize = 256;
 
 /// The notices of mail that the in-memory table keeps until they are taken. They are only hints.
 pub const MAIL_NOTICES_MAX: usize = 256;
-
-/// The delay of a *halted* job, which waits for an operator in the state `Failed`. Nodes of every release
-/// understand it, and no clock overflows with it.
-pub const HALT_DELAY: Duration = Duration::from_secs(2_000 * 365 * 86_400);
 
 /// A failed job is halted if it is due in more than this time.
 pub const HALT_HORIZON: Duration = Duration::from_secs(1_000 * 365 * 86_400);

@@ -164,6 +164,9 @@ pub struct StepRecord {
     pub wakes_in: Option<Duration>,
     /// What an open wait waits for, each as `signal NAME` or `children STEP`. Empty for other steps.
     pub awaits: Vec<String>,
+    /// Why the step has no result: the error that the handler has dealt with, or that a step with a
+    /// compensation began and has not finished.
+    pub error: Option<String>,
 }
 
 impl StepRecord {
@@ -183,6 +186,7 @@ impl StepRecord {
             result,
             wakes_in: wakes_in_ms.map(Duration::from_millis),
             awaits: Vec::new(),
+            error: None,
         }
     }
 

@@ -86,7 +86,9 @@ impl Wait {
     /// Returns the signals or children that a suspended flow waits for, as a phrase.
     pub fn event(&self) -> Option<&str> {
         let Self::Snooze { reason } = self else { return None };
-        reason.strip_prefix("waiting for the ").filter(|event| event.ends_with('`'))
+        reason
+            .strip_prefix("waiting for the ")
+            .filter(|event| event.starts_with("signal `") || event.starts_with("children of `"))
     }
 
     /// Returns the obstacles to a job in `queue` that `nodes` report, each for the first node that has

@@ -267,7 +267,10 @@ fn step(step: &StepRecord) -> String {
         }
         Some(Duration::ZERO) => "slept".into(),
         Some(left) => format!("sleeping, wakes in {}", short(left)),
-        None => step.result.as_deref().map(in_a_line).unwrap_or_default(),
+        None => match &step.error {
+            Some(error) => format!("no result: {}", clean(error)),
+            None => step.result.as_deref().map(in_a_line).unwrap_or_default(),
+        },
     };
     format!("  {} attempt {} {}: {content}\n", time(step.at_ms), step.attempt, clean(&step.name))
 }

@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::jobs::steps::Journal;
+use meshwork_protocol::flow::{Found, Kind};
 use meshwork_protocol::store::StepValue;
 use meshwork_protocol::store::mailbox::Tie;
 use meshwork_protocol::time::micros;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::running::{Reached, decode, lock, reach};
+use super::running::{reach, refusal};
 use super::scope::Scope;
-use super::suspend;
 use crate::handler::{JobContext, JobError};
 
 impl JobContext {
@@ -22,9 +21,16 @@ impl JobContext {
     /// JSON before this method returns, in one round trip to the store. Either way you get the value
     /// that the JSON decodes to, so all attempts see the same value.
     ///
-    /// A step that fails stores nothing, and can be tried again under the same name. A crash between
-    /// the end of `work` and the write also runs it again, so its effects should be idempotent. With
-    /// PostgreSQL, `step_in_transaction` and `step_in_own_transaction` close that gap.
+    /// If `work` fails and its error ends the attempt, the next attempt runs it again. If the handler
+    /// deals with the error and goes on, later attempts get the same error. Either way, a loop can try
+    /// the step again under the same name.
+    ///
+    /// A crash between the end of `work` and the write runs it again, so pass external services an
+    /// [`idempotency_key`](Self::idempotency_key). With PostgreSQL, `step_in_transaction` and
+    /// `step_in_own_transaction` close that gap.
+    ///
+    /// No step begins once the job is cancelled or its node is shutting down. The handler is dropped
+    /// instead, after its other steps have finished.
     ///
     /// Steps are matched by name and not by order, so they can run concurrently. A name is 1 to 128
     /// bytes without control characters. A job can have 1,024 steps, with 4 MiB of results in total.
@@ -35,12 +41,13 @@ impl JobContext {
     /// stays stored and is not repeated.
     ///
     /// # Errors
-    /// Returns the error of `work` unchanged. Returns a retryable error if the store fails, or if this
-    /// attempt no longer owns the job. Returns a permanent error in these cases:
+    /// Returns the error of `work` unchanged. Returns a permanent error, without running `work`, if the
+    /// name is invalid or used twice, or if the job has too many steps.
     ///
-    /// - The name is invalid, or this attempt has already used it.
-    /// - The job exceeds a limit on its steps.
-    /// - The result cannot be serialized to JSON and back, or the stored result is not a `T`.
+    /// The handler cannot catch a problem that arises after `work` has succeeded, because it might take
+    /// the effect for undone. The attempt fails if the store does. The job dies, or halts if it has
+    /// [compensations](Self::compensate), if the result is too large, if JSON would change it, or if the
+    /// stored result is not a `T`.
     ///
     /// # Cancel safety
     /// If the future is dropped while `work` runs, nothing is stored. If it is dropped during the
@@ -67,12 +74,11 @@ impl JobContext {
         name: &str,
         work: impl Future<Output = Result<T, JobError>>,
     ) -> Result<T, JobError> {
-        let running = match reach(self, name, Journal::begin).await? {
-            Reached::Stored(json) => return decode(self, name, &json),
-            Reached::New(running) => running,
-        };
-        let value = Scope::of_step(self, name).enter(work).await?;
-        running.save(&value, Vec::new(), Tie::default()).await
+        let step = reach(self, name, Kind::Work).await?;
+        if let Some(json) = step.stored() {
+            return step.replay(json).await;
+        }
+        step.save(step.run(work).await?, Vec::new(), Tie::default()).await
     }
 
     /// Runs two futures, and stores the result of the one that finishes first as a [step](Self::step).
@@ -89,8 +95,8 @@ impl JobContext {
     /// `TestMesh`, and must be shorter than the job's own timeout.
     ///
     /// # Errors
-    /// Returns the winner's error unchanged, and stores nothing then. Also fails for the same reasons
-    /// as [`step`](Self::step).
+    /// Returns the winner's error unchanged. Also fails for the same reasons as
+    /// [`step`](Self::step).
     ///
     /// # Examples
     ///
@@ -123,7 +129,8 @@ impl JobContext {
     /// The first call stores a deadline, by the store's clock, as a [step](Self::step) with this
     /// `name`, and suspends the job by dropping the handler's future. After the deadline the handler
     /// runs again from its beginning, on any node, and this method returns `Ok`. Code before the sleep
-    /// is repeated unless it is in a step. Steps that run concurrently get 30 s to finish first.
+    /// is repeated unless it is in a step. In a `join`, the other branches go on until each of them
+    /// sleeps or waits too.
     ///
     /// The deadline is stored once. A later retry does not sleep again, and a different `duration` has
     /// no effect on a sleep that has begun. A sleeping job can be cancelled, does not
@@ -151,23 +158,28 @@ impl JobContext {
     /// ```
     pub async fn sleep(&self, name: &str, duration: Duration) -> Result<(), JobError> {
         if self.0.job.spec.terms.at_most_once {
-            return Err(JobError::permanent(format!(
-                "the sleep `{name}` needs a second run of the handler, which an at-most-once job \
+            return Err(refusal(
+                self,
+                format!(
+                    "the sleep `{name}` needs a second run of the handler, which an at-most-once job \
                  cannot have; enqueue the remaining work as a delayed job"
-            )));
+                ),
+            ));
         }
-        let left = match reach(self, name, Journal::begin_sleep).await? {
-            Reached::Stored(left) => left,
-            Reached::New(running) => {
+        let step = reach(self, name, Kind::Sleep(duration)).await?;
+        let left = match step.found {
+            Found::New => {
                 let sleep = StepValue::SleepMs(micros(duration).div_ceil(1_000));
-                running.send(running.request(sleep)).await?;
-                lock(running.journal).stored(name);
+                step.send(step.request(sleep)).await?;
                 duration
             }
+            Found::Sleep(left) => left,
+            _ => Duration::ZERO,
         };
-        if left.is_zero() {
-            return Ok(());
+        if !left.is_zero() {
+            step.pause(left).await?;
         }
-        suspend::wait(self, name, left, Vec::new()).await
+        step.pass(None);
+        Ok(())
     }
 }

@@ -4,22 +4,22 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use meshwork_actors::request::enqueue::{Enqueue, Job, Ticket};
+use meshwork_protocol::flow::{Fault, Kind};
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::jobs::steps::Journal;
 use meshwork_protocol::store::NewJob;
 use meshwork_protocol::store::limits::{CHILDREN_BYTES_MAX, CHILDREN_MAX};
 use meshwork_protocol::store::mailbox::{Source, Tie};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::running::{Reached, count_children, decode, reach};
-use super::scope::Scope;
+use super::running::{reach, refusal};
+use super::state::flow;
 use crate::handler::{JobContext, JobError};
 
 /// The children that one step has started. Await them with [`JobContext::outcomes`].
 pub struct Children<J: Job> {
     pub(super) source: Source,
-    parent: (JobId, u64),
+    parent: Parent,
     count: usize,
     job: PhantomData<fn() -> J>,
 }
@@ -63,9 +63,19 @@ impl<J: Job> fmt::Debug for Child<J> {
     }
 }
 
-/// The time distinguishes a parent from a deleted one with the same id, whose children may remain.
-fn tied_id((parent, enqueued_ms): (JobId, u64), Source(source): &Source, nth: usize) -> JobId {
-    parent.child(&format!("\n{source}\n{nth}\n{enqueued_ms}"))
+/// What the ids of a step's jobs are derived from.
+#[derive(Clone, Copy)]
+struct Parent {
+    id: JobId,
+    /// Distinguishes a parent from a deleted one with the same id, whose children may remain.
+    enqueued_ms: u64,
+    /// The run in which the step was stored, unless that is the first.
+    run: Option<u32>,
+}
+
+fn tied_id(Parent { id, enqueued_ms, run }: Parent, Source(source): &Source, nth: usize) -> JobId {
+    let run = run.map(|run| format!("\n{run}")).unwrap_or_default();
+    id.child(&format!("\n{source}\n{nth}\n{enqueued_ms}{run}"))
 }
 
 impl JobContext {
@@ -135,33 +145,43 @@ impl JobContext {
         #[derive(Serialize, serde::Deserialize)]
         struct Started {
             children: usize,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            run: Option<u32>,
         }
 
-        let Started { children: count } = match reach(self, name, Journal::begin).await? {
-            Reached::Stored(json) => {
-                let started: Started = decode(self, name, &json)?;
-                count_children(self, name, started.children)?;
-                started
-            }
-            Reached::New(running) => {
-                let jobs = self.tie(name, jobs.into_iter().take(CHILDREN_MAX + 1), tie)?;
-                count_children(self, name, jobs.len())?;
-                running.save(&Started { children: jobs.len() }, jobs, tie).await?
-            }
+        let count = |children| {
+            let counted = flow(self).journal.count_children(name, children);
+            counted.map_err(|error| refusal(self, error))
         };
-        Ok(Children {
-            source: Source::of_step(name, tie),
-            parent: (self.id(), self.0.job.spec.enqueued_ms),
-            count,
-            job: PhantomData,
-        })
+        let (step, parent) = (reach(self, name, Kind::Work).await?, self.as_parent());
+        let Started { children, run } = if let Some(json) = step.stored() {
+            let started: Started = step.replay(json).await?;
+            count(started.children)?;
+            started
+        } else {
+            let jobs = self.tie(name, jobs.into_iter().take(CHILDREN_MAX + 1), tie);
+            let jobs = jobs.map_err(|error| refusal(self, error))?;
+            count(jobs.len())?;
+            step.save(Started { children: jobs.len(), run: parent.run }, jobs, tie).await?
+        };
+        let (source, parent) = (Source::of_step(name, tie), Parent { run, ..parent });
+        Ok(Children { source, parent, count: children, job: PhantomData })
+    }
+
+    fn as_parent(&self) -> Parent {
+        let run = Some(self.run()).filter(|run| *run > 1);
+        Parent { id: self.id(), enqueued_ms: self.0.job.spec.enqueued_ms, run }
     }
 
     /// Registers a job that is enqueued if this job dies or is cancelled, as a step with this `name`.
     ///
     /// The store enqueues the compensations, so they also run after a crash, and if the job is cancelled
     /// while it waits. They run one at a time, last registered first, after the cancelled children have
-    /// stopped. One that dies does not block the others. From then on, this job cannot be retried.
+    /// stopped. One that dies does not block the others. From then on, neither this job nor its attached
+    /// descendants can be retried. The next job of this job's serial key waits for the compensations.
+    ///
+    /// A mistake in code or input, such as a panic or a step that does not decode, runs no compensation.
+    /// It *halts* the job until an operator retries or cancels it.
     ///
     /// Register the compensation **before** the step that it undoes, and let it do nothing if that step
     /// has had no effect. Only then does it cover a crash between the effect and the step's checkpoint.
@@ -185,13 +205,19 @@ impl JobContext {
     /// ```
     #[doc(alias = "saga", alias = "rollback")]
     pub async fn compensate<J: Job>(&self, name: &str, undo: Enqueue<J>) -> Result<(), JobError> {
-        self.step_with_undo(name, async { Ok(()) }, |()| undo).await
+        let step = reach(self, name, Kind::Compensation).await?;
+        if let Some(json) = step.stored() {
+            return step.replay(json).await;
+        }
+        let undo = self.tie(name, [undo], Tie::Undo).map_err(|error| refusal(self, error))?;
+        step.save((), undo, Tie::Undo).await
     }
 
     /// Runs a [step](Self::step), and stores a [compensation](Self::compensate) together with its result.
     ///
-    /// Use this if the compensation needs the result. It does not cover an effect of `work` whose
-    /// checkpoint was never stored.
+    /// Use this if the compensation needs the result. If `work` is interrupted and the job does not
+    /// resume, there is no result to undo. The job's [steps](crate::Mesh::steps) then show that the step
+    /// began, which costs one more commit.
     ///
     /// # Errors
     /// Fails for the same reasons as `step` and `compensate`.
@@ -202,13 +228,16 @@ impl JobContext {
         undo: impl FnOnce(&T) -> Enqueue<J>,
     ) -> Result<T, JobError> {
         // A job that can have no compensation is refused before the work has any effect.
-        self.tie::<J>(name, [], Tie::Undo)?;
-        let running = match reach(self, name, Journal::begin).await? {
-            Reached::Stored(json) => return decode(self, name, &json),
-            Reached::New(running) => running,
-        };
-        let value = Scope::of_step(self, name).enter(work).await?;
-        running.save(&value, self.tie(name, [undo(&value)], Tie::Undo)?, Tie::Undo).await
+        self.tie::<J>(name, [], Tie::Undo).map_err(|error| refusal(self, error))?;
+        let step = reach(self, name, Kind::Undoable).await?;
+        if let Some(json) = step.stored() {
+            return step.replay(json).await;
+        }
+        let value = step.run(work).await?;
+        match self.tie(name, [undo(&value)], Tie::Undo) {
+            Ok(undo) => step.save(value, undo, Tie::Undo).await,
+            Err(error) => step.fault(Fault::Mistake, error).await,
+        }
     }
 
     /// Validates and places the jobs of a step.
@@ -217,15 +246,14 @@ impl JobContext {
         name: &str,
         jobs: impl IntoIterator<Item = Enqueue<J>>,
         tie: Tie,
-    ) -> Result<Vec<NewJob>, JobError> {
+    ) -> Result<Vec<NewJob>, String> {
         let (own, source, mut bytes) = (&self.0.job.spec, Source::of_step(name, tie), 0);
-        let refuse =
-            |problem: &str| JobError::permanent(format!("cannot store {source}: {problem}"));
+        let refuse = |problem: &str| format!("cannot store {source}: {problem}");
         if own.terms.debounce.is_some() {
             return Err(refuse("a newer job could replace this one; remove its debounce key"));
         }
         let place = |(nth, job): (usize, Enqueue<J>)| {
-            let job = job.into_child(tied_id((own.id, own.enqueued_ms), &source, nth), &own.tenant);
+            let job = job.into_child(tied_id(self.as_parent(), &source, nth), &own.tenant);
             let job =
                 self.place(job.descend_from(&own.terms).into_untyped()).map_err(|e| refuse(&e))?;
             bytes += job.spec.arguments.len();

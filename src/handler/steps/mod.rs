@@ -1,12 +1,18 @@
 //! Steps, which checkpoint a handler so that a later attempt resumes where an earlier one stopped.
+//!
+//! [`meshwork_protocol::flow`] has the rules, which these modules drive.
 
+pub(crate) mod attempt;
+mod bell;
 mod context;
 pub(crate) mod family;
 pub(crate) mod running;
+mod runs;
 mod scope;
+pub(crate) mod state;
 pub(crate) mod store;
-pub(crate) mod suspend;
+pub(crate) mod supervisor;
 #[cfg(feature = "postgres")]
 pub(crate) mod transaction;
-pub(crate) mod undecodable;
+mod undecodable;
 pub(crate) mod waits;

@@ -1,97 +1,240 @@
 //! Drives the attempt's journal through one step, and converts results to and from JSON.
 
 use std::any::type_name;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::fmt::Display;
+use std::future::{pending, poll_fn};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
 
-use meshwork_actors::jobs::runner;
-use meshwork_protocol::jobs::steps::{Journal, StepError};
+use meshwork_protocol::flow::json::read_back;
+use meshwork_protocol::flow::{Circumstances, Fault, Found, Kind, StepError, Stop};
+use meshwork_protocol::job::AttemptEnd;
 use meshwork_protocol::store::mailbox::Tie;
 use meshwork_protocol::store::{NewJob, SaveStep, Saved, StepValue};
+use meshwork_protocol::time::Instant;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::store::StepStore;
-use crate::handler::{JobContext, JobError};
+use super::scope::Scope;
+use super::state::{self, check, flow, now_ms, store_notes, suspension, verdict, write};
+use super::store::{Ephemeral, StepStore};
+use crate::handler::{JobContext, JobError, polling};
 
-/// What a handler finds when it reaches a step.
-pub(super) enum Reached<'a, T> {
-    /// An earlier attempt has stored the step.
-    Stored(T),
-    New(Running<'a>),
-}
-
-/// A step that has begun. Dropping it before it is saved frees its name.
+/// A step that the handler is in. Dropping it before it is saved frees its name.
 pub(super) struct Running<'a> {
     pub(super) cx: &'a JobContext,
     pub(super) name: &'a str,
-    store: Arc<StepStore>,
-    pub(super) journal: &'a Mutex<Journal>,
+    /// What the journal has for the step. It is never a failure.
+    pub(super) found: Found,
+    kind: Kind,
+    /// Whether the step is polled as part of the handler's future, which is dropped when the attempt
+    /// ends. Any other step, as in a spawned task, has to return an error then.
+    is_supervised: bool,
+    /// Whether the step has left a trace, but its work has not begun.
+    is_announced: bool,
 }
 
 /// Marks the attempts of a handler whose steps renew the job's attempts.
 pub(crate) struct RenewsAttempts;
 
-/// Reaches a step by calling `begin`. The first step of an attempt loads the journal.
-pub(super) async fn reach<'a, T>(
+/// Returns when a step has a result to replay or may begin, and fails if it has a failure to replay.
+pub(super) async fn reach<'a>(
     cx: &'a JobContext,
     name: &'a str,
-    begin: fn(&mut Journal, &str) -> Result<Option<T>, StepError>,
-) -> Result<Reached<'a, T>, JobError> {
-    let store = StepStore::of_job(cx)?;
-    let load =
-        || async { store.read(&cx.0.job, None).await.map(|steps| Mutex::new(Journal::new(steps))) };
-    let journal = cx.0.steps.get_or_try_init(load).await;
-    let journal =
-        journal.map_err(|e| JobError::retry(format!("failed to read the job's steps: {e}")))?;
-    let is_suspended = lock(journal).is_suspended();
-    if is_suspended && let Some(snooze) = suspension(cx) {
-        return Err(snooze);
+    kind: Kind,
+) -> Result<Running<'a>, JobError> {
+    let mut step = Running::enter(cx, name, kind)?;
+    step.turn().await;
+    let found = {
+        let mut flow = flow(cx);
+        // The store's clock does not move while a test runs a handler.
+        let now = if state::is_under_test(cx) { Instant::ZERO } else { flow.now() };
+        flow.journal.take(now, name, kind)
+    };
+    step.found = match found {
+        Ok(Found::Failure(failure, setback)) => return Err(JobError::replayed(failure).of(setback)),
+        Ok(found) => found,
+        Err(e @ StepError::InDoubt(_)) => return step.fault(Fault::Store, e).await,
+        Err(e @ StepError::OtherKind(_)) => return step.fault(Fault::Undecodable, e).await,
+        Err(e) => return Err(refusal(cx, e)),
+    };
+    if step.stored().is_none() {
+        step.begin().await?;
     }
-    let stored = begin(&mut lock(journal), name).map_err(refusal)?;
-    Ok(stored.map_or_else(|| Reached::New(Running { cx, name, store, journal }), Reached::Stored))
+    Ok(step)
 }
 
-/// Returns the snooze that ends the attempt, if it has to end now.
-pub(crate) fn suspension(cx: &JobContext) -> Option<JobError> {
-    runner::suspension(&cx.0.steps).map(|(reason, delay)| JobError::snooze(delay, reason))
+/// Returns the error for a step that the handler cannot have. It has had no effect.
+pub(crate) fn refusal(cx: &JobContext, error: impl Display) -> JobError {
+    let (error, within) =
+        (JobError::permanent(error), Scope::current(cx).unwrap_or_default().steps);
+    let setback = flow(cx).journal.refuse(error.message(), within);
+    error.of(setback)
 }
 
-impl Running<'_> {
+impl<'a> Running<'a> {
+    fn enter(cx: &'a JobContext, name: &'a str, kind: Kind) -> Result<Self, JobError> {
+        StepStore::of_job(cx)?;
+        polling::attribute(None);
+        verdict(cx).map_or(Ok(()), Err)?;
+        let scope = Scope::current(cx);
+        let is_supervised = scope.is_some();
+        let entered = {
+            let mut flow = flow(cx);
+            let now = flow.now();
+            flow.journal.enter(now, name, kind, scope.unwrap_or_default().steps, is_supervised)
+        };
+        entered.map_err(|error| refusal(cx, error))?;
+        Ok(Self { cx, name, found: Found::New, kind, is_supervised, is_announced: false })
+    }
+
+    /// Waits while the step is parked.
+    async fn turn(&self) {
+        poll_fn(|task| {
+            let mut flow = flow(self.cx);
+            if !flow.journal.branches.is_parked(self.name) {
+                return Poll::Ready(());
+            }
+            flow.parked.insert(self.name.into(), task.waker().clone());
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Stores what has led to the step, unless the flow has to stop here.
+    async fn begin(&mut self) -> Result<(), JobError> {
+        self.admit().await?;
+        if self.kind == Kind::Undoable {
+            flow(self.cx).journal.begin_undoable(self.name);
+            self.is_announced = true;
+        }
+        self.store_notes().await?;
+        // The store may have reported a cancellation.
+        self.admit().await?;
+        self.is_announced = false;
+        Ok(())
+    }
+
+    async fn admit(&self) -> Result<(), JobError> {
+        let cx = self.cx;
+        let can_resume =
+            || !cx.0.job.spec.terms.at_most_once && cx.0.extensions.get::<Ephemeral>().is_none();
+        let circumstances = Circumstances {
+            is_cancelled: cx.is_cancelled(),
+            is_draining: cx.is_shutting_down() && can_resume(),
+            unix_ms: now_ms(cx),
+        };
+        let is_admitted = flow(cx).journal.admits(self.name, self.kind, circumstances);
+        if is_admitted { Ok(()) } else { self.block().await }
+    }
+
+    pub(super) async fn store_notes(&self) -> Result<(), JobError> {
+        let Err(error) = store_notes(self.cx).await else { return Ok(()) };
+        self.fault(Fault::Store, format!("failed to begin the step `{}`: {error}", self.name)).await
+    }
+
+    /// Stays pending until the attempt ends, for the reason that the journal has.
+    pub(super) async fn block<T>(&self) -> Result<T, JobError> {
+        if !self.is_supervised {
+            return Err(state::stop(&mut flow(self.cx)));
+        }
+        flow(self.cx).journal.branches.block(self.name);
+        pending().await
+    }
+
+    /// Ends the attempt with an error that the handler cannot catch. A handler that took it for a failure
+    /// of the work might repeat the effect in another way.
+    pub(super) async fn fault<T>(&self, fault: Fault, error: impl Display) -> Result<T, JobError> {
+        if !self.is_supervised {
+            let is_retry = fault == Fault::Store;
+            return Err(if is_retry { JobError::retry(error) } else { refusal(self.cx, error) });
+        }
+        flow(self.cx).journal.stop(Stop::Fault(fault, error.to_string()));
+        self.block().await
+    }
+
+    pub(super) fn stored(&self) -> Option<&Arc<str>> {
+        if let Found::Result(json) = &self.found { Some(json) } else { None }
+    }
+
+    /// Returns the result that an earlier attempt has stored.
+    pub(super) async fn replay<T: DeserializeOwned>(&self, json: &str) -> Result<T, JobError> {
+        let error = match serde_json::from_str(json) {
+            Ok(value) => {
+                self.pass(None);
+                return Ok(value);
+            }
+            Err(error) => error,
+        };
+        let error = format!(
+            "the stored result of the step `{}` cannot be decoded as {}: {error}; make the type \
+             accept the stored result and retry the job, or rewind the job to this step",
+            self.name,
+            type_name::<T>()
+        );
+        self.fault(Fault::Undecodable, error).await
+    }
+
+    /// Runs the work of the step, and notes its failure.
+    pub(super) async fn run<T>(
+        &self,
+        work: impl Future<Output = Result<T, JobError>>,
+    ) -> Result<T, JobError> {
+        polling::attribute(None);
+        let returned = Scope::of_step(self.cx, self.name).enter(work).await;
+        let is_spoiled = flow(self.cx).journal.branches.is_spoiled(self.name);
+        if is_spoiled {
+            return self.block().await;
+        }
+        returned.map_err(|error| self.fail(error))
+    }
+
+    /// Notes that the handler gets this error, and that the step has had no effect.
+    pub(super) fn fail(&self, error: JobError) -> JobError {
+        let mut flow = flow(self.cx);
+        if flow.verdict.is_some() {
+            return error;
+        }
+        if self.kind == Kind::Undoable {
+            flow.journal.abort_undoable(self.name);
+        }
+        let setback = flow.journal.fail(self.name, error.failure(), error.origin());
+        error.of(setback)
+    }
+
     /// Serializes a result and reserves room for it. Returns the JSON text, and the value that later
     /// attempts will get from that text.
-    pub(super) fn encode<T>(&self, value: &T) -> Result<(Arc<str>, T), JobError>
+    pub(super) fn encode<T>(&self, value: &T) -> Result<(Arc<str>, T), String>
     where
         T: Serialize + DeserializeOwned,
     {
         let name = self.name;
         let json = serde_json::to_string(value).map_err(|e| {
-            JobError::permanent(format!(
-                "failed to serialize the result of the step `{name}` as JSON: {e}"
-            ))
+            format!("failed to serialize the result of the step `{name}` as JSON: {e}")
         })?;
-        lock(self.journal).reserve(name, json.len()).map_err(refusal)?;
-        let value = serde_json::from_str(&json).map_err(|e| {
-            JobError::permanent(format!(
+        flow(self.cx).journal.reserve(name, json.len()).map_err(|e| e.to_string())?;
+        let value = read_back(value, &json).map_err(|e| {
+            format!(
                 "the result of the step `{name}` cannot be read back from its own JSON: {e}; \
                  return a value that JSON can represent"
-            ))
+            )
         })?;
         Ok((json.into(), value))
     }
 
     /// Stores `value` as the step's result, together with `jobs`. Returns what later attempts will get.
-    pub(super) async fn save<T>(
-        &self,
-        value: &T,
-        jobs: Vec<NewJob>,
-        tie: Tie,
-    ) -> Result<T, JobError>
+    pub(super) async fn save<T>(&self, value: T, jobs: Vec<NewJob>, tie: Tie) -> Result<T, JobError>
     where
         T: Serialize + DeserializeOwned,
     {
-        let (json, value) = self.encode(value)?;
+        let (json, value) = match self.encode(&value) {
+            Ok(encoded) => encoded,
+            Err(error) => return self.fault(Fault::Mistake, error).await,
+        };
         self.send(SaveStep { jobs, tie, ..self.request(StepValue::Result(json.clone())) }).await?;
-        self.finished(&json).await;
+        self.renew(json).await;
+        self.pass(None);
         Ok(value)
     }
 
@@ -99,97 +242,74 @@ impl Running<'_> {
         SaveStep::new(self.cx.0.job.claim(), self.name, value)
     }
 
-    /// Sends the step to the store, and turns a refusal into an error.
+    /// Sends the step to the store. A refusal ends the attempt.
     pub(super) async fn send(&self, step: SaveStep) -> Result<Saved, JobError> {
-        let name = self.name;
-        lock(self.journal).sending(name);
-        let refused =
-            |reason| JobError::retry(format!("the step `{name}` was not stored, because {reason}"));
-        match self.store.save(&self.cx.0.job, step).await {
-            Ok(Saved::NotOwner) => Err(refused("this attempt no longer owns the job")),
-            Ok(Saved::Cancelled) => Err(refused("a cancelled job cannot start children")),
-            Ok(Saved::TooLarge) => Err(JobError::permanent(format!(
-                "what the wait `{name}` has received exceeds the {} bytes that are left for the job's \
-                 steps; store large results elsewhere and return a reference",
-                lock(self.journal).room()
-            ))),
-            Ok(saved) => Ok(saved),
-            Err(e) => Err(JobError::retry(format!("failed to store the step `{name}`: {e}"))),
+        let (cx, name) = (self.cx, self.name);
+        flow(cx).journal.sending(name, self.kind);
+        let write = write(cx, &mut flow(cx), step);
+        let (fault, error) = match check(cx, write.await) {
+            Ok(Saved::TooLarge) => {
+                let room = flow(cx).journal.room();
+                let error = format!(
+                    "what the wait `{name}` has received exceeds the {room} bytes that are left for \
+                     the job's steps; store large results elsewhere and return a reference"
+                );
+                (Fault::Mistake, error)
+            }
+            Ok(saved) => return Ok(saved),
+            Err(error) => (Fault::Store, format!("failed to store the step `{name}`: {error}")),
+        };
+        self.fault(fault, error).await
+    }
+
+    /// Renews the job's attempts if it has used any, after the step was stored with this result.
+    pub(super) async fn renew(&self, json: Arc<str>) {
+        let cx = self.cx;
+        if cx.0.extensions.get::<RenewsAttempts>().is_some() && !flow(cx).journal.has_renewed {
+            let step = SaveStep { renews_attempts: true, ..self.request(StepValue::Result(json)) };
+            let write = write(cx, &mut flow(cx), step);
+            let is_stored = check(cx, write.await).is_ok();
+            flow(cx).journal.has_renewed |= is_stored;
         }
     }
 
-    /// Checks that the handler's own transaction has stored the step with this result.
-    #[cfg(feature = "postgres")]
-    pub(super) async fn verify(&self, json: &str) -> Result<(), JobError> {
-        let name = self.name;
-        lock(self.journal).sending(name);
-        let found = self.store.read(&self.cx.0.job, Some(name)).await.map_err(|e| {
-            JobError::retry(format!("failed to check that the step `{name}` was committed: {e}"))
-        })?;
-        if !found.iter().any(|step| step.result.as_deref() == Some(json)) {
-            // An automatic retry would repeat any writes that were committed without the statement.
-            return Err(JobError::permanent(format!(
-                "the step `{name}` returned a statement that was not committed; execute it in the \
-                 step's transaction and commit that, and check the step's writes before you retry \
-                 the job"
-            )));
+    /// Notes that the handler gets the step's result now, which may be a setback.
+    pub(super) fn pass(&self, setback: Option<usize>) {
+        flow(self.cx).journal.pass(self.name);
+        polling::attribute(setback);
+    }
+
+    /// Waits for the rest of a sleep, or until a wait should be polled again. Usually the handler is
+    /// dropped before this returns.
+    pub(super) async fn pause(&self, left: Duration) -> Result<(), JobError> {
+        {
+            let flow = &mut *flow(self.cx);
+            let (now, is_racing) = (flow.now(), Scope::is_racing(self.cx));
+            flow.journal.wait(now, self.name, left, is_racing);
+            if !self.is_supervised
+                && let Some((reason, delay)) = suspension(self.cx, flow)
+            {
+                let snooze = JobError::snooze(delay, &reason);
+                flow.verdict.get_or_insert(AttemptEnd::Snoozed { reason, delay });
+                return Err(snooze);
+            }
         }
+        self.turn().await;
         Ok(())
-    }
-
-    /// Notes that the step is stored with this result, and renews the job's attempts if it has used any.
-    pub(super) async fn finished(&self, json: &Arc<str>) {
-        lock(self.journal).stored(self.name);
-        let attempt = &self.cx.0;
-        let has_failed = attempt.job.attempt > 1 && !lock(self.journal).has_renewed;
-        if has_failed && attempt.extensions.get::<RenewsAttempts>().is_some() {
-            let step = self.request(StepValue::Result(json.clone()));
-            let saved =
-                self.store.save(&attempt.job, SaveStep { renews_attempts: true, ..step }).await;
-            lock(self.journal).has_renewed |= saved.is_ok();
-        }
     }
 }
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        lock(self.journal).leave(self.name);
+        let mut flow = flow(self.cx);
+        let now = flow.now();
+        if self.is_announced {
+            flow.journal.abort_undoable(self.name);
+        }
+        flow.journal.leave(now, self.name);
+        let waker = flow.parked.remove(self.name);
+        let supervisor = flow.supervisor.clone().filter(|_| !self.is_supervised);
+        drop((flow, waker));
+        supervisor.into_iter().for_each(std::task::Waker::wake);
     }
-}
-
-/// Deserializes the result that an earlier attempt has stored.
-pub(super) fn decode<T: DeserializeOwned>(
-    cx: &JobContext,
-    name: &str,
-    json: &str,
-) -> Result<T, JobError> {
-    serde_json::from_str(json).map_err(|e| {
-        let error = format!(
-            "the stored result of the step `{name}` cannot be decoded as {}: {e}; make the type \
-             accept the stored result, or rename the step to run it again, and then retry the job",
-            type_name::<T>()
-        );
-        undecodable(cx, &error)
-    })
-}
-
-/// Returns the error for a stored step that another version of the handler might be able to read.
-pub(super) fn undecodable(cx: &JobContext, error: &str) -> JobError {
-    cx.0.steps.get().into_iter().for_each(|journal| lock(journal).is_undecodable = true);
-    JobError::permanent(error)
-}
-
-pub(super) fn count_children(cx: &JobContext, name: &str, count: usize) -> Result<(), JobError> {
-    cx.0.steps.get().map_or(Ok(()), |it| lock(it).count_children(name, count).map_err(refusal))
-}
-
-fn refusal(error: StepError) -> JobError {
-    match error {
-        StepError::InDoubt(_) => JobError::retry(error),
-        _ => JobError::permanent(error),
-    }
-}
-
-pub(super) fn lock(journal: &Mutex<Journal>) -> MutexGuard<'_, Journal> {
-    journal.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! Tells a sleep from which part of its handler it is polled.
+//! Tells a step from which part of its handler it is polled.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub(super) struct Scope {
     /// The enclosing steps.
     pub(super) steps: Vec<Arc<str>>,
     /// Whether one of them is a race.
-    pub(super) is_racing: bool,
+    is_racing: bool,
 }
 
 impl Scope {
@@ -27,6 +27,10 @@ impl Scope {
     /// Returns the caller's scope, or `None` if the caller is not part of the attempt's handler.
     pub(super) fn current(cx: &JobContext) -> Option<Self> {
         SCOPE.try_with(Self::clone).ok().filter(|it| it.attempt == Self::of_handler(cx).attempt)
+    }
+
+    pub(super) fn is_racing(cx: &JobContext) -> bool {
+        Self::current(cx).is_some_and(|scope| scope.is_racing)
     }
 
     /// Returns the scope of the work of a step that the caller runs.

@@ -1,6 +1,7 @@
 //! The place where handlers keep their steps: the node's store, or a list in a test context.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actix::Recipient;
 use meshwork_actors::request::signal::SignalError;
@@ -8,8 +9,9 @@ use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::messages::{AskStore, Call, StoreHandle};
 use meshwork_protocol::job::ClaimedJob;
 use meshwork_protocol::store::mailbox::PostSignal;
+use meshwork_protocol::store::runs::{Continue, Continued, ReadFlow, StoredFlow};
 use meshwork_protocol::store::{
-    ReadSteps, Request, SaveStep, Saved, StepRecord, StepValue, StoreError, StoreResult,
+    Request, SaveStep, Saved, StepRecord, StepValue, StoreError, StoreResult,
 };
 
 use crate::handler::{JobContext, JobError};
@@ -22,11 +24,23 @@ const TRIES: usize = 3;
 pub(crate) enum StepStore {
     Node(Box<StoreHandle>),
     /// The steps of a test context. It has no clock, so a sleep is over at the next attempt.
-    Test(Mutex<Vec<StepRecord>>),
+    Test(Mutex<StoredFlow>),
 }
 
 /// Marks the attempts of a `TestMesh` or a test context.
 pub(crate) struct UnderTest;
+
+/// Marks the attempts of a node whose store ends with it, so that no flow could resume after a drain.
+pub(crate) struct Ephemeral;
+
+/// The wall clock of a `TestMesh`.
+pub(crate) struct TestClock(pub(crate) Arc<AtomicU64>);
+
+impl TestClock {
+    pub(super) fn now_ms(&self) -> u64 {
+        self.0.load(Ordering::SeqCst)
+    }
+}
 
 impl StepStore {
     pub(crate) fn of(store: &StoreHandle) -> Self {
@@ -44,36 +58,44 @@ impl StepStore {
             .ok_or_else(|| JobError::permanent("this JobContext cannot store steps"))
     }
 
-    /// Returns the steps that earlier attempts have stored, or the step `only` of any attempt.
-    pub(super) async fn read(
-        &self,
-        job: &ClaimedJob,
-        only: Option<&str>,
-    ) -> StoreResult<Vec<StepRecord>> {
+    /// Returns what a test context has stored.
+    pub(crate) fn preset(&self) -> Option<StoredFlow> {
+        if let Self::Test(flow) = self { Some(lock(flow).clone()) } else { None }
+    }
+
+    /// Returns what earlier attempts have stored.
+    pub(super) async fn load(&self, job: &ClaimedJob) -> StoreResult<StoredFlow> {
         match self {
-            Self::Node(_) if !job.has_steps && only.is_none() => Ok(Vec::new()),
-            Self::Node(store) => {
-                ask(&store.steps, ReadSteps { job: job.spec.id, only: only.map(Into::into) }).await
+            Self::Node(store) if job.has_steps => {
+                ask(&store.flow, ReadFlow { job: job.spec.id }).await
             }
-            Self::Test(steps) => {
-                let mut steps = steps.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                steps.retain(|step| only.is_none_or(|name| *name == *step.name));
-                Ok(steps)
-            }
+            _ => Ok(self.preset().unwrap_or_default()),
         }
     }
 
     /// Stores a step. A test context drops its jobs.
-    pub(super) async fn save(&self, job: &ClaimedJob, step: SaveStep) -> StoreResult<Saved> {
+    pub(super) async fn save(&self, attempt: u32, step: SaveStep) -> StoreResult<Saved> {
         match (self, &step.value) {
             (Self::Node(store), _) => ask(&store.save_step, step).await,
             (Self::Test(_), StepValue::Wait { .. }) => Err(no_mailbox()),
-            (Self::Test(steps), value) => {
+            (Self::Test(flow), value) => {
                 let (result, wakes_in_ms) =
                     (value.result().map(Into::into), value.sleep_ms().map(|_| 0));
-                let step = StepRecord::new(step.name, job.attempt, unix_ms(), result, wakes_in_ms);
-                steps.lock().unwrap_or_else(PoisonError::into_inner).push(step);
+                let steps = &mut lock(flow).steps;
+                steps.retain(|it| !step.forgets.contains(&it.name));
+                steps.push(StepRecord::new(step.name, attempt, unix_ms(), result, wakes_in_ms));
                 Ok(Saved::Stored)
+            }
+        }
+    }
+
+    pub(super) async fn continue_flow(&self, request: Continue) -> StoreResult<Continued> {
+        match self {
+            Self::Node(store) => ask(&store.continue_flow, request).await,
+            Self::Test(flow) => {
+                let (flow, run) = (&mut *lock(flow), request.run + 1);
+                (flow.run, flow.fresh_run, flow.steps) = (run, run, Vec::new());
+                Ok(Continued::Done)
             }
         }
     }
@@ -82,6 +104,10 @@ impl StepStore {
         let Self::Node(store) = self else { return Err(no_mailbox().into()) };
         SignalError::check(ask(&store.signal, post.clone()).await?, &post.to).map(drop)
     }
+}
+
+fn lock(flow: &Mutex<StoredFlow>) -> MutexGuard<'_, StoredFlow> {
+    flow.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn no_mailbox() -> StoreError {
@@ -115,8 +141,8 @@ mod tests {
         let closed = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
         closed.close().await;
         let (store, cx) = (StepStore::of(&closed), crate::testing::context().build());
-        assert_eq!(store.read(&cx.0.job, None).await, Ok(vec![]));
+        assert_eq!(store.load(&cx.0.job).await, Ok(StoredFlow::default()));
         let resumed = ClaimedJob { has_steps: true, ..ClaimedJob::clone(&cx.0.job) };
-        assert_eq!(store.read(&resumed, None).await, Err(StoreError::Stopped));
+        assert_eq!(store.load(&resumed).await, Err(StoreError::Stopped));
     }
 }

@@ -2,17 +2,18 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use meshwork_actors::store::postgres::{Transactions, step_parameter};
-use meshwork_protocol::jobs::steps::Journal;
-use meshwork_protocol::store::StepValue;
+use meshwork_protocol::flow::{Fault, Kind};
+use meshwork_protocol::store::{ReadSteps, StepValue};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::running::{Reached, Running, decode, reach};
-use super::scope::Scope;
-use super::store::UnderTest;
+use super::running::{Running, reach, refusal};
+use super::state::is_under_test;
+use super::store::{StepStore, ask};
 use crate::handler::transaction::PgTransaction;
 use crate::handler::{JobContext, JobError};
 
@@ -56,45 +57,51 @@ impl JobContext {
         name: &str,
         work: impl AsyncFnOnce(PgTransaction) -> Result<T, JobError>,
     ) -> Result<T, JobError> {
-        let running = match reach(self, name, Journal::begin).await? {
-            Reached::Stored(json) => return decode(self, name, &json),
-            Reached::New(running) => running,
-        };
+        let running = reach(self, name, Kind::Work).await?;
+        if let Some(json) = running.stored() {
+            return running.replay(json).await;
+        }
         if self.transaction().is_some() {
             // Handlers that each hold a connection and wait for a second one would deadlock.
-            return Err(JobError::permanent(format!(
-                "the step `{name}` needs a transaction of its own, but the handler takes a \
+            return Err(refusal(
+                self,
+                format!(
+                    "the step `{name}` needs a transaction of its own, but the handler takes a \
                  PgTransaction; remove that argument, and make its writes in a last step"
-            )));
+                ),
+            ));
         }
         let transactions = self.0.extensions.get::<Transactions>();
-        let transactions = transactions.ok_or_else(|| needs_postgres(name))?;
-        let transaction = transactions.begin_step(self.0.job.claim(), name).await;
-        let transaction = Arc::new(transaction.map_err(|error| {
-            JobError::not_started(NO_CONNECTION_DELAY + transactions.outage(), error)
-        })?);
-        let work = work(PgTransaction(transaction.clone()));
-        let returned = Scope::of_step(self, name).enter(work).await;
-        let encoded = returned.and_then(|value| running.encode(&value));
-        match (encoded, Arc::into_inner(transaction)) {
-            (Ok((json, value)), Some(transaction)) => {
-                transaction.commit_step(name, &json).await.map_err(|e| {
-                    JobError::retry(format!("failed to commit the step `{name}`: {e}"))
-                })?;
-                running.finished(&json).await;
-                Ok(value)
-            }
-            (Ok(_), None) => Err(JobError::retry(format!(
-                "the step `{name}` was not committed because its transaction was still in use; \
-                 drop every clone of the PgTransaction before the step returns"
-            ))),
-            (Err(error), transaction) => {
-                if let Some(transaction) = transaction {
-                    transaction.rollback().await;
+        let transactions = transactions.ok_or_else(|| needs_postgres(self, name))?;
+        let transact = async {
+            let transaction = transactions.begin_step(self.0.job.claim(), name).await;
+            let transaction = Arc::new(transaction.map_err(|error| {
+                JobError::not_started(NO_CONNECTION_DELAY + transactions.outage(), error)
+            })?);
+            let returned = work(PgTransaction(transaction.clone())).await;
+            let encoded = returned.and_then(|it| running.encode(&it).map_err(|e| refusal(self, e)));
+            match (encoded, Arc::into_inner(transaction)) {
+                (Ok(encoded), Some(transaction)) => Ok((encoded, transaction)),
+                (Ok(_), None) => Err(JobError::retry(format!(
+                    "the step `{name}` was not committed because its transaction was still in use; \
+                     drop every clone of the PgTransaction before the step returns"
+                ))),
+                (Err(error), transaction) => {
+                    if let Some(transaction) = transaction {
+                        transaction.rollback().await;
+                    }
+                    Err(error)
                 }
-                Err(error)
             }
+        };
+        let ((json, value), transaction) = running.run(transact).await?;
+        if let Err(error) = transaction.commit_step(name, &json).await {
+            let error = format!("failed to commit the step `{name}`: {error}");
+            return running.fault(Fault::Store, error).await;
         }
+        running.renew(json).await;
+        running.pass(None);
+        Ok(value)
     }
 
     /// Runs a [step](Self::step) that commits its result in your own transaction, with any driver.
@@ -137,33 +144,68 @@ impl JobContext {
         name: &str,
         work: impl AsyncFnOnce(StepRecorder<'_>) -> Result<StepStatement<T>, JobError>,
     ) -> Result<T, JobError> {
-        let running = match reach(self, name, Journal::begin).await? {
-            Reached::Stored(json) => return decode(self, name, &json),
-            Reached::New(running) => running,
-        };
+        let running = reach(self, name, Kind::Work).await?;
+        if let Some(json) = running.stored() {
+            return running.replay(json).await;
+        }
         let transactions = self.0.extensions.get::<Transactions>();
         let sql = match &transactions {
             Some(transactions) => transactions.step_sql(),
-            None if self.0.extensions.get::<UnderTest>().is_some() => TEST_SQL.into(),
-            None => return Err(needs_postgres(name)),
+            None if is_under_test(self) => TEST_SQL.into(),
+            None => return Err(needs_postgres(self, name)),
         };
-        let work = work(StepRecorder { running: &running, sql: &sql });
-        let statement = Scope::of_step(self, name).enter(work).await?;
-        if transactions.is_some() {
-            running.verify(&statement.json).await?;
-        } else {
-            running.send(running.request(StepValue::Result(statement.json.clone()))).await?;
+        let has_statement = &AtomicBool::new(false);
+        let transact = async {
+            match work(StepRecorder { running: &running, sql: &sql, has_statement }).await {
+                // The reply to the commit may have been lost.
+                Err(error)
+                    if has_statement.load(Ordering::Relaxed)
+                        && committed(&running).await?.is_some() =>
+                {
+                    running.fault(Fault::Store, error).await
+                }
+                returned => returned,
+            }
+        };
+        let StepStatement { json, value, .. } = running.run(transact).await?;
+        if transactions.is_none() {
+            running.send(running.request(StepValue::Result(json.clone()))).await?;
+        } else if committed(&running).await?.as_ref() != Some(&json) {
+            // An automatic retry would repeat any writes that were committed without the statement.
+            let error = format!(
+                "the step `{name}` returned a statement that was not committed; execute it in the \
+                 step's transaction and commit that, and check the step's writes before you retry \
+                 the job"
+            );
+            return running.fault(Fault::Mistake, error).await;
         }
-        running.finished(&statement.json).await;
-        Ok(statement.value)
+        running.renew(json).await;
+        running.pass(None);
+        Ok(value)
     }
 }
 
-fn needs_postgres(name: &str) -> JobError {
-    JobError::permanent(format!(
-        "the step `{name}` commits in a PostgreSQL transaction, but the node's store is not \
+/// Returns the result that the handler's own transaction has stored for a step.
+async fn committed(step: &Running<'_>) -> Result<Option<Arc<str>>, JobError> {
+    let (store, name) = (StepStore::of_job(step.cx)?, step.name);
+    let StepStore::Node(store) = &*store else { return Ok(None) };
+    match ask(&store.steps, ReadSteps { job: step.cx.id(), only: Some(name.into()) }).await {
+        Ok(mut steps) => Ok(steps.pop().and_then(|step| step.result)),
+        Err(error) => {
+            let error = format!("failed to check that the step `{name}` was committed: {error}");
+            step.fault(Fault::Store, error).await
+        }
+    }
+}
+
+fn needs_postgres(cx: &JobContext, name: &str) -> JobError {
+    refusal(
+        cx,
+        format!(
+            "the step `{name}` commits in a PostgreSQL transaction, but the node's store is not \
          PostgreSQL; use JobContext::step instead"
-    ))
+        ),
+    )
 }
 
 /// Turns the result of a step into the SQL statement that stores it.
@@ -172,6 +214,7 @@ fn needs_postgres(name: &str) -> JobError {
 pub struct StepRecorder<'a> {
     running: &'a Running<'a>,
     sql: &'a str,
+    has_statement: &'a AtomicBool,
 }
 
 impl StepRecorder<'_> {
@@ -183,7 +226,8 @@ impl StepRecorder<'_> {
     where
         T: Serialize + DeserializeOwned,
     {
-        let (json, value) = self.running.encode(result)?;
+        let (json, value) = self.running.encode(result).map_err(|e| refusal(self.running.cx, e))?;
+        self.has_statement.store(true, Ordering::Relaxed);
         let parameter = step_parameter(self.running.cx.0.job.claim(), self.running.name, &json);
         Ok(StepStatement { sql: self.sql.into(), parameter, json, value })
     }

@@ -3,47 +3,31 @@
 //! The first such attempt stores a deadline as a step. Until then, an attempt does not count, and the
 //! job moves on to the next node.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::LocalBoxFuture;
-use meshwork_actors::jobs::runner::{Attempt, Runner};
 use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::flow::undecodable::{
+    undecodable_delay, undecodable_patience, undecodable_step,
+};
 use meshwork_protocol::job::{AttemptEnd, Claim};
-use meshwork_protocol::jobs::steps::{undecodable_delay, undecodable_patience, undecodable_step};
 use meshwork_protocol::store::{Leases, ReadSteps, SaveStep, StepValue, StoreResult};
 
-use super::running::lock;
-use super::store::{StepStore, UnderTest};
+use super::state::is_under_test;
+use super::store::StepStore;
+use crate::handler::JobContext;
 
-/// The outermost layer of every handler.
-pub(crate) fn layer(
-    runner: Arc<dyn Runner>,
-    attempt: Attempt,
-) -> LocalBoxFuture<'static, AttemptEnd> {
-    let (job, steps) = (attempt.job.clone(), attempt.steps.clone());
-    let extensions = attempt.extensions.clone();
-    Box::pin(async move {
-        let end = runner.run(attempt).await;
-        let error = match &end {
-            AttemptEnd::BadArguments(error) => format!("failed to decode the arguments: {error}"),
-            AttemptEnd::Permanent(error)
-                if steps.get().is_some_and(|it| lock(it).is_undecodable) =>
-            {
-                error.clone()
-            }
-            _ => return end,
-        };
-        let may_move = !job.spec.terms.at_most_once && extensions.get::<UnderTest>().is_none();
-        let store = extensions.get::<StepStore>().filter(|_| may_move);
-        let Some(StepStore::Node(store)) = store.as_deref() else { return end };
-        let patience = undecodable_patience(&job.spec);
-        // If the store fails, the job gets the benefit of the doubt.
-        let left = Box::pin(time_left(store, job.claim(), patience)).await.unwrap_or(patience);
-        let Some(delay) = undecodable_delay(patience, left) else { return end };
-        let (minutes, node) = (left.as_secs().div_ceil(60), "another node may run the job within");
-        AttemptEnd::NotStarted { error: format!("{error} ({node} {minutes} min)"), delay }
-    })
+/// Returns the end that moves the job to the next node, unless no other node can be expected to run it.
+pub(super) async fn pass_on(cx: &JobContext, error: &str) -> Option<AttemptEnd> {
+    let job = &cx.0.job;
+    let may_move = !job.spec.terms.at_most_once && !is_under_test(cx);
+    let store = cx.0.extensions.get::<StepStore>().filter(|_| may_move)?;
+    let StepStore::Node(store) = &*store else { return None };
+    let patience = undecodable_patience(&job.spec);
+    // If the store fails, the job gets the benefit of the doubt.
+    let left = time_left(store, job.claim(), patience).await.unwrap_or(patience);
+    let delay = undecodable_delay(patience, left)?;
+    let (minutes, node) = (left.as_secs().div_ceil(60), "another node may run the job within");
+    Some(AttemptEnd::NotStarted { error: format!("{error} ({node} {minutes} min)"), delay })
 }
 
 async fn time_left(store: &StoreHandle, claim: Claim, patience: Duration) -> StoreResult<Duration> {

@@ -1,33 +1,60 @@
 //! The methods of `JobContext` that wait for signals and children, and that send signals.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::request::signal::{SendSignal, Signal, SignalError};
+use meshwork_actors::store::notices::Mailroom;
+use meshwork_protocol::flow::{Fault, Kind};
 use meshwork_protocol::id::SignalName;
-use meshwork_protocol::jobs::steps::Journal;
 use meshwork_protocol::store::limits::WAIT_SNOOZE;
-use meshwork_protocol::store::mailbox::{Arrival, Source, read_outcome};
+use meshwork_protocol::store::mailbox::{Arrival, Source, Tie, read_outcome};
 use meshwork_protocol::store::{Saved, StepValue};
 use meshwork_protocol::time::micros;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::family::{Child, Children};
-use super::running::{Reached, lock, reach, undecodable};
+use super::running::{Running, reach, refusal};
 use super::scope::Scope;
+use super::state::flow;
 use super::store::StepStore;
-use super::suspend;
 use crate::handler::{JobContext, JobError};
 use crate::outcome::Outcome;
 
 type Choice<'a, T> = Box<dyn FnOnce(&[&RawValue]) -> Result<T, String> + 'a>;
 
+/// A source that a wait lists, and the function that checks whether its values decode.
+#[derive(Clone)]
+struct Event {
+    source: Result<Source, String>,
+    check: fn(&[&RawValue]) -> Result<(), String>,
+}
+
+impl Event {
+    fn signal<S: Signal>() -> Self {
+        let name = SignalName::new(S::NAME).map_err(|e| format!("signal name: {e}"));
+        Self { source: name.map(|it| Source::signal(&it)), check: |it| signal::<S>(it).map(drop) }
+    }
+
+    fn outcomes<J: Job>(children: &Children<J>) -> Self {
+        let source = match children.source.clone() {
+            source if children.is_empty() => Err(format!(
+                "cannot wait for the first of several events if {source} are none; check \
+                 Children::is_empty first"
+            )),
+            source => Ok(source),
+        };
+        Self { source, check: |it| outcomes::<J::Output>(it).map(drop) }
+    }
+}
+
 /// The events that [`JobContext::first_of`] waits for, each with a function that makes a `T` of it.
 #[must_use = "pass it to JobContext::first_of"]
 pub struct FirstOf<'a, T> {
-    choices: Vec<(Result<Source, JobError>, Choice<'a, T>)>,
+    choices: Vec<(Event, Choice<'a, T>)>,
     timeout: Option<(Duration, T)>,
 }
 
@@ -39,12 +66,7 @@ impl<'a, T> FirstOf<'a, T> {
 
     /// Adds the arrival of a signal.
     pub fn signal<S: Signal>(mut self, then: impl FnOnce(S) -> T + 'a) -> Self {
-        let name = SignalName::new(S::NAME).map_err(|e| format!("signal name: {e}"));
-        let choice = |values: &[&RawValue]| {
-            serde_json::from_str(only(values)?.get()).map(then).map_err(|e| e.to_string())
-        };
-        let source = name.as_ref().map(Source::signal).map_err(JobError::permanent);
-        self.choices.push((source, Box::new(choice)));
+        self.choices.push((Event::signal::<S>(), Box::new(|it| signal(it).map(then))));
         self
     }
 
@@ -55,7 +77,7 @@ impl<'a, T> FirstOf<'a, T> {
         then: impl FnOnce(Outcome<J::Output>) -> T + 'a,
     ) -> Self {
         let choice = |values: &[&RawValue]| outcome(only(values)?).map(then);
-        self.choices.push((Ok(child.0.source.clone()), Box::new(choice)));
+        self.choices.push((Event::outcomes(&child.0), Box::new(choice)));
         self
     }
 
@@ -65,35 +87,13 @@ impl<'a, T> FirstOf<'a, T> {
         children: &Children<J>,
         then: impl FnOnce(Vec<Outcome<J::Output>>) -> T + 'a,
     ) -> Self {
-        let choice = |values: &[&RawValue]| {
-            values.iter().copied().map(outcome).collect::<Result<_, _>>().map(then)
-        };
-        let source = match children.source.clone() {
-            source if children.is_empty() => Err(JobError::permanent(format!(
-                "cannot wait for the first of several events if {source} are none; check \
-                 Children::is_empty first"
-            ))),
-            source => Ok(source),
-        };
-        self.choices.push((source, Box::new(choice)));
+        self.choices.push((Event::outcomes(children), Box::new(|it| outcomes(it).map(then))));
         self
     }
 
     /// Ends the wait with `value` if no event has happened within `limit`. By default there is no limit.
     pub fn timeout(self, limit: Duration, value: T) -> Self {
         Self { timeout: Some((limit, value)), ..self }
-    }
-
-    /// Turns the stored result of the wait into the value of its winner.
-    fn choose(self, json: &str) -> Result<T, String> {
-        let Some(Arrival { source, values }) =
-            serde_json::from_str(json).map_err(|e| e.to_string())?
-        else {
-            return Ok(self.timeout.ok_or("it timed out, but now has no timeout")?.1);
-        };
-        let chosen = self.choices.into_iter().find(|(listed, _)| listed.as_ref() == Ok(&source));
-        let (_, then) = chosen.ok_or_else(|| format!("it no longer waits for {source}"))?;
-        then(&values).map_err(|error| format!("{source}: {error}"))
     }
 }
 
@@ -105,7 +105,7 @@ impl<T> Default for FirstOf<'_, T> {
 
 impl<T> fmt::Debug for FirstOf<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.choices.iter().flat_map(|(source, _)| source)).finish()
+        f.debug_list().entries(self.choices.iter().flat_map(|(event, _)| &event.source)).finish()
     }
 }
 
@@ -116,6 +116,60 @@ fn only<'a>(values: &[&'a RawValue]) -> Result<&'a RawValue, String> {
 fn outcome<T: DeserializeOwned>(value: &RawValue) -> Result<Outcome<T>, String> {
     Outcome::try_from(read_outcome(value.get()).map_err(|e| e.to_string())?)
         .map_err(|e| e.to_string())
+}
+
+fn outcomes<T: DeserializeOwned>(values: &[&RawValue]) -> Result<Vec<Outcome<T>>, String> {
+    values.iter().copied().map(outcome).collect()
+}
+
+fn signal<S: Signal>(values: &[&RawValue]) -> Result<S, String> {
+    serde_json::from_str(only(values)?.get()).map_err(|e| e.to_string())
+}
+
+/// The position of the event that has answered a wait, and its values. `None` is a timeout.
+type Winner<'a> = Option<(usize, Vec<&'a RawValue>)>;
+
+fn winner<'a>(events: &[Event], answer: &'a str) -> Result<Winner<'a>, String> {
+    let arrival: Option<Arrival<'_>> = serde_json::from_str(answer).map_err(|e| e.to_string())?;
+    let Some(Arrival { source, values }) = arrival else { return Ok(None) };
+    let nth = events.iter().position(|event| event.source.as_ref() == Ok(&source));
+    Ok(Some((nth.ok_or_else(|| format!("it no longer waits for {source}"))?, values)))
+}
+
+const NO_TIMEOUT: &str = "it timed out, but now has no timeout";
+
+/// Polls a wait until it has an answer. Usually the handler is dropped between two polls.
+async fn poll(
+    step: &Running<'_>,
+    sources: &[Source],
+    limit: Option<Duration>,
+) -> Result<Arc<str>, JobError> {
+    let (cx, timeout_ms) = (step.cx, limit.map(|limit| micros(limit).div_ceil(1_000)));
+    if let Some(mailroom) = cx.0.extensions.get::<Mailroom>() {
+        flow(cx).hints.get_or_insert_with(|| mailroom.subscribe(cx.id()));
+    }
+    loop {
+        flow(cx).journal.branches.poll(step.name, sources);
+        let room = flow(cx).journal.room();
+        let poll = StepValue::Wait { sources: sources.into(), timeout_ms, room };
+        let left_ms = match step.send(step.request(poll)).await? {
+            Saved::Answered(answer) => return Ok(answer),
+            Saved::Waiting(left_ms) => left_ms,
+            _ => None,
+        };
+        step.pause(left_ms.map_or(WAIT_SNOOZE, Duration::from_millis)).await?;
+    }
+}
+
+/// Answers a wait with the signal that it had given up as malformed, if corrected code can read that.
+async fn recover(step: &Running<'_>, events: &[Event]) -> Result<Option<Arc<str>>, JobError> {
+    let decodes = |answer: &Arc<str>| matches!(winner(events, answer), Ok(Some((nth, it))) if (events[nth].check)(&it).is_ok());
+    let malformed = flow(step.cx).journal.malformed(step.name);
+    let Some(answer) = malformed.filter(decodes) else { return Ok(None) };
+    flow(step.cx).journal.reopen(step.name.into(), None);
+    step.store_notes().await?;
+    step.send(step.request(StepValue::Result(answer.clone()))).await?;
+    Ok(Some(answer))
 }
 
 impl JobContext {
@@ -147,7 +201,8 @@ impl JobContext {
         name: &str,
         limit: Duration,
     ) -> Result<Option<S>, JobError> {
-        self.first_of(name, FirstOf::new().signal(Some).timeout(limit, None)).await
+        let read = |it: Winner<'_>| it.map(|(_, values)| signal(&values)).transpose();
+        self.wait(name, &[Event::signal::<S>()], Some(limit), read).await
     }
 
     /// Waits until `child` has finished. A child that fails is an [`Outcome`], not an error.
@@ -159,7 +214,8 @@ impl JobContext {
         name: &str,
         child: &Child<J>,
     ) -> Result<Outcome<J::Output>, JobError> {
-        self.first_of(name, FirstOf::new().outcome(child, |outcome| outcome)).await
+        let read = |it: Winner<'_>| outcome(only(&it.ok_or(NO_TIMEOUT)?.1)?);
+        self.wait(name, &[Event::outcomes(&child.0)], None, read).await
     }
 
     /// Waits until all of `children` have finished, and returns their outcomes in their order.
@@ -174,7 +230,8 @@ impl JobContext {
         if children.is_empty() {
             return Ok(Vec::new());
         }
-        self.first_of(name, FirstOf::new().outcomes(children, |outcomes| outcomes)).await
+        let read = |it: Winner<'_>| outcomes(&it.ok_or(NO_TIMEOUT)?.1);
+        self.wait(name, &[Event::outcomes(children)], None, read).await
     }
 
     /// Waits for the earliest of several events, and stores it as a [step](Self::step) with this `name`.
@@ -186,8 +243,9 @@ impl JobContext {
     ///
     /// # Errors
     /// Returns a permanent error in an at-most-once or debounced job, in a [race](Self::race), and if
-    /// the winner cannot be decoded. Also fails for the same reasons as [`step`](Self::step). Signals
-    /// and outcomes count towards the 4 MiB of a job's step results.
+    /// the winner is a signal that does not decode. If that error ends the job, a retry waits for the next
+    /// signal. Also fails for the same reasons as [`step`](Self::step). Signals and the results of children
+    /// count towards the 4 MiB of a job's step results.
     ///
     /// # Cancel safety
     /// A dropped wait may have received a signal, which only a later attempt can read. Do not use
@@ -213,72 +271,94 @@ impl JobContext {
     /// # }
     /// ```
     pub async fn first_of<T>(&self, name: &str, events: FirstOf<'_, T>) -> Result<T, JobError> {
-        let sources = events.choices.iter().map(|(source, _)| source.clone());
-        let limit = events.timeout.as_ref().map(|(limit, _)| *limit);
-        let json = self.wait(name, sources.collect::<Result<_, _>>()?, limit).await?;
-        events.choose(&json).map_err(|error| {
-            let remedy =
-                "correct the sender or the type, or handle this error and wait under a new name";
-            undecodable(self, &format!("the wait `{name}` cannot be decoded: {error}; {remedy}"))
-        })
+        let (limit, on_timeout) = events.timeout.unzip();
+        let (events, mut choices): (Vec<_>, Vec<_>) = events.choices.into_iter().unzip();
+        let read = |winner: Winner<'_>| match winner {
+            Some((nth, values)) => choices.swap_remove(nth)(&values),
+            None => Ok(on_timeout.ok_or(NO_TIMEOUT)?),
+        };
+        self.wait(name, &events, limit, read).await
     }
 
-    /// Polls a wait until it has a result. Usually the handler is dropped between two polls.
-    async fn wait(
+    /// Waits for the first of `events`, and returns what `read` makes of the answer.
+    async fn wait<T>(
         &self,
         name: &str,
-        sources: Vec<Source>,
+        events: &[Event],
         limit: Option<Duration>,
-    ) -> Result<std::sync::Arc<str>, JobError> {
-        let terms = &self.0.job.spec.terms;
-        let is_racing = Scope::current(self).is_some_and(|scope| scope.is_racing);
+        read: impl FnOnce(Winner<'_>) -> Result<T, String>,
+    ) -> Result<T, JobError> {
+        let sources = self.sources(name, events).map_err(|error| refusal(self, error))?;
+        let step = reach(self, name, Kind::Wait).await?;
+        let answer = if let Some(answer) = step.stored() {
+            answer.clone()
+        } else {
+            let answer = match recover(&step, events).await? {
+                Some(answer) => answer,
+                None => poll(&step, &sources, limit).await?,
+            };
+            flow(self).journal.received(&answer);
+            step.renew(answer.clone()).await;
+            answer
+        };
+        let winner = winner(events, &answer);
+        let source = winner.iter().flatten().map(|(nth, _)| &sources[*nth]).next();
+        let error = match winner.and_then(read) {
+            Ok(value) => {
+                let setback = flow(self).journal.review_outcomes(name, &answer);
+                step.pass(setback);
+                return Ok(value);
+            }
+            Err(error) => source.map_or(String::new(), |it| format!("{it}: ")) + &error,
+        };
+        let error = format!("the wait `{name}` cannot be decoded: {error}");
+        if source.and_then(Source::signal_name).is_none() {
+            let error = format!("{error}; correct the handler, and retry the job");
+            return step.fault(Fault::Undecodable, error).await;
+        }
+        let error =
+            format!("{error}; retry the job and send a correct signal, or correct its type");
+        let setback = flow(self).journal.reject(name, answer, &error);
+        step.pass(None);
+        Err(JobError::permanent(error).of(setback))
+    }
+
+    /// Returns the sources of a wait, or why this job cannot have it.
+    fn sources(&self, name: &str, events: &[Event]) -> Result<Vec<Source>, String> {
+        let (terms, is_racing) = (&self.0.job.spec.terms, Scope::is_racing(self));
         let problems = [
-            (sources.is_empty(), "has no signal or child; add one, or use JobContext::sleep"),
+            (events.is_empty(), "has no signal or child; add one, or use JobContext::sleep"),
             (is_racing, "could lose a signal in a race; use JobContext::first_of instead"),
             (terms.at_most_once, "needs a second run of the handler; remove at_most_once"),
             (terms.debounce.is_some(), "could be replaced by a newer job; remove the debounce key"),
         ];
         if let Some((_, problem)) = problems.iter().find(|(applies, _)| *applies) {
-            return Err(JobError::permanent(format!("the wait `{name}` {problem}")));
+            return Err(format!("the wait `{name}` {problem}"));
         }
-        let running = match reach(self, name, Journal::begin_wait).await? {
-            Reached::Stored(json) => return Ok(json),
-            Reached::New(running) => running,
-        };
-        let timeout_ms = limit.map(|limit| micros(limit).div_ceil(1_000));
-        loop {
-            let (sources, room) = (sources.clone(), lock(running.journal).room());
-            let poll = StepValue::Wait { sources: sources.clone(), timeout_ms, room };
-            let left_ms = match running.send(running.request(poll)).await? {
-                Saved::Answered(json) => {
-                    lock(running.journal).received(json.len());
-                    running.finished(&json).await;
-                    return Ok(json);
-                }
-                Saved::Waiting(left_ms) => left_ms,
-                _ => None,
-            };
-            let left = left_ms.map_or(WAIT_SNOOZE, Duration::from_millis);
-            suspend::wait(self, name, left, sources).await?;
-        }
+        events.iter().map(|event| event.source.clone()).collect()
     }
 
     /// Sends a signal once, as a [step](Self::step) with this `name`.
     ///
-    /// Returns `false` if the other job is unknown or has finished.
+    /// Returns `false` if the other job is unknown or has finished. A signal to a unique key stays in this
+    /// job's tenant, unless it [names](SendSignal::tenant) another.
     ///
     /// # Errors
     /// Returns a permanent error if the request is invalid, and a retryable one if the other job has too
     /// many unread signals. Also fails for the same reasons as [`step`](Self::step).
     pub async fn signal(&self, name: &str, signal: SendSignal) -> Result<bool, JobError> {
-        let send = async {
-            let post = signal.or_id(&format!("{} {name}", self.id())).into_post();
-            match StepStore::of_job(self)?.signal(post.map_err(JobError::permanent)?).await {
-                Ok(()) => Ok(true),
-                Err(SignalError::NoSuchJob(_) | SignalError::Finished(_)) => Ok(false),
-                Err(error) => Err(JobError::retry(error)),
-            }
+        let step = reach(self, name, Kind::Work).await?;
+        if let Some(json) = step.stored() {
+            return step.replay(json).await;
+        }
+        let signal = signal.or_id(&format!("{} {name}", self.run_id())).or_tenant(self.tenant());
+        let post = signal.into_post().map_err(|error| refusal(self, error))?;
+        let is_sent = match StepStore::of_job(self)?.signal(post).await {
+            Ok(()) => true,
+            Err(SignalError::NoSuchJob(_) | SignalError::Finished(_)) => false,
+            Err(SignalError::Store(error)) => return step.fault(Fault::Store, error).await,
+            Err(error) => return Err(step.fail(JobError::retry(error))),
         };
-        self.step(name, send).await
+        step.save(is_sent, Vec::new(), Tie::default()).await
     }
 }

@@ -140,6 +140,10 @@ impl Store {
         Self(Kind::Memory(CrashRule::default()))
     }
 
+    pub(crate) fn is_memory(&self) -> bool {
+        matches!(self.0, Kind::Memory(_))
+    }
+
     /// Keeps jobs in a SQLite file, which all nodes on one machine can share.
     ///
     /// A missing file is created with mode 0600. An existing file keeps its mode.

@@ -38,6 +38,7 @@ use crate::handler::late::LateData;
 use crate::handler::options::JobOptions;
 use crate::handler::progress::ProgressBoard;
 use crate::handler::shutdown::ShutdownRequested;
+use crate::handler::steps::store::Ephemeral;
 use crate::links::{DirectLinks, Links};
 use crate::node::config::Config;
 #[cfg(target_os = "linux")]
@@ -176,7 +177,7 @@ pub(crate) async fn start_actors(
         handlers: limits,
         queues: checked.queue_slots.clone(),
     };
-    let extensions = Extensions::new(std::mem::take(&mut program.data));
+    let mut extensions = Extensions::new(std::mem::take(&mut program.data));
     system::on_system_arbiter().await?;
     for name in program.singletons.keys() {
         let invalid = |e| StartError::Registration { name: name.clone(), problem: format!("{e}") };
@@ -203,6 +204,12 @@ pub(crate) async fn start_actors(
             return Err(error);
         }
     };
+    if let Some(notices) = &notices {
+        extensions = extensions.with(notices.mailroom());
+    }
+    if config.store.is_memory() {
+        extensions = extensions.with(Ephemeral);
+    }
     // A shared store has no listener, so the node writes its own notices.
     let (notify, notices) = match notices {
         Some(notices) => (None, Some(notices)),

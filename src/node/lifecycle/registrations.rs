@@ -16,7 +16,7 @@ use crate::durable::turns::Group;
 use crate::handler::DataType;
 use crate::handler::late::Awaiting;
 use crate::handler::middleware::{Layer, Wrapped};
-use crate::handler::steps::undecodable;
+use crate::handler::steps::attempt;
 use crate::node::lifecycle::error::StartError;
 
 pub(crate) struct Registration {
@@ -96,7 +96,7 @@ impl Registrations {
                 check_group(&job, *group)?;
                 groups.insert(handler.clone(), *group);
             }
-            let outermost: Layer = Arc::new(undecodable::layer);
+            let outermost: Layer = Arc::new(attempt::layer);
             for layer in self.layers.iter().rev().chain([&outermost]) {
                 job.runner = Arc::new(Wrapped(job.runner, layer.clone()));
             }

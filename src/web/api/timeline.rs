@@ -18,7 +18,7 @@ pub(super) fn of<'a>(
     errors: &'a [AttemptError],
     steps: &'a [StepRecord],
 ) -> Vec<Event<'a>> {
-    let steps = steps.iter().map(|step| Event {
+    let steps = steps.iter().filter(|step| step.error.is_none()).map(|step| Event {
         at_ms: step.at_ms,
         event: if step.wakes_in.is_some() || !step.awaits.is_empty() { "sleep" } else { "step" },
         node: None,

@@ -46,6 +46,16 @@ pub enum Input {
         /// How the attempt ended.
         end: AttemptEnd,
     },
+    /// A flow waits, and wants to stay in memory without its slot. [`Effect::Slot`] is the answer.
+    Rest {
+        /// Which job.
+        serial: Serial,
+    },
+    /// A flow that rests needs a slot again. [`Effect::Slot`] follows when it has one.
+    Resume {
+        /// Which job.
+        serial: Serial,
+    },
     /// A handler that was begun was dropped, for the lease of its generation is over.
     LeaseRanOut {
         /// Which job.
@@ -158,6 +168,13 @@ pub enum FinishOutcome {
 pub enum Effect {
     /// Send [`Input::Flush`] once the inputs that have already arrived are handled.
     RequestFlush,
+    /// Answer a flow's [`Input::Rest`] or [`Input::Resume`].
+    Slot {
+        /// Which job.
+        serial: Serial,
+        /// Whether the request has taken effect.
+        is_granted: bool,
+    },
     /// Mark these jobs as started in the store. [`Input::of_starts`] translates the response.
     Start {
         /// The jobs, in the order of their claims.

@@ -30,6 +30,8 @@ pub struct Assignment {
     pub is_urgent: bool,
     /// Whether it has spent a credit. Otherwise the executor grants one fewer.
     pub has_credit: bool,
+    /// Whether a limit of this node applies to its tenant, handler or queue.
+    pub is_limited: bool,
 }
 
 /// A job that has left the executor. Every [`Assignment`] leads to one.
@@ -107,6 +109,8 @@ pub enum Report {
         /// The highest priority of their jobs.
         priority: i16,
     },
+    /// A flow that had left to wait in memory has a slot again. It will leave once more.
+    Resumed(Arc<ClaimedJob>),
     /// Exactly these kinds of job cannot begin now, because one of each blocks a thread.
     HeldUp(HeldUp),
     /// Whether a suspect is running alone, or is waiting to. It is sent only if the node has peers.

@@ -111,7 +111,15 @@ pub(super) fn claim(n: u64) -> Claim {
 
 fn assignment(job: ClaimedJob) -> Assignment {
     let waited = Duration::from_millis(5);
-    Assignment { job, generation: NOW, waited, stolen: false, is_urgent: false, has_credit: true }
+    Assignment {
+        job,
+        generation: NOW,
+        waited,
+        stolen: false,
+        is_urgent: false,
+        has_credit: true,
+        is_limited: false,
+    }
 }
 
 pub(super) fn run(job: ClaimedJob) -> Input {
@@ -955,4 +963,38 @@ fn turns_share_a_slot_and_do_not_lose_it_to_the_next_job() {
     assert_eq!(effects(&mut executor).into_iter().filter_map(begun).collect::<Vec<_>>(), [0, 1]);
     executor.handle(at_ms(64), returned(0));
     assert_eq!(executor.service_us(), 1_000, "a full chunk would have waited no longer");
+}
+
+#[test]
+fn a_resident_flow_frees_its_slot_and_queues_for_it_again() {
+    let (mut executor, serial) = (opened(1), Serial(0));
+    started(&mut executor, 2);
+    let granted = Effect::Slot { serial, is_granted: true };
+    assert_eq!(
+        turns(&mut executor, [(1, Input::Rest { serial })])[..2],
+        [granted.clone(), begin(1)]
+    );
+    assert_eq!(turns(&mut executor, [(2, Input::Resume { serial })]), []);
+    assert_eq!((executor.in_hand(), executor.held_up()), (1, 0));
+
+    let effects = turns(&mut executor, [(3, returned(1))]);
+    assert!(effects.contains(&granted));
+    assert!(effects.contains(&Effect::Reports(vec![Report::Resumed(job(0).into())])));
+    turns(&mut executor, [(4, Input::Rest { serial }), (5, returned(0))]);
+    assert_eq!((executor.in_hand(), executor.running, executor.residents.len()), (0, 0, 0));
+}
+
+#[test]
+fn a_flow_is_not_resident_under_a_limit_or_on_its_last_attempt() {
+    let assignments = [
+        Assignment { is_limited: true, ..assignment(job(0)) },
+        assignment(ClaimedJob { permit: Permit::Spare, ..job(0) }),
+        assignment(ClaimedJob { attempt: 2, ..job(0) }),
+    ];
+    for assignment in assignments {
+        let (mut executor, serial) = (opened(1), Serial(0));
+        turns(&mut executor, [(0, Input::Run(assignment)), (0, may_run(0))]);
+        let refused = Effect::Slot { serial, is_granted: false };
+        assert_eq!(turns(&mut executor, [(1, Input::Rest { serial })]), [refused]);
+    }
 }

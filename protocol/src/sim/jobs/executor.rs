@@ -55,7 +55,7 @@ impl Jobs {
                     let (owner, claims) = (self.owner_in(generation), vec![claim]);
                     self.ask(Call::Release(Release { owner, claims }));
                 }
-                Effect::Idle => {}
+                Effect::Idle | Effect::Slot { .. } => {}
             }
         }
     }

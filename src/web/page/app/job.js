@@ -71,8 +71,8 @@ function related(id, title, rows, hasMore) {
 function steps({ steps, exact }) {
   return steps.length > 0 && h(Card, { id: "steps", title: "Steps" }, table({
     label: "Steps",
-    rows: steps.map((step, at) => ({ ...step, result: exact.steps[at].result })),
-    key: (it) => it.name,
+    rows: steps.map((step, at) => ({ ...step, at, result: exact.steps[at].result })),
+    key: (it) => String(it.at),
     empty: null,
     columns: [
       { title: "Step", class: "name", cell: (it) => h("span", null, it.name) },
@@ -80,7 +80,8 @@ function steps({ steps, exact }) {
       {
         title: "Result",
         class: "wide",
-        cell: ({ result, awaits, wakes_in_ms: left }) => awaits ? `Waits for ${awaits.join(" or ")}`
+        cell: ({ result, error, awaits, wakes_in_ms: left }) => awaits ? `Waits for ${awaits.join(" or ")}`
+          : error !== undefined ? `No result: ${error}`
           : left === undefined ? h("pre", null, JSON.stringify(result)) : left > 0 ? `Sleeps for another ${span(left)}` : "Has slept",
       },
     ],

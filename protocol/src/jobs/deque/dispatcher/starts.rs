@@ -79,7 +79,9 @@ impl Dispatcher {
             self.overload.observe(now, &job.spec.tenant, job.due_for + waited);
         }
         let (generation, has_credit) = (self.owner.generation, self.budget.enter(&job, is_urgent));
-        let assignment = Assignment { job, generation, waited, stolen, is_urgent, has_credit };
+        let is_limited = self.deque.has_limits(&job.spec);
+        let assignment =
+            Assignment { job, generation, waited, stolen, is_urgent, has_credit, is_limited };
         self.to_executor.push(executor::Input::Run(assignment));
     }
 
@@ -143,6 +145,13 @@ impl Dispatcher {
                 }
                 left.iter().for_each(|left| self.leave(now, left));
                 self.budget.grant(more);
+            }
+            Report::Resumed(job) => {
+                self.deque.bypass(now, &job);
+                // The executor has counted a credit of its own.
+                if self.budget.enter(&job, false) {
+                    self.to_executor.push(executor::Input::Repaid(1));
+                }
             }
             Report::Outlasted => {
                 let repaid = executor::Input::Repaid(self.budget.take_credits());

@@ -324,6 +324,7 @@ fn each_credit_runs_one_job_and_says_how_long_it_waited() {
     effects(&mut it);
     credit(&mut it, at_ms(25), 2);
     let run = executor::Input::Run(Assignment {
+        is_limited: false,
         job: job(1),
         generation: Generation(1),
         waited: Duration::from_millis(15),

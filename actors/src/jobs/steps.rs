@@ -1,0 +1,86 @@
+//! The state that the steps of one attempt share.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::Waker;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, Shared};
+use meshwork_protocol::flow::{Journal, Origin};
+use meshwork_protocol::job::AttemptEnd;
+use meshwork_protocol::store::{Saved, StoreResult};
+use meshwork_protocol::time::Instant;
+
+use crate::store::notices::Hints;
+
+/// A write of a step. It can be awaited after the handler has dropped the step.
+pub type Write = Shared<BoxFuture<'static, StoreResult<Saved>>>;
+
+/// The steps of an attempt. A job without steps never has a [`FlowState`].
+#[derive(Default)]
+pub struct Steps {
+    flow: OnceLock<Box<Mutex<FlowState>>>,
+    /// The name of the handler's job type, which may differ from the job's, and the attempt's timeout.
+    pub handler: OnceLock<(&'static str, Option<Duration>)>,
+}
+
+/// A journal, and what is needed to drive it.
+pub struct FlowState {
+    /// The rules.
+    pub journal: Journal,
+    /// The wakers of the parked steps.
+    pub parked: HashMap<Arc<str>, Waker>,
+    /// Wakes the task that polls the handler.
+    pub supervisor: Option<Waker>,
+    /// The writes that may be in flight.
+    pub writes: Vec<Write>,
+    /// The write of the latest batch of notes.
+    pub notes: Option<Write>,
+    /// The store's hints for the job, from its first wait on.
+    pub hints: Option<Hints>,
+    /// The origin of the error that the handler has returned.
+    pub origin: Origin,
+    /// The end of an attempt that was suspended or stopped, whatever its handler still returns.
+    pub verdict: Option<AttemptEnd>,
+    /// The end that replaces a timeout.
+    pub on_timeout: Option<AttemptEnd>,
+    began: actix_rt::time::Instant,
+}
+
+impl FlowState {
+    /// Returns the time by the journal's clock.
+    pub fn now(&self) -> Instant {
+        Instant::ZERO + self.began.elapsed()
+    }
+}
+
+impl Steps {
+    /// Returns the timeout of the attempt.
+    pub fn limit(&self) -> Option<Duration> {
+        self.handler.get()?.1
+    }
+
+    /// Locks the state, if the attempt has one.
+    pub fn get(&self) -> Option<MutexGuard<'_, FlowState>> {
+        self.flow.get().map(|flow| flow.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Locks the state, and first creates it if the attempt has none.
+    pub fn get_or_init(&self, journal: impl FnOnce() -> Journal) -> MutexGuard<'_, FlowState> {
+        let new = || {
+            Box::new(Mutex::new(FlowState {
+                journal: journal(),
+                parked: HashMap::new(),
+                supervisor: None,
+                writes: Vec::new(),
+                notes: None,
+                hints: None,
+                origin: Origin::Unknown,
+                verdict: None,
+                on_timeout: None,
+                began: actix_rt::time::Instant::now(),
+            }))
+        };
+        self.flow.get_or_init(new).lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

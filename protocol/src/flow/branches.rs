@@ -1,0 +1,261 @@
+//! Tracks the steps that a handler is in, and decides which of them goes on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::store::limits::{
+    HIDDEN_GRACE, RESIDENCY, RESIDENT_RUN_MAX, SUSPEND_GRACE, WAIT_POLL_EVERY,
+};
+use crate::store::mailbox::Source;
+use crate::time::Instant;
+
+/// The rank of a step that has nothing to replay.
+pub(super) const NEW: u64 = u64::MAX;
+
+/// What to do with a handler that cannot go on by itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// These steps go on.
+    Release(Vec<Arc<str>>),
+    /// A step is working, or the handler is in none.
+    Busy,
+    /// Every step is a sleep or a wait, so the flow may be suspended.
+    Idle,
+    /// A step was refused, and no other is working. The attempt ends.
+    Stop,
+}
+
+/// What is known about the futures that an idle handler awaits outside its steps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sight {
+    /// There are none.
+    Clear,
+    /// A combinator with wakers of its own, such as `FuturesUnordered`, may hide some.
+    Hidden,
+    /// There is one.
+    Foreign,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    /// The step waits for its turn, which comes after those with a lower rank.
+    Queued(u64),
+    Working,
+    Waiting,
+    /// The step will not go on in this attempt.
+    Blocked,
+}
+
+#[derive(Debug)]
+pub(super) struct Branch {
+    pub(super) state: State,
+    /// The enclosing steps.
+    pub(super) within: Vec<Arc<str>>,
+    /// Whether a step inside this one was blocked, so that its result must not be stored.
+    pub(super) is_spoiled: bool,
+    /// Empty for a sleep.
+    sources: Vec<Source>,
+    /// Whether one of the sources may have become ready since the last poll was sent.
+    is_hinted: bool,
+    /// Whether this is a sleep in a race, which keeps the flow in memory.
+    is_racing: bool,
+    since: Instant,
+    length: Duration,
+}
+
+impl Branch {
+    fn left(&self, now: Instant) -> Duration {
+        self.length.saturating_sub(now.saturating_since(self.since))
+    }
+
+    /// Returns the time until the branch goes on by itself.
+    fn rest(&self, now: Instant, polls: bool) -> Duration {
+        let poll = WAIT_POLL_EVERY.saturating_sub(now.saturating_since(self.since));
+        match self.left(now) {
+            _ if self.is_hinted => Duration::ZERO,
+            left if polls && !self.sources.is_empty() => left.min(poll),
+            left => left,
+        }
+    }
+}
+
+/// The steps that a handler is in. Times count from the beginning of the attempt's first step.
+#[derive(Debug)]
+pub struct Branches {
+    pub(super) all: BTreeMap<Arc<str>, Branch>,
+    /// When the handler last reached or left a step.
+    moved_at: Instant,
+    moves: u64,
+    turn_holder: Option<Arc<str>>,
+}
+
+impl Branches {
+    pub(super) fn new() -> Self {
+        Self { all: BTreeMap::new(), moved_at: Instant::ZERO, moves: 0, turn_holder: None }
+    }
+
+    pub(super) fn add(&mut self, now: Instant, name: &str, state: State, within: Vec<Arc<str>>) {
+        let (sources, length) = (Vec::new(), Duration::ZERO);
+        let branch = Branch {
+            state,
+            within,
+            is_spoiled: false,
+            sources,
+            is_hinted: false,
+            is_racing: false,
+            since: now,
+            length,
+        };
+        self.all.insert(name.into(), branch);
+        (self.moved_at, self.moves) = (now, self.moves + 1);
+    }
+
+    pub(super) fn remove(&mut self, now: Instant, name: &str) {
+        self.all.remove(name);
+        (self.moved_at, self.moves) = (now, self.moves + 1);
+    }
+
+    /// Returns how often the handler has reached or left a step.
+    pub fn moves(&self) -> u64 {
+        self.moves
+    }
+
+    pub(super) fn within(&self, name: &str) -> Vec<Arc<str>> {
+        self.all.get(name).map(|it| it.within.clone()).unwrap_or_default()
+    }
+
+    /// Returns `true` if the step has to wait until it is released or roused.
+    pub fn is_parked(&self, name: &str) -> bool {
+        self.all.get(name).is_some_and(|it| it.state != State::Working)
+    }
+
+    /// Returns `true` if the step must not finish, because a step inside it was blocked.
+    pub fn is_spoiled(&self, name: &str) -> bool {
+        self.all.get(name).is_some_and(|it| it.is_spoiled)
+    }
+
+    /// Parks a step for the rest of the attempt.
+    pub fn block(&mut self, name: &str) {
+        for outer in self.within(name) {
+            self.all.entry(outer).and_modify(|it| it.is_spoiled = true);
+        }
+        self.all.get_mut(name).into_iter().for_each(|it| it.state = State::Blocked);
+    }
+
+    /// Notes that a wait is about to poll these sources.
+    pub fn poll(&mut self, name: &str, sources: &[Source]) {
+        if let Some(branch) = self.all.get_mut(name) {
+            (branch.sources, branch.is_hinted) = (sources.into(), false);
+        }
+    }
+
+    /// Releases no queued step until this reopened wait has been polled.
+    pub(super) fn hold_turn(&mut self, name: &str) {
+        self.turn_holder = Some(name.into());
+    }
+
+    pub(super) fn wait(&mut self, now: Instant, name: &str, length: Duration, is_racing: bool) {
+        if let Some(branch) = self.all.get_mut(name) {
+            branch.is_racing = is_racing;
+            (branch.state, branch.since, branch.length) = (State::Waiting, now, length);
+        }
+    }
+
+    /// Notes that the source with this [digest](Source::digest) may be ready.
+    pub fn hint(&mut self, digest: u32) {
+        for branch in self.all.values_mut() {
+            branch.is_hinted |= branch.sources.iter().any(|it| it.digest() == digest);
+        }
+    }
+
+    fn waiting(&self) -> impl Iterator<Item = (&Arc<str>, &Branch)> {
+        self.all.iter().filter(|(_, it)| it.state == State::Waiting)
+    }
+
+    /// Returns the time until a sleep or a wait has to be [roused](Self::rouse). If the flow will not
+    /// be suspended soon, it `polls` its waits regularly, because a hint can be lost.
+    pub fn rest(&self, now: Instant, polls: bool) -> Option<Duration> {
+        self.waiting().map(|(_, it)| it.rest(now, polls)).min()
+    }
+
+    /// Lets the sleeps and waits go on whose time has come, and returns them.
+    pub fn rouse(&mut self, now: Instant, polls: bool) -> Vec<Arc<str>> {
+        self.release(|it| it.state == State::Waiting && it.rest(now, polls).is_zero())
+    }
+
+    fn release(&mut self, is_due: impl Fn(&Branch) -> bool) -> Vec<Arc<str>> {
+        let mut released = Vec::new();
+        for (name, branch) in self.all.iter_mut().filter(|(_, it)| is_due(it)) {
+            branch.state = State::Working;
+            released.push(name.clone());
+        }
+        released
+    }
+
+    /// Decides for a handler whose branches have all been polled.
+    pub fn advance(&mut self) -> Next {
+        self.turn_holder
+            .take_if(|name| self.all.get(name).is_none_or(|it| it.state != State::Working));
+        if self.turn_holder.is_some() {
+            return Next::Busy;
+        }
+        let rank = |it: &Branch| if let State::Queued(rank) = it.state { Some(rank) } else { None };
+        if let Some(first) = self.all.values().filter_map(rank).min() {
+            return Next::Release(self.release(|it| it.state == State::Queued(first)));
+        }
+        if !self.is_idle() {
+            Next::Busy
+        } else if self.all.values().any(|it| it.state == State::Blocked) {
+            Next::Stop
+        } else {
+            Next::Idle
+        }
+    }
+
+    /// Returns `true` if the handler is in some step, and none is working apart from enclosing another.
+    pub fn is_idle(&self) -> bool {
+        let enclosing: BTreeSet<_> = self.all.values().flat_map(|it| &it.within).collect();
+        let works = |(name, it): (_, &Branch)| match it.state {
+            State::Working => !enclosing.contains(name),
+            State::Waiting => it.is_racing && !it.within.iter().any(|race| self.is_spoiled(race)),
+            State::Queued(_) | State::Blocked => false,
+        };
+        !self.all.is_empty() && !self.all.iter().any(works)
+    }
+
+    /// Returns `true` if a timeout should suspend the flow and not fail it: it sleeps, or only waits.
+    pub fn outlasts_timeout(&self) -> bool {
+        self.waiting().any(|(_, it)| it.sources.is_empty() && !it.is_racing)
+            || (self.waiting().next().is_some() && self.is_idle())
+    }
+
+    /// Returns for how much longer an idle flow should stay in memory. `limit` is its timeout, of which
+    /// waiting for the sake of speed may use only a small part.
+    pub fn patience(&self, now: Instant, sight: Sight, limit: Option<Duration>) -> Duration {
+        let may_end = |it: &Branch| !it.sources.is_empty() || it.left(now) <= RESIDENCY;
+        let run_max = limit.map_or(RESIDENT_RUN_MAX, |limit| RESIDENT_RUN_MAX.min(limit / 64));
+        let has_time = now.saturating_since(Instant::ZERO) + RESIDENCY <= run_max;
+        let patience = match sight {
+            Sight::Foreign => SUSPEND_GRACE,
+            Sight::Hidden => HIDDEN_GRACE,
+            Sight::Clear if has_time && self.waiting().any(|(_, it)| may_end(it)) => RESIDENCY,
+            Sight::Clear => Duration::ZERO,
+        };
+        patience.saturating_sub(now.saturating_since(self.moved_at))
+    }
+
+    /// Returns the reason for a suspension, and the time until the first sleep or wait ends.
+    pub(super) fn suspension(&self, now: Instant) -> Option<(String, Duration)> {
+        let (left, name) = self.waiting().map(|(name, it)| (it.left(now), name)).min()?;
+        let sources = self.waiting().flat_map(|(_, it)| &it.sources);
+        let sources: Vec<String> = sources.map(ToString::to_string).collect();
+        Some(match &sources[..] {
+            [] => (format!("sleeping in the step `{name}`"), left),
+            [first, others @ ..] if others.len() >= 8 => {
+                (format!("waiting for {first} or {} other events", others.len()), left)
+            }
+            sources => (format!("waiting for {}", sources.join(" or ")), left),
+        })
+    }
+}

@@ -1,0 +1,64 @@
+//! The reasons for which a journal refuses a step.
+
+use crate::store::limits::{
+    CHILDREN_MAX, NOTES_BYTES_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX,
+};
+
+/// The reason why a step cannot run or cannot be stored.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StepError {
+    /// The name is invalid. The value is its beginning.
+    #[error(
+        "the step name {0:?} is invalid; use 1 to {STEP_NAME_BYTES_MAX} bytes without control \
+         characters"
+    )]
+    BadName(String),
+    /// The attempt has already used the name.
+    #[error(
+        "the step name `{0}` is used twice in one attempt; give each step its own name, and in a \
+         loop add the index to the name"
+    )]
+    Duplicate(String),
+    /// An earlier run of the step in this attempt may have been stored.
+    #[error("the step `{0}` may have been stored already, so only the next attempt can resume it")]
+    InDoubt(String),
+    /// The job has the maximum number of steps.
+    #[error(
+        "the step `{0}` exceeds the limit of {STEPS_MAX} steps per job; use larger steps, or \
+         begin a new run with JobContext::continue_with"
+    )]
+    TooMany(String),
+    /// The result does not fit beside the job's other results.
+    #[error(
+        "the result of the step `{name}` is {bytes} bytes as JSON, but only {left} of the job's \
+         {STEP_RESULTS_BYTES_MAX} bytes for steps are left; store large results elsewhere and \
+         return a reference"
+    )]
+    TooLarge {
+        /// The name of the step.
+        name: String,
+        /// The size of its result.
+        bytes: usize,
+        /// The size that would have fitted.
+        left: usize,
+    },
+    /// The name belongs to a sleep and is now used for a result, or the reverse.
+    #[error(
+        "the name `{0}` is used for both a step and a sleep in different attempts; rename one of \
+         them"
+    )]
+    OtherKind(String),
+    /// The job would have more than the maximum number of children.
+    #[error(
+        "the step `{0}` exceeds the limit of {CHILDREN_MAX} children per job; give each child more \
+         work, or let children start their own"
+    )]
+    TooManyChildren(String),
+    /// The notes of the run have reached their maximum size.
+    #[error(
+        "the step `{0}` cannot begin, because the job's handled failures exceed {NOTES_BYTES_MAX} \
+         bytes; rewind the job, and let it fail less often or use JobContext::continue_with"
+    )]
+    TooManyNotes(String),
+}

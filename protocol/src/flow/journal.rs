@@ -1,0 +1,606 @@
+//! Decides which steps of an attempt are replayed, which run, and which are refused.
+//!
+//! Only a job's owner can store steps, so the attempt's [`Journal`] knows all of them, and the limits
+//! need no query.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::branches::{Branches, NEW, State};
+use super::error::StepError;
+use super::notes::{Failure, History, Note, StoredFailure, Unsent, is_notes};
+use super::setbacks::{Cause, Origin, Setback, Setbacks};
+use super::undecodable::is_deadline;
+use crate::job::{AttemptEnd, Claim, Recorded, cut};
+use crate::store::limits::{
+    CHILDREN_MAX, NOTES_BYTES_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX,
+};
+use crate::store::mailbox::{Arrival, read_outcome};
+use crate::store::runs::StoredFlow;
+use crate::store::{SaveStep, StepRecord};
+use crate::time::{Instant, micros};
+
+/// The name of the step that holds the deadline of a flow.
+pub const DEADLINE_STEP: &str = "(deadline)";
+
+/// Results that no note mentions are replayed after the others, in the order in which they were stored.
+const UNNOTED: u64 = 1 << 32;
+/// Sleeps that have ended since the last attempt follow, in the order of their deadlines.
+const ELAPSED: u64 = 1 << 33;
+
+/// The kind of a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// It runs work or starts children.
+    Work,
+    /// It runs work, and stores a compensation with the result.
+    Undoable,
+    /// It only registers a compensation, which a flow may do even while it stops.
+    Compensation,
+    /// A sleep of this length.
+    Sleep(Duration),
+    /// A wait for signals or children.
+    Wait,
+    /// It ends the run. It stores no step, so it works at the limits too.
+    Continue,
+}
+
+/// What a handler finds in a step when its turn has come.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Found {
+    /// The step has this result. That of a sleep is empty.
+    Result(Arc<str>),
+    /// The step has failed, and is the setback with this number.
+    Failure(Failure, usize),
+    /// The sleep is stored, and has this much time left.
+    Sleep(Duration),
+    /// The step has to run.
+    New,
+}
+
+/// Why a flow begins no further step. Of several reasons, the last one in this list counts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stop {
+    /// The node is shutting down.
+    Draining,
+    /// The flow continues with these arguments.
+    Continue(Arc<str>),
+    /// The deadline of the flow has passed.
+    Deadline,
+    /// A step has an outcome that the handler must not mistake for a failure of its work.
+    Fault(Fault, String),
+    /// The job has been cancelled.
+    Cancelled,
+}
+
+/// The kind of an error that is not a business failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    /// A write has failed or is in doubt. The next attempt will know.
+    Store,
+    /// The handler has misused a step, or exceeded a limit.
+    Mistake,
+    /// Stored data does not fit this version of the handler.
+    Undecodable,
+}
+
+/// What the node knows when a step is about to begin.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Circumstances {
+    /// Whether the job has been cancelled.
+    pub is_cancelled: bool,
+    /// Whether the node is shutting down, and the job could resume elsewhere.
+    pub is_draining: bool,
+    /// The wall-clock time, in milliseconds since the Unix epoch.
+    pub unix_ms: u64,
+}
+
+#[derive(Debug)]
+enum Entry {
+    /// An earlier attempt has stored the step at this position, and this attempt has not passed it.
+    Stored(StepRecord, usize),
+    /// This attempt is running the step, and has reserved this many bytes for its result.
+    Running(usize),
+    /// This attempt has sent the step to the store, and does not know whether it was stored.
+    InDoubt,
+    /// This attempt has passed the step.
+    Passed,
+}
+
+/// The steps of a job, as one attempt knows them.
+#[derive(Debug)]
+pub struct Journal {
+    /// See [`StoredFlow::run`].
+    pub run: u32,
+    /// See [`StoredFlow::fresh_run`].
+    pub fresh_run: u32,
+    /// The version of the handler that began the run.
+    pub version: u32,
+    /// The steps that the handler is in.
+    pub branches: Branches,
+    /// The deadline of the flow, in milliseconds since the Unix epoch.
+    pub deadline_ms: Option<u64>,
+    /// Whether a step has made this attempt the job's first.
+    pub has_renewed: bool,
+    steps: BTreeMap<Arc<str>, Entry>,
+    history: History,
+    /// The ranks of the results and failures that have not been replayed.
+    unreplayed: BTreeSet<u64>,
+    /// The position of the last stored step, until the handler has reached that step.
+    frontier: Option<usize>,
+    unsent: Unsent,
+    setbacks: Setbacks,
+    /// How many failures of each step are in the notes, sent or not.
+    failures: BTreeMap<Arc<str>, usize>,
+    stop: Option<Stop>,
+    has_compensations: bool,
+    /// Whether the first step has to store the version.
+    has_new_version: bool,
+    /// The size of all results.
+    bytes: usize,
+    /// The children of the steps that the attempt has reached.
+    children: usize,
+}
+
+impl Journal {
+    /// Creates the journal of an attempt whose handler has this `version`.
+    pub fn new(flow: StoredFlow, version: u32) -> Self {
+        let history = History::of(&flow.steps);
+        let failures = || history.failures.values().flatten();
+        let mut journal = Self {
+            run: flow.run,
+            fresh_run: flow.fresh_run,
+            version: flow.version,
+            branches: Branches::new(),
+            deadline_ms: None,
+            has_renewed: false,
+            steps: BTreeMap::new(),
+            unreplayed: failures()
+                .map(|it| it.rank)
+                .chain(history.ranks.values().copied())
+                .collect(),
+            frontier: failures().map(|it| it.position).max(),
+            unsent: Unsent::after(&flow.steps),
+            setbacks: Setbacks::default(),
+            failures: history.failures.iter().map(|(it, all)| (it.clone(), all.len())).collect(),
+            stop: flow.is_cancelled.then_some(Stop::Cancelled),
+            has_compensations: flow.has_compensations,
+            has_new_version: false,
+            bytes: 0,
+            children: 0,
+            history,
+        };
+        if version > flow.version
+            && flow.run == flow.fresh_run
+            && flow.steps.iter().all(is_deadline)
+        {
+            (journal.version, journal.has_new_version) = (version, true);
+        }
+        for (position, step) in flow.steps.into_iter().enumerate() {
+            if !is_notes(&step) && !is_deadline(&step) {
+                journal.bytes += step.result.as_deref().map_or(0, counted_bytes);
+                journal.unreplayed.extend(journal.rank(&step, position));
+                journal.frontier = journal.frontier.max(Some(position));
+                journal.steps.insert(step.name.clone(), Entry::Stored(step, position));
+            }
+        }
+        journal
+    }
+
+    /// Returns why a handler with this `version` has to leave the flow to another node, if it has to.
+    pub fn is_too_new(&self, version: u32) -> Option<String> {
+        if self.history.is_unreadable {
+            return Some("a newer release of meshwork has run this flow; upgrade this node".into());
+        }
+        (self.version > version).then(|| {
+            format!(
+                "the flow began with version {} of its handler, but this node has version \
+                 {version}; deploy the newer version",
+                self.version
+            )
+        })
+    }
+
+    fn rank(&self, step: &StepRecord, position: usize) -> Option<u64> {
+        let noted = self.history.ranks.get(&step.name).copied();
+        noted.or(step.result.as_ref().map(|_| UNNOTED + position as u64))
+    }
+
+    // The life of a step.
+
+    /// Notes that the handler has reached a step inside the steps `within`. If it `takes_turns`, the
+    /// step may be [parked](Branches::is_parked) until those before it are replayed.
+    ///
+    /// # Errors
+    /// Returns a [`StepError`] if the handler cannot have such a step.
+    pub fn enter(
+        &mut self,
+        now: Instant,
+        name: &str,
+        kind: Kind,
+        within: Vec<Arc<str>>,
+        takes_turns: bool,
+    ) -> Result<(), StepError> {
+        self.setbacks.go_on(kind == Kind::Wait);
+        if !(1..=STEP_NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
+            return Err(StepError::BadName(name.chars().take(STEP_NAME_BYTES_MAX + 1).collect()));
+        }
+        let failure = self.history.failures.get(name).and_then(|all| all.front());
+        let (rank, position) = match (failure, self.steps.get(name)) {
+            _ if self.branches.all.contains_key(name) => {
+                return Err(StepError::Duplicate(name.into()));
+            }
+            (Some(failure), _) => (failure.rank, Some(failure.position)),
+            (_, Some(Entry::Passed)) => return Err(StepError::Duplicate(name.into())),
+            (_, Some(Entry::Stored(step, position))) => {
+                let unnoted = match kind {
+                    Kind::Sleep(length) if step.wakes_in == Some(Duration::ZERO) => {
+                        ELAPSED + step.at_ms + micros(length) / 1_000
+                    }
+                    _ => NEW,
+                };
+                (self.rank(step, *position).unwrap_or(unnoted), Some(*position))
+            }
+            _ => (self.history.ranks.get(name).copied().unwrap_or(NEW), None),
+        };
+        if std::mem::take(&mut self.has_new_version) {
+            self.unsent.push(Note::Version(self.version));
+        }
+        self.frontier.take_if(|last| Some(*last) == position);
+        let is_next = self.unreplayed.first().copied().unwrap_or(NEW) == rank
+            && (rank != NEW || self.frontier.is_none());
+        let state = if is_next || !takes_turns { State::Working } else { State::Queued(rank) };
+        self.branches.add(now, name, state, within);
+        Ok(())
+    }
+
+    /// Returns what the handler finds in a step whose turn has come.
+    ///
+    /// # Errors
+    /// Returns a [`StepError`] if the step can neither run nor be replayed.
+    pub fn take(&mut self, now: Instant, name: &str, kind: Kind) -> Result<Found, StepError> {
+        if let Some(stored) = self.history.failures.get_mut(name).and_then(|all| all.pop_front()) {
+            let StoredFailure { rank, failure, is_mistake, is_stale, .. } = stored;
+            self.unreplayed = self.unreplayed.split_off(&(rank + 1));
+            let setback = self.setback(name, &failure.message, Cause::Failure);
+            let setback = Setback { is_replayed: true, is_stale, is_mistake, ..setback };
+            return Ok(Found::Failure(failure, self.setbacks.add(setback)));
+        }
+        let (step, rank) = match self.steps.get(name) {
+            Some(Entry::Stored(step, position)) => (step, self.rank(step, *position)),
+            Some(_) => return Err(StepError::InDoubt(name.into())),
+            None if kind == Kind::Continue => return Ok(Found::New),
+            None if self.steps.len() >= STEPS_MAX => return Err(StepError::TooMany(name.into())),
+            None if self.unsent.bytes > NOTES_BYTES_MAX => {
+                return Err(StepError::TooManyNotes(name.into()));
+            }
+            None => {
+                self.steps.insert(name.into(), Entry::Running(0));
+                if kind == Kind::Wait && self.history.ranks.contains_key(name) {
+                    self.branches.hold_turn(name);
+                }
+                return Ok(Found::New);
+            }
+        };
+        let left = step.wakes_in.filter(|_| step.awaits.is_empty());
+        let left = left.map(|left| left.saturating_sub(now.saturating_since(Instant::ZERO)));
+        let found = match (kind, &step.result, left) {
+            (Kind::Sleep(_), _, Some(left)) if rank.is_some() || left.is_zero() => {
+                Found::Result("".into())
+            }
+            (Kind::Sleep(_), _, Some(left)) => Found::Sleep(left),
+            (Kind::Sleep(_), ..) => return Err(StepError::OtherKind(name.into())),
+            (_, Some(result), _) => Found::Result(result.clone()),
+            (Kind::Wait, ..) if !step.awaits.is_empty() => Found::New,
+            _ => return Err(StepError::OtherKind(name.into())),
+        };
+        if let Some(rank) = rank {
+            self.unreplayed = self.unreplayed.split_off(&(rank + 1));
+        }
+        Ok(found)
+    }
+
+    /// Returns `true` if a step may begin. Otherwise the flow has a reason to [stop](Self::stopped).
+    pub fn admits(&mut self, name: &str, kind: Kind, it: Circumstances) -> bool {
+        let stops = [
+            it.is_draining.then_some(Stop::Draining),
+            self.is_late(it.unix_ms).then_some(Stop::Deadline),
+            it.is_cancelled.then_some(Stop::Cancelled),
+        ];
+        stops.into_iter().flatten().for_each(|stop| self.stop(stop));
+        match self.stop {
+            None => true,
+            _ if kind == Kind::Compensation => true,
+            // The enclosing step has begun, and would otherwise be cut short.
+            Some(Stop::Draining | Stop::Continue(_)) => !self.branches.within(name).is_empty(),
+            Some(_) => false,
+        }
+    }
+
+    /// Leaves a trace of an [undoable](Kind::Undoable) step whose work is about to begin.
+    pub fn begin_undoable(&mut self, name: &str) {
+        self.history.unfinished.entry(name.into()).or_default().push(0);
+        self.unsent.push(Note::Began(name.into()));
+    }
+
+    /// Removes that trace, because the work has not begun or has returned an error.
+    pub fn abort_undoable(&mut self, name: &str) {
+        self.history.unfinished.get_mut(name).and_then(Vec::pop);
+        self.unsent.push(Note::Aborted(name.into()));
+    }
+
+    /// Reserves room for the result of a running step, in place of any earlier reservation.
+    ///
+    /// # Errors
+    /// Returns a [`StepError`] if the result does not fit, or the step is no longer running.
+    pub fn reserve(&mut self, name: &str, bytes: usize) -> Result<(), StepError> {
+        let Some(Entry::Running(reserved)) = self.steps.get_mut(name) else {
+            return Err(StepError::Duplicate(name.into()));
+        };
+        let others = self.bytes - *reserved;
+        let left = STEP_RESULTS_BYTES_MAX.saturating_sub(others);
+        if bytes > left {
+            return Err(StepError::TooLarge { name: name.into(), bytes, left });
+        }
+        (*reserved, self.bytes) = (bytes, others + bytes);
+        Ok(())
+    }
+
+    /// Returns the size that further results may have together.
+    pub fn room(&self) -> usize {
+        STEP_RESULTS_BYTES_MAX.saturating_sub(self.bytes)
+    }
+
+    /// Counts the result that the store has given a wait.
+    pub fn received(&mut self, answer: &str) {
+        self.bytes += counted_bytes(answer);
+    }
+
+    /// Counts the children of a step.
+    ///
+    /// # Errors
+    /// Returns a [`StepError`] if the job would have too many.
+    pub fn count_children(&mut self, name: &str, count: usize) -> Result<(), StepError> {
+        let total =
+            Some(self.children.saturating_add(count)).filter(|total| *total <= CHILDREN_MAX);
+        self.children = total.ok_or_else(|| StepError::TooManyChildren(name.into()))?;
+        Ok(())
+    }
+
+    /// Notes that a step is about to be sent to the store. It cannot run again in this attempt,
+    /// because the store may keep the first result.
+    pub fn sending(&mut self, name: &str, kind: Kind) {
+        self.steps.insert(name.into(), Entry::InDoubt);
+        self.has_compensations |= matches!(kind, Kind::Undoable | Kind::Compensation);
+        self.history.unfinished.remove(name);
+    }
+
+    /// Parks a sleep or a wait for at most `length`. One that `is_racing` keeps the flow in memory.
+    pub fn wait(&mut self, now: Instant, name: &str, length: Duration, is_racing: bool) {
+        self.history.ranks.remove(name);
+        self.branches.wait(now, name, length, is_racing);
+    }
+
+    /// Notes that the handler gets the result of a step.
+    pub fn pass(&mut self, name: &str) {
+        let is_concurrent = self.branches.all.len() > 1 + self.branches.within(name).len();
+        if !self.history.ranks.contains_key(name) {
+            self.unsent.pass(name.into(), is_concurrent);
+        }
+        self.steps.insert(name.into(), Entry::Passed);
+    }
+
+    /// Notes that the handler has left a step. If the step was never sent, its name is free again.
+    pub fn leave(&mut self, now: Instant, name: &str) {
+        self.branches.remove(now, name);
+        if let Some(&Entry::Running(reserved)) = self.steps.get(name) {
+            self.bytes -= reserved;
+            self.steps.remove(name);
+        }
+    }
+
+    // Setbacks. Each method that adds one returns its number.
+
+    fn setback(&self, name: &str, message: &str, cause: Cause) -> Setback {
+        let is_replayed = matches!(self.steps.get(name), Some(Entry::Stored(..)));
+        Setback {
+            step: name.into(),
+            message: message.trim_end_matches('…').into(),
+            within: self.branches.within(name),
+            is_replayed,
+            is_stale: is_replayed && cause == Cause::Child,
+            is_mistake: matches!(cause, Cause::Mistake | Cause::Signal(_)),
+            cause,
+        }
+    }
+
+    /// Notes that the work of a step has failed. The failure replaces its causes inside the step.
+    pub fn fail(&mut self, name: &str, mut failure: Failure, origin: Origin) -> usize {
+        let is_inside = |it: &Setback| it.within.iter().any(|outer| **outer == *name);
+        let is_at_frontier = self.frontier.is_none();
+        let origin = self.setbacks.restrict(origin, is_inside);
+        let is_suspect = |it: &Setback| is_inside(it) && (is_at_frontier || !it.is_replayed);
+        let causes = self.setbacks.blame(origin, &failure.message, is_suspect);
+        let is_mistake = causes.iter().any(|it| it.is_mistake);
+        for cause in causes {
+            match cause.cause {
+                // Only the end of the job gives up a signal.
+                Cause::Signal(_) => _ = self.setbacks.add(cause),
+                _ => self.forget(cause),
+            }
+        }
+        failure.message = cut(failure.message);
+        let setback =
+            Setback { is_mistake, ..self.setback(name, &failure.message, Cause::Failure) };
+        *self.failures.entry(name.into()).or_default() += 1;
+        self.unsent.push(Note::Failed { step: name.into(), failure, is_mistake });
+        self.setbacks.add(setback)
+    }
+
+    /// Notes that the handler gets an error for a step that it cannot have.
+    pub fn refuse(&mut self, message: &str, within: Vec<Arc<str>>) -> usize {
+        self.setbacks.add(Setback { within, ..self.setback("", message, Cause::Mistake) })
+    }
+
+    /// Notes that the handler gets an error for the signal in `answer`, which does not decode.
+    pub fn reject(&mut self, name: &str, answer: Arc<str>, message: &str) -> usize {
+        self.setbacks.add(self.setback(name, message, Cause::Signal(answer)))
+    }
+
+    /// Adds a setback if `answer` has the outcome of a child that did not succeed.
+    pub fn review_outcomes(&mut self, name: &str, answer: &str) -> Option<usize> {
+        let error = match read_outcome(failed_outcomes(answer).next()?).ok()? {
+            Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. } => error,
+            _ => String::new(),
+        };
+        Some(self.setbacks.add(self.setback(name, &error, Cause::Child)))
+    }
+
+    /// Returns the answer that a wait gave up because it did not decode. Corrected code may accept it.
+    pub fn malformed(&self, name: &str) -> Option<Arc<str>> {
+        self.history.malformed.get(name).cloned()
+    }
+
+    /// Deletes a stored step with the next batch of notes.
+    pub fn reopen(&mut self, step: Arc<str>, malformed: Option<Arc<str>>) {
+        self.steps.remove(&step);
+        self.history.ranks.remove(&step);
+        self.unsent.push(Note::Reopened { step, malformed });
+    }
+
+    fn forget(&mut self, Setback { step, cause, .. }: Setback) {
+        match cause {
+            Cause::Failure => {
+                if self.failures.remove(&step).unwrap_or(0) > self.unsent.withdraw(&step) {
+                    self.unsent.push(Note::Retried(step));
+                }
+            }
+            Cause::Child => self.reopen(step, None),
+            Cause::Signal(answer) => self.reopen(step, Some(answer)),
+            Cause::Mistake => {}
+        }
+    }
+
+    // The end of an attempt.
+
+    /// Adds a reason to begin no further step. The first fault of a kind is the one to report.
+    pub fn stop(&mut self, stop: Stop) {
+        match (&self.stop, &stop) {
+            (Some(Stop::Fault(known, _)), Stop::Fault(new, _)) if known >= new => {}
+            _ => self.stop = self.stop.take().max(Some(stop)),
+        }
+    }
+
+    /// Returns why the flow begins no further step.
+    pub fn stopped(&self) -> Option<&Stop> {
+        self.stop.as_ref()
+    }
+
+    /// Returns the reason for a suspension and its length, if the handler is in a sleep or a wait.
+    pub fn suspension(&self, now: Instant) -> Option<(String, Duration)> {
+        self.branches.suspension(now)
+    }
+
+    /// Returns `true` if the deadline of the flow has passed.
+    pub fn is_late(&self, unix_ms: u64) -> bool {
+        self.deadline_ms.is_some_and(|deadline| deadline <= unix_ms)
+    }
+
+    /// Shortens a delay, so that the flow runs again no later than its deadline.
+    pub fn until_deadline(&self, delay: Duration, unix_ms: u64) -> Duration {
+        let left_ms = self.deadline_ms.map(|deadline| deadline.saturating_sub(unix_ms));
+        left_ms.map_or(delay, |ms| delay.min(Duration::from_millis(ms)))
+    }
+
+    /// Forgets the failures and children's outcomes that have led to the handler's error, so that the
+    /// next attempt tries them again.
+    pub fn blame(&mut self, end: &AttemptEnd, origin: Origin, message: &str) -> Blame {
+        let fault = match (&self.stop, end) {
+            (Some(Stop::Fault(fault, _)), _) => {
+                return Blame { fault: Some(*fault), ..Blame::default() };
+            }
+            (Some(Stop::Deadline), AttemptEnd::Permanent(_)) => return Blame::default(),
+            (_, AttemptEnd::BadArguments(_)) => Some(Fault::Undecodable),
+            (_, AttemptEnd::Panicked(_)) => Some(Fault::Mistake),
+            _ => None,
+        };
+        // A setback that an earlier attempt got past was dealt with.
+        let is_at_frontier = self.frontier.is_none();
+        let is_open = |it: &Setback| is_at_frontier || !it.is_replayed;
+        let has_new_outcome =
+            self.setbacks.iter().any(|it| it.cause == Cause::Child && !it.is_stale);
+        let causes = self.setbacks.blame(origin, message, |it| is_open(it) || it.is_mistake);
+        let is_stale =
+            !has_new_outcome && !causes.is_empty() && causes.iter().all(|it| it.is_stale);
+        let mut blame = Blame { fault, is_stale, signals: Vec::new() };
+        for it in causes {
+            let is_signal = matches!(it.cause, Cause::Signal(_));
+            let fault = if is_signal { Fault::Undecodable } else { Fault::Mistake };
+            blame.fault = blame.fault.max(it.is_mistake.then_some(fault));
+            if !is_signal {
+                self.forget(it);
+            } else if is_open(&it) {
+                blame.signals.push(it);
+            }
+        }
+        let is_fresh = |it: &Setback| !it.is_stale && self.failures.contains_key(&it.step);
+        if !is_stale && self.setbacks.iter().any(is_fresh) {
+            self.unsent.push(Note::AttemptFailed);
+        }
+        blame
+    }
+
+    /// Notes that the job has no further attempt. Returns `true` if it halts instead of dying, because
+    /// it has something to undo and its error is no business failure.
+    ///
+    /// After a retry, it waits for a signal in place of each malformed one, and gets a new deadline in
+    /// place of one that it has missed.
+    pub fn give_up(&mut self, Blame { fault, signals, .. }: Blame) -> bool {
+        signals.into_iter().for_each(|signal| self.forget(signal));
+        if self.stop == Some(Stop::Deadline) && !self.has_compensations {
+            self.reopen(DEADLINE_STEP.into(), None);
+        }
+        fault.is_some() && (self.has_compensations || self.unfinished().next().is_some())
+    }
+
+    /// Iterates over the steps that began, and whose compensation is not stored.
+    pub fn unfinished(&self) -> impl Iterator<Item = &str> {
+        self.history.unfinished.iter().filter(|(_, it)| !it.is_empty()).map(|(name, _)| &**name)
+    }
+
+    // Notes.
+
+    /// Returns how many batches of notes have to be stored before new work begins or the attempt ends.
+    pub fn batches_needed(&self) -> usize {
+        self.unsent.batches + usize::from(self.unsent.is_urgent())
+    }
+
+    /// Returns the next batch of notes, unless `needed` batches have been sent.
+    pub fn next_batch(&mut self, claim: Claim, needed: usize) -> Option<SaveStep> {
+        (self.unsent.batches < needed).then(|| self.unsent.take(claim))
+    }
+}
+
+/// What has caused a handler's error.
+#[derive(Debug, Default)]
+pub struct Blame {
+    /// The kind of the error, unless it is a business failure.
+    pub fault: Option<Fault>,
+    /// Whether all causes were only replayed from before. The flow should try them again at once,
+    /// without using up an attempt.
+    pub is_stale: bool,
+    signals: Vec<Setback>,
+}
+
+/// Iterates over the outcomes in a result that are not successes.
+fn failed_outcomes(result: &str) -> impl Iterator<Item = &str> {
+    let answer = Some(result).filter(|it| it.starts_with(r#"{"source":"children "#));
+    let arrival = answer.and_then(|json| serde_json::from_str::<Arrival<'_>>(json).ok());
+    let values = arrival.into_iter().flat_map(|it| it.values).map(serde_json::value::RawValue::get);
+    values.filter(|value| !value.starts_with(r#"{"succeeded""#))
+}
+
+fn counted_bytes(result: &str) -> usize {
+    result.len() - failed_outcomes(result).map(str::len).sum::<usize>()
+}

@@ -1,0 +1,29 @@
+//! The rules by which one attempt of a flow replays, runs, suspends and ends.
+//!
+//! A *flow* is a job whose handler has steps. Each attempt runs the handler from its beginning, and its
+//! [`Journal`] makes that look as if the handler had stayed in memory:
+//!
+//! - Results and handled failures are replayed in the order in which the handler first got them. No
+//!   new work begins while a branch could still replay one (`branches.rs`).
+//! - Before new work begins, everything that led to it is stored (`notes.rs`).
+//! - A failed attempt forgets the failures that caused it, and no others (`setbacks.rs`).
+//! - The flow is suspended only when every branch is in a sleep or a wait, and is stopped only between
+//!   steps.
+//!
+//! The [mailbox](crate::store::mailbox) has the rules for signals, children and compensations, and
+//! [runs](crate::store::runs) those for continuing and rewinding.
+
+mod branches;
+mod error;
+mod journal;
+pub mod json;
+pub mod notes;
+mod setbacks;
+#[cfg(test)]
+mod tests;
+pub mod undecodable;
+
+pub use self::branches::{Branches, Next, Sight};
+pub use self::error::StepError;
+pub use self::journal::{Blame, Circumstances, DEADLINE_STEP, Fault, Found, Journal, Kind, Stop};
+pub use self::setbacks::Origin;

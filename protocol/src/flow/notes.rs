@@ -1,0 +1,227 @@
+//! The log of what a flow's results do not show: handled failures, and the order of concurrent steps.
+//!
+//! Notes are stored in batches. Each batch is a step with a reserved name, whose result is a JSON array.
+//! A flow whose steps succeed one after another stores none.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::job::Claim;
+use crate::store::{SaveStep, StepRecord, StepValue};
+
+/// A handler cannot use this name, because of its control character.
+const PREFIX: &str = "\u{1}notes ";
+
+/// What a batch costs apart from its text, which bounds the number of batches.
+const BATCH_BYTES: usize = 256;
+
+const UNFINISHED: &str = "the step began, but neither its result nor its compensation is stored";
+
+pub(super) fn is_notes(step: &StepRecord) -> bool {
+    step.name.starts_with(PREFIX)
+}
+
+/// The error of a step, in its stored form.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    /// The error message.
+    pub message: String,
+    /// What the error does if the handler returns it.
+    pub kind: FailureKind,
+    /// The requested delay before the job runs again.
+    pub delay_ms: Option<u64>,
+}
+
+/// What an error does if the handler returns it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "named like the variants of `AttemptEnd`")]
+pub enum FailureKind {
+    Retry,
+    Snoozed,
+    NotStarted,
+    Permanent,
+}
+
+/// One entry of the log. Its JSON form is a stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Note {
+    /// The run began with this version of the handler.
+    Version(u32),
+    /// The handler got the result of this step.
+    Passed(Arc<str>),
+    /// The handler got this error.
+    Failed { step: Arc<str>, failure: Failure, is_mistake: bool },
+    /// The failures of this step are forgotten.
+    Retried(Arc<str>),
+    /// The result of this step is deleted. `malformed` is the answer of a wait that did not decode.
+    Reopened { step: Arc<str>, malformed: Option<Arc<str>> },
+    /// An attempt has failed, and was counted.
+    AttemptFailed,
+    /// The work of a step with a compensation is about to begin.
+    Began(Arc<str>),
+    /// That work has returned an error, so it needs no compensation.
+    Aborted(Arc<str>),
+}
+
+/// A failure that an earlier attempt has stored.
+#[derive(Debug)]
+pub(super) struct StoredFailure {
+    /// Its place in the order of the replay.
+    pub(super) rank: u64,
+    /// The position of its batch among the job's steps.
+    pub(super) position: usize,
+    pub(super) failure: Failure,
+    pub(super) is_mistake: bool,
+    /// Whether an attempt has failed since.
+    pub(super) is_stale: bool,
+}
+
+/// What the stored notes amount to.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    /// The places of results in the order of the replay.
+    pub(super) ranks: BTreeMap<Arc<str>, u64>,
+    pub(super) failures: BTreeMap<Arc<str>, VecDeque<StoredFailure>>,
+    pub(super) malformed: BTreeMap<Arc<str>, Arc<str>>,
+    /// For each step without a result, the positions at which it began and did not return.
+    pub(super) unfinished: BTreeMap<Arc<str>, Vec<usize>>,
+    /// Whether a batch has a form that this release does not know.
+    pub(super) is_unreadable: bool,
+}
+
+impl History {
+    pub(super) fn of(steps: &[StepRecord]) -> Self {
+        let (mut history, mut rank) = (Self::default(), 0);
+        for (position, step) in steps.iter().enumerate() {
+            if !is_notes(step) {
+                history.unfinished.remove(&step.name);
+                if !step.awaits.is_empty() {
+                    history.ranks.remove(&step.name);
+                }
+                continue;
+            }
+            let notes = serde_json::from_str::<Vec<Note>>(step.result.as_deref().unwrap_or(""));
+            history.is_unreadable |= notes.is_err();
+            for note in notes.unwrap_or_default() {
+                history.apply(note, rank, position);
+                rank += 1;
+            }
+        }
+        history.unfinished.retain(|_, positions| !positions.is_empty());
+        history
+    }
+
+    fn apply(&mut self, note: Note, rank: u64, position: usize) {
+        match note {
+            Note::Version(_) => {}
+            Note::Passed(step) => _ = self.ranks.insert(step, rank),
+            Note::Failed { step, failure, is_mistake } => {
+                let failure =
+                    StoredFailure { rank, position, failure, is_mistake, is_stale: false };
+                self.failures.entry(step).or_default().push_back(failure);
+            }
+            Note::Retried(step) => _ = self.failures.remove(&step),
+            // A wait that gets the same outcome again has to keep its place.
+            Note::Reopened { malformed: None, .. } => {}
+            Note::Reopened { step, malformed: Some(answer) } => {
+                self.ranks.remove(&step);
+                self.malformed.insert(step, answer);
+            }
+            Note::AttemptFailed => {
+                self.failures.values_mut().flatten().for_each(|it| it.is_stale = true);
+            }
+            Note::Began(step) => self.unfinished.entry(step).or_default().push(position),
+            Note::Aborted(step) => _ = self.unfinished.entry(step).or_default().pop(),
+        }
+    }
+}
+
+/// The notes that an attempt has not sent to the store yet.
+#[derive(Debug, Default)]
+pub(super) struct Unsent {
+    /// Each with whether it has to be stored before new work begins.
+    notes: Vec<(Note, bool)>,
+    /// The number of batches that were stored or sent.
+    pub(super) batches: usize,
+    /// The size of those batches.
+    pub(super) bytes: usize,
+}
+
+impl Unsent {
+    pub(super) fn after(steps: &[StepRecord]) -> Self {
+        let batches = steps.iter().filter(|step| is_notes(step));
+        let sizes = batches.map(|step| BATCH_BYTES + step.result.as_deref().map_or(0, str::len));
+        Self { notes: Vec::new(), batches: sizes.clone().count(), bytes: sizes.sum() }
+    }
+
+    pub(super) fn push(&mut self, note: Note) {
+        self.notes.push((note, true));
+    }
+
+    /// Notes a result. Its order matters only if another step was in progress.
+    pub(super) fn pass(&mut self, step: Arc<str>, is_concurrent: bool) {
+        self.notes.push((Note::Passed(step), is_concurrent));
+    }
+
+    /// Drops the unsent failures of a step, and returns their number.
+    pub(super) fn withdraw(&mut self, name: &str) -> usize {
+        let before = self.notes.len();
+        self.notes.retain(|(it, _)| !matches!(it, Note::Failed { step, .. } if **step == *name));
+        before - self.notes.len()
+    }
+
+    pub(super) fn is_urgent(&self) -> bool {
+        self.notes.iter().any(|(_, is_urgent)| *is_urgent)
+    }
+
+    /// Returns the request that stores all notes as the next batch.
+    pub(super) fn take(&mut self, claim: Claim) -> SaveStep {
+        let notes: Vec<Note> = self.notes.drain(..).map(|(note, _)| note).collect();
+        let json = serde_json::to_string(&notes).expect("notes are strings and numbers");
+        let name = format!("{PREFIX}{}", self.batches);
+        (self.batches, self.bytes) = (self.batches + 1, self.bytes + BATCH_BYTES + json.len());
+        let mut request = SaveStep::new(claim, &name, StepValue::Result(json.into()));
+        for note in notes {
+            match note {
+                Note::Version(version) => request.version = Some(version),
+                Note::Reopened { step, .. } => request.forgets.push(step),
+                _ => {}
+            }
+        }
+        request
+    }
+}
+
+/// Returns the steps as users see them. The batches of notes are replaced by the handled failures, and
+/// by the steps with a compensation that began and did not finish.
+pub fn listed(steps: &[StepRecord]) -> Vec<StepRecord> {
+    positioned(steps).into_iter().map(|(_, step)| step).collect()
+}
+
+/// Returns the stored name from which a rewind has to discard steps, so that the [listed] step `name`
+/// runs again.
+pub fn rewind_point(steps: &[StepRecord], name: &str) -> Option<Arc<str>> {
+    let (position, _) = positioned(steps).into_iter().find(|(_, step)| *step.name == *name)?;
+    Some(steps[position].name.clone())
+}
+
+fn positioned(steps: &[StepRecord]) -> Vec<(usize, StepRecord)> {
+    let History { failures, unfinished, .. } = History::of(steps);
+    let failed = |name: &Arc<str>, position: usize, error: &str| {
+        let StepRecord { attempt, at_ms, .. } = steps[position];
+        let step = StepRecord::new(name.clone(), attempt, at_ms, None, None);
+        (position, StepRecord { error: Some(error.into()), ..step })
+    };
+    let mut all: Vec<_> = steps.iter().cloned().enumerate().collect();
+    all.retain(|(_, step)| !is_notes(step));
+    for (name, failures) in &failures {
+        all.extend(failures.iter().map(|it| failed(name, it.position, &it.failure.message)));
+    }
+    all.extend(unfinished.iter().map(|(name, positions)| failed(name, positions[0], UNFINISHED)));
+    all.sort_by_key(|(position, _)| *position);
+    all
+}

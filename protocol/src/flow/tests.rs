@@ -1,0 +1,159 @@
+//! Tests the journal's limits, its order of replay and the stored form of its notes.
+
+use std::time::Duration;
+
+use super::json::read_back;
+use super::notes::{Failure, FailureKind, listed, rewind_point};
+use super::*;
+use crate::id::{FencingToken, JobId};
+use crate::job::{AttemptEnd, Claim};
+use crate::store::StepRecord;
+use crate::store::limits::{STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX};
+use crate::store::runs::StoredFlow;
+use crate::time::Instant;
+
+const NOW: Instant = Instant::ZERO;
+const SLEEP: Kind = Kind::Sleep(Duration::ZERO);
+
+fn result(name: &str, json: &str) -> StepRecord {
+    StepRecord::new(name.into(), 1, 0, Some(json.into()), None)
+}
+
+fn journal(steps: Vec<StepRecord>) -> Journal {
+    Journal::new(StoredFlow { steps, ..StoredFlow::default() }, 0)
+}
+
+fn reach(journal: &mut Journal, name: &str, kind: Kind) -> Result<Found, StepError> {
+    journal.enter(NOW, name, kind, Vec::new(), false)?;
+    journal.take(NOW, name, kind).inspect_err(|_| journal.leave(NOW, name))
+}
+
+fn begin(journal: &mut Journal, name: &str) -> Result<Found, StepError> {
+    reach(journal, name, Kind::Work)
+}
+
+fn declined() -> Failure {
+    Failure { message: "declined".into(), kind: FailureKind::Permanent, delay_ms: None }
+}
+
+fn notes(journal: &mut Journal) -> Option<StepRecord> {
+    let claim = Claim { job: JobId::from_bytes([0; 16]), token: FencingToken(1) };
+    let batch = journal.next_batch(claim, journal.batches_needed())?;
+    Some(result(&batch.name, batch.value.result()?))
+}
+
+#[test]
+fn a_stored_step_is_returned_once_and_only_as_its_kind() {
+    let sleep = StepRecord::new("nap".into(), 1, 0, None, Some(5));
+    let it = &mut journal(vec![result("a", "1"), sleep]);
+    assert_eq!(reach(it, "a", SLEEP), Err(StepError::OtherKind("a".into())));
+    assert_eq!(begin(it, "nap"), Err(StepError::OtherKind("nap".into())));
+    assert_eq!(begin(it, "a"), Ok(Found::Result("1".into())));
+    assert_eq!(reach(it, "nap", SLEEP), Ok(Found::Sleep(Duration::from_millis(5))));
+    assert_eq!(begin(it, "a"), Err(StepError::Duplicate("a".into())));
+}
+
+#[test]
+fn a_step_can_run_again_only_until_it_is_sent() {
+    let it = &mut journal(Vec::new());
+    assert_eq!(begin(it, "a"), Ok(Found::New));
+    assert_eq!(begin(it, "a"), Err(StepError::Duplicate("a".into())));
+    it.leave(NOW, "a");
+    assert_eq!(begin(it, "a"), Ok(Found::New));
+    it.sending("a", Kind::Work);
+    it.leave(NOW, "a");
+    assert_eq!(begin(it, "a"), Err(StepError::InDoubt("a".into())));
+    it.pass("a");
+    assert_eq!(begin(it, "a"), Err(StepError::Duplicate("a".into())));
+    assert_eq!(notes(it), None, "steps that succeed in turn need no notes");
+}
+
+#[test]
+fn limits_include_the_steps_of_earlier_attempts() {
+    let it = &mut journal((2..STEPS_MAX).map(|n| result(&n.to_string(), "1")).collect());
+    assert_eq!((begin(it, "a"), begin(it, "b")), (Ok(Found::New), Ok(Found::New)));
+    assert_eq!(begin(it, "c"), Err(StepError::TooMany("c".into())));
+    assert_eq!(reach(it, "c", Kind::Continue), Ok(Found::New));
+    assert_eq!(begin(it, "2"), Ok(Found::Result("1".into())));
+
+    let left = STEP_RESULTS_BYTES_MAX - (STEPS_MAX - 2);
+    assert_eq!((it.reserve("a", left), it.reserve("a", left)), (Ok(()), Ok(())));
+    assert_eq!(
+        it.reserve("b", 1),
+        Err(StepError::TooLarge { name: "b".into(), bytes: 1, left: 0 })
+    );
+    it.leave(NOW, "a");
+    assert_eq!(it.reserve("b", left), Ok(()));
+}
+
+#[test]
+fn names_are_short_printable_text() {
+    let (it, longest) = (&mut journal(Vec::new()), "n".repeat(STEP_NAME_BYTES_MAX));
+    for name in ["", "a\0", "a\nb", &format!("{longest}n")] {
+        assert_eq!(begin(it, name), Err(StepError::BadName(name.into())));
+    }
+    assert_eq!((begin(it, &longest), begin(it, "größe '1'")), (Ok(Found::New), Ok(Found::New)));
+}
+
+#[test]
+fn the_earliest_sleep_suspends_the_job_once_no_other_step_can_proceed() {
+    let (it, seconds) = (&mut journal(Vec::new()), Duration::from_secs);
+    assert_eq!((begin(it, "outer"), begin(it, "beside")), (Ok(Found::New), Ok(Found::New)));
+    for (name, length, within) in [("long", 90, vec!["outer".into()]), ("short", 60, vec![])] {
+        it.enter(NOW, name, SLEEP, within, true).unwrap();
+        it.wait(NOW, name, seconds(length), false);
+    }
+    assert_eq!(it.branches.advance(), Next::Busy);
+    it.leave(NOW, "beside");
+    assert_eq!(it.branches.advance(), Next::Idle);
+    let reason = "sleeping in the step `short`";
+    assert_eq!(it.suspension(NOW + seconds(5)), Some((reason.into(), seconds(55))));
+    it.leave(NOW, "long");
+    assert_eq!(it.branches.advance(), Next::Busy, "`outer` runs again");
+}
+
+#[test]
+fn results_are_replayed_in_their_noted_order_and_before_new_steps() {
+    let notes = result("\u{1}notes 0", r#"[{"passed":"gone"},{"passed":"b"},{"passed":"a"}]"#);
+    let it = &mut journal(vec![result("gone", "0"), result("a", "1"), result("b", "2"), notes]);
+    for name in ["new", "a", "b"] {
+        it.enter(NOW, name, Kind::Work, Vec::new(), true).unwrap();
+    }
+    for name in ["b", "a", "new"] {
+        assert_eq!(it.branches.advance(), Next::Release(vec![name.into()]));
+    }
+}
+
+#[test]
+fn a_handled_failure_is_forgotten_only_if_it_ends_an_attempt() {
+    let it = &mut journal(Vec::new());
+    assert_eq!(begin(it, "card"), Ok(Found::New));
+    it.fail("card", declined(), Origin::Unknown);
+    let stored = vec![notes(it).unwrap(), result("wallet", "null")];
+    let json = r#"[{"failed":{"step":"card","failure":{"message":"declined","kind":"permanent","delay_ms":null},"is_mistake":false}}]"#;
+    assert_eq!(stored[0], result("\u{1}notes 0", json));
+    assert_eq!(listed(&stored)[0].error.as_deref(), Some("declined"));
+    assert_eq!(rewind_point(&stored, "card"), Some(stored[0].name.clone()));
+
+    // The wallet has paid, so an error before its replay is no reason to try the card again.
+    let expected = [
+        (Origin::After(0), r#"["attempt_failed"]"#),
+        (Origin::Setback(0), r#"[{"retried":"card"}]"#),
+    ];
+    for (origin, json) in expected {
+        let it = &mut journal(stored.clone());
+        assert_eq!(begin(it, "card"), Ok(Found::Failure(declined(), 0)));
+        it.blame(&AttemptEnd::Permanent("declined".into()), origin, "declined");
+        assert_eq!(notes(it), Some(result("\u{1}notes 1", json)));
+    }
+}
+
+#[test]
+fn a_some_that_json_would_turn_into_none_is_an_error() {
+    fn survives<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> bool {
+        read_back(value, &serde_json::to_string(value).unwrap()).is_ok()
+    }
+    let nested = std::collections::BTreeMap::from([(1, Ok::<_, ()>((2, vec![Some(())])))]);
+    assert!(!survives(&nested) && !survives(&Some(None::<u8>)) && !survives(&Some(f64::NAN)));
+    assert!(survives(&(None::<()>, Some(Some(1)), Some([()]), Some("null".to_owned()))));
+}

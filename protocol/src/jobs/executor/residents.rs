@@ -1,0 +1,56 @@
+//! Lets a waiting flow stay in memory without a slot.
+//!
+//! Such a flow is *resident*. The store shows it as running, but the dispatcher counts it as having
+//! left. To go on, it queues for a slot with the jobs that are ready. A flow that may not stay is
+//! suspended, so residence only saves time.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use super::report::Serial;
+use crate::job::{ClaimedJob, Permit};
+use crate::store::limits::RESIDENTS_PER_SLOT;
+use crate::time::Instant;
+
+#[derive(Debug, Default)]
+pub(super) struct Residents {
+    all: BTreeSet<Serial>,
+    /// Those that wait for a slot, and since when, oldest first.
+    resuming: VecDeque<(Instant, Serial)>,
+}
+
+impl Residents {
+    pub(super) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub(super) fn contains(&self, serial: Serial) -> bool {
+        self.all.contains(&serial)
+    }
+
+    /// A resident flow would keep its place under a mesh-wide limit, and a crash uses up its attempt.
+    pub(super) fn has_room_for(&self, job: &ClaimedJob, slots: usize) -> bool {
+        self.all.len() < slots.saturating_mul(RESIDENTS_PER_SLOT)
+            && job.permit == Permit::None
+            && job.attempt < job.spec.max_attempts
+    }
+
+    pub(super) fn insert(&mut self, serial: Serial) {
+        self.all.insert(serial);
+    }
+
+    pub(super) fn resume(&mut self, now: Instant, serial: Serial) {
+        self.resuming.extend(self.contains(serial).then_some((now, serial)));
+    }
+
+    /// Removes the flow that gets a free slot, unless a ready job has waited for longer.
+    pub(super) fn pop(&mut self, ready_since: impl FnOnce() -> Option<Instant>) -> Option<Serial> {
+        let &(since, serial) = self.resuming.front()?;
+        (ready_since().is_none_or(|ready| since <= ready) && self.remove(serial)).then_some(serial)
+    }
+
+    /// Returns `true` if the job was resident.
+    pub(super) fn remove(&mut self, serial: Serial) -> bool {
+        self.resuming.retain(|(_, other)| *other != serial);
+        self.all.remove(&serial)
+    }
+}

@@ -1,0 +1,43 @@
+//! What the code inside a handler can learn about the current poll of that handler.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+
+use meshwork_protocol::flow::Origin;
+
+struct Polling {
+    /// The origin of the errors that are created now.
+    origin: Cell<Origin>,
+    is_probe: bool,
+}
+
+tokio::task_local!(static POLLING: Polling);
+
+/// Runs one poll of a handler. A *probe* finds out whether the handler awaits anything but its steps.
+pub(super) fn scope<T>(is_probe: bool, poll: impl FnOnce() -> T) -> T {
+    POLLING.sync_scope(Polling { origin: Cell::default(), is_probe }, poll)
+}
+
+pub(super) fn origin() -> Origin {
+    POLLING.try_with(|it| it.origin.get()).unwrap_or_default()
+}
+
+/// Attributes the errors that the handler creates next to `setback`, or to none.
+pub(super) fn attribute(setback: Option<usize>) {
+    let _ = POLLING.try_with(|it| it.origin.set(setback.map_or(Origin::Unknown, Origin::After)));
+}
+
+/// Hides a future from probes, so that it does not delay a suspension.
+pub(super) async fn unseen(future: impl Future<Output = ()>) {
+    let (mut future, mut has_waker) = (pin!(future), false);
+    poll_fn(|task| {
+        let is_probe = POLLING.try_with(|it| it.is_probe).unwrap_or(false);
+        if std::mem::replace(&mut has_waker, true) && is_probe {
+            return Poll::Pending;
+        }
+        future.as_mut().poll(task)
+    })
+    .await;
+}

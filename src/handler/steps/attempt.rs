@@ -1,0 +1,151 @@
+//! Loads a flow before its handler runs, and decides afterwards how the attempt ends.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{LocalBoxFuture, join_all};
+use meshwork_actors::jobs::runner::{Attempt, Runner};
+use meshwork_actors::runtime::guard::Guarded;
+use meshwork_protocol::flow::{Blame, Fault, Journal, Stop};
+use meshwork_protocol::job::{AttemptEnd, Disposition, RetryPolicy};
+use meshwork_protocol::store::runs::{Continue, Continued};
+
+use super::state::{self, flow, now_ms, store_notes};
+use super::store::StepStore;
+use super::undecodable::pass_on;
+use crate::handler::not_begun::not_begun;
+use crate::handler::{JobContext, JobError};
+
+/// The outermost layer of every handler.
+pub(crate) fn layer(
+    runner: Arc<dyn Runner>,
+    attempt: Attempt,
+) -> LocalBoxFuture<'static, AttemptEnd> {
+    Box::pin(async move {
+        let (cx, version) = (JobContext(attempt), runner.version());
+        if (cx.0.job.has_steps || version > 0)
+            && let Some(end) = Box::pin(load(&cx, version)).await
+        {
+            return end;
+        }
+        let run = Guarded::new(async { runner.run(cx.0.clone()).await });
+        let end = run.await.unwrap_or_else(AttemptEnd::Panicked);
+        if cx.0.steps.get().is_none() && !matches!(end, AttemptEnd::BadArguments(_)) {
+            return end;
+        }
+        Box::pin(conclude(&cx, end, runner.retry_policy())).await
+    })
+}
+
+/// Reads the job's steps. Returns the end of the attempt if the handler must not run.
+async fn load(cx: &JobContext, version: u32) -> Option<AttemptEnd> {
+    let stored = match StepStore::of_job(cx).ok()?.load(&cx.0.job).await {
+        Ok(stored) => stored,
+        Err(error) => return Some(store_failure(cx, &format!("read the job's steps: {error}"))),
+    };
+    let error =
+        cx.0.steps.get_or_init(|| Journal::new(stored, version)).journal.is_too_new(version)?;
+    Some(pass_on(cx, &error).await.unwrap_or_else(|| halt(error)))
+}
+
+/// Completes the writes of an attempt whose handler has ended with `end`, and returns its real end.
+pub(crate) async fn conclude(cx: &JobContext, end: AttemptEnd, policy: RetryPolicy) -> AttemptEnd {
+    let (writes, verdict) = {
+        let mut flow = flow(cx);
+        (std::mem::take(&mut flow.writes), flow.verdict.clone())
+    };
+    // A dropped step may be storing a child or a compensation, which the job's end has to find.
+    join_all(writes).await;
+    let end = match (verdict, end) {
+        (_, end @ AttemptEnd::Recorded(_)) | (None, end @ AttemptEnd::Succeeded(_)) => return end,
+        (Some(AttemptEnd::Continued), _) => match begin_next_run(cx).await {
+            AttemptEnd::Continued => return AttemptEnd::Continued,
+            end => end,
+        },
+        (Some(end @ (AttemptEnd::Snoozed { .. } | AttemptEnd::Cancelled)), _) => end,
+        (Some(end), _) | (None, end) => failed(cx, end, policy).await,
+    };
+    // If this fails, the next attempt runs a failed step again, on which no other step has depended.
+    let _ = store_notes(cx).await;
+    end
+}
+
+async fn failed(cx: &JobContext, mut end: AttemptEnd, policy: RetryPolicy) -> AttemptEnd {
+    let (blame, has_renewed) = {
+        let flow = &mut *flow(cx);
+        let is_postponed = matches!(end, AttemptEnd::Retry { .. } | AttemptEnd::Snoozed { .. });
+        if is_postponed && flow.journal.is_late(now_ms(cx)) {
+            flow.journal.stop(Stop::Deadline);
+            end = state::stop(flow).into_end();
+        }
+        let error = JobError::of_end(&end);
+        let blame =
+            flow.journal.blame(&end, flow.origin, error.as_ref().map_or("", JobError::message));
+        (blame, flow.journal.has_renewed)
+    };
+    if blame.is_stale && !cx.0.job.spec.terms.at_most_once {
+        let reason = "trying again what had failed in an earlier attempt".into();
+        return AttemptEnd::Snoozed { reason, delay: Duration::ZERO };
+    }
+    let counted = if has_renewed { AttemptEnd::Renewed(end.clone().into()) } else { end.clone() };
+    let until_deadline = |delay| flow(cx).journal.until_deadline(delay, now_ms(cx));
+    match cx.0.job.disposition(policy, counted) {
+        Disposition::Dead(error) => died(cx, blame, error).await.unwrap_or(end),
+        Disposition::RetryAfter { delay, error } if until_deadline(delay) < delay => {
+            AttemptEnd::Retry { error, after: Some(until_deadline(delay)) }
+        }
+        Disposition::Snoozed { delay, reason } => {
+            AttemptEnd::Snoozed { reason, delay: until_deadline(delay) }
+        }
+        _ => end,
+    }
+}
+
+/// Returns the end that replaces one with which the job would die of `error`.
+async fn died(cx: &JobContext, blame: Blame, error: String) -> Option<AttemptEnd> {
+    if blame.fault == Some(Fault::Undecodable)
+        && let Some(end) = pass_on(cx, &error).await
+    {
+        return Some(end);
+    }
+    let journal = &mut flow(cx).journal;
+    if journal.give_up(blame) {
+        return Some(halt(error));
+    }
+    let step = journal.unfinished().next()?;
+    Some(AttemptEnd::Permanent(format!(
+        "{error}; the step `{step}` began but has no compensation, so check its effect"
+    )))
+}
+
+fn halt(error: String) -> AttemptEnd {
+    tracing::error!(
+        runbook = "docs/RUNBOOK.md#halted-flow",
+        "a mistake in code or input has halted a flow; retry it after a fix, or cancel it to run \
+         its compensations",
+    );
+    AttemptEnd::Halted(error)
+}
+
+async fn begin_next_run(cx: &JobContext) -> AttemptEnd {
+    let (run, stop) = {
+        let journal = &flow(cx).journal;
+        (journal.run, journal.stopped().cloned())
+    };
+    let (Some(Stop::Continue(arguments)), Ok(store)) = (stop, StepStore::of_job(cx)) else {
+        return AttemptEnd::Cancelled;
+    };
+    match store.continue_flow(Continue { claim: cx.0.job.claim(), run, arguments }).await {
+        Ok(Continued::Done) => AttemptEnd::Continued,
+        Ok(Continued::Cancelled) => AttemptEnd::Cancelled,
+        Ok(Continued::NotOwner) => {
+            store_failure(cx, "continue: this attempt no longer owns the job")
+        }
+        Err(error) => store_failure(cx, &format!("continue: {error}")),
+    }
+}
+
+/// Returns an end that uses up no attempt, so that the flow is not compensated for the store's fault.
+fn store_failure(cx: &JobContext, what: &str) -> AttemptEnd {
+    not_begun(cx.0.job.spec.terms.at_most_once, format!("failed to {what}"))
+}

@@ -1,0 +1,65 @@
+//! A waker that remembers whether it was woken.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
+use futures_util::task::AtomicWaker;
+
+#[derive(Default)]
+pub(super) struct Bell {
+    is_rung: AtomicBool,
+    listener: AtomicWaker,
+}
+
+impl Bell {
+    pub(super) fn new() -> Arc<Self> {
+        Arc::default()
+    }
+
+    /// Returns a new bell that also rings this one.
+    pub(super) fn relay(self: &Arc<Self>) -> Arc<Self> {
+        let relay = Self::new();
+        relay.listener.register(&self.clone().into());
+        relay
+    }
+
+    /// Returns `true` if `waker` was made of this bell. `Waker::will_wake` may fail to see that.
+    pub(super) fn is(&self, waker: &Waker) -> bool {
+        std::ptr::addr_eq(waker.data(), self)
+    }
+
+    pub(super) fn reset(&self) {
+        self.is_rung.store(false, Ordering::SeqCst);
+    }
+
+    pub(super) fn is_rung(&self) -> bool {
+        self.is_rung.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn poll_rung(&self, task: &Context<'_>) -> Poll<()> {
+        self.listener.register(task.waker());
+        if self.is_rung() { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Lets other tasks run. Unlike tokio's, this does not wait for the runtime to poll for I/O.
+    pub(super) async fn yield_now() {
+        let mut has_yielded = false;
+        poll_fn(|task| {
+            if std::mem::replace(&mut has_yielded, true) {
+                return Poll::Ready(());
+            }
+            task.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
+    }
+}
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        self.is_rung.store(true, Ordering::SeqCst);
+        self.listener.wake();
+    }
+}

@@ -1,0 +1,99 @@
+//! Gives access to the journal of an attempt, and writes to the store on its behalf.
+
+use std::sync::MutexGuard;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use meshwork_actors::jobs::steps::{FlowState, Write};
+use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_protocol::flow::{Fault, Journal, Stop};
+use meshwork_protocol::job::AttemptEnd;
+use meshwork_protocol::store::runs::StoredFlow;
+use meshwork_protocol::store::{SaveStep, Saved, StoreResult};
+use meshwork_protocol::time::Instant;
+
+use super::store::{StepStore, TestClock, UnderTest};
+use crate::handler::{JobContext, JobError};
+
+/// Locks the state of the attempt's steps. If the job has stored any, they were loaded beforehand.
+pub(super) fn flow(cx: &JobContext) -> MutexGuard<'_, FlowState> {
+    cx.0.steps.get_or_init(|| Journal::new(StoredFlow::default(), 0))
+}
+
+/// Returns the wall-clock time, which a `TestMesh` simulates.
+pub(super) fn now_ms(cx: &JobContext) -> u64 {
+    cx.0.extensions.get::<TestClock>().map_or_else(unix_ms, |clock| clock.now_ms())
+}
+
+pub(super) fn is_under_test(cx: &JobContext) -> bool {
+    cx.0.extensions.get::<UnderTest>().is_some()
+}
+
+/// Returns the error that stands for the end of an attempt which was suspended or stopped.
+pub(crate) fn verdict(cx: &JobContext) -> Option<JobError> {
+    JobError::of_end(cx.0.steps.get()?.verdict.as_ref()?)
+}
+
+/// Returns the end that suspends a flow, if it is in a sleep or a wait.
+pub(super) fn suspension(cx: &JobContext, flow: &FlowState) -> Option<(String, Duration)> {
+    // The store's clock does not move while a test runs a handler.
+    let now = if is_under_test(cx) { Instant::ZERO } else { flow.now() };
+    let (reason, delay) = flow.journal.suspension(now)?;
+    Some((reason, flow.journal.until_deadline(delay, now_ms(cx))))
+}
+
+/// Ends an attempt for the reason that its journal has, and returns the error that stands for that.
+pub(super) fn stop(flow: &mut FlowState) -> JobError {
+    let snooze =
+        |reason: &str| AttemptEnd::Snoozed { reason: reason.into(), delay: Duration::ZERO };
+    let end = match flow.journal.stopped() {
+        Some(Stop::Fault(Fault::Store, error)) => return JobError::retry(error),
+        Some(Stop::Fault(_, error)) => return JobError::permanent(error),
+        Some(Stop::Deadline) => AttemptEnd::Permanent("the deadline of the flow has passed".into()),
+        Some(Stop::Cancelled) => AttemptEnd::Cancelled,
+        Some(Stop::Continue(_)) => AttemptEnd::Continued,
+        Some(Stop::Draining) | None => snooze("its node is shutting down"),
+    };
+    JobError::of_end(flow.verdict.insert(end)).expect("none of these is a success")
+}
+
+/// Prepares a write that the attempt completes even if the handler drops its step.
+pub(super) fn write(cx: &JobContext, flow: &mut FlowState, step: SaveStep) -> Write {
+    let store = cx.0.extensions.get::<StepStore>().expect("the first step has checked it");
+    let attempt = cx.0.job.attempt;
+    let write = async move { store.save(attempt, step).await }.boxed().shared();
+    flow.writes.retain(|earlier| earlier.peek().is_none());
+    flow.writes.push(write.clone());
+    write
+}
+
+/// Applies the store's answer to the journal. Returns the reason if the write may not be stored.
+pub(super) fn check(cx: &JobContext, answer: StoreResult<Saved>) -> Result<Saved, String> {
+    if matches!(answer, Ok(Saved::Last | Saved::Cancelled)) {
+        flow(cx).journal.stop(Stop::Cancelled);
+    }
+    match answer.map_err(|error| error.to_string())? {
+        Saved::NotOwner => Err("this attempt no longer owns the job".into()),
+        Saved::Cancelled => Err("the job was cancelled".into()),
+        saved => Ok(saved),
+    }
+}
+
+/// Stores the notes that the journal has now. Concurrent callers share a batch.
+pub(super) async fn store_notes(cx: &JobContext) -> Result<(), String> {
+    let needed = flow(cx).journal.batches_needed();
+    loop {
+        let latest = flow(cx).notes.clone();
+        if let Some(latest) = &latest {
+            check(cx, latest.clone().await)?;
+        }
+        let flow = &mut *flow(cx);
+        let is_stored = |it: &Write| matches!(it.peek(), Some(Ok(Saved::Stored | Saved::Last)));
+        if flow.notes.as_ref().is_none_or(is_stored) {
+            let Some(batch) = flow.journal.next_batch(cx.0.job.claim(), needed) else {
+                return Ok(());
+            };
+            flow.notes = Some(write(cx, flow, batch));
+        }
+    }
+}
