@@ -11,6 +11,8 @@ mod durable;
 mod embed;
 mod examples;
 mod fair_actor;
+mod flows;
+mod generated;
 mod groups;
 mod handlers;
 mod limits;

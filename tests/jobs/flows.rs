@@ -1,0 +1,436 @@
+//! Mistakes, dropped branches, runs, versions and deadlines of flows. `generated` covers their mixtures.
+
+use std::future::pending;
+use std::time::Duration;
+
+use futures_util::future::{join_all, try_join_all};
+use meshwork::prelude::*;
+use meshwork::testing::{self, TestMesh};
+use meshwork::{Batch, JobId, JobState, MeshBuilder, SendSignal, Signal};
+use meshwork_test_support::wait::eventually;
+use serde::{Deserialize, Serialize};
+
+use crate::waits::{Flow, HOUR, Log, Note, Paid, node, note, result, shared_store, start};
+
+fn log(cx: &JobContext) -> Data<Log> {
+    cx.data().unwrap()
+}
+
+async fn step(cx: &JobContext, name: &str) -> Result<usize, JobError> {
+    cx.step(name, async { Ok(log(cx).add(name)) }).await
+}
+
+#[derive(Serialize, Deserialize)]
+struct PaidInWords(String);
+
+impl Signal for PaidInWords {
+    const NAME: &'static str = Paid::NAME;
+}
+
+/// Pays, sleeps and ships. Until the log has `fixed`, it makes one mistake after the sleep.
+async fn mistaken(mistake: &str, cx: JobContext) -> Result<String, JobError> {
+    let mistake = if log(&cx).count("deployed") > log(&cx).count("fixed") { mistake } else { "" };
+    assert_ne!(mistake, "panicked", "before any step");
+    cx.compensate("refund", note("refund")).await?;
+    let is_paid = match mistake {
+        "cannot be decoded" => cx.step("card", async { Ok(String::new()) }).await.is_ok(),
+        "both a step and a sleep" => cx.sleep("card", HOUR).await.is_ok(),
+        _ => step(&cx, "card").await.is_ok(),
+    };
+    if !is_paid {
+        step(&cx, "wallet").await?;
+    }
+    cx.sleep("nap", HOUR).await?;
+    match mistake {
+        "becomes `None`" => _ = cx.step("lossy", async { Ok([Some(())]) }).await,
+        "bytes for steps" => _ = cx.step("large", async { Ok("x".repeat(5 << 20)) }).await,
+        "used twice" => _ = step(&cx, "card").await.map_err(JobError::permanent)?,
+        "serial key" => {
+            _ = cx
+                .step("outer", async { cx.start_child("a", note("a").serial("s")).await.map(drop) })
+                .await?
+        }
+        "continue_with" => _ = cx.enqueue(Enqueue::new(&Flow).tenant("acme").unique("k")).await?,
+        "as a duplicate" => {
+            cx.enqueue_batch(Batch::new().with(Enqueue::new(&Flow).tenant("acme").unique("k")))
+                .await?;
+        }
+        "another job type" => _ = cx.continue_with(&Note(String::new())).await?,
+        "the job's result" => return Ok("x".repeat(5 << 20)),
+        _ => {}
+    }
+    cx.receive::<Paid>("paid", HOUR).await.map(|paid| format!("{paid:?}"))
+}
+
+#[actix::test]
+async fn a_mistake_halts_a_flow_until_it_is_retried_or_cancelled() {
+    let mistakes = [
+        "panicked",
+        "cannot be decoded",
+        "both a step and a sleep",
+        "becomes `None`",
+        "bytes for steps",
+        "used twice",
+        "serial key",
+        "continue_with",
+        "as a duplicate",
+        "another job type",
+        "the job's result",
+    ];
+    for (mistake, is_retried) in
+        mistakes.map(|it| (it, true)).into_iter().chain([("panicked", false)])
+    {
+        let (test, ticket, log) = start(move |cx| mistaken(mistake, cx)).await;
+        test.drain().await;
+        log.add("deployed");
+        test.advance(HOUR);
+        let drained = test.drain().await;
+        assert!(drained.halted.concat().contains(mistake), "{mistake}: {drained:?}");
+
+        test.advance(100_000 * HOUR);
+        test.mesh().enqueue(note("next").tenant("acme").serial("s")).await.unwrap();
+        let by_key = SendSignal::to_unique::<Flow>("k", &Paid(1)).tenant("acme");
+        assert_eq!(test.mesh().signal(by_key).await, Ok(ticket.id()));
+        assert_eq!(test.drain().await, Default::default());
+        log.add("fixed");
+        if is_retried {
+            assert_eq!(test.mesh().retry(&ticket).await, Ok(true));
+            assert_eq!(result(&test, &ticket).await, "Some(Paid(1))");
+            assert_eq!(log.take(), ["card", "deployed", "fixed", "next"]);
+        } else {
+            assert_eq!(test.mesh().cancel(&ticket).await, Ok(true));
+            test.drain().await;
+            assert_eq!(log.take(), ["card", "deployed", "fixed", "refund", "next"]);
+        }
+    }
+}
+
+#[actix::test]
+async fn a_signal_that_only_the_code_could_not_read_is_not_lost() {
+    let (test, ticket, log) = start(async |cx: JobContext| {
+        if log(&cx).count("fixed") == 0 {
+            cx.receive::<PaidInWords>("paid", HOUR).await?;
+        }
+        let paid = cx.receive::<Paid>("paid", HOUR).await?;
+        cx.sleep("nap", HOUR).await.map(|()| format!("{paid:?}"))
+    })
+    .await;
+    test.mesh().signal(SendSignal::new(&ticket, &Paid(7))).await.unwrap();
+    assert!(result(&test, &ticket).await.contains("cannot be decoded"));
+    assert_eq!(test.mesh().retry(&ticket).await, Ok(true));
+    assert_eq!(test.drain().await.snoozed, ["waiting for the signal `paid`"]);
+    log.add("fixed");
+    test.advance(HOUR);
+    test.drain().await;
+    test.advance(HOUR);
+    assert_eq!(result(&test, &ticket).await, "Some(Paid(7))");
+}
+
+#[actix::test]
+async fn a_handler_that_rejects_a_malformed_signal_in_its_own_words_is_compensated() {
+    let (test, ticket, log) = start(async |cx: JobContext| {
+        cx.compensate("refund", note("refund")).await?;
+        let paid = cx.receive::<PaidInWords>("paid", HOUR).await;
+        paid.map(|_| String::new()).map_err(|_| JobError::permanent("not paid"))
+    })
+    .await;
+    test.mesh().signal(SendSignal::new(&ticket, &Paid(7))).await.unwrap();
+    assert_eq!(
+        (result(&test, &ticket).await, log.take()),
+        ("not paid".into(), vec!["refund".into()])
+    );
+}
+
+#[actix::test]
+async fn an_outage_in_many_branches_uses_one_attempt() {
+    let log = Log::default();
+    let node = node("a", &log, async |cx: JobContext| {
+        let cx = &cx;
+        let branches = (0..8).map(|nth| async move {
+            cx.sleep(&format!("nap {nth}"), HOUR * nth).await?;
+            let is_down =
+                async { if cx.attempt() == 1 { Err(JobError::retry("down")) } else { Ok(nth) } };
+            cx.step(&format!("call {nth}"), is_down).await
+        });
+        let sum: Result<u32, _> = join_all(branches).await.into_iter().sum();
+        sum.map(|sum| sum.to_string())
+    });
+    let test = TestMesh::start(node).await.unwrap();
+    let ticket = test.mesh().enqueue(Enqueue::new(&Flow).max_attempts(2)).await.unwrap();
+    for _ in 0..8 {
+        test.drain().await;
+        test.advance(HOUR);
+    }
+    assert_eq!(result(&test, &ticket).await, "28");
+}
+
+#[actix::test]
+async fn the_loser_of_a_failed_join_does_not_run_on_replay() {
+    let (test, ticket, log) = start(async |cx: JobContext| {
+        let late = async {
+            cx.sleep("later", 2 * HOUR).await?;
+            step(&cx, "late").await
+        };
+        let refused = async {
+            cx.sleep("soon", HOUR).await?;
+            cx.step("check", async { Err::<(), _>(JobError::permanent("refused")) }).await
+        };
+        let error = futures_util::future::try_join(late, refused).await.unwrap_err();
+        cx.sleep("nap", 3 * HOUR).await.map(|()| error.to_string())
+    })
+    .await;
+    for _ in 0..4 {
+        test.drain().await;
+        test.advance(HOUR);
+    }
+    assert_eq!((result(&test, &ticket).await, log.take()), ("refused".into(), vec![]));
+}
+
+#[actix::test]
+async fn an_interrupted_step_with_an_undo_leaves_a_trace() {
+    let (test, ticket, _) = start(async |cx: JobContext| {
+        let (begins, begun) = tokio::sync::oneshot::channel();
+        let charge = async {
+            begins.send(()).unwrap();
+            pending::<Result<String, _>>().await
+        };
+        let check = cx.step("check", async {
+            begun.await?;
+            Err::<(), _>(JobError::permanent("fraud"))
+        });
+        Ok(tokio::try_join!(cx.step_with_undo("charge", charge, |id| note(id)), check)?.0)
+    })
+    .await;
+    let error = "fraud; the step `charge` began but has no compensation, so check its effect";
+    assert_eq!(result(&test, &ticket).await, error);
+    let steps = test.mesh().steps(ticket.id()).await.unwrap();
+    let steps: Vec<_> = steps.iter().map(|it| (&*it.name, it.error.is_some())).collect();
+    assert_eq!(steps, [("charge", true)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_branch_outside_steps_gets_a_grace_and_is_then_reported() {
+    async fn joined(Note(how): Note, cx: JobContext) -> Result<String, JobError> {
+        let other = async {
+            match &*how {
+                "timer" => tokio::time::sleep(HOUR).await,
+                _ => cx.shutting_down().await,
+            }
+        };
+        let cx = &cx;
+        let naps = (0..if how == "wide" { 40 } else { 1 })
+            .map(|nth| async move { cx.sleep(&nth.to_string(), HOUR).await });
+        tokio::join!(try_join_all(naps), other).0.map(|_| String::new())
+    }
+    let expected = [
+        ("shutdown", 0, ""),
+        ("timer", 30, "; a branch that awaited something outside a step was dropped"),
+        ("wide", 0, "; anything that its join awaited outside a step was dropped"),
+    ];
+    for (how, seconds, remark) in expected {
+        let (began, cx) = (tokio::time::Instant::now(), testing::context().build());
+        let snooze = testing::run(joined, &Note(how.into()), &cx).await.unwrap_err();
+        assert_eq!(snooze.message(), format!("sleeping in the step `0`{remark}"));
+        assert_eq!(began.elapsed().as_secs(), seconds, "{how}");
+    }
+}
+
+#[actix::test]
+async fn errors_of_children_leave_room_for_further_steps() {
+    let parent = node("a", &Log::default(), async |cx: JobContext| {
+        cx.step("large", async { Ok("x".repeat((4 << 20) - 1_000)) }).await?;
+        let children = cx.start_children("all", vec![Enqueue::new(&Month(0)); 20]).await?;
+        let outcomes = cx.outcomes("outcomes", &children).await?;
+        step(&cx, "before").await?;
+        cx.sleep("nap", HOUR).await?;
+        step(&cx, "after").await.map(|_| outcomes.len().to_string())
+    });
+    let child = async |_: Month| Err(JobError::permanent("e".repeat(4_000)));
+    let test = TestMesh::start(parent.job(child)).await.unwrap();
+    let ticket = test.mesh().enqueue(Enqueue::new(&Flow)).await.unwrap();
+    test.drain().await;
+    test.advance(HOUR);
+    assert_eq!(result(&test, &ticket).await, "20");
+}
+
+#[actix::test]
+async fn a_signal_stays_in_its_senders_tenant() {
+    let (test, ticket, _) = start(async |cx: JobContext| {
+        let signal = || SendSignal::to_unique::<Flow>("k", &Paid(1));
+        let elsewhere = cx.signal("named", signal().tenant("default")).await?;
+        Ok(format!("{elsewhere} {}", cx.signal("own", signal()).await?))
+    })
+    .await;
+    assert_eq!(result(&test, &ticket).await, "false true");
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Month(u32);
+
+impl Job for Month {
+    const NAME: &'static str = "month";
+    type Output = u32;
+}
+
+async fn month(Month(month): Month, cx: JobContext) -> Result<u32, JobError> {
+    cx.compensate("refund", note(&format!("refund {month}"))).await?;
+    let Paid(cents) = cx.receive("paid", HOUR).await?.ok_or(JobError::permanent("not paid"))?;
+    let key = cx.idempotency_key("bill").replace(&cx.id().to_string(), "ID");
+    let bill = cx.start_child("bill", note(&format!("{key} {cents}"))).await?;
+    cx.outcome("billed", &bill).await?;
+    cx.enqueue_child("mail", note("mail")).await?;
+    if month == 3 { Ok(cx.run()) } else { cx.continue_with(&Month(month + 1)).await }
+}
+
+#[actix::test]
+async fn a_flow_continues_with_its_parent_and_its_unread_signals() {
+    for (payments, end) in [(3, "Ok(3)"), (2, "not paid")] {
+        let log = Log::default();
+        let parent = node("a", &log, move |cx: JobContext| async move {
+            let child = cx.start_child("months", Enqueue::new(&Month(1)).max_attempts(1)).await?;
+            for cents in 1..=payments {
+                cx.signal(&cents.to_string(), SendSignal::new(&child.ticket(), &Paid(cents)))
+                    .await?;
+            }
+            Ok(format!("{:?}", cx.outcome("end", &child).await?.into_result()))
+        });
+        let test = TestMesh::start(parent.job(month)).await.unwrap();
+        let ticket = test.mesh().enqueue(Enqueue::new(&Flow)).await.unwrap();
+        test.drain().await;
+        test.advance(HOUR);
+        assert!(result(&test, &ticket).await.contains(end));
+        assert_eq!(log.count("mail") as u64, payments);
+        let last = if payments == 3 { "ID.3/bill 3" } else { "refund 3" };
+        let bills: Vec<_> = log.take().into_iter().filter(|it| it != "mail").collect();
+        assert_eq!(bills, ["ID/bill 1", "ID.2/bill 2", last]);
+    }
+}
+
+#[actix::test]
+async fn a_rewind_repeats_a_handled_failure_and_all_that_followed() {
+    let (test, ticket, log) = start(async |cx: JobContext| {
+        cx.enqueue_child("outside", note("outside")).await?;
+        let before = cx.start_child("before", note("before")).await?;
+        let id: JobId = cx.step("id", async { Ok(before.ticket().id()) }).await?;
+        assert_eq!(id, before.ticket().id());
+        let quote = async { if cx.run() == 1 { Err(JobError::retry("no quote")) } else { Ok(9) } };
+        let quote = cx.step("quote", quote).await.unwrap_or(0);
+        let paid = cx.receive::<Paid>("paid", HOUR).await?;
+        let after =
+            cx.start_child("after", note(&format!("after {quote}")).run_after(HOUR)).await?;
+        cx.outcome("done", &after).await.map(|_| format!("{quote} {paid:?}"))
+    })
+    .await;
+    test.mesh().signal(SendSignal::new(&ticket, &Paid(1))).await.unwrap();
+    test.drain().await;
+    let steps = test.mesh().steps(ticket.id()).await.unwrap();
+    assert_eq!((&*steps[2].name, steps[2].error.as_deref()), ("quote", Some("no quote")));
+    test.mesh().rewind(&ticket, "quote").await.unwrap();
+    test.drain().await;
+    test.advance(HOUR);
+    assert_eq!(result(&test, &ticket).await, "9 Some(Paid(1))");
+    assert_eq!(log.take(), ["outside", "before", "after 9"]);
+}
+
+#[actix::test]
+async fn a_flow_keeps_its_version_and_an_older_node_leaves_it_alone() {
+    let store = shared_store();
+    let deploy = async |version| {
+        let flow = async |Flow, cx: JobContext| {
+            cx.receive::<Paid>("paid", HOUR).await.map(|_| cx.version().to_string())
+        };
+        let node = Mesh::builder("a").bind("127.0.0.1:0").store(store.clone());
+        node.job_with(flow, JobOptions::new().version(version)).start().await.unwrap()
+    };
+    let mut tickets = Vec::new();
+    for version in [0, 2] {
+        let mesh = deploy(version).await;
+        tickets.push(mesh.enqueue(Enqueue::new(&Flow)).await.unwrap());
+        let waiting = async || mesh.counts().await.unwrap().of(JobState::Scheduled);
+        eventually("it waits", async || waiting().await == tickets.len() as u64).await;
+        mesh.shutdown(HOUR).await;
+    }
+    let older = deploy(1).await;
+    for ticket in &tickets {
+        older.signal(SendSignal::new(ticket, &Paid(1))).await.unwrap();
+    }
+    assert_eq!(older.outcome(&tickets[0]).await, Ok(Outcome::Succeeded("0".into())));
+    eventually("the newer flow halts", async || {
+        let error = older.lookup(vec![tickets[1].id()]).await.unwrap().remove(0).last_error;
+        error.is_some_and(|it| it.ends_with("deploy the newer version"))
+    })
+    .await;
+    older.shutdown(HOUR).await;
+    let newer = deploy(3).await;
+    assert_eq!(newer.retry(&tickets[1]).await, Ok(true));
+    assert_eq!(newer.outcome(&tickets[1]).await, Ok(Outcome::Succeeded("2".into())));
+}
+
+#[actix::test]
+async fn a_deadline_cuts_sleeps_waits_and_backoffs_short() {
+    for how in ["sleep", "wait", "backoff", "snooze"] {
+        let log = Log::default();
+        let node = node("a", &log, move |cx: JobContext| async move {
+            cx.deadline(2 * HOUR).await?;
+            cx.compensate("refund", note("refund")).await?;
+            match how {
+                "sleep" => cx.sleep("nap", 9 * HOUR).await?,
+                "wait" => _ = cx.receive::<Paid>("paid", 9 * HOUR).await?,
+                "backoff" => return Err(JobError::retry_after(9 * HOUR, "down")),
+                _ => return Err(JobError::snooze(9 * HOUR, "later")),
+            }
+            Ok(String::new())
+        });
+        let test = TestMesh::start(node).await.unwrap();
+        let ticket = test.mesh().enqueue(Enqueue::new(&Flow)).await.unwrap();
+        test.drain().await;
+        assert_eq!(test.assert_enqueued(&Flow).await.due_in, Some(2 * HOUR), "{how}");
+        test.advance(2 * HOUR);
+        assert_eq!(result(&test, &ticket).await, "the deadline of the flow has passed");
+        assert_eq!(log.take(), ["refund"]);
+    }
+}
+
+#[actix::test]
+async fn a_retry_renews_a_missed_deadline_and_sleep_until_follows_the_test_clock() {
+    let time = std::time::SystemTime::now() + 10 * HOUR;
+    let (test, ticket, _) = start(move |cx: JobContext| async move {
+        cx.deadline(2 * HOUR).await?;
+        cx.sleep_until("departure", time).await.map(|()| "left".into())
+    })
+    .await;
+    test.advance(7 * HOUR);
+    test.drain().await;
+    test.advance(2 * HOUR);
+    assert_eq!(result(&test, &ticket).await, "the deadline of the flow has passed");
+    assert_eq!(test.mesh().retry(&ticket).await, Ok(true));
+    assert_eq!(test.drain().await.snoozed.len(), 1);
+    test.advance(HOUR + Duration::from_millis(1));
+    assert_eq!(result(&test, &ticket).await, "left");
+}
+
+/// Returns how often a node with one slot starts the handler of a flow that awaits 50 children in turn.
+async fn starts_of_a_parent(configure: fn(MeshBuilder) -> MeshBuilder) -> usize {
+    fn sendable<F: Send>(future: F) -> F {
+        future
+    }
+    let log = Log::default();
+    let node = node("a", &log, async |cx: JobContext| {
+        self::log(&cx).add("start");
+        for nth in 0..50 {
+            let child = sendable(cx.start_child(&format!("child {nth}"), note("a"))).await?;
+            sendable(cx.outcome(&format!("outcome {nth}"), &child)).await?;
+        }
+        sendable(cx.receive::<Paid>("paid", Duration::ZERO)).await.map(|_| String::new())
+    });
+    let mesh = configure(node.bind("127.0.0.1:0").slots(1)).start().await.unwrap();
+    mesh.call(Enqueue::new(&Flow)).await.unwrap();
+    assert_eq!(log.count("a"), 50);
+    log.count("start")
+}
+
+#[actix::test]
+async fn a_flow_waits_in_memory_without_a_slot_unless_it_is_under_a_limit() {
+    assert!(starts_of_a_parent(|node| node).await < 51);
+    assert_eq!(starts_of_a_parent(|node| node.slots(2).queue_slots("default", 1)).await, 51);
+}

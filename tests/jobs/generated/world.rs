@@ -1,0 +1,97 @@
+//! What generated flows act on, and the operator who looks after them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use meshwork::{JobId, Mesh, SendSignal};
+
+use super::program::Label;
+
+#[derive(Clone, Debug)]
+pub(super) struct Effect {
+    pub(super) name: String,
+    pub(super) at: u64,
+    /// The job that had the effect or is being compensated, as the labels of its line of descent.
+    pub(super) path: Vec<Label>,
+    /// The number of crashes before it.
+    pub(super) crashes: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Family {
+    pub(super) effects: Vec<Effect>,
+    /// Parents come before their children.
+    pub(super) jobs: BTreeMap<Vec<Label>, JobId>,
+    /// The operations that have failed, and will not fail again.
+    pub(super) tripped: BTreeSet<Label>,
+    pub(super) needs_retry: bool,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) now: u64,
+    pub(super) crashes: usize,
+    pub(super) families: BTreeMap<u64, Family>,
+    /// The signals of each wait with their time. They are removed once they are sent.
+    pub(super) signals: BTreeMap<(u64, Label), (u64, Vec<SendSignal>)>,
+    pub(super) mesh: Option<Mesh>,
+}
+
+#[derive(Clone)]
+pub(super) struct World {
+    /// The unit of time.
+    pub(super) tick: Duration,
+    state: Arc<Mutex<State>>,
+}
+
+impl World {
+    pub(super) fn new(tick: Duration) -> Self {
+        Self { tick, state: Arc::default() }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
+    pub(super) fn family<T>(&self, seed: u64, with: impl FnOnce(&mut Family) -> T) -> T {
+        with(self.lock().families.entry(seed).or_default())
+    }
+
+    pub(super) fn record(&self, seed: u64, path: &[Label], name: String) {
+        let state = &mut *self.lock();
+        let effect = Effect { name, at: state.now, path: path.into(), crashes: state.crashes };
+        state.families.entry(seed).or_default().effects.push(effect);
+    }
+
+    /// Sends the signals that are due, and returns `true` if any was accepted.
+    pub(super) async fn send_signals(&self, mesh: &Mesh) -> bool {
+        let (now, mut has_sent) = (self.lock().now, false);
+        let all = self.lock().signals.clone();
+        for (wait, (_, signals)) in all.into_iter().filter(|(_, (at, _))| *at <= now) {
+            for signal in signals {
+                if mesh.signal(signal).await.is_err() {
+                    break;
+                }
+                drop(self.lock().signals.get_mut(&wait).unwrap().1.remove(0));
+                has_sent = true;
+            }
+        }
+        has_sent
+    }
+
+    /// Retries the jobs of every family that has met a mistake or an outage, children first.
+    pub(super) async fn repair(&self, mesh: &Mesh) {
+        let jobs: Vec<JobId> = {
+            let state = self.lock();
+            let broken = state.families.values().filter(|it| it.needs_retry);
+            broken.flat_map(|it| it.jobs.values().rev().copied()).collect()
+        };
+        let mut rows = mesh.lookup(jobs).await.unwrap();
+        rows.retain(|row| !format!("{:?}", row.recorded).contains(BUSINESS_FAILURE));
+        mesh.retry_all(rows.iter().map(|row| row.id).collect()).await.unwrap();
+    }
+}
+
+/// The error of a program that is meant to fail.
+pub(super) const BUSINESS_FAILURE: &str = "the customer has withdrawn";
