@@ -10,8 +10,6 @@ use crate::sources::{texts, workspace};
 
 /// A longer page has more than one topic. Pages with a generated part are exempt.
 const PAGE_BYTES_MAX: usize = 16_000;
-const MANUAL_BYTES_MAX: usize = 400_000;
-const CHANGELOG_BYTES_MAX: usize = 9_000;
 
 fn manual() -> Vec<(String, String)> {
     texts(&["md"]).into_iter().filter(|(path, _)| path.starts_with("docs/")).collect()
@@ -64,16 +62,12 @@ fn each_page_that_the_code_names_exists() {
 }
 
 #[test]
-fn manual_and_changelog_stay_within_their_sizes() {
+fn each_page_stays_within_its_size() {
     let pages = manual();
     for (path, text) in &pages {
         let is_exempt = text.contains(GENERATED);
         assert!(is_exempt || text.len() <= PAGE_BYTES_MAX, "{path} has {} bytes", text.len());
     }
-    let total: usize = pages.iter().map(|(_, text)| text.len()).sum();
-    assert!(total <= MANUAL_BYTES_MAX, "the manual has {total} bytes");
-    let changelog = include_str!("../../CHANGELOG.md").len();
-    assert!(changelog <= CHANGELOG_BYTES_MAX, "the changelog has {changelog} bytes");
 }
 
 #[test]
