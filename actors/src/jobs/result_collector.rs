@@ -21,6 +21,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::runtime::fair::FairContext;
 use crate::store::health::log_if_gone;
@@ -30,6 +31,7 @@ use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::Recorded;
 use meshwork_protocol::jobs::outcomes::{Answer, Effect, Input, Outcomes, WaiterId};
+use meshwork_protocol::limits::EARLY_LOOKUP_TICK;
 use meshwork_protocol::store::{Cancel, Cancelled, JobRow, Lookup, StoreError, StoreResult};
 use meshwork_protocol::wire::datagram::Body;
 use tokio::sync::oneshot;
@@ -44,7 +46,7 @@ use crate::passes::{
     awaits::PassAwaits,
     messages::{Completed, ExpectPass, ExpectPasses},
 };
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock, unix_ms};
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::{Metrics, MetricsSnapshot};
@@ -124,13 +126,16 @@ impl ResultCollector {
     fn outcome_of(
         &mut self,
         job: JobId,
+        is_new: bool,
         ctx: &mut FairContext<Self>,
     ) -> impl Future<Output = Result<Recorded, OutcomeError>> + use<> {
         let (sender, receiver) = oneshot::channel();
         self.last_waiter += 1;
         let waiter = WaiterId(self.last_waiter);
         self.waiters.insert(waiter, sender);
-        self.input(Input::Await { waiter, job }, ctx);
+        let input =
+            if is_new { Input::AwaitNew { waiter, job } } else { Input::Await { waiter, job } };
+        self.input(input, ctx);
         async move { receiver.await.unwrap_or(Err(OutcomeError::Stopped)) }
     }
 }
@@ -221,7 +226,8 @@ impl Handler<Await> for ResultCollector {
     type Result = WhileAwaited<Result<Recorded, OutcomeError>>;
 
     fn handle(&mut self, Await(job): Await, ctx: &mut Self::Context) -> Self::Result {
-        WhileAwaited(Box::pin(self.outcome_of(job, ctx)))
+        let age = Duration::from_millis(unix_ms().abs_diff(job.unix_ms()));
+        WhileAwaited(Box::pin(self.outcome_of(job, age < EARLY_LOOKUP_TICK, ctx)))
     }
 }
 
@@ -230,7 +236,7 @@ impl Handler<AwaitWithin> for ResultCollector {
 
     fn handle(&mut self, within: AwaitWithin, ctx: &mut Self::Context) -> Self::Result {
         let AwaitWithin(job, limit) = within;
-        let outcome = actix_rt::time::timeout(limit, self.outcome_of(job, ctx));
+        let outcome = actix_rt::time::timeout(limit, self.outcome_of(job, false, ctx));
         WhileAwaited(Box::pin(async move {
             outcome.await.map_or(Ok(None), |recorded| recorded.map(Some))
         }))

@@ -6,7 +6,8 @@
 //!
 //! Jobs that finish on other nodes are looked up in the store: when a caller starts waiting, when a
 //! hint names the job, and periodically in case a hint was lost. A hint only triggers a lookup. The
-//! outcome always comes from the store.
+//! outcome always comes from the store. The first lookup of a new job is put off for a moment, because
+//! such a job has rarely finished, and often finishes here.
 //!
 //! Invariant: each caller gets exactly one response, and no caller is starved, however many are
 //! waiting.
@@ -35,6 +36,13 @@ pub struct WaiterId(pub u64);
 pub enum Input {
     /// A caller waits for a job's outcome.
     Await {
+        /// The caller.
+        waiter: WaiterId,
+        /// The job.
+        job: JobId,
+    },
+    /// A caller waits for a job that was created a moment ago.
+    AwaitNew {
         /// The caller.
         waiter: WaiterId,
         /// The job.
@@ -117,8 +125,10 @@ pub struct Outcomes {
     /// The jobs in `recent`, the oldest first.
     recent_order: VecDeque<JobId>,
     to_look_up: LookupQueue,
-    /// Only in a process that receives no hints.
-    early: Option<EarlyLookups>,
+    early: EarlyLookups,
+    has_hints: bool,
+    /// The latest jobs that may have ended before anybody waited for them.
+    unawaited: VecDeque<JobId>,
     looking: bool,
     /// The callers that came after the lookup in flight was sent.
     late: HashSet<WaiterId>,
@@ -142,7 +152,7 @@ impl Outcomes {
 
     /// The outcomes in a process that is no member. It receives no hints, and so polls sooner.
     pub fn without_hints(me: NodeId, now: Instant) -> Self {
-        Self { early: Some(EarlyLookups::default()), ..Self::new(me, now) }
+        Self { has_hints: false, ..Self::new(me, now) }
     }
 
     /// Of a process that has no jobs, and no store to look them up in.
@@ -154,7 +164,9 @@ impl Outcomes {
             recent: HashMap::new(),
             recent_order: VecDeque::new(),
             to_look_up: LookupQueue::default(),
-            early: None,
+            early: EarlyLookups::default(),
+            has_hints: true,
+            unawaited: VecDeque::new(),
             looking: false,
             late: HashSet::new(),
             to_tell: BTreeMap::new(),
@@ -163,7 +175,7 @@ impl Outcomes {
         }
     }
 
-    fn wait(&mut self, now: Instant, waiter: WaiterId, job: JobId) {
+    fn wait(&mut self, now: Instant, waiter: WaiterId, job: JobId, is_new: bool) {
         let answer = if let Some(recorded) = self.recent.get(&job) {
             Answer::Outcome(recorded.clone())
         } else if self.node.is_none() {
@@ -171,13 +183,17 @@ impl Outcomes {
         } else if self.waiting_count >= AWAITS_MAX {
             Answer::Busy
         } else {
-            if let Some(early) = self.early.as_mut().filter(|_| !self.waiting.contains_key(&job)) {
-                early.add(now, job);
+            if !self.has_hints && !self.waiting.contains_key(&job) {
+                self.early.add(now, job);
             }
             self.waiting.entry(job).or_default().push(waiter);
             self.waiting_count += 1;
             if self.looking {
                 self.late.insert(waiter);
+            }
+            if is_new && !self.unawaited.contains(&job) {
+                self.early.add_once(now, job);
+                return self.to_look_up.add_turn(job);
             }
             self.to_look_up.add(job);
             self.look_up();
@@ -213,8 +229,13 @@ impl Outcomes {
     }
 
     fn may_have_ended(&mut self, jobs: impl IntoIterator<Item = JobId>) {
-        for job in jobs.into_iter().filter(|job| self.waiting.contains_key(job)) {
-            self.to_look_up.mention(job);
+        for job in jobs {
+            if self.waiting.contains_key(&job) {
+                self.to_look_up.mention(job);
+            } else {
+                self.unawaited.truncate(FINISHED_IDS_MAX);
+                self.unawaited.push_front(job);
+            }
         }
         self.look_up();
     }
@@ -305,7 +326,8 @@ impl Machine for Outcomes {
 
     fn handle(&mut self, now: Instant, input: Input) {
         match input {
-            Input::Await { waiter, job } => self.wait(now, waiter, job),
+            Input::Await { waiter, job } => self.wait(now, waiter, job, false),
+            Input::AwaitNew { waiter, job } => self.wait(now, waiter, job, true),
             Input::Abandoned(gave_up) => self.abandoned(&gave_up),
             Input::Ended { job, origin, recorded } => self.ended(now, job, origin, recorded),
             Input::Cancelled(cancelled) => self.cancelled(cancelled),
@@ -318,12 +340,10 @@ impl Machine for Outcomes {
         if self.tell_at.is_some_and(|at| at <= now) {
             self.tell_origins(now);
         }
-        if let Some(early) = &mut self.early {
-            for job in early.take(now, |job| self.waiting.contains_key(job)) {
-                self.to_look_up.mention(job);
-            }
-            self.look_up();
+        for job in self.early.take(now, |job| self.waiting.contains_key(job)) {
+            self.to_look_up.mention(job);
         }
+        self.look_up();
         if let Some(node) = self.node.as_mut().filter(|node| node.next_poll <= now) {
             node.next_poll = now + OUTCOME_POLL;
             self.effects.push_back(Effect::FindAbandoned);
@@ -336,7 +356,7 @@ impl Machine for Outcomes {
 
     fn poll_timeout(&self) -> Option<Instant> {
         let poll = self.node.as_ref().map(|node| node.next_poll);
-        let early = self.early.as_ref().and_then(EarlyLookups::next_deadline);
+        let early = self.early.next_deadline();
         poll.into_iter().chain(self.tell_at).chain(early).min()
     }
 }

@@ -1,4 +1,4 @@
-//! Schedules the first lookups of awaited jobs in a process that receives no hints.
+//! Schedules the first lookups of new jobs, and of all jobs in a process that receives no hints.
 //!
 //! Most awaited jobs are short, so a job is looked up after 25 ms, and then at doubling intervals
 //! until the regular poll is as frequent. All times are multiples of 25 ms, so that jobs share their
@@ -22,6 +22,11 @@ impl EarlyLookups {
         self.schedule(now, job, EARLY_LOOKUP_TICK);
     }
 
+    /// Schedules a single lookup, at the next tick.
+    pub(super) fn add_once(&mut self, now: Instant, job: JobId) {
+        self.due.entry(last_tick(now + EARLY_LOOKUP_TICK)).or_default().push((job, OUTCOME_POLL));
+    }
+
     /// Returns the jobs to look up now, and schedules their next lookups.
     pub(super) fn take(&mut self, now: Instant, is_awaited: impl Fn(&JobId) -> bool) -> Vec<JobId> {
         let mut jobs = Vec::new();
@@ -41,10 +46,12 @@ impl EarlyLookups {
     }
 
     fn schedule(&mut self, now: Instant, job: JobId, delay: Duration) {
-        let at = (now + delay).as_micros();
-        let at = Instant::from_micros(at - at % micros(EARLY_LOOKUP_TICK));
-        self.due.entry(at).or_default().push((job, delay));
+        self.due.entry(last_tick(now + delay)).or_default().push((job, delay));
     }
+}
+
+fn last_tick(at: Instant) -> Instant {
+    Instant::from_micros(at.as_micros() - at.as_micros() % micros(EARLY_LOOKUP_TICK))
 }
 
 #[cfg(test)]

@@ -49,6 +49,11 @@ impl LookupQueue {
         self.turns.push(job);
     }
 
+    /// A caller waits for this job now, but it need not be looked up at once.
+    pub(super) fn add_turn(&mut self, job: JobId) {
+        self.turns.push(job);
+    }
+
     /// This job may have ended.
     pub(super) fn mention(&mut self, job: JobId) {
         self.mentioned.push(job);

@@ -274,3 +274,19 @@ fn who_cancels_ends_the_wait_for_what_has_ended_and_tells_the_nodes_that_run_the
     let answer = Effect::Answer { waiter: WaiterId(1), answer };
     assert_eq!(effects(&mut outcomes), [look_up(&[7]), tell("me"), tell("x"), answer]);
 }
+
+#[test]
+fn a_new_job_is_looked_up_only_after_a_hint_or_a_moment() {
+    let mut outcomes = outcomes();
+    outcomes.handle(at_ms(0), Input::EndedElsewhere(ids(&[3])));
+    for n in 1..=3 {
+        outcomes.handle(at_ms(1), Input::AwaitNew { waiter: WaiterId(n), job: id(n) });
+    }
+    outcomes.handle(at_ms(2), ended(1, "me"));
+    outcomes.handle(at_ms(2), looked_up(&[3], Ok(vec![row(3, Some(recorded()))])));
+    assert_eq!(effects(&mut outcomes), [look_up(&[3]), outcome(1), outcome(3)]);
+    assert_eq!(outcomes.poll_timeout(), Some(at_ms(25)));
+    outcomes.handle_timeout(at_ms(25));
+    assert_eq!(effects(&mut outcomes), [look_up(&[2])]);
+    assert_eq!(outcomes.poll_timeout(), Some(at_ms(0) + OUTCOME_POLL));
+}
