@@ -1,4 +1,5 @@
-//! A flow that awaits a signal and children, and is undone if it fails or is cancelled.
+//! A flow that continues, handles a failure, awaits signals and children, and is undone if it fails or
+//! is cancelled.
 //!
 //! Its children are jobs of a batch handler and a message to a durable actor, and its compensation is
 //! another message. The actor's state therefore shows each effect as often as it happened.
@@ -20,6 +21,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(Serialize, Deserialize)]
 struct Flow {
     fails: bool,
+    run: u32,
 }
 
 impl Job for Flow {
@@ -70,9 +72,18 @@ pub(crate) fn register(node: MeshBuilder) -> MeshBuilder {
         .actor_with::<Book, Entry>(options)
 }
 
-async fn flow(Flow { fails }: Flow, cx: JobContext) -> Result<(), JobError> {
+async fn flow(Flow { fails, run }: Flow, cx: JobContext) -> Result<(), JobError> {
     let entry = |text: &str| Book::message("all", &Entry(cx.id(), text.into()));
+    if run == 1 {
+        return cx.continue_with(&Flow { fails, run: 2 }).await;
+    }
     cx.compensate("undo", entry("undone")).await?;
+    // Each attempt would fail with another text.
+    let declined = cx.step("card", async { Err::<(), _>(JobError::retry(cx.fencing_token())) });
+    let declined = declined.await.unwrap_err().to_string();
+    if cx.step("wallet", async { Ok(declined.clone()) }).await? != declined || cx.run() != run {
+        cx.start_detached("wrong", entry("diverged")).await?;
+    }
     // The first signal races with this timeout. A lost one makes the job sleep beyond the test.
     let mut numbers = Vec::from_iter(cx.receive::<Number>("early", PAUSE).await?);
     for nth in numbers.len()..2 {
@@ -107,7 +118,7 @@ pub(crate) async fn enqueue(front: &Mesh, caller: usize, is_over: &AtomicBool) -
                 let _ = front.cancel_all(vec![id]).await;
             }
         };
-        let job = Enqueue::new(&Flow { fails: nth % 4 == 2 }).id(id);
+        let job = Enqueue::new(&Flow { fails: nth % 4 == 2, run: 1 }).id(id);
         accepted.push(tokio::join!(enqueue_one(front, job, is_over), signals).0);
     }
     accepted
