@@ -117,6 +117,7 @@ impl JobError {
 
     /// Returns the error message, or the reason given to [`snooze`](Self::snooze).
     pub fn message(&self) -> &str {
+        polling::read(self.origin());
         &self.error
     }
 
@@ -212,7 +213,7 @@ impl JobError {
 
 impl fmt::Display for JobError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.error)
+        f.write_str(self.message())
     }
 }
 

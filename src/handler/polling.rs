@@ -29,6 +29,15 @@ pub(super) fn attribute(setback: Option<usize>) {
     let _ = POLLING.try_with(|it| it.origin.set(setback.map_or(Origin::Unknown, Origin::After)));
 }
 
+/// Notes that the handler reads the message of an error, perhaps to quote it in another.
+pub(super) fn read(error: Origin) {
+    if let Origin::Setback(nth) | Origin::After(nth) | Origin::Quoting(nth) = error
+        && origin() != Origin::After(nth)
+    {
+        let _ = POLLING.try_with(|it| it.origin.set(Origin::Quoting(nth)));
+    }
+}
+
 /// Hides a future from probes, so that it does not delay a suspension.
 pub(super) async fn unseen(future: impl Future<Output = ()>) {
     let (mut future, mut has_waker) = (pin!(future), false);

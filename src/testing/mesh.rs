@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use meshwork_actors::jobs::attempt::attempted;
 use meshwork_actors::jobs::enqueue::{Job, Ticket};
+use meshwork_actors::jobs::runner::TestClock;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::StoreClock;
 use meshwork_actors::store::messages::StoreRequest;
@@ -23,7 +24,7 @@ use meshwork_protocol::store::{
 };
 
 use crate::client::Client;
-use crate::handler::steps::store::{StepStore, TestClock};
+use crate::handler::steps::store::StepStore;
 use crate::node::{Config, Mesh, MeshBuilder, Runners, StartError, Store};
 use crate::outcome::Outcome;
 use crate::testing::context::{ContextBuilder, attempt};

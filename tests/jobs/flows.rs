@@ -434,3 +434,74 @@ async fn a_flow_waits_in_memory_without_a_slot_unless_it_is_under_a_limit() {
     assert!(starts_of_a_parent(|node| node).await < 51);
     assert_eq!(starts_of_a_parent(|node| node.slots(2).queue_slots("default", 1)).await, 51);
 }
+
+#[actix::test]
+async fn a_race_stores_no_winner_after_a_mistake_in_a_branch() {
+    let (test, ticket, _) = start(async |cx: JobContext| {
+        let limit = async { cx.sleep("limit", Duration::from_millis(50)).await.map(|()| None) };
+        cx.race("pay", cx.step("card", async { Ok(Some(())) }), limit).await.map(|_| String::new())
+    })
+    .await;
+    assert!(result(&test, &ticket).await.contains("becomes `None`"));
+    assert!(test.mesh().steps(ticket.id()).await.unwrap().iter().all(|it| &*it.name != "pay"));
+}
+
+#[actix::test]
+async fn a_failure_is_retried_after_further_steps_only_if_the_handler_passes_it_on() {
+    for (how, cards) in [("returned", 2), ("quoted", 2), ("unwrapped", 2), ("same text", 1)] {
+        let (test, ticket, log) = start(move |cx: JobContext| async move {
+            let card = async { Err(JobError::retry((log(&cx).add("card"), "timeout").1)) };
+            let card: Result<String, _> = cx.step("card", card).await;
+            log(&cx).add(card.as_ref().unwrap_err().message());
+            step(&cx, "wallet").await?;
+            match how {
+                "returned" => card,
+                "quoted" => card.map_err(|error| format!("the card failed: {error}").into()),
+                "unwrapped" => Ok(card.unwrap()),
+                _ => Err(std::io::Error::other("timeout").into()),
+            }
+        })
+        .await;
+        test.drain().await;
+        assert_eq!(test.mesh().retry(&ticket).await, Ok(true));
+        test.drain().await;
+        assert_eq!((log.count("card"), log.count("wallet")), (cards, 1), "{how}");
+    }
+}
+
+#[actix::test]
+async fn a_correct_signal_can_follow_one_that_several_attempts_could_not_decode() {
+    let node = node("a", &Log::default(), async |cx: JobContext| {
+        let both =
+            futures_util::future::try_join(cx.receive::<Paid>("paid", HOUR), cx.sleep("nap", HOUR));
+        let (paid, ()) =
+            both.await.map_err(|error| JobError::retry_after(Duration::ZERO, error))?;
+        Ok(format!("{paid:?}"))
+    });
+    let test = TestMesh::start(node).await.unwrap();
+    let ticket = test.mesh().enqueue(Enqueue::new(&Flow)).await.unwrap();
+    test.drain().await;
+    test.mesh().signal(SendSignal::new(&ticket, &PaidInWords("five".into()))).await.unwrap();
+    assert!(result(&test, &ticket).await.ends_with("(attempt 5 of 5)"));
+    assert_eq!(test.mesh().retry(&ticket).await, Ok(true));
+    test.mesh().signal(SendSignal::new(&ticket, &Paid(5))).await.unwrap();
+    test.advance(HOUR);
+    assert_eq!(result(&test, &ticket).await, "Some(Paid(5))");
+}
+
+#[actix::test]
+async fn a_wait_in_another_task_lets_a_step_finish() {
+    let (test, ticket, log) = start(async |cx: JobContext| {
+        let waiter = cx.clone();
+        let paid = tokio::spawn(async move { waiter.receive::<Paid>("paid", HOUR).await });
+        let charge = async {
+            log(&cx).add("charge");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            cx.signal("webhook", SendSignal::new(cx.id(), &Paid(5))).await
+        };
+        cx.step("charge", charge).await?;
+        Ok(format!("{:?}", paid.await??))
+    })
+    .await;
+    assert_eq!((result(&test, &ticket).await, log.count("charge")), ("Some(Paid(5))".into(), 1));
+}

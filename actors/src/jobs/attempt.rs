@@ -96,7 +96,7 @@ pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duratio
     };
     let limit = runner.timeout(&attempt.job.spec);
     let (cancelled, steps) = (attempt.cancelled.clone(), attempt.steps.clone());
-    let (number, retry) = (attempt.job.attempt, attempt.job.spec.overrides.retry);
+    let (job, extensions) = (attempt.job.clone(), attempt.extensions.clone());
     let run = Guarded::new(async move { runner.run(attempt).await });
     let mut end = tokio::select! {
         biased;
@@ -112,14 +112,17 @@ pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duratio
             "a flow timed out while one of its branches was in a sleep or a wait; its other \
              branches begin again when it resumes",
         );
-        return snooze;
+        end = snooze;
     }
     let has_renewed = steps.get().is_some_and(|flow| flow.journal.has_renewed);
     if let AttemptEnd::Retry { after, .. } | AttemptEnd::TimedOut { after, .. } = &mut end
         && after.is_none()
-        && retry.is_none()
+        && job.spec.overrides.retry.is_none()
     {
-        *after = own_backoff(&**runner, if has_renewed { 1 } else { number });
+        *after = own_backoff(&**runner, if has_renewed { 1 } else { job.attempt });
+    }
+    if let Some(flow) = steps.get() {
+        flow.journal.meet_deadline(&mut end, &job, runner.retry_policy(), extensions.now_ms());
     }
     match end {
         AttemptEnd::Retry { .. }

@@ -3,6 +3,7 @@
 use std::any::{Any, TypeId};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
@@ -12,6 +13,7 @@ use meshwork_protocol::jobs::executor::{ChunkRule, Seat};
 use tokio::sync::watch;
 
 use crate::jobs::steps::Steps;
+use crate::runtime::clock::unix_ms;
 
 /// Values that handlers share, one of each type.
 #[derive(Clone, Default)]
@@ -36,11 +38,19 @@ impl Extensions {
         self.0.contains_key(&of)
     }
 
+    /// Returns the wall-clock time, by the [`TestClock`] if there is one.
+    pub fn now_ms(&self) -> u64 {
+        self.get::<TestClock>().map_or_else(unix_ms, |clock| clock.0.load(Ordering::SeqCst))
+    }
+
     /// The value of type `T`.
     pub fn get<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
         self.0.get(&TypeId::of::<T>())?.clone().downcast().ok()
     }
 }
+
+/// The simulated wall clock of a test, in milliseconds since the Unix epoch.
+pub struct TestClock(pub Arc<AtomicU64>);
 
 /// What a handler is told of its attempt.
 #[derive(Clone)]

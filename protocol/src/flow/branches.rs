@@ -87,12 +87,20 @@ pub struct Branches {
     /// When the handler last reached or left a step.
     moved_at: Instant,
     moves: u64,
+    /// Whether this attempt has finished a step, and not only replayed some.
+    pub(super) has_advanced: bool,
     turn_holder: Option<Arc<str>>,
 }
 
 impl Branches {
     pub(super) fn new() -> Self {
-        Self { all: BTreeMap::new(), moved_at: Instant::ZERO, moves: 0, turn_holder: None }
+        Self {
+            all: BTreeMap::new(),
+            moved_at: Instant::ZERO,
+            moves: 0,
+            has_advanced: false,
+            turn_holder: None,
+        }
     }
 
     pub(super) fn add(&mut self, now: Instant, name: &str, state: State, within: Vec<Arc<str>>) {
@@ -146,7 +154,8 @@ impl Branches {
     /// Notes that a wait is about to poll these sources.
     pub fn poll(&mut self, name: &str, sources: &[Source]) {
         if let Some(branch) = self.all.get_mut(name) {
-            (branch.sources, branch.is_hinted) = (sources.into(), false);
+            (branch.state, branch.sources, branch.is_hinted) =
+                (State::Working, sources.into(), false);
         }
     }
 
@@ -231,7 +240,7 @@ impl Branches {
     }
 
     /// Returns for how much longer an idle flow should stay in memory. `limit` is its timeout, of which
-    /// waiting for the sake of speed may use only a small part.
+    /// waiting for the sake of speed may use only a small part, and a grace only the first half.
     pub fn patience(&self, now: Instant, sight: Sight, limit: Option<Duration>) -> Duration {
         let may_end = |it: &Branch| !it.sources.is_empty() || it.left(now) <= RESIDENCY;
         let run_max = limit.map_or(RESIDENT_RUN_MAX, |limit| RESIDENT_RUN_MAX.min(limit / 64));
@@ -242,7 +251,15 @@ impl Branches {
             Sight::Clear if has_time && self.waiting().any(|(_, it)| may_end(it)) => RESIDENCY,
             Sight::Clear => Duration::ZERO,
         };
-        patience.saturating_sub(now.saturating_since(self.moved_at))
+        let left = limit.unwrap_or(Duration::MAX) / 2;
+        let left = left.saturating_sub(now.saturating_since(Instant::ZERO));
+        patience.saturating_sub(now.saturating_since(self.moved_at)).min(left)
+    }
+
+    /// Returns `true` if the timeout `limit` has cut the grace of a branch short, and the flow should
+    /// resume at once to get a new one.
+    pub fn is_out_of_time(&self, now: Instant, limit: Option<Duration>) -> bool {
+        self.has_advanced && limit.is_some_and(|limit| now >= Instant::ZERO + limit / 2)
     }
 
     /// Returns the reason for a suspension, and the time until the first sleep or wait ends.

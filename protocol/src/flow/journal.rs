@@ -3,6 +3,8 @@
 //! Only a job's owner can store steps, so the attempt's [`Journal`] knows all of them, and the limits
 //! need no query.
 
+pub(super) mod failures;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +12,13 @@ use std::time::Duration;
 use super::branches::{Branches, NEW, State};
 use super::error::StepError;
 use super::notes::{Failure, History, Note, StoredFailure, Unsent, is_notes};
-use super::setbacks::{Cause, Origin, Setback, Setbacks};
+use super::setbacks::{Cause, Setback, Setbacks};
 use super::undecodable::is_deadline;
-use crate::job::{AttemptEnd, Claim, Recorded, cut};
+use crate::job::Claim;
 use crate::store::limits::{
     CHILDREN_MAX, NOTES_BYTES_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX,
 };
-use crate::store::mailbox::{Arrival, read_outcome};
+use crate::store::mailbox::Arrival;
 use crate::store::runs::StoredFlow;
 use crate::store::{SaveStep, StepRecord};
 use crate::time::{Instant, micros};
@@ -388,7 +390,8 @@ impl Journal {
         if !self.history.ranks.contains_key(name) {
             self.unsent.pass(name.into(), is_concurrent);
         }
-        self.steps.insert(name.into(), Entry::Passed);
+        let entry = self.steps.insert(name.into(), Entry::Passed);
+        self.branches.has_advanced |= !matches!(entry, Some(Entry::Stored(..)));
     }
 
     /// Notes that the handler has left a step. If the step was never sent, its name is free again.
@@ -399,8 +402,6 @@ impl Journal {
             self.steps.remove(name);
         }
     }
-
-    // Setbacks. Each method that adds one returns its number.
 
     fn setback(&self, name: &str, message: &str, cause: Cause) -> Setback {
         let is_replayed = matches!(self.steps.get(name), Some(Entry::Stored(..)));
@@ -415,74 +416,7 @@ impl Journal {
         }
     }
 
-    /// Notes that the work of a step has failed. The failure replaces its causes inside the step.
-    pub fn fail(&mut self, name: &str, mut failure: Failure, origin: Origin) -> usize {
-        let is_inside = |it: &Setback| it.within.iter().any(|outer| **outer == *name);
-        let is_at_frontier = self.frontier.is_none();
-        let origin = self.setbacks.restrict(origin, is_inside);
-        let is_suspect = |it: &Setback| is_inside(it) && (is_at_frontier || !it.is_replayed);
-        let causes = self.setbacks.blame(origin, &failure.message, is_suspect);
-        let is_mistake = causes.iter().any(|it| it.is_mistake);
-        for cause in causes {
-            match cause.cause {
-                // Only the end of the job gives up a signal.
-                Cause::Signal(_) => _ = self.setbacks.add(cause),
-                _ => self.forget(cause),
-            }
-        }
-        failure.message = cut(failure.message);
-        let setback =
-            Setback { is_mistake, ..self.setback(name, &failure.message, Cause::Failure) };
-        *self.failures.entry(name.into()).or_default() += 1;
-        self.unsent.push(Note::Failed { step: name.into(), failure, is_mistake });
-        self.setbacks.add(setback)
-    }
-
-    /// Notes that the handler gets an error for a step that it cannot have.
-    pub fn refuse(&mut self, message: &str, within: Vec<Arc<str>>) -> usize {
-        self.setbacks.add(Setback { within, ..self.setback("", message, Cause::Mistake) })
-    }
-
-    /// Notes that the handler gets an error for the signal in `answer`, which does not decode.
-    pub fn reject(&mut self, name: &str, answer: Arc<str>, message: &str) -> usize {
-        self.setbacks.add(self.setback(name, message, Cause::Signal(answer)))
-    }
-
-    /// Adds a setback if `answer` has the outcome of a child that did not succeed.
-    pub fn review_outcomes(&mut self, name: &str, answer: &str) -> Option<usize> {
-        let error = match read_outcome(failed_outcomes(answer).next()?).ok()? {
-            Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. } => error,
-            _ => String::new(),
-        };
-        Some(self.setbacks.add(self.setback(name, &error, Cause::Child)))
-    }
-
-    /// Returns the answer that a wait gave up because it did not decode. Corrected code may accept it.
-    pub fn malformed(&self, name: &str) -> Option<Arc<str>> {
-        self.history.malformed.get(name).cloned()
-    }
-
-    /// Deletes a stored step with the next batch of notes.
-    pub fn reopen(&mut self, step: Arc<str>, malformed: Option<Arc<str>>) {
-        self.steps.remove(&step);
-        self.history.ranks.remove(&step);
-        self.unsent.push(Note::Reopened { step, malformed });
-    }
-
-    fn forget(&mut self, Setback { step, cause, .. }: Setback) {
-        match cause {
-            Cause::Failure => {
-                if self.failures.remove(&step).unwrap_or(0) > self.unsent.withdraw(&step) {
-                    self.unsent.push(Note::Retried(step));
-                }
-            }
-            Cause::Child => self.reopen(step, None),
-            Cause::Signal(answer) => self.reopen(step, Some(answer)),
-            Cause::Mistake => {}
-        }
-    }
-
-    // The end of an attempt.
+    // Stopping.
 
     /// Adds a reason to begin no further step. The first fault of a kind is the one to report.
     pub fn stop(&mut self, stop: Stop) {
@@ -507,68 +441,6 @@ impl Journal {
         self.deadline_ms.is_some_and(|deadline| deadline <= unix_ms)
     }
 
-    /// Shortens a delay, so that the flow runs again no later than its deadline.
-    pub fn until_deadline(&self, delay: Duration, unix_ms: u64) -> Duration {
-        let left_ms = self.deadline_ms.map(|deadline| deadline.saturating_sub(unix_ms));
-        left_ms.map_or(delay, |ms| delay.min(Duration::from_millis(ms)))
-    }
-
-    /// Forgets the failures and children's outcomes that have led to the handler's error, so that the
-    /// next attempt tries them again.
-    pub fn blame(&mut self, end: &AttemptEnd, origin: Origin, message: &str) -> Blame {
-        let fault = match (&self.stop, end) {
-            (Some(Stop::Fault(fault, _)), _) => {
-                return Blame { fault: Some(*fault), ..Blame::default() };
-            }
-            (Some(Stop::Deadline), AttemptEnd::Permanent(_)) => return Blame::default(),
-            (_, AttemptEnd::BadArguments(_)) => Some(Fault::Undecodable),
-            (_, AttemptEnd::Panicked(_)) => Some(Fault::Mistake),
-            _ => None,
-        };
-        // A setback that an earlier attempt got past was dealt with.
-        let is_at_frontier = self.frontier.is_none();
-        let is_open = |it: &Setback| is_at_frontier || !it.is_replayed;
-        let has_new_outcome =
-            self.setbacks.iter().any(|it| it.cause == Cause::Child && !it.is_stale);
-        let causes = self.setbacks.blame(origin, message, |it| is_open(it) || it.is_mistake);
-        let is_stale =
-            !has_new_outcome && !causes.is_empty() && causes.iter().all(|it| it.is_stale);
-        let mut blame = Blame { fault, is_stale, signals: Vec::new() };
-        for it in causes {
-            let is_signal = matches!(it.cause, Cause::Signal(_));
-            let fault = if is_signal { Fault::Undecodable } else { Fault::Mistake };
-            blame.fault = blame.fault.max(it.is_mistake.then_some(fault));
-            if !is_signal {
-                self.forget(it);
-            } else if is_open(&it) {
-                blame.signals.push(it);
-            }
-        }
-        let is_fresh = |it: &Setback| !it.is_stale && self.failures.contains_key(&it.step);
-        if !is_stale && self.setbacks.iter().any(is_fresh) {
-            self.unsent.push(Note::AttemptFailed);
-        }
-        blame
-    }
-
-    /// Notes that the job has no further attempt. Returns `true` if it halts instead of dying, because
-    /// it has something to undo and its error is no business failure.
-    ///
-    /// After a retry, it waits for a signal in place of each malformed one, and gets a new deadline in
-    /// place of one that it has missed.
-    pub fn give_up(&mut self, Blame { fault, signals, .. }: Blame) -> bool {
-        signals.into_iter().for_each(|signal| self.forget(signal));
-        if self.stop == Some(Stop::Deadline) && !self.has_compensations {
-            self.reopen(DEADLINE_STEP.into(), None);
-        }
-        fault.is_some() && (self.has_compensations || self.unfinished().next().is_some())
-    }
-
-    /// Iterates over the steps that began, and whose compensation is not stored.
-    pub fn unfinished(&self) -> impl Iterator<Item = &str> {
-        self.history.unfinished.iter().filter(|(_, it)| !it.is_empty()).map(|(name, _)| &**name)
-    }
-
     // Notes.
 
     /// Returns how many batches of notes have to be stored before new work begins or the attempt ends.
@@ -580,17 +452,6 @@ impl Journal {
     pub fn next_batch(&mut self, claim: Claim, needed: usize) -> Option<SaveStep> {
         (self.unsent.batches < needed).then(|| self.unsent.take(claim))
     }
-}
-
-/// What has caused a handler's error.
-#[derive(Debug, Default)]
-pub struct Blame {
-    /// The kind of the error, unless it is a business failure.
-    pub fault: Option<Fault>,
-    /// Whether all causes were only replayed from before. The flow should try them again at once,
-    /// without using up an attempt.
-    pub is_stale: bool,
-    signals: Vec<Setback>,
 }
 
 /// Iterates over the outcomes in a result that are not successes.

@@ -25,5 +25,6 @@ pub mod undecodable;
 
 pub use self::branches::{Branches, Next, Sight};
 pub use self::error::StepError;
-pub use self::journal::{Blame, Circumstances, DEADLINE_STEP, Fault, Found, Journal, Kind, Stop};
+pub use self::journal::failures::Blame;
+pub use self::journal::{Circumstances, DEADLINE_STEP, Fault, Found, Journal, Kind, Stop};
 pub use self::setbacks::Origin;

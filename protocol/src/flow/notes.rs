@@ -59,6 +59,8 @@ pub(super) enum Note {
     Retried(Arc<str>),
     /// The result of this step is deleted. `malformed` is the answer of a wait that did not decode.
     Reopened { step: Arc<str>, malformed: Option<Arc<str>> },
+    /// The signal of this wait did not decode, and that ended an attempt.
+    Unhandled(Arc<str>),
     /// An attempt has failed, and was counted.
     AttemptFailed,
     /// The work of a step with a compensation is about to begin.
@@ -87,6 +89,8 @@ pub(super) struct History {
     pub(super) ranks: BTreeMap<Arc<str>, u64>,
     pub(super) failures: BTreeMap<Arc<str>, VecDeque<StoredFailure>>,
     pub(super) malformed: BTreeMap<Arc<str>, Arc<str>>,
+    /// The position of the last `Unhandled` note of each wait.
+    pub(super) unhandled: BTreeMap<Arc<str>, usize>,
     /// For each step without a result, the positions at which it began and did not return.
     pub(super) unfinished: BTreeMap<Arc<str>, Vec<usize>>,
     /// Whether a batch has a form that this release does not know.
@@ -131,6 +135,7 @@ impl History {
                 self.ranks.remove(&step);
                 self.malformed.insert(step, answer);
             }
+            Note::Unhandled(step) => _ = self.unhandled.insert(step, position),
             Note::AttemptFailed => {
                 self.failures.values_mut().flatten().for_each(|it| it.is_stale = true);
             }

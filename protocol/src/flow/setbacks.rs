@@ -5,7 +5,8 @@
 //!
 //! - the error is the setback's own, or was created before the handler did anything else;
 //! - or the handler has reached no step since;
-//! - or, if neither finds any, it is the latest setback that the error's message quotes.
+//! - or, if neither finds any, it is the latest setback that the error's message quotes. The failure of
+//!   a step also has to be formatted just before, because unrelated errors often have the same text.
 
 use std::sync::Arc;
 
@@ -19,6 +20,8 @@ pub enum Origin {
     Setback(usize),
     /// The handler created the error right after this setback, as `map_err` does.
     After(usize),
+    /// The handler created the error right after it had read the message of this setback.
+    Quoting(usize),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,7 +108,15 @@ impl Setbacks {
         };
         let mut causes: Vec<usize> = all().filter(is_cause).map(|(nth, _)| nth).collect();
         if causes.is_empty() {
-            let quoted = all().rfind(|(_, it)| is_suspect(it) && it.is_quoted_in(message));
+            let is_read = |nth| {
+                // `unwrap` and `{:?}` print the origin.
+                origin == Origin::Quoting(nth)
+                    || message.contains(&format!("{:?}", Origin::Setback(nth)))
+            };
+            let quoted = all().rfind(|(nth, it)| {
+                let is_telling = it.cause != Cause::Failure || it.is_mistake || is_read(*nth);
+                is_suspect(it) && it.is_quoted_in(message) && is_telling
+            });
             causes.extend(quoted.map(|(nth, _)| nth));
         }
         let causes = causes.into_iter().filter_map(|nth| self.all[nth].take());

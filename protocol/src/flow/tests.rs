@@ -157,3 +157,11 @@ fn a_some_that_json_would_turn_into_none_is_an_error() {
     assert!(!survives(&nested) && !survives(&Some(None::<u8>)) && !survives(&Some(f64::NAN)));
     assert!(survives(&(None::<()>, Some(Some(1)), Some([()]), Some("null".to_owned()))));
 }
+
+#[test]
+fn a_grace_ends_in_the_first_half_of_the_timeout() {
+    let (it, seconds) = (journal(Vec::new()).branches, Duration::from_secs);
+    assert_eq!(it.patience(NOW + seconds(1), Sight::Foreign, None), seconds(29));
+    assert_eq!(it.patience(NOW + seconds(1), Sight::Foreign, Some(seconds(10))), seconds(4));
+    assert_eq!(it.patience(NOW + seconds(1), Sight::Hidden, Some(seconds(2))), seconds(0));
+}

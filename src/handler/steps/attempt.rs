@@ -71,7 +71,7 @@ pub(crate) async fn conclude(cx: &JobContext, end: AttemptEnd, policy: RetryPoli
 }
 
 async fn failed(cx: &JobContext, mut end: AttemptEnd, policy: RetryPolicy) -> AttemptEnd {
-    let (blame, has_renewed) = {
+    let (blame, disposition) = {
         let flow = &mut *flow(cx);
         let is_postponed = matches!(end, AttemptEnd::Retry { .. } | AttemptEnd::Snoozed { .. });
         if is_postponed && flow.journal.is_late(now_ms(cx)) {
@@ -81,22 +81,14 @@ async fn failed(cx: &JobContext, mut end: AttemptEnd, policy: RetryPolicy) -> At
         let error = JobError::of_end(&end);
         let blame =
             flow.journal.blame(&end, flow.origin, error.as_ref().map_or("", JobError::message));
-        (blame, flow.journal.has_renewed)
+        (blame, flow.journal.disposition(&cx.0.job, policy, &end))
     };
     if blame.is_stale && !cx.0.job.spec.terms.at_most_once {
         let reason = "trying again what had failed in an earlier attempt".into();
         return AttemptEnd::Snoozed { reason, delay: Duration::ZERO };
     }
-    let counted = if has_renewed { AttemptEnd::Renewed(end.clone().into()) } else { end.clone() };
-    let until_deadline = |delay| flow(cx).journal.until_deadline(delay, now_ms(cx));
-    match cx.0.job.disposition(policy, counted) {
+    match disposition {
         Disposition::Dead(error) => died(cx, blame, error).await.unwrap_or(end),
-        Disposition::RetryAfter { delay, error } if until_deadline(delay) < delay => {
-            AttemptEnd::Retry { error, after: Some(until_deadline(delay)) }
-        }
-        Disposition::Snoozed { delay, reason } => {
-            AttemptEnd::Snoozed { reason, delay: until_deadline(delay) }
-        }
         _ => end,
     }
 }

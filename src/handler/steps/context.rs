@@ -121,7 +121,8 @@ impl JobContext {
                 result = second => result,
             }
         };
-        self.step(name, Scope::of_race(self).enter(winner)).await
+        // The scope has to be taken inside the step, so that the race encloses the steps of its branches.
+        self.step(name, async { Scope::of_race(self).enter(winner).await }).await
     }
 
     /// Pauses the job for at least `duration`, without occupying a slot or using up an attempt.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use meshwork_protocol::flow::json::read_back;
 use meshwork_protocol::flow::{Circumstances, Fault, Found, Kind, StepError, Stop};
 use meshwork_protocol::job::AttemptEnd;
+use meshwork_protocol::store::limits::WAIT_POLL_EVERY;
 use meshwork_protocol::store::mailbox::Tie;
 use meshwork_protocol::store::{NewJob, SaveStep, Saved, StepValue};
 use meshwork_protocol::time::Instant;
@@ -122,7 +123,8 @@ impl<'a> Running<'a> {
             || !cx.0.job.spec.terms.at_most_once && cx.0.extensions.get::<Ephemeral>().is_none();
         let circumstances = Circumstances {
             is_cancelled: cx.is_cancelled(),
-            is_draining: cx.is_shutting_down() && can_resume(),
+            // Stopping a step in another task would cut the handler's own steps short.
+            is_draining: self.is_supervised && cx.is_shutting_down() && can_resume(),
             unix_ms: now_ms(cx),
         };
         let is_admitted = flow(cx).journal.admits(self.name, self.kind, circumstances);
@@ -146,7 +148,8 @@ impl<'a> Running<'a> {
     /// Ends the attempt with an error that the handler cannot catch. A handler that took it for a failure
     /// of the work might repeat the effect in another way.
     pub(super) async fn fault<T>(&self, fault: Fault, error: impl Display) -> Result<T, JobError> {
-        if !self.is_supervised {
+        if !self.is_supervised && matches!(*StepStore::of_job(self.cx)?, StepStore::Test(_)) {
+            // The test calls its context directly, so there is no attempt to end.
             let is_retry = fault == Fault::Store;
             return Err(if is_retry { JobError::retry(error) } else { refusal(self.cx, error) });
         }
@@ -286,7 +289,10 @@ impl<'a> Running<'a> {
             let flow = &mut *flow(self.cx);
             let (now, is_racing) = (flow.now(), Scope::is_racing(self.cx));
             flow.journal.wait(now, self.name, left, is_racing);
+            // The event of a wait may depend on another step.
+            let may_suspend = || self.kind != Kind::Wait || flow.journal.branches.is_idle();
             if !self.is_supervised
+                && may_suspend()
                 && let Some((reason, delay)) = suspension(self.cx, flow)
             {
                 let snooze = JobError::snooze(delay, &reason);
@@ -294,7 +300,12 @@ impl<'a> Running<'a> {
                 return Err(snooze);
             }
         }
-        self.turn().await;
+        if self.is_supervised {
+            self.turn().await;
+        } else {
+            actix_rt::time::sleep(left.min(WAIT_POLL_EVERY)).await;
+            verdict(self.cx).map_or(Ok(()), Err)?;
+        }
         Ok(())
     }
 }

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use meshwork_actors::jobs::steps::{FlowState, Write};
-use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::flow::{Fault, Journal, Stop};
 use meshwork_protocol::job::AttemptEnd;
 use meshwork_protocol::store::runs::StoredFlow;
 use meshwork_protocol::store::{SaveStep, Saved, StoreResult};
 use meshwork_protocol::time::Instant;
 
-use super::store::{StepStore, TestClock, UnderTest};
+use super::store::{StepStore, UnderTest};
 use crate::handler::{JobContext, JobError};
 
 /// Locks the state of the attempt's steps. If the job has stored any, they were loaded beforehand.
@@ -22,7 +21,7 @@ pub(super) fn flow(cx: &JobContext) -> MutexGuard<'_, FlowState> {
 
 /// Returns the wall-clock time, which a `TestMesh` simulates.
 pub(super) fn now_ms(cx: &JobContext) -> u64 {
-    cx.0.extensions.get::<TestClock>().map_or_else(unix_ms, |clock| clock.now_ms())
+    cx.0.extensions.now_ms()
 }
 
 pub(super) fn is_under_test(cx: &JobContext) -> bool {
@@ -38,8 +37,7 @@ pub(crate) fn verdict(cx: &JobContext) -> Option<JobError> {
 pub(super) fn suspension(cx: &JobContext, flow: &FlowState) -> Option<(String, Duration)> {
     // The store's clock does not move while a test runs a handler.
     let now = if is_under_test(cx) { Instant::ZERO } else { flow.now() };
-    let (reason, delay) = flow.journal.suspension(now)?;
-    Some((reason, flow.journal.until_deadline(delay, now_ms(cx))))
+    flow.journal.suspension(now)
 }
 
 /// Ends an attempt for the reason that its journal has, and returns the error that stands for that.

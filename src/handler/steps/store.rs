@@ -1,6 +1,5 @@
 //! The place where handlers keep their steps: the node's store, or a list in a test context.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actix::Recipient;
@@ -32,15 +31,6 @@ pub(crate) struct UnderTest;
 
 /// Marks the attempts of a node whose store ends with it, so that no flow could resume after a drain.
 pub(crate) struct Ephemeral;
-
-/// The wall clock of a `TestMesh`.
-pub(crate) struct TestClock(pub(crate) Arc<AtomicU64>);
-
-impl TestClock {
-    pub(super) fn now_ms(&self) -> u64 {
-        self.0.load(Ordering::SeqCst)
-    }
-}
 
 impl StepStore {
     pub(crate) fn of(store: &StoreHandle) -> Self {

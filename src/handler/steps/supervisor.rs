@@ -228,8 +228,10 @@ impl Supervisor<'_> {
     fn suspend(&self, sight: Sight, is_stopping: bool) {
         let flow = &mut *flow(self.cx);
         let (mut reason, mut delay) = suspension(self.cx, flow).unwrap_or_default();
-        if !flow.journal.branches.is_idle() || (is_stopping && sight != Sight::Clear) {
-            // A branch could go on, but not on this node.
+        let is_cut_short = is_stopping
+            || flow.journal.branches.is_out_of_time(flow.now(), self.cx.0.steps.limit());
+        if !flow.journal.branches.is_idle() || (is_cut_short && sight != Sight::Clear) {
+            // A branch could go on, but not in this attempt.
             (reason, delay) = ("waiting for a slot".into(), Duration::ZERO);
         } else if sight == Sight::Hidden {
             reason += "; anything that its join awaited outside a step was dropped";

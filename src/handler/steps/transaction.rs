@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use meshwork_actors::store::postgres::{Transactions, step_parameter};
+use meshwork_actors::store::postgres::{CommitError, Transactions, step_parameter};
 use meshwork_protocol::flow::{Fault, Kind};
 use meshwork_protocol::store::{ReadSteps, StepValue};
 use serde::Serialize;
@@ -36,8 +36,8 @@ impl JobContext {
     /// [`Mesh::enqueue_in`](crate::Mesh::enqueue_in) is.
     ///
     /// # Errors
-    /// Fails for the same reasons as [`step`](Self::step). Returns a retryable error if the commit
-    /// fails. Returns a permanent error if the store is not PostgreSQL, or if the handler takes a
+    /// Fails for the same reasons as [`step`](Self::step). Returns a retryable error if the server
+    /// refuses the commit. Returns a permanent error if the store is not PostgreSQL, or if the handler takes a
     /// [`PgTransaction`] argument. If no connection can be made, the error postpones the job without
     /// using up an attempt.
     ///
@@ -95,8 +95,12 @@ impl JobContext {
             }
         };
         let ((json, value), transaction) = running.run(transact).await?;
-        if let Err(error) = transaction.commit_step(name, &json).await {
-            let error = format!("failed to commit the step `{name}`: {error}");
+        if let Err(CommitError { message, is_refusal }) = transaction.commit_step(name, &json).await
+        {
+            let error = format!("failed to commit the step `{name}`: {message}");
+            if is_refusal {
+                return Err(running.fail(JobError::retry(error)));
+            }
             return running.fault(Fault::Store, error).await;
         }
         running.renew(json).await;
@@ -120,7 +124,7 @@ impl JobContext {
     ///
     /// # Errors
     /// Fails for the same reasons as [`step`](Self::step). Returns a permanent error if the store is
-    /// not PostgreSQL, or if `work` returns a statement that it has not executed and committed.
+    /// not PostgreSQL. The job dies or halts if `work` returns a statement that it has not committed.
     ///
     /// # Examples
     ///

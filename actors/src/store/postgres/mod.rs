@@ -108,7 +108,7 @@ use self::requests::Pending;
 pub use self::schema::{MIGRATIONS, Migration};
 pub use self::server::{Activity, ServerFacts, Snapshot};
 use self::session::{Role, Session};
-pub use self::transactions::{JobTransaction, Transactions, step_parameter};
+pub use self::transactions::{CommitError, JobTransaction, Transactions, step_parameter};
 use self::worker::{RequestQueues, Work, Worker};
 use super::limits::{MAILBOX_MAX, TASK_UNITS};
 use super::messages::{Call, Close};

@@ -141,6 +141,15 @@ const BEGIN_ATTEMPT: &str = "SELECT meshwork.begin_attempt($1, $2, $3)";
 const FINISH: &str = "SELECT meshwork.finish($1, $2, $3)";
 const RECORD_STEP: &str = "SELECT meshwork.record_step($1::text)";
 
+/// Why a step was not committed, or may not have been.
+#[derive(Debug)]
+pub struct CommitError {
+    /// The description of the error.
+    pub message: String,
+    /// Whether the server has refused the handler's writes, so that the step has had no effect.
+    pub is_refusal: bool,
+}
+
 impl JobTransaction {
     async fn take_over(&self, lock: i64) -> Result<(), Error> {
         let (id, token) = (uuid(&self.claim.job), number(self.claim.token.0));
@@ -160,23 +169,31 @@ impl JobTransaction {
     /// connection broke. Nothing was committed then; unless it broke, and the job is on record as succeeded.
     pub async fn commit(self, result: &str) -> Result<(), String> {
         let (id, token) = (uuid(&self.claim.job), number(self.claim.token.0));
-        self.commit_with(step!(FINISH, id, token, result)).await
+        self.commit_with(step!(FINISH, id, token, result)).await.map_err(|error| explain(&error))
     }
 
     /// Stores a step of the job, with this JSON text as its result, and commits.
     ///
     /// # Errors
     /// Fails like [`commit`](Self::commit), and also if the step is already stored.
-    pub async fn commit_step(self, name: &str, result: &str) -> Result<(), String> {
+    pub async fn commit_step(self, name: &str, result: &str) -> Result<(), CommitError> {
         let parameter = step_parameter(self.claim, name, result);
-        self.commit_with(step!(RECORD_STEP, parameter)).await
+        self.commit_with(step!(RECORD_STEP, parameter)).await.map_err(|error| {
+            // Constraints, an aborted transaction, a serialization failure, a deadlock or a trigger.
+            let refusals = ["23", "25P02", "40001", "40P01", "P0"];
+            let code = error.code().map_or("", tokio_postgres::error::SqlState::code);
+            CommitError {
+                message: explain(&error),
+                is_refusal: refusals.iter().any(|it| code.starts_with(it)),
+            }
+        })
     }
 
-    async fn commit_with(mut self, last: Step<'_>) -> Result<(), String> {
+    async fn commit_with(mut self, last: Step<'_>) -> Result<(), tokio_postgres::Error> {
         // Sent together, so that this process cannot freeze between them.
         let (finished, committed) = join(self.run(last), self.batch_execute("COMMIT")).await;
         // After an error, `COMMIT` rolls back without reporting one.
-        finished.and(committed).map_err(|e| explain(&e))?;
+        finished.and(committed)?;
         // Its connection is free for the next.
         self.object = None;
         Ok(())
