@@ -12,6 +12,7 @@ mod features;
 mod http;
 mod json;
 mod metrics;
+mod openapi;
 mod running;
 mod settings;
 mod stores;

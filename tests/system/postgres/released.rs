@@ -5,14 +5,14 @@ use meshwork_test_support::released::{Facts, Sandbox, assert_nothing_removed, ch
 
 use super::fixtures::released_database;
 
-/// Lists the columns of the view `meshwork.job`, and the parameters and result of `meshwork.enqueue`.
+/// Lists the columns of the view `meshwork.job`, and the parameters and results of the public functions.
 ///
 /// A parameter's position is part of its fact, because callers may pass arguments by position.
 const INTERFACE: &str = "
     SELECT format('view meshwork.job: column %s %s', column_name, udt_name)
     FROM information_schema.columns WHERE table_schema = 'meshwork' AND table_name = 'job'
     UNION ALL
-    SELECT format('function meshwork.enqueue: %s', fact)
+    SELECT format('function meshwork.%s: %s', r.routine_name, fact)
     FROM information_schema.routines r
     JOIN information_schema.parameters p USING (specific_schema, specific_name),
     LATERAL (VALUES
@@ -20,7 +20,8 @@ const INTERFACE: &str = "
         (CASE WHEN p.parameter_default IS NOT NULL THEN p.parameter_name || ' is optional' END),
         ('returns ' || r.type_udt_name)
     ) AS facts (fact)
-    WHERE r.routine_schema = 'meshwork' AND r.routine_name = 'enqueue' AND fact IS NOT NULL";
+    WHERE r.routine_schema = 'meshwork' AND r.routine_name IN ('enqueue', 'enqueue_json', 'signal')
+        AND fact IS NOT NULL";
 
 /// Keeps the jobs that were due at the time of the dump due on a machine whose clock is set before that
 /// time. On any other machine it changes nothing. The time of the dump completes the statement.
