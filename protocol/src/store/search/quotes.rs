@@ -1,10 +1,12 @@
 //! Finds the part of an error that may quote a job's data, so that a server which redacts that data can
 //! hide it. The leads contain no character that is special in a regular expression.
 
-/// The words that precede serde's message in the errors for arguments and step results.
-const LEADS: [&str; 3] = [
+/// The words that precede serde's message in the errors for arguments, step results and signals.
+const LEADS: [&str; 5] = [
     "failed to decode the arguments: ",
     "cannot be decoded as ",
+    "cannot be decoded: ",
+    "JSON changes its arguments: ",
     "cannot be read back from its own JSON: ",
 ];
 
