@@ -21,7 +21,7 @@ fn relay(signals: usize) -> Enqueue<Relay> {
 }
 
 async fn check(place: &Place, db: &str) {
-    let options = meshwork::JobOptions::default().max_attempts(17);
+    let options = JobOptions::default().max_attempts(17);
     let node = node().job_with(echo, options);
     let mesh = node.store(db.parse().unwrap()).start().await.unwrap();
     let Shop { api, mesh, .. } = &Shop::serve(mesh, |access| access);
