@@ -201,6 +201,20 @@ async fn a_repeat_from_sql_is_delivered_once_if_the_first_job_is_retried_before_
 }
 
 #[actix::test]
+async fn a_signal_that_commits_after_its_repeat_leaves_the_repeat_with_the_next_holder() {
+    let t = Subject::postgres().await;
+    let (a, user) = (running(&t.store, [holder(1)]).await, client(&t).await);
+    let send =
+        "SELECT meshwork.signal(name => 's', id => 'x', handler => 'digest', unique_key => 'k')";
+    user.batch_execute(&format!("BEGIN; {send}")).await.unwrap();
+    die(&t.store, claim(1, 1)).await;
+    insert(&t.store, &a, vec![unclaimed(holder(2), "a")]).await;
+    SERVER.ask(&t.database(), send);
+    user.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(SERVER.ask(&t.database(), "SELECT job FROM meshwork.mail"), id(2).to_string());
+}
+
+#[actix::test]
 async fn older_nodes_neither_claim_nor_steal_the_flows_that_they_would_misread() {
     let t = Subject::postgres().await;
     let store = &t.store;
@@ -311,6 +325,31 @@ async fn the_migration_stops_stragglers_and_gives_flows_their_holds() {
         assert_eq!(claims.iter().map(|it| it.job).collect::<Vec<_>>(), [id(n)]);
         die(store, claims[0]).await;
     }
+}
+
+#[actix::test]
+async fn a_child_of_a_compensation_in_flight_passes_the_hold_that_the_migration_adds() {
+    let old = Released::with_jobs(&["a", "a"]);
+    old.tie(1, "undo", 11);
+    old.set(1, "state = 6, finished_ms = 1");
+    old.tie(11, "attached", 12);
+    old.set(12, "serial_key = 'a', state = 0, due_by = 3");
+    let store = &open(&SERVER.url(&old.0)).await;
+    let [a] = register(store, ["a"]).await;
+    ask(store, Cancel { jobs: vec![id(2)] }).await.unwrap();
+    assert_eq!(run(store, &a).await, [id(12)]);
+}
+
+#[actix::test]
+async fn deleting_a_flow_that_was_cancelled_before_the_migration_spares_its_retried_child() {
+    let old = Released::with_jobs(&["a"]);
+    old.tie(1, "attached", 2);
+    old.set(1, "state = 7, finished_ms = 1");
+    let store = &open(&SERVER.url(&old.0)).await;
+    let [a] = register(store, ["a"]).await;
+    assert_eq!(ask(store, Replay { jobs: vec![id(2)] }).await, Ok(vec![id(2)]));
+    assert_eq!(ask(store, Delete { jobs: vec![id(1)] }).await, Ok(vec![id(1)]));
+    assert_eq!(run(store, &a).await, [id(2)]);
 }
 
 #[actix::test]

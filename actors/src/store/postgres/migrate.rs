@@ -89,7 +89,7 @@ pub fn migration_sql(schema: &str, from: usize) -> String {
     while at < MIGRATIONS.len() {
         let stage = Stage::at(MIGRATIONS, at);
         let _ = writeln!(script, "-- From schema version {at} to {}.", stage.to);
-        for statement in &stage.concurrent {
+        for statement in stage.concurrent.iter().flat_map(|(_, statements)| statements) {
             let _ = writeln!(script, "{statement};");
         }
         let _ = writeln!(script, "BEGIN;\n{}\nCOMMIT;", stage.script);
@@ -116,8 +116,8 @@ pub(super) async fn prepare(options: &PostgresOptions) -> Result<i64, ConnectErr
 
 /// The statements that lead from one version to a later one.
 struct Stage {
-    /// Statements that run first, outside a transaction.
-    concurrent: Vec<String>,
+    /// The indexes that are built first, outside a transaction, each with its statements.
+    concurrent: Vec<(&'static str, [String; 2])>,
     /// Statements that run in one transaction.
     script: String,
     to: usize,
@@ -150,10 +150,10 @@ impl Stage {
         stage
     }
 
-    fn build_first(&mut self, name: &str, on: &str) {
+    fn build_first(&mut self, name: &'static str, on: &str) {
         // An interrupted build leaves an invalid index behind.
-        self.concurrent.push(format!("DROP INDEX CONCURRENTLY IF EXISTS meshwork.{name}"));
-        self.concurrent.push(format!("CREATE INDEX CONCURRENTLY {name} ON {on}"));
+        let clear = format!("DROP INDEX CONCURRENTLY IF EXISTS meshwork.{name}");
+        self.concurrent.push((name, [clear, format!("CREATE INDEX CONCURRENTLY {name} ON {on}")]));
     }
 }
 
@@ -283,10 +283,17 @@ impl<'a> Migrator<'a> {
             return Ok(is_alone);
         }
         let (stage, schema) = (Stage::at(self.migrations, version), self.options.schema());
-        if !stage.concurrent.is_empty() {
+        for (name, statements) in &stage.concurrent {
+            // An earlier try may have built the index, and then timed out waiting for a table.
+            let is_built = format!(
+                "SELECT EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass('meshwork.{name}') AND indisvalid)"
+            );
+            if self.row(&is_built).await?.try_get::<_, bool>(0)? {
+                continue;
+            }
             // This also ends the last query's portal, and with it the snapshot.
             self.client.batch_execute("SELECT").await?;
-            for statement in &stage.concurrent {
+            for statement in statements {
                 builder.batch_execute(&in_schema(statement, schema)).await?;
             }
         }

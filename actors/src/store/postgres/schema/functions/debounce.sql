@@ -48,10 +48,12 @@ BEGIN
 END $$;
 
 -- Hides those of the jobs that have a debounce key, and notes their arrival in the given order. This transaction has
--- inserted or replayed them; `source` is 'node' or 'replay'. Returns `ids`, which have to be settled.
+-- inserted or replayed them; `source` is 'node' or 'replay'. Returns the jobs to settle, including `ids`.
 -- A replayed job that was replaced does not arrive itself, but comes with the last leader of its key.
 CREATE OR REPLACE FUNCTION meshwork.debounce(ids uuid[], source text) RETURNS uuid[] LANGUAGE plpgsql
 {INDEX_PLANS} AS $$
+DECLARE
+    others uuid[];
 BEGIN
     IF source = 'replay' THEN
         -- Nodes of every schema version call this function when they retry a job, and those of version 2 no other.
@@ -59,7 +61,7 @@ BEGIN
             RAISE invalid_parameter_value USING MESSAGE = 'a job has been compensated and cannot be retried; enqueue a new job instead';
         END IF;
         DELETE FROM meshwork.debounced d WHERE d.job = ANY (ids);
-        PERFORM meshwork.reopen_entries(ids);
+        others := meshwork.reopen_entries(ids);
     END IF;
     WITH hidden AS (
         UPDATE meshwork.job_states s SET state = {SCHEDULED}, due_by = {HIDDEN}, awaited = true
@@ -80,7 +82,7 @@ BEGIN
     INSERT INTO meshwork.debounced (job, key, source, role, turn)
     SELECT h.id, h.key, debounce.source, {REPLACED}, (SELECT max(a.turn) FROM arrived a WHERE a.key = h.key)
     FROM hidden h WHERE h.replaced_by IS NOT NULL;
-    RETURN ids;
+    RETURN ids || others;
 END $$;
 
 -- Makes `job` a replaced member of the burst that `leader` leads. Both rows are locked.
@@ -327,6 +329,9 @@ BEGIN
         jobs := jobs || meshwork.settle_mail(jobs[:most], 2 * most);
     END IF;
     PERFORM meshwork.settle_waits(jobs, most, queue_ms);
+    IF current_setting('meshwork.fronts', true) <> '' THEN
+        PERFORM meshwork.queue_fronts();
+    END IF;
 END $$;
 
 CREATE OR REPLACE FUNCTION meshwork.settle(jobs uuid[], most integer) RETURNS void LANGUAGE plpgsql AS $$

@@ -17,7 +17,23 @@ BEGIN
     ELSE
         PERFORM meshwork.nudge(ARRAY(SELECT u.id FROM json_to_recordset(new_jobs) u(id uuid)), me.steady_ms);
     END IF;
-    RETURN it.followed || CASE WHEN related <> '[]' THEN meshwork.relate_jobs(related, it.made, NULL) END;
+    IF related <> '[]' THEN
+        it.followed := it.followed || meshwork.relate_jobs(related, it.made, NULL);
+        PERFORM set_config('meshwork.fronts', concat_ws(',', nullif(current_setting('meshwork.fronts', true), ''), string_agg(s.id::text, ',')), true)
+        FROM meshwork.job_states s WHERE s.id = ANY (it.followed) AND s.due_by + 0 = {STEADY_CLOCK} + {BEHIND} AND s.due_ms + 0 <= me.steady_ms AND s.id = (
+            SELECT f.id FROM meshwork.job_states f WHERE f.tenant = s.tenant AND f.serial_key = s.serial_key AND f.state IN ({UNFINISHED})
+            ORDER BY f.due_by & {BEHIND}, f.seq LIMIT 1
+        ) AND NOT EXISTS (SELECT FROM meshwork.holds h WHERE h.tenant = s.tenant AND h.serial_key = s.serial_key OFFSET 0);
+    END IF;
+    RETURN it.followed;
+END $$;
+
+-- Queues the due jobs whose serial keys `add_jobs` has found free, if settling has moved them to the front.
+CREATE OR REPLACE FUNCTION meshwork.queue_fronts() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    fronts uuid[] := string_to_array(current_setting('meshwork.fronts'), ',');
+BEGIN
+    UPDATE meshwork.job_states s SET state = {QUEUED} WHERE s.id = ANY (fronts) AND s.state + 0 = {SCHEDULED} AND s.due_by + 0 = {STEADY_CLOCK};
 END $$;
 
 -- Adds the jobs of a new step to the mailbox of its job, and inserts them if they are children. Returns the jobs to settle.
@@ -35,12 +51,7 @@ BEGIN
     SELECT it.job, me.unix_ms, 'children ' || it.name, u.id, u.id, it.tie = 'attached' FROM json_to_recordset(it.jobs) u(id uuid);
     followed := meshwork.add_jobs(me, it.jobs, it.arguments, it.related);
     IF may_undo THEN
-        WITH marked AS (
-            UPDATE meshwork.job_states s SET undoes = true
-            WHERE s.id = ANY (ARRAY(SELECT u.id FROM json_to_recordset(it.jobs) u(id uuid))) AND EXISTS (SELECT FROM meshwork.undoers u WHERE u.job = it.job)
-            RETURNING s.id, s.tenant, s.serial_key
-        )
-        INSERT INTO meshwork.undoers (job, tenant, serial_key) SELECT * FROM marked ON CONFLICT DO NOTHING;
+        PERFORM meshwork.admit_undoers(ARRAY(SELECT u.id FROM json_to_recordset(it.jobs) u(id uuid))) FROM meshwork.undoers u WHERE u.job = it.job;
     END IF;
 END $$;
 
@@ -153,10 +164,14 @@ BEGIN
     END IF;
 END $$;
 
--- Makes the entries of retried children pending again.
-CREATE OR REPLACE FUNCTION meshwork.reopen_entries(jobs uuid[]) RETURNS void LANGUAGE plpgsql AS $$
+-- Makes the entries of retried children pending again, and the children of undoers undoers. Returns further jobs to settle.
+CREATE OR REPLACE FUNCTION meshwork.reopen_entries(jobs uuid[]) RETURNS uuid[] LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE meshwork.mail m SET ready_ms = NULL, payload = NULL WHERE m.child = ANY (jobs) AND m.child IS NOT NULL AND m.source NOT LIKE '{ADOPTED}%';
+    RETURN meshwork.admit_undoers(ARRAY(
+        SELECT m.child FROM meshwork.mail m WHERE m.child = ANY (jobs) AND m.child IS NOT NULL
+            AND EXISTS (SELECT FROM meshwork.undoers u WHERE u.job = m.job OFFSET 0)
+    ));
 END $$;
 
 -- Deletes a mailbox with its job, and hands the job's attached children over to its parent.

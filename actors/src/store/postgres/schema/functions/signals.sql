@@ -1,10 +1,13 @@
 -- Sends signals. `protocol/src/store/mailbox.rs` has the rules.
 
--- Deletes the undelivered signal that one to the job `holder` repeats. If the first job has been retried and has received
--- it meanwhile, the repeat is deleted instead.
+-- Deletes the undelivered signal that one to the job `holder` repeats. If another job has received it meanwhile, or is the only
+-- one that still can, the copy of `holder` is deleted instead.
 CREATE OR REPLACE FUNCTION meshwork.supersede_signal(sent_to text, holder uuid) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    DELETE FROM meshwork.mail m WHERE m.address = sent_to AND m.job <> holder AND NOT m.is_read;
+    DELETE FROM meshwork.mail m WHERE m.address = sent_to AND NOT m.is_read AND m.job <> (
+        SELECT k.job FROM meshwork.mail k WHERE k.address = sent_to
+        ORDER BY (SELECT s.state IN ({FINISHED}) FROM meshwork.job_states s WHERE s.id = k.job), k.job <> holder LIMIT 1
+    );
     DELETE FROM meshwork.mail m WHERE m.address = sent_to AND NOT m.is_read
         AND EXISTS (SELECT FROM meshwork.mail r WHERE r.address = sent_to AND r.is_read);
 END $$;

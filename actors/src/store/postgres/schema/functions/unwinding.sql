@@ -139,6 +139,21 @@ BEGIN
     END IF;
 END $$;
 
+-- Makes undoers of the unfinished `jobs` and their unfinished descendants. Returns those whose keys have to be advanced.
+-- Only a retry, or a compensation that began before schema version 4, can make this wait for a row.
+CREATE OR REPLACE FUNCTION meshwork.admit_undoers(jobs uuid[], OUT followed uuid[]) LANGUAGE plpgsql AS $$
+BEGIN
+    WHILE jobs <> '{}' LOOP
+        WITH marked AS (
+            UPDATE meshwork.job_states s SET undoes = true WHERE s.id = ANY (jobs) AND s.state + 0 IN ({UNFINISHED})
+            RETURNING s.id, s.tenant, s.serial_key
+        ),
+        added AS (INSERT INTO meshwork.undoers (job, tenant, serial_key) SELECT * FROM marked ON CONFLICT DO NOTHING RETURNING *)
+        SELECT array_agg(job), followed || array_agg(job) FILTER (WHERE serial_key IS NOT NULL) INTO jobs, followed FROM added;
+        jobs := array_remove(ARRAY(SELECT m.child FROM meshwork.mail m WHERE m.job = ANY (jobs)), NULL);
+    END LOOP;
+END $$;
+
 -- Lets a compensation run. Everything that it is linked to has finished. Returns false if its row is locked.
 CREATE OR REPLACE FUNCTION meshwork.give_turn(compensation uuid) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
@@ -178,7 +193,9 @@ BEGIN
             AND EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = next.job AND s.state + 0 IN ({UNFINISHED}))
         THEN
             is_partial := NOT meshwork.give_turn(next.job);
-            followed := ARRAY[next.job];
+            followed := next.job || CASE WHEN NOT is_partial THEN meshwork.admit_undoers(ARRAY(
+                SELECT m.child FROM meshwork.mail m WHERE m.job = next.job
+            )) END;
         END IF;
         RETURN;
     END IF;
@@ -239,6 +256,8 @@ BEGIN
     IF meshwork.must_unwind(OLD) AND (
         meshwork.has_compensations(OLD.id, true) OR EXISTS (SELECT FROM meshwork.holds h WHERE h.flow = OLD.id)
         OR meshwork.stragglers(OLD.id, ARRAY[OLD.id], meshwork.has_compensations(OLD.id, false)) <> '{}'
+            -- A flow that was unwound before schema version 4 has no note of that, and its children may have been retried since.
+            AND (meshwork.has_compensations(OLD.id, false) OR (SELECT true FROM meshwork.unsettled u WHERE u.job = OLD.id LIMIT 1))
     ) THEN
         PERFORM meshwork.leave_unsettled(ARRAY[OLD.id]);
         RETURN NULL;
