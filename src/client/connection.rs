@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use actix_rt::System;
 use actix_rt::time::timeout;
+use futures_util::future::BoxFuture;
 #[cfg(any(feature = "sqlite", feature = "postgres"))]
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
@@ -26,7 +27,15 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(store: Store, may_upgrade: bool) -> Result<Self, StoreError> {
+    /// Boxed, so that the stores are compiled in this crate and not in each one that connects.
+    pub(super) fn open(
+        store: Store,
+        may_upgrade: bool,
+    ) -> BoxFuture<'static, Result<Self, StoreError>> {
+        Box::pin(Self::start_thread(store, may_upgrade))
+    }
+
+    async fn start_thread(store: Store, may_upgrade: bool) -> Result<Self, StoreError> {
         let (opened, handle) = oneshot::channel();
         let (awaits, awaited) = mpsc::channel(LOOKUP_TURNS_MAX);
         let (is_closing, mut closing) = watch::channel(false);

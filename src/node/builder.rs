@@ -8,6 +8,7 @@ use std::time::Duration;
 use std::time::SystemTime;
 
 use actix_rt::System;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 #[cfg(feature = "periodic")]
 use meshwork_actors::jobs::enqueue::Enqueue;
 use meshwork_actors::jobs::enqueue::Job;
@@ -948,7 +949,12 @@ impl MeshBuilder {
     /// [`start`](Self::start), it must be called on the main thread of an actix `System`.
     #[doc(alias = "doctor")]
     pub async fn diagnose(&self) -> Vec<Finding> {
-        diagnose::run(&self.config, &self.program).await
+        self.findings().await
+    }
+
+    /// Boxed for the same reason as [`launch`](Self::launch).
+    fn findings(&self) -> LocalBoxFuture<'_, Vec<Finding>> {
+        Box::pin(diagnose::run(&self.config, &self.program))
     }
 
     /// Starts the node on the current actix `System`.
@@ -967,7 +973,13 @@ impl MeshBuilder {
         Ok(self.launch().await?.0)
     }
 
-    async fn launch(mut self) -> Result<(Mesh, Runners), StartError> {
+    /// Boxes the start-up, so that it is compiled once, in this crate. An `async fn` is compiled in
+    /// each crate that awaits it, along with every actor and store that it instantiates.
+    fn launch(self) -> LocalBoxFuture<'static, Launched> {
+        Box::pin(self.start_node())
+    }
+
+    async fn start_node(mut self) -> Launched {
         #[cfg(all(feature = "periodic", feature = "settings"))]
         self.periodic.extend(self.config.schedules.iter().map(ScheduleSetting::declaration));
         #[cfg(feature = "periodic")]
@@ -1014,7 +1026,12 @@ impl MeshBuilder {
         Ok(self.launch_on_own_thread().await?.0)
     }
 
-    pub(crate) async fn launch_on_own_thread(self) -> Result<(Mesh, Runners), StartError> {
+    /// Boxed for the same reason as [`launch`](Self::launch).
+    pub(crate) fn launch_on_own_thread(self) -> BoxFuture<'static, Launched> {
+        Box::pin(self.start_thread())
+    }
+
+    async fn start_thread(self) -> Launched {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let spawned = std::thread::Builder::new().name("meshwork".into()).spawn(move || {
             System::new().block_on(async move {
@@ -1037,6 +1054,8 @@ impl MeshBuilder {
         receiver.await.unwrap_or(Err(StartError::Stopped(StopReason::SystemEnded)))
     }
 }
+
+type Launched = Result<(Mesh, Runners), StartError>;
 
 /// Ends the node, unless it is kept.
 struct EndWhenDropped(Option<Mesh>);
@@ -1086,6 +1105,14 @@ mod tests {
                 None
             }
         }
+    }
+
+    #[test]
+    fn starts_that_need_no_actix_system_are_send() {
+        fn assert_send(_: impl Send) {}
+        assert_send(Mesh::builder("a").start_on_own_thread());
+        assert_send(crate::testing::TestMesh::start(Mesh::builder("a")));
+        assert_send(crate::Client::connect(Store::memory()));
     }
 
     #[actix::test]
