@@ -38,9 +38,10 @@ await() {
 echo 'the demo'
 page=$repo/README.md
 # Building the README's profile would take minutes. Cargo only has to know it, and the debug binary runs the demo.
-read -ra flags <<<"$(line 'cargo run' | sed 's/^cargo run//; s/#.*//')"
+read -ra flags <<<"$(line 'cargo run' | sed 's/^cargo run//; s/ -- .*//')"
+read -ra arguments <<<"$(line 'cargo run' | sed 's/.* -- //; s/#.*//')"
 (cd "$repo" && cargo clean --dry-run --quiet --package meshwork "${flags[@]}")
-has "$(cd "$repo" && meshwork)" 'verified: each job has one outcome'
+has "$(cd "$repo" && meshwork "${arguments[@]}")" 'verified: each job has one outcome'
 
 echo 'a first job'
 page=$repo/docs/start/first-job.md
