@@ -6,11 +6,6 @@
 //! handler and an otherwise empty store, twenty handlers, and twenty handlers with 1,000,000 queued
 //! jobs for a handler that the node lacks.
 
-#[path = "common/median.rs"]
-mod median;
-#[path = "common/report.rs"]
-mod report;
-
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
@@ -20,13 +15,13 @@ use meshwork::JobId;
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::sqlite::{SqliteOptions, SqliteStore};
+use meshwork_bench_support::median::median;
+use meshwork_bench_support::report;
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, HandlerName, NodeId, Owner, Tenant};
 use meshwork_protocol::job::{Due, JobSpec};
 use meshwork_protocol::store::{ClaimDue, Insert, NewJob, Register};
 use serde::Serialize;
-
-use self::median::median;
 
 /// Claims of each kind in one round: few, so that the three meet the same moods of the machine.
 const CLAIMS: usize = 200;

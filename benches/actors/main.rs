@@ -7,16 +7,8 @@
 //! `--only=sqlite` and `--only=postgres` select a store. Use one with `memory`, because the second store would
 //! reuse the heap of the first.
 
-#[path = "../common/cluster.rs"]
-mod cluster;
 mod counter;
-#[path = "../common/figures.rs"]
-mod figures;
-#[path = "../common/median.rs"]
-mod median;
 mod moves;
-#[path = "../common/report.rs"]
-mod report;
 
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -24,14 +16,15 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use meshwork::prelude::*;
+use meshwork_bench_support::cluster::{Cluster, NODES, NoOp, database, is_chosen, resident_mb};
+use meshwork_bench_support::figures::Figures;
+use meshwork_bench_support::median::median;
+use meshwork_bench_support::report;
 use meshwork_test_support::postgres::Server;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 
-use self::cluster::{Cluster, NODES, NoOp, database, is_chosen, resident_mb};
 use self::counter::{Slow, add, register};
-use self::figures::Figures;
-use self::median::median;
 
 const SENDERS: usize = 256;
 const KEYS: usize = 10_000;
@@ -44,7 +37,7 @@ static LOADS: AtomicU32 = AtomicU32::new(0);
 async fn sent<J: Job>(cluster: &Cluster, jobs: usize, make: impl Fn(usize) -> Enqueue<J>) -> f64 {
     let send = async |sender: usize| {
         for n in (sender..jobs).step_by(SENDERS) {
-            cluster.0[sender % NODES].enqueue(make(n)).await.expect("accepted");
+            cluster[sender % NODES].enqueue(make(n)).await.expect("accepted");
         }
     };
     cluster.rate(jobs, join_all((0..SENDERS).map(send))).await
@@ -64,7 +57,7 @@ async fn rates(cluster: &Cluster, it: &mut Figures) {
     let hot = it.add("hot_per_s", sent(cluster, JOBS, |_| add(0)).await);
     let call = async |n: usize| {
         for key in (n..1_000).step_by(10) {
-            call_ms(&cluster.0[n % NODES], add(key)).await;
+            call_ms(&cluster[n % NODES], add(key)).await;
         }
     };
     // The first pass brings back the actors that an overload has moved away from their owners.
@@ -79,11 +72,11 @@ async fn rates(cluster: &Cluster, it: &mut Figures) {
     it.add("hot_over_noop", hot / noop);
     it.add("many_over_noop", many / noop);
 
-    let (node, mut calls) = (&cluster.0[0], Vec::new());
+    let (node, mut calls) = (&cluster[0], Vec::new());
     for key in 0..100 {
         let keyed = Enqueue::new(&NoOp).key(format!("counter/{key}"));
         let owner = node.call(add(key)).await.expect("a reply");
-        let owner = cluster.0.iter().find(|it| it.id().as_str() == owner).expect("a node");
+        let owner = cluster.iter().find(|it| it.id().as_str() == owner).expect("a node");
         calls.push([
             call_ms(node, add(key)).await,
             call_ms(node, Enqueue::new(&NoOp)).await,
@@ -145,9 +138,9 @@ async fn measure(db: &str) -> Figures {
     }
     if is_chosen("moves", true) {
         // A process that can be killed takes the place of this node.
-        cluster.0[NODES - 1].shutdown(Duration::ZERO).await;
-        it.add("after_stop_s", moves::silence(&cluster.0[0], db, false).await);
-        it.add("after_kill_s", moves::silence(&cluster.0[0], db, true).await);
+        cluster[NODES - 1].shutdown(Duration::ZERO).await;
+        it.add("after_stop_s", moves::silence(&cluster[0], db, false).await);
+        it.add("after_kill_s", moves::silence(&cluster[0], db, true).await);
     }
     cluster.stop().await;
     it

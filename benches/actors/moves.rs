@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use actix_rt::time::sleep;
 use meshwork::Mesh;
+use meshwork_bench_support::cluster::builder;
 
-use crate::cluster::builder;
 use crate::counter::{add, register};
 
 /// In a child process, runs a node until its input ends.

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 /// With `--json` among the arguments, prints the report as the last line of stdout.
-pub(crate) fn print_json<T: Serialize>(report: &T) {
+pub fn print_json<T: Serialize>(report: &T) {
     if std::env::args().any(|arg| arg == "--json") {
         println!("{}", serde_json::to_string(report).expect("numbers are JSON"));
     }

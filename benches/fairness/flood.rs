@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use actix::prelude::*;
 use meshwork::fair::{FairContext, StartFair, give_way};
+use meshwork_bench_support::median::median;
 
 use super::Measured;
 use super::bystander::{Bystander, TICK, Turns, spin};
-use super::median::median;
 
 const FLOOD: Duration = Duration::from_secs(2);
 /// Messages that wait at the most.

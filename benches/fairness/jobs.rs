@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use meshwork::prelude::*;
+use meshwork_bench_support::median::median;
 use serde::{Deserialize, Serialize};
 
 use super::Measured;
-use super::median::median;
 
 pub(crate) const LOUD: usize = 10_000;
 pub(crate) const QUIET: usize = 50;

@@ -19,10 +19,6 @@
 mod bystander;
 mod flood;
 mod jobs;
-#[path = "../common/median.rs"]
-mod median;
-#[path = "../common/report.rs"]
-mod report;
 mod storm;
 mod tenants;
 mod websockets;
@@ -30,11 +26,12 @@ mod websockets;
 use std::process::Command;
 
 use actix::prelude::*;
+use meshwork_bench_support::median::median;
+use meshwork_bench_support::report;
 use serde::{Deserialize, Serialize};
 
 use self::bystander::Jitter;
 use self::jobs::{LOUD, QUIET};
-use self::median::median;
 use self::websockets::Server;
 
 const ROUNDS: usize = 5;

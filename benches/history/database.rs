@@ -2,10 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use meshwork_bench_support::cluster::database;
 use meshwork_test_support::postgres::Server;
 use rustix::fs::{Advice, fadvise};
-
-use crate::cluster::database;
 
 pub(crate) struct Database<'a> {
     /// `None` for SQLite.

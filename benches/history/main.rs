@@ -7,22 +7,10 @@
 //! The stores take turns, and each turn begins without the kernel's cache. The large one is measured twice:
 //! as it is, and while a further node prunes it.
 
-#[allow(dead_code, reason = "other benchmarks use the rest")]
-#[path = "../common/cluster.rs"]
-mod cluster;
 #[path = "../peers/driver/src/load/cpu.rs"]
 mod cpu;
 mod database;
-#[path = "../common/figures.rs"]
-mod figures;
-#[path = "../common/median.rs"]
-mod median;
-#[path = "../common/report.rs"]
-mod report;
 mod rollups;
-#[allow(dead_code, reason = "other benchmarks use the rest")]
-#[path = "../jobs/stores.rs"]
-mod stores;
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -32,14 +20,15 @@ use futures_util::future::join_all;
 use meshwork::Retention;
 use meshwork::prelude::*;
 use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_bench_support::cluster::{Cluster, NODES, builder, is_chosen};
+use meshwork_bench_support::figures::Figures;
+use meshwork_bench_support::report;
+use meshwork_bench_support::stores::Kind;
 use meshwork_test_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 
-use self::cluster::{Cluster, NODES, builder, is_chosen};
 use self::cpu::ServerCpu;
 use self::database::Database;
-use self::figures::Figures;
-use self::stores::Kind;
 
 const JOBS: usize = 50_000;
 const ARGUMENT_BYTES: usize = 250;
@@ -101,7 +90,7 @@ async fn p99_ms(cluster: &Cluster) -> f64 {
     let call = async |n: u32| {
         sleep_until(began + Duration::from_secs(n.into()) / STEADY_PER_S).await;
         let sent = now_us();
-        cluster.0[n as usize % NODES].call(order(0)).await.expect("it succeeds") - sent
+        cluster[n as usize % NODES].call(order(0)).await.expect("it succeeds") - sent
     };
     let mut waits = join_all((0..5 * STEADY_PER_S).map(call)).await;
     waits.sort_unstable();

@@ -6,11 +6,10 @@ use std::time::{Duration, Instant};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::store::rollups::Writer;
+use meshwork_bench_support::cluster::NODES;
+use meshwork_bench_support::median::median;
+use meshwork_bench_support::stores::Kind;
 use meshwork_protocol::history::{Rollup, WRITE_EVERY_MS};
-
-use crate::cluster::NODES;
-use crate::median::median;
-use crate::stores::Kind;
 
 const HANDLERS: usize = 20;
 const JOBS: u32 = 100_000;

@@ -16,8 +16,6 @@
 //! depends little on other processes. The worker has a CPU that the clients do not use.
 
 mod client;
-#[path = "../common/report.rs"]
-mod report;
 mod server;
 
 use std::net::SocketAddr;
@@ -26,6 +24,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use meshwork_bench_support::report;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use serde::Serialize;

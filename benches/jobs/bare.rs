@@ -5,11 +5,11 @@
 use std::time::Instant;
 
 use meshwork::JobId;
+use meshwork_bench_support::stores::Kind;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, TransactionBehavior};
 use tokio_postgres::NoTls;
 
-use crate::stores::Kind;
 use crate::throughput::runs;
 
 /// Jobs of a transaction, and how many of these there are.

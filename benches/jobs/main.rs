@@ -14,18 +14,13 @@
 
 mod backlog;
 mod bare;
-#[path = "../common/median.rs"]
-mod median;
 mod memory;
-#[path = "../common/report.rs"]
-mod report;
 mod soon;
-mod stores;
 mod throughput;
 
+use meshwork_bench_support::report;
+use meshwork_bench_support::stores::Kind;
 use serde::Serialize;
-
-use self::stores::Kind;
 
 #[derive(Serialize)]
 struct Report {

@@ -6,8 +6,8 @@ use std::{env, fs};
 
 use actix::System;
 use meshwork::prelude::*;
+use meshwork_bench_support::stores::Fresh;
 
-use crate::stores::Fresh;
 use crate::throughput;
 
 /// The first argument of such a process; the second says where its database is.

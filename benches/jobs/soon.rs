@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use actix::System;
 use meshwork::prelude::*;
+use meshwork_bench_support::median::median;
+use meshwork_bench_support::stores::{Fresh, Kind};
 use meshwork_protocol::limits::NUDGE_PAUSE;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use crate::median::median;
-use crate::stores::{Fresh, Kind};
 use crate::throughput;
 
 const STARTS: usize = 300;

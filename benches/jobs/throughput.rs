@@ -7,11 +7,10 @@ use std::time::{Duration, Instant};
 use actix::System;
 use futures_util::future::join_all;
 use meshwork::prelude::*;
+use meshwork_bench_support::median::median;
+use meshwork_bench_support::stores::Kind;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
-
-use crate::median::median;
-use crate::stores::Kind;
 
 /// Runs of each figure; the median counts.
 const RUNS: usize = 3;

@@ -4,14 +4,13 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
 use meshwork::prelude::*;
 use meshwork::{Limit, LimitTarget};
+use meshwork_bench_support::cluster::Cluster;
+use meshwork_bench_support::median::median;
 use meshwork_test_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-
-use crate::median::median;
 
 const NODES: usize = 4;
 const SECOND: Duration = Duration::from_secs(1);
@@ -52,13 +51,13 @@ fn job(ms: u64) -> Enqueue<Call> {
 }
 
 /// Nodes on a new database: in `server`, or else in a SQLite file.
-struct Cluster {
-    nodes: Vec<Mesh>,
+struct Bench {
+    nodes: Cluster,
     runs: Arc<Runs>,
     _folder: tempfile::TempDir,
 }
 
-impl Cluster {
+impl Bench {
     async fn start(server: Option<&Server>, rule: Option<(LimitTarget, Limit)>) -> Self {
         let (folder, runs) = (tempfile::tempdir().expect("a folder"), Arc::<Runs>::default());
         let store = server.map_or_else(
@@ -69,28 +68,19 @@ impl Cluster {
                 Store::postgres(&server.url(&database)).expect("a URL")
             },
         );
-        let mut nodes: Vec<Mesh> = Vec::new();
-        for n in 0..NODES {
-            let node = Mesh::builder(format!("node-{n}"))
+        let nodes = Cluster::of(NODES, |n| {
+            Mesh::builder(format!("node-{n}"))
                 .store(store.clone())
-                .seeds(nodes.first().map(|seed| seed.gossip_addr().to_string()))
                 .placement(Placement::default().tenant_arbiters(1))
                 .slots(8)
                 .data(runs.clone())
-                .job(call);
-            nodes.push(node.start().await.expect("a node starts"));
-        }
+                .job(call)
+        })
+        .await;
         if let Some((target, limit)) = rule {
             nodes[0].set_limit(target, limit).await.expect("the limit is stored");
         }
         Self { nodes, runs, _folder: folder }
-    }
-
-    async fn enqueue(&self, jobs: std::ops::Range<usize>, make: impl Fn(usize) -> Enqueue<Call>) {
-        for (nth, first) in jobs.clone().step_by(500).enumerate() {
-            let batch = (first..jobs.end.min(first + 500)).map(&make);
-            self.nodes[nth % NODES].enqueue_all(batch).await.expect("jobs are accepted");
-        }
     }
 
     /// Watches the nodes' counters, because awaiting outcomes would query the database.
@@ -104,7 +94,7 @@ impl Cluster {
     }
 
     async fn stop(self) -> Vec<(Instant, Instant)> {
-        join_all(self.nodes.iter().map(|node| node.shutdown(SECOND))).await;
+        self.nodes.shutdown(SECOND).await;
         let mut runs = std::mem::take(&mut *self.runs.0.lock().expect("no panic"));
         runs.sort();
         runs
@@ -145,10 +135,10 @@ async fn unreached_ratios(
 ) -> [f64; 3] {
     let seconds = async |rule: Option<(LimitTarget, Limit)>| {
         let has_keys = rule.as_ref().is_some_and(|(target, _)| target.prefix().is_some());
-        let cluster = Cluster::start(server, rule).await;
+        let cluster = Bench::start(server, rule).await;
         let began = Instant::now();
         let keyed = |n| job(ms).limit(format!("customer/{}", n % 1_000));
-        cluster.enqueue(0..jobs, |n| if has_keys { keyed(n) } else { job(ms) }).await;
+        cluster.nodes.enqueue(0..jobs, |n| if has_keys { keyed(n) } else { job(ms) }).await;
         cluster.finish(jobs).await;
         let took = began.elapsed();
         cluster.stop().await;
@@ -166,10 +156,10 @@ async fn unreached_ratios(
 
 /// Runs a backlog of 50 ms jobs with one key, followed by `others` without a key.
 async fn reached(server: Option<&Server>, limit: Limit, others: usize) -> Vec<(Instant, Instant)> {
-    let cluster = Cluster::start(server, Some(("partner/*".into(), limit))).await;
+    let cluster = Bench::start(server, Some(("partner/*".into(), limit))).await;
     let limited = |_| Enqueue::new(&Call { ms: 50, is_recorded: true }).limit("partner/acme");
-    cluster.enqueue(0..2_000, limited).await;
-    cluster.enqueue(0..others, |_| job(10)).await;
+    cluster.nodes.enqueue(0..2_000, limited).await;
+    cluster.nodes.enqueue(0..others, |_| job(10)).await;
     tokio::time::sleep(WINDOW).await;
     cluster.stop().await
 }
@@ -200,8 +190,8 @@ fn rate_excess(runs: &[(Instant, Instant)]) -> f64 {
 
 async fn bystander_ms(server: Option<&Server>, backlog: usize) -> f64 {
     let rule = ("partner/*".into(), Limit::new().concurrency(CONCURRENCY));
-    let cluster = Cluster::start(server, Some(rule)).await;
-    cluster.enqueue(0..backlog, |_| job(50).limit("partner/acme")).await;
+    let cluster = Bench::start(server, Some(rule)).await;
+    cluster.nodes.enqueue(0..backlog, |_| job(50).limit("partner/acme")).await;
     let mut times = Vec::new();
     for n in 0..100 {
         let (node, began) = (&cluster.nodes[n % NODES], Instant::now());
@@ -262,10 +252,13 @@ pub(crate) fn run_memory(is_quick: bool) -> Value {
     let server = Server::start(false);
     actix::System::new().block_on(async {
         let rule = ("customer/*".into(), Limit::new().concurrency(2).rate(10, SECOND));
-        let cluster = Cluster::start(Some(&server), Some(rule)).await;
+        let cluster = Bench::start(Some(&server), Some(rule)).await;
         let mut rows = Vec::new();
         for keys in (1..=10).map(|n| n * step) {
-            cluster.enqueue(keys - step..keys, |n| job(0).limit(format!("customer/{n}"))).await;
+            cluster
+                .nodes
+                .enqueue(keys - step..keys, |n| job(0).limit(format!("customer/{n}")))
+                .await;
             cluster.finish(keys).await;
             let resident_mib = resident_mib();
             println!("memory after {keys:>9} limit keys: {resident_mib:.1} MiB");

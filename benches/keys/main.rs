@@ -6,13 +6,10 @@
 
 mod affinity;
 mod limits;
-#[path = "../common/median.rs"]
-mod median;
-#[path = "../common/report.rs"]
-mod report;
 
 use std::process::ExitCode;
 
+use meshwork_bench_support::report;
 use serde_json::{Map, Value};
 
 /// A part prints its table and returns its figures. Its argument is whether `--quick` was given.

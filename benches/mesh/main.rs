@@ -4,11 +4,7 @@
 //! Run with `cargo bench --bench mesh [-- --json]`. Progress goes to stderr and the table to
 //! stdout. With `--json`, the last line of stdout is a JSON object.
 
-#[path = "../common/median.rs"]
-mod median;
 mod nap;
-#[path = "../common/report.rs"]
-mod report;
 mod statements;
 mod watched;
 
@@ -23,9 +19,10 @@ use meshwork::{Delivery, Histogram, JobEvent};
 use meshwork_actors::runtime::start::{Deaths, Running, Unstarted};
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
+use meshwork_bench_support::median::median;
+use meshwork_bench_support::report;
 use serde::Serialize;
 
-use self::median::median;
 use self::nap::{Nap, nap, sees};
 use self::statements::{Measured, Way};
 

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::median::median;
+use meshwork_bench_support::median::median;
 
 const ROUNDS: usize = 7;
 

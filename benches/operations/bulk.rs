@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::cluster::Cluster;
+use crate::cluster::Dashboards;
 use crate::database::Database;
 use crate::http;
 
@@ -38,7 +38,7 @@ async fn apply(page: SocketAddr, action: &str, status: &str, expected: u64) -> u
 }
 
 pub(crate) async fn run(database: &Database, jobs: u64) -> Vec<Action> {
-    let cluster = Cluster::start(database.store()).await;
+    let cluster = Dashboards::start(database.store()).await;
     let title = format!("action on {jobs} jobs");
     println!(
         "{title:<24}{:>9}{:>11}{:>16}{:>9}{:>9}",

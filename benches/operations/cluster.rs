@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
 use meshwork::prelude::*;
 use meshwork::web::{Access, Dashboard, Listener, Serving, serve};
+use meshwork_bench_support::cluster::Cluster;
 use serde::{Deserialize, Serialize};
 
 use crate::http::TOKEN;
@@ -25,30 +25,28 @@ pub(crate) fn job() -> Enqueue<Call> {
     Enqueue::new(&Call { customer: "probe".into() })
 }
 
-pub(crate) struct Cluster {
-    pub(crate) nodes: Vec<Mesh>,
+pub(crate) struct Dashboards {
+    pub(crate) nodes: Cluster,
     pub(crate) pages: Vec<SocketAddr>,
     servers: Vec<Serving>,
 }
 
-impl Cluster {
+impl Dashboards {
     pub(crate) async fn start(store: Store) -> Self {
-        let mut cluster = Self { nodes: Vec::new(), pages: Vec::new(), servers: Vec::new() };
-        for name in ["a", "b"] {
-            let node = Mesh::builder(name)
+        let builder = |n: usize| {
+            Mesh::builder(["a", "b"][n])
                 .store(store.clone())
-                .seeds(cluster.nodes.first().map(|seed| seed.gossip_addr().to_string()))
-                .job(async |_: Call| Ok::<_, JobError>(()));
-            let node = node.start().await.expect("a node starts");
+                .job(async |_: Call| Ok::<_, JobError>(()))
+        };
+        let nodes = Cluster::of(2, builder).await;
+        let serve_dashboard = |node| {
             let access = Access::token(TOKEN).expect("a valid token");
             let listener = Listener::bind("127.0.0.1:0", &access).expect("a free port");
-            let dashboard = Dashboard::new(&node, access).expect("a dashboard");
-            let server = serve(&dashboard, listener).expect("a server");
-            cluster.pages.push(server.address());
-            cluster.servers.push(server);
-            cluster.nodes.push(node);
-        }
-        cluster
+            let dashboard = Dashboard::new(node, access).expect("a dashboard");
+            serve(&dashboard, listener).expect("a server")
+        };
+        let servers: Vec<_> = nodes.iter().map(serve_dashboard).collect();
+        Self { nodes, pages: servers.iter().map(Serving::address).collect(), servers }
     }
 
     /// Runs `work`, and meanwhile enqueues and awaits one job after another, on each node in turn.
@@ -77,7 +75,7 @@ impl Cluster {
 
     pub(crate) async fn stop(self) {
         drop(self.servers);
-        join_all(self.nodes.iter().map(|node| node.shutdown(Duration::from_secs(5)))).await;
+        self.nodes.shutdown(Duration::from_secs(5)).await;
     }
 }
 

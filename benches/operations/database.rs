@@ -11,7 +11,7 @@ use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_test_support::postgres::Server;
 use tempfile::TempDir;
 
-use crate::cluster::Cluster;
+use crate::cluster::Dashboards;
 
 const DATABASE: &str = "operations";
 
@@ -75,7 +75,7 @@ impl Database {
 
     fn prepared(self) -> Self {
         actix::System::new().block_on(async {
-            let cluster = Cluster::start(self.store()).await;
+            let cluster = Dashboards::start(self.store()).await;
             for queue in ["imports", "exports"] {
                 cluster.nodes[0].pause_queue(queue).await.expect("the queue is paused");
             }

@@ -10,15 +10,12 @@ mod bulk;
 mod cluster;
 mod database;
 mod http;
-#[path = "../common/median.rs"]
-mod median;
 mod reads;
-#[path = "../common/report.rs"]
-mod report;
 mod viewers;
 
 use std::process::ExitCode;
 
+use meshwork_bench_support::report;
 use serde::Serialize;
 
 use crate::database::Database;

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use meshwork_bench_support::median::median;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, milliseconds};
+use crate::cluster::{Dashboards, milliseconds};
 use crate::database::Database;
 use crate::http;
-use crate::median::median;
 
 const REQUESTS: &[&str] = &[
     "overview",
@@ -42,7 +42,7 @@ fn is_partial(response: &Value) -> bool {
 }
 
 pub(crate) async fn run(database: &Database) -> Vec<Read> {
-    let cluster = Cluster::start(database.store()).await;
+    let cluster = Dashboards::start(database.store()).await;
     println!(
         "{:<40}{:>11}{:>12}{:>9}{:>16}",
         "GET", "median ms", "slowest ms", "partial", "slowest job ms"

@@ -16,7 +16,7 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, job};
+use crate::cluster::{Dashboards, job};
 use crate::database::Database;
 use crate::http;
 
@@ -61,7 +61,7 @@ fn requests(pages: &[SocketAddr], nth: usize) -> Vec<(SocketAddr, &'static str)>
 }
 
 /// Sends the requests of the `nth` second, and waits until all work that they cause is done.
-async fn watch(cluster: &Cluster, nth: usize) {
+async fn watch(cluster: &Dashboards, nth: usize) {
     let requests = requests(&cluster.pages, nth).into_iter();
     let sent = join_all(requests.map(|(page, request)| http::text(page, request, "")));
     tokio::join!(sent, sleep(WATCHED));
@@ -91,7 +91,7 @@ struct Effect {
     margin: f64,
 }
 
-async fn effect(cluster: &Cluster, seconds: usize, reading: impl Fn() -> f64) -> Effect {
+async fn effect(cluster: &Dashboards, seconds: usize, reading: impl Fn() -> f64) -> Effect {
     // Nodes take a few seconds to start and to return the space of deleted jobs.
     for nth in 0..seconds.min(WARM_UP_S) {
         tokio::join!(watch(cluster, nth), sleep(Duration::from_secs(1)));
@@ -128,7 +128,7 @@ async fn run_jobs(node: &Mesh, finished: &Cell<usize>) {
 
 pub(crate) async fn run(database: &Database, is_quick: bool) -> Cost {
     let (idle_s, busy_s) = if is_quick { (2, 2) } else { (30, 180) };
-    let cluster = Cluster::start(database.store()).await;
+    let cluster = Dashboards::start(database.store()).await;
     let cpu_seconds = || {
         let own = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
         (own.expect("CPU time is positive") + database.server_cpu()).as_secs_f64()

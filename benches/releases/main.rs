@@ -6,19 +6,14 @@
 //!
 //! `--profile` adds a run of this tree, and prints the SQL functions in which the server spent most time.
 
-#[path = "../common/median.rs"]
-mod median;
-#[path = "../common/report.rs"]
-mod report;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
+use meshwork_bench_support::median::median;
+use meshwork_bench_support::report;
 use meshwork_test_support::postgres::Server;
 use serde::Serialize;
-
-use self::median::median;
 
 /// The newest release.
 const PREVIOUS: &str = "8dc26618";

@@ -5,11 +5,10 @@ use std::time::Instant;
 
 use meshwork::{Addressee, Generation, Key, Keyring, NodeId};
 use meshwork_actors::transport::entropy::random;
+use meshwork_bench_support::median::median;
 use meshwork_protocol::limits::DATAGRAM_BODY_BYTES_MAX;
 use meshwork_protocol::transport::seal::{open, seal};
 use meshwork_protocol::wire::datagram::{MeshId, to_clear};
-
-use crate::median::median;
 
 const MESSAGE: [u8; DATAGRAM_BODY_BYTES_MAX] = [0x5a; _];
 

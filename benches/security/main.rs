@@ -4,14 +4,11 @@
 //! alternate within one run. Each ratio is the median over those pairs.
 
 mod datagram;
-#[path = "../common/median.rs"]
-mod median;
 mod mesh;
-#[path = "../common/report.rs"]
-mod report;
 mod steal;
 
 use actix::System;
+use meshwork_bench_support::report;
 use serde::Serialize;
 
 #[derive(Serialize)]

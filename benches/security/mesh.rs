@@ -6,43 +6,42 @@ use std::time::{Duration, Instant};
 use actix::Arbiter;
 use actix::clock::{sleep, timeout};
 use futures_util::StreamExt;
-use futures_util::future::join_all;
 use meshwork::prelude::*;
 use meshwork::{Encryption, Keyring, MeshBuilder};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
+use meshwork_bench_support::cluster::Cluster;
+use meshwork_bench_support::median::median;
 use meshwork_protocol::store::Identify;
 use meshwork_protocol::wire::datagram::MeshIdentity;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::datagram::{forged, key};
-use crate::median::median;
 
 /// Sealed nodes that know each other, over a store on the caller's thread.
-pub(crate) struct Cluster {
-    pub(crate) nodes: Vec<Mesh>,
+pub(crate) struct SealedMesh {
+    pub(crate) nodes: Cluster,
     pub(crate) store: StoreHandle,
     pub(crate) identity: MeshIdentity,
 }
 
-impl Cluster {
+impl SealedMesh {
     pub(crate) async fn start(
         count: usize,
         with: impl Fn(usize, MeshBuilder) -> MeshBuilder,
     ) -> Self {
         let store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
         let id = store.call(Identify { mesh: "meshwork".into() }).await.expect("the store answers");
-        let mut nodes: Vec<Mesh> = Vec::new();
-        for n in 0..count {
+        let nodes = Cluster::of(count, |n| {
             let node = Mesh::builder(format!("node-{n}"))
                 .store(Store::shared(store.clone()))
                 .keys([key()])
-                .protocol_period(Duration::from_millis(100))
-                .seeds(nodes.first().map(|seed| seed.gossip_addr().to_string()));
-            nodes.push(with(n, node).start().await.expect("a node starts"));
-        }
-        for node in &nodes {
+                .protocol_period(Duration::from_millis(100));
+            with(n, node)
+        })
+        .await;
+        for node in nodes.iter() {
             let mut events = node.events();
             while node.members().present().count() < count {
                 timeout(Duration::from_secs(30), events.next()).await.expect("all see all");
@@ -52,13 +51,13 @@ impl Cluster {
     }
 
     pub(crate) async fn set(&self, encryption: Encryption) {
-        for node in &self.nodes {
+        for node in self.nodes.iter() {
             node.set_keyring(keyring(encryption)).await.expect("on loopback any will do");
         }
     }
 
     pub(crate) async fn end(self) {
-        join_all(self.nodes.iter().map(|node| node.shutdown(Duration::ZERO))).await;
+        self.nodes.shutdown(Duration::ZERO).await;
     }
 }
 
@@ -74,7 +73,7 @@ pub(crate) async fn processor_time() -> (f64, f64) {
     let (control, work) = (Arbiter::new().handle(), Arbiter::current());
     let placement =
         Placement::default().control(control).work(work.clone()).tenant(work.clone()).store(work);
-    let cluster = Cluster::start(64, |_, node| node.placement(placement.clone())).await;
+    let cluster = SealedMesh::start(64, |_, node| node.placement(placement.clone())).await;
     cluster.set(Encryption::Send).await;
     // Until the news of the joins has been told.
     sleep(Duration::from_secs(5)).await;
@@ -102,7 +101,7 @@ pub(crate) struct Junk {
 pub(crate) async fn junk() -> Junk {
     const MILLISECONDS: u64 = 10_000;
     const EACH: u64 = 60;
-    let cluster = Cluster::start(4, |_, node| node).await;
+    let cluster = SealedMesh::start(4, |_, node| node).await;
     let (to, bytes) = (cluster.nodes[0].gossip_addr(), forged(cluster.identity.mark()));
     let flood = tokio::task::spawn_blocking(move || {
         let (socket, began) = (UdpSocket::bind("127.0.0.1:0").expect("a port"), Instant::now());

@@ -11,6 +11,7 @@ use meshwork::prelude::*;
 use meshwork::{Encryption, Load};
 use meshwork_actors::transport::channel::{Channel, Endpoint};
 use meshwork_actors::transport::links::{TcpConnector, connect};
+use meshwork_bench_support::median::median;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::store::Transfer;
 use meshwork_protocol::transport::handshake::Port;
@@ -18,8 +19,7 @@ use meshwork_protocol::wire::datagram::Sender;
 use meshwork_protocol::wire::stream::{OfferedJob, StealFrame};
 use serde::{Deserialize, Serialize};
 
-use crate::median::median;
-use crate::mesh::{CLEAR_AND_SEALED, Cluster, keyring};
+use crate::mesh::{CLEAR_AND_SEALED, SealedMesh, keyring};
 
 const BATCH: usize = 16;
 const PAIRS: usize = 1_001;
@@ -40,7 +40,7 @@ async fn hold(_: Digest) -> Result<(), JobError> {
 
 /// Microseconds of a steal in the clear, and a sealed one over that.
 pub(crate) async fn compare() -> (f64, f64) {
-    let cluster = Cluster::start(2, |n, node| {
+    let cluster = SealedMesh::start(2, |n, node| {
         node.job(hold).slots(1).stealing(n == 0).buffer(8 * BATCH).steal_rate_limit(0)
     });
     let cluster = cluster.await;
@@ -61,12 +61,12 @@ pub(crate) async fn compare() -> (f64, f64) {
     (median(pairs.map(|[clear, _]| clear)), median(pairs.map(|[clear, sealed]| sealed / clear)))
 }
 
-async fn enqueue(cluster: &Cluster, jobs: usize) {
+async fn enqueue(cluster: &SealedMesh, jobs: usize) {
     let job = |n| Enqueue::new(&Digest { path: format!("/srv/files/incoming/{n:032}.bin") });
     cluster.nodes[0].enqueue_all((0..jobs).map(job)).await.expect("jobs are accepted");
 }
 
-async fn open(cluster: &Cluster, encryption: Encryption) -> Channel {
+async fn open(cluster: &SealedMesh, encryption: Encryption) -> Channel {
     let thief = &cluster.nodes[1];
     let me = Sender { node: thief.id().clone(), generation: thief.generation() };
     let endpoint =
@@ -75,7 +75,7 @@ async fn open(cluster: &Cluster, encryption: Encryption) -> Channel {
     endpoint.initiate(Port::Steal, stream).await.expect("a handshake").0
 }
 
-async fn steal(cluster: &Cluster, channel: &mut Channel) {
+async fn steal(cluster: &SealedMesh, channel: &mut Channel) {
     let load = Load { slots: 64, ..Load::default() };
     channel
         .send(&StealFrame::Request { seq: 1, max: BATCH as u32, load })

@@ -3,16 +3,8 @@
 //! Run with `cargo bench --bench waits [-- PART.. --json]`. The parts `costs` and `crowd` run by default.
 //! With `costs dbos`, the same workloads also run on DBOS, for which `python3` needs the package `dbos`.
 
-#[path = "../common/cluster.rs"]
-mod cluster;
 #[path = "../peers/driver/src/load/cpu.rs"]
 mod cpu;
-#[path = "../common/figures.rs"]
-mod figures;
-#[path = "../common/median.rs"]
-mod median;
-#[path = "../common/report.rs"]
-mod report;
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -23,14 +15,15 @@ use actix_rt::time::sleep;
 use anyhow::{Context, Result};
 use futures_util::future::try_join_all;
 use meshwork::prelude::*;
-use meshwork::{JobState, MeshBuilder, SendSignal, Signal};
+use meshwork::{JobState, MeshBuilder, SendSignal};
+use meshwork_bench_support::cluster::{Cluster, NODES, NoOp, database, is_chosen, resident_mb};
+use meshwork_bench_support::figures::Figures;
+use meshwork_bench_support::median::median;
+use meshwork_bench_support::report;
 use meshwork_test_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 
-use self::cluster::{Cluster, NODES, NoOp, database, is_chosen, resident_mb};
 use self::cpu::ServerCpu;
-use self::figures::Figures;
-use self::median::median;
 
 const RUNNING: usize = 32;
 const STEPS: usize = 200;
@@ -46,10 +39,6 @@ struct Flow(Option<usize>);
 impl Job for Flow {
     const NAME: &'static str = "flow";
     type Output = Duration;
-}
-
-impl Signal for NoOp {
-    const NAME: &'static str = "go";
 }
 
 fn register(node: MeshBuilder) -> MeshBuilder {
@@ -73,9 +62,9 @@ async fn cost(cpu: &ServerCpu, units: usize, work: impl Future) -> Result<f64> {
 
 /// Returns jobs that have begun to wait.
 async fn waiters(cluster: &Cluster, count: usize) -> Result<Vec<Ticket<Flow>>> {
-    let jobs = (0..count).map(|n| cluster.0[n % NODES].enqueue(Enqueue::new(&Flow(None))));
+    let jobs = (0..count).map(|n| cluster[n % NODES].enqueue(Enqueue::new(&Flow(None))));
     let tickets = try_join_all(jobs).await?;
-    while cluster.0[0].counts().await?.of(JobState::Scheduled) < count as u64 {
+    while cluster[0].counts().await?.of(JobState::Scheduled) < count as u64 {
         sleep(Duration::from_millis(100)).await;
     }
     Ok(tickets)
@@ -85,8 +74,7 @@ async fn waiters(cluster: &Cluster, count: usize) -> Result<Vec<Ticket<Flow>>> {
 async fn costs(cluster: &Cluster, cpu: &ServerCpu, it: &mut Figures) -> Result<[f64; 2]> {
     let noop = it
         .add("noop_us", cost(cpu, JOBS, cluster.backlog(0..JOBS, |_| Enqueue::new(&NoOp))).await?);
-    let flows =
-        (0..RUNNING).map(|n| cluster.0[n % NODES].enqueue(Enqueue::new(&Flow(Some(STEPS)))));
+    let flows = (0..RUNNING).map(|n| cluster[n % NODES].enqueue(Enqueue::new(&Flow(Some(STEPS)))));
     let step = it.add(
         "step_us",
         cost(cpu, RUNNING * STEPS, cluster.rate(RUNNING, try_join_all(flows))).await?,
@@ -96,14 +84,14 @@ async fn costs(cluster: &Cluster, cpu: &ServerCpu, it: &mut Figures) -> Result<[
     let tickets = waiters(cluster, WAITERS).await?;
     let send = async |sender: usize| {
         for ticket in tickets.iter().skip(sender).step_by(RUNNING) {
-            cluster.0[sender % NODES].signal(SendSignal::new(ticket, &NoOp)).await?;
+            cluster[sender % NODES].signal(SendSignal::new(ticket, &NoOp)).await?;
         }
         anyhow::Ok(())
     };
     let signals = cluster.rate(WAITERS, try_join_all((0..RUNNING).map(send)));
     let signal = it.add("signal_us", cost(cpu, WAITERS, signals).await?);
 
-    let (node, mut delays) = (&cluster.0[0], Vec::new());
+    let (node, mut delays) = (&cluster[0], Vec::new());
     let rested = async || {
         sleep(Duration::from_millis(10)).await;
         EPOCH.elapsed()

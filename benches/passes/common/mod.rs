@@ -2,8 +2,6 @@
 
 pub(crate) mod echo;
 pub(crate) mod floors;
-#[path = "../../common/median.rs"]
-mod median;
 pub(crate) mod pinning;
 pub(crate) mod process;
 pub(crate) mod scan;
@@ -11,7 +9,7 @@ pub(crate) mod scenario;
 
 use std::time::Duration;
 
-pub(crate) use self::median::median;
+pub(crate) use crate::median::median;
 
 /// How long a client lets the worker idle before a round trip.
 pub(crate) const IDLE: Duration = Duration::from_millis(5);

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 /// A kind of store, with what its commits promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     Memory,
     Sqlite,
     SqliteNormal,
@@ -26,7 +26,7 @@ pub(crate) enum Kind {
 static SERVER: LazyLock<Server> = LazyLock::new(|| Server::start(true));
 
 /// A new store, empty, until this goes.
-pub(crate) struct Fresh {
+pub struct Fresh {
     kind: Kind,
     folder: TempDir,
     database: String,
@@ -34,10 +34,9 @@ pub(crate) struct Fresh {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 4] =
-        [Self::Memory, Self::Sqlite, Self::SqliteNormal, Self::Postgres];
+    pub const ALL: [Self; 4] = [Self::Memory, Self::Sqlite, Self::SqliteNormal, Self::Postgres];
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Memory => "memory",
             Self::Sqlite => "sqlite",
@@ -46,14 +45,14 @@ impl Kind {
         }
     }
 
-    pub(crate) fn store(self) -> &'static str {
+    pub fn store(self) -> &'static str {
         match self {
             Self::SqliteNormal => "sqlite",
             kind => kind.name(),
         }
     }
 
-    pub(crate) fn durability(self) -> &'static str {
+    pub fn durability(self) -> &'static str {
         match self {
             Self::Memory => "none",
             Self::Sqlite => "full",
@@ -62,7 +61,7 @@ impl Kind {
         }
     }
 
-    pub(crate) fn fresh(self) -> Fresh {
+    pub fn fresh(self) -> Fresh {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let database = format!("bench{}", NEXT.fetch_add(1, Ordering::Relaxed));
         if self == Self::Postgres {
@@ -87,7 +86,7 @@ impl Fresh {
     }
 
     /// Where its database is, for who opens that otherwise; `None` for jobs in memory.
-    pub(crate) fn place(&self) -> Option<String> {
+    pub fn place(&self) -> Option<String> {
         match self.kind {
             Kind::Memory => None,
             Kind::Sqlite | Kind::SqliteNormal => Some(self.path().display().to_string()),
@@ -100,7 +99,7 @@ impl Fresh {
     }
 
     /// For a node. All that are given have the same jobs.
-    pub(crate) async fn store(&mut self) -> Store {
+    pub async fn store(&mut self) -> Store {
         match self.kind {
             // One that several nodes know is started once.
             Kind::Memory => Store::shared(self.handle().await),
@@ -110,7 +109,7 @@ impl Fresh {
     }
 
     /// To be asked directly.
-    pub(crate) async fn handle(&mut self) -> StoreHandle {
+    pub async fn handle(&mut self) -> StoreHandle {
         if let Some((handle, _)) = &self.shared {
             return handle.clone();
         }
@@ -135,7 +134,7 @@ impl Fresh {
     }
 
     /// Transactions that its database has committed, where it counts them.
-    pub(crate) fn transactions(&self) -> f64 {
+    pub fn transactions(&self) -> f64 {
         let counted = "SELECT xact_commit + xact_rollback FROM pg_stat_database WHERE datname = ";
         SERVER.ask("postgres", &format!("{counted}'{}'", self.database)).parse().unwrap_or(f64::NAN)
     }

@@ -7,29 +7,20 @@
 //! The floors (hardware baselines) and the results compared with them are measured on two pinned
 //! CPUs, in both placements. The benchmark fails if a result is faster than its floor.
 
-#[path = "passes/actors.rs"]
 mod actors;
-#[path = "passes/common/mod.rs"]
 mod common;
-#[path = "passes/copy.rs"]
 mod copy;
-#[path = "passes/failover.rs"]
 mod failover;
-#[path = "passes/latency.rs"]
 mod latency;
-#[path = "common/report.rs"]
-mod report;
-#[path = "passes/scale.rs"]
 mod scale;
 #[cfg(target_arch = "x86_64")]
-#[path = "passes/transfers.rs"]
 mod transfers;
-#[path = "passes/worker.rs"]
 mod worker;
 
 use std::process::ExitCode;
 
 use meshwork::passes::Spin;
+use meshwork_bench_support::{median, report};
 use serde::Serialize;
 
 use self::actors::Actors;

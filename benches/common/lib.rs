@@ -1,0 +1,8 @@
+//! Fixtures and reporting that the benchmarks of meshwork share.
+#![allow(missing_docs, reason = "only benchmarks use these items")]
+
+pub mod cluster;
+pub mod figures;
+pub mod median;
+pub mod report;
+pub mod stores;
