@@ -16,16 +16,18 @@ mod stepper {
 
     pub(crate) const TESTS: &[Named<fn()>] =
         &[("a_kill_at_any_instruction", || skip("the stepper reads the registers of x86_64"))];
+    pub(crate) const LONG_TESTS: &[Named<fn()>] = &[];
     pub(crate) const ROLES: &[Named<Role>] = &[];
 }
 
 use std::process::ExitCode;
 
-use meshwork_test_support::harness;
+use meshwork_test_support::{harness, sized};
 
 fn main() -> ExitCode {
+    let long_tests = sized(&[][..], stepper::LONG_TESTS);
     harness::main(
-        &[stepper::TESTS, jobs_torture::TESTS, watchdog::TESTS].concat(),
+        &[stepper::TESTS, long_tests, jobs_torture::TESTS, watchdog::TESTS].concat(),
         &[stepper::ROLES, jobs_torture::ROLES].concat(),
     )
 }

@@ -2,7 +2,7 @@
 //!
 //! A victim process stops itself, does one operation of the production code, and signals itself. The
 //! test steps it one machine instruction at a time and kills it after `k` of them, for each `k` from
-//! the first to the last (or for 3,000 of them: see `KILLS_DEFAULT`).
+//! the first to the last (or for a sample of them: see `kills_max`).
 //! After each kill the survivors recover, and it is checked that
 //!
 //! - a pass of the victim was never accepted, or is run and comes to a client of the victim's name
@@ -42,6 +42,7 @@ use meshwork_protocol::passes::layout::Geometry;
 use meshwork_protocol::passes::recovery::Input;
 use meshwork_protocol::passes::{ClosureId, WorkerIndex};
 use meshwork_test_support::harness::{self, Named, Role};
+use meshwork_test_support::sized;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::sys::personality::{self, Persona};
 use nix::sys::ptrace;
@@ -72,16 +73,20 @@ pub(crate) const TESTS: &[Named<fn()>] = &[
     ("a_kill_at_any_instruction_of_falling_asleep_harms_nobody", || run(&SLEEP)),
     ("a_kill_at_any_instruction_of_collect_harms_nobody", || run(&COLLECT)),
     ("a_kill_at_any_instruction_of_recover_harms_nobody", || run(&RECOVER)),
-    ("a_kill_at_any_instruction_of_a_full_scan_harms_nobody", || run(&FULL_SCAN)),
     ("a_kill_at_any_instruction_of_joining_as_worker_harms_nobody", || run(&JOIN_WORKER)),
     ("a_kill_at_any_instruction_of_leaving_as_worker_harms_nobody", || run(&LEAVE_WORKER)),
-    ("a_kill_at_any_instruction_of_joining_as_client_harms_nobody", || run(&JOIN_CLIENT)),
-    ("a_kill_at_any_instruction_of_taking_a_strangers_row_harms_nobody", || run(&EVICT)),
     ("a_kill_at_any_instruction_of_leaving_as_client_harms_nobody", || run(&LEAVE_CLIENT)),
     ("a_kill_at_any_instruction_of_collecting_a_lone_pass_harms_nobody", || {
         run(&COLLECT_ALONE);
     }),
     ("a_kill_at_any_instruction_of_reporting_progress_harms_nobody", || run(&REPORT)),
+];
+
+/// Tests that only `./tests/run --full` runs. Without its optimisations, they take too many steps.
+pub(crate) const LONG_TESTS: &[Named<fn()>] = &[
+    ("a_kill_at_any_instruction_of_a_full_scan_harms_nobody", || run(&FULL_SCAN)),
+    ("a_kill_at_any_instruction_of_joining_as_client_harms_nobody", || run(&JOIN_CLIENT)),
+    ("a_kill_at_any_instruction_of_taking_a_strangers_row_harms_nobody", || run(&EVICT)),
     ("a_pass_moves_and_locks_no_more_lines_than_it_has_to", lines_of_a_pass),
 ];
 
@@ -774,8 +779,10 @@ fn run(operation: &'static Operation) {
     assert!(faults.is_empty(), "{:#?}", &faults[..faults.len().min(20)]);
 }
 
-/// Kills in one operation, unless `MESHWORK_KILLS` says otherwise: of a longer one, each run takes another sample.
-const KILLS_DEFAULT: usize = 3_000;
+/// Returns the most kills in one operation. If it has more instructions, each run takes another sample.
+fn kills_max() -> usize {
+    std::env::var("MESHWORK_KILLS").map_or(sized(100, 3_000), |it| it.parse().unwrap())
+}
 
 /// Kills victims after every `shares`-th number of steps.
 fn step_through(operation: &Operation, share: usize, shares: usize, cpu: usize) -> Scene {
@@ -784,7 +791,7 @@ fn step_through(operation: &Operation, share: usize, shares: usize, cpu: usize) 
     personality::set(personality::get().unwrap() | Persona::ADDR_NO_RANDOMIZE).unwrap();
     let mut scene = Scene::new();
     let trace = scene.try_victim(operation, 0, Trace::record);
-    let most = std::env::var("MESHWORK_KILLS").map_or(KILLS_DEFAULT, |it| it.parse().unwrap());
+    let most = kills_max();
     let mut steps =
         fastrand::choose_multiple((share..trace.at.len()).step_by(shares), most.div_ceil(shares));
     steps.sort_unstable();

@@ -25,7 +25,7 @@
 //!   the token. This includes closures that hang on their first run until their worker is killed at
 //!   the deadline.
 //!
-//! `MESHWORK_TORTURE_S` sets the duration (5 s under `./tests/run`, otherwise 2 s), and `MESHWORK_SEED` the order of the faults.
+//! `MESHWORK_TORTURE_S` sets the duration (5 s under `./tests/run --full`, otherwise 2 s), and `MESHWORK_SEED` the order of the faults.
 #![allow(clippy::zombie_processes, reason = "they are awaited by their number, with their status")]
 
 use std::collections::HashMap;

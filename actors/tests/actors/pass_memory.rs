@@ -1,6 +1,6 @@
 //! Tests passes over a ring in private heap memory.
 //!
-//! On its own, this checks the replies. Under a memory checker (`./tests/run` uses valgrind; Miri
+//! On its own, this checks the replies. Under a memory checker (`tests/release` uses valgrind; Miri
 //! needs a nightly toolchain), it also detects out-of-bounds accesses and reads of uninitialized
 //! memory, because the ring is a heap allocation.
 #![cfg(target_os = "linux")]

@@ -1,6 +1,6 @@
 //! Runs a scenario with many seeds, and reports a failing seed so that it can be replayed.
 
-/// The number of runs that the seed counts of all scenarios are stated for. `./tests/run` asks for this many.
+/// The number of runs that the seed counts of all scenarios are stated for. `./tests/run --full` asks for this many.
 pub const RUNS: u64 = 1_000;
 
 /// The number of runs if `MESHWORK_SEEDS` is not set, as under a plain `cargo test`.

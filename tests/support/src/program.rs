@@ -8,8 +8,8 @@ use std::sync::LazyLock;
 ///
 /// Cargo does so by itself only when it builds all tests.
 static BUILT: LazyLock<PathBuf> = LazyLock::new(|| {
-    // ./tests/run has just built everything, with settings that another build would replace.
-    if !crate::is_thorough() {
+    // ./tests/run has just built everything, possibly with settings that another build would replace.
+    if std::env::var_os("MESHWORK_TEST_BUILT").is_none() {
         build();
     }
     std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned()

@@ -1,7 +1,7 @@
 //! Simulates a rolling deployment. Hosts restart one by one with a version of the application that
 //! has different job types, while jobs of all types are submitted on every host.
 //!
-//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run`.
+//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run --full`.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Simulates a whole mesh with jobs over many seeds, and checks the invariants after each step.
 //!
-//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run`. `MESHWORK_SEED=s`
+//! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run --full`. `MESHWORK_SEED=s`
 //! replays one seed, and `MESHWORK_TRACE=1` prints each of its steps.
 
 use std::collections::BTreeSet;

@@ -3,7 +3,7 @@
 //!
 //! The table in `jobs/steal/thief.rs` lists the consequence of each fault. The simulator's
 //! invariants are checked after every step. `MESHWORK_SEEDS=20000` runs twenty times as many seeds
-//! as `./tests/run`.
+//! as `./tests/run --full`.
 
 use std::time::Duration;
 
