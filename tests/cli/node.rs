@@ -6,10 +6,11 @@ use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::process::{ChildStdout, Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use meshwork_test_support::process::Process;
 use meshwork_test_support::wait::until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -54,7 +55,7 @@ fn text(bytes: &[u8]) -> String {
 
 /// A node that has started.
 struct Node {
-    process: Child,
+    process: Process,
     stdout: BufReader<ChildStdout>,
     gossip: String,
     socket: PathBuf,
@@ -67,7 +68,7 @@ impl Node {
     }
 
     fn of(command: &mut Command) -> Self {
-        let mut process = command.stdout(Stdio::piped()).spawn().expect("the binary runs");
+        let mut process = Process::spawn(command.stdout(Stdio::piped()));
         let mut stdout = BufReader::new(process.stdout.take().expect("stdout is piped"));
         let mut line = String::new();
         stdout.read_line(&mut line).expect("stdout is text");
@@ -97,14 +98,6 @@ impl Node {
         let mut said = String::new();
         self.stdout.read_to_string(&mut said).expect("stdout is text");
         (self.process.wait().expect("it ends").code(), said)
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        // A failed test leaves no process; one that has ended needs none.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

@@ -2,16 +2,17 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
+use meshwork_test_support::process::Process;
 use meshwork_test_support::program::example;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 /// A running service; ended with the test, whatever happens.
 struct Service {
-    child: Child,
+    child: Process,
     stdout: BufReader<ChildStdout>,
     http: String,
     gossip: String,
@@ -19,12 +20,12 @@ struct Service {
 
 impl Service {
     fn start(id: &str, database: &str, seeds: &[&str]) -> Self {
-        let mut child = Command::new(example("embed"))
-            .args([id, "127.0.0.1:0", database])
-            .args(seeds)
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut child = Process::spawn(
+            Command::new(example("embed"))
+                .args([id, "127.0.0.1:0", database])
+                .args(seeds)
+                .stdout(Stdio::piped()),
+        );
         let mut stdout = BufReader::new(child.stdout.take().unwrap());
         let mut line = String::new();
         stdout.read_line(&mut line).unwrap();
@@ -61,14 +62,6 @@ impl Service {
         self.stdout.read_to_string(&mut said).unwrap();
         assert!(self.child.wait().unwrap().success());
         said
-    }
-}
-
-impl Drop for Service {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

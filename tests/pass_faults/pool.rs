@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
+use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::SeqCst;
@@ -15,6 +15,7 @@ use meshwork::passes::{
 use meshwork::prelude::Enqueue;
 use meshwork_test_support::harness::{self, Named, Role};
 use meshwork_test_support::passes::collect;
+use meshwork_test_support::process::Process;
 use meshwork_test_support::wait::{LIMIT, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -103,11 +104,11 @@ fn application(words: &[&str]) {
 }
 
 /// A child process, which is killed on drop.
-pub(crate) struct Program(pub(crate) Child);
+pub(crate) struct Program(pub(crate) Process);
 
 impl Program {
     pub(crate) fn spawn(command: &mut Command) -> Self {
-        Self(command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap())
+        Self(Process::spawn(command.stdin(Stdio::null()).stderr(Stdio::piped())))
     }
 
     pub(crate) fn pid(&self) -> Pid {
@@ -126,13 +127,6 @@ impl Program {
     pub(crate) fn exit(&mut self) -> (ExitStatus, String) {
         until("the process exits", || self.has_exited());
         (self.0.wait().unwrap(), std::io::read_to_string(self.0.stderr.take().unwrap()).unwrap())
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

@@ -2,11 +2,12 @@
 //! namespaces. The test is skipped, with a message, if it cannot create namespaces.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use meshwork_test_support::postgres::Server;
+use meshwork_test_support::process::Process;
 use meshwork_test_support::program::meshwork_path;
 use meshwork_test_support::skip;
 
@@ -74,7 +75,7 @@ fn ip(args: &[&str]) {
 
 /// A node that has started, in a folder of its own.
 struct Node {
-    process: Child,
+    _process: Process,
     folder: tempfile::TempDir,
 }
 
@@ -104,12 +105,11 @@ impl Node {
         node.env("MESHWORK_KEYS", "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=")
             .env_remove("RUST_LOG");
         node.current_dir(folder.path()).env("XDG_RUNTIME_DIR", folder.path());
-        let mut node =
-            node.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn().unwrap();
+        let mut node = Process::spawn(node.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log));
         let mut says = String::new();
         BufReader::new(node.stdout.as_mut().unwrap()).read_line(&mut says).unwrap();
         assert!(says.contains("generation 1"), "{says}");
-        Self { process: node, folder }
+        Self { _process: node, folder }
     }
 
     /// What a command to this node prints, its errors included.
@@ -123,13 +123,6 @@ impl Node {
     fn reload(&self, settings: &str) -> String {
         fs::write(self.folder.path().join("node.toml"), settings).unwrap();
         self.ask("reload")
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Lines, Read, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Stdio};
+use std::process::{ChildStdin, ChildStdout, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -17,6 +17,7 @@ use meshwork_actors::store::sqlite::{SqliteOptions, SqliteStore};
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::*;
+use meshwork_test_support::process::Process;
 use meshwork_test_support::{folder_in_memory, role};
 use rusqlite::Connection;
 
@@ -26,19 +27,19 @@ use meshwork_test_support::stores::*;
 const CALLERS: usize = 32;
 
 /// A process that does as it is told by lines, and answers in lines that begin with `> `.
-struct Process {
-    child: Child,
+struct StoreUser {
+    child: Process,
     stdin: Option<ChildStdin>,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-impl Process {
+impl StoreUser {
     fn start(task: &str, file: &Path, name: &str) -> Self {
-        let mut child = role::command("store", &[task, file.to_str().unwrap(), name])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut child = Process::spawn(
+            role::command("store", &[task, file.to_str().unwrap(), name])
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped()),
+        );
         let stdin = child.stdin.take();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         Self { child, stdin, lines }
@@ -69,13 +70,6 @@ impl Process {
     }
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 fn say(line: impl std::fmt::Display) {
     println!("> {line}");
     io::stdout().flush().unwrap();
@@ -87,7 +81,7 @@ fn wait_for_go() {
     io::stdin().read_line(&mut line).unwrap();
 }
 
-/// The main function of a [`Process`].
+/// The main function of a [`StoreUser`].
 fn child(arguments: &[&str]) {
     let [task, path, name] = *arguments else { panic!("{arguments:?}") };
     let path = Path::new(path);
@@ -117,11 +111,11 @@ fn ten_processes_make_one_database() {
             fs::write(&path, b"").unwrap();
         }
         let mut processes: Vec<_> =
-            (0..10).map(|n| Process::start("open", &path, &format!("n{n}"))).collect();
+            (0..10).map(|n| StoreUser::start("open", &path, &format!("n{n}"))).collect();
         processes.iter_mut().for_each(|process| process.expect("ready"));
-        processes.iter_mut().for_each(Process::go);
+        processes.iter_mut().for_each(StoreUser::go);
         processes.iter_mut().for_each(|process| process.expect("generation 1"));
-        processes.into_iter().for_each(Process::expect_success);
+        processes.into_iter().for_each(StoreUser::expect_success);
         assert_eq!(integrity(&path), "ok");
         let nodes: i64 = Connection::open(&path)
             .unwrap()
@@ -165,16 +159,16 @@ fn jobs_raced_for_by_processes_are_each_claimed_once() {
     });
 
     let mut processes: Vec<_> =
-        (0..4).map(|n| Process::start("claim", &path, &format!("p{n}"))).collect();
+        (0..4).map(|n| StoreUser::start("claim", &path, &format!("p{n}"))).collect();
     processes.iter_mut().for_each(|process| process.expect("ready"));
-    processes.iter_mut().for_each(Process::go);
+    processes.iter_mut().for_each(StoreUser::go);
     let mut claims = BTreeMap::<JobId, Vec<usize>>::new();
     for (n, process) in processes.iter_mut().enumerate() {
         while let Some(line) = process.next().filter(|line| line != "done") {
             claims.entry(line.parse().unwrap()).or_default().push(n);
         }
     }
-    processes.into_iter().for_each(Process::expect_success);
+    processes.into_iter().for_each(StoreUser::expect_success);
     let twice: Vec<_> = claims.iter().filter(|(_, by)| by.len() > 1).collect();
     assert!(twice.is_empty(), "claimed more than once: {twice:?}");
     assert_eq!(claims.len() as u64, JOBS);
@@ -222,9 +216,9 @@ fn share_a_file(count: usize, jobs: u64, share: f64) {
     let folder = folder_in_memory();
     let path = folder.path().join("jobs.db");
     let mut processes: Vec<_> =
-        (0..count).map(|n| Process::start("saturate", &path, &format!("p{n}"))).collect();
+        (0..count).map(|n| StoreUser::start("saturate", &path, &format!("p{n}"))).collect();
     processes.iter_mut().for_each(|process| process.expect("ready"));
-    processes.iter_mut().for_each(Process::go);
+    processes.iter_mut().for_each(StoreUser::go);
 
     // The children say when they have inserted another hundred.
     let done: Vec<_> = (0..count).map(|_| AtomicU64::new(0)).collect();
@@ -325,7 +319,7 @@ fn what_was_answered_survives_a_kill() {
     let path = folder.path().join("jobs.db");
     let mut answered = BTreeMap::<JobId, JobState>::new();
     for round in 0..4 {
-        let mut process = Process::start("work", &path, &format!("{round}"));
+        let mut process = StoreUser::start("work", &path, &format!("{round}"));
         process.expect("ready");
         process.go();
         for _ in 0..(150 + 97 * round) {

@@ -9,6 +9,7 @@ use std::{fs, thread};
 
 use fastrand::Rng;
 use meshwork::JobId;
+use meshwork_test_support::postgres::proxy::Proxy;
 use meshwork_test_support::{folder_in_memory, skip};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
@@ -16,7 +17,6 @@ use tempfile::TempDir;
 
 use super::ledger::Claim;
 use super::node::LEASE;
-use super::proxy::Proxy;
 use meshwork_test_support::postgres::Server;
 
 /// Room on the small filesystem: more than any run needs, soon filled.
@@ -110,7 +110,7 @@ impl Database {
         let server = Server::start(true);
         server.ask("postgres", COUNTS);
         server.ask("postgres", "CREATE TABLE step_effects (run text NOT NULL)");
-        let proxy = Proxy::start(server.port());
+        let proxy = Proxy::start_on_own_thread(server.port());
         Self::Postgres { server, proxy, folder: folder_in_memory() }
     }
 
@@ -134,9 +134,7 @@ impl Database {
     pub(crate) fn address(&self) -> String {
         match self {
             Self::Sqlite { disk, .. } => disk.folder.path().join("jobs.db").display().to_string(),
-            Self::Postgres { proxy, .. } => {
-                format!("postgres://postgres@127.0.0.1:{}/postgres?sslmode=disable", proxy.port())
-            }
+            Self::Postgres { proxy, .. } => proxy.url("postgres"),
         }
     }
 

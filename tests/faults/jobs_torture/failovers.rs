@@ -17,16 +17,15 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use meshwork::JobId;
 use meshwork::prelude::*;
-use meshwork_test_support::folder_in_memory;
 use meshwork_test_support::postgres::{PoolMode, Pooler, Server};
 use meshwork_test_support::wait::{eventually, until};
+use meshwork_test_support::{folder_in_memory, sized};
 
 use super::database::COUNTS;
 use super::ledger::Runs;
 use super::node::{Setup, Work};
-use super::{MISCOUNTED, Process};
+use super::{MISCOUNTED, Node};
 
-const PROMOTIONS: usize = 5;
 /// Five seconds, counted in polls so that a busy machine stretches the limit too.
 const RESUME_POLLS: usize = 50;
 const POLL: Duration = Duration::from_millis(100);
@@ -105,7 +104,7 @@ async fn run(mut cluster: Cluster) {
     };
     let front = setup("front".into(), vec![]).builder().slots(0).start().await.unwrap();
     let seeds = vec![front.gossip_addr().to_string()];
-    let mut nodes = [0, 1, 2].map(|n| Process::start(&setup(format!("n{n}"), seeds.clone())));
+    let mut nodes = [0, 1, 2].map(|n| Node::start(&setup(format!("n{n}"), seeds.clone())));
     let is_over = Arc::new(AtomicBool::new(false));
     let callers = (0..4).map(|_| enqueue(front.clone(), is_over.clone()));
     let callers = actix_rt::spawn(join_all(callers));
@@ -114,7 +113,7 @@ async fn run(mut cluster: Cluster) {
         let registered = "SELECT count(*) FROM meshwork.nodes WHERE NOT reaped";
         until("all nodes have registered", || ask(&cluster, registered) == "4");
         let mut slowest = cluster.fail_over();
-        for _ in 1..PROMOTIONS {
+        for _ in 1..sized(2, 5) {
             cluster.standby.follow(&cluster.primary);
             slowest = slowest.max(cluster.fail_over());
         }

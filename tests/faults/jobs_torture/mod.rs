@@ -38,10 +38,8 @@ mod flows;
 mod ledger;
 mod limits;
 mod node;
-mod proxy;
 mod steps;
 
-use std::process::Child;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -52,6 +50,7 @@ use futures_util::future::{join, join_all};
 use meshwork::prelude::*;
 use meshwork::{JobId, JobRow, JobState, Recorded};
 use meshwork_test_support::harness::{self, Named, Role};
+use meshwork_test_support::process::Process;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -157,12 +156,12 @@ impl Tally {
 }
 
 /// A node's process, started again whenever it has ended.
-struct Process {
+struct Node {
     setup: String,
-    child: Child,
+    child: Process,
 }
 
-impl Process {
+impl Node {
     fn start(setup: &Setup) -> Self {
         let setup = serde_json::to_string(setup).unwrap();
         Self { child: spawn(&setup), setup }
@@ -179,15 +178,8 @@ impl Process {
     }
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn spawn(setup: &str) -> Child {
-    harness::command("node", &[setup]).spawn().unwrap()
+fn spawn(setup: &str) -> Process {
+    Process::spawn(&mut harness::command("node", &[setup]))
 }
 
 async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
@@ -204,7 +196,7 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
     let front = setup("front".into(), vec![]).builder().slots(0).start().await.unwrap();
     limits::set(&front).await;
     let seeds = vec![front.gossip_addr().to_string()];
-    let nodes = (0..part.nodes()).map(|n| Process::start(&setup(format!("n{n}"), seeds.clone())));
+    let nodes = (0..part.nodes()).map(|n| Node::start(&setup(format!("n{n}"), seeds.clone())));
     let (nodes, is_over) = (nodes.collect(), Arc::new(AtomicBool::new(false)));
     let hardship = {
         let (database, is_over) = (database.clone(), is_over.clone());
@@ -236,7 +228,7 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
     // Compensations run after their flow has finished.
     while let Some(wrong) = flows::find_wrong(&front, &flows).await {
         assert!(Instant::now() < until, "{wrong}");
-        nodes.iter_mut().for_each(Process::keep_alive);
+        nodes.iter_mut().for_each(Node::keep_alive);
         actix_rt::time::sleep(Duration::from_millis(100)).await;
     }
     println!("{of}: {} flows", flows.len());
@@ -265,7 +257,7 @@ fn kill_in_steps(database: fn() -> Database) {
     actix::System::new().block_on(async {
         let front = setup("front", vec![], 0).builder().start().await.unwrap();
         let seeds = vec![front.gossip_addr().to_string()];
-        let mut nodes = ["n0", "n1"].map(|name| Process::start(&setup(name, seeds.clone(), 1)));
+        let mut nodes = ["n0", "n1"].map(|name| Node::start(&setup(name, seeds.clone(), 1)));
         let mut rows = Vec::new();
         for point in steps::points(&database) {
             let job = Enqueue::new(&Staged { kills_at: Some(point.clone()) });
@@ -283,7 +275,7 @@ fn kill_in_steps(database: fn() -> Database) {
 }
 
 /// Keeps the processors busy with two threads each.
-fn starve(nodes: Vec<Process>, until: Instant) -> Vec<Process> {
+fn starve(nodes: Vec<Node>, until: Instant) -> Vec<Node> {
     let threads = 2 * thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| {
         for _ in 0..threads {
@@ -302,12 +294,7 @@ enum Blow {
 }
 
 /// Faults, one after another, and the nodes as they are then.
-fn hurt(
-    mut nodes: Vec<Process>,
-    database: &Database,
-    mut rng: Rng,
-    until: Instant,
-) -> Vec<Process> {
+fn hurt(mut nodes: Vec<Node>, database: &Database, mut rng: Rng, until: Instant) -> Vec<Node> {
     let mut blows = vec![Blow::Kill, Blow::Kill, Blow::Kill, Blow::Freeze];
     blows.extend(database.faults().into_iter().map(Blow::Database));
     // At least once each.
@@ -318,7 +305,7 @@ fn hurt(
             if !is_first && Instant::now() >= until {
                 break;
             }
-            nodes.iter_mut().for_each(Process::keep_alive);
+            nodes.iter_mut().for_each(Node::keep_alive);
             let node = rng.choice(&nodes).unwrap();
             match blow {
                 Blow::Kill => node.signal(Signal::SIGKILL),
@@ -388,10 +375,10 @@ async fn enqueue_one<J: Job>(front: &Mesh, job: Enqueue<J>, is_over: &AtomicBool
 }
 
 /// The rows of these jobs, once all have ended.
-async fn settle(front: &Mesh, jobs: &[JobId], nodes: &mut [Process]) -> Vec<JobRow> {
+async fn settle(front: &Mesh, jobs: &[JobId], nodes: &mut [Node]) -> Vec<JobRow> {
     let until = Instant::now() + GRACE;
     loop {
-        nodes.iter_mut().for_each(Process::keep_alive);
+        nodes.iter_mut().for_each(Node::keep_alive);
         let mut rows = Vec::new();
         for some in jobs.chunks(1_000) {
             rows.extend(front.lookup(some.to_vec()).await.unwrap_or_default());

@@ -18,7 +18,7 @@ use meshwork::{Delivery, Progress};
 use meshwork_test_support::program::example;
 use meshwork_test_support::sized;
 use meshwork_test_support::wait::yield_until;
-use meshwork_test_support::workers::{Process, hold};
+use meshwork_test_support::workers::{Program, hold};
 use rustix::process::Signal;
 
 fn builder(directory: &Path) -> PassesBuilder {
@@ -153,7 +153,7 @@ async fn watchers_are_told_who_comes_and_goes_and_what_becomes_of_passes() {
     assert_eq!((own.worker, own.process.pid), (WorkerIndex(0), std::process::id()));
 
     let path = directory.path().display().to_string();
-    let mut other = Process::start(&example("passes_worker"), &[&path, "--name", "other"]);
+    let mut other = Program::start(&example("passes_worker"), &[&path, "--name", "other"]);
     let Delivery::Event(PassEvent::WorkerJoined(seen)) = told.recv().await.unwrap() else {
         panic!()
     };
@@ -173,7 +173,7 @@ async fn watchers_are_told_who_comes_and_goes_and_what_becomes_of_passes() {
 
     let endless = endless.attempts(1);
     let only = passes.client().submit(&endless).unwrap();
-    let mut third = Process::start(&example("passes_worker"), &[&path, "--name", "third"]);
+    let mut third = Program::start(&example("passes_worker"), &[&path, "--name", "third"]);
     let Delivery::Event(PassEvent::WorkerJoined(seen)) = told.recv().await.unwrap() else {
         panic!()
     };

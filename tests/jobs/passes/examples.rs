@@ -4,12 +4,12 @@ use std::os::unix::process::ExitStatusExt;
 
 use meshwork::passes::PassHost;
 use meshwork_test_support::program::example;
-use meshwork_test_support::workers::Process;
+use meshwork_test_support::workers::Program;
 use rustix::process::Signal;
 
 #[test]
 fn one_process_submits_to_its_own_workers() {
-    let (status, said) = Process::start(&example("passes_single"), &[]).ended();
+    let (status, said) = Program::start(&example("passes_single"), &[]).ended();
     assert!(status.success());
     assert_eq!(
         said.lines().collect::<Vec<_>>(),
@@ -29,10 +29,10 @@ fn a_coordinator_gets_everything_back_from_workers_of_which_one_is_killed() {
     // Made by the first process that opens it.
     let directory = folder.path().join("primes").display().to_string();
     let worker = example("passes_worker");
-    let mut coordinator = Process::start(&example("passes_coordinator"), &[&directory, "100"]);
-    let start = |name| Process::start(&worker, &[&directory, "--name", name]);
+    let mut coordinator = Program::start(&example("passes_coordinator"), &[&directory, "100"]);
+    let start = |name| Program::start(&worker, &[&directory, "--name", name]);
     let (mut victim, mut other) = (start("worker-1"), start("worker-2"));
-    let line = |name, process: &Process, what| format!("{name} ({}) {what}", process.pid());
+    let line = |name, process: &Program, what| format!("{name} ({}) {what}", process.pid());
     let both = [line("worker-1", &victim, "joined"), line("worker-2", &other, "joined")];
     coordinator.says(&[&both[0], &both[1], "10 of 100 returned"]);
     victim.send(Signal::KILL);

@@ -10,7 +10,7 @@ use meshwork::passes::{PassEvent, PassHost, Passes, PassesBuilder};
 use meshwork::prelude::*;
 use meshwork::{JobDelivery, JobEvent, MeshBuilder};
 use meshwork_test_support::program::example;
-use meshwork_test_support::workers::Process;
+use meshwork_test_support::workers::Program;
 use rustix::process::Signal;
 
 const SOON: Duration = Duration::from_millis(10);
@@ -44,8 +44,8 @@ impl Workers {
         Self { program: example("passes_jobs_worker"), directory: directory.into() }
     }
 
-    fn start(&self, name: &str) -> Process {
-        Process::start(&self.program, &[&self.directory.display().to_string(), "--name", name])
+    fn start(&self, name: &str) -> Program {
+        Program::start(&self.program, &[&self.directory.display().to_string(), "--name", name])
     }
 }
 

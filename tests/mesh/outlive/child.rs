@@ -2,10 +2,11 @@
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Stdio};
+use std::process::{ChildStdout, Stdio};
 use std::time::Duration;
 
 use meshwork::prelude::*;
+use meshwork_test_support::process::Process;
 use meshwork_test_support::role;
 use meshwork_test_support::wait::eventually;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
@@ -35,7 +36,7 @@ pub(crate) async fn stuck(_: Stuck, cx: JobContext) -> Result<u32, JobError> {
 
 /// A node "child", in a process of its own.
 pub(crate) struct ChildNode {
-    process: Child,
+    process: Process,
     stdout: BufReader<ChildStdout>,
 }
 
@@ -55,7 +56,7 @@ impl ChildNode {
     }
 
     fn spawn(arguments: &[&str]) -> Self {
-        let mut process = role::command("child", arguments).stdout(Stdio::piped()).spawn().unwrap();
+        let mut process = Process::spawn(role::command("child", arguments).stdout(Stdio::piped()));
         let stdout = BufReader::new(process.stdout.take().unwrap());
         Self { process, stdout }
     }
@@ -92,14 +93,6 @@ impl ChildNode {
     pub(crate) fn kill(mut self) {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
-    }
-}
-
-impl Drop for ChildNode {
-    fn drop(&mut self) {
-        // A test that failed leaves no node behind.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

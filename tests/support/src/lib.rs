@@ -21,6 +21,7 @@ pub mod manual;
 pub mod passes;
 pub mod ports;
 pub mod postgres;
+pub mod process;
 pub mod program;
 pub mod released;
 pub mod role;
@@ -58,13 +59,9 @@ pub fn skip(reason: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "SKIPPED at {caller}: {reason}");
 }
 
-/// Chooses the size of a long test: `quick` under a plain `cargo test`, and `full` under `./tests/run`.
+/// Chooses the size of a long test: `quick` by default, and `full` under `./tests/run --full`.
 pub fn sized<T>(quick: T, full: T) -> T {
-    if is_thorough() { full } else { quick }
-}
-
-fn is_thorough() -> bool {
-    std::env::var_os("MESHWORK_THOROUGH").is_some()
+    if std::env::var_os("MESHWORK_THOROUGH").is_some() { full } else { quick }
 }
 
 /// Creates a temporary folder, in memory if possible: on a busy disk, one fsync can outlast a lease.

@@ -3,12 +3,13 @@
 use std::fs::{self, File};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cli::place::Place;
+use crate::process::Process;
 use crate::program::meshwork_path;
 use crate::wait::{LIMIT, until};
 
@@ -19,9 +20,10 @@ const MARK: &str = "mark";
 
 /// A node under supervision, with the id `a`. Killed when it is dropped.
 pub struct Service {
+    // Dropped first, so that the node is gone before its directory.
+    process: Process,
     /// The node's working directory.
     pub place: Place,
-    process: Child,
     address: SocketAddr,
     notifications: Receiver<String>,
 }
@@ -57,7 +59,7 @@ impl Service {
         node.env("XDG_RUNTIME_DIR", place.0.path());
         node.env("NOTIFY_SOCKET", format!("{prefix}{path}")).env("WATCHDOG_USEC", "100000");
         node.stdout(Stdio::null()).stderr(File::create(place.0.path().join("log")).unwrap());
-        Self { process: node.spawn().unwrap(), place, address, notifications }
+        Self { process: Process::spawn(&mut node), place, address, notifications }
     }
 
     pub fn pid(&self) -> u32 {
@@ -99,13 +101,5 @@ impl Service {
     pub fn wait(&mut self) -> Option<i32> {
         until("the node exits", || self.process.try_wait().unwrap().is_some());
         self.process.wait().unwrap().code()
-    }
-}
-
-impl Drop for Service {
-    fn drop(&mut self) {
-        // It may have exited already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }

@@ -3,11 +3,13 @@
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::{Mutex, mpsc};
 
 use meshwork::passes::PassRegistry;
 use rustix::process::{Pid, Signal, kill_process};
+
+use crate::process::Process;
 
 /// Registers a closure, "hold", that says when it has begun, and runs until it is let go.
 pub fn hold(registry: &PassRegistry) -> (mpsc::Receiver<()>, mpsc::Sender<()>) {
@@ -24,14 +26,14 @@ pub fn hold(registry: &PassRegistry) -> (mpsc::Receiver<()>, mpsc::Sender<()>) {
 }
 
 /// A process whose output is read; killed with the test, whatever happens.
-pub struct Process {
-    child: Child,
+pub struct Program {
+    child: Process,
     stdout: BufReader<ChildStdout>,
 }
 
-impl Process {
+impl Program {
     pub fn start(program: &Path, args: &[&str]) -> Self {
-        let mut child = Command::new(program).args(args).stdout(Stdio::piped()).spawn().unwrap();
+        let mut child = Process::spawn(Command::new(program).args(args).stdout(Stdio::piped()));
         let stdout = BufReader::new(child.stdout.take().unwrap());
         Self { child, stdout }
     }
@@ -65,13 +67,5 @@ impl Process {
         let mut rest = String::new();
         self.stdout.read_to_string(&mut rest).unwrap();
         (self.child.wait().unwrap(), rest)
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

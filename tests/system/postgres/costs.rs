@@ -11,10 +11,10 @@ use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::*;
 use meshwork_test_support::postgres::Server;
+use meshwork_test_support::postgres::proxy::Proxy;
 use meshwork_test_support::stores::*;
 
 use super::fixtures::*;
-use super::proxy::Proxy;
 
 /// What the server has counted of its tables. Each connection tells that at its end: the store is closed for it.
 pub(super) async fn counted(t: &Subject, sql: &str) -> i64 {

@@ -12,13 +12,13 @@ use meshwork_protocol::id::{FencingToken, JobId, Owner, Tenant};
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, JobState, Permit, Terms};
 use meshwork_protocol::store::mesh_limits::{Limit, LimitScope, LimitTarget, SetLimit};
 use meshwork_protocol::store::*;
+use meshwork_test_support::postgres::proxy::{Loss, Proxy};
 use meshwork_test_support::stores::*;
 use meshwork_test_support::wait::eventually;
 
 use super::costs::counted;
 use super::fixtures::*;
 use super::lost_replies::EXCHANGE;
-use super::proxy::{Loss, Proxy};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const NODES: [&str; 4] = ["a", "b", "c", "d"];

@@ -8,11 +8,11 @@ use meshwork_actors::store::postgres::PostgresOptions;
 use meshwork_protocol::id::{FencingToken, Generation, Owner};
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Prerequisite, Terms};
 use meshwork_protocol::store::*;
+use meshwork_test_support::postgres::proxy::{Loss, Proxy};
 use meshwork_test_support::stores::*;
 use meshwork_test_support::wait::eventually;
 
 use super::fixtures::*;
-use super::proxy::{Loss, Proxy};
 
 /// Part of the `Bind` message of `meshwork.exchange`, the only statement with 21 parameters.
 pub(super) const EXCHANGE: &str = "\0\0\x15\0\x01\0\x01\0\x01";

@@ -18,7 +18,6 @@ mod meshes;
 mod overlaps;
 mod overview;
 mod periodic;
-mod proxy;
 mod registration;
 mod released;
 mod schema;

@@ -10,13 +10,13 @@ use meshwork_actors::store::postgres::step_parameter;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::store::{NewJob, ReadSteps, Retire, SaveStep, Saved, StepValue};
+use meshwork_test_support::postgres::proxy::{Loss, Proxy};
 use meshwork_test_support::stores::*;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Barrier;
 use tokio_postgres::{Client, NoTls};
 
 use super::fixtures::*;
-use super::proxy::{Loss, Proxy};
 
 const EFFECTS: &str = "CREATE TABLE effects (step text NOT NULL)";
 const EFFECT: &str = "INSERT INTO effects VALUES ($1)";

@@ -2,11 +2,12 @@
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
+use crate::process::Process;
 pub const ID: &str = "019b2a5e-3c1f-7000-8000-000000000001";
 
 pub const OTHER: &str = "019b2a5e-3c1f-7000-8000-000000000002";
@@ -51,7 +52,7 @@ pub fn ids(temp: &Path, args: &[&str]) -> Vec<String> {
 }
 
 /// A node that has started.
-pub struct Node(pub Child);
+pub struct Node(pub Process);
 
 impl Node {
     pub fn start(temp: &Path) -> Self {
@@ -61,17 +62,10 @@ impl Node {
     /// On the database that these flags name.
     pub fn start_on(temp: &Path, db: &[&str]) -> Self {
         let args = [&["node", "--id", "a", "--bind", "127.0.0.1:0"], db].concat();
-        let mut node = meshwork(temp, &args).stdout(Stdio::piped()).spawn().expect("it runs");
+        let mut node = Process::spawn(meshwork(temp, &args).stdout(Stdio::piped()));
         let stdout = node.stdout.as_mut().expect("stdout is piped");
         BufReader::new(stdout).read_line(&mut String::new()).expect("it says that it runs");
         Self(node)
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

@@ -1,16 +1,17 @@
 //! A folder in which tests run shell commands, with the binary on the `PATH`.
 
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::process::Process;
 use crate::program::meshwork_path;
 use crate::wait::until;
 
 pub struct Place(pub tempfile::TempDir);
 
 /// Killed when it is dropped.
-pub struct Node(Child);
+pub struct Node(Process);
 
 impl Node {
     /// Requests a graceful shutdown.
@@ -22,12 +23,6 @@ impl Node {
     pub fn wait(&mut self) -> ExitStatus {
         until("the node exits", || self.0.try_wait().unwrap().is_some());
         self.0.wait().unwrap()
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.0.kill().and_then(|()| self.0.wait()).unwrap();
     }
 }
 
@@ -82,7 +77,7 @@ impl Place {
         let line = format!(
             "exec env {variables} meshwork node --id a --bind localhost:0 --poll-interval 20ms {flags} >log 2>&1"
         );
-        let node = Node(self.shell(&line).spawn().unwrap());
+        let node = Node(Process::spawn(&mut self.shell(&line)));
         self.until("meshwork status a");
         node
     }

@@ -8,6 +8,8 @@ mod external;
 mod pooler;
 #[cfg(unix)]
 mod programs;
+#[cfg(feature = "actors")]
+pub mod proxy;
 #[cfg(unix)]
 mod replication;
 #[cfg(unix)]
