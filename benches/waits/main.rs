@@ -1,7 +1,6 @@
 //! Measures what steps, signals and waiting jobs cost on PostgreSQL.
 //!
 //! Run with `cargo bench --bench waits [-- PART.. --json]`. The parts `costs` and `crowd` run by default.
-//! With `costs dbos`, the same workloads also run on DBOS, for which `python3` needs the package `dbos`.
 
 #[path = "../common/cluster.rs"]
 mod cluster;
@@ -14,13 +13,11 @@ mod median;
 #[path = "../common/report.rs"]
 mod report;
 
-use std::io::{BufRead, BufReader, Write};
-use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use actix_rt::time::sleep;
-use anyhow::{Context, Result};
+use anyhow::Result;
 use futures_util::future::try_join_all;
 use meshwork::prelude::*;
 use meshwork::{JobState, MeshBuilder, SendSignal, Signal};
@@ -81,8 +78,8 @@ async fn waiters(cluster: &Cluster, count: usize) -> Result<Vec<Ticket<Flow>>> {
     Ok(tickets)
 }
 
-/// Returns the cost of a step, and that of a signal with the end of its job.
-async fn costs(cluster: &Cluster, cpu: &ServerCpu, it: &mut Figures) -> Result<[f64; 2]> {
+/// Measures the cost of a step, and that of a signal with the end of its job.
+async fn costs(cluster: &Cluster, cpu: &ServerCpu, it: &mut Figures) -> Result<()> {
     let noop = it
         .add("noop_us", cost(cpu, JOBS, cluster.backlog(0..JOBS, |_| Enqueue::new(&NoOp))).await?);
     let flows =
@@ -101,7 +98,7 @@ async fn costs(cluster: &Cluster, cpu: &ServerCpu, it: &mut Figures) -> Result<[
         anyhow::Ok(())
     };
     let signals = cluster.rate(WAITERS, try_join_all((0..RUNNING).map(send)));
-    let signal = it.add("signal_us", cost(cpu, WAITERS, signals).await?);
+    it.add("signal_us", cost(cpu, WAITERS, signals).await?);
 
     let (node, mut delays) = (&cluster.0[0], Vec::new());
     let rested = async || {
@@ -120,28 +117,7 @@ async fn costs(cluster: &Cluster, cpu: &ServerCpu, it: &mut Figures) -> Result<[
         [0, 1].map(|nth| median(delays.iter().map(|it| it[nth].as_secs_f64() * 1e3)));
     it.add("resume_ms", resume);
     it.add("resume_over_start", resume / start);
-    Ok([step, signal])
-}
-
-/// Returns the same two costs for DBOS.
-async fn dbos(server: &Server, cpu: &ServerCpu) -> Result<[f64; 2]> {
-    let mut python = Command::new("python3");
-    python.args([concat!(env!("CARGO_MANIFEST_DIR"), "/waits/peer.py"), &database(server)]);
-    python.args([RUNNING, STEPS, WAITERS].map(|it| it.to_string()));
-    let mut python = python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    let (mut input, output) = python.stdin.take().zip(python.stdout.take()).context("no pipes")?;
-    let mut output = BufReader::new(output).lines();
-    let mut phase = async || {
-        writeln!(input).expect("DBOS runs");
-        assert!(output.any(|line| line.is_ok_and(|it| it == "done")), "DBOS has failed");
-    };
-    phase().await;
-    let step = cost(cpu, RUNNING * STEPS, phase()).await?;
-    phase().await;
-    let signal = cost(cpu, WAITERS, phase()).await?;
-    drop(input);
-    python.wait()?;
-    Ok([step, signal])
+    Ok(())
 }
 
 /// Copies the rows of one waiting job a million times, and alternates between that database and an empty one.
@@ -184,14 +160,9 @@ async fn main() -> Result<()> {
         let monitor = connect(&url).await?;
         let backend: i32 = monitor.query_one("SELECT pg_backend_pid()", &[]).await?.get(0);
         let cpu = ServerCpu::excluding(backend.cast_unsigned())?;
-        let peer = if is_chosen("dbos", false) { Some(dbos(&server, &cpu).await?) } else { None };
         let cluster = Cluster::start(&url, register).await;
         for _ in 0..3 {
-            let [step, signal] = costs(&cluster, &cpu, &mut it).await?;
-            if let Some(peer) = peer {
-                it.add("step_over_dbos", step / peer[0]);
-                it.add("signal_over_dbos", signal / peer[1]);
-            }
+            costs(&cluster, &cpu, &mut it).await?;
         }
         cluster.stop().await;
     }
