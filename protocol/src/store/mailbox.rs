@@ -36,9 +36,21 @@ pub const TIMED_OUT: &str = "null";
 pub struct Source(pub String);
 
 impl Source {
-    /// The source of attached descendants that no step of the job names: the children of a deleted
-    /// child, and those of a discarded step. No wait lists it, and [`ReadMailbox`] omits it.
+    /// The source of the attached children of discarded steps. With the name of a step after it, it is
+    /// that of the descendants which the step's deleted children have handed over.
     pub const ADOPTED: &str = "adopted";
+
+    /// Returns the source to which a deleted child of this source hands its own children.
+    #[must_use]
+    pub fn adopted(&self) -> Self {
+        let step = self.0.strip_prefix("children ");
+        step.map_or_else(|| self.clone(), |step| Self(format!("{} {step}", Self::ADOPTED)))
+    }
+
+    /// Returns `true` for an [adopted](Self::ADOPTED) source, which no wait lists and [`ReadMailbox`] omits.
+    pub fn is_adopted(&self) -> bool {
+        self.0.starts_with(Self::ADOPTED)
+    }
 
     /// Returns the source of the signals called `name`.
     pub fn signal(name: &SignalName) -> Self {

@@ -40,10 +40,11 @@ const REOPEN: &str = "UPDATE meshwork_mail SET ready_ms = NULL, payload = NULL W
 const WITH_PARENTS: &str = "SELECT value FROM json_each(?1) WHERE EXISTS (SELECT 1 FROM meshwork_mail WHERE child = value)";
 /// The entry of a deleted job is needed while a wait can name it, or its compensations are unfinished.
 const HAND_OVER: [&str; 3] = [
-    "UPDATE meshwork_mail AS m SET job = own.job, source = 'adopted', payload = NULL
-    FROM (SELECT job FROM meshwork_mail WHERE child = ?1 AND is_attached) own WHERE m.job = ?1 AND m.is_attached
+    "UPDATE meshwork_mail AS m SET job = own.job, payload = NULL,
+        source = iif(own.source GLOB 'children *', 'adopted' || substr(own.source, instr(own.source, ' ')), own.source)
+    FROM (SELECT job, source FROM meshwork_mail WHERE child = ?1 AND is_attached) own WHERE m.job = ?1 AND m.is_attached
         AND (m.child IS NOT NULL OR EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE flow = unhex(m.id, '-')))",
-    "DELETE FROM meshwork_mail WHERE child = ?1 AND source = 'adopted'
+    "DELETE FROM meshwork_mail WHERE child = ?1 AND source GLOB 'adopted*'
         AND NOT EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE flow = unhex(id, '-'))",
     "UPDATE meshwork_mail SET child = NULL WHERE child = ?1",
 ];

@@ -41,7 +41,7 @@ const LIST: &str = "
     SELECT m.source, m.id, m.at_ms, m.ready_ms IS NULL OR m.source GLOB 'signal *' AND NOT m.is_read,
         m.source GLOB 'signal *' AND NOT m.is_read AND s.finished_ms IS NOT NULL
     FROM job_states s CROSS JOIN meshwork_mail m ON m.job = s.seq
-    WHERE s.seq = (SELECT seq FROM jobs WHERE id = ?1) AND m.source <> 'adopted' ORDER BY 4 DESC, m.seq LIMIT ?2";
+    WHERE s.seq = (SELECT seq FROM jobs WHERE id = ?1) AND m.source NOT GLOB 'adopted*' ORDER BY 4 DESC, m.seq LIMIT ?2";
 
 /// Returns the source that answers a wait of the job `job`, if one is ready.
 pub(super) fn answer_to(
@@ -87,7 +87,7 @@ pub(super) fn take(
 
 /// Wakes or notifies a job, if a signal or an outcome has made `source` ready.
 pub(super) fn arrived(tx: &Tx<'_>, job: i64, source: &Source) -> rusqlite::Result<()> {
-    if source.0 == Source::ADOPTED || answer_to(tx, job, &source.0, None)?.is_none() {
+    if source.is_adopted() || answer_to(tx, job, &source.0, None)?.is_none() {
         return Ok(());
     }
     let running = tx.connection.prepare_cached(RUNNING)?.query_row([job], |row| row.get(0));

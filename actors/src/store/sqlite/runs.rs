@@ -49,7 +49,7 @@ const RESTORE: &str = "UPDATE meshwork_mail SET is_read = 0, payload = ?2 WHERE 
 const DROP_DETACHED: &str =
     "DELETE FROM meshwork_mail WHERE job = ?1 AND source = ?2 AND NOT is_attached";
 const ADOPT: &str = "
-    UPDATE meshwork_mail SET source = 'adopted', payload = NULL WHERE job = ?1 AND source = ?2 RETURNING child, id";
+    UPDATE meshwork_mail SET source = 'adopted', payload = NULL WHERE job = ?1 AND source IN (?2, ?3) RETURNING child, id";
 
 /// The row of a flow.
 struct Flow {
@@ -163,9 +163,10 @@ fn discard(tx: &Tx<'_>, flow: i64, first: i64) -> rusqlite::Result<()> {
         if let Some(payload) = result.as_deref().and_then(Arrival::payload) {
             tx.connection.prepare_cached(RESTORE)?.execute((received, payload))?;
         }
-        let Source(children) = Source::of_step(&name, Tie::Attached);
-        tx.connection.prepare_cached(DROP_DETACHED)?.execute((flow, &children))?;
-        for child in tx.connection.prepare_cached(ADOPT)?.query_map((flow, &children), member)? {
+        let children = Source::of_step(&name, Tie::Attached);
+        tx.connection.prepare_cached(DROP_DETACHED)?.execute((flow, &children.0))?;
+        let sources = (flow, children.adopted().0, children.0);
+        for child in tx.connection.prepare_cached(ADOPT)?.query_map(sources, member)? {
             attached.push(child?);
         }
     }

@@ -80,14 +80,14 @@ impl JobTable {
     pub(super) fn hand_over(&mut self, deleted: &Row) {
         let entry = self.entry_of(deleted).filter(|(.., entry)| entry.attached().is_some());
         let Some((parent, nth, entry)) = entry else { return };
-        if entry.source.0 == Source::ADOPTED && !self.unwindings.has_waits(&deleted.spec.id) {
+        let source = entry.source.adopted();
+        if entry.source.is_adopted() && !self.unwindings.has_waits(&deleted.spec.id) {
             self.mail(parent).remove(nth);
         }
         for letter in deleted.mail.iter() {
             let Some((child, id)) = letter.attached() else { continue };
             if self.rows.contains_key(&child) || self.unwindings.has_waits(&id) {
-                let mut letter = letter.clone();
-                letter.adopt();
+                let letter = Letter { source: source.clone(), payload: None, ..letter.clone() };
                 let nth = self.mail(parent).push(letter);
                 self.rows.entry(child).and_modify(|child| child.parent = Some((parent, nth)));
             }

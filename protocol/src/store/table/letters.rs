@@ -45,7 +45,7 @@ impl Letter {
         Some((seq, id))
     }
 
-    /// Makes this the entry of a descendant that no wait can name.
+    /// Makes this the entry of a descendant whose step was discarded.
     pub(super) fn adopt(&mut self) {
         (self.source, self.payload) = (Source(Source::ADOPTED.into()), None);
     }

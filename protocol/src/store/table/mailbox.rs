@@ -39,7 +39,7 @@ impl JobTable {
     /// Wakes or notifies a job, if a signal or an outcome has made `source` ready.
     pub(super) fn arrived(&mut self, now: StoreTime, seq: u64, source: &Source) {
         let row = &self.rows[&seq];
-        if source.0 == Source::ADOPTED || row.mail.ready_ms(source).is_none() {
+        if source.is_adopted() || row.mail.ready_ms(source).is_none() {
             return;
         }
         if row.state == JobState::Running && self.mail_notices.len() < MAIL_NOTICES_MAX {
@@ -140,7 +140,7 @@ impl Apply<ReadMailbox> for JobTable {
             let (source, undelivered) = (letter.source.clone(), row.is_undelivered(letter));
             MailRecord { source, id, at_ms: letter.at_ms, pending, undelivered }
         };
-        let letters = row.mail.iter().filter(|letter| letter.source.0 != Source::ADOPTED);
+        let letters = row.mail.iter().filter(|letter| !letter.source.is_adopted());
         let mut records: Vec<_> = letters.map(record).collect();
         records.sort_by_key(|record| !record.pending);
         records.truncate(LISTED_MAIL_MAX);

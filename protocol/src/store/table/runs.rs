@@ -33,7 +33,9 @@ impl JobTable {
             if let (Some(nth), Some(result)) = (step.received, &step.result) {
                 self.mail(seq).set_unread(nth, Arrival::payload(result).map(Into::into));
             }
-            for nth in self.mail(seq).next_of(&Source::of_step(&step.name, Tie::Attached)) {
+            let children = Source::of_step(&step.name, Tie::Attached);
+            for nth in [children.adopted(), children].map(|it| self.mail(seq).next_of(&it)).concat()
+            {
                 if let Some(child) = self.mail(seq).get(nth).and_then(Letter::attached) {
                     attached.push(child);
                     self.mail(seq).change(nth, Letter::adopt);

@@ -41,6 +41,11 @@ impl Unwindings {
         self.holders.get(key)?.first().copied()
     }
 
+    /// Returns the job that the holder of `key` waits for next.
+    pub(super) fn ahead(&self, key: &SerialKey) -> Option<JobId> {
+        Some(self.waits.get(&self.holder(key)?)?.first()?.1)
+    }
+
     pub(super) fn release(&mut self, flow: &JobId) -> Option<SerialKey> {
         let key = self.holds.remove(flow)?;
         remove_from(&mut self.holders, &key, flow);

@@ -211,3 +211,22 @@ pub(super) async fn run_now_ends_only_the_next_sleeps_and_resuming_ends_none(t: 
     let left: Vec<_> = flow(&t).await.steps.iter().map(|step| step.wakes_in).collect();
     assert_eq!(left, [0, 900, 0, 0].map(|ms| Some(ms * MS)));
 }
+
+pub(super) async fn rewinding_cancels_the_descendants_of_deleted_children(t: Subject) {
+    let a = running(&t).await;
+    for (name, n) in [("kept", 10), ("discarded", 20)] {
+        for (parent, child) in [(1, n), (n, n + 1), (n + 1, n + 2)] {
+            tie(&t, claim(parent, 1), name, Tie::Attached, vec![spec(child)]).await;
+            run(&t, &a).await;
+        }
+        snooze(&t, claim(n + 2, 1)).await;
+        for n in [n, n + 1] {
+            die(&t, n).await;
+            delete(&t, n).await;
+        }
+    }
+    die(&t, 1).await;
+    assert_eq!(rewind(&t, 1, 1, "discarded").await, Rewound::Done);
+    assert_eq!(state(&t.store, 12).await, JobState::Scheduled);
+    assert_eq!(state(&t.store, 22).await, JobState::Cancelled);
+}

@@ -120,6 +120,8 @@ pub(super) async fn cancelling_a_waiting_compensation_keeps_the_order_and_the_ke
     cancel(&t, [12, 14]).await;
     let next = NewJob { claim: true, ..unclaimed(serial(2, "s"), "a") };
     assert_eq!(insert(&t.store, &a, vec![next]).await, [Inserted::Unclaimed]);
+    let explained = ask(&t.store, ReadWaits { jobs: vec![id(2)] }).await.unwrap();
+    assert_eq!(explained, [(id(2), vec![waits::Wait::SerialKey { job: id(11) }])]);
     assert_eq!(run(&t, &a).await, []);
     die(&t, 11).await;
     run_in_order(&t, &a, &[13, 2]).await;
