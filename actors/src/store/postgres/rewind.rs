@@ -3,9 +3,8 @@
 use actix_rt::time::Instant;
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::limits::SETTLE_MAX;
-use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::replay::{Plan, Refusal};
 use meshwork_protocol::store::runs::{Rewind, Rewound};
-use tokio_postgres::Row;
 
 use super::admin::NUDGE;
 use super::link::{Link, Trouble};
@@ -20,6 +19,8 @@ use super::upkeep::{catch_up, followed, tidy};
 const LOCK: &str = "
     SELECT s.state, s.started IS NOT NULL, coalesce(s.run, 1), s.replaced_by FROM meshwork.job_states s WHERE s.id = $1 FOR NO KEY UPDATE";
 const STEP: &str = "SELECT 1 FROM meshwork.steps WHERE job = $1 AND name = $2";
+const LOCK_DISCARDED: &str =
+    "SELECT id FROM meshwork.lock_discarded($1, $2) id WHERE id IS NOT NULL";
 const REWIND: &str = "SELECT 1 FROM meshwork.settle(meshwork.rewind($1, $2, $3) || meshwork.debounce($4, 'replay'), $5)";
 
 impl Task for Rewind {
@@ -45,14 +46,15 @@ async fn rewind(link: &Link, request: &Rewind) -> Result<Rewound, Trouble> {
         return Ok(Rewound::Refused(Refusal::Replaced(job_id(newer))));
     }
     let has_finished = state.is_final();
-    let mut revived: Vec<Row> = Vec::new();
-    if has_finished {
-        let plan = lock_and_plan(link, &[job]).await?;
-        if let Some((_, refusal)) = plan.refused.iter().find(|(it, _)| *it == request.job) {
-            return Ok(Rewound::Refused(*refusal));
-        }
-        [_, _, _, revived] = link.run(revive(&plan)).await?;
+    let plan = if has_finished { lock_and_plan(link, &[job]).await? } else { Plan::default() };
+    if let Some((_, refusal)) = plan.refused.iter().find(|(it, _)| *it == request.job) {
+        return Ok(Rewound::Refused(*refusal));
     }
+    let [busy] = link.run([step!(LOCK_DISCARDED, job, from)]).await?;
+    if let Some(row) = busy.first() {
+        return Ok(Rewound::Refused(Refusal::DescendantBusy(job_id(row.try_get(0)?))));
+    }
+    let [.., revived] = link.run(revive(&plan)).await?;
     let rewind = step!(REWIND, job, from, has_finished, followed(&revived)?, SETTLE_MAX as i32);
     link.commit(&[rewind, step!(NUDGE)]).await?;
     Ok(Rewound::Done)

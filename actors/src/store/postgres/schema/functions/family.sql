@@ -118,8 +118,11 @@ BEGIN
         PERFORM meshwork.deliver(r.parent, r.of_source) FROM meshwork.report_end(it) r;
         IF it.has_steps AND it.state = {SUCCEEDED} THEN
             DELETE FROM meshwork.mail m WHERE m.job = member AND m.source LIKE 'undo %';
-        ELSIF it.has_steps AND meshwork.must_unwind(it) THEN
+        END IF;
+        IF it.has_steps AND meshwork.must_unwind(it) THEN
             SELECT * INTO followed, is_partial FROM meshwork.unwind(it);
+        ELSIF it.serial_key IS NOT NULL AND it.unwound_token IS DISTINCT FROM it.token THEN
+            followed := meshwork.leave_family(member);
         END IF;
         IF it.state = {SUCCEEDED} AND NOT it.cancelled AND it.serial_key IS NULL AND it.undoes IS NULL THEN
             RETURN;

@@ -84,15 +84,43 @@ BEGIN
     END LOOP;
 END $$;
 
--- Discards a step of a locked flow and all later ones. Returns the jobs to settle. Unlike settling, this waits for the
--- rows of descendants, so it comes first.
+-- Returns the sources of the children of a step and all later ones.
+CREATE OR REPLACE FUNCTION meshwork.sources_from(flow uuid, first_step text) RETURNS text[] LANGUAGE sql STABLE AS $$
+    SELECT ARRAY(
+        SELECT unnest(ARRAY['children ', '{ADOPTED} ']) || w.name FROM meshwork.steps w
+        WHERE w.job = flow AND w.seq >= (SELECT f.seq FROM meshwork.steps f WHERE f.job = flow AND f.name = first_step)
+    )
+$$;
+
+-- Locks the attached descendants of the steps that a rewind discards, and returns the first that is running or owes.
+-- Unlike settling, this waits for rows, so it comes first.
+CREATE OR REPLACE FUNCTION meshwork.lock_discarded(flow uuid, first_step text) RETURNS uuid LANGUAGE plpgsql AS $$
+DECLARE
+    sources text[] := meshwork.sources_from(flow, first_step);
+    family uuid[];
+    locked uuid[];
+BEGIN
+    -- Until it is locked, a job can start children.
+    LOOP
+        family := ARRAY(SELECT unnest(meshwork.with_descendants(ARRAY(
+            SELECT m.child FROM meshwork.mail m WHERE m.job = flow AND m.source = ANY (sources) AND m.is_attached
+        ))) ORDER BY 1);
+        EXIT WHEN family = locked;
+        PERFORM FROM meshwork.job_states s WHERE s.id = ANY (family) ORDER BY s.id FOR NO KEY UPDATE;
+        locked := family;
+    END LOOP;
+    RETURN (
+        SELECT d.id FROM unnest(family) d(id)
+        LEFT JOIN LATERAL (SELECT s.state, s.started, s AS whole FROM meshwork.job_states s WHERE s.id = d.id OFFSET 0) s ON true
+        WHERE s.state = {CLAIMED} AND s.started IS NOT NULL OR meshwork.owes(d.id, s.whole) ORDER BY d.id LIMIT 1
+    );
+END $$;
+
+-- Discards a step of a locked flow and all later ones, after `lock_discarded`. Returns the jobs to settle.
 CREATE OR REPLACE FUNCTION meshwork.rewind(flow uuid, first_step text, is_revived boolean, OUT followed uuid[]) LANGUAGE plpgsql AS $$
 DECLARE
     first_seq bigint := (SELECT w.seq FROM meshwork.steps w WHERE w.job = flow AND w.name = first_step);
-    sources text[] := ARRAY(SELECT unnest(ARRAY['children ', '{ADOPTED} ']) || w.name FROM meshwork.steps w WHERE w.job = flow AND w.seq >= first_seq);
-    children uuid[];
-    stopped uuid[];
-    skipped uuid[];
+    sources text[] := meshwork.sources_from(flow, first_step);
 BEGIN
     PERFORM meshwork.note_readers(flow);
     WITH gone AS (DELETE FROM meshwork.steps w WHERE w.job = flow AND w.seq >= first_seq RETURNING w.seq, w.result),
@@ -103,14 +131,9 @@ BEGIN
     UPDATE meshwork.mail m SET is_read = false, read_by = NULL, payload = (SELECT payloads FROM received) ->> m.read_by::text
     WHERE m.job = flow AND (SELECT payloads FROM received) ? m.read_by::text;
 
-    -- A child that is deleted meanwhile hands its own children over, so the entries are read until they stay the same.
-    LOOP
-        stopped := children;
-        children := ARRAY(SELECT m.child FROM meshwork.mail m WHERE m.job = flow AND m.source = ANY (sources) AND m.is_attached ORDER BY m.child);
-        EXIT WHEN children = stopped AND skipped = '{}';
-        PERFORM FROM meshwork.job_states s WHERE s.id = ANY (skipped) ORDER BY s.id FOR NO KEY UPDATE;
-        SELECT rewind.followed || s.followed, s.skipped INTO followed, skipped FROM meshwork.stop_stragglers(flow, children, true) s;
-    END LOOP;
+    followed := (meshwork.stop_stragglers(flow, ARRAY(
+        SELECT m.child FROM meshwork.mail m WHERE m.job = flow AND m.source = ANY (sources) AND m.is_attached
+    ), true)).followed;
     DELETE FROM meshwork.mail m WHERE m.job = flow AND m.source = ANY (sources) AND NOT m.is_attached;
     UPDATE meshwork.mail m SET source = '{ADOPTED}', payload = NULL, ready_ms = 0 WHERE m.job = flow AND m.source = ANY (sources);
 

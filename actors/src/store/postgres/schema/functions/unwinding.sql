@@ -47,7 +47,7 @@ BEGIN
     jobs := array_remove(meshwork.with_descendants(jobs), flow);
     RETURN ARRAY(
         SELECT s.id FROM meshwork.job_states s WHERE s.id = ANY (jobs)
-            AND (s.state + 0 IN ({UNFINISHED}) AND NOT s.cancelled OR marks AND s.state + 0 <> {SUCCEEDED} AND s.undone IS NULL)
+            AND (s.state + 0 IN ({UNFINISHED}) AND (NOT s.cancelled OR s.undoes IS NULL) OR marks AND s.state + 0 <> {SUCCEEDED} AND s.undone IS NULL)
     );
 END $$;
 
@@ -64,6 +64,7 @@ BEGIN
         WITH changed AS (
             UPDATE meshwork.job_states s SET
                 cancelled = true, undone = s.undone OR nullif(marks, false), error = CASE WHEN s.state <> {SCHEDULED} THEN s.error END,
+                undoes = s.undoes OR nullif(s.started IS NOT NULL, false),
                 state = CASE WHEN s.started IS NULL THEN {CANCELLED} ELSE s.state END,
                 owner = CASE WHEN s.started IS NOT NULL THEN s.owner END,
                 finished_ms = CASE WHEN s.started IS NULL THEN meshwork.unix_ms() END
@@ -113,6 +114,28 @@ BEGIN
     END IF;
 END $$;
 
+-- Whether a job has compensations that are registered or unfinished, or waits for those of its descendants. `s` is null
+-- if the job is deleted.
+CREATE OR REPLACE FUNCTION meshwork.owes(member uuid, s meshwork.job_states) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (s.has_steps AND s.state <> {SUCCEEDED} AND meshwork.has_compensations(member, true)) IS TRUE
+        OR EXISTS (SELECT FROM meshwork.undo_waits w WHERE w.flow = member);
+END $$;
+
+-- Makes the hold of a locked flow that has ended without unwinding wait for the descendants that are being compensated.
+-- Returns the jobs to settle.
+CREATE OR REPLACE FUNCTION meshwork.leave_family(of_flow uuid, OUT followed uuid[]) LANGUAGE plpgsql AS $$
+BEGIN
+    IF EXISTS (SELECT FROM meshwork.holds h WHERE h.flow = of_flow) THEN
+        SELECT array_agg(d.id) INTO followed FROM unnest(meshwork.with_descendants(ARRAY[of_flow])) d(id)
+        WHERE d.id <> of_flow AND meshwork.owes(d.id, (SELECT s FROM meshwork.job_states s WHERE s.id = d.id AND s.state + 0 IN ({FINISHED})));
+    END IF;
+    IF followed IS NOT NULL THEN
+        INSERT INTO meshwork.undo_waits (flow, job, nth) SELECT of_flow, unnest(followed), 0 ON CONFLICT DO NOTHING;
+        UPDATE meshwork.job_states s SET unwound_token = s.token WHERE s.id = of_flow;
+    END IF;
+END $$;
+
 -- Unwinds a flow whose row is locked. Returns the jobs to settle. If a descendant is locked, perhaps by its retry, the
 -- pass `is_partial` and enqueues no compensation.
 CREATE OR REPLACE FUNCTION meshwork.unwind(it meshwork.job_states, OUT followed uuid[], OUT is_partial boolean) LANGUAGE plpgsql AS $$
@@ -129,11 +152,8 @@ BEGIN
     IF compensates OR EXISTS (SELECT FROM meshwork.holds h WHERE h.flow = it.id) THEN
         SELECT array_agg(d.id), coalesce(array_agg(d.id ORDER BY s.seq) FILTER (WHERE s.state IN ({UNFINISHED})), '{}') INTO others, running
         FROM unnest(meshwork.with_descendants(ARRAY[it.id])) d(id)
-        LEFT JOIN LATERAL (SELECT s.seq, s.state, s.has_steps FROM meshwork.job_states s WHERE s.id = d.id OFFSET 0) s ON true
-        WHERE d.id <> it.id AND (
-            compensates AND s.state IN ({UNFINISHED}) OR s.has_steps AND s.state <> {SUCCEEDED} AND meshwork.has_compensations(d.id, true)
-            OR EXISTS (SELECT FROM meshwork.undo_waits w WHERE w.flow = d.id OFFSET 0)
-        );
+        LEFT JOIN LATERAL (SELECT s.seq, s.state, s AS whole FROM meshwork.job_states s WHERE s.id = d.id OFFSET 0) s ON true
+        WHERE d.id <> it.id AND (s.state IN ({UNFINISHED}) OR meshwork.owes(d.id, s.whole));
         INSERT INTO meshwork.undo_waits (flow, job, nth) SELECT it.id, unnest(others), 0 ON CONFLICT DO NOTHING;
         followed := followed || others || CASE WHEN compensates THEN meshwork.compensate(it.id, running, others IS NOT NULL) END;
     END IF;
@@ -253,8 +273,8 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.keep_until_unwound() RETURNS trigger LANGUAGE plpgsql
 {INDEX_PLANS} {LOOKUP_JOINS} AS $$
 BEGIN
-    IF meshwork.must_unwind(OLD) AND (
-        meshwork.has_compensations(OLD.id, true) OR EXISTS (SELECT FROM meshwork.holds h WHERE h.flow = OLD.id)
+    IF OLD.unwound_token IS DISTINCT FROM OLD.token AND EXISTS (SELECT FROM meshwork.holds h WHERE h.flow = OLD.id) OR meshwork.must_unwind(OLD) AND (
+        meshwork.has_compensations(OLD.id, true)
         OR meshwork.stragglers(OLD.id, ARRAY[OLD.id], meshwork.has_compensations(OLD.id, false)) <> '{}'
             -- A flow that was unwound before schema version 4 has no note of that, and its children may have been retried since.
             AND (meshwork.has_compensations(OLD.id, false) OR (SELECT true FROM meshwork.unsettled u WHERE u.job = OLD.id LIMIT 1))
@@ -268,6 +288,7 @@ END $$;
 DO $$ BEGIN
     IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'meshwork.job_states'::regclass AND tgname = 'keep_until_unwound') THEN
         CREATE TRIGGER keep_until_unwound BEFORE DELETE ON meshwork.job_states
-            FOR EACH ROW WHEN (OLD.has_steps AND OLD.awaited AND OLD.state <> {SUCCEEDED}) EXECUTE FUNCTION meshwork.keep_until_unwound();
+            FOR EACH ROW WHEN (OLD.has_steps AND OLD.awaited AND (OLD.state <> {SUCCEEDED} OR OLD.serial_key IS NOT NULL))
+            EXECUTE FUNCTION meshwork.keep_until_unwound();
     END IF;
 END $$;

@@ -101,7 +101,7 @@ ALTER TABLE meshwork.job_states
     ADD COLUMN version bigint,
     -- An ancestor has been compensated or rewound, so the job can never be retried.
     ADD COLUMN undone boolean,
-    -- The job is a compensation, or descends from one.
+    -- The job may have a row in `undoers` or `undo_waits`.
     ADD COLUMN undoes boolean,
     -- The token with which the job had ended when its family was last unwound.
     ADD COLUMN unwound_token bigint,
