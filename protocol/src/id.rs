@@ -297,7 +297,8 @@ impl JobId {
     }
 
     /// Returns the timestamp of the id.
-    pub(crate) fn unix_ms(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn unix_ms(&self) -> u64 {
         self.0.as_u64_pair().0 >> 16
     }
 

@@ -199,7 +199,7 @@ impl TestMesh {
                 Some(Disposition::Succeeded(_)) => drained.succeeded += 1,
                 Some(Disposition::RetryAfter { error, .. }) => drained.retried.push(error),
                 Some(Disposition::GivenUp { error, delay: HALT_DELAY }) => {
-                    drained.halted.push(error)
+                    drained.halted.push(error);
                 }
                 Some(
                     Disposition::Snoozed { reason, .. }

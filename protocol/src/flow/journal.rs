@@ -5,7 +5,7 @@
 
 pub(super) mod failures;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -262,7 +262,7 @@ impl Journal {
     /// # Errors
     /// Returns a [`StepError`] if the step can neither run nor be replayed.
     pub fn take(&mut self, now: Instant, name: &str, kind: Kind) -> Result<Found, StepError> {
-        if let Some(stored) = self.history.failures.get_mut(name).and_then(|all| all.pop_front()) {
+        if let Some(stored) = self.history.failures.get_mut(name).and_then(VecDeque::pop_front) {
             let StoredFailure { rank, failure, is_mistake, is_stale, .. } = stored;
             self.unreplayed = self.unreplayed.split_off(&(rank + 1));
             let setback = self.setback(name, &failure.message, Cause::Failure);

@@ -189,7 +189,7 @@ impl JobTransaction {
         })
     }
 
-    async fn commit_with(mut self, last: Step<'_>) -> Result<(), tokio_postgres::Error> {
+    async fn commit_with(mut self, last: Step<'_>) -> Result<(), Error> {
         // Sent together, so that this process cannot freeze between them.
         let (finished, committed) = join(self.run(last), self.batch_execute("COMMIT")).await;
         // After an error, `COMMIT` rolls back without reporting one.
