@@ -80,6 +80,9 @@ pub enum Refusal {
     /// The compensations of the job or an ancestor have been enqueued, or an ancestor has been rewound past it.
     /// A retry would skip steps that were undone, or do work that is no longer wanted.
     Compensated,
+    /// A [rewind](super::runs::Rewind) would discard this [busy](super::unwinding) descendant, whose work
+    /// or compensations could then overlap with the new run.
+    DescendantBusy(JobId),
 }
 
 impl fmt::Display for Refusal {
@@ -102,6 +105,11 @@ impl fmt::Display for Refusal {
             ),
             Self::Compensated => f.write_str(
                 "compensations undo its work or that of its parent; enqueue a new job instead",
+            ),
+            Self::DescendantBusy(job) => write!(
+                f,
+                "its descendant {job} is running or has compensations to finish; cancel that job, \
+                 and try again when it and its compensations have finished"
             ),
             Self::Settling => f.write_str(
                 "the jobs that depend on it are still being updated; try again while a node is \

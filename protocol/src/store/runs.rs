@@ -145,6 +145,6 @@ pub enum Rewound {
     Running,
     /// The flow has no such step.
     NoSuchStep,
-    /// The flow is dead or cancelled, and cannot be retried.
+    /// The flow is dead or cancelled and cannot be retried, or a discarded step has a busy descendant.
     Refused(Refusal),
 }

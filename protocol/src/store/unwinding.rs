@@ -8,7 +8,7 @@
 //! Three kinds of records order the rest. They outlive the rows of their jobs, so deleting a finished
 //! job changes nothing.
 //!
-//! - The *undo waits* of a flow list the [descendants](waits_for) that it waits for, and then its
+//! - The *undo waits* of a flow list the descendants that it waits for, and then its
 //!   compensations. A job leaves these lists once it has finished and its own list is empty. A
 //!   compensation is blocked until it is first in the list, which is its *turn*.
 //! - A *hold* keeps the other jobs of a flow's serial key behind. It is taken
@@ -16,13 +16,10 @@
 //!   released once the flow has finished and its list is empty.
 //! - The *undoers* are the unfinished compensations whose turn has come, and the children of undoers.
 //!   They [pass](next_front) holds and blocked jobs, either of which may be waiting for them.
-
-/// Returns `true` if an unwinding flow that has compensations or a hold waits for a descendant.
-///
-/// A descendant `owes` if it has undo waits, or compensations that are not enqueued yet.
-pub fn waits_for(has_compensations: bool, is_unfinished: bool, owes: bool) -> bool {
-    owes || has_compensations && is_unfinished
-}
+//!
+//! A descendant is *busy* if it runs, has undo waits, or has compensations that are not enqueued yet. A
+//! flow that unwinds waits for its busy descendants, if it has compensations or a hold. A flow that has a
+//! hold and finishes without unwinding waits only for the descendants that have undo waits.
 
 /// An unfinished job of a serial key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,9 @@ use super::columns::{name, number};
 use super::database::Tx;
 use super::mailbox::{arrived, remove_entry};
 use super::operation::{Operation, infallible};
-use super::unwinding::{Family, admit_undoer, advance, attached_children, is_undoer, line_up};
+use super::unwinding::{
+    Family, admit_undoer, advance, attached_children, await_unwindings, is_undoer, line_up,
+};
 use super::{holds, reads};
 use crate::request::json::{JobJson, write_spec};
 
@@ -24,19 +26,24 @@ const ANY: &str = "
     SELECT 1 FROM meshwork_mail INDEXED BY meshwork_open_mail WHERE ready_ms IS NULL
     UNION ALL SELECT 1 FROM meshwork_holds UNION ALL SELECT 1 FROM meshwork_undo_waits
     UNION ALL SELECT 1 FROM meshwork_undoers";
-/// A finished job that may have a parent, a mailbox or a part in an unwinding, and whether it was
-/// cancelled or has compensations.
+/// For each job of a JSON array: whether it has a serial key, and whether it may have a parent, a mailbox
+/// or a part in an unwinding.
+const TIES: &str = "
+    SELECT s.seq, s.serial_key IS NOT NULL, s.has_steps
+        OR EXISTS (SELECT 1 FROM meshwork_mail WHERE child = s.seq AND ready_ms IS NULL)
+        OR EXISTS (SELECT 1 FROM meshwork_undoers u WHERE u.seq = s.seq)
+        OR EXISTS (SELECT 1 FROM meshwork_undo_waits)
+            AND EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE job = (SELECT id FROM jobs j WHERE j.seq = s.seq))
+    FROM json_each(?1) e CROSS JOIN job_states s ON s.seq = e.value";
+/// A finished job, and whether it was cancelled or has compensations.
 pub(super) const FINISHED: &str = "
     SELECT j.id, s.state, s.attempts, s.error, s.result, s.cause, s.progress,
         s.cancelled OR EXISTS (SELECT 1 FROM meshwork_mail WHERE job = ?1 AND source GLOB 'undo *')
-    FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq WHERE s.seq = ?1 AND s.finished_ms IS NOT NULL AND (
-        s.has_steps OR EXISTS (SELECT 1 FROM meshwork_mail WHERE child = ?1 AND ready_ms IS NULL)
-        OR EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE job = j.id)
-        OR EXISTS (SELECT 1 FROM meshwork_undoers WHERE seq = ?1)
-    )";
+    FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq WHERE s.seq = ?1 AND s.finished_ms IS NOT NULL";
 pub(super) const REPORT: &str = "
     UPDATE meshwork_mail SET ready_ms = ?2, payload = ?3 WHERE child = ?1 AND ready_ms IS NULL RETURNING job, source";
-const REOPEN: &str = "UPDATE meshwork_mail SET ready_ms = NULL, payload = NULL WHERE child = ?1";
+const REOPEN: &str =
+    "UPDATE meshwork_mail SET ready_ms = NULL, payload = NULL WHERE child = ?1 RETURNING job";
 const WITH_PARENTS: &str = "SELECT value FROM json_each(?1) WHERE EXISTS (SELECT 1 FROM meshwork_mail WHERE child = value)";
 /// The entry of a deleted job is needed while a wait can name it, or its compensations are unfinished.
 const HAND_OVER: [&str; 3] = [
@@ -94,8 +101,20 @@ pub(super) fn is_in_use(tx: &Tx<'_>) -> rusqlite::Result<bool> {
 /// Applies the ends of those of `jobs` that have finished, and adds the descendants that this cancels.
 /// Advances the serial keys of them all.
 pub(super) fn settle(tx: &Tx<'_>, jobs: &mut Vec<i64>) -> rusqlite::Result<()> {
-    jobs.iter().try_for_each(|seq| holds::follow(tx, *seq))?;
-    let mut generation = jobs.clone();
+    if jobs.is_empty() {
+        return Ok(());
+    }
+    // One statement for the batch keeps this cheap for plain jobs.
+    let mut read = tx.connection.prepare_cached(TIES)?;
+    let ties = read.query_map([serde_json::json!(jobs).to_string()], |row| row.try_into())?;
+    let ties: Vec<(i64, bool, bool)> = ties.collect::<Result<_, _>>()?;
+    let mut generation = Vec::new();
+    for (seq, is_serial, is_tied) in ties {
+        if is_serial {
+            holds::follow(tx, seq)?;
+        }
+        generation.extend(is_tied.then_some(seq));
+    }
     while !generation.is_empty() {
         generation.sort_unstable();
         for seq in std::mem::take(&mut generation) {
@@ -119,6 +138,7 @@ fn settle_one(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<Vec<i64>> {
         Parting::Unwind => unwind(tx, seq, job.id)?,
         Parting::Leave => {
             tx.connection.prepare_cached(DROP_COMPENSATIONS)?.execute([seq])?;
+            await_unwindings(tx, seq, job.id)?;
             Vec::new()
         }
     };
@@ -166,9 +186,13 @@ fn drop_same_compensation(
     Ok(())
 }
 
-/// Makes the entry of a requeued child pending again.
-pub(super) fn reopen_entry(tx: &Tx<'_>, child: i64) -> rusqlite::Result<()> {
-    tx.connection.prepare_cached(REOPEN)?.execute([child]).map(drop)
+/// Makes the entry of a requeued child pending again. The child of an undoer is one again.
+pub(super) fn reopen_entry(tx: &Tx<'_>, child: i64, id: JobId) -> rusqlite::Result<()> {
+    let parent = tx.connection.prepare_cached(REOPEN)?.query_row([child], |row| row.get(0));
+    match parent.optional()? {
+        Some(parent) if is_undoer(tx, parent)? => admit_undoer(tx, id),
+        _ => Ok(()),
+    }
 }
 
 /// Hands the attached children of jobs that are about to be deleted to the parents that those jobs are

@@ -109,14 +109,14 @@ impl Operation for Replay {
         let mut open_link = tx.connection.prepare_cached(OPEN_LINK)?;
         let mut revive = tx.connection.prepare_cached(REVIVE)?;
         let due_ms = number(tx.now.after(0).ms);
-        for Revival { seq, open, .. } in &plan.revived {
+        for Revival { id, seq, open } in &plan.revived {
             let seq = number(*seq);
             close_links.execute([seq])?;
             open.iter().try_for_each(|nth| open_link.execute((seq, nth)).map(drop))?;
             let after = if open.is_empty() { 0 } else { AFTER };
             revive.execute((seq, due_ms, BEHIND, after, number(tx.now.unix_ms)))?;
             tx.connection.prepare_cached(STEP_BACK)?.execute([seq])?;
-            reopen_entry(tx, seq)?;
+            reopen_entry(tx, seq, *id)?;
         }
         debounce::replayed(tx, plan.revived.iter().map(|job| number(job.seq)))?;
         // This releases the first job of each serial key.

@@ -14,7 +14,7 @@ use super::database::Tx;
 use super::ends::{expire, rows_may_have_ended};
 use super::operation::{Operation, Precedence, Reply, infallible};
 use super::reads::state;
-use super::unwinding::{Family, member};
+use super::unwinding::{Family, is_busy, member, members};
 
 const FLOW: &str = sql!("
     SELECT seq, state, token, priority, replaced_by, coalesce(run, 1), coalesce(fresh_run, 1), coalesce(version, 0),
@@ -43,6 +43,10 @@ const FORGET_SIGNALS: &str = "
         WHERE job = ?1 AND is_read ORDER BY seq DESC LIMIT -1 OFFSET ?2
     )";
 const STEP: &str = "SELECT seq FROM meshwork_steps WHERE job = ?1 AND name = ?2";
+const LATER_CHILDREN: &str = "
+    SELECT m.child, m.id FROM meshwork_steps w CROSS JOIN meshwork_mail m INDEXED BY meshwork_mailboxes
+    ON m.job = w.job AND m.source IN ('children ' || w.name, 'adopted ' || w.name)
+    WHERE w.job = ?1 AND w.seq + 0 >= ?2 AND m.is_attached";
 const DISCARD: &str = "
     DELETE FROM meshwork_steps WHERE job = ?1 AND seq + 0 >= ?2 RETURNING name, received, iif(received, result, NULL)";
 const RESTORE: &str = "UPDATE meshwork_mail SET is_read = 0, payload = ?2 WHERE seq = ?1";
@@ -135,11 +139,14 @@ impl Operation for Rewind {
         if let Some(newer) = flow.replaced_by {
             return Ok(Ok(Rewound::Refused(Refusal::Replaced(newer))));
         }
+        let mut refusals = infallible(CheckReplay { jobs: vec![self.job] }.execute(tx)?)?;
+        if let Some((_, refusal)) = refusals.pop() {
+            return Ok(Ok(Rewound::Refused(refusal)));
+        }
+        if let Some(job) = busy_descendant(tx, flow.seq, first)? {
+            return Ok(Ok(Rewound::Refused(Refusal::DescendantBusy(job))));
+        }
         if flow.state.is_final() {
-            let mut refusals = infallible(CheckReplay { jobs: vec![self.job] }.execute(tx)?)?;
-            if let Some((_, refusal)) = refusals.pop() {
-                return Ok(Ok(Rewound::Refused(refusal)));
-            }
             infallible(Replay { jobs: vec![self.job] }.execute(tx)?)?;
         } else {
             let restart = (flow.seq, number(tx.now.steady_ms), 1);
@@ -150,6 +157,17 @@ impl Operation for Rewind {
         tx.wake_nodes(flow.priority)?;
         Ok(Ok(Rewound::Done))
     }
+}
+
+/// Returns the lowest id among the busy descendants of the steps from `first` on.
+fn busy_descendant(tx: &Tx<'_>, flow: i64, first: i64) -> rusqlite::Result<Option<JobId>> {
+    let mut read = tx.connection.prepare_cached(LATER_CHILDREN)?;
+    let children = read.query_map((flow, first), member)?.collect::<Result<_, _>>()?;
+    let mut busy = Vec::new();
+    for member in members(tx, children)? {
+        busy.extend(is_busy(tx, &member)?.then_some(member.1));
+    }
+    Ok(busy.into_iter().min())
 }
 
 /// Deletes the steps from `first` on, restores the signals that they had received, and parts with their

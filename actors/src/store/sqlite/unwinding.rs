@@ -1,10 +1,9 @@
 //! Cancels the descendants of flows, and gives compensations their turns.
 //! [`meshwork_protocol::store::unwinding`] has the rules.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::store::unwinding::waits_for;
 use rusqlite::{OptionalExtension, Row};
 
 use super::columns::{name, number};
@@ -13,15 +12,19 @@ use super::holds;
 use super::prerequisites::unblock;
 
 const CHILDREN: &str = "SELECT child, id FROM meshwork_mail INDEXED BY meshwork_mailboxes WHERE job = ?1 AND is_attached";
+const STORED_CHILDREN: &str = "
+    SELECT child, id FROM meshwork_mail INDEXED BY meshwork_mailboxes WHERE job = ?1 AND child IS NOT NULL";
 const MARK_UNDONE: &str = sql!("UPDATE job_states SET undone = 1 WHERE seq = ?1 AND undone IS NULL AND state <> " SUCCEEDED);
 const CANCEL: &str = sql!("
     UPDATE job_states SET cancelled = 1, state = iif(state = " RUNNING ", state, " CANCELLED "),
         owner = iif(state = " RUNNING ", owner, NULL), finished_ms = iif(state = " RUNNING ", NULL, ?2),
         error = iif(state = " SCHEDULED ", NULL, error)
     WHERE seq = ?1 AND finished_ms IS NULL RETURNING state = " RUNNING);
-const OWES: &str = "
+const IS_BUSY: &str = sql!("
+    SELECT 1 FROM job_states WHERE seq = ?1 AND state = " RUNNING " UNION ALL
     SELECT 1 FROM meshwork_undo_waits WHERE flow = ?2 UNION ALL
-    SELECT 1 FROM meshwork_mail INDEXED BY meshwork_mailboxes WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL";
+    SELECT 1 FROM meshwork_mail INDEXED BY meshwork_mailboxes WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL");
+const ANY_WAIT: &str = "SELECT 1 FROM meshwork_undo_waits";
 const AWAIT_DESCENDANT: &str =
     "INSERT OR IGNORE INTO meshwork_undo_waits (flow, nth, job) VALUES (?1, 0, ?2)";
 const BLOCK: &str = sql!("
@@ -54,6 +57,40 @@ pub(super) fn attached_children(tx: &Tx<'_>, parent: i64) -> rusqlite::Result<Ve
     tx.connection.prepare_cached(CHILDREN)?.query_map([parent], member)?.collect()
 }
 
+/// Returns `children` and their attached descendants.
+pub(super) fn members(
+    tx: &Tx<'_>,
+    mut children: Vec<Member>,
+) -> rusqlite::Result<BTreeSet<Member>> {
+    let mut members = BTreeSet::new();
+    while let Some(member) = children.pop() {
+        if let (true, Some(seq)) = (members.insert(member), member.0) {
+            children.extend(attached_children(tx, seq)?);
+        }
+    }
+    Ok(members)
+}
+
+/// Returns `true` if a descendant runs, or has compensations to enqueue or to wait for.
+pub(super) fn is_busy(tx: &Tx<'_>, (seq, id): &Member) -> rusqlite::Result<bool> {
+    tx.connection.prepare_cached(IS_BUSY)?.exists((seq, id.as_bytes()))
+}
+
+/// Makes the hold of a flow that does not unwind last until the unwindings below it are over.
+pub(super) fn await_unwindings(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::Result<()> {
+    if !holds::has_hold(tx, flow)? || !tx.connection.prepare_cached(ANY_WAIT)?.exists([])? {
+        return Ok(());
+    }
+    for (_, id) in members(tx, attached_children(tx, seq)?)? {
+        if tx.connection.prepare_cached(FIRST_WAIT)?.exists([id.as_bytes()])? {
+            tx.connection
+                .prepare_cached(AWAIT_DESCENDANT)?
+                .execute((flow.as_bytes(), id.as_bytes()))?;
+        }
+    }
+    Ok(())
+}
+
 /// Jobs that have been cancelled together. The lists are oldest first.
 #[derive(Default)]
 pub(super) struct Family {
@@ -67,15 +104,10 @@ impl Family {
     /// Cancels `children` and their attached descendants.
     pub(super) fn cancel(
         tx: &Tx<'_>,
-        mut children: Vec<Member>,
+        children: Vec<Member>,
         is_undone: bool,
     ) -> rusqlite::Result<Self> {
-        let mut family = Self::default();
-        while let Some(member) = children.pop() {
-            if let (true, Some(seq)) = (family.members.insert(member), member.0) {
-                children.extend(attached_children(tx, seq)?);
-            }
-        }
+        let mut family = Self { members: members(tx, children)?, ..Self::default() };
         let mut cancel = tx.connection.prepare_cached(CANCEL)?;
         for (seq, id) in family.members.iter().filter_map(|&(seq, id)| Some((seq?, id))) {
             if is_undone {
@@ -103,10 +135,8 @@ impl Family {
         if !has_compensations && !holds::has_hold(tx, flow)? {
             return Ok(());
         }
-        let running: HashSet<&JobId> = self.running.iter().collect();
-        for (seq, id) in &self.members {
-            let owes = tx.connection.prepare_cached(OWES)?.exists((seq, id.as_bytes()))?;
-            if waits_for(has_compensations, running.contains(id), owes) {
+        for member @ (_, id) in &self.members {
+            if is_busy(tx, member)? {
                 let wait = (flow.as_bytes(), id.as_bytes());
                 tx.connection.prepare_cached(AWAIT_DESCENDANT)?.execute(wait)?;
             }
@@ -148,11 +178,19 @@ pub(super) fn is_undoer(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<bool> {
     tx.connection.prepare_cached(IS_UNDOER)?.exists([seq])
 }
 
-/// Makes a job an undoer, unless it has finished.
+/// Makes an unfinished job an undoer, and its unfinished children likewise.
 pub(super) fn admit_undoer(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<()> {
-    let seq =
-        tx.connection.prepare_cached(ADD_UNDOER)?.query_row([job.as_bytes()], |row| row.get(0));
-    let Some(seq) = seq.optional()? else { return Ok(()) };
-    unblock(tx, seq)?;
-    holds::follow(tx, seq)
+    let (mut add, mut jobs) =
+        (tx.connection.prepare_cached(ADD_UNDOER)?, BTreeSet::from([(None, job)]));
+    while let Some((_, job)) = jobs.pop_first() {
+        let Some(seq) = add.query_row([job.as_bytes()], |row| row.get(0)).optional()? else {
+            continue;
+        };
+        unblock(tx, seq)?;
+        holds::follow(tx, seq)?;
+        for child in tx.connection.prepare_cached(STORED_CHILDREN)?.query_map([seq], member)? {
+            jobs.insert(child?);
+        }
+    }
+    Ok(())
 }

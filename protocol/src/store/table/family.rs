@@ -69,10 +69,14 @@ impl JobTable {
         Some((parent, nth, self.rows.get(&parent)?.mail.get(nth)?))
     }
 
-    /// Makes the entry of a requeued child pending again.
-    pub(super) fn reopen_entry(&mut self, child: u64) {
+    /// Makes the entry of a requeued child pending again. The child of an undoer is one again.
+    pub(super) fn reopen_entry(&mut self, now: StoreTime, child: u64) {
         if let Some((parent, nth, _)) = self.entry_of(&self.rows[&child]) {
             self.mail(parent).change(nth, |it| (it.ready_ms, it.payload) = (None, None));
+            if self.unwindings.is_undoer(parent) {
+                let job = self.rows[&child].spec.id;
+                self.admit_undoer(now, &job);
+            }
         }
     }
 
@@ -125,7 +129,10 @@ impl JobTable {
         let (numbers, compensations): (Vec<_>, _) =
             row.mail.registered().map(|(nth, job)| (nth, job.clone())).unzip();
         match Parting::of(row.state, row.is_cancelled || row.mail.has_compensations()) {
-            Parting::Leave => numbers.into_iter().for_each(|nth| self.untie(seq, nth)),
+            Parting::Leave => {
+                numbers.into_iter().for_each(|nth| self.untie(seq, nth));
+                self.await_unwindings(seq, job);
+            }
             Parting::Unwind => {
                 for nth in numbers {
                     self.mail(seq).change(nth, |it| it.ready_ms = Some(now.steady_ms));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::sets::remove_from;
 use crate::id::JobId;
-use crate::store::mailbox::Source;
+use crate::store::mailbox::{Source, Tie};
 use crate::store::requests::NewJob;
 
 /// An entry of a mailbox.
@@ -37,6 +37,12 @@ pub(super) enum Content {
 impl Letter {
     pub(super) fn is_read(&self) -> bool {
         matches!(self.content, Content::Signal { is_read: true, .. })
+    }
+
+    /// Returns the seq of the child, if this is the entry of one.
+    pub(super) fn child(&self) -> Option<u64> {
+        let Content::Child { seq, .. } = self.content else { return None };
+        Some(seq)
     }
 
     /// Returns the seq and id of the child, if this is the entry of an attached one.
@@ -117,6 +123,12 @@ impl Letters {
         let mut numbers: Vec<u64> = unread.take(count).map(|(_, nth)| *nth).collect();
         numbers.sort_unstable();
         numbers
+    }
+
+    /// Returns the numbers of a step's children, and of the descendants that those have handed over.
+    pub(super) fn started_by(&self, step: &str) -> Vec<u64> {
+        let children = Source::of_step(step, Tie::Attached);
+        [children.adopted(), children].map(|it| self.next_of(&it)).concat()
     }
 
     /// Adds an entry, and returns its number.

@@ -58,7 +58,6 @@ impl JobTable {
     fn revive(&mut self, now: StoreTime, Revival { seq, open, .. }: &Revival) {
         self.edges.reopen(*seq, open);
         self.leave_burst(*seq);
-        self.reopen_entry(*seq);
         let serial = self.change(*seq, |row| {
             row.is_after = !open.is_empty();
             row.is_behind = row.spec.terms.serial.is_some();
@@ -80,6 +79,7 @@ impl JobTable {
             row.progress = None;
             row.serial_key()
         });
+        self.reopen_entry(now, *seq);
         if let Some(key) = serial.flatten() {
             self.follow(&key);
         }

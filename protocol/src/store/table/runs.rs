@@ -5,11 +5,12 @@ use std::sync::Arc;
 use super::letters::Letter;
 use super::step_list::{StepList, StoredStep};
 use super::{Apply, JobTable, Row};
+use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::limits::UNREAD_SIGNALS_MAX;
-use crate::store::mailbox::{Arrival, Source, Tie};
+use crate::store::mailbox::Arrival;
 use crate::store::replay::{CheckReplay, Refusal, Replay};
 use crate::store::rules::Charges;
 use crate::store::runs::{Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow};
@@ -26,6 +27,15 @@ impl Row {
 }
 
 impl JobTable {
+    /// Returns the lowest id among the busy descendants of the step `from` and later ones.
+    fn busy_descendant(&self, seq: u64, from: &str) -> Option<JobId> {
+        let Row { steps, mail, .. } = &*self.rows[&seq];
+        let steps = steps.iter().skip_while(|step| *step.name != *from);
+        let entries = steps.flat_map(|step| mail.started_by(&step.name));
+        let family = self.family(entries.filter_map(|nth| mail.get(nth)?.attached()).collect());
+        family.into_iter().filter(|(seq, id)| self.is_busy(*seq, id)).map(|(_, id)| id).min()
+    }
+
     /// Restores the signals that discarded steps had received, and parts with their children.
     fn discard(&mut self, now: StoreTime, seq: u64, steps: Vec<StoredStep>) {
         let mut attached = Vec::new();
@@ -33,9 +43,7 @@ impl JobTable {
             if let (Some(nth), Some(result)) = (step.received, &step.result) {
                 self.mail(seq).set_unread(nth, Arrival::payload(result).map(Into::into));
             }
-            let children = Source::of_step(&step.name, Tie::Attached);
-            for nth in [children.adopted(), children].map(|it| self.mail(seq).next_of(&it)).concat()
-            {
+            for nth in self.mail(seq).started_by(&step.name) {
                 if let Some(child) = self.mail(seq).get(nth).and_then(Letter::attached) {
                     attached.push(child);
                     self.mail(seq).change(nth, Letter::adopt);
@@ -100,10 +108,12 @@ impl Apply<Rewind> for JobTable {
         if let Some(newer) = row.replaced_by {
             return Ok(Rewound::Refused(Refusal::Replaced(newer)));
         }
-        if row.state.is_final() {
-            if let Some((_, refusal)) = self.apply(now, &CheckReplay { jobs: vec![m.job] })?.pop() {
-                return Ok(Rewound::Refused(refusal));
-            }
+        let refusal = self.apply(now, &CheckReplay { jobs: vec![m.job] })?.pop().map(|it| it.1);
+        let busy = || self.busy_descendant(seq, &m.from).map(Refusal::DescendantBusy);
+        if let Some(refusal) = refusal.or_else(busy) {
+            return Ok(Rewound::Refused(refusal));
+        }
+        if self.rows[&seq].state.is_final() {
             self.apply(now, &Replay { jobs: vec![m.job] })?;
         } else {
             self.change(seq, |row| {

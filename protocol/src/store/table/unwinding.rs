@@ -9,16 +9,10 @@ use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::mailbox::chain;
 use crate::store::requests::{Insert, NewJob};
-use crate::store::unwinding::waits_for;
 
 impl JobTable {
-    /// Cancels `children` and their attached descendants. Returns them all, deleted or not, by seq.
-    pub(super) fn cancel_family(
-        &mut self,
-        now: StoreTime,
-        mut children: Vec<(u64, JobId)>,
-        is_undone: bool,
-    ) -> BTreeMap<u64, JobId> {
+    /// Returns `children` and their attached descendants, deleted or not, by seq.
+    pub(super) fn family(&self, mut children: Vec<(u64, JobId)>) -> BTreeMap<u64, JobId> {
         let mut family = BTreeMap::new();
         while let Some((seq, id)) = children.pop() {
             if family.insert(seq, id).is_none()
@@ -27,6 +21,38 @@ impl JobTable {
                 children.extend(row.mail.iter().filter_map(Letter::attached));
             }
         }
+        family
+    }
+
+    /// Returns `true` if a descendant runs, or has compensations to enqueue or to wait for.
+    pub(super) fn is_busy(&self, seq: u64, job: &JobId) -> bool {
+        self.unwindings.has_waits(job)
+            || self.rows.get(&seq).is_some_and(|row| {
+                row.state == JobState::Running || row.mail.registered().next().is_some()
+            })
+    }
+
+    /// Makes the hold of a flow that does not unwind last until the unwindings below it are over.
+    pub(super) fn await_unwindings(&mut self, seq: u64, flow: JobId) {
+        if !self.unwindings.has_hold(&flow) {
+            return;
+        }
+        let children = self.rows[&seq].mail.iter().filter_map(Letter::attached).collect();
+        for id in self.family(children).into_values() {
+            if self.unwindings.has_waits(&id) {
+                self.unwindings.await_descendant(flow, id);
+            }
+        }
+    }
+
+    /// Cancels and returns the [family](Self::family) of `children`.
+    pub(super) fn cancel_family(
+        &mut self,
+        now: StoreTime,
+        children: Vec<(u64, JobId)>,
+        is_undone: bool,
+    ) -> BTreeMap<u64, JobId> {
+        let family = self.family(children);
         for (seq, id) in &family {
             let Some(row) = self.rows.get_mut(seq) else { continue };
             row.is_undone |= is_undone && row.state != JobState::Succeeded;
@@ -46,12 +72,9 @@ impl JobTable {
         }
         let mut running = Vec::new();
         for (member, id) in family {
-            let row = self.rows.get(&member);
-            let is_unfinished = row.is_some_and(|it| !it.state.is_final());
-            let owes = self.unwindings.has_waits(&id)
-                || row.is_some_and(|it| it.mail.registered().next().is_some());
-            running.extend(is_unfinished.then_some(id));
-            if waits_for(has_compensations, is_unfinished, owes) {
+            let is_running = self.rows.get(&member).is_some_and(|it| !it.state.is_final());
+            running.extend(is_running.then_some(id));
+            if self.is_busy(member, &id) {
                 self.unwindings.await_descendant(flow, id);
             }
         }
@@ -94,18 +117,22 @@ impl JobTable {
         }
     }
 
-    /// Makes a job an undoer, unless it has finished.
+    /// Makes an unfinished job an undoer, and its unfinished children likewise.
     pub(super) fn admit_undoer(&mut self, now: StoreTime, job: &JobId) {
-        let seq = self.seqs.get(job).copied().filter(|seq| !self.rows[seq].state.is_final());
-        let Some(seq) = seq else { return };
-        let key = self.rows[&seq].serial_key();
-        self.unwindings.add_undoer(seq, key.clone());
-        if self.rows[&seq].is_after {
-            self.edges.reopen(seq, &[]);
-            self.release(now, seq);
-        }
-        if let Some(key) = key {
-            self.follow(&key);
+        let mut jobs: BTreeSet<u64> = self.seqs.get(job).copied().into_iter().collect();
+        while let Some(seq) = jobs.pop_first() {
+            let row = self.rows.get(&seq).filter(|row| !row.state.is_final());
+            let Some(row) = row.filter(|_| !self.unwindings.is_undoer(seq)) else { continue };
+            jobs.extend(row.mail.iter().filter_map(Letter::child));
+            let key = row.serial_key();
+            self.unwindings.add_undoer(seq, key.clone());
+            if row.is_after {
+                self.edges.reopen(seq, &[]);
+                self.release(now, seq);
+            }
+            if let Some(key) = key {
+                self.follow(&key);
+            }
         }
     }
 }

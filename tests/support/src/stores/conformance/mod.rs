@@ -215,6 +215,7 @@ cases! {
         rewinding_restores_the_signals_of_discarded_but_not_forgotten_waits,
         rewinding_parts_with_later_children_and_keeps_compensations,
         rewinding_cancels_the_descendants_of_deleted_children,
+        rewinding_is_refused_until_a_discarded_child_is_compensated,
         a_refused_rewind_changes_nothing_and_an_accepted_one_voids_the_claim,
         run_now_ends_only_the_next_sleeps_and_resuming_ends_none,
     }
@@ -228,6 +229,8 @@ cases! {
         flows_whose_compensations_have_each_others_keys_do_not_deadlock,
         a_compensation_passes_only_the_blocked_jobs_of_another_key,
         the_child_of_a_compensation_can_use_the_held_key,
+        retried_descendants_of_a_compensation_can_use_the_held_key,
+        a_key_waits_for_a_child_that_unwinds_before_or_after_its_parent_ends,
         a_key_waits_for_the_compensations_of_children_but_not_after_success,
     }
     history {

@@ -140,6 +140,8 @@ pub(super) async fn rewinding_parts_with_later_children_and_keeps_compensations(
     for n in [1, 2, 4] {
         snooze(&t, claim(n, 1)).await;
     }
+    assert_eq!(rewind(&t, 1, 1, "3").await, Rewound::Refused(Refusal::DescendantBusy(id(3))));
+    snooze(&t, claim(3, 1)).await;
     assert_eq!(rewind(&t, 1, 1, "3").await, Rewound::Done);
     let entries = [("children", 2), ("undo", 11), ("undo", 12)];
     assert_eq!(pending(&t).await, entries.map(|(kind, n)| format!("{kind} {n} {}", id(n))));
@@ -151,8 +153,6 @@ pub(super) async fn rewinding_parts_with_later_children_and_keeps_compensations(
     tie(&t, claim(1, 3), "12", undo, vec![spec(22)]).await;
     snooze(&t, claim(1, 3)).await;
     cancel(&t, [1]).await;
-    assert_eq!(run(&t, &a).await, [], "the discarded child still runs");
-    die(&t, 3).await;
     run_in_order(&t, &a, &[22, 21, 12]).await;
     assert_eq!(run(&t, &a).await, []);
     assert_eq!(state(&t.store, 4).await, JobState::Scheduled);
@@ -229,4 +229,20 @@ pub(super) async fn rewinding_cancels_the_descendants_of_deleted_children(t: Sub
     assert_eq!(rewind(&t, 1, 1, "discarded").await, Rewound::Done);
     assert_eq!(state(&t.store, 12).await, JobState::Scheduled);
     assert_eq!(state(&t.store, 22).await, JobState::Cancelled);
+}
+
+pub(super) async fn rewinding_is_refused_until_a_discarded_child_is_compensated(t: Subject) {
+    let a = running(&t).await;
+    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(2)]).await;
+    run(&t, &a).await;
+    tie(&t, claim(2, 1), "u", Tie::Undo, vec![spec(12)]).await;
+    snooze(&t, claim(2, 1)).await;
+    die(&t, 1).await;
+    let busy = Rewound::Refused(Refusal::DescendantBusy(id(2)));
+    assert_eq!(rewind(&t, 1, 1, "c").await, busy);
+    cancel(&t, [2]).await;
+    delete(&t, 2).await;
+    assert_eq!(rewind(&t, 1, 1, "c").await, busy);
+    run_in_order(&t, &a, &[12]).await;
+    assert_eq!(rewind(&t, 1, 1, "c").await, Rewound::Done);
 }

@@ -180,3 +180,39 @@ pub(super) async fn a_key_waits_for_the_compensations_of_children_but_not_after_
     cancel(&t, [2]).await;
     run_in_order(&t, &a, &[14, 3]).await;
 }
+
+pub(super) async fn a_key_waits_for_a_child_that_unwinds_before_or_after_its_parent_ends(
+    t: Subject,
+) {
+    let a = begin(&t, [1, 2, 3].map(|n| serial(n, "s"))).await;
+    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(4)]).await;
+    run(&t, &a).await;
+    tie(&t, claim(4, 1), "u", Tie::Undo, vec![spec(14)]).await;
+    die(&t, 4).await;
+    die(&t, 1).await;
+    run_in_order(&t, &a, &[14]).await;
+
+    assert_eq!(run(&t, &a).await, [id(2)]);
+    tie(&t, claim(2, 1), "c", Tie::Attached, vec![spec(5)]).await;
+    run(&t, &a).await;
+    finish(&t.store, vec![ended(2, Disposition::Cancelled)]).await;
+    assert_eq!(run(&t, &a).await, []);
+    tie(&t, claim(5, 1), "u", Tie::Undo, vec![spec(15)]).await;
+    die(&t, 5).await;
+    run_in_order(&t, &a, &[15, 3]).await;
+}
+
+pub(super) async fn retried_descendants_of_a_compensation_can_use_the_held_key(t: Subject) {
+    let a = begin(&t, [serial(1, "s"), serial(2, "s")]).await;
+    tie(&t, claim(1, 1), "u", Tie::Undo, vec![spec(11)]).await;
+    die(&t, 1).await;
+    run(&t, &a).await;
+    for (parent, child) in [(11, spec(12)), (12, serial(13, "s"))] {
+        tie(&t, claim(parent, 1), "c", Tie::Attached, vec![child]).await;
+        run(&t, &a).await;
+    }
+    die(&t, 13).await;
+    die(&t, 12).await;
+    assert!(retry(&t, 13).await && retry(&t, 12).await);
+    assert_eq!(run(&t, &a).await, [id(12), id(13)]);
+}
