@@ -46,9 +46,8 @@ async fn mistaken(mistake: &str, cx: JobContext) -> Result<String, JobError> {
         "bytes for steps" => _ = cx.step("large", async { Ok("x".repeat(5 << 20)) }).await,
         "used twice" => _ = step(&cx, "card").await.map_err(JobError::permanent)?,
         "serial key" => {
-            _ = cx
-                .step("outer", async { cx.start_child("a", note("a").serial("s")).await.map(drop) })
-                .await?
+            let inner = async { cx.start_child("a", note("a").serial("s")).await.map(drop) };
+            cx.step("outer", inner).await?;
         }
         "continue_with" => _ = cx.enqueue(Enqueue::new(&Flow).tenant("acme").unique("k")).await?,
         "as a duplicate" => {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
 use meshwork::{JobState, Limit, LimitTarget, MeshBuilder};
-use meshwork_test_support::folder_in_memory;
+use meshwork_test_support::{folder_in_memory, sized};
 
 use self::handler::{Flow, Record, node};
 use self::program::{Generator, Mix, Op, Program, Reference};
@@ -22,7 +22,7 @@ use self::world::{Effect, World};
 const HOUR: Duration = Duration::from_secs(3_600);
 
 fn seeds(count: u64) -> Range<u64> {
-    let Ok(seeds) = std::env::var("MESHWORK_FLOWS") else { return 0..count };
+    let Ok(seeds) = std::env::var("MESHWORK_FLOWS") else { return 0..sized(count, 5 * count) };
     let (first, end) = seeds.split_once("..").expect("MESHWORK_FLOWS is FIRST..END");
     first.parse().unwrap()..end.parse().unwrap()
 }
@@ -110,8 +110,8 @@ fn same_effects(program: &Program, effects: &[Effect]) -> Option<String> {
 
 #[actix::test]
 async fn suspension_changes_neither_effects_nor_their_times() {
-    let world = simulate(seeds(100), Mix::Smooth, async |_, _| ()).await;
-    assert_all(&world, seeds(100), Mix::Smooth, |program, effects| {
+    let world = simulate(seeds(70), Mix::Smooth, async |_, _| ()).await;
+    assert_all(&world, seeds(70), Mix::Smooth, |program, effects| {
         let expected =
             Reference::effects(program).into_iter().map(|(it, at)| format!("{it} at {at}"));
         difference(expected.collect(), effects.iter().map(|it| format!("{} at {}", it.name, it.at)))
@@ -120,14 +120,14 @@ async fn suspension_changes_neither_effects_nor_their_times() {
 
 #[actix::test]
 async fn failed_attempts_and_mistakes_change_no_effect() {
-    let world = simulate(seeds(100), Mix::Faulty, async |_, _| ()).await;
-    assert_all(&world, seeds(100), Mix::Faulty, same_effects);
+    let world = simulate(seeds(70), Mix::Faulty, async |_, _| ()).await;
+    assert_all(&world, seeds(70), Mix::Faulty, same_effects);
 }
 
 #[actix::test]
 async fn retrying_a_family_after_an_outage_finishes_it() {
-    let world = simulate(seeds(100), Mix::Outages, async |_, _| ()).await;
-    assert_all(&world, seeds(100), Mix::Outages, same_effects);
+    let world = simulate(seeds(70), Mix::Outages, async |_, _| ()).await;
+    assert_all(&world, seeds(70), Mix::Outages, same_effects);
 }
 
 /// Returns the labels of the operations that register a compensation in a job itself.
@@ -169,7 +169,7 @@ fn undone_as_a_whole(program: &Program, effects: &[Effect]) -> Option<String> {
 async fn a_family_is_undone_as_a_whole_whatever_an_operator_does() {
     let operator = async |world: &World, mesh: &Mesh| {
         let hour = world.lock().now;
-        for seed in seeds(200).filter(|_| hour < 20) {
+        for seed in seeds(120).filter(|_| hour < 20) {
             let mut rng = fastrand::Rng::with_seed(seed << 8 | hour);
             for (path, job) in world.family(seed, |it| it.jobs.clone()) {
                 // A root that is retried has left its place in the serial key.
@@ -184,8 +184,8 @@ async fn a_family_is_undone_as_a_whole_whatever_an_operator_does() {
             }
         }
     };
-    let world = simulate(seeds(200), Mix::Unruly, operator).await;
-    assert_all(&world, seeds(200), Mix::Unruly, undone_as_a_whole);
+    let world = simulate(seeds(120), Mix::Unruly, operator).await;
+    assert_all(&world, seeds(120), Mix::Unruly, undone_as_a_whole);
 }
 
 /// Runs families on a node that is restarted again and again. It is aborted unless it `drains`.

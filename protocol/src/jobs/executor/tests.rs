@@ -948,7 +948,8 @@ fn turns_share_a_slot_and_do_not_lose_it_to_the_next_job() {
         let job = ClaimedJob { started_in: Some(NOW), ..claimed(spec, 1) };
         executor.handle(
             at_ms(0),
-            Input::Run(Assignment { is_limited: false,
+            Input::Run(Assignment {
+                is_limited: false,
                 job,
                 generation: NOW,
                 waited: Duration::ZERO,

@@ -253,6 +253,7 @@ fn a_second_job_of_a_unique_key_is_seen() {
 fn assign(job: crate::job::ClaimedJob) -> executor::Input {
     executor::Input::Run(executor::Assignment {
         job,
+        is_limited: false,
         generation: Generation(1),
         waited: Duration::ZERO,
         stolen: false,

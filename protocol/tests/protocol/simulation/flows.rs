@@ -83,7 +83,7 @@ fn families_are_undone_in_order_under_serial_keys_limits_and_retries() {
                 (1..=4, Some(job), _) => world.cancel(job),
                 (5..=20, Some(job), _) => _ = world.ask(&go(job, &turn.to_string())),
                 (21.., _, Some(job)) => {
-                    _ = retries.fetch_add(world.retry(job).into(), Ordering::Relaxed)
+                    retries.fetch_add(world.retry(job).into(), Ordering::Relaxed);
                 }
                 _ => {}
             }

@@ -145,6 +145,7 @@ fn kind(input: &Input) -> usize {
             Report::Attempt { .. } => 25,
             Report::Moved(..) => 26,
             Report::Outlasted => 27,
+            Report::Resumed(_) => 28,
         },
     }
 }
@@ -277,7 +278,19 @@ impl Model {
         self.handle(Input::Reports(reports));
     }
 
+    /// Lets a flow leave its slot and get one again.
+    fn resume(&mut self) {
+        let Some(flow) = self.executor.iter_mut().find(|it| !it.is_limited) else { return };
+        let (job, is_urgent) = (Arc::new(flow.job.clone()), std::mem::take(&mut flow.is_urgent));
+        let left = vec![Left { job: job.clone(), is_urgent, ran: Some(Duration::from_millis(1)) }];
+        let rested = Report::Credit { more: 0, left, pace: self.pace };
+        self.handle(Input::Reports(vec![rested, Report::Resumed(job)]));
+    }
+
     fn report(&mut self, which: u8, of: Tenant) {
+        if which == 3 {
+            self.resume();
+        }
         let job = Arc::new(JobSpec { tenant: of.clone(), ..spec(0) });
         let report = match which {
             0 => Report::HeldUp([(of, handler("digest"))].into()),
@@ -605,5 +618,5 @@ fn the_operations_send_every_kind_of_input() {
         model.step(op().new_tree(&mut runner).unwrap().current());
         model.follow();
     }
-    assert_eq!(model.sent, (0..=27).collect());
+    assert_eq!(model.sent, (0..=28).collect());
 }
