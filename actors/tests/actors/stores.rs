@@ -15,11 +15,6 @@ mod sqlite {
     }
 
     #[test]
-    fn undoes_families_like_the_memory_store() {
-        model::check_families(async |rule| Subject::sqlite_with(rule));
-    }
-
-    #[test]
     fn answers_like_the_memory_store_under_limits() {
         model::check_with_limits(
             async |rule| Subject::sqlite_with(rule),

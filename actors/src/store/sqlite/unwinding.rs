@@ -24,7 +24,12 @@ const IS_BUSY: &str = sql!("
     SELECT 1 FROM job_states WHERE seq = ?1 AND state = " RUNNING " UNION ALL
     SELECT 1 FROM meshwork_undo_waits WHERE flow = ?2 UNION ALL
     SELECT 1 FROM meshwork_mail INDEXED BY meshwork_mailboxes WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL");
-const ANY_WAIT: &str = "SELECT 1 FROM meshwork_undo_waits";
+/// A job that has failed in the same request may not have enqueued its compensations yet.
+const IS_UNWINDING: &str = sql!("
+    SELECT 1 FROM meshwork_undo_waits WHERE flow = ?2 UNION ALL
+    SELECT 1 FROM job_states s CROSS JOIN meshwork_mail m INDEXED BY meshwork_mailboxes ON m.job = s.seq
+    WHERE s.seq = ?1 AND s.finished_ms IS NOT NULL AND s.state <> " SUCCEEDED "
+        AND m.source GLOB 'undo *' AND m.ready_ms IS NULL");
 const AWAIT_DESCENDANT: &str =
     "INSERT OR IGNORE INTO meshwork_undo_waits (flow, nth, job) VALUES (?1, 0, ?2)";
 const BLOCK: &str = sql!("
@@ -78,11 +83,11 @@ pub(super) fn is_busy(tx: &Tx<'_>, (seq, id): &Member) -> rusqlite::Result<bool>
 
 /// Makes the hold of a flow that does not unwind last until the unwindings below it are over.
 pub(super) fn await_unwindings(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::Result<()> {
-    if !holds::has_hold(tx, flow)? || !tx.connection.prepare_cached(ANY_WAIT)?.exists([])? {
+    if !holds::has_hold(tx, flow)? {
         return Ok(());
     }
-    for (_, id) in members(tx, attached_children(tx, seq)?)? {
-        if tx.connection.prepare_cached(FIRST_WAIT)?.exists([id.as_bytes()])? {
+    for (member, id) in members(tx, attached_children(tx, seq)?)? {
+        if tx.connection.prepare_cached(IS_UNWINDING)?.exists((member, id.as_bytes()))? {
             tx.connection
                 .prepare_cached(AWAIT_DESCENDANT)?
                 .execute((flow.as_bytes(), id.as_bytes()))?;

@@ -38,8 +38,11 @@ impl JobTable {
             return;
         }
         let children = self.rows[&seq].mail.iter().filter_map(Letter::attached).collect();
-        for id in self.family(children).into_values() {
-            if self.unwindings.has_waits(&id) {
+        for (member, id) in self.family(children) {
+            // One that has failed in the same request may not have unwound yet.
+            let state = self.rows.get(&member).map(|row| row.state);
+            let has_failed = matches!(state, Some(JobState::Dead | JobState::Cancelled));
+            if self.unwindings.has_waits(&id) || has_failed && self.is_busy(member, &id) {
                 self.unwindings.await_descendant(flow, id);
             }
         }

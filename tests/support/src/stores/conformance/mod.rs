@@ -231,6 +231,7 @@ cases! {
         the_child_of_a_compensation_can_use_the_held_key,
         retried_descendants_of_a_compensation_can_use_the_held_key,
         a_key_waits_for_a_child_that_unwinds_before_or_after_its_parent_ends,
+        a_key_waits_for_a_child_that_dies_in_the_same_request,
         a_key_waits_for_the_compensations_of_children_but_not_after_success,
     }
     history {

@@ -216,3 +216,12 @@ pub(super) async fn retried_descendants_of_a_compensation_can_use_the_held_key(t
     assert!(retry(&t, 13).await && retry(&t, 12).await);
     assert_eq!(run(&t, &a).await, [id(12), id(13)]);
 }
+
+pub(super) async fn a_key_waits_for_a_child_that_dies_in_the_same_request(t: Subject) {
+    let a = begin(&t, [1, 2].map(|n| serial(n, "s"))).await;
+    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(3)]).await;
+    run(&t, &a).await;
+    tie(&t, claim(3, 1), "u", Tie::Undo, vec![spec(13)]).await;
+    finish(&t.store, [1, 3].map(|n| ended(n, Disposition::Dead("no".into()))).into()).await;
+    run_in_order(&t, &a, &[13, 2]).await;
+}
