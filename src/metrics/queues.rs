@@ -117,7 +117,7 @@ impl Gauges<'_> {
     }
 
     fn of_mesh(&mut self, overview: &Overview, age: Duration) -> fmt::Result {
-        let items = AttentionKind::ALL.map(|kind| {
+        let items = AttentionKind::all().map(|kind| {
             let items = overview.attention.iter().filter(|item| item.kind == kind).count();
             (vec![("kind", kind.name())], items as f64)
         });

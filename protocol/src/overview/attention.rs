@@ -67,9 +67,9 @@ pub enum AttentionKind {
 }
 
 impl AttentionKind {
-    /// All kinds.
+    /// The first nine kinds. The length is part of a released type, so use [`all`](Self::all).
     #[doc(hidden)]
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 9] = [
         Self::Store,
         Self::NoNodes,
         Self::FailingNode,
@@ -79,8 +79,13 @@ impl AttentionKind {
         Self::PausedQueue,
         Self::MissedSchedule,
         Self::Limit,
-        Self::HaltedFlow,
     ];
+
+    /// Iterates over all kinds.
+    #[doc(hidden)]
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().chain([Self::HaltedFlow])
+    }
 
     /// Returns the name of the kind, as shown in JSON and metrics.
     pub const fn name(self) -> &'static str {
