@@ -11,7 +11,7 @@ use meshwork_protocol::job::AttemptEnd;
 use meshwork_protocol::store::{Saved, StoreResult};
 use meshwork_protocol::time::Instant;
 
-use crate::store::notices::Hints;
+use crate::store::notices::Arrivals;
 
 /// A write of a step. It can be awaited after the handler has dropped the step.
 pub type Write = Shared<BoxFuture<'static, StoreResult<Saved>>>;
@@ -37,7 +37,7 @@ pub struct FlowState {
     /// The write of the latest batch of notes.
     pub notes: Option<Write>,
     /// The store's hints for the job, from its first wait on.
-    pub hints: Option<Hints>,
+    pub hints: Option<Arrivals>,
     /// The origin of the error that the handler has returned.
     pub origin: Origin,
     /// The end of an attempt that was suspended or stopped, whatever its handler still returns.

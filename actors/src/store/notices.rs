@@ -47,29 +47,29 @@ pub struct Mailroom(Arc<DashMap<JobId, mpsc::Sender<u32>>>);
 
 impl Mailroom {
     /// Subscribes to the notices for `job`.
-    pub fn subscribe(&self, job: JobId) -> Hints {
+    pub fn subscribe(&self, job: JobId) -> Arrivals {
         let (sender, digests) = mpsc::channel(STEPS_MAX);
         self.0.insert(job, sender);
-        Hints { mailroom: self.clone(), job, digests }
+        Arrivals { mailroom: self.clone(), job, digests }
     }
 }
 
 /// The digests of the sources that have become ready for one job.
 #[derive(Debug)]
-pub struct Hints {
+pub struct Arrivals {
     mailroom: Mailroom,
     job: JobId,
     digests: mpsc::Receiver<u32>,
 }
 
-impl Hints {
+impl Arrivals {
     /// Returns the next digest. If there is none, `task` is woken when one arrives.
     pub fn take(&mut self, task: &mut Context<'_>) -> Option<u32> {
         if let Poll::Ready(digest) = self.digests.poll_recv(task) { digest } else { None }
     }
 }
 
-impl Drop for Hints {
+impl Drop for Arrivals {
     fn drop(&mut self) {
         // A later attempt may have subscribed already.
         self.digests.close();
