@@ -80,7 +80,7 @@ impl JobContext {
     #[must_use = "the child is not enqueued yet"]
     pub fn child<J: Job>(&self, name: impl AsRef<str>, job: Enqueue<J>) -> Enqueue<J> {
         // A rewind repeats the code outside steps, which must not enqueue its jobs again.
-        let parent = match self.0.steps.get().map_or(1, |flow| flow.journal.fresh_run) {
+        let parent = match self.fresh_run() {
             1 => self.id(),
             run => self.id().child(&format!("\nrun {run}")),
         };

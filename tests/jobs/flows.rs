@@ -31,6 +31,7 @@ impl Signal for PaidInWords {
 async fn mistaken(mistake: &str, cx: JobContext) -> Result<String, JobError> {
     let mistake = if log(&cx).count("deployed") > log(&cx).count("fixed") { mistake } else { "" };
     assert_ne!(mistake, "panicked", "before any step");
+    cx.deadline(9 * HOUR).await?;
     cx.compensate("refund", note("refund")).await?;
     let is_paid = match mistake {
         "cannot be decoded" => cx.step("card", async { Ok(String::new()) }).await.is_ok(),
@@ -312,6 +313,7 @@ async fn a_rewind_repeats_a_handled_failure_and_all_that_followed() {
         let before = cx.start_child("before", note("before")).await?;
         let id: JobId = cx.step("id", async { Ok(before.ticket().id()) }).await?;
         assert_eq!(id, before.ticket().id());
+        assert_eq!(cx.idempotency_key("quote"), format!("{}/quote", cx.id()));
         let quote = async { if cx.run() == 1 { Err(JobError::retry("no quote")) } else { Ok(9) } };
         let quote = cx.step("quote", quote).await.unwrap_or(0);
         let paid = cx.receive::<Paid>("paid", HOUR).await?;
@@ -503,4 +505,34 @@ async fn a_wait_in_another_task_lets_a_step_finish() {
     })
     .await;
     assert_eq!((result(&test, &ticket).await, log.count("charge")), ("Some(Paid(5))".into(), 1));
+}
+
+#[actix::test]
+async fn a_run_ends_only_after_its_branches_have_acted_on_their_signals() {
+    let (test, ticket, log) = start(async |cx: JobContext| {
+        if cx.run() == 4 {
+            return Ok("done".into());
+        }
+        let handle = async {
+            let paid = cx.receive::<Paid>("paid", HOUR).await?;
+            step(&cx, &format!("{paid:?}")).await
+        };
+        Ok(futures_util::future::try_join(handle, cx.continue_with(&Flow)).await?.1)
+    })
+    .await;
+    for cents in 1..=2 {
+        test.mesh().signal(SendSignal::new(&ticket, &Paid(cents))).await.unwrap();
+    }
+    assert_eq!(result(&test, &ticket).await, "done");
+    assert_eq!(log.take(), ["Some(Paid(1))", "Some(Paid(2))"]);
+}
+
+#[actix::test]
+async fn a_run_that_has_done_its_work_continues_after_its_deadline() {
+    let (test, ticket, _) = start(async |cx: JobContext| {
+        cx.deadline(Duration::ZERO).await?;
+        if cx.run() == 1 { cx.continue_with(&Flow).await } else { Ok("done".into()) }
+    })
+    .await;
+    assert_eq!(result(&test, &ticket).await, "done");
 }

@@ -264,7 +264,7 @@ impl Journal {
     pub fn take(&mut self, now: Instant, name: &str, kind: Kind) -> Result<Found, StepError> {
         if let Some(stored) = self.history.failures.get_mut(name).and_then(VecDeque::pop_front) {
             let StoredFailure { rank, failure, is_mistake, is_stale, .. } = stored;
-            self.unreplayed = self.unreplayed.split_off(&(rank + 1));
+            self.unreplayed.remove(&rank);
             let setback = self.setback(name, &failure.message, Cause::Failure);
             let setback = Setback { is_replayed: true, is_stale, is_mistake, ..setback };
             return Ok(Found::Failure(failure, self.setbacks.add(setback)));
@@ -298,7 +298,7 @@ impl Journal {
             _ => return Err(StepError::OtherKind(name.into())),
         };
         if let Some(rank) = rank {
-            self.unreplayed = self.unreplayed.split_off(&(rank + 1));
+            self.unreplayed.remove(&rank);
         }
         Ok(found)
     }
@@ -307,13 +307,15 @@ impl Journal {
     pub fn admits(&mut self, name: &str, kind: Kind, it: Circumstances) -> bool {
         let stops = [
             it.is_draining.then_some(Stop::Draining),
-            self.is_late(it.unix_ms).then_some(Stop::Deadline),
+            (self.is_late(it.unix_ms) && kind != Kind::Continue).then_some(Stop::Deadline),
             it.is_cancelled.then_some(Stop::Cancelled),
         ];
         stops.into_iter().flatten().for_each(|stop| self.stop(stop));
         match self.stop {
             None => true,
             _ if kind == Kind::Compensation => true,
+            // A branch may have received a signal, and has to act on it before the run ends.
+            Some(Stop::Continue(_)) if matches!(kind, Kind::Work | Kind::Undoable) => true,
             // The enclosing step has begun, and would otherwise be cut short.
             Some(Stop::Draining | Stop::Continue(_)) => !self.branches.within(name).is_empty(),
             Some(_) => false,

@@ -165,3 +165,11 @@ fn a_grace_ends_in_the_first_half_of_the_timeout() {
     assert_eq!(it.patience(NOW + seconds(1), Sight::Foreign, Some(seconds(10))), seconds(4));
     assert_eq!(it.patience(NOW + seconds(1), Sight::Hidden, Some(seconds(2))), seconds(0));
 }
+
+#[test]
+fn steps_inside_an_unfinished_step_keep_their_order_after_a_later_sibling() {
+    let it = &mut journal(["first", "sibling", "second"].map(|name| result(name, "0")).into());
+    assert_eq!(begin(it, "sibling"), Ok(Found::Result("0".into())));
+    it.enter(NOW, "second", Kind::Work, Vec::new(), true).unwrap();
+    assert!(it.branches.is_parked("second"));
+}

@@ -1,7 +1,7 @@
 //! The runs of a flow, and the requests that begin a new one.
 //!
 //! A flow begins in run 1. [`Continue`] and [`Rewind`] each discard steps and raise the number by one,
-//! so that work which runs again gets new ids and idempotency keys.
+//! so that work which runs again gets new ids.
 
 use std::sync::Arc;
 

@@ -23,7 +23,8 @@ impl JobContext {
     /// - The old run counts as a success. Its compensations are dropped, and its unfinished children go
     ///   on as independent jobs.
     ///
-    /// This method never returns `Ok`: the handler is dropped, after its concurrent steps have finished.
+    /// This method never returns `Ok`: the handler is dropped, once each of its other branches has ended
+    /// or has reached a sleep or a wait.
     ///
     /// # Errors
     /// Returns a permanent error if `next` is another type of job or is invalid, if the job is
@@ -84,8 +85,11 @@ impl JobContext {
 
     /// Returns a key by which an external service can recognise a repeat of the step `name`.
     ///
-    /// The key is `ID/name` in the first [run](Self::run), and `ID.RUN/name` in later ones. A key without
-    /// the run would make a provider ignore every month's charge but the first.
+    /// The key is `ID/name` at first, and `ID.RUN/name` once the flow has [continued](Self::continue_with).
+    /// Without the run, a provider would ignore every month's charge but the first.
+    ///
+    /// A [rewind](crate::Mesh::rewind) keeps the keys, so that it repeats no charge. To get a new key
+    /// then too, add [`run`](Self::run) to `name`.
     ///
     /// # Examples
     ///
@@ -94,11 +98,16 @@ impl JobContext {
     /// assert_eq!(cx.idempotency_key("charge"), format!("{}/charge", cx.id()));
     /// ```
     pub fn idempotency_key(&self, name: &str) -> String {
-        format!("{}/{name}", self.run_id())
+        format!("{}/{name}", self.run_id(self.fresh_run()))
     }
 
-    pub(super) fn run_id(&self) -> String {
-        match self.run() {
+    /// Returns the run that last began without steps.
+    pub(crate) fn fresh_run(&self) -> u32 {
+        self.0.steps.get().map_or(1, |flow| flow.journal.fresh_run)
+    }
+
+    pub(super) fn run_id(&self, run: u32) -> String {
+        match run {
             1 => self.id().to_string(),
             run => format!("{}.{run}", self.id()),
         }
@@ -134,7 +143,8 @@ impl JobContext {
     ///
     /// The deadline is stored as a step, so call this once, at the top of the handler. It cuts sleeps,
     /// waits and backoffs short. A step that is running may finish, but no further one begins. The flow
-    /// then dies, and its compensations run. If it has none, a manual retry starts `limit` again.
+    /// then dies, and its compensations run. A manual retry starts `limit` again if the flow has died
+    /// of its deadline without compensations, or has halted.
     ///
     /// # Errors
     /// Fails for the same reasons as [`step`](Self::step).

@@ -103,9 +103,7 @@ impl JobContext {
             }
             return running.fault(Fault::Store, error).await;
         }
-        running.renew(json).await;
-        running.pass(None);
-        Ok(value)
+        finish(&running, json).await.map(|()| value)
     }
 
     /// Runs a [step](Self::step) that commits its result in your own transaction, with any driver.
@@ -172,9 +170,7 @@ impl JobContext {
             }
         };
         let StepStatement { json, value, .. } = running.run(transact).await?;
-        if transactions.is_none() {
-            running.send(running.request(StepValue::Result(json.clone()))).await?;
-        } else if committed(&running).await?.as_ref() != Some(&json) {
+        if transactions.is_some() && committed(&running).await?.as_ref() != Some(&json) {
             // An automatic retry would repeat any writes that were committed without the statement.
             let error = format!(
                 "the step `{name}` returned a statement that was not committed; execute it in the \
@@ -183,10 +179,16 @@ impl JobContext {
             );
             return running.fault(Fault::Mistake, error).await;
         }
-        running.renew(json).await;
-        running.pass(None);
-        Ok(value)
+        finish(&running, json).await.map(|()| value)
     }
+}
+
+/// Passes a committed step. Storing it again changes nothing, but reveals a cancellation.
+async fn finish(step: &Running<'_>, json: Arc<str>) -> Result<(), JobError> {
+    step.send(step.request(StepValue::Result(json.clone()))).await?;
+    step.renew(json).await;
+    step.pass(None);
+    Ok(())
 }
 
 /// Returns the result that the handler's own transaction has stored for a step.

@@ -351,7 +351,8 @@ impl JobContext {
         if let Some(json) = step.stored() {
             return step.replay(json).await;
         }
-        let signal = signal.or_id(&format!("{} {name}", self.run_id())).or_tenant(self.tenant());
+        let signal =
+            signal.or_id(&format!("{} {name}", self.run_id(self.run()))).or_tenant(self.tenant());
         let post = signal.into_post().map_err(|error| refusal(self, error))?;
         let is_sent = match StepStore::of_job(self)?.signal(post).await {
             Ok(()) => true,

@@ -185,3 +185,26 @@ async fn a_handler_with_a_transaction_cannot_begin_another_for_a_step() {
     };
     assert!(error.contains("but the handler takes a PgTransaction"), "{error}");
 }
+
+#[actix::test]
+async fn a_refused_commit_can_be_handled_and_no_transaction_follows_a_cancellation() {
+    let pay = async |Pay(url), cx: JobContext| {
+        let twice =
+            "CREATE TABLE once (n int UNIQUE INITIALLY DEFERRED); INSERT INTO once VALUES (1), (1)";
+        let refused =
+            cx.step_in_transaction("refused", async |tx| Ok(tx.batch_execute(twice).await?));
+        assert!(refused.await.unwrap_err().is_retry());
+        // Unlike a member of the mesh, a client does not notify the node.
+        let options = PostgresOptions::new(&url).unwrap().with_schema("billing").unwrap();
+        let operator = meshwork::Client::connect(Store::postgres_with(options)).await.unwrap();
+        for name in ["first", "second"] {
+            let work = async |tx: PgTransaction| {
+                operator.cancel(&Ticket::<Pay>::of(cx.id())).await?;
+                Ok(tx.execute(EFFECT, &[&name]).await?)
+            };
+            cx.step_in_transaction(name, work).await?;
+        }
+        Ok([0; 3])
+    };
+    assert_eq!(run(Mesh::builder("a").job(pay)).await, (Outcome::Cancelled, "first".into()));
+}

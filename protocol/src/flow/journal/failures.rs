@@ -172,13 +172,16 @@ impl Journal {
     /// it has something to undo and its error is no business failure.
     ///
     /// After a retry, it waits for a signal in place of each malformed one, and gets a new deadline in
-    /// place of one that it has missed.
+    /// place of one that it has missed, or may miss while it is halted.
     pub fn give_up(&mut self, Blame { fault, signals, .. }: Blame) -> bool {
         signals.into_iter().for_each(|signal| self.forget(signal));
-        if self.stop == Some(Stop::Deadline) && !self.has_compensations {
+        let halts =
+            fault.is_some() && (self.has_compensations || self.unfinished().next().is_some());
+        let has_missed = self.stop == Some(Stop::Deadline) && !self.has_compensations;
+        if (halts || has_missed) && self.steps.contains_key(DEADLINE_STEP) {
             self.reopen(DEADLINE_STEP.into(), None);
         }
-        fault.is_some() && (self.has_compensations || self.unfinished().next().is_some())
+        halts
     }
 
     /// Iterates over the steps that began, and whose compensation is not stored.
