@@ -30,7 +30,7 @@ fn a_node_alone_runs_what_it_is_given() {
 #[test]
 fn whatever_happens_no_accepted_job_is_lost_and_none_has_two_owners() {
     let begun = Instant::now();
-    let (mut seeds, mut steps, mut not_unique) = (0, BTreeSet::new(), 0);
+    let (mut seeds, mut steps, mut not_unique) = (0_u32, BTreeSet::new(), 0);
     for_seeds(RUNS, |seed| {
         let mut world = chaos(seed, |_| ());
         settle(&mut world);
@@ -39,6 +39,14 @@ fn whatever_happens_no_accepted_job_is_lost_and_none_has_two_owners() {
         not_unique += world.wanted().filter(|(job, wanted)| wanted.awaits != **job).count();
     });
     println!("{seeds} seeds, {:.1} a second", f64::from(seeds) / begun.elapsed().as_secs_f64());
+    // A victim rarely has to retake its offer, so a shortened run goes on until it has seen that.
+    while (200..1_000).contains(&seeds) && steps.len() < 10 {
+        seeds += 1;
+        println!("further seed {seeds}");
+        let mut world = chaos(u64::from(seeds), |_| ());
+        settle(&mut world);
+        steps.extend(world.steal_steps().iter().map(|(_, _, step)| *step));
+    }
     // What never happened was not tried.
     assert!(seeds < 200 || steps.len() == 10, "of a steal, only these were seen: {steps:?}");
     assert!(seeds < 200 || not_unique > 0, "no job had a unique key that another had");
