@@ -16,7 +16,7 @@ CREATE INDEX meshwork_unread_signals ON meshwork_mail (job) WHERE source GLOB 's
 
 -- `child` is null once the child is deleted, because a new job can get its seq.
 UPDATE meshwork_mail SET child = NULL WHERE child IS NOT NULL
-    AND NOT EXISTS (SELECT 1 FROM jobs j WHERE j.seq = child AND j.id = unhex(meshwork_mail.id, '-'));
+    AND NOT EXISTS (SELECT 1 FROM jobs j WHERE j.seq = child AND hex(j.id) = upper(replace(meshwork_mail.id, '-', '')));
 DROP INDEX meshwork_children;
 CREATE INDEX meshwork_children ON meshwork_mail (child) WHERE child IS NOT NULL;
 
@@ -73,10 +73,15 @@ UPDATE job_states SET cancelled = 1, state = iif(state = 3, 3, 7), owner = iif(s
 WHERE finished_ms IS NULL AND seq IN (SELECT member FROM meshwork_families);
 
 -- Unfinished compensations line up behind the descendants that run or have compensations to finish.
+-- Their ids are compared as text, because SQLite has `unhex` only from version 3.41 on.
+CREATE TEMP TABLE meshwork_enqueued (id TEXT PRIMARY KEY, job INTEGER, seq INTEGER);
+INSERT OR IGNORE INTO meshwork_enqueued
+SELECT upper(replace(id, '-', '')), job, seq FROM meshwork_mail WHERE source GLOB 'undo *' AND ready_ms IS NOT NULL;
 INSERT INTO meshwork_undo_waits (flow, nth, job)
 SELECT f.id, row_number() OVER (PARTITION BY m.job ORDER BY m.seq DESC), c.id
-FROM meshwork_mail m CROSS JOIN jobs f ON f.seq = m.job CROSS JOIN jobs c ON c.id = unhex(m.id, '-')
-CROSS JOIN job_states s ON s.seq = c.seq WHERE m.source GLOB 'undo *' AND m.ready_ms IS NOT NULL AND s.finished_ms IS NULL;
+FROM job_states s CROSS JOIN jobs c ON c.seq = s.seq CROSS JOIN meshwork_enqueued m ON m.id = hex(c.id)
+CROSS JOIN jobs f ON f.seq = m.job WHERE s.finished_ms IS NULL;
+DROP TABLE meshwork_enqueued;
 INSERT INTO meshwork_undo_waits (flow, nth, job)
 SELECT f.id, 0, d.id FROM meshwork_families CROSS JOIN jobs f ON f.seq = root CROSS JOIN jobs d ON d.seq = member
 CROSS JOIN job_states s ON s.seq = member WHERE f.id IN (SELECT flow FROM meshwork_undo_waits) AND (
