@@ -50,9 +50,9 @@ const HAND_OVER: [&str; 3] = [
     "UPDATE meshwork_mail AS m SET job = own.job, payload = NULL,
         source = iif(own.source GLOB 'children *', 'adopted' || substr(own.source, instr(own.source, ' ')), own.source)
     FROM (SELECT job, source FROM meshwork_mail WHERE child = ?1 AND is_attached) own WHERE m.job = ?1 AND m.is_attached
-        AND (m.child IS NOT NULL OR EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE flow = unhex(m.id, '-')))",
+        AND (m.child IS NOT NULL OR EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE hex(flow) = upper(replace(m.id, '-', ''))))",
     "DELETE FROM meshwork_mail WHERE child = ?1 AND source GLOB 'adopted*'
-        AND NOT EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE flow = unhex(id, '-'))",
+        AND NOT EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE hex(flow) = upper(replace(id, '-', '')))",
     "UPDATE meshwork_mail SET child = NULL WHERE child = ?1",
 ];
 const OF_SOURCE: &str = "SELECT seq, payload FROM meshwork_mail WHERE job = ?1 AND source = ?2";

@@ -35,6 +35,8 @@ CREATE TABLE meshwork_undo_waits (
     PRIMARY KEY (flow, nth, job)
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX meshwork_undo_awaited ON meshwork_undo_waits (job);
+-- A mailbox has ids as text.
+CREATE INDEX meshwork_undo_flows ON meshwork_undo_waits (hex(flow));
 CREATE TABLE meshwork_undoers (
     seq INTEGER PRIMARY KEY,
     tenant TEXT NOT NULL,
