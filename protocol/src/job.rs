@@ -24,6 +24,18 @@ pub fn schedule_origin() -> NodeId {
     NodeId::new(SCHEDULE_ORIGIN).expect("visible text")
 }
 
+const TIMER_ORIGIN: &str = "(timer)";
+
+/// Returns the origin of the [timers](crate::store::actors) of durable actors.
+pub fn timer_origin() -> NodeId {
+    NodeId::new(TIMER_ORIGIN).expect("visible text")
+}
+
+/// Returns the origin of the messages of timers that have fired.
+pub fn fired_origin() -> NodeId {
+    NodeId::new("(fired)").expect("visible text")
+}
+
 /// The immutable description of a job, fixed when the job is accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobSpec {
@@ -67,8 +79,13 @@ pub struct JobSpec {
 
 impl JobSpec {
     /// Returns `true` if the job is addressed like a message to a durable actor.
-    pub(crate) fn is_message(&self) -> bool {
+    pub fn is_message(&self) -> bool {
         self.pinned && self.key.is_some() && self.key == self.terms.serial
+    }
+
+    /// Returns `true` if the job is a durable actor's timer that has not fired.
+    pub fn is_timer(&self) -> bool {
+        self.origin.as_str() == TIMER_ORIGIN && self.terms.serial.is_none()
     }
 
     /// Returns the time of the tick or manual trigger that the job is for, if a schedule enqueued it.
@@ -323,9 +340,10 @@ impl ClaimedJob {
     }
 
     /// Whether its claim may start it as well. The executor decides when a suspect or an at-most-once
-    /// job starts, and only a [`Start`](crate::store::Start) checks an expiry.
+    /// job starts, and only a [`Start`](crate::store::Start) checks an expiry. A timer never starts.
     pub fn may_start_at_once(&self) -> bool {
-        !self.is_suspect && !self.spec.terms.at_most_once && self.spec.terms.expires.is_none()
+        let Terms { at_most_once, expires, .. } = &self.spec.terms;
+        !self.is_suspect && !at_most_once && expires.is_none() && !self.spec.is_timer()
     }
 
     /// Whether the job may share a chunk that the executor gathers. A serial key forms its own chunks, and

@@ -102,6 +102,10 @@ pub const DATAGRAM_ITEMS_MAX: usize = 250;
 /// The maximum payload of a stream frame, in bytes.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 
+/// The maximum size of one payload between the services of two nodes. It holds the largest arguments,
+/// result or actor's record, with their envelope.
+pub const PARCEL_BYTES_MAX: usize = 4 << 20;
+
 /// The decoder's memory budget for one datagram, in bytes. A one-byte integer decodes to at most
 /// eight bytes, so no valid message needs more than eight times its encoded size.
 pub const DATAGRAM_DECODE_BYTES_MAX: usize = 16 * DATAGRAM_BYTES_MAX;

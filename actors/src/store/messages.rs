@@ -5,6 +5,7 @@ use actix::dev::{RecipientRequest, ToEnvelope};
 use actix::prelude::*;
 use futures_util::FutureExt;
 use futures_util::future::Map;
+use meshwork_protocol::store::actors::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::affinity::{ClaimAndReport, FinishAndClaim, Route};
 use meshwork_protocol::store::attempts::ReadAttempts;
 use meshwork_protocol::store::bulk::{CancelUnstarted, Delete, RunNow};
@@ -138,6 +139,8 @@ store_handle! {
     rewind: Rewind,
     read_turn: ReadTurn,
     commit_turn: CommitTurn,
+    open_turns: OpenTurns,
+    close_turns: CloseTurns,
     signal: PostSignal,
     mailbox: ReadMailbox,
     transfer: Transfer,

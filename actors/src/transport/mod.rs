@@ -5,5 +5,6 @@
 pub mod channel;
 pub mod entropy;
 pub mod links;
+pub mod messages;
 pub mod listener;
 pub(crate) mod refusals;

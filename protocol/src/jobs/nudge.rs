@@ -1,8 +1,9 @@
 //! Nudges, which notify a node that the store has jobs for it, and the notices that a store sends.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::id::{JobId, NodeId};
+use crate::id::{JobId, NodeId, Tenant};
 use crate::time::micros;
 use crate::wire::datagram::Body;
 
@@ -63,6 +64,13 @@ pub enum Notice {
     /// Whether announcements reach this node. They do not behind a connection pooler, or while the
     /// connection is down.
     Listening(bool),
+    /// A process that is no node has stored a due message for this actor, with this node as its affinity.
+    Message {
+        /// The actor's tenant.
+        tenant: Tenant,
+        /// The actor's address.
+        address: Arc<str>,
+    },
     /// A source in the mailbox of a running job has become ready. This is only a hint, and may be lost.
     Mail {
         /// The job.

@@ -217,6 +217,17 @@ pub const STATE_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of an actor's timers, which are stored with its state.
 pub const TIMERS_MAX: usize = 64;
 
+/// The maximum number of timers that a turn reads. Version 0.1.2 left its voided timers in the store.
+pub const LISTED_TIMERS_MAX: usize = 16 * TIMERS_MAX;
+
+/// The time after which a due timer is claimed again, if earlier messages were in its way. The turn that
+/// finishes them fires it, so this only covers a message that ends otherwise.
+pub const TIMER_RECHECK: Duration = Duration::from_secs(1);
+
+/// How long a finished message is safe from retention, so that a repeated call is not applied again. It
+/// outlasts a restart or a failover of the database.
+pub const MESSAGE_KEPT: Duration = Duration::from_secs(600);
+
 /// The maximum number of actors that a node keeps in memory. Small ones then take about 6 MB.
 pub const CACHED_STATES_MAX: usize = 24_000;
 

@@ -12,6 +12,7 @@
 //! changes nothing, and the response says so. All requests are idempotent or fenced, so it is safe
 //! to repeat one after a lost response.
 
+pub mod actors;
 pub mod affinity;
 pub mod attempts;
 pub mod batch;

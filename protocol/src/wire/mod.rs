@@ -5,6 +5,7 @@
 
 pub mod codec;
 pub mod datagram;
+pub mod parcel;
 pub mod stream;
 pub mod version;
 
